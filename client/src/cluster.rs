@@ -287,6 +287,7 @@ impl Cluster {
     }
 
     /// Asks every region of every store, and remembers them.
+    #[compiled_once(?Send)]
     pub(crate) async fn look_up_all(&self) -> Result<Vec<RegionInfo>, Failure> {
         let regions = self.every_region().await?;
         for info in &regions {

@@ -173,6 +173,7 @@ impl Watcher {
         }
     }
 
+    #[compiled_once(?Send)]
     async fn read_changes(&mut self) -> Result<WatchBatch, Error> {
         if let Some((range, wait)) = &mut self.hosted {
             let (from, wait) = (WatchFrom::Position(self.position.encode()), std::mem::take(wait));

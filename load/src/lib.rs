@@ -1,4 +1,5 @@
-//! The commands that handle many keys: the benchmark with its reports, imports and exports.
+//! The commands that handle many keys: the benchmark with its reports, imports, exports, and the
+//! lines of a watch.
 //!
 //! This crate is a part of the program `pinion`. Its items may change in any release. It is
 //! optimised, and an async function gets the level of the crate that awaits it. So the command line
@@ -20,3 +21,5 @@ pub mod report;
 pub mod reports;
 #[doc(hidden)]
 pub mod rows;
+#[doc(hidden)]
+pub mod watch_lines;

@@ -5,7 +5,7 @@ use pinion_common::printer::{Output, Printer};
 use serde_json::{Value, json};
 
 /// The line of a change. That of a transactional key begins with its commit's timestamp.
-pub(super) fn event(printer: &Printer, event: &Event) -> String {
+pub fn event(printer: &Printer, event: &Event) -> String {
     let (kind, more) = match &event.kind {
         EventKind::Put(value) => ("put", Some(("value", printer.show(value)))),
         EventKind::DeleteRange(end) => ("delete-range", Some(("end", printer.show(end)))),
@@ -33,7 +33,7 @@ pub(super) fn event(printer: &Printer, event: &Event) -> String {
 }
 
 /// The line of a mark.
-pub(super) fn mark(printer: &Printer, mark: Timestamp) -> String {
+pub fn mark(printer: &Printer, mark: Timestamp) -> String {
     if printer.output == Output::Plain {
         return format!("{mark}\tmark\n");
     }

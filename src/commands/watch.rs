@@ -1,6 +1,5 @@
 //! `pinion watch`: prints the changes of keys.
 
-mod lines;
 mod position_file;
 
 use crate::cli::watch::WatchArguments;
@@ -13,6 +12,7 @@ use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
 use pinion_common::printer::{Printer, print};
 use pinion_common::text::Notation;
+use pinion_load::watch_lines;
 use position_file::{PositionFile, Saved};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -89,9 +89,10 @@ async fn watch(
             true => commits.push(batch).into_iter().flat_map(|commit| commit.events).collect(),
             false => batch.events,
         };
-        let mut text: String = events.iter().map(|event| lines::event(&printer, event)).collect();
+        let mut text: String =
+            events.iter().map(|event| watch_lines::event(&printer, event)).collect();
         if arguments.marks && watcher.mark() > before {
-            text += &lines::mark(&printer, watcher.mark());
+            text += &watch_lines::mark(&printer, watcher.mark());
         }
         print(text.as_bytes())?;
         count += events.len();

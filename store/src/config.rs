@@ -467,6 +467,7 @@ pub enum Io {
 
 impl Io {
     /// The same choice as the runtime takes it.
+    #[doc(hidden)]
     pub fn machine(self) -> machine::Io {
         match self {
             Self::Auto => machine::Io::Auto,

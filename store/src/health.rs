@@ -14,7 +14,7 @@ use pinion_client::{
     ClockReport, Cluster, RegionInfo, RuleCheck, SchedulerState, UnmetRule, Verdict,
 };
 use pinion_common::text;
-use pinion_runtime::time;
+use pinion_runtime::{compiled_once, time};
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region};
 use std::time::Duration;
@@ -53,6 +53,7 @@ pub struct Health {
 
 impl Health {
     /// Asks all stores and the scheduler.
+    #[compiled_once(?Send)]
     pub async fn of(cluster: &Cluster, timeout: Duration) -> anyhow::Result<Self> {
         let timeout = timeout.max(SCHEDULER_MIN);
         let (stores, regions, check, scheduler, clocks, restores) = futures_util::join!(

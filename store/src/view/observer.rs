@@ -11,7 +11,7 @@ use super::survey::Survey;
 use anyhow::{Result, ensure};
 use pinion_client::{Cluster, RegionInfo, StoreId, uncovered_ranges};
 use pinion_common::text;
-use pinion_runtime::{now, sleep};
+use pinion_runtime::{compiled_once, now, sleep};
 use pinion_types::cold_sort::ColdSort as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +35,7 @@ impl Observer {
     }
 
     /// Waits for the next view. After an error, a later call may succeed.
+    #[compiled_once(?Send)]
     pub async fn next(&mut self, history: &mut History) -> Result<View> {
         sleep((self.round.asked + VIEW_EVERY).since(now())).await;
         let round = Round::ask(&self.cluster, &self.survey.summary).await;

@@ -3,6 +3,7 @@
 use super::Keys;
 use crate::health::{Health, Seen};
 use pinion_client::{Cluster, RegionInfo, SchedulerState, StoreInfo, StoreRecord};
+use pinion_runtime::compiled_once;
 use std::time::Duration;
 
 pub struct Summary {
@@ -17,6 +18,7 @@ pub struct Summary {
 }
 
 impl Summary {
+    #[compiled_once(?Send)]
     pub async fn of(cluster: &Cluster, timeout: Duration, keys: Keys) -> anyhow::Result<Self> {
         let cluster = cluster.with_timeout(timeout);
         let (mut health, stores) =
