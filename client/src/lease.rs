@@ -6,8 +6,9 @@
 //! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
 //! - `lock`: locks and elections;
 //! - `waiter`: how one caller takes a lock;
-//! - `line`: the order of the waiters.
+//! - `line`: the order of the waiters; `failover`: their way to a new keeper.
 
+mod failover;
 mod held;
 mod holder;
 mod leader;
@@ -209,7 +210,9 @@ impl Cluster {
     pub async fn line_call(&self, call: LineCall) -> Result<Vec<LeaseState>, Error> {
         let pool = if call.may_wait() { &self.known.lock_lines.pool } else { &self.pool };
         let cluster = Self { pool: pool.clone(), ..self.clone() };
-        let states = cluster.lease_states(&call, |call| Single::Line(Box::new(call))).await?;
+        let hosted = |call| Single::Line(Box::new(call));
+        let ask = async |cluster: &Self| cluster.lease_states(&call, hosted).await;
+        let states = failover::at_keeper(&cluster, ask).await?;
         if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }
     }
 
