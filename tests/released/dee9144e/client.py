@@ -68,7 +68,9 @@ async def transactions(txn, admin):
     header = {"context": {"regionId": region.id, "epoch": region.epoch.to_dict()}}
     assert (await txn.resolveLock(header=header, startTs=await lock(b"m"))).resolved == 1
     assert [pair.key for pair in (await txn.scan(readTs=await now(), limit=9)).page.pairs] == [b"k"]
-    stale = await txn.refresh(startTs=created, fromTs=created, toTs=await now(), keys=[b"k"])
+    # The timestamp of an atomic write may be issued later, so `start` may equal `created`.
+    other = created - 1
+    stale = await txn.refresh(startTs=other, fromTs=created, toTs=await now(), keys=[b"k"])
     assert stale.error.refreshFailed == b"k"
     await txn.setGcBarrier(owner="backup", ts=created, ttlMs=600_000)
     assert (await txn.safePoints()).points.barriers[0].ts == created
