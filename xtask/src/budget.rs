@@ -10,13 +10,13 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Bytes of optimised code in our crates. The other bounds leave about 5 % of room, too. Before you
-/// raise one, read docs/decisions/0081-hot-and-cold-crates.md.
-const OWN_BYTES_MAX: u64 = 1;
+/// Bytes of optimised code in our crates. Before you raise one of these bounds, read
+/// docs/decisions/0081-hot-and-cold-crates.md.
+const OWN_BYTES_MAX: u64 = 17_000_000;
 /// Bytes of optimised code in the dependencies.
-const DEPENDENCY_BYTES_MAX: u64 = 1;
+const DEPENDENCY_BYTES_MAX: u64 = 5_000_000;
 /// Packages that a build of the program compiles, with macros and build scripts.
-const PACKAGES_MAX: u64 = 1;
+const PACKAGES_MAX: u64 = 385;
 /// A report names so many of the largest packages.
 const LARGEST_SHOWN: usize = 8;
 
