@@ -5,6 +5,7 @@ use pinion_backup::{BackupId, Until};
 use pinion_client::Timestamp;
 use pinion_common::connection::ConnectArguments;
 use pinion_common::keys::Bytes;
+use pinion_common::units;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -73,13 +74,13 @@ pub(crate) struct CreateArguments {
     #[arg(long)]
     pub(crate) fresh: bool,
     /// Bytes of keys and values to read in a second at most; 0 for no limit.
-    #[arg(long, default_value = "100M", value_parser = pinion_common::units::size, value_name = "SIZE")]
+    #[arg(long, default_value = "100M", value_parser = units::size, value_name = "SIZE")]
     pub(crate) rate: u64,
     /// Regions to read at the same time.
     #[arg(long, default_value = "4", value_parser = parallel, value_name = "COUNT")]
     pub(crate) parallel: NonZeroUsize,
     /// How long an interrupted backup can be continued. The stores keep old versions for as long.
-    #[arg(long, default_value = "1h", value_parser = pinion_common::units::duration, value_name = "TIME")]
+    #[arg(long, default_value = "1h", value_parser = units::duration, value_name = "TIME")]
     pub(crate) hold: Duration,
 }
 
@@ -90,10 +91,10 @@ pub(crate) struct FollowArguments {
     #[command(flatten)]
     pub(crate) destination: DestinationArguments,
     /// How often the commits are written.
-    #[arg(long, default_value = "10s", value_parser = pinion_common::units::duration, value_name = "TIME")]
+    #[arg(long, default_value = "10s", value_parser = units::duration, value_name = "TIME")]
     pub(crate) every: Duration,
     /// How long the command may be stopped without a gap. The stores keep old versions for as long.
-    #[arg(long, default_value = "1h", value_parser = pinion_common::units::duration, value_name = "TIME")]
+    #[arg(long, default_value = "1h", value_parser = units::duration, value_name = "TIME")]
     pub(crate) hold: Duration,
 }
 
@@ -118,7 +119,7 @@ pub(crate) struct PruneArguments {
     #[arg(long, value_name = "COUNT")]
     pub(crate) keep: NonZeroUsize,
     /// Also keeps all backups that are at most so old, and all followed times since then.
-    #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+    #[arg(long, value_parser = units::duration, value_name = "TIME")]
     pub(crate) keep_within: Option<Duration>,
     /// Does not read the data of the kept backups. One that is damaged may then count as kept.
     #[arg(long)]
@@ -165,7 +166,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long = "continue")]
     pub(crate) continues: bool,
     /// Bytes of keys and values to write in a second at most; 0 for no limit.
-    #[arg(long, default_value = "0", value_parser = pinion_common::units::size, value_name = "SIZE")]
+    #[arg(long, default_value = "0", value_parser = units::size, value_name = "SIZE")]
     pub(crate) rate: u64,
     /// Batches to write at the same time, each to another region while there are enough.
     #[arg(long, default_value = "4", value_parser = parallel, value_name = "COUNT")]

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use pinion_common::connection::{ClusterId, IdentityArguments};
 use pinion_common::keys::Bytes;
+use pinion_common::units;
 use std::time::Duration;
 
 /// Options of `pinion cluster`.
@@ -25,7 +26,7 @@ pub(crate) struct ClusterArguments {
         long,
         global = true,
         env = "PINION_TIMEOUT",
-        value_parser = pinion_common::units::duration,
+        value_parser = units::duration,
         value_name = "TIME"
     )]
     pub(crate) timeout: Option<Duration>,
@@ -323,7 +324,7 @@ pub(crate) enum BalanceChange {
     /// Leaves data and leaders where they are.
     Off {
         /// For how long, up to 7 days: then it goes on by itself.
-        #[arg(long = "for", value_parser = pinion_common::units::duration, value_name = "TIME")]
+        #[arg(long = "for", value_parser = units::duration, value_name = "TIME")]
         time: Option<Duration>,
     },
 }

@@ -3,6 +3,7 @@
 use clap::Args;
 use pinion_common::connection::ConnectArguments;
 use pinion_common::keys::Bytes;
+use pinion_common::units;
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ pub(crate) struct LockArguments {
     pub(crate) ttl: Duration,
     /// How long to wait for other holders; 0 tries once. The default is for ever. A given time also
     /// covers a cluster that has not started.
-    #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+    #[arg(long, value_parser = units::duration, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
     /// The key's value, such as the address of an elected leader. The default is HOST:PID.
     #[arg(long, allow_negative_numbers = true)]

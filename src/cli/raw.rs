@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use pinion_common::connection::ConnectArguments;
 use pinion_common::keys::{Bytes, RangeArguments, family};
+use pinion_common::units;
 use pinion_load::options::file::BatchPutArguments;
 use pinion_types::ColumnFamily;
 use std::time::Duration;
@@ -50,7 +51,7 @@ pub(crate) enum RawCommand {
         #[arg(allow_negative_numbers = true)]
         value: Bytes,
         /// How long the key lives; for ever without it.
-        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+        #[arg(long, value_parser = units::duration, value_name = "TIME")]
         ttl: Option<Duration>,
     },
     /// Removes a key.
@@ -104,7 +105,7 @@ pub(crate) enum RawCommand {
         #[arg(long, conflicts_with = "expect")]
         absent: bool,
         /// How long the new value lives; for ever without it.
-        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+        #[arg(long, value_parser = units::duration, value_name = "TIME")]
         ttl: Option<Duration>,
     },
     /// Prints how many milliseconds a key has still to live; `forever` when it does not expire.

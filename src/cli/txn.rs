@@ -5,6 +5,7 @@ use pinion_client::LeaseId;
 use pinion_common::connection::ConnectArguments;
 use pinion_common::keys::{Bytes, RangeArguments};
 use pinion_common::snapshot::AtArguments;
+use pinion_common::units;
 use pinion_load::options::file::FileArguments;
 use std::time::Duration;
 
@@ -146,7 +147,7 @@ pub(crate) enum TxnCommand {
     /// Prints the locks of transactions under way: key, transaction, primary key, age.
     Locks {
         /// Only locks of transactions that began at least this long ago.
-        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+        #[arg(long, value_parser = units::duration, value_name = "TIME")]
         older: Option<Duration>,
         /// Locks at most.
         #[arg(long, default_value_t = 100, value_name = "N")]
@@ -167,7 +168,7 @@ pub(crate) enum TxnCommand {
     /// The stores do this by themselves when somebody meets such a lock, and after the retention.
     Resolve {
         /// Only transactions that began at least this long ago.
-        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+        #[arg(long, value_parser = units::duration, value_name = "TIME")]
         older: Option<Duration>,
         /// Locks at most.
         #[arg(long, default_value_t = 1000, value_name = "N")]
@@ -180,7 +181,7 @@ pub(crate) enum TxnCommand {
         #[arg(long, value_name = "NAME", requires = "lasts", conflicts_with = "release")]
         hold: Option<String>,
         /// For how long.
-        #[arg(long = "for", id = "lasts", value_parser = pinion_common::units::duration, value_name = "TIME")]
+        #[arg(long = "for", id = "lasts", value_parser = units::duration, value_name = "TIME")]
         lasts: Option<Duration>,
         /// Keeps the state at this timestamp, instead of the present one.
         #[arg(long, value_name = "TIMESTAMP", requires = "hold")]

@@ -7,6 +7,7 @@ use pinion_common::connection::ConnectArguments;
 use pinion_common::keys::{RangeArguments, family};
 use pinion_common::size::Size;
 use pinion_common::snapshot::AtArguments;
+use pinion_common::units;
 use pinion_types::ColumnFamily;
 use std::path::{Path, PathBuf};
 pub use std::time::Duration;
@@ -90,7 +91,7 @@ pub(crate) enum ImportCommand {
         #[command(flatten)]
         family: FamilyArgument,
         /// How long the keys live that have no `ttl_ms` in the file; for ever without it.
-        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+        #[arg(long, value_parser = units::duration, value_name = "TIME")]
         ttl: Option<Duration>,
         #[command(flatten)]
         options: ImportOptions,

@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use pinion_common::size::Size;
+use pinion_common::units;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ pub struct BatchPutArguments {
     #[arg(long, default_value = "8M", value_name = "SIZE", requires = "per_region")]
     pub batch_size: Size,
     /// How long the keys live; for ever without it.
-    #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+    #[arg(long, value_parser = units::duration, value_name = "TIME")]
     pub ttl: Option<Duration>,
     /// The file and its format.
     #[command(flatten)]
