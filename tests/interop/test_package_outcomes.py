@@ -46,11 +46,16 @@ def test_a_read_never_says_that_it_may_be_done():
     assert " may " not in str(from_exception("DISCONNECTED", reason, "lost", Effect.READ))
 
 
+# pycapnp frees the schemas with their parser, even while a server uses them.
+OLD_PARSER = capnp.SchemaParser()
+
+
 def old_store():
     """A bootstrap object that has only the methods of an earlier release."""
-    folder, parser = ROOT / "tests/released/dee9144e/schema", capnp.SchemaParser()
+    folder = ROOT / "tests/released/dee9144e/schema"
     pinion, admin = (
-        parser.load(str(folder / name), imports=IMPORTS) for name in ("pinion.capnp", "admin.capnp")
+        OLD_PARSER.load(str(folder / name), imports=IMPORTS)
+        for name in ("pinion.capnp", "admin.capnp")
     )
 
     class Admin(admin.Admin.Server):
