@@ -1,4 +1,4 @@
-//! What the modes that talk to a running store have in common.
+//! Commands connect to a running cluster with these options and functions.
 
 use crate::failure::warn;
 use crate::printer::Output;

@@ -1,5 +1,5 @@
-//! What the store, the load generator and the command line share: exit statuses, users' text and
-//! files, and the options with which a command connects.
+//! The store, the load generator and the command line share this code: exit statuses, users' text
+//! and files, and the options with which a command connects.
 //!
 //! This crate is a part of the program `pinion`. Its items may change in any release.
 

@@ -1,4 +1,4 @@
-//! Takes a waiter's call to a new keeper before that gives the lock to a later waiter.
+//! Sends a waiter's call to a new keeper, before the keeper gives the lock to a later waiter.
 //!
 //! A new keeper waits 1.5 s for the waiters of the former one. An ordinary call may need 2 s to
 //! give up a store that has lost power: one for the direct connection, and one for a tunnel.
@@ -11,6 +11,10 @@ use pinion_capnp::calls::admin::FindRegion;
 use pinion_runtime::{now, sleep};
 use pinion_txn::lease::line::WAIT_MAX;
 use std::pin::pin;
+use std::time::Duration;
+
+/// A keeper that lives has normally answered by then. The repeated call gets at least as long.
+const OVERDUE_AFTER: Duration = WAIT_MAX.saturating_add(PAUSE);
 
 /// Makes a call. If it is overdue, it is made again as soon as some store leads the system region.
 pub(super) async fn at_keeper<T>(
@@ -23,7 +27,7 @@ pub(super) async fn at_keeper<T>(
     }
     let begun = now();
     let overdue = async {
-        sleep(WAIT_MAX + PAUSE).await;
+        sleep(OVERDUE_AFTER).await;
         while !Box::pin(find_keeper(cluster)).await {
             sleep(PAUSE).await;
         }
@@ -32,7 +36,7 @@ pub(super) async fn at_keeper<T>(
         return answer;
     }
     let left = cluster.options.call_timeout.saturating_sub(begun.elapsed());
-    call(&cluster.with_timeout(left.max(WAIT_MAX + PAUSE))).await
+    call(&cluster.with_timeout(left.max(OVERDUE_AFTER))).await
 }
 
 /// Asks all stores at once, and returns whether one of them leads the system region.
