@@ -29,7 +29,7 @@
 //! - `trouble`: what befalls stores, links and clocks; `disks`: what befalls disks;
 //!   `administrator`: what is asked of the regions meanwhile;
 //! - `clients`: who reads and writes, and remembers what came back; `route`: how a client finds a
-//!   region's leader;
+//!   region's leader; `routes`: one sequence of calls on each of a store's routes;
 //! - `quiet`: idle regions, and the messages that busy ones share;
 //! - `load`: the load of regions, and the splits and moves that follow from it;
 //! - `room`: the room of deleted keys, and room for a snapshot;
@@ -90,6 +90,7 @@ mod retention;
 mod rolling;
 mod room;
 mod route;
+mod routes;
 mod scheduler_refusals;
 mod scheduler_rows;
 mod scrub;
