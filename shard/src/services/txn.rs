@@ -11,6 +11,7 @@
 //! - `grace`: readers that wait before they push a commit again;
 //! - `pessimistic`: locks in the leader's memory, and deadlocks;
 //! - `pieces`: calls with large values;
+//! - `proposal`: the checks and the proposal that `run` and `at_once` share;
 //! - `read`: reads at a timestamp, and of the newest versions;
 //! - `room`: reads whose answers need room in the connection;
 //! - `reader`: a region's tree as the rules see it.
@@ -25,6 +26,7 @@ mod grace;
 mod page_reader;
 mod pessimistic;
 mod pieces;
+mod proposal;
 mod read;
 mod reader;
 mod room;

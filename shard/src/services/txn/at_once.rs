@@ -6,9 +6,10 @@
 
 use super::cleanup::add_locked_keys;
 use super::facts::FREE_BYTES;
+use super::proposal::{Attempt, Decision, Proposer};
 use super::reader::{Batch, MemoryReader};
-use super::run::{KEY_BYTES_EXPECTED, TIME_AGE_MAX, set_in_flight};
-use super::{CALL_BYTES, latest_named, pessimistic, prewrite_bytes};
+use super::run::{KEY_BYTES_EXPECTED, TIME_AGE_MAX};
+use super::{CALL_BYTES, RETRY_AFTER, latest_named, prewrite_bytes};
 use crate::core::Shard;
 use crate::core::admission::Admitted;
 use crate::core::writers::SlowedWrite;
@@ -18,6 +19,7 @@ use pinion_capnp::txn::{CommandResult, Header, InRegion, ResolveLocks, Resolved,
 use pinion_runtime::{Instant, now};
 use pinion_txn::Key;
 use pinion_txn::command::{Command, ResolveLock};
+use pinion_txn::latches::LatchGuard;
 use pinion_types::{Refusal, RegionId};
 use std::rc::Rc;
 
@@ -117,24 +119,43 @@ impl<'a> Starter<'a> {
         let mut facts = command.read(&MemoryReader::new(peer)).now_or_never()?.ok()?;
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
-        let decided = command.decide(&facts, &mut leadership.clock.borrow_mut(), batch).ok()?;
-        let may_propose = !batch.0.is_empty()
-            && peer.takes_part(batch.0.as_bytes())
-            && pessimistic::obstacle(&leadership, command, None).is_none()
-            && (!command.adds_data() || shard.check_room_for_locks(batch, command, &facts).is_ok());
-        if !may_propose {
+        let attempt = Attempt { shard, peer, leadership: &leadership, command, facts: &facts };
+        let proposer = SharedProposer { shard, batch, endings: self.endings, bytes };
+        let Decision::Proposed(answer, admitted) = attempt.propose(latches, None, proposer) else {
             return None;
-        }
-        let admitted = shard.admit(CALL_BYTES + bytes).ok()?;
+        };
         command.keys().for_each(|key| peer.count_write(key.stored()));
-        latches.set_value_records(batch.has_value_records());
-        let may_wait =
-            set_in_flight(peer, &leadership, &latches, command, &facts, decided.visible_from);
-        peer.propose_part(batch.0.as_bytes(), self.endings.sender(), Some(latches));
-        match may_wait {
-            true => shard.defer(peer),
-            false => shard.enqueue_proposal(peer),
+        Some((answer, admitted))
+    }
+}
+
+/// Proposes a small command of a shared call. It uses the call's batch and its list of outcomes.
+struct SharedProposer<'a, 'b> {
+    shard: &'a Shard,
+    batch: &'b mut Batch<'a>,
+    endings: &'a Endings,
+    /// The size of the command's keys and values.
+    bytes: usize,
+}
+
+impl<'a> Proposer<'a> for SharedProposer<'a, '_> {
+    type Permit = Admitted;
+    type Receipt = Admitted;
+
+    fn batch(&mut self) -> &mut Batch<'a> {
+        self.batch
+    }
+
+    fn admit(&self, peer: &Peer) -> Result<Admitted, Refusal> {
+        if !peer.takes_part(self.batch.0.as_bytes()) {
+            // No client sees this refusal: the command runs again as an ordinary one.
+            return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
         }
-        Some((decided.answer, admitted))
+        self.shard.admit(CALL_BYTES + self.bytes)
+    }
+
+    fn submit(self, peer: &Peer, latches: LatchGuard, admitted: Admitted) -> Admitted {
+        peer.propose_part(self.batch.0.as_bytes(), self.endings.sender(), Some(latches));
+        admitted
     }
 }

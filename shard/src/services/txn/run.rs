@@ -11,12 +11,12 @@
 //!   range, and come before it in the log. If Raft refuses one of them, the successor is refused
 //!   too. The same holds for a command that rests on a cleanup in flight.
 
+use super::proposal::{Attempt, Decision, Proposer, Reason};
 use super::reader::Batch;
 use super::{RETRY_AFTER, pessimistic};
 use crate::core::Shard;
 use crate::core::waits::Stage;
 use crate::core::writers::SlowedWrite;
-use crate::error::ShardError;
 use crate::replica::{Ending, Leadership, Peer, Proposal};
 use crate::services::checks;
 use pinion_capnp::server::TakenRoom;
@@ -24,11 +24,11 @@ use pinion_capnp::txn::Header;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
+use pinion_txn::Key;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
 use pinion_txn::lock_queue::Turn;
-use pinion_txn::{Key, LockTable};
-use pinion_types::{LockInfo, Outcome, Refusal, Timestamp, TxnRefusal};
+use pinion_types::{LockInfo, Outcome, Refusal, TxnRefusal};
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::pin::pin;
@@ -42,9 +42,6 @@ pub(super) const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 const QUESTIONS_MAX: usize = 3;
 /// Bytes that a batch has room for at first, for each key: two versions with small values.
 pub(super) const KEY_BYTES_EXPECTED: usize = 384;
-/// Keys of a cleanup that may be deferred. A large transaction is cleaned up in many calls, one
-/// after the other, and each would wait.
-const DEFERRED_KEYS_MAX: usize = 32;
 
 /// A call that is done, or only waits for its entry.
 pub(super) enum Started<A> {
@@ -81,6 +78,28 @@ enum Tried<A> {
     Changed,
     /// Another transaction's lock is in the way.
     Blocked(LockInfo),
+}
+
+/// Proposes a command of any size. Its outcome arrives on a channel of its own.
+struct OrdinaryProposer<'a>(Batch<'a>);
+
+impl<'a> Proposer<'a> for OrdinaryProposer<'a> {
+    type Permit = ();
+    type Receipt = oneshot::Receiver<Ending>;
+
+    fn batch(&mut self) -> &mut Batch<'a> {
+        &mut self.0
+    }
+
+    /// An ordinary call was admitted when it arrived.
+    fn admit(&self, _: &Peer) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn submit(self, peer: &Peer, latches: LatchGuard, (): ()) -> Self::Receipt {
+        let Self(batch) = self;
+        peer.propose_latched(Proposal::Write(batch.0.into_bytes()), Some(latches))
+    }
 }
 
 impl Shard {
@@ -157,7 +176,7 @@ impl Shard {
         &self,
         peer: &Rc<Peer>,
         leadership: &Rc<Leadership>,
-        latches: LatchGuard,
+        mut latches: LatchGuard,
         command: &C,
         facts: &[Facts<V>],
         turn: Option<Turn>,
@@ -167,33 +186,23 @@ impl Shard {
             if !peer.is_led_by(leadership) || latches.is_outdated() {
                 return Ok(Tried::Changed);
             }
-            let mut batch = Batch::new(self, facts.len() * KEY_BYTES_EXPECTED);
-            let decided = command.decide(facts, &mut leadership.clock.borrow_mut(), &mut batch);
-            let refused = match decided {
-                Ok(decided) if !batch.0.is_empty() => {
-                    self.check_failure()?;
-                    if let Some(lock) = pessimistic::obstacle(leadership, command, turn.as_ref()) {
-                        return Ok(Tried::Queued(lock));
-                    }
-                    if command.adds_data() {
-                        self.check_room_for_locks(&batch, command, facts)?;
-                    }
-                    latches.set_value_records(batch.has_value_records());
-                    let from = decided.visible_from;
-                    let may_wait = set_in_flight(peer, leadership, &latches, command, facts, from);
-                    let proposal = Proposal::Write(batch.0.into_bytes());
-                    let ending = peer.propose_latched(proposal, Some(latches));
-                    match may_wait {
-                        true => self.defer(peer),
-                        false => self.enqueue_proposal(peer),
-                    }
-                    return Ok(Tried::Proposed(decided.answer, ending));
+            let attempt = Attempt { shard: self, peer, leadership, command, facts };
+            let proposer = OrdinaryProposer(Batch::new(self, facts.len() * KEY_BYTES_EXPECTED));
+            let reason = match attempt.propose(latches, turn.as_ref(), proposer) {
+                Decision::Proposed(answer, ending) => return Ok(Tried::Proposed(answer, ending)),
+                Decision::NotProposed(reason, returned) => {
+                    latches = returned;
+                    reason
                 }
+            };
+            let refused = match reason {
                 // The answer rests on what is here, like that of a read.
-                Ok(decided) => Ok(decided.answer),
-                Err(Undecided::Refused(refusal)) => Err(refusal),
-                Err(Undecided::Blocked(lock)) => return Ok(Tried::Blocked(lock)),
-                Err(Undecided::NeedsTimestamp) if questions == QUESTIONS_MAX => {
+                Reason::NoWrites(answer) => Ok(answer),
+                Reason::Queued(lock) => return Ok(Tried::Queued(lock)),
+                Reason::CoreRefuses(refusal) => return Err(refusal),
+                Reason::Undecided(Undecided::Refused(refusal)) => Err(refusal),
+                Reason::Undecided(Undecided::Blocked(lock)) => return Ok(Tried::Blocked(lock)),
+                Reason::Undecided(Undecided::NeedsTimestamp) if questions == QUESTIONS_MAX => {
                     let issued_ts = leadership.clock.borrow().issued_ts();
                     return Err(match command.latest_ts() > issued_ts.next() {
                         // The caller has named a timestamp of the next second.
@@ -202,7 +211,7 @@ impl Shard {
                         false => Refusal::ServerBusy { retry_after: RETRY_AFTER }.into(),
                     });
                 }
-                Err(Undecided::NeedsTimestamp) => {
+                Reason::Undecided(Undecided::NeedsTimestamp) => {
                     leadership.hear(self.timestamp().await?);
                     questions += 1;
                     continue;
@@ -254,68 +263,6 @@ impl Shard {
         }
         Ok(())
     }
-
-    /// Refuses to lock more if the disk is nearly full, or if the core's locks take too much
-    /// memory: every replica keeps them. Who is refused for that finds out what becomes of the
-    /// oldest transaction, and so ends one whose client is gone. A transaction that takes more than
-    /// its share is refused for good.
-    pub(super) fn check_room_for_locks(
-        &self,
-        batch: &Batch<'_>,
-        command: &impl Command,
-        facts: &[Facts<impl Deref<Target = [u8]>>],
-    ) -> Result<(), TxnRefusal> {
-        if command.only_deletes() {
-            // The commit writes the deleted values again, unless they have records of their own.
-            let bytes = facts.iter().map(Facts::value_bytes).sum();
-            let checked = self.0.engine.check_writes_from_reserve(bytes);
-            checked.map_err(|error| ShardError::from(error).refusal())?;
-        } else {
-            self.check_writes()?;
-        }
-        let (taken, room) = (self.0.regions.locks_bytes(), self.0.limits.locks_bytes_max);
-        let share = pessimistic::share_of(room);
-        if !batch.has_locks() || taken <= share {
-            return Ok(());
-        }
-        let start_ts = command.writer().map_or(Timestamp::ZERO, |writer| writer.start_ts);
-        let own_in = |peer: Rc<Peer>| peer.with_locks(|locks| locks.byte_len_of(start_ts));
-        let own = self.peers().into_iter().map(own_in).sum();
-        if own > share {
-            return Err(pessimistic::too_many_locks(share, own));
-        }
-        if taken <= room {
-            return Ok(());
-        }
-        let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();
-        let oldest = self.peers().into_iter().filter_map(|peer| peer.with_locks(oldest_of));
-        let oldest = oldest.min_by_key(|lock| lock.start_ts);
-        oldest.map_or(Ok(()), |lock| Err(TxnRefusal::Locked(lock)))
-    }
-}
-
-/// Tells other calls of a command whose writes are proposed in this step. Returns whether the
-/// proposal may be deferred.
-pub(super) fn set_in_flight(
-    peer: &Peer,
-    leadership: &Leadership,
-    latches: &LatchGuard,
-    command: &impl Command,
-    facts: &[Facts<impl Deref<Target = [u8]>>],
-    visible_from: Timestamp,
-) -> bool {
-    pessimistic::pass_on(leadership, command);
-    latches.set_computed(command.computed_values(facts));
-    let ended = command.ended(facts);
-    latches.set_in_flight_with(visible_from, ended);
-    if ended.is_some() {
-        // A waiter that cannot go on with the outcome alone ends the deferral itself.
-        command.keys().for_each(|key| peer.tell_waiting(key.stored()));
-    }
-    command.is_cleanup()
-        && facts.len() <= DEFERRED_KEYS_MAX
-        && !latches.is_wanted()
-        && (ended.is_some() || !peer.has_lock_waiters())
 }
 
 /// Until when a call waits for other transactions' locks.

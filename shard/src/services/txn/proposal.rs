@@ -1,0 +1,173 @@
+//! Decides a command, checks that its writes are allowed, and proposes them.
+//!
+//! Every command passes through [`Attempt::propose`], from [`run`](super::run) or from
+//! [`at_once`](super::at_once). The function never waits, so the region's term and range cannot
+//! change between the checks and the proposal.
+//!
+//! Hot path. What must not happen here: an allocation beside those of the [`Proposer`].
+
+use super::pessimistic;
+use super::reader::Batch;
+use crate::core::Shard;
+use crate::error::ShardError;
+use crate::replica::{Leadership, Peer};
+use pinion_txn::LockTable;
+use pinion_txn::command::{Command, Facts, Undecided};
+use pinion_txn::latches::LatchGuard;
+use pinion_txn::lock_queue::Turn;
+use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
+use std::ops::Deref;
+use std::rc::Rc;
+
+/// Keys of a cleanup that may be deferred. A large transaction is cleaned up in many calls, one
+/// after the other, and each would wait.
+const DEFERRED_KEYS_MAX: usize = 32;
+
+/// A command whose keys are latched and read. `leadership` must be the peer's present one.
+pub(super) struct Attempt<'a, C, V> {
+    pub(super) shard: &'a Shard,
+    pub(super) peer: &'a Rc<Peer>,
+    pub(super) leadership: &'a Leadership,
+    pub(super) command: &'a C,
+    pub(super) facts: &'a [Facts<V>],
+}
+
+/// The steps in which an ordinary command differs from a command of a shared call.
+pub(super) trait Proposer<'a> {
+    /// The proof that the command is admitted.
+    type Permit;
+    /// What the caller keeps while it waits for the entry.
+    type Receipt;
+
+    /// The batch for the command's writes. It is empty at first.
+    fn batch(&mut self) -> &mut Batch<'a>;
+
+    /// Admits the command. This is the last check, so an admitted command is always proposed.
+    fn admit(&self, peer: &Peer) -> Result<Self::Permit, Refusal>;
+
+    /// Gives the batch to the peer, which holds the latches until the entry is applied or refused.
+    fn submit(self, peer: &Peer, latches: LatchGuard, permit: Self::Permit) -> Self::Receipt;
+}
+
+/// The result of an attempt.
+pub(super) enum Decision<A, R> {
+    /// The command has this answer if its entry is applied.
+    Proposed(A, R),
+    /// Nothing was written, and the caller gets its latches back.
+    NotProposed(Reason<A>, LatchGuard),
+}
+
+/// Why a command was not proposed.
+pub(super) enum Reason<A> {
+    /// The command writes nothing, and has this answer.
+    NoWrites(A),
+    /// The rules of transactions refuse the command, or need something first.
+    Undecided(Undecided),
+    /// A pessimistic lock is in the way.
+    Queued(LockInfo),
+    /// The core has failed, or lacks disk space or memory.
+    CoreRefuses(TxnRefusal),
+}
+
+impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
+    /// Decides the command, and proposes its writes if all checks pass. `turn` is the command's
+    /// turn in the queue of a pessimistic lock, if it has waited for one.
+    #[inline]
+    pub(super) fn propose<'b, P: Proposer<'b>>(
+        self,
+        latches: LatchGuard,
+        turn: Option<&Turn>,
+        mut proposer: P,
+    ) -> Decision<C::Answer, P::Receipt> {
+        let Self { shard, peer, leadership, command, facts } = self;
+        let batch = proposer.batch();
+        let decided = match command.decide(facts, &mut leadership.clock.borrow_mut(), batch) {
+            Ok(decided) => decided,
+            Err(undecided) => return Decision::NotProposed(Reason::Undecided(undecided), latches),
+        };
+        if batch.0.is_empty() {
+            return Decision::NotProposed(Reason::NoWrites(decided.answer), latches);
+        }
+        if let Err(refusal) = shard.check_failure() {
+            return Decision::NotProposed(Reason::CoreRefuses(refusal.into()), latches);
+        }
+        if let Some(lock) = pessimistic::obstacle(leadership, command, turn) {
+            return Decision::NotProposed(Reason::Queued(lock), latches);
+        }
+        if command.adds_data()
+            && let Err(refusal) = self.check_disk().and_then(|()| self.check_lock_memory(batch))
+        {
+            return Decision::NotProposed(Reason::CoreRefuses(refusal), latches);
+        }
+        let has_value_records = batch.has_value_records();
+        let permit = match proposer.admit(peer) {
+            Ok(permit) => permit,
+            Err(refusal) => {
+                return Decision::NotProposed(Reason::CoreRefuses(refusal.into()), latches);
+            }
+        };
+        latches.set_value_records(has_value_records);
+        let may_defer = self.set_in_flight(&latches, decided.visible_from);
+        let receipt = proposer.submit(peer, latches, permit);
+        if may_defer {
+            shard.defer(peer);
+        } else {
+            shard.enqueue_proposal(peer);
+        }
+        Decision::Proposed(decided.answer, receipt)
+    }
+
+    /// Refuses the command if the disk is nearly full. Deletions may use the disk's reserve.
+    fn check_disk(&self) -> Result<(), TxnRefusal> {
+        if !self.command.only_deletes() {
+            return Ok(self.shard.check_writes()?);
+        }
+        // The commit writes the deleted values again, unless they have records of their own.
+        let bytes = self.facts.iter().map(Facts::value_bytes).sum();
+        let checked = self.shard.0.engine.check_writes_from_reserve(bytes);
+        Ok(checked.map_err(|error| ShardError::from(error).refusal())?)
+    }
+
+    /// Refuses new locks if the core's locks take too much memory. Every replica keeps them.
+    fn check_lock_memory(&self, batch: &Batch<'_>) -> Result<(), TxnRefusal> {
+        let used_bytes = self.shard.0.regions.locks_bytes();
+        let bytes_max = self.shard.0.limits.locks_bytes_max;
+        let share_bytes = pessimistic::share_of(bytes_max);
+        if !batch.has_locks() || used_bytes <= share_bytes {
+            return Ok(());
+        }
+        let start_ts = self.command.writer().map_or(Timestamp::ZERO, |writer| writer.start_ts);
+        let own_in = |peer: Rc<Peer>| peer.with_locks(|locks| locks.byte_len_of(start_ts));
+        let own_bytes = self.shard.peers().into_iter().map(own_in).sum();
+        // A retry would not help a transaction that exceeds its share.
+        if own_bytes > share_bytes {
+            return Err(pessimistic::too_many_locks(share_bytes, own_bytes));
+        }
+        if used_bytes <= bytes_max {
+            return Ok(());
+        }
+        // Return the oldest lock, so that the client resolves it if its owner has died.
+        let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();
+        let oldest = self.shard.peers().into_iter().filter_map(|peer| peer.with_locks(oldest_of));
+        let oldest = oldest.min_by_key(|lock| lock.start_ts);
+        oldest.map_or(Ok(()), |lock| Err(TxnRefusal::Locked(lock)))
+    }
+
+    /// Shows the command's writes to other calls while they are in flight. Returns whether the
+    /// proposal may be deferred.
+    fn set_in_flight(&self, latches: &LatchGuard, visible_from: Timestamp) -> bool {
+        let Self { peer, leadership, command, facts, .. } = *self;
+        pessimistic::pass_on(leadership, command);
+        latches.set_computed(command.computed_values(facts));
+        let ended = command.ended(facts);
+        latches.set_in_flight_with(visible_from, ended);
+        if ended.is_some() {
+            // A waiter that needs more than the outcome ends the deferral itself.
+            command.keys().for_each(|key| peer.tell_waiting(key.stored()));
+        }
+        command.is_cleanup()
+            && facts.len() <= DEFERRED_KEYS_MAX
+            && !latches.is_wanted()
+            && (ended.is_some() || !peer.has_lock_waiters())
+    }
+}
