@@ -35,8 +35,8 @@ use std::time::Duration;
 const PROBE_SIZES: [u8; 2] = [8, 56];
 /// How often each of them is sent. The cheapest counts, because stores also work in the background.
 const PROBE_REPEATS: usize = 5;
-/// A further call allocates less than this in a list, and more on the slow path.
-const LISTED_ALLOCATIONS_MAX: u64 = 2;
+/// A further call allocates once or twice in a list, and at least ten times on the slow path.
+const LISTED_ALLOCATIONS_MAX: u64 = 4;
 
 #[test]
 fn local_lists_give_the_answers_of_the_model() {
@@ -145,9 +145,14 @@ impl Player<'_> {
                 let group: Group = (0..size).map(call).collect();
                 for _ in 0..PROBE_REPEATS {
                     let before = pinion_sim::allocations();
+                    let skipped_before = self.caller.skipped();
                     play_groups(&mut self.caller, std::slice::from_ref(&group)).await;
-                    *cheapest = (pinion_sim::allocations() - before).min(*cheapest);
+                    // A skipped operation was sent again, perhaps in another list.
+                    if self.caller.skipped() == skipped_before {
+                        *cheapest = (pinion_sim::allocations() - before).min(*cheapest);
+                    }
                 }
+                assert!(*cheapest < u64::MAX, "`Raw.each` always skips {action:?}");
             }
             let calls = u64::from(PROBE_SIZES[1] - PROBE_SIZES[0]);
             let allocations = cheapest[1].saturating_sub(cheapest[0]);

@@ -14,6 +14,7 @@ use pinion_client::{Operations, Refusal, Zone};
 use pinion_runtime::{now, sleep};
 use pinion_shard::testing;
 use pinion_types::Region;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -110,12 +111,24 @@ pub(super) struct Caller<'a> {
     leaders: Vec<Leader>,
     connections: BTreeMap<Core, Connection>,
     expects_lost_writes: bool,
+    skipped: Cell<usize>,
 }
 
 impl<'a> Caller<'a> {
     pub(super) fn new(cluster: &'a Cluster<'a>, route: Route) -> Self {
-        let connections = BTreeMap::new();
-        Self { cluster, route, leaders: Vec::new(), connections, expects_lost_writes: false }
+        Self {
+            cluster,
+            route,
+            leaders: Vec::new(),
+            connections: BTreeMap::new(),
+            expects_lost_writes: false,
+            skipped: Cell::new(0),
+        }
+    }
+
+    /// The operations that `Raw.each` has skipped so far.
+    pub(super) fn skipped(&self) -> usize {
+        self.skipped.get()
     }
 
     pub(super) async fn find_leaders(&mut self) {
@@ -230,7 +243,7 @@ impl<'a> Caller<'a> {
             Form::Each | Form::EachBatch => {
                 let mut each = Each::batch(operations.clone(), PATIENCE);
                 each.is_batch = self.route.form == Form::EachBatch;
-                send_each(connection, &each).await
+                send_each(connection, &each, &self.skipped).await
             }
             Form::Batch => join_all(calls.iter().map(|call| send_batch(connection, call))).await,
         }
@@ -256,7 +269,7 @@ async fn send_plain(connection: &Connection, request: RawRequest) -> Outcome {
 }
 
 /// Redeems the tickets, and sends the skipped operations as calls of their own.
-async fn send_each(connection: &Connection, each: &Each) -> Vec<Outcome> {
+async fn send_each(connection: &Connection, each: &Each, skipped: &Cell<usize>) -> Vec<Outcome> {
     let answer = match connection.each(each).await {
         Ok(answer) => answer,
         Err(error) => return vec![Err(error); each.operations.len()],
@@ -273,7 +286,10 @@ async fn send_each(connection: &Connection, each: &Each) -> Vec<Outcome> {
     let finish = async |index: usize| match answer.progress[index] {
         Progress::Finished => outcome_of(answer.results.at(index)),
         Progress::Pending(ticket) => redeemed[&ticket].clone(),
-        Progress::Skipped => send_plain(connection, each.operations.request(index)).await,
+        Progress::Skipped => {
+            skipped.update(|count| count + 1);
+            send_plain(connection, each.operations.request(index)).await
+        }
     };
     join_all((0..each.operations.len()).map(finish)).await
 }
