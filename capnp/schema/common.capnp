@@ -110,7 +110,7 @@ enum ReadFrom {
 }
 
 struct Error {
-  # Why a call was not done. What a client must act on is in the union; `message` is for people.
+  # Why a call was not done. A client acts on the union and on `code`; `message` is for people.
 
   message @0 :Text;
 
@@ -198,4 +198,14 @@ struct Error {
       actualClusterId @25 :UInt64;
     }
   }
+
+  code @27 :Text;
+  # Which case of its kind the error is. It is null if the case has no code, and from stores of
+  # 0.3.0 and earlier. Later releases add codes: treat one that you do not know like none.
+  #
+  # - "keyTooLarge", "valueTooLarge" (`tooLarge`): one key or value has `got` bytes.
+  # - "presentValuesTooLarge" (`tooLarge`): the values that a write's keys have now are too large
+  #   together. Change fewer keys at once.
+  # - "leasesNotReady" (`invalidArgument`): the first lease needs all stores, and one is too old or
+  #   does not answer. A later try may succeed.
 }

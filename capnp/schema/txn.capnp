@@ -272,6 +272,9 @@ struct Error {
 
   message @17 :Text;
   # For people. Only `Txn` and `Transaction` set it.
+
+  code @26 :Text;
+  # As in `Common.Error`. With the kind `store`, it repeats the code of that error.
 }
 
 struct GetRequest {

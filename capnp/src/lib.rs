@@ -64,4 +64,4 @@ pub use limits::{
     ENTRY_BYTES_MAX, Limits, RequestLimits, SMALL_TXN_VALUE_BYTES_MAX, TXN_VALUE_BYTES_MAX,
 };
 pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
-pub use pinion_types::{PeerChange, PeerChangeKind, Refusal, StoreRecord};
+pub use pinion_types::{ErrorCode, PeerChange, PeerChangeKind, Refusal, StoreRecord};

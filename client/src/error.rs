@@ -1,7 +1,8 @@
 //! Why a call was not done, or may not have been.
 
+use pinion_capnp::connection::exception_codes::STOPPED_DURING_CALL;
 use pinion_capnp::txn::Failure;
-use pinion_capnp::{ClientError, OperationResult, Refusal, Results};
+use pinion_capnp::{ClientError, ErrorCode, OperationResult, Refusal, Results};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
 use pinion_txn::lease::LeaseError;
@@ -11,7 +12,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A call's failure. Unless it [is undetermined](Error::is_undetermined), nothing was done, except
-/// where a batch or a range over several regions was done in part.
+/// where a batch or a range over several regions was done in part. To decide what to do, match on
+/// its [kind](Error::kind).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -206,11 +208,15 @@ impl Error {
 /// Why a try has failed, for a call that is known not to be done: it only reads, or it was rolled
 /// back. The store did not know that when it chose its words.
 fn without_doubt(last: &ClientError) -> String {
-    let mut text = last.to_string();
-    for doubt in [" while the write was under way", "; it may have been executed"] {
-        text.truncate(text.find(doubt).unwrap_or(text.len()));
+    match last {
+        ClientError::Refused(Refusal::Undetermined) => {
+            "the peer lost its region or stopped".to_owned()
+        }
+        _ if last.code() == Some(ErrorCode::StoppedDuringCall) => {
+            ClientError::Closed(STOPPED_DURING_CALL.to_owned()).to_string()
+        }
+        _ => last.to_string(),
     }
-    text
 }
 
 fn listed(addresses: &[SocketAddr]) -> String {

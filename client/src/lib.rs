@@ -34,6 +34,7 @@ mod attempt;
 mod cache;
 mod cluster;
 mod error;
+mod error_kind;
 mod gathering;
 mod handle;
 mod health;
@@ -54,6 +55,7 @@ mod within;
 
 pub use cluster::Cluster;
 pub use error::Error;
+pub use error_kind::ErrorKind;
 pub use handle::{
     Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,
     ScanIter, ScanStream, SendSnapshot, SendTransaction, SendWatcher,
@@ -98,7 +100,9 @@ pub use pinion_txn::lease::{
     check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
 };
 pub use pinion_types::key::Zone;
-pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
+pub use pinion_types::{
+    ColumnFamily, ErrorCode, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal,
+};
 pub use raw::RawCursor;
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
 #[doc(hidden)]

@@ -1,7 +1,10 @@
 //! The manual's tables say whether a write is done after an error. These tests hold them to the
 //! code, and tests/interop/test_package_outcomes.py holds the Python package to them.
 
-use pinion_client::{ClientError, Error, Refusal, RegionId, Results, StoreId};
+use pinion_client::{
+    ClientError, Deadlock, Error, ErrorKind, Refusal, RegionId, Results, StoreId, Timestamp,
+    TxnRefusal,
+};
 use std::time::Duration;
 
 const MANUAL: &str = include_str!("../../docs/clients/your-own.md");
@@ -80,4 +83,43 @@ fn an_unknown_outcome_in_a_batch_hides_behind_no_refusal() {
         let error = Error::check_writes(&results).unwrap_err();
         assert_eq!(error.is_undetermined(), refusal.may_be_done(), "{refusal}");
     }
+}
+
+#[test]
+fn the_kind_of_an_error_agrees_with_what_a_caller_may_do() {
+    let key = Vec::new;
+    let ts = Timestamp(1);
+    let of_transactions = [
+        TxnRefusal::Conflict { key: key(), start_ts: ts, commit_ts: ts },
+        TxnRefusal::Committed(ts),
+        TxnRefusal::RolledBack,
+        TxnRefusal::LockNotFound(key()),
+        TxnRefusal::ConditionFailed(key()),
+        TxnRefusal::RefreshFailed(key()),
+        TxnRefusal::TooOld(ts),
+        TxnRefusal::FromFuture(ts),
+    ];
+    let of_writes = refusals().map(|refusal| {
+        let mut results = Results::done(1);
+        results.set_error(0, refusal);
+        Error::check_writes(&results).unwrap_err()
+    });
+    let others = [
+        Error::Deadlock(Deadlock { key: key(), cycle: Vec::new() }),
+        Error::TxnUndetermined { start_ts: ts, primary: key() },
+        Error::Panicked(String::new()),
+        Error::TimedOut { after: Duration::ZERO, last: Refusal::Undetermined.into() },
+    ];
+    for error in of_transactions.map(Error::Txn).into_iter().chain(of_writes).chain(others) {
+        let kind = error.kind();
+        assert_eq!(kind == ErrorKind::Undetermined, error.is_undetermined(), "{error}");
+        let is_retryable = matches!(kind, ErrorKind::Conflict | ErrorKind::TooOld);
+        assert_eq!(is_retryable, error.is_retryable(), "{error}");
+    }
+}
+
+/// Released clients cut the message at these words.
+#[test]
+fn the_message_of_an_unknown_outcome_keeps_its_words() {
+    assert!(Refusal::Undetermined.to_string().contains(" while the write was under way"));
 }

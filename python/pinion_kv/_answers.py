@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import enum
-import re
 from typing import Any
 
+from . import _codes as codes
 from . import _errors as errors
 
 # A struct of the schemas as plain Python data.
@@ -24,14 +24,16 @@ class Effect(enum.Enum):
     COMMIT = enum.auto()
 
 
-_STOPPING = "the store is stopping; unanswered calls were not executed"
-# The library puts this before the reason of an exception or an `Abort` of the store.
-_REMOTE = "remote exception: "
-_DENIED = f"{_REMOTE}permission denied: "
-# A store adds these words without knowing whether the call writes.
-_DOUBT = re.compile(
-    "( while the write was under way|; a write may still be done|; it may have been executed).*"
-)
+# A store words these errors without knowing whether the call writes, and says that it may be done.
+# The package adds that itself where it is true.
+_WITHOUT_DOUBT = {
+    "undetermined": "the peer lost its region or stopped",
+    "stoppedDuringCall": "the store stopped during this call",
+}
+# Older stores end the message of `timedOut` with these words.
+_OLD_DOUBT = "; a write may still be done"
+# The fields of an `Error` beside its union.
+_FIELDS = ("message", "retryable", "code")
 
 _CLASSES: dict[str, type[errors.PinionError]] = {
     "batchSpansRegions": errors.BatchSpansRegionsError,
@@ -66,16 +68,20 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     """Converts an `Error` of common.capnp or txn.capnp."""
     cause = error.get("store", error)
     # An error that is newer than our schemas has no member.
-    kind = next((name for name in cause if name not in ("message", "retryable")), "unknown")
+    kind = next((name for name in cause if name not in _FIELDS), "unknown")
     detail = cause.get(kind)
     message = error.get("message") or cause.get("message") or f"{kind}: {detail}"
     if kind == "tooLarge" and str(detail["limit"]) not in message:
         message += f": {detail['got']} is over the limit of {detail['limit']}"
-    exception = _CLASSES.get(kind, errors.StoreError)(_DOUBT.sub("", message))
+    message = _WITHOUT_DOUBT.get(kind, message).removesuffix(_OLD_DOUBT)
+    exception = _CLASSES.get(kind, errors.StoreError)(message)
     exception.retryable |= error.get("retryable", False)
     if _may_be_done(kind, effect):
         exception = unanswered(exception, effect)
     exception.kind = kind
+    # The `tooLarge` of txn.capnp has its text in `what`.
+    text = cause[kind].get("what") if kind == "tooLarge" else None
+    exception.code = cause.get("code") or codes.of_text(kind, text or cause.get("message", ""))
     if isinstance(exception, errors.LeaseError):
         exception.lease = detail
     key = detail.get("key") if isinstance(detail, dict) else detail
@@ -85,16 +91,24 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
 
 def from_exception(kind: str, reason: str, message: str, effect: Effect) -> errors.PinionError:
     """Converts an exception of Cap'n Proto, whose type is `kind` and whose text is `reason`."""
-    if reason.startswith(_DENIED):
-        return errors.PermissionDeniedError(reason.removeprefix(_REMOTE))
-    if kind == "DISCONNECTED" and reason.endswith(_STOPPING):
-        return errors.UnavailableError(f"{message}: {_STOPPING}")
-    if kind == "DISCONNECTED" and reason.startswith(_REMOTE):
-        message += f": {reason.removeprefix(_REMOTE)}"
-    message = _DOUBT.sub("", message) if effect is Effect.READ else message
+    code = codes.of_exception(kind, reason)
+    if code in _WITHOUT_DOUBT and effect is Effect.READ:
+        reason = codes.REMOTE + _WITHOUT_DOUBT[code]
+    exception = _classify(kind, reason, message, effect)
+    exception.code = code
+    return exception
+
+
+def _classify(kind: str, reason: str, message: str, effect: Effect) -> errors.PinionError:
+    if codes.is_denied(reason):
+        return errors.PermissionDeniedError(reason.removeprefix(codes.REMOTE))
+    if codes.is_stopping(kind, reason):
+        return errors.UnavailableError(f"{message}: {codes.STOPPING}")
+    if kind == "DISCONNECTED" and reason.startswith(codes.REMOTE):
+        message += f": {reason.removeprefix(codes.REMOTE)}"
     if kind == "UNIMPLEMENTED":
         return errors.StoreError(f"the store is too old for this call: {message}")
-    if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(_REMOTE)):
+    if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(codes.REMOTE)):
         return errors.UnavailableError(message)
     cause = errors.StoreError if kind == "FAILED" else errors.UnavailableError
     return unanswered(cause(message), effect)

@@ -17,6 +17,7 @@ from typing import Any
 import capnp
 
 from ._answers import Effect, Struct, from_error, from_exception, unanswered
+from ._codes import of_exception
 from ._credentials import Credentials
 from ._deadline import Deadline
 from ._errors import (
@@ -50,8 +51,6 @@ _SILENT_TICKS_MAX = 4
 _SILENT_TICKS_BEFORE_PROBE = 2
 # A store that answers so is stopping, or may be cut off from the others.
 _RETIRING_KINDS = ("shuttingDown", "notLeader", "timedOut", "undetermined")
-# How the reason of an `overloaded` ends if the connection will take no new call.
-_RIGHTS_CHANGED = "connect again"
 
 
 @functools.cache
@@ -232,7 +231,7 @@ class Connection:
             self._silent_ticks = 0
             if error.type == "DISCONNECTED":
                 self.close("the connection was lost")
-            if error.type == "OVERLOADED" and error.description.endswith(_RIGHTS_CHANGED):
+            if of_exception(error.type, error.description) == "rightsChanged":
                 self._is_retired = True
             name = await self._name_and_version() if error.type == "UNIMPLEMENTED" else self._name
             message = f"{name}: {self._end_reason or error.description}"

@@ -14,6 +14,9 @@ class PinionError(Exception):
     kind: str | None = None
     """The error's name in the schemas, such as "diskFull", if a store has sent it."""
 
+    code: str | None = None
+    """Which case of its kind the error is, such as "keyTooLarge". Most errors have no code."""
+
     key: bytes | None = None
     """The key of a conflict or of a failed condition."""
 

@@ -27,8 +27,6 @@ if TYPE_CHECKING:
 _POLL_SECONDS = 1.0
 _GRANT_SECONDS_MIN = 0.5
 _TRANSIENT = (*KEEPS_LEASE, LeaseEndedError, UndeterminedError)
-# The refusal while not all stores of a new cluster have started.
-_STARTING = "the first lease needs all stores"
 
 
 class _Obstacle(enum.Enum):
@@ -73,7 +71,9 @@ class Waiter:
         return self._end - time.monotonic()
 
     def _outlasts(self, error: BaseException) -> bool:
-        is_transient = isinstance(error, _TRANSIENT) or _STARTING in str(error)
+        # Not all stores of a new cluster have started yet.
+        is_starting = isinstance(error, PinionError) and error.code == "leasesNotReady"
+        is_transient = isinstance(error, _TRANSIENT) or is_starting
         return is_transient and self._seconds_left() > 0
 
     async def _grant(self, *, retries: bool) -> AsyncLease:

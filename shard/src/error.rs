@@ -4,6 +4,7 @@ use crate::records::command::MalformedEntry;
 use crate::records::meta::MalformedMeta;
 use crate::records::structures::MalformedStructure;
 use pinion_txn::DamagedRecord;
+use pinion_types::error_code::words;
 use pinion_types::{LogIndex, Refusal, RegionId};
 use thiserror::Error;
 
@@ -110,7 +111,7 @@ pub enum ShardError {
         cluster: u64,
     },
     /// The values that a command would replace take too much memory.
-    #[error("the bytes of the present values of a call's keys")]
+    #[error("{}", words::PRESENT_VALUES)]
     FactsTooLarge {
         /// Bytes that a command may read.
         limit: u64,

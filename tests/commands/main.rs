@@ -19,6 +19,7 @@ mod damage;
 mod damaged_log;
 mod demo;
 mod embedded;
+mod error_codes;
 mod events;
 mod export;
 mod fixtures;

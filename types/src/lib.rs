@@ -6,6 +6,7 @@
 
 #[doc(hidden)]
 pub mod cold_sort;
+pub mod error_code;
 pub mod family;
 #[doc(hidden)]
 pub mod health;
@@ -22,6 +23,7 @@ pub mod store_record;
 pub mod timestamp;
 pub mod txn_refusal;
 
+pub use error_code::ErrorCode;
 pub use family::ColumnFamily;
 pub use id::{CoreId, LogIndex, PeerId, RegionId, StoreId, Term};
 pub use outcome::Outcome;

@@ -5,8 +5,8 @@ use crate::key::Escaped;
 use crate::{Peer, Region, RegionId, StoreId};
 use std::time::Duration;
 
-/// Why a call failed. A client acts on the variant; the text is for people. A write was not done,
-/// unless the variant says that it [may be](Self::may_be_done).
+/// Why a call failed. A client acts on the variant and the [code](Self::code); the text is for
+/// people. A write was not done, unless the variant says that it [may be](Self::may_be_done).
 ///
 /// The enum is exhaustive on purpose: the compiler then finds the conversions that lack a new
 /// variant.

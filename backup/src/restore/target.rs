@@ -6,8 +6,8 @@ use crate::format::chunk::Pair;
 use crate::pace::Pace;
 use crate::retry::patiently;
 use pinion_client::{
-    Changes, Cluster, ColumnFamily, Condition, Error as ClientError, Operations, Refusal,
-    Transaction, TxnOptions, TxnRefusal,
+    Changes, Cluster, ColumnFamily, Condition, Error as ClientError, ErrorCode, ErrorKind,
+    Operations, Refusal, Transaction, TxnOptions, TxnRefusal,
 };
 use pinion_runtime::{Instant, now};
 use std::cell::Cell;
@@ -173,14 +173,16 @@ impl<'a> Target<'a> {
 
 /// The error for changes that were not written. If one was too large, it names the key.
 pub(super) fn refused(changes: &[(&[u8], Option<&[u8]>)], error: ClientError) -> Error {
-    let (ClientError::Refused(Refusal::TooLarge { what, .. })
-    | ClientError::Txn(TxnRefusal::TooLarge { what, .. })) = &error
-    else {
+    if error.kind() != ErrorKind::TooLarge {
         return error.into();
-    };
-    let largest = changes.iter().max_by_key(|(key, value)| match what.contains("key") {
-        true => key.len(),
-        false => value.map_or(0, <[u8]>::len),
+    }
+    let largest = changes.iter().max_by_key(|(key, value)| {
+        let value_bytes = value.map_or(0, <[u8]>::len);
+        match error.code() {
+            Some(ErrorCode::KeyTooLarge) => key.len(),
+            Some(ErrorCode::ValueTooLarge) => value_bytes,
+            _ => key.len() + value_bytes,
+        }
     });
     too_large(Keyspace::Transactional, largest.map_or(&[][..], |change| change.0), &error)
 }

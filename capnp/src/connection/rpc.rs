@@ -20,6 +20,9 @@ const REASON_BYTES_MAX: usize = 4096;
 /// The reason in the `Abort` of a store that stops. Clients compare it, so it must not change.
 pub(crate) const STOPPING: &str = "the store is stopping; unanswered calls were not executed";
 
+/// The reason of an `overloaded` on a connection that is ending. Clients compare its last words.
+pub(crate) const RIGHTS_CHANGED: &str = "the rights of this connection have changed: connect again";
+
 /// An `Abort`: the connection ends, and why.
 pub(crate) fn abort(kind: exception::Type, reason: &str) -> Builder<HeapAllocator> {
     let mut builder = message(EXCEPTION_WORDS + reason.len() / 8);

@@ -13,6 +13,9 @@ const REGIONS_MAX: u32 = 1024;
 pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
     let error = &*super::sight::refusal(error);
     write_message(builder.reborrow(), error);
+    if let Some(code) = error.code() {
+        builder.set_code(code.name());
+    }
     match error {
         Refusal::NotLeader { region, leader } => {
             let mut group = builder.init_not_leader();
@@ -87,6 +90,10 @@ fn write_message(mut builder: Builder<'_>, error: &Refusal) {
 }
 
 pub(crate) fn read_error(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
+    Ok(read_kind(reader)?.with_code_named(&text(reader.get_code()?)))
+}
+
+fn read_kind(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
     let message = text(reader.get_message()?);
     let Ok(which) = reader.which() else {
         return Ok(Refusal::Internal(format!("an error of a newer kind: {message}")));
@@ -150,3 +157,6 @@ pub(crate) fn read_error(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
         },
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -3,7 +3,7 @@
 use crate::memory::Memory;
 use pinion_capnp::client::Client;
 use pinion_capnp::server::{Pool, Services, serve};
-use pinion_capnp::{Limits, NoLinks, NoTxns, Refusal};
+use pinion_capnp::{ErrorCode, Limits, NoLinks, NoTxns, Refusal};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{sleep, spawn};
@@ -49,6 +49,7 @@ fn a_call_that_does_not_end_leaves_no_doubt_about_later_ones() {
             let errors = futures_util::future::join_all(puts).await;
             let (first, late) = (&errors[0], &errors[errors.len() - 2]);
             assert!(first.to_string().contains("it may have been executed"), "{first}");
+            assert_eq!(first.code(), Some(ErrorCode::StoppedDuringCall));
             assert_eq!(*late, Refusal::ShuttingDown.into());
         });
     });

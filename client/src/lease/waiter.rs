@@ -6,7 +6,7 @@ use super::line::{PAUSE, Ticket, Turn, is_first_for_try};
 use super::{Lease, Lock};
 use crate::txn::Patience;
 use crate::{
-    At, Client, Cluster, Error, LeaseError, LeaseId, Refusal, Timestamp, Transaction, TxnOptions,
+    At, Client, Cluster, Error, ErrorCode, LeaseError, LeaseId, Timestamp, Transaction, TxnOptions,
     WatchFrom, WatchRange, Watcher,
 };
 use futures_util::future::select;
@@ -242,9 +242,7 @@ fn is_passing(error: &Error) -> bool {
     match error {
         Error::Lease(_) => true,
         // Not all stores of a new cluster have started yet.
-        Error::Refused(refusal @ Refusal::InvalidArgument { .. }) => {
-            refusal.to_string().contains("the first lease needs all stores")
-        }
+        _ if error.code() == Some(ErrorCode::LeasesNotReady) => true,
         _ => keeps_lease(error) || error.is_undetermined(),
     }
 }

@@ -16,6 +16,7 @@ use pinion_txn::compute::{ComputeError, Edit, Operation};
 use pinion_txn::lease::record::{self, Grant, Record, Since};
 use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
+use pinion_types::error_code::words;
 use pinion_types::key::Escaped;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::RefCell;
@@ -158,11 +159,7 @@ impl Transaction {
         }
         let mut by_lease = BTreeMap::<LeaseId, Vec<Key>>::new();
         for (key, id) in attached {
-            check_size(
-                "the bytes of a key with a lease",
-                KEY_BYTES_MAX,
-                key.caller_key_inline().len(),
-            )?;
+            check_size(words::LEASED_KEY, KEY_BYTES_MAX, key.caller_key_inline().len())?;
             if is_alone {
                 self.keep_fence(&key, id).await?;
             }

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use pinion_types::Refusal;
+use pinion_types::error_code::words;
 
 /// Bytes of keys and values that a transaction may write: 256 MiB.
 const BYTES_MAX: usize = 256 << 20;
@@ -32,7 +33,7 @@ impl Size {
         if key.is_empty() {
             return Err(Refusal::invalid("the key is empty").into());
         }
-        check_size("a key's bytes", KEY_BYTES_MAX, key.len())?;
+        check_size(words::KEY, KEY_BYTES_MAX, key.len())?;
         let size = self.unchecked(key.len(), before, value).with_bytes(0)?;
         check_size("the number of a transaction's keys", KEYS_MAX, size.keys).map(|()| size)
     }
@@ -53,7 +54,7 @@ impl Size {
 }
 
 pub(super) fn check_value(bytes: usize) -> Result<(), Error> {
-    check_size("a transactional value's bytes", VALUE_BYTES_MAX, bytes)
+    check_size(words::BUFFERED_VALUE, VALUE_BYTES_MAX, bytes)
 }
 
 pub(crate) fn check_size(what: &str, limit: usize, got: usize) -> Result<(), Error> {

@@ -7,7 +7,9 @@ use super::Record;
 use crate::options::file::FileArguments;
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
-use pinion_client::{Atomicity, Cluster, Error, OperationKind, Operations, Refusal, TxnRefusal};
+use pinion_client::{
+    Atomicity, Cluster, Error, ErrorCode, OperationKind, Operations, Refusal, TxnRefusal,
+};
 use pinion_types::ColumnFamily;
 use std::collections::VecDeque;
 use std::io::{Read, Seek as _, SeekFrom};
@@ -153,14 +155,18 @@ impl Batches {
 
     /// The line of the key or value that a store refused for its size.
     pub(crate) fn culprit(&self, error: &Error) -> Option<u64> {
-        let (Error::Refused(Refusal::TooLarge { what, got, .. })
-        | Error::Txn(TxnRefusal::TooLarge { what, got, .. })) = error
+        let (Error::Refused(Refusal::TooLarge { got, .. })
+        | Error::Txn(TxnRefusal::TooLarge { got, .. })) = error
         else {
             return None;
         };
         let index = self.batch.iter().position(|put| {
             let OperationKind::Put { value, .. } = put.kind else { return false };
-            let refused = if what.contains("key") { put.key } else { value };
+            let refused = match error.code() {
+                Some(ErrorCode::KeyTooLarge) => put.key,
+                Some(ErrorCode::ValueTooLarge) => value,
+                _ => return false,
+            };
             refused.len() as u64 == *got
         })?;
         Some(self.lines[index])

@@ -2,6 +2,7 @@
 
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
+use pinion_capnp::connection::exception_codes::NO_AUTHORITY_KEY;
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::link::{AccessReply, AccessRequest};
 use pinion_security::audit::Event;
@@ -43,7 +44,7 @@ async fn spend_and_sign(
     let cluster = gate.credentials().certificate().and_then(|own| own.organization);
     let (Some(authority), Some(cluster)) = (gate.credentials().signer(), cluster) else {
         return Err(Refusal::invalid(format!(
-            "store {} lacks the authority's key: --join must name a store that has ca.key",
+            "store {} {NO_AUTHORITY_KEY}: --join must name a store that has ca.key",
             shard.store()
         )));
     };

@@ -53,3 +53,24 @@ fn a_store_logs_that_the_others_do_not_trust_its_authority() {
     wait_for(|| home.read("s2.log").contains("must refuse this store"));
     assert!(home.read("s2.log").contains("refuses this end's certificate"));
 }
+
+#[test]
+fn a_new_store_passes_over_a_store_that_cannot_sign() {
+    let (home, first) = Home::secure();
+    let tokens = home.done("token create --join --count 2 --certs admin");
+    let tokens: Vec<_> = tokens.lines().collect();
+    let second = home.start("s2", &["--join", &first.address, "--join-token", tokens[0]]);
+    // Released stores match these words.
+    wait_for(|| {
+        let flags = ["--join", &second.address, "--join-token", tokens[1]];
+        let said = home.server("s3", &flags).output().unwrap().stderr;
+        crate::process::text(&said).contains("store 2 lacks the authority's key")
+    });
+    // A refusal of the token would end the start, although the first store is only late.
+    assert!(first.stop().success());
+    let stores = format!("{},{}", second.address, home.address);
+    let mut third = launch(&home, "s3", &["--join", &stores, "--join-token", tokens[1]]);
+    wait_for(|| home.read("s3.log").contains("waiting for a store that signs"));
+    let _first = crate::process::Server::start_at(&home.path().join("s1"), &home.address, &[]);
+    third.wait_until_ready(PATIENCE).unwrap();
+}

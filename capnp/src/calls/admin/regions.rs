@@ -8,6 +8,7 @@ use crate::convert::{DecodeError, list_length, too_large};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 use capnp::struct_list;
+use pinion_types::error_code::words;
 use pinion_types::key::Zone;
 use pinion_types::{
     CoreId, LogIndex, Peer, PeerChange, PeerChangeKind, PeerId, Region, RegionId, StoreId, Term,
@@ -166,7 +167,7 @@ impl Call for Split {
         let read = |key: capnp::Result<&[u8]>| match key? {
             [] => Err(Refusal::invalid("the key is empty").into()),
             key if key.len() > limits.key_bytes_max => {
-                Err(too_large("a key's bytes", limits.key_bytes_max, key.len()).into())
+                Err(too_large(words::KEY, limits.key_bytes_max, key.len()).into())
             }
             key => Ok(key.to_vec()),
         };

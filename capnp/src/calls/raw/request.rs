@@ -14,6 +14,7 @@ use crate::{
 use capnp::any_pointer;
 use pinion_runtime::Instant;
 use pinion_types::ColumnFamily;
+use pinion_types::error_code::words;
 use std::time::Duration;
 
 /// Bytes that are allocated at most for values that a list may have.
@@ -264,7 +265,7 @@ impl Check<'_> {
 
     pub(super) fn value<'a>(&self, value: &'a [u8]) -> Result<&'a [u8], Refusal> {
         if value.len() > self.limits.value_bytes_max {
-            return Err(too_large("a value's bytes", self.limits.value_bytes_max, value.len()));
+            return Err(too_large(words::VALUE, self.limits.value_bytes_max, value.len()));
         }
         Ok(value)
     }
@@ -313,7 +314,7 @@ fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], Refusal> {
         return Err(Refusal::invalid("the key is empty; a key has at least one byte"));
     }
     if key.len() > bytes_max {
-        return Err(too_large("a key's bytes", bytes_max, key.len()));
+        return Err(too_large(words::KEY, bytes_max, key.len()));
     }
     Ok(key)
 }

@@ -77,7 +77,11 @@ pub(super) fn read_failure(reader: schema::error::Reader<'_>) -> Result<Failure,
 }
 
 pub(crate) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: &TxnRefusal) {
-    match &*sight::txn_refusal(refusal) {
+    let refusal = &*sight::txn_refusal(refusal);
+    if let Some(code) = refusal.code() {
+        builder.set_code(code.name());
+    }
+    match refusal {
         TxnRefusal::Store(refusal) => write_error(builder.init_store(), refusal),
         TxnRefusal::Locked(lock) => write_lock(builder.init_locked(), lock),
         TxnRefusal::Conflict { key, start_ts, commit_ts } => {
@@ -104,6 +108,10 @@ pub(crate) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: 
 }
 
 pub(crate) fn read_txn_error(reader: schema::error::Reader<'_>) -> Result<TxnRefusal, DecodeError> {
+    Ok(read_kind(reader)?.with_code_named(&text(reader.get_code()?)))
+}
+
+fn read_kind(reader: schema::error::Reader<'_>) -> Result<TxnRefusal, DecodeError> {
     let Ok(which) = reader.which() else {
         return Ok(Refusal::Internal("an error of a newer kind".to_owned()).into());
     };

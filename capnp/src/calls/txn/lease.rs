@@ -18,6 +18,7 @@ use pinion_txn::lease::{
     LeaseState, check_ttl,
 };
 use pinion_txn::{Change, Key, Mutation};
+use pinion_types::error_code::words;
 use pinion_types::{Refusal, TxnRefusal};
 use std::time::Duration;
 
@@ -115,9 +116,7 @@ impl Call for LineCall {
         let line = params.get_line()?;
         let key = line.get_key()?;
         if key.len() > KEY_BYTES_MAX {
-            return Err(
-                too_large("the bytes of a key with a lease", KEY_BYTES_MAX, key.len()).into()
-            );
+            return Err(too_large(words::LEASED_KEY, KEY_BYTES_MAX, key.len()).into());
         }
         Ok(Self {
             key: key_within(key, KEY_BYTES_MAX)?.to_vec(),

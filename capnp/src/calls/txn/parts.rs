@@ -9,6 +9,7 @@ use bytes::Bytes;
 use pinion_txn::command::BlockedReader;
 use pinion_txn::deadlock::CYCLE_MAX;
 use pinion_txn::{Change, Condition, Key, Mutation, ValueBuffer};
+use pinion_types::error_code::words;
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// How long a transaction may live at most without a sign of its client, from its start on: a day.
@@ -52,9 +53,7 @@ pub(super) fn check_key<'a>(
 pub(super) fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], DecodeError> {
     match key {
         [] => Err(Refusal::invalid("the key is empty").into()),
-        key if key.len() > bytes_max => {
-            Err(too_large("a key's bytes", bytes_max, key.len()).into())
-        }
+        key if key.len() > bytes_max => Err(too_large(words::KEY, bytes_max, key.len()).into()),
         key => Ok(key),
     }
 }
@@ -218,7 +217,7 @@ pub(super) fn check_value<'a>(
 ) -> Result<&'a [u8], DecodeError> {
     if value.len() > limits.txn_value_bytes_max {
         let (limit, got) = (limits.txn_value_bytes_max, value.len());
-        return Err(too_large("the bytes of a transactional value", limit, got).into());
+        return Err(too_large(words::TXN_VALUE, limit, got).into());
     }
     Ok(value)
 }

@@ -38,9 +38,6 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a connection that is ending may finish its work.
 pub(super) const ENDING_MAX: Duration = Duration::from_secs(5);
 
-/// Clients in other languages look for its last two words.
-const ENDING: &str = "the rights of this connection have changed: connect again";
-
 pub(super) struct Guard {
     /// `None` for a server that checks nobody.
     session: Option<Session>,
@@ -110,7 +107,7 @@ impl Guard {
                 | (PINION, PINION_LIMITS)
         );
         if !goes_on && self.ending_since().is_some() {
-            return Err(rpc::exception(question, exception::Type::Overloaded, ENDING));
+            return Err(rpc::exception(question, exception::Type::Overloaded, rpc::RIGHTS_CHANGED));
         }
         match *self.rights {
             Rights::Unchecked => Ok(()),

@@ -16,6 +16,7 @@ use pinion_txn::lease::record::{self, Record, Since};
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::Refusal;
+use pinion_types::error_code::words;
 use pinion_types::key::Escaped;
 
 /// Since when the cluster keeps leases, for a client.
@@ -35,7 +36,7 @@ pub(super) async fn begin(
     coordinator.transport().require_feature(Features::LEASES).await.map_err(|store| {
         let store = coordinator.transport().with_version(store);
         let why = "is of an earlier release, or does not answer";
-        Refusal::invalid(format!("the first lease needs all stores, and {store} {why}"))
+        Refusal::invalid(format!("{}, and {store} {why}", words::FIRST_LEASE))
     })?;
     if coordinator.leases.first.get() != FirstLease::Idle {
         return Err(BUSY);

@@ -82,8 +82,7 @@ pub(super) fn check_read_bytes(got: usize, limit: usize) -> Result<(), ShardErro
 
 /// Whether a call was refused because its keys have too large values together.
 pub(super) fn has_read_too_much(refusal: &Refusal) -> bool {
-    let &Refusal::TooLarge { limit, got, .. } = refusal else { return false };
-    *refusal == ShardError::FactsTooLarge { limit, got }.refusal()
+    refusal.code() == Some(pinion_types::ErrorCode::PresentValuesTooLarge)
 }
 
 /// Bytes of records that a get may read if its answer has room for `answer_bytes`. Values of up to

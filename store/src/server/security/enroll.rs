@@ -9,7 +9,7 @@ use crate::server::{Process, data_dir};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::select;
 use pinion_capnp::identity::{Enroll, Enrolled};
-use pinion_capnp::{Client, ClientError};
+use pinion_capnp::{Client, ClientError, ErrorCode};
 use pinion_runtime::net::resolve;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{sleep, wall_clock};
@@ -149,8 +149,7 @@ impl Outlook {
     fn of(error: &ClientError) -> Self {
         match error {
             ClientError::Io(_) | ClientError::Closed(_) | ClientError::TimedOut(_) => Self::Silent,
-            // A refusal has no code, so its text must tell the two apart.
-            ClientError::Denied(why) if why.contains("lacks the authority's key") => Self::LacksKey,
+            _ if error.code() == Some(ErrorCode::NoAuthorityKey) => Self::LacksKey,
             ClientError::Denied(_) => Self::Refused,
             ClientError::Tls(_) => Self::Foreign,
             _ => Self::Busy,

@@ -1,0 +1,100 @@
+"""The codes of errors: on the wire, in the package's exceptions, and from older stores."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import time
+from pathlib import Path
+
+import pinion_kv as kv
+import pytest
+from cluster import PATIENCE_SECONDS, Cluster, output
+from conftest import PINION, ROOT
+from launcher import Server
+from pinion_kv import _codes
+from pinion_kv._answers import Effect, from_error, from_exception
+
+import capnp
+
+
+def test_every_store_sends_the_code_as_a_field(cluster: Cluster) -> None:
+    async def test(address: str) -> None:
+        host, port = address.rsplit(":", 1)
+        stream = await capnp.AsyncIoStream.create_connection(host=host, port=int(port))
+        rpc = capnp.TwoPartyClient(stream)
+        pinion = rpc.bootstrap().cast_as(PINION.Pinion)
+        raw, txn = pinion.raw().raw, pinion.txn().txn
+        error = (await raw.put(key=b"k" * 5000, value=b"")).error
+        assert (error.which(), error.code) == ("tooLarge", "keyTooLarge")
+        assert "code" not in (await raw.put(key=b"", value=b"")).error.to_dict()
+        error = (await txn.atomicWrite(mutations=[{"key": b"k" * 5000, "put": b""}])).error
+        assert (error.code, error.store.code) == ("keyTooLarge", "keyTooLarge")
+
+    for address in cluster.addresses:
+        asyncio.run(capnp.run(test(address)))
+
+
+def test_an_exception_of_the_package_has_the_code(address: str) -> None:
+    with kv.Client(address) as client:
+        for key, value, code in [
+            (b"k" * 5000, b"", "keyTooLarge"),
+            (b"k", b"v" * (9 << 20), "valueTooLarge"),
+        ]:
+            with pytest.raises(kv.TooLargeError) as raised:
+                client.put(key, value)
+            assert (raised.value.kind, raised.value.code) == ("tooLarge", code)
+
+
+def test_a_waiter_tries_again_while_leases_are_not_ready(tmp_path: Path) -> None:
+    program, data, log = os.environ["PINION_SERVER"], tmp_path / "1", tmp_path / "1.log"
+    output(program, "init", "--data-dir", data)
+    with Server(program, data, log) as first:
+        join = ["--join", first.address]
+        with Server(program, tmp_path / "2", tmp_path / "2.log", *join):
+            pass
+    # After its restart, the first store does not know the release of the second.
+    with (
+        Server(program, data, log) as first,
+        kv.Client(first.address, timeout=PATIENCE_SECONDS) as client,
+    ):
+        for wait in None, 3:
+            begun = time.monotonic()
+            with pytest.raises(kv.InvalidArgumentError) as raised:
+                client.lock("lock", wait=wait)
+            assert raised.value.code == "leasesNotReady"
+            assert time.monotonic() - begun >= (wait or 0)
+
+
+def test_the_field_decides_and_the_text_of_an_older_store_stands_in() -> None:
+    def code(error: dict) -> str | None:
+        return from_error(error, Effect.READ).code
+
+    starting = "the first lease needs all stores, and store 2 does not answer"
+    assert code({"store": {"invalidArgument": None, "message": starting}}) == "leasesNotReady"
+    assert code({"invalidArgument": None, "message": f"the key {starting!r} is twice"}) is None
+    assert code({"tooLarge": {"what": "a key's bytes", "limit": 1, "got": 2}}) == "keyTooLarge"
+    later = from_error({"code": "later", "invalidArgument": None, "message": starting}, Effect.READ)
+    assert (later.kind, later.code) == ("invalidArgument", "later")
+
+
+def test_the_reasons_of_exceptions_have_codes() -> None:
+    for kind, reason, code in [
+        ("OVERLOADED", "its rights have changed: connect again", "rightsChanged"),
+        ("DISCONNECTED", "the store stopped during this call; it may be", "stoppedDuringCall"),
+        ("FAILED", "permission denied: connect again", None),
+    ]:
+        for effect in Effect:
+            assert from_exception(kind, f"remote exception: {reason}", "", effect).code == code
+
+
+def test_the_package_knows_the_same_words_as_the_store() -> None:
+    source = (ROOT / "types/src/error_code.rs").read_text()
+    words = dict(re.findall(r'pub const (\w+): &str = "(.*)";', source))
+    names = dict(re.findall(r'Self::(\w+) => "(\w+)",', source))
+    cases = re.findall(r"\(ErrorCode::(\w+), words::(\w+)\)", source)
+    known = {text: code for kind in _codes._WORDS.values() for text, code in kind.items()}
+    assert known == {words[constant]: names[variant] for variant, constant in cases}
+    manual = (ROOT / "docs/clients/your-own.md").read_text()
+    assert [name for name in names.values() if f"`{name}`" not in manual] == []
