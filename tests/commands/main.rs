@@ -13,6 +13,7 @@ mod backup;
 mod bad_input;
 mod calls;
 mod client;
+mod closed_connections;
 mod cluster;
 mod copies;
 mod damage;

@@ -1,5 +1,6 @@
 //! The connections of clients and of other stores, once the core accepts them.
 
+use crate::core::closes::Closes;
 use crate::core::pipe::Pipe;
 use pinion_capnp::server::Pool;
 use pinion_runtime::net::TcpStream;
@@ -27,6 +28,7 @@ pub(crate) struct Connections {
     pub(crate) pool: OnceCell<Rc<Pool>>,
     /// The listener and the connections own it.
     pub(crate) server: OnceCell<Weak<dyn Server>>,
+    pub(crate) closes: Closes,
 }
 
 impl Connections {

@@ -440,6 +440,14 @@ impl Shard {
         let traffic = pool.traffic();
         samples.count("received_bytes_total", "Bytes that came on connections", traffic.received);
         samples.count("sent_bytes_total", "Bytes that went on connections", traffic.sent);
+        for (reason, total) in self.0.connections.closes.totals() {
+            samples.0.push(Sample {
+                name: "connections_closed_total",
+                help: "Connections that the store has closed",
+                label: Some(("reason", reason)),
+                value: Measured::Count(total),
+            });
+        }
     }
 
     /// Adds how many locks transactions hold, and how many timestamps and changes of placement this

@@ -6,6 +6,7 @@
 //! - `backlog`: the followers that apply their entries later;
 //! - `transfers`, `timestamps`, `placement`: what the core keeps for its work with other stores;
 //! - `connections`, `pipe`: how sockets of other cores, and its own calls, reach the core;
+//! - `closes`: the count and the log of the connections that the core closes;
 //! - `formats`: the stored formats that the cluster has adopted;
 //! - `transport_events`: what the transport reports to the core;
 //! - `survey`: facts about the peers, for periodic work;
@@ -28,6 +29,7 @@ pub mod admission;
 pub(crate) mod backlog;
 pub(crate) mod catch_up;
 pub mod checks;
+pub(crate) mod closes;
 pub(crate) mod connections;
 #[doc(hidden)]
 pub mod counters;

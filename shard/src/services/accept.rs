@@ -1,6 +1,7 @@
 //! Connections of clients and of other stores.
 
 use crate::core::Shard;
+use crate::core::closes::{Reason, Remote};
 use crate::core::connections::Server;
 use crate::places::{Place, Places};
 use crate::services::server::CoreServer;
@@ -174,8 +175,11 @@ impl Shard {
             let (stream, place) = match accepted {
                 Ok(stream) => {
                     let Some(place) = door.place().await else {
+                        let why = io::Error::other("the store has no place for more");
+                        let closes = &self.0.connections.closes;
+                        closes.note(Remote::of(&stream), Reason::Descriptors, &why);
                         drop(stream);
-                        door.rest(&io::Error::other("the store has no place for more")).await;
+                        door.rest(&why).await;
                         continue;
                     };
                     (stream, place)

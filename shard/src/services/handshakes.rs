@@ -1,6 +1,7 @@
 //! The connections of a core that are not served yet. They are bounded in number and in time, and
 //! the oldest gives way, so that those who never finish keep nobody out.
 
+use crate::core::closes::Reason;
 use futures_util::future::{Either, select};
 use pinion_capnp::server::turn_away;
 use pinion_runtime::mailbox::oneshot;
@@ -16,6 +17,14 @@ const HANDSHAKES_MAX: usize = 512;
 /// How long one may take.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
+/// Why a connection has not come through its handshake.
+pub(super) enum Unserved {
+    /// The peer or the network has ended it.
+    Left,
+    /// The store has closed it, with this detail for the log.
+    Closed(Reason, String),
+}
+
 /// Dropping a sender ends its handshake.
 #[derive(Default)]
 pub(super) struct Handshakes(VecDeque<oneshot::Sender<()>>);
@@ -27,7 +36,7 @@ impl Handshakes {
         &mut self,
         gate: Option<Gate>,
         socket: TcpStream,
-    ) -> impl Future<Output = Option<(Stream, Option<Session>)>> + use<> {
+    ) -> impl Future<Output = Result<(Stream, Option<Session>), Unserved>> + use<> {
         self.0.retain(|handshake| !handshake.is_canceled());
         if self.0.len() >= HANDSHAKES_MAX {
             self.end_oldest();
@@ -35,10 +44,25 @@ impl Handshakes {
         let (sender, ended) = oneshot::channel();
         self.0.push_back(sender);
         async move {
-            let Some(gate) = gate else { return Some((socket.into(), None)) };
-            let opening = Box::pin(timeout(HANDSHAKE_MAX, open(&gate, socket)));
-            let Either::Left((opened, _)) = select(opening, ended).await else { return None };
-            opened?.map(|(stream, session)| (stream, Some(session)))
+            let Some(gate) = gate else { return Ok((socket.into(), None)) };
+            let mut barred = None;
+            let opening = Box::pin(timeout(HANDSHAKE_MAX, open(&gate, socket, &mut barred)));
+            let unserved = match select(opening, ended).await {
+                Either::Left((Some(Ok((stream, session))), _)) => {
+                    return Ok((stream, Some(session)));
+                }
+                Either::Left((Some(Err(unserved)), _)) => unserved,
+                Either::Left((None, _)) => {
+                    let detail = format!("no handshake within {HANDSHAKE_MAX:?}");
+                    Unserved::Closed(Reason::Handshake, detail)
+                }
+                Either::Right(_) => {
+                    let detail = "the store has too many connections, and this was the oldest \
+                                  handshake";
+                    Unserved::Closed(Reason::Descriptors, detail.to_owned())
+                }
+            };
+            Err(barred.map_or(unserved, |why| Unserved::Closed(Reason::Refused, why)))
         }
     }
 
@@ -48,23 +72,28 @@ impl Handshakes {
     }
 }
 
-async fn open(gate: &Gate, socket: TcpStream) -> Option<(Stream, Session)> {
+/// Sets `barred` before it turns a peer away, because that peer may stay until its time is over.
+async fn open(
+    gate: &Gate,
+    socket: TcpStream,
+    barred: &mut Option<String>,
+) -> Result<(Stream, Session), Unserved> {
     let address = socket.peer_addr().ok();
     let (stream, proof) = match gate.credentials().accept(socket).await {
         Ok(accepted) => accepted,
         Err(error) => {
-            if let Some(why) = Error::within(&error) {
-                gate.audit().record(Event::LoginFailed, "", address, &why.to_string());
-            }
-            return None;
+            let why = Error::within(&error).ok_or(Unserved::Left)?.to_string();
+            gate.audit().record(Event::LoginFailed, "", address, &why);
+            return Err(Unserved::Closed(Reason::Handshake, why));
         }
     };
     match Session::open(gate, proof, address) {
-        Ok(session) => Some((stream, session)),
+        Ok(session) => Ok((stream, session)),
         Err(why) => {
+            *barred = Some(why.to_string());
             // The peer may have left.
             drop(turn_away(stream, &why).await);
-            None
+            Err(Unserved::Left)
         }
     }
 }

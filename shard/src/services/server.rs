@@ -1,11 +1,12 @@
 //! Gives each connection of a core its handshake, its task and the core's services.
 
 use crate::core::Shard;
+use crate::core::closes::Remote;
 use crate::core::connections::Server;
 use crate::core::pipe::Pipe;
 use crate::options::AcceptLimits;
 use crate::services::admin::StoreAdmin;
-use crate::services::handshakes::Handshakes;
+use crate::services::handshakes::{Handshakes, Unserved};
 use futures_util::future::Either;
 use pinion_capnp::Limits;
 use pinion_capnp::server::{Pool, Services, serve_session};
@@ -41,12 +42,19 @@ impl CoreServer {
     }
 
     #[compiled_once(?Send)]
-    async fn serve(&self, stream: Either<Stream, Pipe>, session: Option<Session>, port: CoreId) {
+    async fn serve(
+        &self,
+        stream: Either<Stream, Pipe>,
+        session: Option<Session>,
+        remote: Remote,
+        port: CoreId,
+    ) {
         let (shard, admin) = (|| self.shard.clone(), self.admin.on_port_of(port));
         let services = Rc::new(Services { raw: shard(), admin, link: shard(), txn: shard() });
         let served = serve_session(stream, session, services, self.limits.clone(), &self.pool);
         if let Err(error) = served.await {
-            log::debug!("a connection ended: {error}");
+            let is_stopping = self.shard.0.shutdown.is_draining();
+            self.shard.0.connections.closes.note_end(remote, &error, is_stopping);
         }
     }
 }
@@ -54,10 +62,17 @@ impl CoreServer {
 impl Server for CoreServer {
     fn take(self: Rc<Self>, socket: TcpStream, port: CoreId, held: Box<dyn Send>) {
         let gate = self.shard.0.security.gate.clone();
+        let remote = Remote::of(&socket);
         let handshake = self.handshakes.borrow_mut().begin(gate, socket);
         spawn(async move {
-            if let Some((stream, session)) = handshake.await {
-                self.serve(Either::Left(stream), session, port).await;
+            match handshake.await {
+                Ok((stream, session)) => {
+                    self.serve(Either::Left(stream), session, remote, port).await;
+                }
+                Err(Unserved::Closed(reason, detail)) => {
+                    self.shard.0.connections.closes.note(remote, reason, &detail);
+                }
+                Err(Unserved::Left) => {}
             }
             drop(held);
         });
@@ -65,7 +80,9 @@ impl Server for CoreServer {
 
     fn open_pipe(self: Rc<Self>) -> Pipe {
         let (near, far) = Pipe::pair();
-        spawn(async move { self.serve(Either::Right(far), None, self.shard.core()).await });
+        spawn(async move {
+            self.serve(Either::Right(far), None, Remote::Pipe, self.shard.core()).await;
+        });
         near
     }
 

@@ -1,6 +1,7 @@
 //! Passes on the tunnels of other stores.
 
 use crate::core::Shard;
+use crate::core::closes::{Reason, Remote};
 use crate::places::Places;
 use crate::services::spread::peek_until;
 use crate::transport::Dialer;
@@ -40,10 +41,14 @@ pub(super) async fn preamble_of(socket: &TcpStream, waiting: usize) -> Option<Pr
 
 /// Serves a tunnel until one of its ends closes it. It leads only to a store of the cluster.
 pub(super) async fn serve(shard: &Shard, preamble: Preamble, near: TcpStream, places: &Places) {
+    let closes = &shard.0.connections.closes;
     if shard.0.transport.ticket() != Some(preamble.ticket) {
-        return;
+        return closes.note(Remote::of(&near), Reason::Refused, &"a tunnel with a wrong ticket");
     }
-    let Some(_place) = places.take() else { return };
+    let Some(_place) = places.take() else {
+        let detail = "the store has no descriptor for a tunnel";
+        return closes.note(Remote::of(&near), Reason::Descriptors, &detail);
+    };
     if let Err(error) = pass_on(shard, preamble, near).await {
         log::debug!("a tunnel to store {} has ended: {error}", preamble.store);
     }

@@ -1,7 +1,8 @@
-//! A store says in its log what it waits for, and why others must refuse it.
+//! A store says in its log what it waits for, whom it shuts out, and why others must refuse it.
 
 use super::{Home, wait_for};
 use crate::process::assert_refused;
+use pinion_client::Credentials;
 use pinion_harness::server::{PATIENCE, Server, free_port};
 use std::fs::File;
 
@@ -73,4 +74,31 @@ fn a_new_store_passes_over_a_store_that_cannot_sign() {
     wait_for(|| home.read("s3.log").contains("waiting for a store that signs"));
     let _first = crate::process::Server::start_at(&home.path().join("s1"), &home.address, &[]);
     third.wait_until_ready(PATIENCE).unwrap();
+}
+
+#[test]
+fn a_store_logs_whom_it_shuts_out() {
+    let mut home = Home::new();
+    home.done("init --secure --data-dir s1 --certs admin");
+    let mut store = launch(&home, "s1", &[]);
+    store.wait_until_ready(PATIENCE).unwrap();
+    home.address.clone_from(&store.addresses()[0]);
+    let mute = std::net::TcpStream::connect(&home.address).unwrap();
+    assert!(!home.attempt("raw get k").status.success());
+    wait_for(|| home.read("s1.log").contains("(refused): "));
+
+    home.done("user add ada --write a --certs admin");
+    home.done("cert client ada --out ada --certs admin");
+    home.soon_done("raw put a 1 --certs ada");
+    let credentials = Credentials::open(home.path().join("ada")).unwrap();
+    pinion_runtime::machine::block_on(async move {
+        let address = home.address.parse().unwrap();
+        let _open = pinion_capnp::Client::connect_with(address, &credentials).await.unwrap();
+        home.done("user remove ada --certs admin");
+        wait_for(|| home.read("s1.log").contains("(session_ended): "));
+        let line = format!("from {} (handshake): no handshake", mute.local_addr().unwrap());
+        wait_for(|| home.read("s1.log").contains(&line));
+        drop(store);
+    })
+    .unwrap();
 }
