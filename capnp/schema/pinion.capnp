@@ -30,9 +30,9 @@ interface Pinion {
   txnKv @3 () -> (txnKv :TxnKv);
   # Transactions, for clients that know where regions are.
 
-  limits @4 () -> (messageBytesMax :UInt64);
+  limits @4 () -> (messageBytesMax :UInt64, boundsAnswers :Bool);
   # A larger message ends the connection. A store that knows this method also knows `each` and
-  # `outcome` of `Raw` and of `TxnKv`.
+  # `outcome` of `Raw` and of `TxnKv`. `boundsAnswers` says that it knows `boundAnswers`.
 
   txn @5 () -> (txn :Txn);
   # Transactions that the store runs.
@@ -51,6 +51,14 @@ interface Pinion {
   enroll @9 (token :Text, publicKey :Data, hosts :List(Text)) -> Enrolled;
   # Spends a join token, and signs a store's certificate for a SubjectPublicKeyInfo. Only a store
   # with the authority's key can. The same token and key may be sent again.
+
+  boundAnswers @10 (bytesMax :UInt32) -> ();
+  # Limits the answers to the later reads of this connection; 0 is no limit. It holds for `Raw`, for
+  # `get`, `scan` and `scanLocks` of `TxnKv`, and for `Watch.read`, if the call names its region. A
+  # call with a larger answer changes nothing, and fails with `tooLarge`: `limit` is `bytesMax`, and
+  # `got` estimates the answer's bytes. `Raw.each` may skip parts instead. Earlier gets that have no
+  # answer yet may get the limit too. A store that forwards calls uses this to take memory for a
+  # large answer before it asks for that.
 
   struct Identity {
     name @0 :Text;

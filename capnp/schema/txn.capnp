@@ -154,7 +154,8 @@ struct Header {
 
   timeoutMs @3 :UInt32;
   # When the caller stops waiting; 0 is for ever. A store gives up a call that it forwards after a
-  # minute at most; for 0, after 10 s and `lockWaitMs`.
+  # minute at most; for 0, after 10 s and `lockWaitMs`. For 0, the time in which a large answer
+  # waits for memory does not count.
 
   lockWaitMs @4 :UInt32;
   # How long the store waits for another transaction's lock before it answers `locked`: 10 s at
@@ -865,7 +866,8 @@ interface Txn {
   # Transactions that the store runs. Any store answers, for keys of any regions: it finds the
   # leaders, tries again, and gets past the locks of other transactions.
   #
-  # Of a header only `timeoutMs` counts here: 10 s if it is 0, and a minute at most.
+  # Of a header only `timeoutMs` counts here: 10 s if it is 0, and a minute at most. For 0, the
+  # time in which a large answer waits for memory does not count.
   #
   # After `undetermined`, `internal` or `corruption`, a commit may have succeeded. So it may after
   # an exception, unless that is `overloaded`, `unimplemented` or a denial. After every other error

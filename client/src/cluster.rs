@@ -14,6 +14,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_capnp::admin;
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::dial::connect_any;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
 use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
@@ -23,6 +24,7 @@ use pinion_types::{CoreId, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -417,6 +419,16 @@ impl Cluster {
         answers.end()
     }
 
+    /// The answer of the store that the client runs in, if there is one. That needs no socket.
+    async fn ask_own_store<T>(
+        &self,
+        ask: impl AsyncFn(&Connection) -> Result<T, ClientError>,
+    ) -> Option<(StoreId, T)> {
+        let store = self.known.dialer.home.as_ref().filter(|home| home.routes.is_some())?.place.0;
+        let asked = async { ask(&self.store_connection(store).await?).await };
+        Some((store, self.known.watch.until(now() + ASK_MAX, asked).await?.ok()?))
+    }
+
     /// Asks for the list of stores, unless that was done just now.
     #[compiled_once(?Send)]
     pub(crate) async fn learn_stores(&self) {
@@ -425,7 +437,10 @@ impl Cluster {
         }
         self.known.stores_asked.set(Some(now()));
         let ask = async |connection: &Connection| connection.ask(&admin::Stores).await;
-        let answers = self.ask_around(ask, |_| true).await.unwrap_or_default();
+        let answers = match self.ask_own_store(ask).await {
+            Some(answer) => vec![answer],
+            None => self.ask_around(ask, |_| true).await.unwrap_or_default(),
+        };
         let mut stores = self.known.stores.borrow_mut();
         for record in answers.into_iter().flat_map(|(_, records)| records) {
             stores.note(record);
@@ -437,10 +452,12 @@ impl Cluster {
         if !self.known.stores.borrow_mut().take_turn_to_ask(store, region) {
             return;
         }
-        let cluster = self.clone();
+        // The lane of the call that raised the question has a connection already.
+        let (cluster, scope) = (self.clone(), Scope::new(Scope::lane()));
         drop(spawn(async move {
             let asked =
-                async { attempt::regions_of(&cluster.store_connection(store).await?).await };
+                pin!(async { attempt::regions_of(&cluster.store_connection(store).await?).await });
+            let asked = scope.run(asked);
             let regions = cluster.known.watch.until(now() + ASK_MAX, asked).await;
             if let Some(Ok(regions)) = regions {
                 cluster.known.stores.borrow_mut().note_cores(store, &regions);

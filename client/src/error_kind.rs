@@ -159,7 +159,8 @@ fn of_client_error(error: &ClientError) -> ErrorKind {
         ClientError::Overloaded(_)
         | ClientError::Closed(_)
         | ClientError::Io(_)
-        | ClientError::TooManyCalls(_) => ErrorKind::Unavailable,
+        | ClientError::TooManyCalls(_)
+        | ClientError::NoRoom(_) => ErrorKind::Unavailable,
         ClientError::TimedOut(_) => ErrorKind::TimedOut,
         ClientError::Unimplemented(_) => ErrorKind::Unsupported,
         ClientError::Denied(_) => ErrorKind::PermissionDenied,

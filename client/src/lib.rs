@@ -38,6 +38,7 @@ mod error_kind;
 mod gathering;
 mod handle;
 mod health;
+mod holding;
 mod hosted;
 mod lease;
 mod lookup;

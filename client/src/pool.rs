@@ -1,9 +1,11 @@
-//! Connections: one to each address, made when it is first wanted.
+//! Connections: one to each address, made when it is first wanted. The client of a gateway has one
+//! for each [`Lane`].
 
 use crate::within::{Home, OWN_CORE};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::admin;
+use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo};
 use pinion_runtime::{Watch, compiled_once, now, spawn};
@@ -27,7 +29,7 @@ type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>
 /// other. A connection to one of them must not be taken for a connection to the other.
 #[derive(Default)]
 pub(crate) struct Pool {
-    slots: RefCell<BTreeMap<(StoreId, SocketAddr), Slot>>,
+    slots: RefCell<BTreeMap<(StoreId, Lane, SocketAddr), Slot>>,
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
 }
@@ -87,7 +89,7 @@ impl Pool {
 
     /// The connection to the store at an address, if one is open.
     pub(crate) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
-        match self.slots.borrow().get(&(store, address))? {
+        match self.slots.borrow().get(&(store, Scope::lane(), address))? {
             Slot::Ready(connection) if !connection.is_closed() => Some(connection.clone()),
             _ => None,
         }
@@ -103,7 +105,7 @@ impl Pool {
         if let Some(connection) = self.ready(whom.store, address) {
             return Ok(connection);
         }
-        let key = (whom.store, address);
+        let key = (whom.store, Scope::lane(), address);
         let connecting = {
             let mut slots = self.slots.borrow_mut();
             match slots.get(&key) {
@@ -132,12 +134,13 @@ impl Pool {
 
     /// Takes over a connection that was made already.
     pub(crate) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
-        self.slots.borrow_mut().insert((store, address), Slot::Ready(connection));
+        self.slots.borrow_mut().insert((store, Scope::lane(), address), Slot::Ready(connection));
     }
 
     /// Lets go of a connection on which no answer came: the next call makes a new one.
     pub(crate) fn forget(&self, store: StoreId, address: SocketAddr) {
-        let (key, mut slots) = ((store, address), self.slots.borrow_mut());
+        let key = (store, Scope::lane(), address);
+        let mut slots = self.slots.borrow_mut();
         if matches!(slots.get(&key), Some(Slot::Ready(_))) {
             slots.remove(&key);
         }

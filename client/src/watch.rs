@@ -202,6 +202,20 @@ impl Watcher {
         }
     }
 
+    /// Another watcher at the same position.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn duplicate(&self) -> Self {
+        let Self { cluster, position, hosted } = self;
+        Self { cluster: cluster.clone(), position: position.clone(), hosted: hosted.clone() }
+    }
+
+    /// The stored key at which the watched range begins.
+    #[doc(hidden)]
+    pub fn first_key(&self) -> &[u8] {
+        self.position.pieces.first().map_or(&[], |piece| &piece.start)
+    }
+
     /// All transactional changes up to this timestamp were delivered, or precede the watch.
     pub fn mark(&self) -> Timestamp {
         self.position.mark()

@@ -2,12 +2,13 @@
 
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
-use pinion_client::{Cluster, Refusal};
+use pinion_capnp::Context;
+use pinion_client::{Cluster, Refusal, StoreId};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::cluster::own_client;
-use pinion_shard::core::forwarding;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,6 +19,12 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const CALL_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 /// The answer to a call that has found no way to its leader. Nothing was done.
 pub(crate) const NO_WAY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
+
+/// How much longer a read with this timeout may take because it waits for room. The default timeout
+/// is for the leaders alone: a caller that reads slowly has set none.
+pub(crate) fn extension_of(timeout: Option<Duration>) -> Duration {
+    if timeout.is_some() { Duration::ZERO } else { CALL_TIMEOUT_MAX.saturating_sub(TIMEOUT) }
+}
 
 #[derive(Default)]
 pub(crate) struct LazyClient {
@@ -48,10 +55,19 @@ impl LazyClient {
         self.cluster.borrow().clone().filter(|cluster| cluster.id() == shard.cluster())
     }
 
+    /// The leader and the context of a stored key's region, if the client knows them.
+    #[inline]
+    pub(crate) fn known_region(&self, shard: &Shard, stored: &[u8]) -> Option<(StoreId, Context)> {
+        self.cluster.borrow().as_ref().filter(|it| it.id() == shard.cluster())?.known_leader(stored)
+    }
+
+    pub(crate) fn known_leader(&self, stored: &[u8]) -> Option<StoreId> {
+        Some(self.cluster.borrow().as_ref()?.known_leader(stored)?.0)
+    }
+
     async fn connect(self: Rc<Self>, shard: Shard) {
         match own_client::connect(&shard).await {
             Ok(cluster) => {
-                cluster.limit_gathered_bytes(forwarding::bytes_max(&shard));
                 cluster.limit_batch_get_bytes(pinion_capnp::raw::VALUES_BYTES_MAX);
                 *self.cluster.borrow_mut() = Some(cluster);
             }

@@ -13,13 +13,17 @@ mod holding;
 mod reserved;
 mod transaction;
 
-use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT};
+use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::origin::{commit_lane, read_lane};
+use crate::read::{Attempt, Read, Shape};
+use crate::room::Kept;
 use crate::{Gateway, refusal};
 use caller::Remote;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use holding::Holdings;
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::hosted::{Answer, Begin, Host, Promise, Reply, Single, Source, Transaction};
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
 use pinion_client::security::Rights;
@@ -27,11 +31,11 @@ use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, 
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
-use pinion_shard::core::forwarding;
-use pinion_txn::Mutation;
+use pinion_shard::core::forwarding::{self, Permit, WaitsFor};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
+use pinion_txn::{Key, Mutation};
 use reserved::Reserved;
 use std::cell::Cell;
 use std::pin::pin;
@@ -59,7 +63,15 @@ struct Shared {
 }
 
 /// The way back to a call's connection. A large answer keeps its room until it is written.
-struct Responder(oneshot::Sender<(Answer, Option<TakenRoom>)>);
+struct Responder(oneshot::Sender<(Answer, Option<(Kept, AnswerRoom)>)>);
+
+/// When a read ends.
+#[derive(Clone, Copy)]
+struct Limit {
+    deadline: Instant,
+    /// See [`Read::extension`].
+    extension: Duration,
+}
 
 impl Session {
     pub(crate) fn new(gateway: Gateway, shard: Shard, room: AnswerRoom) -> Self {
@@ -90,21 +102,23 @@ impl Host for Session {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let (session, deadline) = (self.0.clone(), deadline_after(timeout));
         let (responder, promise) = Responder::new();
+        let limit = Limit { deadline, extension: extension_of(timeout) };
         match call {
             Single::Get(keys, at, source) => drop(spawn(async move {
-                let get = async {
+                let get = async |deadline| {
                     let snapshot = session.snapshot(at, source, has_all_keys, deadline).await?;
                     Ok(Reply::Found(snapshot.versions(&keys).await?, snapshot.read_ts()))
                 };
-                session.read(responder, (holding::of_keys(&keys), false), deadline, get).await;
+                session.read(responder, shape_of_keys(&keys), limit, get).await;
             })),
             Single::Scan(scan, source) => drop(spawn(async move {
-                let page = async {
+                let page = async |deadline| {
                     let snapshot =
                         session.snapshot(scan.read_ts, source, has_all_keys, deadline).await?;
                     Ok(Reply::Page(snapshot.scan_page(&range_of(&scan)).await?, snapshot.read_ts()))
                 };
-                session.read(responder, (holding::of_range(&scan), false), deadline, page).await;
+                let start = Key::new(&scan.start);
+                session.read(responder, shape_of_scan(&start, &scan), limit, page).await;
             })),
             Single::AtomicWrite(mutations) => {
                 session.write(edits_of(mutations), String::new(), responder, deadline);
@@ -116,31 +130,35 @@ impl Host for Session {
             Single::DeleteRange(start, end) => drop(spawn(async move {
                 responder.send(session.delete_page(&start, &end, has_all_keys, deadline).await);
             })),
-            Single::Lease(LeaseCall {
-                action: LeaseAction::Describe(_) | LeaseAction::ListAfter(_),
-                ..
-            }) => {
-                drop(spawn(async move {
-                    session
-                        .read(
-                            responder,
-                            (0, false),
-                            deadline,
-                            Box::pin(session.ask(call, deadline)),
-                        )
-                        .await;
-                }));
-            }
+            Single::Lease(
+                call @ LeaseCall {
+                    action: LeaseAction::Describe(_) | LeaseAction::ListAfter(_),
+                    ..
+                },
+            ) => drop(spawn(async move {
+                let ask = async |deadline| session.ask(Single::Lease(call.clone()), deadline).await;
+                session.read(responder, Shape::of_scan(&[], 0, QUESTION_BYTES), limit, ask).await;
+            })),
             Single::Line(call) => {
                 drop(spawn(session.stand_in_line(*call, responder, deadline)));
             }
             // These have small answers, and must not wait for the room of slow reads.
             _ => drop(spawn(async move {
-                let answer = session
-                    .gateway
-                    .watch
-                    .until(deadline, Box::pin(session.ask(call, deadline)))
-                    .await;
+                let is_keep_alive = matches!(
+                    call,
+                    Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. })
+                );
+                let lane =
+                    if is_keep_alive { Lane::Light } else { commit_lane(Some(&session.room), 0) };
+                let mut ask = Box::pin(async {
+                    // Like the step of a lock's owner, a keep-alive must get past waiters that
+                    // fill the core.
+                    let _permit =
+                        forwarding::admit_step(&session.shard, QUESTION_BYTES, is_keep_alive)?;
+                    session.ask(call, deadline).await
+                });
+                let ask = Scope::new(lane).run(ask.as_mut());
+                let answer = session.gateway.watch.until(deadline, ask).await;
                 responder.send(
                     answer.unwrap_or(Err(Refusal::TimedOut.into())).map_err(refusal::of_hosted),
                 );
@@ -185,12 +203,19 @@ impl Shared {
         let write = async move {
             let bytes = edits.iter().map(holding::of_edit).sum();
             self.holdings.check_size(bytes)?;
-            let _permit = forwarding::admit(&self.shard, bytes)?;
+            let leader = first_key(&edits).and_then(|key| self.gateway.client.known_leader(key));
+            let _permit = Permit::new(&self.shard, bytes, WaitsFor::Leader(leader))?;
+            forwarding::count(&self.shard);
             let cluster = self.cluster(deadline).await?;
+            let scope = Scope::new(commit_lane(Some(&self.room), bytes));
             let caller = Remote::new(self, false);
-            let written = cluster
-                .edit_for((Some(caller), &user), &edits, deadline.since(now()), TIMEOUT)
-                .await;
+            let writing = pin!(cluster.edit_for(
+                (Some(caller), &user),
+                &edits,
+                deadline.since(now()),
+                TIMEOUT
+            ));
+            let written = scope.run(writing).await;
             written.map(Reply::Committed).map_err(refusal::of_hosted).map_err(refusal::of_commit)
         };
         drop(spawn(write.map(|answer| responder.send(answer))));
@@ -198,10 +223,6 @@ impl Shared {
 
     /// Does a call that its caller may send again.
     async fn ask(self: &Rc<Self>, call: Single, deadline: Instant) -> Result<Reply, Error> {
-        // Like the step of a lock's owner, a keep-alive must get past waiters that fill the core.
-        let is_urgent =
-            matches!(call, Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. }));
-        let _permit = forwarding::admit_step(&self.shard, QUESTION_BYTES, is_urgent)?;
         let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
         match call {
             Single::Reserve => self.reserved.issue(&cluster).await.map(Reply::Reserved),
@@ -250,24 +271,24 @@ impl Shared {
         Ok(Reply::Deleted(deleted, resume))
     }
 
-    /// Answers a read of `bytes`, once the connection has room for it. Returns its error.
+    /// Answers a read that may be repeated, once its answer has room. Returns its error.
     async fn read(
         &self,
         mut responder: Responder,
-        (bytes, has_locks): (usize, bool),
-        deadline: Instant,
-        read: impl Future<Output = Result<Reply, Error>>,
+        shape: Shape<'_>,
+        Limit { deadline, extension }: Limit,
+        make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
     ) -> Option<Failure> {
-        let admitted = pin!(async {
-            let mut room = forwarding::room_for_answer(&self.room).await;
-            let _permit = forwarding::admit_step(&self.shard, bytes, has_locks)?;
-            let reply = read.await?;
-            room.resize(reply.size_bytes());
-            Ok((reply, room))
-        });
-        match self.while_wanted(&mut responder, deadline, admitted).await {
-            Ok((reply, room)) => {
-                drop(responder.0.send((Ok(reply), Some(room))));
+        let Self { gateway, shard, room, .. } = self;
+        let read = Read { gateway, shard, room, shape, deadline, extension, wanted: None };
+        let make_try = async |Attempt { deadline, .. }| {
+            let reply = gateway.watch.until(deadline, make_try(deadline)).await;
+            reply.ok_or(Refusal::TimedOut)?
+        };
+        let reading = pin!(read.run(make_try, Reply::size_bytes));
+        match self.while_wanted(&mut responder, deadline + extension, reading).await {
+            Ok((reply, kept)) => {
+                drop(responder.0.send((Ok(reply), Some((kept, room.clone())))));
                 None
             }
             Err(failure) => {
@@ -275,6 +296,11 @@ impl Shared {
                 Some(failure)
             }
         }
+    }
+
+    /// The scope of a step that takes locks, and may bring small values.
+    fn lock_scope(&self, request_bytes: usize) -> Scope {
+        Scope::new(read_lane(&self.room, request_bytes))
     }
 
     /// Runs work that changes nothing, until the deadline or the end of the connection.
@@ -295,8 +321,14 @@ impl Shared {
 impl Responder {
     fn new() -> (Self, Promise) {
         let (sender, receiver) = oneshot::channel();
-        // A task ends without an answer only with its core.
-        let answer = async { receiver.await.map_err(|_| Refusal::Undetermined).map(|(it, _)| it)? };
+        let answer = async {
+            // A task ends without an answer only with its core.
+            let (answer, kept) = receiver.await.map_err(|_| Refusal::Undetermined)?;
+            if let Some((kept, room)) = kept {
+                Kept::hand_over(kept, &room);
+            }
+            answer
+        };
         (Self(sender), Box::pin(answer))
     }
 
@@ -309,6 +341,21 @@ impl Responder {
 /// The client that reads ranges for a caller.
 pub(crate) fn for_caller(cluster: Cluster, has_all_keys: bool) -> Cluster {
     if has_all_keys { cluster } else { cluster.without_lease_prefix() }
+}
+
+fn shape_of_keys(keys: &[Key]) -> Shape<'_> {
+    Shape::of_keys(keys.first().map_or(&[], Key::stored), keys.len(), holding::of_keys(keys))
+}
+
+fn shape_of_scan<'a>(start: &'a Key, scan: &ScanKeys) -> Shape<'a> {
+    Shape::of_scan(start.stored(), scan.bytes_max, holding::of_range(scan))
+}
+
+/// The stored key of the first edit.
+fn first_key(edits: &[LeasedEdit]) -> Option<&[u8]> {
+    let (Edit::Given(Mutation { key, .. }) | Edit::Computed(key, ..)) =
+        edits.first()?.edit.as_ref()?;
+    Some(key.stored())
 }
 
 fn deadline_after(timeout: Option<Duration>) -> Instant {

@@ -9,17 +9,24 @@
 //! - A forwarded call has a context, so no store forwards it again.
 //! - A write whose outcome is unknown is answered with `undetermined`, and is not sent again.
 //! - No write or commit begins after the caller's deadline.
+//! - An answer has room before it is read from the leader's socket, and a call that waits
+//!   for a leader holds none (`room`, `read`).
+//! - A small message does not travel behind large ones (`origin`).
 
 mod client;
 mod hosted;
 mod lists;
+mod origin;
 mod raw;
+mod read;
 mod refusal;
+mod room;
 mod txn_kv;
 mod watch;
 
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::client::scope::Lane;
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::{AnswerRoom, PlainCalls};
 use pinion_capnp::txn::hosted::Host;
@@ -28,6 +35,9 @@ use pinion_capnp::{Limits, RawAnswer, RawRequest};
 use pinion_runtime::Watch;
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Forwarder};
+use read::Leaders;
+use room::CoreRoom;
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 /// One core's way to the leaders of all regions.
@@ -35,6 +45,9 @@ use std::rc::Rc;
 pub struct Gateway {
     client: Rc<LazyClient>,
     lists: Rc<lists::Lists>,
+    leaders: Rc<Leaders>,
+    /// It is made for the first read, when the core has accepted connections.
+    room: Rc<OnceCell<CoreRoom>>,
     watch: Watch,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -46,19 +59,39 @@ impl Gateway {
         let gateway = Self {
             client: Rc::default(),
             lists: Rc::default(),
+            leaders: Rc::default(),
+            room: Rc::default(),
             watch: Watch::default(),
             message_bytes_max: limits.message_bytes_max,
         };
         forwarding::install(shard, Box::new(gateway));
     }
+
+    fn core_room(&self, shard: &Shard) -> &CoreRoom {
+        self.room.get_or_init(|| CoreRoom::new(forwarding::connections_bytes_max(shard)))
+    }
 }
 
 impl Forwarder for Gateway {
     fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer> {
+        let gateway = self.clone();
+        Box::pin(async move { raw::send(&gateway, &shard, request, Lane::Shared).await })
+    }
+
+    fn raw_for(
+        &self,
+        shard: Shard,
+        request: RawRequest,
+        room: &AnswerRoom,
+    ) -> LocalBoxFuture<'static, RawAnswer> {
         if request.call.is_write() {
             self.lists.send_now();
         }
-        raw::start(self.clone(), shard, request)
+        raw::start(self.clone(), shard, request, room.clone())
+    }
+
+    fn answer_bytes(&self) -> usize {
+        self.room.get().map_or(0, CoreRoom::taken_bytes)
     }
 
     fn enlist(&self, shard: &Shard, calls: &PlainCalls, index: usize, key: &[u8]) -> bool {

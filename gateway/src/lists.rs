@@ -1,22 +1,26 @@
-//! Forwarding plain gets, puts and deletes as lists (decision 0060).
+//! The remote route to other stores: plain gets, puts and deletes travel in lists (decision 0060).
 //!
-//! The calls of all ready connections gather in lists, by store. One task then sends each list as a
-//! `Raw.each`. Gets and writes have separate lists, because only a get may be sent twice.
+//! The calls of all ready connections gather in lists, by store and lane. One task then sends each
+//! list as a `Raw.each`. Gets and writes have separate lists, because only a get may be sent twice.
 //!
-//! A get that its list leaves open goes back to its connection, which has room for large values. A
-//! write that is surely not done goes on alone at once, ahead of later writes.
+//! A get that its list leaves open falls back to the single route. A write that has surely changed
+//! nothing is sent again at once, ahead of later writes.
 
 use crate::client::TIMEOUT;
+use crate::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};
 use crate::{Gateway, raw, refusal};
 use futures_util::future::join_all;
-use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
-use pinion_capnp::server::{PlainCalls, Ticket};
-use pinion_capnp::{Client as Connection, OperationKind, OperationResult, RawReply, RawRequest};
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
+use pinion_capnp::server::{AnswerRoom, PlainCalls};
+use pinion_capnp::{Client as Connection, Operation, OperationKind, RawRequest};
 use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Permit, spawn_in_order};
+use pinion_shard::core::forwarding::{self, Permit, WaitsFor, spawn_in_order};
+use pinion_shard::request::remote::{Unfinished, deliver_plain};
 use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::{Rc, Weak};
 
 /// Calls of a list at most. More would save little, and the first would wait for the last.
@@ -27,20 +31,28 @@ const CALLS_MAX: usize = 256;
 pub(crate) struct Lists(RefCell<Weak<RefCell<Vec<List>>>>);
 
 struct List {
-    way: Way,
+    sender: Sender,
     calls: PlainCalls,
-    /// One for each call.
-    permits: Vec<Permit>,
+    permit: Permit,
+    /// See [`WriteLane`].
+    in_flight: Vec<Rc<()>>,
 }
 
-/// What the calls of a list have in common.
+/// The calls of a list have the same destination.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Destination {
+    store: StoreId,
+    lane: Lane,
+    is_write: bool,
+}
+
+/// Sends a list, and the writes that it leaves unfinished.
 #[derive(Clone)]
-struct Way {
+struct Sender {
     gateway: Gateway,
     shard: Shard,
     cluster: Cluster,
-    store: StoreId,
-    is_write: bool,
+    to: Destination,
     begun: Instant,
 }
 
@@ -77,22 +89,47 @@ pub(crate) fn enlist(
     index: usize,
     stored_key: &[u8],
 ) -> Option<()> {
-    let (cluster, operation) = (gateway.client.connected(shard)?, calls.operation(index));
-    let (store, context) = cluster.known_leader(stored_key)?;
-    let permit = forwarding::admit_listed(shard, operation.size_bytes()).ok()?;
-    let (is_write, unsent) = (operation.kind != OperationKind::Get, gateway.lists.unsent());
+    let (store, context) = gateway.client.known_region(shard, stored_key)?;
+    let operation = calls.operation(index);
+    let WriteLane { lane, in_flight } = calls.with_room(index, |room| lane_of(operation, room))?;
+    let to = Destination { store, lane, is_write: operation.kind != OperationKind::Get };
+    let bytes = operation.size_bytes();
+    let unsent = gateway.lists.unsent();
     let mut lists = unsent.borrow_mut();
-    let last = lists.iter().rposition(|it| (it.way.store, it.way.is_write) == (store, is_write));
-    let position = last.filter(|it| lists[*it].takes(calls, index)).unwrap_or_else(|| {
-        let (gateway, shard) = (gateway.clone(), shard.clone());
-        let way = Way { gateway, shard, cluster, store, is_write, begun: now() };
-        let permits = Vec::with_capacity(calls.count() - index);
-        lists.push(List { way, calls: calls.sized_for_rest(index), permits });
-        lists.len() - 1
-    });
-    calls.forward_to(index, &mut lists[position].calls, context);
-    lists[position].permits.push(permit);
+    let newest = lists.iter().rposition(|list| list.sender.to == to);
+    let list = match newest.filter(|at| lists[*at].takes(calls, index)) {
+        Some(at) => lists[at].permit.add(shard, bytes).then(|| &mut lists[at])?,
+        None => {
+            let permit = Permit::new(shard, bytes, WaitsFor::Leader(Some(store))).ok()?;
+            let cluster = gateway.client.connected(shard)?;
+            let sender = Sender {
+                gateway: gateway.clone(),
+                shard: shard.clone(),
+                cluster,
+                to,
+                begun: now(),
+            };
+            let calls = calls.sized_for_rest(index);
+            lists.push_mut(List { sender, calls, permit, in_flight: Vec::new() })
+        }
+    };
+    calls.forward_to(index, &mut list.calls, context);
+    list.in_flight.extend(in_flight);
     Some(())
+}
+
+/// `None` for a get whose value is likely too large for a list.
+#[inline]
+fn lane_of(operation: Operation<'_>, room: &AnswerRoom) -> Option<WriteLane> {
+    if operation.kind != OperationKind::Get {
+        let is_its_key = |key: &[u8]| key == operation.key;
+        return Some(Origin::of(room).write_lane(room, Some(operation.key), is_its_key));
+    }
+    let lane = read_lane(room, 0);
+    if lane == Lane::Bulk && Origin::of(room).last_answer_bytes(Kind::Key) > SMALL_BYTES_MAX {
+        return None;
+    }
+    Some(WriteLane { lane, in_flight: None })
 }
 
 impl List {
@@ -106,102 +143,94 @@ impl List {
     }
 
     async fn run(self) {
-        let Self { way, calls, .. } = &self;
-        // An ordinary call is never skipped, so a lone caller needs one round trip.
-        if calls.count() == 1 {
-            return way.run_alone(calls).await;
+        let Self { sender, calls, .. } = &self;
+        // A call of its own is never skipped, so a lone caller needs one round trip.
+        if calls.count() == 1 && sender.to.is_write {
+            return sender.write_alone(calls).await;
         }
-        let (mut first, mut last) = (way.deadline(calls, 0), way.deadline(calls, 0));
+        if calls.count() == 1 && calls.with_room(0, |room| room.presence().has_lone_call()) {
+            return calls.hand_back(0);
+        }
+        let mut first = sender.deadline(calls, 0);
+        let mut last = first;
         for deadline in (1..calls.count()).filter_map(|index| calls.deadline(index)) {
-            (first, last) = (first.min(deadline), last.max(deadline));
+            first = first.min(deadline);
+            last = last.max(deadline);
         }
-        match way.cluster.try_list(way.store, calls.each(), first..=last).await {
-            Ok(Some((answer, connection))) => self.end(&answer, Some(&connection)),
+        let sent = {
+            let sending =
+                pin!(sender.cluster.try_list(sender.to.store, calls.each(), first..=last));
+            // The leader skips the gets of larger values.
+            Scope::new(sender.to.lane).with_limit(SMALL_BYTES_MAX).run(sending).await
+        };
+        match sent {
+            Ok(Some((answer, connection))) => self.deliver(&answer, Some(&connection)),
             Ok(None) => {
                 let skipped = EachAnswer::skipped(calls.count());
-                self.end(&skipped, None);
+                self.deliver(&skipped, None);
             }
-            Err(error) => way.refuse(calls, &refusal::of_forwarded(error, true)),
+            Err(error) => sender.refuse(calls, &refusal::of_forwarded(error, true)),
         }
     }
 
-    /// Answers the finished calls, and lets each of the others go on alone.
-    fn end(self, answer: &EachAnswer, connection: Option<&Connection>) {
-        let (Self { way, calls, permits }, mut answered) = (self, 0);
-        for (index, permit) in permits.into_iter().enumerate() {
-            let rest = match (answer.progress[index], answer.results.at(index), connection) {
-                (Progress::Finished, OperationResult::Value(value), _) if !way.is_write => {
-                    answered += usize::from(calls.answer(index, Some(value)));
-                    continue;
-                }
-                (Progress::Finished, OperationResult::NotFound, _) if !way.is_write => {
-                    answered += usize::from(calls.answer(index, None));
-                    continue;
-                }
-                _ if !way.is_write => continue,
-                (Progress::Finished, OperationResult::Done, _) => {
-                    calls.acknowledge(index);
-                    answered += 1;
-                    continue;
-                }
-                (Progress::Skipped, ..) => Rest::Skipped,
-                (Progress::Pending(ticket), _, Some(it)) => Rest::Pending(it.clone(), ticket),
-                (_, OperationResult::Error(refusal), _) => Rest::Refused(refusal.clone()),
-                _ => Rest::Refused(Refusal::Undetermined),
-            };
-            spawn_in_order(way.clone().finish_write(calls.split_off(index), rest, permit));
-        }
-        way.count(answered, None);
-        calls.hand_back_rest();
+    /// Answers the finished calls. Each other write goes on in a task of its own.
+    fn deliver(self, answer: &EachAnswer, connection: Option<&Connection>) {
+        let Self { sender, calls, mut permit, .. } = self;
+        let answered = deliver_plain(&calls, answer, &mut |index, unfinished| {
+            let permit = permit.split_off(&sender.shard, calls.operation(index).size_bytes());
+            let write = calls.split_off(index);
+            let finishing = sender.clone().finish_write(write, unfinished, connection.cloned());
+            spawn_in_order(async move {
+                finishing.await;
+                drop(permit);
+            });
+        });
+        sender.count(answered, None);
     }
 }
 
-/// What a list says of a write that it has not done.
-enum Rest {
-    Skipped,
-    Pending(Connection, Ticket),
-    Refused(Refusal),
-}
-
-impl Way {
+impl Sender {
     fn deadline(&self, calls: &PlainCalls, index: usize) -> Instant {
         calls.deadline(index).unwrap_or(self.begun + TIMEOUT)
     }
 
-    async fn finish_write(self, call: PlainCalls, rest: Rest, _permit: Permit) {
-        let outcome = match rest {
-            Rest::Skipped => return self.run_alone(&call).await,
-            Rest::Refused(refusal) => Err(ClientError::Refused(refusal)),
-            Rest::Pending(connection, ticket) => {
-                let (at, deadline) =
-                    ((self.store, call.context(0).region), self.deadline(&call, 0));
-                self.cluster.pending_outcome(at, &connection, ticket, deadline).await
+    async fn finish_write(
+        self,
+        call: PlainCalls,
+        unfinished: Unfinished,
+        connection: Option<Connection>,
+    ) {
+        let outcome = match (unfinished, connection) {
+            (Unfinished::Skipped, _) => return self.write_alone(&call).await,
+            (Unfinished::Refused(refusal), _) => Err(ClientError::Refused(refusal)),
+            (Unfinished::Pending(ticket), Some(connection)) => {
+                let at = (self.to.store, call.context(0).region);
+                let deadline = self.deadline(&call, 0);
+                let outcome = pin!(self.cluster.pending_outcome(at, &connection, ticket, deadline));
+                Scope::new(self.to.lane).run(outcome).await
             }
+            _ => Err(Refusal::Undetermined.into()),
         };
         match outcome {
-            Ok(()) => {
-                call.acknowledge(0);
-                self.count(1, None);
-            }
+            Ok(()) => self.acknowledge(&call),
             Err(error) if error.may_be_done() => {
                 self.refuse(&call, &refusal::of_forwarded(Error::Undetermined(error), true));
             }
-            Err(_) => self.run_alone(&call).await,
+            Err(_) => self.write_alone(&call).await,
         }
     }
 
-    /// Forwards the only call of a list, with all its tries.
-    async fn run_alone(&self, call: &PlainCalls) {
+    /// Forwards the only write of a list, with all its tries.
+    async fn write_alone(&self, call: &PlainCalls) {
         let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
-        match raw::start(self.gateway.clone(), self.shard.clone(), request).await {
-            Ok(RawReply::Value(value)) => {
-                if !call.answer(0, value.as_deref()) {
-                    return call.hand_back(0);
-                }
-            }
-            Ok(_) => call.acknowledge(0),
-            Err(refusal) => return self.refuse(call, &refusal),
+        match raw::send(&self.gateway, &self.shard, request, self.to.lane).await {
+            Ok(_) => self.acknowledge(call),
+            Err(refusal) => self.refuse(call, &refusal),
         }
+    }
+
+    fn acknowledge(&self, call: &PlainCalls) {
+        call.acknowledge(0);
         self.count(1, None);
     }
 
@@ -211,6 +240,6 @@ impl Way {
     }
 
     fn count(&self, calls: usize, refusal: Option<&Refusal>) {
-        forwarding::count_listed(&self.shard, self.is_write, calls, self.begun, refusal);
+        forwarding::count_listed(&self.shard, self.to.is_write, calls, self.begun, refusal);
     }
 }

@@ -3,6 +3,7 @@
 use crate::client::NO_WAY;
 use pinion_capnp::txn::Failure;
 use pinion_client::{ClientError, Error, Refusal, TxnRefusal};
+use pinion_shard::request::route::Reroute;
 
 /// The refusal of a forwarded call. For a write, it [says](Refusal::may_be_done) whether that may
 /// be done.
@@ -71,17 +72,10 @@ fn not_done(refusal: Refusal) -> Refusal {
     }
 }
 
-/// Whether a refusal says only that the gateway has asked the wrong store or region.
+/// Whether a refusal says only that the gateway has asked the wrong store or region. A caller may
+/// hear that a region has no leader.
 pub(crate) fn is_about_the_way(refusal: &Refusal) -> bool {
-    matches!(
-        refusal,
-        Refusal::RegionNotFound(_)
-            | Refusal::KeyNotInRegion { .. }
-            | Refusal::EpochNotMatch { .. }
-            | Refusal::StoreNotMatch { .. }
-            | Refusal::ClusterNotMatch { .. }
-            | Refusal::ShuttingDown
-    )
+    Reroute::of(refusal).is_some_and(|why| why != Reroute::Leader)
 }
 
 /// A call takes more bytes when it is forwarded. A message over the leader's limit would end the

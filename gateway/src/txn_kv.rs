@@ -1,23 +1,28 @@
 //! Forwarding a call of `TxnKv`.
 
-use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT};
+use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::origin::commit_lane;
+use crate::read::{Attempt, Read, Shape};
+use crate::room::Kept;
 use crate::{Gateway, refusal};
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Answer, Call, Method};
-use pinion_capnp::server::TakenRoom;
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{
-    GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand, TxnKv,
-    answer_of,
+    GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
+    TxnKv, answer_of,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
-use pinion_runtime::{Instant, now, spawn};
+use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Forward};
+use pinion_shard::core::forwarding::{self, Forward, Permit, WaitsFor};
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
     Heartbeat, LockKeys, Prewrite,
 };
+use std::rc::{Rc, Weak};
 
 /// Bytes that the context and the frame add to a call's parameters, at most.
 const ENVELOPE_BYTES: usize = 512;
@@ -32,8 +37,13 @@ pub(crate) struct Deadlines {
 }
 
 /// How a command is forwarded.
-pub(crate) trait Command: TxnCommand {
+pub(crate) trait Command: TxnCommand + Clone {
     const KIND: Relayed;
+
+    /// What a read of `bytes` from this stored key on asks for.
+    fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
+        Shape::of_keys(stored_key, 1, bytes)
+    }
 
     /// Does the command for keys of several regions, if it can be divided.
     fn over_regions<'a>(
@@ -53,13 +63,25 @@ macro_rules! for_one_region {
     };
 }
 
-for_one_region!(Read: KeysAt, ScanKeys, ScanLocks, RefreshKeys);
+for_one_region!(Read: KeysAt, ScanLocks, RefreshKeys);
 for_one_region!(Write: Prewrite, Commit, CheckTxnStatus, CheckSecondaryLocks, Heartbeat);
 for_one_region!(Write: ComputedPrewrite, LockKeys, HeldLocks<false>, HeldLocks<true>);
 for_one_region!(Rollback: BatchRollback);
 
+impl Command for ScanKeys {
+    const KIND: Relayed = Relayed::Read;
+
+    fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
+        Shape::of_scan(stored_key, self.bytes_max, bytes)
+    }
+}
+
 impl Command for GetKeys {
     const KIND: Relayed = Relayed::Read;
+
+    fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
+        Shape::of_keys(stored_key, self.keys.len(), bytes)
+    }
 
     fn over_regions<'a>(
         &'a self,
@@ -96,8 +118,8 @@ where
     fn forward(
         &self,
         shard: Shard,
-        mut call: InRegion<C>,
-        mut room: Option<TakenRoom>,
+        call: InRegion<C>,
+        room: Option<TakenRoom>,
     ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>> {
         Box::pin(async move {
             let bytes = call.size_bytes() + ENVELOPE_BYTES;
@@ -107,30 +129,110 @@ where
             let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
             let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
             let cluster = self.client.get(&shard, Some(deadline)).await?;
-            let permit = forwarding::admit(&shard, bytes)?;
+            let room = room.map(|taken| taken.room().clone());
+            let wanted = Rc::new(());
+            let forwarded = Forwarded { gateway: self.clone(), shard, cluster, bytes, deadlines };
             // In a task: a commit must end even if its connection does, or is not polled.
-            let task = spawn(async move {
-                let mut outcome = cluster.relay(&mut call, C::KIND, deadline).await;
-                if let Err(Error::Refused(Refusal::KeyNotInRegion { .. })) = outcome
-                    && let Some(divided) = call.command.over_regions(&cluster, deadlines)
-                {
-                    outcome = divided.await;
-                }
-                let answer = outcome.map_err(|error| match error {
-                    Error::Txn(refusal) => refusal,
-                    other => refusal::of_forwarded(other, C::KIND != Relayed::Read).into(),
-                });
-                if let Some(room) = &mut room {
-                    room.resize(answer.words() * 8);
-                }
-                drop(permit);
-                (answer, room)
-            });
-            let (answer, _room) = match has_timeout {
-                true => self.watch.until(deadline, task).await.ok_or(Refusal::TimedOut)?,
-                false => task.await,
+            let task = match room.clone().filter(|_| C::KIND == Relayed::Read) {
+                Some(room) => spawn(forwarded.read(call, room, Rc::downgrade(&wanted))),
+                None => spawn(forwarded.send(call)),
             };
-            answer_of(answer)
+            let outcome = if has_timeout {
+                self.watch.until(deadline, task).await.ok_or(Refusal::TimedOut)?
+            } else {
+                task.await
+            };
+            answer_of(match outcome {
+                Ok((answer, kept)) => {
+                    if let Some((kept, room)) = kept.zip(room) {
+                        kept.hand_over(&room);
+                    }
+                    Ok(answer)
+                }
+                Err(Error::Txn(refusal)) => Err(refusal),
+                Err(other) => Err(refusal::of_forwarded(other, C::KIND != Relayed::Read).into()),
+            })
         })
     }
+}
+
+/// A call of `bytes` that is being forwarded.
+struct Forwarded {
+    gateway: Gateway,
+    shard: Shard,
+    cluster: Cluster,
+    bytes: usize,
+    deadlines: Deadlines,
+}
+
+impl Forwarded {
+    /// Forwards a call with a small answer.
+    async fn send<C: Command>(self, call: InRegion<C>) -> Result<(C::Answer, Option<Kept>), Error>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+    {
+        let leader = self.gateway.client.known_leader(&stored_key(call.command.place()));
+        let _permit = Permit::new(&self.shard, self.bytes, WaitsFor::Leader(leader))?;
+        forwarding::count(&self.shard);
+        let mut sending = relay(&self.cluster, call, self.deadlines);
+        Ok((Scope::new(commit_lane(None, self.bytes)).run(sending.as_mut()).await?, None))
+    }
+
+    /// Forwards a read whose answer needs room.
+    async fn read<C: Command>(
+        self,
+        call: InRegion<C>,
+        room: AnswerRoom,
+        wanted: Weak<()>,
+    ) -> Result<(C::Answer, Option<Kept>), Error>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+        Result<C::Answer, TxnRefusal>: Answer,
+    {
+        let stored_key = stored_key(call.command.place());
+        let read = Read {
+            gateway: &self.gateway,
+            shard: &self.shard,
+            room: &room,
+            shape: call.command.shape(&stored_key, self.bytes),
+            deadline: self.deadlines.call,
+            extension: extension_of(call.header.timeout),
+            wanted: Some(wanted),
+        };
+        let make_try = async |attempt: Attempt| {
+            let deadlines = Deadlines { call: attempt.deadline, ..self.deadlines };
+            let mut call = call.clone();
+            call.header.lock_wait = deadlines.locks.since(now());
+            relay(&self.cluster, call, deadlines).await.map(Ok::<_, TxnRefusal>)
+        };
+        let (answer, kept) = read.run(make_try, |answer| answer.words() * 8).await?;
+        Ok((answer.map_err(Error::Txn)?, Some(kept)))
+    }
+}
+
+fn stored_key(place: Option<Place>) -> Vec<u8> {
+    match place {
+        Some(Place::Of(key) | Place::Before(key)) => key,
+        None => Vec::new(),
+    }
+}
+
+/// Sends a call to its leader, or divides it if its keys are in several regions.
+fn relay<C: Command>(
+    cluster: &Cluster,
+    mut call: InRegion<C>,
+    deadlines: Deadlines,
+) -> Outcome<'_, C::Answer>
+where
+    InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+{
+    boxed(|| async move {
+        let outcome = cluster.relay(&mut call, C::KIND, deadlines.call).await;
+        if let Err(Error::Refused(Refusal::KeyNotInRegion { .. })) = outcome
+            && let Some(divided) = call.command.over_regions(cluster, deadlines)
+        {
+            return divided.await;
+        }
+        outcome
+    })
 }

@@ -13,6 +13,7 @@
 //! - `driver`: the core's loop;
 //! - `system`: each store's side of the coordinator's services;
 //! - `repair`: lost logs, damage and lost majorities;
+//! - `request`: the routes of a raw request;
 //! - [`services`]: what can be asked;
 //! - [`probes`]: the store's checks of itself;
 //! - [`lifecycle`]: start and stop.
@@ -36,6 +37,8 @@ pub mod records;
 pub mod region_changes;
 mod repair;
 mod replica;
+#[doc(hidden)]
+pub mod request;
 pub mod services;
 mod system;
 #[doc(hidden)]

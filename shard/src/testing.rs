@@ -232,6 +232,11 @@ pub fn calls_forwarded(shard: &Shard) -> u64 {
     shard.0.forwarding.forwarded()
 }
 
+/// Bytes of the core's room that large forwarded answers have taken.
+pub fn answer_bytes_forwarded(shard: &Shard) -> usize {
+    shard.0.forwarding.answer_bytes()
+}
+
 /// The calls that a core has admitted so far.
 pub fn calls_admitted(shard: &Shard) -> u64 {
     shard.0.admission.admitted()

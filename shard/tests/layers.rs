@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-const LAYERS: [&str; 14] = [
+const LAYERS: [&str; 15] = [
     "records",
     "replica",
     "transport",
@@ -17,6 +17,7 @@ const LAYERS: [&str; 14] = [
     "driver",
     "system",
     "repair",
+    "request",
     "services",
     "probes",
     "lifecycle",

@@ -19,6 +19,9 @@ static ALLOCATOR: Counting = Counting;
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     static FREED_BYTES: Cell<usize> = const { Cell::new(0) };
+    /// What the stores have allocated since [`begin_peak`], less what they have freed.
+    static GROWTH_BYTES: Cell<isize> = const { Cell::new(0) };
+    static PEAK_BYTES: Cell<isize> = const { Cell::new(0) };
     /// Zero takes no samples.
     static SAMPLE_EVERY: Cell<u64> = const { Cell::new(0) };
     static SAMPLES: RefCell<Vec<Backtrace>> = const { RefCell::new(Vec::new()) };
@@ -34,6 +37,18 @@ pub fn bytes_freed_by<T>(value: T) -> usize {
     FREED_BYTES.set(0);
     drop(std::hint::black_box(value));
     FREED_BYTES.get()
+}
+
+/// Makes the present memory of the stores the zero of [`peak_bytes`].
+pub fn begin_peak() {
+    GROWTH_BYTES.set(0);
+    PEAK_BYTES.set(0);
+}
+
+/// The most memory that all stores together have added since [`begin_peak`]. It leaves out the
+/// clients and the simulated sockets.
+pub fn peak_bytes() -> usize {
+    PEAK_BYTES.get().unsigned_abs()
 }
 
 /// Makes one of `every` allocations record its callers, or none for zero.
@@ -59,8 +74,10 @@ pub fn sites() -> Vec<(u64, String)> {
 struct Counting;
 
 #[inline]
-fn count() {
+fn count(old_bytes: usize, new_bytes: usize) {
     if meter::is_counting() {
+        GROWTH_BYTES.set(GROWTH_BYTES.get() + new_bytes.cast_signed() - old_bytes.cast_signed());
+        PEAK_BYTES.set(PEAK_BYTES.get().max(GROWTH_BYTES.get()));
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         if ALLOCATIONS.get().is_multiple_of(SAMPLE_EVERY.get()) {
             let _paused = meter::pause();
@@ -72,25 +89,28 @@ fn count() {
 // SAFETY: each call goes to mimalloc unchanged.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count();
+        count(0, layout.size());
         // SAFETY: the caller's promise is the same.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count();
+        count(0, layout.size());
         // SAFETY: the caller's promise is the same.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count();
+        count(layout.size(), size);
         // SAFETY: the caller's promise is the same.
         unsafe { MiMalloc.realloc(block, layout, size) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         FREED_BYTES.set(FREED_BYTES.get().wrapping_add(layout.size()));
+        if meter::is_counting() {
+            GROWTH_BYTES.set(GROWTH_BYTES.get() - layout.size().cast_signed());
+        }
         // SAFETY: the caller's promise is the same.
         unsafe { MiMalloc.dealloc(block, layout) }
     }

@@ -24,6 +24,7 @@ const PROBES: &[(&str, &str)] = &[
     ("qemu-system-arm", "command -v qemu-system-aarch64"),
     ("qemu-system-x86", "command -v qemu-system-x86_64"),
     ("redis-tools", "command -v redis-benchmark"),
+    ("valgrind", "command -v callgrind_control"),
     ("xfsprogs", "command -v mkfs.xfs"),
 ];
 

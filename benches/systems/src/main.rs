@@ -12,6 +12,7 @@ mod cost;
 mod dist;
 mod etcd;
 mod flushes;
+mod forwarding;
 mod gateway;
 mod idle_regions;
 mod join;
@@ -86,6 +87,8 @@ enum Bench {
     Regions(regions::RegionsArguments),
     /// Calls through one store, from Rust and from C++, and the portable machine, in 64 regions
     Gateway(gateway::GatewayArguments),
+    /// Large reads through a store that does not lead: memory, rate, fairness and instructions
+    Forwarding(forwarding::ForwardingArguments),
     /// Processor time of 10,000 idle regions, and how soon they take writes after a store is killed
     IdleRegions(idle_regions::IdleRegionsArguments),
     /// One store beside Valkey, Redis and Kvrocks, with pipelines, batches and stock clients
@@ -198,6 +201,7 @@ fn measure(bench: &Bench) -> Result<()> {
         }
         Bench::Regions(arguments) => regions::run(arguments),
         Bench::Gateway(arguments) => gateway::run(arguments),
+        Bench::Forwarding(arguments) => forwarding::run(arguments),
         Bench::IdleRegions(arguments) => idle_regions::run(arguments),
         Bench::Valkey(arguments) => valkey::run(arguments),
         Bench::Redis(arguments) => redis::run(arguments),

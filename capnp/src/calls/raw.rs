@@ -293,6 +293,12 @@ pub trait RawService: 'static {
         }
     }
 
+    /// Whether scans without a context are forwarded. The forwarder then bounds their pages.
+    #[doc(hidden)]
+    fn forwards(&self) -> bool {
+        false
+    }
+
     /// The address of another store, which `notLeader` names in the answers of all interfaces.
     fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {
         let _ = store;

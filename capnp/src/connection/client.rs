@@ -10,6 +10,8 @@ mod hosted;
 mod identity;
 mod link;
 mod load;
+#[doc(hidden)]
+pub mod scope;
 mod sharing;
 mod size;
 mod watch;
@@ -24,14 +26,14 @@ use crate::calls::admin::{Admin, StoreInfo};
 use crate::calls::raw::answer::read_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{method_of, request_words, write_request};
-use crate::calls::txn::TxnKv;
+use crate::calls::txn::{Get, GetEach, Locks, ScanCall, TxnKv};
 use crate::connection::frame::FrameError;
 use crate::connection::methods::{BULK_LOAD, PINION, PINION_ADMIN, PINION_RAW, PINION_TXN, RAW};
 use crate::generated::raw_capnp;
 use crate::interface::{Answer, Interface, MESSAGE_WORDS, Method};
-use crate::{RawReply, RawRequest, Refusal};
+use crate::{OperationKind, RawCall, RawReply, RawRequest, Refusal};
 use capnp_rpc::rpc_capnp::payload;
-use connection::{Reply, Shared, Target, read_capability};
+use connection::{ReadKind, Reply, Shared, Target, read_capability};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{now, sleep, spawn};
@@ -86,6 +88,10 @@ pub enum ClientError {
     /// The two ends do not agree on TLS, or one refuses the other's certificate.
     #[error("{0}")]
     Tls(String),
+    /// A forwarder had no memory for an answer of so many bytes. The call has changed nothing.
+    #[doc(hidden)]
+    #[error("there is no room for an answer of {0} bytes")]
+    NoRoom(usize),
 }
 
 impl ClientError {
@@ -102,7 +108,8 @@ impl ClientError {
             Self::Unimplemented(_)
             | Self::Overloaded(_)
             | Self::TooManyCalls(_)
-            | Self::Denied(_) => false,
+            | Self::Denied(_)
+            | Self::NoRoom(_) => false,
         }
     }
 
@@ -210,7 +217,11 @@ impl Client {
             }
         }
         // An older store knows neither this call nor shared ones.
-        shared.share_up_to(limits.await.and_then(answer).unwrap_or(0));
+        let limits: sharing::StoreLimits = limits.await.and_then(answer).unwrap_or_default();
+        shared.share_up_to(limits.shared_bytes_max);
+        if limits.bounds_answers {
+            shared.allow_bounds(self.pinion);
+        }
         Ok(self)
     }
 
@@ -251,7 +262,12 @@ impl Client {
         if call.words() > size::UNCHECKED_WORDS_MAX {
             Box::pin(self.check_size(call)).await?;
         }
-        answer(self.wait(begin(&self.handle.0, txn, call)?).await?)
+        let send = || begin(&self.handle.0, txn, call);
+        let pending = match txn_read_kind(C::NUMBER) {
+            Some(kind) => self.handle.0.read(kind, send)?,
+            None => send()?,
+        };
+        answer(self.wait(pending).await?)
     }
 
     /// The capability of the interface `TxnKv`.
@@ -274,9 +290,15 @@ impl Client {
         let deadline = request.deadline.or_else(|| self.timeout.map(|timeout| now + timeout));
         let timeout = deadline.map(|deadline| deadline.since(now));
         let target = raw_target(method);
-        let pending = self.handle.0.call(self.raw, target, request_words(request), |params| {
-            write_request(method, request, timeout, params);
-        })?;
+        let send = || {
+            self.handle.0.call(self.raw, target, request_words(request), |params| {
+                write_request(method, request, timeout, params);
+            })
+        };
+        let pending = match read_kind(&request.call) {
+            Some(kind) => self.handle.0.read(kind, send)?,
+            None => send()?,
+        };
         match self.wait(pending).await? {
             Reply::Raw(reply) => Ok(reply),
             other => Err(mismatch(&other)),
@@ -310,6 +332,35 @@ impl Client {
             }
         })
         .await
+    }
+}
+
+/// `None` if the answer to a call has no values.
+fn read_kind(call: &RawCall) -> Option<ReadKind> {
+    match call {
+        RawCall::Get { .. } | RawCall::Scan(_) => Some(ReadKind::Repeatable),
+        RawCall::CompareAndSwap { expected, .. } => {
+            Some(ReadKind::Swap(expected.as_ref().map_or(0, Vec::len)))
+        }
+        RawCall::Batch { .. } if !call.is_write() => Some(ReadKind::Repeatable),
+        RawCall::Batch { operations, .. } => {
+            let has_gets = operations.iter().any(|it| it.kind == OperationKind::Get);
+            has_gets.then_some(ReadKind::WithWrites)
+        }
+        _ => None,
+    }
+}
+
+/// The same for a method of `TxnKv`.
+fn txn_read_kind(method: u16) -> Option<ReadKind> {
+    const GET: u16 = <Get as Method<TxnKv>>::NUMBER;
+    const SCAN: u16 = <ScanCall as Method<TxnKv>>::NUMBER;
+    const LOCKS: u16 = <Locks as Method<TxnKv>>::NUMBER;
+    const GET_EACH: u16 = <GetEach as Method<TxnKv>>::NUMBER;
+    match method {
+        GET | SCAN | LOCKS => Some(ReadKind::Repeatable),
+        GET_EACH => Some(ReadKind::Small),
+        _ => None,
     }
 }
 

@@ -51,6 +51,15 @@ pub(crate) struct ReceiveBuffer {
     /// What came and is not yet taken: `start..end`, in bytes. `start` is a multiple of a word.
     start: usize,
     end: usize,
+    /// Bytes of a discarded message that have yet to come.
+    discarding: usize,
+}
+
+/// What the first bytes of a message say about it.
+pub(crate) struct Returned {
+    /// The question that it answers, if it is a `Return` of the usual layout.
+    pub(crate) answer: Option<u32>,
+    pub(crate) bytes: usize,
 }
 
 impl ReceiveBuffer {
@@ -61,6 +70,9 @@ impl ReceiveBuffer {
             self.end = 0;
             if self.words.len() * 8 > BUFFER_KEPT_BYTES_MAX || self.words.is_empty() {
                 self.words = Word::allocate_zeroed_vec(BUFFER_BYTES / 8);
+            }
+            if self.discarding > 0 {
+                return self.spare_for_discarding();
             }
         } else if self.start > 0 {
             Word::words_to_bytes_mut(&mut self.words).copy_within(self.start..self.end, 0);
@@ -102,11 +114,15 @@ impl ReceiveBuffer {
         let mut words = Word::allocate_zeroed_vec(bytes / 8);
         let held = &Word::words_to_bytes(&self.words)[self.start..self.end];
         Word::words_to_bytes_mut(&mut words)[..held.len()].copy_from_slice(held);
-        *self = Self { words, start: 0, end: held.len() };
+        *self = Self { words, start: 0, end: held.len(), discarding: 0 };
     }
 
     /// The socket wrote `count` bytes to the room.
     pub(crate) fn filled(&mut self, count: usize) {
+        if self.discarding > 0 {
+            self.discarding -= count;
+            return;
+        }
         self.end += count;
         assert!(
             self.end <= self.words.len() * 8,
@@ -120,6 +136,38 @@ impl ReceiveBuffer {
         let bytes = &Word::words_to_bytes(&self.words)[self.start..self.end];
         let Some(length) = message_length(bytes, message_bytes_max)? else { return Ok(None) };
         Ok((length <= bytes.len()).then_some(length))
+    }
+
+    /// Looks at the first message, once enough of it is there.
+    pub(crate) fn peek_return(&self, bytes_max: usize) -> Result<Option<Returned>, FrameError> {
+        let there = &Word::words_to_bytes(&self.words)[self.start..self.end];
+        let Some(bytes) = message_length(there, bytes_max)? else { return Ok(None) };
+        let answer = answer_id(&there[..there.len().min(bytes)]);
+        let is_known = answer.is_some() || there.len() >= bytes.min(BUFFER_BYTES);
+        Ok(is_known.then_some(Returned { answer, bytes }))
+    }
+
+    /// Makes room for all of the first message, so that it is not copied while it grows.
+    pub(crate) fn reserve(&mut self, length: usize) {
+        if length > self.capacity().max(BUFFER_KEPT_BYTES_MAX) {
+            self.move_to_new(length + BUFFER_BYTES);
+        }
+    }
+
+    /// Forgets the first message, also the part of it that has yet to come.
+    pub(crate) fn discard(&mut self, length: usize) {
+        let there = length.min(self.end - self.start);
+        self.start += there;
+        self.discarding = length - there;
+    }
+
+    /// Room for bytes of the discarded message alone.
+    fn spare_for_discarding(&mut self) -> &mut [u8] {
+        let bytes = self.discarding.min(BUFFER_KEPT_BYTES_MAX);
+        if self.capacity() < bytes {
+            self.words = Word::allocate_zeroed_vec(BUFFER_KEPT_BYTES_MAX / 8);
+        }
+        &mut Word::words_to_bytes_mut(&mut self.words)[..bytes]
     }
 
     /// The first `length` bytes.
@@ -171,6 +219,25 @@ fn message_length(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameErro
     Ok(usize::try_from(length).ok())
 }
 
+/// The question that a `Return` answers, if the first bytes of its message have that.
+fn answer_id(message: &[u8]) -> Option<u32> {
+    const RETURN: u64 = 3;
+    let (words, _) = message.as_chunks::<8>();
+    let word = |index: usize| words.get(index).copied().map(u64::from_le_bytes);
+    // The place and the data words of the struct that a pointer names.
+    let follow = |index: usize| {
+        let pointer = word(index).filter(|pointer| pointer.trailing_zeros() >= 2)?;
+        let offset = usize::try_from((pointer & 0xffff_ffff) >> 2).ok()?;
+        let data_words = usize::try_from((pointer >> 32) & 0xffff).ok()?;
+        (data_words > 0).then_some((index + 1 + offset, data_words))
+    };
+    let last_segment = usize::try_from(word(0)? & 0xffff_ffff).ok()?;
+    let (root, data_words) = follow(last_segment.div_ceil(2) + 1)?;
+    word(root).filter(|data| data & 0xffff == RETURN)?;
+    let (returned, _) = follow(root + data_words)?;
+    u32::try_from(word(returned)? & 0xffff_ffff).ok()
+}
+
 /// Bytes that are to go and that the socket has not taken yet.
 #[derive(Default)]
 pub(crate) struct SendBuffer {
@@ -186,6 +253,7 @@ impl SendBuffer {
         let number = |number: usize| {
             u32::try_from(number).expect("segments are bounded by 32 bits").to_le_bytes()
         };
+        self.reserve_if_large(segments.iter().map(|segment| segment.len()).sum());
         self.bytes.extend_from_slice(&number(segments.len() - 1));
         for segment in &*segments {
             self.bytes.extend_from_slice(&number(segment.len() / 8));
@@ -195,6 +263,14 @@ impl SendBuffer {
         }
         for segment in &*segments {
             self.bytes.extend_from_slice(segment);
+        }
+    }
+
+    /// Makes room for a large message. Doubling would leave much of the buffer unused.
+    #[inline]
+    pub(crate) fn reserve_if_large(&mut self, bytes: usize) {
+        if bytes > BUFFER_KEPT_BYTES_MAX && self.len() < bytes {
+            self.move_to_new(self.len() + bytes + BUFFER_BYTES);
         }
     }
 
@@ -223,6 +299,19 @@ impl SendBuffer {
         if self.len() == 0 {
             *self = Self::default();
         }
+    }
+
+    /// Frees the memory of large messages that the socket has taken.
+    pub(crate) fn compact(&mut self) {
+        if self.capacity() > BUFFER_KEPT_BYTES_MAX.max(2 * self.len()) {
+            self.move_to_new(self.len());
+        }
+    }
+
+    fn move_to_new(&mut self, capacity: usize) {
+        let mut bytes = Vec::with_capacity(capacity);
+        bytes.extend_from_slice(self.pending());
+        *self = Self { bytes, taken: 0 };
     }
 
     /// What the socket has not taken yet.
@@ -349,6 +438,60 @@ mod tests {
         let length = received.first(1000).unwrap().unwrap();
         assert_eq!(length, sent.len());
         assert_eq!(text(&received, length), "two segments");
+    }
+
+    #[test]
+    fn answers_are_known_by_their_first_bytes_and_can_be_discarded() {
+        use crate::connection::rpc;
+        for seed in 0..50 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut sent = SendBuffer::default();
+            for id in 0..20 {
+                // Most of these messages have a second segment.
+                let mut answer = rpc::message(16);
+                let value = vec![7; random.usize(..1 << (id % 20))];
+                let results = rpc::begin_results(&mut answer, id);
+                results
+                    .init_as::<crate::generated::raw_capnp::get_answer::Builder<'_>>()
+                    .set_value(&value);
+                sent.push(&answer);
+            }
+            let mut received = ReceiveBuffer::default();
+            let mut seen = Vec::new();
+            while sent.len() > 0 {
+                let piece = &sent.pending()
+                    [..sent.len().min(random.usize(1..1 << (1 + seed % 19)).max(sent.len() / 64))];
+                let count = std::io::Read::read(&mut &*piece, received.spare()).unwrap();
+                received.filled(count);
+                sent.taken(count);
+                while let Some(Returned { answer, bytes }) = received.peek_return(1 << 20).unwrap()
+                {
+                    if answer.unwrap() % 2 == 1 {
+                        received.discard(bytes);
+                    } else if received.first(bytes).unwrap().is_some() {
+                        received.reader(bytes).unwrap();
+                        received.take(bytes);
+                    } else {
+                        received.reserve(bytes);
+                        break;
+                    }
+                    seen.push(answer.unwrap());
+                }
+            }
+            assert!(seen.into_iter().eq(0..20), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn any_bytes_can_be_searched_for_an_answer() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..10_000 {
+            let length = random.usize(..80);
+            let bytes: Vec<u8> =
+                (0..length).map(|_| [0, 0, 0, 1, 3, 255][random.usize(..6)]).collect();
+            // A `Return` has a header, two pointers and two words of data.
+            assert!(answer_id(&bytes).is_none() || length >= 40);
+        }
     }
 
     #[test]

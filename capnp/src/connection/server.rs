@@ -38,6 +38,7 @@ mod queue;
 mod room;
 mod tickets;
 mod turns;
+mod unsent;
 mod work;
 
 use crate::connection::frame::FrameError;
@@ -50,7 +51,7 @@ pub use permits::check_range;
 use pinion_security::{Barred, Session};
 pub use pool::{Crowded, Pool, Traffic};
 #[doc(hidden)]
-pub use presence::Presence;
+pub use presence::{Presence, Weight};
 #[doc(hidden)]
 pub use queue::PlainCalls;
 pub use queue::ReadyGets;
@@ -176,7 +177,7 @@ where
         services.link.hello(hello)?;
         services.link.compare_formats(hello.from, known_formats)
     };
-    let plain = queue::QueueEnd::new(services.clone());
+    let plain = queue::QueueEnd::new(services.clone(), room.clone());
     let mut connection = Connection::new(stream, limits, pool.join(), &room, plain, start, judge);
     connection.guard = guard::Guard::new(session);
     connection.exports.host = services.txn.host(&room);

@@ -8,7 +8,7 @@ use crate::raw::mismatch;
 use crate::retry::{Failure, Retry};
 use crate::{Atomicity, ColumnFamily, Error, Operations, Refusal, Results};
 use pinion_capnp::{ClientError, OperationKind, RawCall, RawReply, RawRequest};
-use pinion_runtime::compiled_once;
+use pinion_runtime::{compiled_once, now};
 use pinion_types::RegionId;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// When an operation that was not done until the deadline may be tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The time that a gateway needs to ask again for the parts that had no room.
+const SECOND_TRY_TIME: Duration = Duration::from_secs(1);
 
 /// Operations of one region, by their places in the list.
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
@@ -135,6 +138,8 @@ impl Cluster {
     ) -> Results {
         let mut results = Results::new(operations.len());
         let gathered = self.known.gathering.begin();
+        let early_deadline =
+            now() + retry.timeout.saturating_sub(SECOND_TRY_TIME.min(retry.timeout / 4));
         loop {
             let round = Round::new(self, operations, atomicity, &retry, &gathered, &mut results);
             let failures = round.run(&parts).await;
@@ -142,6 +147,9 @@ impl Cluster {
             for (indexes, failure) in failures {
                 match failure {
                     Failure::Final(error) => {
+                        if matches!(error, Error::Failed(ClientError::NoRoom(_))) {
+                            retry.deadline = retry.deadline.min(early_deadline);
+                        }
                         set_errors(&mut results, indexes, &wire_error(error));
                     }
                     again @ Failure::Again(..) => {
@@ -213,6 +221,10 @@ fn wire_error(error: Error) -> Refusal {
             refused
         }
         Error::Undetermined(_) => Refusal::Undetermined,
+        // Only a gateway sees this. No other refusal has the limit 0.
+        Error::Failed(ClientError::NoRoom(bytes)) => {
+            Refusal::TooLarge { what: String::new(), limit: 0, got: bytes as u64 }
+        }
         Error::Failed(why) if why.may_be_done() => Refusal::Internal(why.to_string()),
         Error::Failed(_) | Error::Denied(_) => Refusal::invalid(error.to_string()),
         // Nothing was done.

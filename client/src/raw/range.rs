@@ -2,9 +2,11 @@
 
 use crate::cluster::Cluster;
 use crate::handle::handles;
+use crate::holding::NextRegion;
 use crate::raw::mismatch;
 use crate::retry::Failure;
-use crate::{ColumnFamily, Error, Page, Refusal, Scan};
+use crate::{ClientError, ColumnFamily, Error, Page, Refusal, Scan};
+use pinion_capnp::txn::Place;
 use pinion_capnp::{RawCall, RawReply, RawRequest};
 use pinion_runtime::compiled_once;
 use pinion_security::Access;
@@ -41,12 +43,21 @@ impl Cluster {
         let (mut page, begun) = (Page::default(), pinion_runtime::now());
         let bytes_max = scan.bytes_max;
         while scan.limit > 0 {
-            let (region, got) = match self.scan_region(&scan, &retry).await {
-                Ok(got) => got,
-                Err(failure) => {
-                    retry.after(failure).await?;
-                    continue;
-                }
+            let got =
+                match self.next_region(page.pairs.size_bytes(), || Some(place_of(&scan)), &retry) {
+                    NextRegion::AsUsual => Some(self.scan_region_within(&scan, &mut retry).await?),
+                    NextRegion::Briefly(mut retry) => match self
+                        .scan_region_within(&scan, &mut retry)
+                        .await
+                    {
+                        Err(error @ Error::Failed(ClientError::NoRoom(_))) => return Err(error),
+                        got => got.ok(),
+                    },
+                    NextRegion::Later => None,
+                };
+            let Some((region, got)) = got else {
+                page.resume = Some(if scan.reverse { scan.end } else { scan.start });
+                return Ok(page);
             };
             for (key, value) in got.pairs.iter() {
                 page.pairs.push(key, value);
@@ -71,6 +82,19 @@ impl Cluster {
             }
         }
         Ok(page)
+    }
+
+    async fn scan_region_within(
+        &self,
+        scan: &Scan,
+        retry: &mut crate::retry::Retry,
+    ) -> Result<(Region, Page), Error> {
+        loop {
+            match self.scan_region(scan, retry).await {
+                Ok(got) => return Ok(got),
+                Err(failure) => retry.after(failure).await?,
+            }
+        }
     }
 
     /// Scans the first region of the range, or the last when it goes backwards.
@@ -169,6 +193,15 @@ fn check_range(start: &[u8], end: &[u8]) -> Result<(), Error> {
     match !end.is_empty() && start > end {
         true => Err(Refusal::invalid("the range's start is after its end").into()),
         false => Ok(()),
+    }
+}
+
+/// Where a scan begins.
+fn place_of(scan: &Scan) -> Place {
+    if scan.reverse {
+        Place::Before(stored_end(&scan.end))
+    } else {
+        Place::Of(Zone::Raw.stored(&scan.start))
     }
 }
 

@@ -38,19 +38,37 @@ impl Transaction {
         self.locking.check()?;
         let pairs = match &self.snapshot.hosted {
             Some(host) => self.lock_free_at_host(host, range).await,
-            None => self.lock_free_here(range).await,
+            None => self.lock_free_here(range, true).await,
         };
         pairs.inspect_err(|error| self.locking.end(error))
     }
 
-    async fn lock_free_here(&self, range: &TxnRange) -> Result<Vec<TxnPair>, Error> {
+    /// Like [`Self::lock_free`], but it reads nothing. After a change of leader, some of the keys
+    /// may not exist.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn lock_free_keys(&self, range: &TxnRange) -> Result<Vec<Key>, Error> {
+        check_size("the number of keys to lock", KEYS_AT_ONCE_MAX, range.0.limit)?;
+        self.locking.check()?;
+        let pairs = self.lock_free_here(range, false).await;
+        let pairs = pairs.inspect_err(|error| self.locking.end(error))?;
+        Ok(pairs.iter().map(|pair| Key::new(&pair.key)).collect())
+    }
+
+    #[compiled_once(?Send)]
+    async fn lock_free_here(&self, range: &TxnRange, reads: bool) -> Result<Vec<TxnPair>, Error> {
         let (mut pairs, wanted, mut retry) = (Vec::new(), range.0.limit, self.snapshot.retry());
         let mut rest = Some(range.clone().keys_only(true).bytes_max(0).limit(usize::MAX));
         let (mut candidates, mut at_once) = (Vec::new(), wanted + SPARE_CANDIDATES);
         while pairs.len() < wanted {
             if !candidates.is_empty() {
                 let keys = self.claim(&mut candidates, wanted - pairs.len(), &mut retry).await?;
-                pairs.extend(self.read_claimed(keys, range.0.keys_only).await?);
+                if reads {
+                    pairs.extend(self.read_claimed(keys, range.0.keys_only).await?);
+                } else {
+                    pairs.extend(keys.iter().map(unread));
+                    Box::pin(self.wait_for_locks(keys)).await?;
+                }
                 continue;
             }
             let Some(range) = rest else { break };
@@ -103,4 +121,8 @@ impl Transaction {
         });
         Ok(pairs.collect())
     }
+}
+
+fn unread(key: &Key) -> TxnPair {
+    TxnPair { key: key.caller_key(), value: Bytes::new(), commit_ts: pinion_types::Timestamp::ZERO }
 }

@@ -1,8 +1,9 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
 use super::{Caller, Patience, Snapshot, Transaction, TxnOptions, value_len};
-use crate::{Cluster, Error};
+use crate::{ClientError, Cluster, Error};
 use futures_util::future::try_join_all;
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
@@ -18,7 +19,15 @@ impl Snapshot {
     /// The values of keys with the timestamps of their commits, in the order of the keys.
     pub async fn versions(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
         if keys.len() <= SHARED_KEYS_MAX {
-            return try_join_all(keys.iter().map(|key| self.find_one(key))).await;
+            if !Scope::is_limited() || keys.len() == 1 {
+                return try_join_all(keys.iter().map(|key| self.find_one(key))).await;
+            }
+            // A gateway takes room for the answer only when it has the sizes of all values.
+            let find = async |key| match self.find_one(key).await {
+                Err(error) if !matches!(error, Error::Failed(ClientError::NoRoom(_))) => Err(error),
+                found => Ok(found),
+            };
+            return try_join_all(keys.iter().map(find)).await?.into_iter().collect();
         }
         Box::pin(self.find(&keys.iter().map(Key::caller_key).collect::<Vec<_>>())).await
     }

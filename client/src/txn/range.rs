@@ -3,6 +3,7 @@
 use super::computed::within;
 use super::{Snapshot, Transaction, TxnScan};
 use crate::Error;
+use crate::holding::NextRegion;
 use crate::lease::records::Shown;
 use crate::retry::Retry;
 use bytes::Bytes;
@@ -189,6 +190,13 @@ impl Snapshot {
         let mut has_hidden = false;
         while let Some(part) = rest {
             let part = part.bytes_max(range.0.bytes_max - bytes);
+            let mut brief = match self.cluster().next_region(bytes, || part.0.place(), retry) {
+                NextRegion::AsUsual => None,
+                NextRegion::Briefly(retry) => Some(retry),
+                NextRegion::Later => break,
+            };
+            let is_brief = brief.is_some();
+            let retry = brief.as_mut().unwrap_or(&mut *retry);
             let found = match has_hidden && part.begins_in_lease_prefix() {
                 true => self.page_among_records(&part, retry).await,
                 false => match self.page_of_region(&part, retry).await {
@@ -205,6 +213,7 @@ impl Snapshot {
             let found = match found {
                 // The caller gets the pairs that were read, and can go on behind them.
                 Err(Error::TimedOut { .. }) if !page.pairs.is_empty() => break,
+                Err(Error::Txn(pinion_types::TxnRefusal::Locked(_))) if is_brief => break,
                 found => found?,
             };
             bytes += found.pairs.iter().map(pair_bytes).sum::<usize>();

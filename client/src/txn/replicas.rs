@@ -104,6 +104,7 @@ impl Cluster {
             Some(Err(ClientError::Refused(Refusal::RegionNotFound(_)))) => {
                 self.known.cache.borrow_mut().remove(entry);
             }
+            Some(Err(ClientError::NoRoom(_))) => {}
             Some(Ok(Err(_)) | Err(ClientError::Refused(_))) if begun.elapsed() < SLOW_REFUSAL => {}
             _ => drop(self.known.replicas.avoided.borrow_mut().insert(store, now())),
         }

@@ -15,6 +15,7 @@ use futures_channel::oneshot;
 use futures_util::future::join_all;
 use pinion_capnp::ClientError;
 use pinion_capnp::client::SharingBackoff;
+use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::txn::{Found, KeysAt};
 use pinion_runtime::{Instant, after_ready_tasks, spawn};
 use pinion_txn::Key;
@@ -79,7 +80,9 @@ impl Cluster {
     ) -> Result<Option<Found>, Failure> {
         self.held_cleanups.release_key(entry.region.id, &get.0);
         let shared = &self.shared_gets;
-        let Some(core) = self.leading_core(entry).filter(|_| shared.backoff.may_share()) else {
+        // A shared call takes the lane of small messages.
+        let may_share = || Scope::lane() != Lane::Bulk && shared.backoff.may_share();
+        let Some(core) = self.leading_core(entry).filter(|_| may_share()) else {
             return Ok(None);
         };
         let (caller, answer) = oneshot::channel();

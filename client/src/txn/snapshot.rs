@@ -1,13 +1,14 @@
 //! Reads of a snapshot.
 
 use super::{TxnOptions, TxnRange};
-use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::hosted::Hosted;
 use crate::retry::{Failure, Retry};
+use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, TxnKv};
 use pinion_runtime::{Instant, boxed, compiled_once};
@@ -173,6 +174,10 @@ impl Snapshot {
             _ => Ok(None),
         };
         match shared {
+            Ok(Some(found)) if Scope::is_limited() => {
+                Scope::hold(value_bytes(std::slice::from_ref(&found))).map_err(Error::Failed)?;
+                Ok(found)
+            }
             Ok(Some(found)) => Ok(found),
             shared => boxed(|| self.find_alone(key, retry, shared.err())).await,
         }
@@ -246,6 +251,8 @@ impl Snapshot {
         let gathered = &self.cluster.known.gathering.begin();
         gathered.add_values(value_bytes(&found))?;
         let mut keys_at_once = KEYS_AT_ONCE;
+        // A gateway takes room for the answer only when all regions have answered.
+        let mut no_room = None;
         while !left.is_empty() {
             let parts = self.cluster.part_by_region(left.clone(), |(_, key)| key.stored()).await;
             let parts = match parts {
@@ -283,6 +290,10 @@ impl Snapshot {
                         }
                         left.retain(|(place, _)| !part.iter().any(|(there, _)| there == place));
                     }
+                    Err(Failure::Final(error @ Error::Failed(ClientError::NoRoom(_)))) => {
+                        no_room = Some(error);
+                        left.retain(|(place, _)| !part.iter().any(|(there, _)| there == place));
+                    }
                     Err(Failure::Final(Error::Refused(Refusal::TooLarge { .. })))
                         if part.len() > 1 =>
                     {
@@ -293,7 +304,7 @@ impl Snapshot {
                 }
             }
         }
-        Ok(found)
+        no_room.map_or(Ok(found), Err)
     }
 
     /// The pairs of a range, in ascending order, up to `scan.limit`.

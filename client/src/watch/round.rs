@@ -93,6 +93,10 @@ impl<'a> Round<'a> {
             bytes.update(|bytes| bytes + events.map(Event::byte_len).sum::<usize>());
             self.take(&group, answer)?;
         }
+        // A gateway reads the pieces that had no room in its next round.
+        let had_no_room =
+            |it: &mut Failure| matches!(it, Failure::Final(Error::Failed(ClientError::NoRoom(_))));
+        self.failure.take_if(|failure| !self.events.is_empty() && had_no_room(failure));
         // Other pieces may have events for ever, and must not hide the error.
         if let Some(Failure::Final(error)) = &self.failure {
             return Err(error.clone());

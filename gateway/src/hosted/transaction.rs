@@ -10,13 +10,19 @@
 
 use super::caller::Remote;
 use super::holding::{self, Holding};
-use super::{Responder, Shared, deadline_after, edits_of, range_of, unknown_call, without_leases};
+use super::{
+    Limit, Responder, Shared, deadline_after, edits_of, range_of, shape_of_keys, shape_of_scan,
+    unknown_call, without_leases,
+};
+use crate::origin::commit_lane;
+use crate::read::Shape;
 use crate::refusal;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::hosted::{self, Answer, Begin, Promise, Reply, Step};
-use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage};
+use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_client::security::Rights;
 use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
@@ -27,6 +33,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
+use std::time::Duration;
 
 /// Bytes that the connection is charged for a transaction's task.
 const TASK_BYTES: usize = 4 << 10;
@@ -334,23 +341,34 @@ impl<'a> Open<'a> {
         }
         // Without room for the answer: the key's owner may need that to go on.
         if let Some(keys) = self.keys_to_lock(&step) {
-            let locked = boxed(|| async {
+            let mut locking = boxed(|| async {
                 let before = self.transaction.kept_bytes();
                 self.transaction.wait_for_locks(keys).await?;
                 self.holding.add(self.transaction.kept_bytes() - before).map_err(Error::Txn)
             });
-            let locked = self.session.while_wanted(&mut responder, self.deadline, locked).await;
+            let locking = pin!(self.session.lock_scope(bytes).run(locking.as_mut()));
+            let locked = self.session.while_wanted(&mut responder, self.deadline, locking).await;
             if let Err(failure) = locked {
                 responder.send(Err(failure.clone()));
                 return Some(failure);
             }
         }
-        let read = pin!(async {
+        let start;
+        let shape = match &step {
+            Step::Get(keys) | Step::Lock(keys) => shape_of_keys(keys),
+            Step::Scan(scan) => {
+                start = Key::new(&scan.start);
+                shape_of_scan(&start, scan)
+            }
+            _ => unreachable!("the step is a read"),
+        };
+        let shape = Shape { has_locks: self.transaction.has_locks(), ..shape };
+        let make_try = async |_| {
             let transaction = &self.transaction;
-            let found = match step {
-                Step::Get(keys) | Step::Lock(keys) => transaction.versions(keys).await?,
+            let found = match &step {
+                Step::Get(keys) | Step::Lock(keys) => transaction.versions(keys.clone()).await?,
                 Step::Scan(scan) => {
-                    let range = range_of(&scan);
+                    let range = range_of(scan);
                     let page = boxed(|| transaction.scan_page(&range)).await?;
                     // The transaction remembers where the page has ended.
                     self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
@@ -359,23 +377,45 @@ impl<'a> Open<'a> {
                 _ => unreachable!("the step is a read"),
             };
             Ok(self.reply(|read_ts| Reply::Found(found, read_ts)))
-        });
-        self.session
-            .read(responder, (bytes, self.transaction.has_locks()), self.deadline, read)
-            .await
+        };
+        self.session.read(responder, shape, self.limit(), make_try).await
+    }
+
+    fn limit(&self) -> Limit {
+        Limit { deadline: self.deadline, extension: Duration::ZERO }
     }
 
     /// Answers a request for the free keys of a range, and returns its error.
-    async fn lock_free(&self, scan: &ScanKeys, responder: Responder) -> Option<Failure> {
-        let lock = pin!(async {
+    async fn lock_free(&self, scan: &ScanKeys, mut responder: Responder) -> Option<Failure> {
+        let mut locking = boxed(|| async {
+            let _permit = forwarding::admit(&self.session.shard, holding::of_range(scan))?;
             let before = self.transaction.kept_bytes();
-            let pairs = self.transaction.lock_free_versions(&range_of(scan)).await?;
-            let keys: Vec<Key> = pairs.iter().map(|pair| Key::new(&pair.key)).collect();
+            let keys = self.transaction.lock_free_keys(&range_of(scan)).await?;
             let kept = 3 * holding::of_keys(&keys) + self.transaction.kept_bytes() - before;
             self.holding.add(kept).map_err(Error::Txn)?;
-            Ok(self.reply(|read_ts| Reply::Page(TxnPage { pairs, resume: None }, read_ts)))
+            Ok(keys)
         });
-        self.session.read(responder, (holding::of_range(scan), false), self.deadline, lock).await
+        let locking = pin!(self.session.lock_scope(0).run(locking.as_mut()));
+        let keys = match self.session.while_wanted(&mut responder, self.deadline, locking).await {
+            Ok(locked) => locked,
+            Err(failure) => {
+                responder.send(Err(failure.clone()));
+                return Some(failure);
+            }
+        };
+        // The values are read apart from the locks, because a read may be repeated.
+        let make_try = async |_| {
+            let versions = self.transaction.versions(keys.clone()).await?;
+            let pairs = keys.iter().zip(versions).filter_map(|(key, found)| {
+                let value =
+                    found.value.map(|it| if scan.keys_only { <_>::default() } else { it })?;
+                Some(TxnPair { key: key.caller_key(), value, commit_ts: found.commit_ts })
+            });
+            let pairs = pairs.collect();
+            Ok(self.reply(|read_ts| Reply::Page(TxnPage { pairs, resume: None }, read_ts)))
+        };
+        let shape = Shape { has_locks: self.transaction.has_locks(), ..shape_of_keys(&keys) };
+        self.session.read(responder, shape, self.limit(), make_try).await
     }
 
     /// The reply to a read, with the transaction's timestamps.
@@ -400,7 +440,8 @@ impl<'a> Open<'a> {
             Ok(permit) => permit,
             Err(refusal) => return self.end(refusal.into()),
         };
-        match self.transaction.commit_or_footprint().await {
+        let scope = Scope::new(commit_lane(Some(&self.session.room), bytes));
+        match scope.run(pin!(self.transaction.commit_or_footprint())).await {
             Ok(commit_ts) => {
                 Ended::new(TxnRefusal::Committed(commit_ts).into(), Footprint::default)
             }

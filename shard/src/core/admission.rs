@@ -19,6 +19,7 @@ pub struct Admission {
 #[derive(Debug)]
 pub struct Admitted {
     admission: Rc<Admission>,
+    calls: usize,
     bytes: usize,
 }
 
@@ -35,16 +36,28 @@ impl Admission {
 
     /// The same, with so many times the bounds.
     pub(crate) fn admit_within(self: &Rc<Self>, bytes: usize, times: usize) -> Option<Admitted> {
-        let (calls, total) = (self.calls.get() + 1, self.bytes.get() + bytes);
+        self.count(bytes, times).then(|| Admitted { admission: self.clone(), calls: 1, bytes })
+    }
+
+    /// Counts a call, if it is within so many times the bounds.
+    #[inline]
+    fn count(&self, bytes: usize, times: usize) -> bool {
+        let calls = self.calls.get() + 1;
+        let total = self.bytes.get() + bytes;
         if calls > self.limits.calls_max.saturating_mul(times)
             || total > self.limits.bytes_max.saturating_mul(times)
         {
-            return None;
+            return false;
         }
         self.calls.set(calls);
         self.bytes.set(total);
         self.admitted.set(self.admitted.get() + 1);
-        Some(Admitted { admission: self.clone(), bytes })
+        true
+    }
+
+    /// Whether less than half of both bounds is taken.
+    pub(crate) fn is_below_half(&self) -> bool {
+        2 * self.calls.get() < self.limits.calls_max && 2 * self.bytes.get() < self.limits.bytes_max
     }
 
     /// Whether more than half of either bound is taken.
@@ -68,6 +81,29 @@ impl Admission {
 }
 
 impl Admitted {
+    /// Admits one more call, within so many times the bounds. It counts until this is dropped.
+    #[inline]
+    pub(crate) fn add(&mut self, bytes: usize, times: usize) -> bool {
+        let is_admitted = self.admission.count(bytes, times);
+        if is_admitted {
+            self.calls += 1;
+            self.bytes += bytes;
+        }
+        is_admitted
+    }
+
+    /// Moves one of the calls, of `bytes`, to an admission of its own.
+    pub(crate) fn split_off(&mut self, bytes: usize) -> Self {
+        let part = Self {
+            admission: self.admission.clone(),
+            calls: self.calls.min(1),
+            bytes: self.bytes.min(bytes),
+        };
+        self.calls -= part.calls;
+        self.bytes -= part.bytes;
+        part
+    }
+
     /// Gives back all but `bytes` of the call's memory.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let freed = self.bytes.saturating_sub(bytes);
@@ -78,7 +114,7 @@ impl Admitted {
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        self.admission.calls.set(self.admission.calls.get() - 1);
+        self.admission.calls.set(self.admission.calls.get() - self.calls);
         self.admission.bytes.set(self.admission.bytes.get() - self.bytes);
     }
 }

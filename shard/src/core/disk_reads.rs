@@ -77,6 +77,8 @@ impl Default for ReadBudgets {
 pub(crate) struct Execution {
     place: Place,
     answer_bytes_max: usize,
+    /// Bytes of a value that the call may answer with at once.
+    value_bytes_max: usize,
     /// Set when the call gives up: the bytes of its answer, as far as they are known.
     needs: Cell<Option<usize>>,
 }
@@ -99,13 +101,22 @@ pub(crate) enum Answer {
 }
 
 impl Execution {
-    pub(crate) fn in_connection(answer: Answer) -> Self {
+    /// `limit` is the limit that the caller has set on the answer.
+    pub(crate) fn in_connection(answer: Answer, limit: Option<usize>) -> Self {
+        let value_bytes_max = limit.unwrap_or(usize::MAX);
+        let answer_bytes_max = SMALL_ANSWER_BYTES_MAX.min(value_bytes_max);
         let place = Place::Connection(answer);
-        Self { place, answer_bytes_max: SMALL_ANSWER_BYTES_MAX, needs: Cell::new(None) }
+        Self { place, answer_bytes_max, value_bytes_max, needs: Cell::new(None) }
     }
 
     pub(crate) fn in_task(deadline: Option<Instant>, answer_bytes_max: usize) -> Self {
-        Self { place: Place::Task(deadline), answer_bytes_max, needs: Cell::new(None) }
+        let place = Place::Task(deadline);
+        Self { place, answer_bytes_max, value_bytes_max: answer_bytes_max, needs: Cell::new(None) }
+    }
+
+    /// Gives up before the call copies a value that it may not answer with.
+    pub(crate) fn check_value(&self, bytes: usize) -> Result<(), Refusal> {
+        if bytes > self.value_bytes_max { Err(self.give_up(bytes)) } else { Ok(()) }
     }
 
     pub(crate) fn is_in_connection(&self) -> bool {

@@ -22,12 +22,13 @@ use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
     Heartbeat, LockKeys, Prewrite,
 };
-use std::cell::{Cell, OnceCell};
+use pinion_types::StoreId;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Room for an answer whose size is not known yet. Too small: more large answers arrive at once
-/// than the connection may hold, and it ends. Too large: few reads of a connection are under way.
+/// The room that [`room_for_answer`] takes.
 const ANSWER_BYTES_EXPECTED: usize = 16 << 10;
 
 /// How long a store that stops goes on serving its own forwarded calls, and how often it looks.
@@ -56,6 +57,27 @@ pub trait Forwarder:
 {
     /// Does a raw call.
     fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer>;
+
+    /// Admits and does a raw call of the connection that has this room.
+    #[doc(hidden)]
+    fn raw_for(
+        &self,
+        shard: Shard,
+        request: RawRequest,
+        room: &AnswerRoom,
+    ) -> LocalBoxFuture<'static, RawAnswer> {
+        let _ = room;
+        match admit(&shard, 0) {
+            Ok(permit) => self.raw(shard, request).inspect(move |_| drop(permit)).boxed_local(),
+            Err(refusal) => std::future::ready(Err(refusal)).boxed_local(),
+        }
+    }
+
+    /// Bytes of the room that large answers have taken.
+    #[doc(hidden)]
+    fn answer_bytes(&self) -> usize {
+        0
+    }
 
     /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
     /// to be an ordinary call.
@@ -90,8 +112,75 @@ pub trait Forward<C: TxnCommand> {
 
 /// A forwarded call in progress, until this is dropped. A core that stops waits for it.
 pub struct Permit {
-    _admitted: Admitted,
+    /// Among all forwarded calls, and among those of its class.
+    admitted: Admitted,
+    in_class: Admitted,
+    class: Rc<Admission>,
     _under_way: SemaphorePermit,
+}
+
+/// What a forwarded call waits for. When the forwarded calls are at their bound, a class with less
+/// than half of it may still exceed it, up to twice. So stuck calls keep no others out.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum WaitsFor {
+    /// The leader of its first key, if that is known.
+    Leader(Option<StoreId>),
+    /// Room for its answer.
+    Room,
+    /// Other calls may wait for this one: it keeps a lease, or its transaction has locks. It may
+    /// exceed the bound further than they do.
+    Urgent,
+    /// Anything else.
+    Other,
+}
+
+/// How many times their bound the forwarded calls may be when one of a class is admitted.
+fn bound_times(class: &Admission, is_urgent: bool) -> usize {
+    1 + usize::from(class.is_below_half()) + usize::from(is_urgent)
+}
+
+#[doc(hidden)]
+impl Permit {
+    /// Admits a call that [`count`] or [`count_listed`] counts.
+    pub fn new(shard: &Shard, bytes: usize, waits_for: WaitsFor) -> Result<Self, Refusal> {
+        let forwarding = &shard.0.forwarding;
+        if forwarding.is_closed.get() {
+            return Err(Refusal::ShuttingDown);
+        }
+        let bytes = bytes.min(bytes_max(shard));
+        let class = forwarding.class(waits_for);
+        let times = bound_times(&class, waits_for == WaitsFor::Urgent);
+        let admitted = forwarding.admission.admit_within(bytes, times);
+        let both = admitted.and_then(|it| Some((it, class.admit_within(bytes, usize::MAX)?)));
+        let (admitted, in_class) = both.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
+        shard.0.regions.roster().work().count_passed_on();
+        Ok(Self { admitted, in_class, class, _under_way: shard.0.calls_of_others.enter() })
+    }
+
+    /// Admits a further call of the same class.
+    #[inline]
+    pub fn add(&mut self, shard: &Shard, bytes: usize) -> bool {
+        let is_admitted = !shard.0.forwarding.is_closed.get()
+            && self.admitted.add(bytes, bound_times(&self.class, false))
+            && self.in_class.add(bytes, usize::MAX);
+        if is_admitted {
+            shard.0.regions.roster().work().count_passed_on();
+        }
+        is_admitted
+    }
+
+    /// Gives one of the calls, of `bytes`, a permit of its own.
+    #[must_use]
+    pub fn split_off(&mut self, shard: &Shard, bytes: usize) -> Self {
+        Self {
+            admitted: self.admitted.split_off(bytes),
+            in_class: self.in_class.split_off(bytes),
+            class: self.class.clone(),
+            _under_way: shard.0.calls_of_others.enter(),
+        }
+    }
 }
 
 /// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.
@@ -103,13 +192,20 @@ pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
 /// waiters may have taken all.
 #[doc(hidden)]
 pub fn admit_step(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit, Refusal> {
-    permit(shard, bytes, has_locks).inspect(|_| shard.0.forwarding.count(1))
+    let waits_for = if has_locks { WaitsFor::Urgent } else { WaitsFor::Other };
+    Permit::new(shard, bytes, waits_for).inspect(|_| count(shard))
 }
 
 /// The same for a call in a list. It may be handed back, so only [`count_listed`] counts it.
 #[doc(hidden)]
 pub fn admit_listed(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
-    permit(shard, bytes, false)
+    Permit::new(shard, bytes, WaitsFor::Other)
+}
+
+/// Counts a forwarded call.
+#[doc(hidden)]
+pub fn count(shard: &Shard) {
+    shard.0.forwarding.count(1);
 }
 
 /// Counts calls of a list that have their answers now.
@@ -140,18 +236,10 @@ pub fn spawn_in_order<T: 'static>(work: impl Future<Output = T> + 'static) -> Jo
     })
 }
 
-fn permit(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit, Refusal> {
-    if shard.0.forwarding.is_closed.get() {
-        return Err(Refusal::ShuttingDown);
-    }
-    let admitted = shard
-        .0
-        .forwarding
-        .admission
-        .admit_within(bytes.min(bytes_max(shard)), 1 + usize::from(has_locks));
-    let admitted = admitted.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
-    shard.0.regions.roster().work().count_passed_on();
-    Ok(Permit { _admitted: admitted, _under_way: shard.0.calls_of_others.enter() })
+/// Bytes that the core's connections may hold, once it accepts any.
+#[doc(hidden)]
+pub fn connections_bytes_max(shard: &Shard) -> usize {
+    shard.0.connections.pool.get().map_or(0, |pool| pool.bytes_max())
 }
 
 /// Whether the store trusts no clock for the freshness of reads.
@@ -187,10 +275,10 @@ pub(crate) async fn close(shard: &Shard) {
 
 /// Bytes of a core's forwarded calls at most.
 pub fn bytes_max(shard: &Shard) -> usize {
-    shard.0.forwarding.bytes_max
+    shard.0.forwarding.limits.bytes_max
 }
 
-/// Waits until a connection has room for the answer to a forwarded read.
+/// Waits until a connection has room for a small answer.
 pub async fn room_for_answer(room: &AnswerRoom) -> TakenRoom {
     room.take(ANSWER_BYTES_EXPECTED).await
 }
@@ -207,7 +295,8 @@ pub(crate) struct Forwarding {
     /// Separate from that of the core's own calls. Otherwise two cores that are full of calls for
     /// each other would refuse them all.
     admission: Rc<Admission>,
-    bytes_max: usize,
+    classes: RefCell<BTreeMap<WaitsFor, Rc<Admission>>>,
+    limits: AdmissionLimits,
     is_closed: Cell<bool>,
     forwarded: Cell<u64>,
 }
@@ -215,10 +304,24 @@ pub(crate) struct Forwarding {
 impl Forwarding {
     /// Forwarded calls get half the bytes of the core's own, because each is copied to a message.
     pub(crate) fn new(own: AdmissionLimits) -> Self {
-        let bytes_max = own.bytes_max / 2;
-        let admission = Admission::new(AdmissionLimits { bytes_max, ..own });
-        let (forwarder, is_closed, count) = Default::default();
-        Self { forwarder, admission, bytes_max, is_closed, forwarded: count }
+        let limits = AdmissionLimits { bytes_max: own.bytes_max / 2, ..own };
+        Self {
+            forwarder: OnceCell::new(),
+            admission: Admission::new(limits),
+            classes: RefCell::default(),
+            limits,
+            is_closed: Cell::new(false),
+            forwarded: Cell::new(0),
+        }
+    }
+
+    fn class(&self, waits_for: WaitsFor) -> Rc<Admission> {
+        let mut classes = self.classes.borrow_mut();
+        classes.entry(waits_for).or_insert_with(|| Admission::new(self.limits)).clone()
+    }
+
+    pub(crate) fn answer_bytes(&self) -> usize {
+        self.forwarder().map_or(0, Forwarder::answer_bytes)
     }
 
     fn count(&self, calls: usize) {

@@ -73,7 +73,7 @@ fn shares_beside_cache(shard: &Shard, log_index: usize) -> [(&'static str, usize
         ("log_entries", engine.log().cached_bytes()),
         ("log_index", log_index),
         ("log_buffers", engine.log().buffer_bytes()),
-        ("calls", shard.0.admission.bytes()),
+        ("calls", shard.0.admission.bytes() + shard.0.forwarding.answer_bytes()),
         ("connections", network.connections),
         ("links", network.links),
         ("snapshots", network.snapshots),

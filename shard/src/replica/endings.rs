@@ -99,7 +99,7 @@ impl EndingSender {
         Self { sink: Some(sink), number }
     }
 
-    pub(super) fn send(&mut self, ending: Ending) {
+    pub(crate) fn send(&mut self, ending: Ending) {
         if let Some(sink) = self.sink.take() {
             sink.end(self.number, ending);
         }

@@ -30,6 +30,13 @@ impl ReadValue {
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         self.opened.expiry_ms
     }
+
+    /// The caller's value, without a copy if the tree has it in a buffer of its own.
+    pub(crate) fn into_bytes(self) -> bytes::Bytes {
+        let mut bytes = self.stored.into_bytes();
+        bytes::Buf::advance(&mut bytes, self.opened.value_offset);
+        bytes
+    }
 }
 
 impl std::ops::Deref for ReadValue {

@@ -1,9 +1,9 @@
 //! The calls that open and read cursors over raw keys. The cursors are in `core::raw_cursors`.
 
-use super::route::RETRY_AFTER;
 use crate::core::mailbox::NoAnswer;
 use crate::core::raw_cursors::PageLimits;
 use crate::core::{Shard, checks};
+use crate::request::route::RETRY_AFTER;
 use pinion_capnp::admin::{
     OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
 };

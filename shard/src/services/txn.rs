@@ -36,7 +36,7 @@ pub(super) use self::read::changes::{Mark, read_versions};
 pub(super) use self::read::replica::read_index_at;
 pub(super) use self::read::values::read_value;
 
-use self::forward::anywhere;
+use self::forward::{anywhere, read_anywhere};
 use self::run::Started;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
@@ -44,10 +44,10 @@ use crate::core::mailbox::NoAnswer;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::replica::Peer;
-use crate::services::checks;
-use crate::services::route::{
+use crate::request::route::{
     ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
+use crate::services::checks;
 use crate::services::watch::Watches;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::{AnswerRoom, Ticket};
@@ -94,7 +94,7 @@ enum Effect {
 
 impl TxnService for Shard {
     async fn get(&self, call: Get, room: &AnswerRoom) -> TxnAnswer<Vec<Found>> {
-        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
+        read_anywhere(self, call, room).await
     }
 
     fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn Host>> {
@@ -120,11 +120,12 @@ impl TxnService for Shard {
     }
 
     async fn get_each(&self, call: GetEach, room: &AnswerRoom) -> TxnAnswer<Vec<Option<Found>>> {
-        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
+        // It skips the keys that do not fit a small answer.
+        read_anywhere(self, call, &room.with_answer_limit(None)).await
     }
 
     async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<TxnPage> {
-        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
+        read_anywhere(self, call, room).await
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
@@ -236,7 +237,7 @@ impl TxnService for Shard {
     }
 
     async fn scan_locks(&self, call: Locks, room: &AnswerRoom) -> TxnAnswer<LockPage> {
-        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
+        read_anywhere(self, call, room).await
     }
 
     async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {

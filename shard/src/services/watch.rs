@@ -20,7 +20,8 @@ use futures_util::future::{Either, select};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::watch::{
-    Advanced, Next, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces, WatchService,
+    Advanced, Event, Next, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces,
+    WatchService,
 };
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{CoreId, Refusal, RegionId};
@@ -45,7 +46,10 @@ impl WatchService for Watches {
         let _room = room.take(call.2).await;
         let _admitted = self.0.admit(call.2)?;
         let core = self.core_of(&call.1);
-        self.on_core(core, async move |shard: Shard| read::read(&shard, call).await).await
+        let read = async move |shard: Shard| read::read(&shard, call).await;
+        let results = self.on_core(core, read).await?;
+        room.check_answer(results.1.iter().map(Event::byte_len).sum())?;
+        Ok(results)
     }
 
     async fn wait(&self, call: WaitForPieces) -> AnswerOf<WaitForPieces> {

@@ -1,5 +1,6 @@
 //! Raw calls without a context, through stores that do not lead their regions.
 
+mod bounds;
 mod contention;
 mod lists;
 mod owners;
@@ -270,16 +271,24 @@ fn a_gateway_connects_although_each_caller_gives_up_before() {
 }
 
 #[test]
-fn batches_that_wait_for_a_region_hold_bounded_values() {
+fn batches_that_wait_for_a_region_hold_no_large_values() {
     let admission = AdmissionLimits { bytes_max: 1 << 20, ..limits().admission };
     with_gateways(1, ShardLimits { admission, ..limits() }, async |cluster, _| {
         let (connection, keys) = (cluster.client(1).await.with_timeout(WITHIN), keys());
         connection.put(FAMILY, b"a", b"", None).await.unwrap();
         connection.put(FAMILY, b"b", &vec![0; 100 << 10], None).await.unwrap();
         cluster.cut_power(0);
-        let batches = join_all((0..20).map(|_| connection.batch_get(FAMILY, &keys[..2]))).await;
-        let errors = batches.iter().filter_map(|results| results.as_ref().unwrap().first_error());
-        assert_eq!(errors.filter(|it| matches!(it, Refusal::ServerBusy { .. })).count(), 15);
+        let shard = cluster.stores[1].shards().remove(0);
+        let held = async {
+            sleep(Duration::from_millis(300)).await;
+            testing::answer_bytes_forwarded(&shard)
+        };
+        let batches = join_all((0..20).map(|_| connection.batch_get(FAMILY, &keys[..2])));
+        let (batches, held) = join!(batches, held);
+        assert_eq!(held, 0);
+        for results in batches {
+            assert_eq!(results.unwrap().size_bytes(), 100 << 10);
+        }
         assert_eq!(connection.batch_get(FAMILY, &keys[..2]).await.unwrap().first_error(), None);
     });
 }

@@ -3,8 +3,12 @@
 //! All calls made in one turn of the core leave with one write; all answers of one read wake their
 //! callers together.
 
+mod budgets;
 mod pipeline;
 
+pub(super) use budgets::ReadKind;
+
+use self::budgets::Budgets;
 use super::groups::{Group, Kind, PARTS_MAX, split_reply};
 use super::{ClientError, SharingBackoff};
 use crate::connection::frame::{MessageReader, ReceiveBuffer, SendBuffer};
@@ -28,6 +32,8 @@ use std::task::{Context, Poll, Waker};
 const CALLS_MAX: usize = 1 << 16;
 /// Bytes of an answer at most: what a server may put in one, with room.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// Bytes of answers that a forwarder's connection reads before their callers get to take them.
+const TURN_BYTES_MAX: usize = 256 << 10;
 /// Words of a message that only says something about another one.
 const NOTE_WORDS: usize = 32;
 
@@ -71,6 +77,7 @@ struct State {
     backoffs: [SharingBackoff; Kind::ALL.len()],
     /// Bytes of the parts of a shared call at most. It is 0 if the server knows no such calls.
     shared_bytes_max: usize,
+    budgets: Budgets,
     /// The store and its version, once they are known.
     store: Option<String>,
     /// Why no call can be made any more.
@@ -302,6 +309,7 @@ impl State {
     /// Answers every question that waits, and every one to come.
     fn close(&mut self, error: &ClientError) {
         self.closed = Some(error.clone());
+        self.budgets.abandon_all();
         for question in &mut self.questions {
             if let Question::Waiting { waker, .. } = question {
                 let waker = waker.take();
@@ -349,8 +357,9 @@ impl State {
                 self.free.push(id);
             }
             Question::Waiting { target: Some(target), waker } => {
-                *question =
-                    Question::Answered(read_return(target, returned, self.store.as_deref()));
+                let mut reply = read_return(target, returned, self.store.as_deref());
+                self.budgets.end_read(id, &mut reply);
+                *question = Question::Answered(reply);
                 waker.into_iter().for_each(Waker::wake);
                 if !returned.get_no_finish_needed() {
                     self.finish(id);
@@ -487,6 +496,7 @@ impl Drop for Pending {
             }
             question @ Question::Waiting { .. } if !closed => {
                 *question = Question::Abandoned;
+                state.budgets.abandon(self.id);
                 state.finish(self.id);
             }
             question @ (Question::Answered(_) | Question::Waiting { .. }) => {
@@ -526,6 +536,7 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
     for kind in Kind::ALL {
         state.send_group(kind);
     }
+    let mut turn_bytes = 0;
     loop {
         while state.send.len() > 0 {
             match Pin::new(&mut *stream).poll_write(context, state.send.pending()) {
@@ -548,12 +559,22 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
             Poll::Ready(Ok(0)) => {
                 return Poll::Ready(Err(ClientError::Closed("the server closed it".into())));
             }
-            Poll::Ready(Ok(count)) => receive.filled(count),
+            Poll::Ready(Ok(count)) => {
+                receive.filled(count);
+                turn_bytes += count;
+            }
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
         }
-        while let Some(length) = receive.first(MESSAGE_BYTES_MAX)? {
+        while state.admit_front(receive, MESSAGE_BYTES_MAX)?
+            && let Some(length) = receive.first(MESSAGE_BYTES_MAX)?
+        {
             state.handle(&receive.reader(length)?)?;
             receive.take(length);
+            state.budgets.end_message();
+        }
+        if state.budgets.is_used() && turn_bytes >= TURN_BYTES_MAX {
+            context.waker().wake_by_ref();
+            break;
         }
     }
     match &mut state.task {

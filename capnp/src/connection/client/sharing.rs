@@ -1,8 +1,9 @@
 //! The calls of a client that may share one call with others. They have the results of ordinary
 //! calls: this module sends a skipped part again, and asks for the outcome of a pending one.
 
-use super::connection::{Reply, Target};
+use super::connection::{ReadKind, Reply, Target};
 use super::groups::{EACH, Kind, check_count, command_reply, skips_all};
+use super::scope::Scope;
 use super::{Client, ClientError, answer, mismatch};
 use crate::calls::raw::answer::read_done;
 use crate::calls::raw::{Each, EachAnswer, Progress, RegionOperations};
@@ -21,6 +22,13 @@ pub(super) const LIMITS: Target =
     Target { interface: PINION, method: PINION_LIMITS, read: read_limits };
 const OUTCOME: Target = Target { interface: RAW, method: RAW_OUTCOME, read: read_outcome };
 
+/// What a store's answer to `limits` means for its client.
+#[derive(Default)]
+pub(super) struct StoreLimits {
+    pub(super) shared_bytes_max: usize,
+    pub(super) bounds_answers: bool,
+}
+
 impl Client {
     /// Like [`call`](Self::call), but gets, puts and deletes that start in one turn of the core
     /// share a call. The request's context should name a region that the connection's core leads.
@@ -28,7 +36,9 @@ impl Client {
         if let Some((context, operation)) = as_part(request) {
             let kind = raw_kind(operation.kind != OperationKind::Get);
             let bytes = RegionOperations::message_bytes_of(operation);
-            if self.may_share(kind, bytes) {
+            // A shared call has no scope.
+            let is_scoped = kind == Kind::Gets && Scope::limit() > 0;
+            if !is_scoped && self.may_share(kind, bytes) {
                 let part = self.handle.0.join(kind, self.raw, bytes, |group| {
                     group.raw.operations.push(*context, operation);
                 })?;
@@ -56,7 +66,12 @@ impl Client {
             return Ok(EachAnswer::skipped(count));
         }
         let words = MESSAGE_WORDS + call.words();
-        let pending = shared.call(self.raw, EACH, words, |params| call.write(params.init_as()))?;
+        let send = || shared.call(self.raw, EACH, words, |params| call.write(params.init_as()));
+        let pending = match kind {
+            Kind::Gets => shared.read(ReadKind::Repeatable, send)?,
+            _ if call.is_batch => shared.read(ReadKind::SmallWithWrites, send)?,
+            _ => send()?,
+        };
         let answer: EachAnswer = match self.wait(pending).await {
             Err(error) if skips_all(&error) => EachAnswer::skipped(count),
             reply => answer(reply?)?,
@@ -157,7 +172,9 @@ fn read_limits(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientErro
     let limits: pinion_capnp::pinion::limits_results::Reader<'_> =
         payload.get_content().get_as()?;
     let bytes = usize::try_from(limits.get_message_bytes_max() / 2).unwrap_or(usize::MAX);
-    Ok(Reply::Answer(Box::new(bytes.min(Each::BYTES_MAX))))
+    let shared_bytes_max = bytes.min(Each::BYTES_MAX);
+    let bounds_answers = limits.get_bounds_answers();
+    Ok(Reply::Answer(Box::new(StoreLimits { shared_bytes_max, bounds_answers })))
 }
 
 /// Reads a refusal as data, so that it differs from a failure of the call that asked.

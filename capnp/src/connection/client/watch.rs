@@ -1,8 +1,8 @@
 //! Calls of the interface `Watch` from this end.
 
-use super::connection::{Target, read_capability};
+use super::connection::{ReadKind, Target, read_capability};
 use super::{Client, ClientError, answer, begin, capability};
-use crate::calls::watch::Watch;
+use crate::calls::watch::{ReadPieces, Watch};
 use crate::connection::methods::{PINION, PINION_WATCH};
 use crate::interface::{MESSAGE_WORDS, Method};
 
@@ -19,6 +19,12 @@ impl Client {
             }
         };
         self.watch.set(Some(watch));
-        answer(self.wait(begin(&self.handle.0, watch, call)?).await?)
+        let send = || begin(&self.handle.0, watch, call);
+        let pending = if C::NUMBER == <ReadPieces as Method<Watch>>::NUMBER {
+            self.handle.0.read(ReadKind::Repeatable, send)?
+        } else {
+            send()?
+        };
+        answer(self.wait(pending).await?)
     }
 }

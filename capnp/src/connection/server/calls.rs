@@ -134,10 +134,6 @@ impl<F: Future> Calls<F> {
             self.places[index].reserved += bytes;
             self.bytes += bytes;
             self.reserved += bytes;
-            if self.places[index].dependent > 0 {
-                self.places[index].dependent += bytes;
-                self.dependent += bytes;
-            }
         }
     }
 

@@ -15,13 +15,14 @@ use super::pool::Membership;
 use super::queue::{QueueEnd, WRITE_BYTES_MAX};
 use super::room::AnswerRoom;
 use super::turns::Usage;
-use super::work::Task;
+use super::unsent::Unsent;
+use super::work::{Answered, Task};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::request_words;
 use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
-use crate::interface::Message;
+
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::{Limits, LinkHello, Operation, OperationKind, Refusal};
 use capnp_rpc::rpc_capnp::exception;
@@ -76,7 +77,8 @@ pub(super) struct Connection<S, F, M, J> {
     watch: Watch,
     membership: Membership,
     /// Room for the answers that other cores send.
-    room: AnswerRoom,
+    pub(super) room: AnswerRoom,
+    unsent: Unsent,
     usage: Usage,
     acknowledgements: Acknowledgements,
     cork: Cork,
@@ -99,7 +101,7 @@ struct Watch {
 impl<S, F, M, J> Connection<S, F, M, J>
 where
     S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Message>,
+    F: Future<Output = Answered>,
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
@@ -136,6 +138,7 @@ where
             },
             membership,
             room: room.clone(),
+            unsent: Unsent::default(),
             limits,
             usage: Usage::default(),
             acknowledgements: Acknowledgements::default(),
@@ -200,6 +203,7 @@ where
         self.bytes_in_flight_max = self.limits.bytes_in_flight_max.min(allowance);
         self.answer_bytes_max = self.limits.answer_bytes_max.min(allowance / ANSWERS_PART);
         self.room.set_ready_max(self.answer_bytes_max);
+        self.room.presence().set_memory_short(self.membership.is_pool_tight());
     }
 
     fn is_to_stop(&self) -> bool {
@@ -323,8 +327,9 @@ where
             true => self.first_scan_bytes(),
             false => 0,
         };
+        // Large forwarded answers have room of their own.
         self.receive.capacity()
-            + self.send.capacity()
+            + self.send.capacity().saturating_sub(self.unsent.bytes())
             + (self.calls.held_bytes() - uncounted)
             + self.room.bytes()
             + self.room.tickets().held_bytes()
@@ -446,6 +451,9 @@ where
                 return false;
             }
             self.cork.is_reading = false;
+        } else if self.room.limits_later_answers() {
+            // The queue does not keep a call's limit.
+            return false;
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
         let is_first = !self.plain.has_queued();
@@ -473,10 +481,12 @@ where
             && self.plain.waits_for_others()
     }
 
-    /// Tells the inbox how many bytes of answers it may take.
+    /// Tells the inbox how many bytes of answers it may take, and the calls how loaded the
+    /// connection is.
     fn offer_room(&self) {
         let room_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
         self.plain.inbox.borrow_mut().room_bytes = room_bytes;
+        self.room.presence().set_load(self.usage.weight(), self.calls_in_flight());
     }
 
     /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
@@ -510,8 +520,13 @@ where
             // A scan that is postponed counts with its bound, which is more than its page takes.
             let room = self.answer_bytes_max + self.first_scan_bytes();
             let has_room = self.send.len() < room.min(self.limits.answer_bytes_max);
-            let Poll::Ready((_, message)) = self.calls.poll_next(context, has_room) else { break };
-            self.send.push(&message);
+            let Poll::Ready((question, answered)) = self.calls.poll_next(context, has_room) else {
+                break;
+            };
+            answered.push_to(&mut self.send, question);
+            if let Some(room) = self.room.take_kept() {
+                self.unsent.keep(room, self.send.len(), now());
+            }
             self.cork.answers += 1;
             if std::mem::replace(&mut any, true) && slice.is_over() {
                 break;
@@ -539,6 +554,9 @@ where
                 }
                 Poll::Ready(Ok(count)) => {
                     self.send.taken(count);
+                    if self.unsent.advance(count) {
+                        self.send.compact();
+                    }
                     self.membership.sent(count);
                     self.usage.add_bytes(count);
                 }
@@ -609,6 +627,7 @@ where
         if self.watch.unsent_since.is_some_and(|since| now.since(since) >= write) {
             return Poll::Ready(Err(ConnectionError::SlowReader(write)));
         }
+        self.unsent.expire(now, write);
         let until_stalled = self.until_stalled(now).unwrap_or(Duration::MAX);
         if until_stalled.is_zero() {
             self.say_why(context, &ConnectionError::Stalled(STALL_MAX));

@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
 use super::guard::Guard;
 use super::plain_message::PlainMessage;
-use super::work::{Loader, Task};
+use super::work::{Answered, Loader, Task};
 use super::{ConnectionError, Ticket, hosted, permits};
 use crate::calls::admin::{Admin, AdminCall};
 use crate::calls::link::{Link, LinkCall, read_hello};
@@ -16,9 +16,9 @@ use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::{Watch, WatchCall};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
-    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_ENROLL, PINION_HOST,
-    PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN, PINION_RAW, PINION_TXN,
-    PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
+    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_BOUND_ANSWERS,
+    PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN,
+    PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::connection::rpc;
 use crate::convert::DecodeError;
@@ -49,7 +49,7 @@ struct Question {
 impl<S, F, M, J> Connection<S, F, M, J>
 where
     S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Message>,
+    F: Future<Output = Answered>,
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
@@ -273,7 +273,7 @@ where
         params: any_pointer::Reader<'_>,
     ) -> Result<(), Message> {
         let (id, limits) = (question.id, &self.limits.request);
-        let (task, answer_bytes) = match (target, method) {
+        let task = match (target, method) {
             // Its results have the layout of those of `Pinion.txnKv`.
             (Target::Host(_), (TXN, REGIONS)) => return self.hand_out(id, PINION_TXN, params),
             (Target::Host(host), (TXN, BEGIN)) => {
@@ -288,7 +288,6 @@ where
             _ => return Err(rpc::no_such_method(id)),
         };
         self.start(id, question.bytes, task);
-        self.calls.reserve(id, answer_bytes);
         Ok(())
     }
 
@@ -311,7 +310,16 @@ where
             DecodeError::Refused(refusal) => raw_answer(id, method, &Err(refusal)),
         })?;
         self.guard.check_keys(id, |keys| permits::raw(keys, &request.call))?;
-        let answer_bytes = if let RawCall::Scan(scan) = &request.call { scan.bytes_max } else { 0 };
+        // A forwarded scan takes room when its page is ready, and holds none while it waits.
+        let answer_bytes = match &request.call {
+            RawCall::Scan(_) if request.context.is_none() && self.plain.service_forwards() => 0,
+            RawCall::Scan(scan) => self
+                .room
+                .for_new_call()
+                .answer_limit()
+                .map_or(scan.bytes_max, |limit| limit.min(scan.bytes_max)),
+            _ => 0,
+        };
         self.start(id, question.bytes, Task::Raw { method, request });
         self.calls.reserve(id, answer_bytes);
         Ok(())
@@ -335,7 +343,16 @@ where
                 let mut results: pinion_capnp::pinion::limits_results::Builder<'_> =
                     rpc::begin_results(&mut message, question).init_as();
                 results.set_message_bytes_max(self.limits.message_bytes_max as u64);
+                results.set_bounds_answers(true);
                 self.send.push(&message);
+            }
+            PINION_BOUND_ANSWERS => {
+                let params: pinion_capnp::pinion::bound_answers_params::Reader<'_> =
+                    params.get_as().map_err(|error| rpc::malformed(question, &error))?;
+                // Earlier gets that the queue hands back now start without this limit.
+                self.collect_plain();
+                self.room.limit_later_answers(params.get_bytes_max());
+                self.send.push(&rpc::empty(question));
             }
             PINION_IDENTITY => self.send.push(&self.guard.identify(question)),
             PINION_LINK => {

@@ -18,8 +18,8 @@ use capnp_rpc::rpc_capnp::exception;
 use futures_util::FutureExt as _;
 use pinion_txn::lease::LeaseCall;
 
-/// A call's task, and the bytes that its answer is charged in advance. An error is its answer.
-pub(super) type Started = Result<(Task, usize), Message>;
+/// A call's task. An error is its answer.
+pub(super) type Started = Result<Task, Message>;
 
 /// The capability exists at once, so that calls may be pipelined on it.
 pub(super) fn begin(
@@ -38,7 +38,7 @@ pub(super) fn begin(
     }
     let (transaction, begun) = host.begin(options, guard.rights());
     let grant = exports.open_transaction(question, transaction);
-    Ok((Task::Hosted(Box::pin(begun.map(move |_| grant_message(question, grant)))), 0))
+    Ok(Task::Hosted(Box::pin(begun.map(move |_| grant_message(question, grant)))))
 }
 
 pub(super) fn single(
@@ -58,8 +58,7 @@ pub(super) fn single(
     } else if let Single::Line(line) = &mut call {
         line.user = guard.user();
     }
-    let bytes = if let Single::Scan(scan, _) = &call { scan.bytes_max } else { 0 };
-    Ok((task(question, results, host.call_for(call, timeout, &guard.rights())), bytes))
+    Ok(task(question, results, host.call_for(call, timeout, &guard.rights())))
 }
 
 pub(super) fn step(
@@ -82,8 +81,7 @@ pub(super) fn step(
     if let Step::EditLeased(_, user) = &mut step {
         *user = guard.user();
     }
-    let bytes = if let Step::Scan(scan) = &step { scan.bytes_max } else { 0 };
-    Ok((task(question, results, transaction.call(step)), bytes))
+    Ok(task(question, results, transaction.call(step)))
 }
 
 fn task(question: u32, results: Results, promise: Promise) -> Task {

@@ -3,6 +3,7 @@
 //! Any task of the core writes results here. Refusals wait for the connection's turn, because their
 //! text depends on its rights. All deadlines of a connection share one timer.
 
+use super::AnswerRoom;
 use crate::calls::raw::RegionOperations;
 use crate::calls::raw::method::RawMethod;
 use crate::connection::frame::SendBuffer;
@@ -39,6 +40,8 @@ pub(super) struct Inbox {
     pub(super) room_bytes: usize,
     /// Calls that other stores have yet to answer.
     pub(super) forwarded: usize,
+    /// The connection's room.
+    pub(super) room: Option<AnswerRoom>,
     /// These calls are in flight until the connection takes them.
     returned: Vec<(CallId, Returned)>,
     has_returned_write: bool,
@@ -219,14 +222,14 @@ impl Inbox {
     /// Forgets all calls, and gives the memory back.
     pub(super) fn reset(&mut self) {
         let Self { last_serial, forwarded, .. } = *self;
-        *self = Self { last_serial, forwarded, ..Self::default() };
+        *self = Self { last_serial, forwarded, room: self.room.take(), ..Self::default() };
     }
 }
 
 /// Appends the `Return` of a get. Its layout is fixed, and a builder would cost as much as the
 /// lookup. A write's `done` has the bytes of `notFound`. A test compares both with the builder's.
 #[inline]
-fn push_answer(send: &mut SendBuffer, question: u32, value: Option<&[u8]>) {
+pub(super) fn push_answer(send: &mut SendBuffer, question: u32, value: Option<&[u8]>) {
     const RETURN: u64 = 3;
     const NO_FINISH_NEEDED: u64 = 1 << 33;
     let to_struct =

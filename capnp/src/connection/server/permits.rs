@@ -14,9 +14,9 @@ use crate::calls::txn::hosted::{Single, Step};
 use crate::calls::txn::{AskClocks, GetSafePoints, LeasedEdit, TxnCall, TxnKv};
 use crate::calls::watch::{Next, Watch, WatchCall};
 use crate::connection::methods::{
-    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_ENROLL, PINION_HOST,
-    PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN, PINION_RAW, PINION_TXN,
-    PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
+    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_BOUND_ANSWERS,
+    PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN,
+    PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::interface::{Interface, Method};
 use crate::{OperationKind, Operations, RawCall};
@@ -79,7 +79,10 @@ fn need((interface, method): (u64, u16)) -> Need {
     const MONITORED: [u16; 2] =
         [<GetSafePoints as Method<TxnKv>>::NUMBER, <AskClocks as Method<TxnKv>>::NUMBER];
     match (interface, method) {
-        (PINION, PINION_LIMITS | PINION_LOGIN | PINION_IDENTITY | PINION_ENROLL) => Need::Nothing,
+        (
+            PINION,
+            PINION_LIMITS | PINION_BOUND_ANSWERS | PINION_LOGIN | PINION_IDENTITY | PINION_ENROLL,
+        ) => Need::Nothing,
         (PINION, PINION_ADMIN) => Need::Login,
         (PINION, PINION_TXN) => Need::Monitor,
         (PINION, PINION_LINK) | (Link::ID, _) => Need::Store,

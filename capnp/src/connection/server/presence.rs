@@ -9,12 +9,28 @@ use std::time::Duration;
 /// looks within this time.
 const CROWDED_FOR: Duration = Duration::from_secs(1);
 
-/// The connection writes this, and its hosted transactions read it.
+/// How much a connection has asked of the core lately.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Weight {
+    /// Few calls and bytes.
+    #[default]
+    Light,
+    /// Many small calls.
+    Busy,
+    /// Many bytes in large calls or answers.
+    Bulky,
+}
+
+/// The connection writes this, and its hosted transactions and forwarded calls read it.
 #[derive(Debug, Default)]
 pub struct Presence {
     heard: Cell<Option<Instant>>,
     is_full: Cell<bool>,
     was_full: Cell<Option<Instant>>,
+    weight: Cell<Weight>,
+    calls: Cell<usize>,
+    is_memory_short: Cell<bool>,
 }
 
 impl Presence {
@@ -26,6 +42,31 @@ impl Presence {
     /// Whether calls in flight have just kept the connection from reading.
     pub fn is_crowded(&self) -> bool {
         self.is_full.get() || self.was_full.get().is_some_and(|at| at.elapsed() < CROWDED_FOR)
+    }
+
+    /// The connection's recent load.
+    pub fn weight(&self) -> Weight {
+        self.weight.get()
+    }
+
+    /// Whether the connection has at most one call in flight.
+    pub fn has_lone_call(&self) -> bool {
+        self.calls.get() <= 1
+    }
+
+    /// Whether the core's connections hold more than half of their memory.
+    pub fn is_memory_short(&self) -> bool {
+        self.is_memory_short.get()
+    }
+
+    #[inline]
+    pub(super) fn set_load(&self, weight: Weight, calls: usize) {
+        self.weight.set(weight);
+        self.calls.set(calls);
+    }
+
+    pub(super) fn set_memory_short(&self, is_short: bool) {
+        self.is_memory_short.set(is_short);
     }
 
     pub(super) fn hear(&self, now: Instant) {

@@ -4,6 +4,7 @@
 //! answers has the service run the whole queue. The service answers a call, or moves it to a list
 //! that it answers later. Every other call goes back to its connection as an ordinary call.
 
+use super::AnswerRoom;
 use super::inbox::{CallId, Inbox, Returned};
 use crate::calls::raw::{Each, RegionOperations};
 use crate::{Context, Operation, OperationKind, RawRequest, RawService, Refusal};
@@ -109,6 +110,12 @@ impl PlainCalls {
         RawRequest { context, deadline: caller.deadline, call: operations.call(index) }
     }
 
+    /// Shows `look` the room of the call's connection.
+    #[inline]
+    pub fn with_room<T>(&self, index: usize, look: impl FnOnce(&AnswerRoom) -> T) -> T {
+        look(self.callers[index].inbox.borrow().room.as_ref().expect("a connection has a room"))
+    }
+
     /// Whether the list still has to end the call.
     #[inline]
     pub fn is_open(&self, index: usize) -> bool {
@@ -126,8 +133,8 @@ impl PlainCalls {
     #[inline]
     pub fn answer(&self, index: usize, value: Option<&[u8]>) -> bool {
         let caller = &self.callers[index];
-        let fits = caller.inbox.borrow().has_room()
-            && (caller.is_forwarded || value.is_none_or(|it| it.len() <= VALUE_BYTES_MAX));
+        let fits =
+            caller.inbox.borrow().has_room() && value.is_none_or(|it| it.len() <= VALUE_BYTES_MAX);
         fits && caller.close(|inbox| inbox.answer(caller.id, value))
     }
 
@@ -218,6 +225,7 @@ pub(super) trait Runner {
     fn queue(&self) -> Option<&ReadyGets>;
 
     fn run(&self, calls: &PlainCalls);
+    fn forwards(&self) -> bool;
 }
 
 impl<R: RawService, A, L, T> Runner for super::Services<R, A, L, T> {
@@ -227,6 +235,10 @@ impl<R: RawService, A, L, T> Runner for super::Services<R, A, L, T> {
 
     fn run(&self, calls: &PlainCalls) {
         self.raw.run_plain(calls);
+    }
+
+    fn forwards(&self) -> bool {
+        self.raw.forwards()
     }
 }
 
@@ -239,8 +251,15 @@ pub(super) struct QueueEnd {
 }
 
 impl QueueEnd {
-    pub(super) fn new(service: Rc<dyn Runner>) -> Self {
-        Self { service, inbox: Rc::default(), queued_at: None }
+    pub(super) fn new(service: Rc<dyn Runner>, room: AnswerRoom) -> Self {
+        let inbox = Rc::<RefCell<Inbox>>::default();
+        inbox.borrow_mut().room = Some(room);
+        Self { service, inbox, queued_at: None }
+    }
+
+    /// See [`RawService::forwards`].
+    pub(super) fn service_forwards(&self) -> bool {
+        self.service.forwards()
     }
 
     /// Queues a call, if the service has a queue.

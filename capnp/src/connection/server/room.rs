@@ -5,8 +5,11 @@
 //! once. So a caller takes room before it fetches a large answer. A core bounds its reads from disk
 //! in the same way.
 
+use super::unsent::KeptRoom;
 use super::{Presence, Tickets};
-use std::cell::{Cell, RefCell};
+use crate::Refusal;
+use std::any::Any;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -14,7 +17,10 @@ use std::task::{Context, Poll, Waker};
 
 /// Room for the answers that other cores send a connection. Clones share it.
 #[derive(Clone, Debug)]
-pub struct AnswerRoom(Rc<Inner>);
+pub struct AnswerRoom(Rc<Inner>, AnswerLimit);
+
+/// Bytes of the answer to one call at most, if its caller has set a limit.
+type AnswerLimit = Option<std::num::NonZeroU32>;
 
 #[derive(Debug)]
 struct Inner {
@@ -25,27 +31,42 @@ struct Inner {
     taken: Cell<usize>,
     /// The part of it that was taken for answers of a known size.
     known: Cell<usize>,
+    /// Bytes that were taken for answers of unknown size. They hold up no other answer.
+    estimated: Cell<usize>,
     /// Callers that wait, with their numbers, in the order in which they came.
     waiting: RefCell<VecDeque<(u64, Waker)>>,
     next: Cell<u64>,
     tickets: Tickets,
     presence: Presence,
+    /// The limit for the calls that start from now on.
+    next_limit: Cell<AnswerLimit>,
+    /// The room of the answer that a call has just returned.
+    kept: RefCell<Option<KeptRoom>>,
+    /// The forwarder's state for the connection.
+    caller: OnceCell<Rc<dyn Any>>,
 }
 
 impl AnswerRoom {
     /// Room for `bytes_max` bytes. One answer always has room.
     pub fn new(bytes_max: usize) -> Self {
-        Self(Rc::new(Inner {
-            max: bytes_max,
-            ready_max: Cell::new(bytes_max),
-            ready: Cell::new(0),
-            taken: Cell::new(0),
-            known: Cell::new(0),
-            waiting: RefCell::default(),
-            next: Cell::new(0),
-            tickets: Tickets::default(),
-            presence: Presence::default(),
-        }))
+        Self(
+            Rc::new(Inner {
+                max: bytes_max,
+                ready_max: Cell::new(bytes_max),
+                ready: Cell::new(0),
+                taken: Cell::new(0),
+                known: Cell::new(0),
+                waiting: RefCell::default(),
+                next: Cell::new(0),
+                tickets: Tickets::default(),
+                presence: Presence::default(),
+                estimated: Cell::new(0),
+                next_limit: Cell::new(None),
+                kept: RefCell::default(),
+                caller: OnceCell::new(),
+            }),
+            None,
+        )
     }
 
     /// The results that the connection's peer has yet to ask for.
@@ -85,10 +106,97 @@ impl AnswerRoom {
         (self.0.waiting.borrow().is_empty() && self.fits(bytes)).then(|| self.taken(bytes, 0))
     }
 
+    /// The same for a call that may wait long. It uses only spare room, and answers that are ready
+    /// do not wait for it.
+    #[doc(hidden)]
+    pub fn try_take_spare(&self, bytes: usize) -> Option<TakenRoom> {
+        let Inner { waiting, estimated, taken, max, .. } = &*self.0;
+        let used = taken.get() + estimated.get();
+        if !waiting.borrow().is_empty() || (used > 0 && used + bytes > *max) {
+            return None;
+        }
+        estimated.update(|estimated| estimated + bytes);
+        let mut taken = self.taken(0, 0);
+        taken.estimated = bytes;
+        Some(taken)
+    }
+
     /// Charges the connection for the part of an answer that a call has collected. This takes no
     /// room, because the call may need that for the other parts.
     pub fn charge(&self, bytes: usize) -> TakenRoom {
         self.taken(0, bytes)
+    }
+
+    /// The limit on the bytes of this call's answer. See `boundAnswers` in the schema.
+    #[doc(hidden)]
+    pub fn answer_limit(&self) -> Option<usize> {
+        self.1.map(|limit| limit.get() as usize)
+    }
+
+    /// The same room for a call whose answer has this limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_answer_limit(&self, bytes_max: Option<u32>) -> Self {
+        Self(self.0.clone(), bytes_max.and_then(std::num::NonZeroU32::new))
+    }
+
+    /// Refuses an answer that is over the call's limit.
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_answer(&self, bytes: usize) -> Result<(), Refusal> {
+        match self.answer_limit() {
+            Some(limit) if bytes > limit => {
+                Err(crate::convert::too_large("the bytes of the answer", limit, bytes))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a refusal comes from [`check_answer`](Self::check_answer).
+    #[doc(hidden)]
+    pub fn is_over_limit(&self, refusal: &Refusal) -> bool {
+        let own = self.1.map(|limit| u64::from(limit.get()));
+        matches!(refusal, Refusal::TooLarge { limit, .. } if Some(*limit) == own)
+    }
+
+    /// Keeps `room` until the socket has taken the answer that the call returns in this poll. The
+    /// connection is not charged for so many `bytes` meanwhile.
+    #[doc(hidden)]
+    pub fn keep_until_sent(&self, bytes: usize, room: Box<dyn Any>) {
+        self.0.kept.replace(Some(KeptRoom { bytes, _room: room }));
+    }
+
+    /// The forwarder's state for this connection. It must not hold the room.
+    #[doc(hidden)]
+    #[inline]
+    pub fn caller<T: 'static>(&self, new: impl FnOnce() -> T) -> Rc<T> {
+        let caller = self.0.caller.get_or_init(|| Rc::new(new())).clone();
+        caller.downcast().unwrap_or_else(|_| unreachable!("a core has one forwarder"))
+    }
+
+    /// Bytes of answers that the connection may hold now.
+    #[doc(hidden)]
+    pub fn allowance(&self) -> usize {
+        self.0.ready_max.get()
+    }
+
+    /// Limits the answers of the calls that start from now on.
+    pub(super) fn limit_later_answers(&self, bytes_max: u32) {
+        self.0.next_limit.set(std::num::NonZeroU32::new(bytes_max));
+    }
+
+    pub(super) fn limits_later_answers(&self) -> bool {
+        self.0.next_limit.get().is_some()
+    }
+
+    /// The room for a call that starts now.
+    pub(super) fn for_new_call(&self) -> Self {
+        Self(self.0.clone(), self.0.next_limit.get())
+    }
+
+    #[inline]
+    pub(super) fn take_kept(&self) -> Option<KeptRoom> {
+        self.0.kept.take()
     }
 
     /// Bytes of the answers that have room, as far as their size is known.
@@ -109,7 +217,7 @@ impl AnswerRoom {
     fn taken(&self, bytes: usize, known: usize) -> TakenRoom {
         self.0.taken.set(self.0.taken.get() + bytes);
         self.0.known.set(self.bytes() + known);
-        TakenRoom { room: self.clone(), bytes, known, ready: 0 }
+        TakenRoom { room: self.clone(), bytes, known, ready: 0, estimated: 0 }
     }
 
     /// Wakes the caller that has waited longest.
@@ -156,12 +264,19 @@ pub struct TakenRoom {
     bytes: usize,
     known: usize,
     ready: usize,
+    estimated: usize,
 }
 
 impl TakenRoom {
     /// Takes `bytes` of room in place of an estimate, without waiting: they are in memory already.
     pub fn resize(&mut self, bytes: usize) {
         *self = self.room.taken(bytes, bytes);
+    }
+
+    /// The room that this is a part of.
+    #[doc(hidden)]
+    pub fn room(&self) -> &AnswerRoom {
+        &self.room
     }
 }
 
@@ -170,6 +285,7 @@ impl Drop for TakenRoom {
         self.room.0.taken.set(self.room.0.taken.get() - self.bytes);
         self.room.0.known.set(self.room.bytes() - self.known);
         self.room.0.ready.update(|ready| ready - self.ready);
+        self.room.0.estimated.update(|estimated| estimated - self.estimated);
         self.room.wake_first();
     }
 }
@@ -202,6 +318,16 @@ mod tests {
         assert_eq!(room.bytes(), 10);
         drop(some);
         assert_eq!(room.bytes(), 0);
+    }
+
+    #[test]
+    fn calls_that_wait_with_spare_room_hold_up_no_answer() {
+        let room = AnswerRoom::new(10);
+        let stuck = room.try_take_spare(10).unwrap();
+        assert!(room.try_take_spare(1).is_none());
+        assert!(room.take(100).now_or_never().is_some());
+        drop(stuck);
+        assert!(room.try_take_spare(10).is_some());
     }
 
     #[test]

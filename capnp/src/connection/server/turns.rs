@@ -16,6 +16,7 @@
 //!
 //! If all connections have about the same load, none waits.
 
+use super::Weight;
 use pinion_runtime::{Instant, after_ready_tasks, fs, net, now, processor_time, sleep, yield_now};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -32,6 +33,8 @@ const CALL_BYTES: usize = 1024;
 const HALF_LIFE_BITS: u32 = 27;
 /// The most load of a light connection: about 1,000 small calls a second.
 const LIGHT_LOAD_MAX: usize = 256 * CALL_BYTES;
+/// A connection is bulky if its calls and their answers have more bytes than this on average.
+const BULKY_CALL_BYTES: usize = 4 << 10;
 /// The heaviest connection has at least so many times the load of a light one.
 const HEAVY_TIMES: usize = 6;
 /// How long a light connection counts as active after a call.
@@ -80,6 +83,7 @@ enum Place {
 #[derive(Clone, Copy, Default)]
 struct Load {
     bytes: usize,
+    calls: usize,
     /// The half-life in which `bytes` was right, counted from the clock's start.
     as_of: u64,
 }
@@ -88,7 +92,8 @@ impl Load {
     fn at(self, now: Instant) -> Self {
         let as_of = now.as_nanos() >> HALF_LIFE_BITS;
         let halvings = u32::try_from(as_of.saturating_sub(self.as_of)).unwrap_or(u32::MAX);
-        Self { bytes: self.bytes.unbounded_shr(halvings), as_of }
+        let bytes = self.bytes.unbounded_shr(halvings);
+        Self { bytes, calls: self.calls.unbounded_shr(halvings), as_of }
     }
 }
 
@@ -97,12 +102,25 @@ impl Usage {
     /// cluster's state all the time.
     pub(super) fn add_call(&mut self, is_for_data: bool) {
         self.has_called |= is_for_data;
+        self.load.calls += 1;
         self.add_bytes(CALL_BYTES);
     }
 
     /// Counts bytes that came or went.
     pub(super) fn add_bytes(&mut self, bytes: usize) {
         self.load.bytes += bytes;
+    }
+
+    #[inline]
+    pub(super) fn weight(&self) -> Weight {
+        let Load { bytes, calls, .. } = self.load;
+        if bytes <= LIGHT_LOAD_MAX {
+            Weight::Light
+        } else if bytes <= calls * (CALL_BYTES + BULKY_CALL_BYTES) {
+            Weight::Busy
+        } else {
+            Weight::Bulky
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a connection has in flight: calls to the services, each as one future.
 
+use super::inbox::push_answer;
 use super::room::AnswerRoom;
 use super::{Services, Ticket, clipped};
 use crate::calls::admin::{AdminCall, FindRegion, JoinRequest, Regions};
@@ -10,6 +11,7 @@ use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::txn::{Get, TxnCall};
 use crate::calls::watch::WatchCall;
+use crate::connection::frame::SendBuffer;
 use crate::connection::rpc;
 use crate::convert::refusal::write_error;
 use crate::generated::raw_capnp::load_answer;
@@ -18,6 +20,7 @@ use crate::{
     AdminService, Atomicity, LinkService, Operations, RawAnswer, RawCall, RawReply, RawRequest,
     RawService, Refusal, TxnService,
 };
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, boxed, now, sleep};
@@ -45,6 +48,25 @@ pub(super) enum Task {
     Watch(Box<WatchCall>),
     Hosted(LocalBoxFuture<'static, Message>),
     Guarded(Box<Guarded>),
+}
+
+/// The answer to a call.
+pub(super) enum Answered {
+    Message(Message),
+    /// The value of a raw get. It may be large, and a message would be one more copy of it.
+    Value(Bytes),
+}
+
+impl Answered {
+    pub(super) fn push_to(&self, send: &mut SendBuffer, question: u32) {
+        match self {
+            Self::Message(message) => send.push(message),
+            Self::Value(value) => {
+                send.reserve_if_large(value.len());
+                push_answer(send, question, Some(value));
+            }
+        }
+    }
 }
 
 /// A call whose answer depends on who has made it.
@@ -183,7 +205,7 @@ pub(super) fn start<R, A, L, T>(
     room: &AnswerRoom,
     question: u32,
     task: Task,
-) -> Pin<Box<impl Future<Output = Message> + use<R, A, L, T>>>
+) -> Pin<Box<impl Future<Output = Answered> + use<R, A, L, T>>>
 where
     R: RawService,
     A: AdminService,
@@ -195,7 +217,8 @@ where
     {
         services.txn.expect_read(header, key);
     }
-    let (services, room) = (services.clone(), room.clone());
+    let services = services.clone();
+    let room = room.for_new_call();
     boxed(|| run(services, room, question, task))
 }
 
@@ -208,14 +231,14 @@ async fn run<R, A, L, T>(
     room: AnswerRoom,
     question: u32,
     task: Task,
-) -> Message
+) -> Answered
 where
     R: RawService,
     A: AdminService,
     L: LinkService,
     T: TxnService,
 {
-    match task {
+    Answered::Message(match task {
         Task::Raw { method, request } => {
             let deadline = request.deadline;
             let call = pin!(services.raw.call(request, room));
@@ -223,7 +246,12 @@ where
                 None => call.await,
                 Some(deadline) => within(deadline, call).await,
             };
-            raw_answer(question, method, &answer)
+            match answer {
+                Ok(RawReply::Value(Some(value))) if method == RawMethod::Get => {
+                    return Answered::Value(value);
+                }
+                answer => raw_answer(question, method, &answer),
+            }
         }
         Task::Each(call) => {
             write_answer(question, &boxed(|| services.raw.run_each(*call, &room)).await)
@@ -252,13 +280,14 @@ where
         Task::Txn(call) => {
             if let TxnCall::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)
+                && room.check_answer(found.value.as_ref().map_or(0, Bytes::len)).is_ok()
             {
                 let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
-                return write_answer(question, &answer);
+                return Answered::Message(write_answer(question, &answer));
             }
             call.run(question, &services.txn, &room).await
         }
-    }
+    })
 }
 
 /// The answer to the call that ends a bulk load.

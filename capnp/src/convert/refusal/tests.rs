@@ -24,13 +24,17 @@ fn received(what: &str, code: Option<&str>) -> [TxnRefusal; 2] {
     let mut error = message.init_root::<common_capnp::error::Builder<'_>>();
     error.set_message(what);
     error.reborrow().init_too_large();
-    code.into_iter().for_each(|code| error.set_code(code));
+    if let Some(code) = code {
+        error.set_code(code);
+    }
     let common = read_error(error.into_reader()).unwrap();
 
     let mut message = Builder::new_default();
     let mut error = message.init_root::<txn_capnp::error::Builder<'_>>();
     error.reborrow().init_too_large().set_what(what);
-    code.into_iter().for_each(|code| error.set_code(code));
+    if let Some(code) = code {
+        error.set_code(code);
+    }
     [common.into(), read_txn_error(error.into_reader()).unwrap()]
 }
 

@@ -9,7 +9,7 @@ use crate::core::Shard;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::replica::{Ending, Endings};
-use crate::services::route::may_issue_tickets;
+use crate::request::pending::{SlowWrite, wait_with_patience};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::TxnService as _;
 use pinion_capnp::server::AnswerRoom;
@@ -17,7 +17,7 @@ use pinion_capnp::txn::{CommandResult, Commands, SharedCommand};
 use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
-use pinion_types::{Outcome, Refusal, TxnRefusal};
+use pinion_types::{Outcome, TxnRefusal};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll};
@@ -43,16 +43,15 @@ pub(super) async fn run(shard: &Shard, call: Commands, room: &AnswerRoom) -> Vec
     let waiting = async {
         running.start_all(call.commands).await;
         let deadline = running.parts.iter().filter_map(Part::deadline).min();
-        until(shard, deadline, running.wait(count.saturating_sub(1))).await;
-        let patience_ends = now() + call.patience;
-        let end = deadline.map_or(patience_ends, |deadline| deadline.min(patience_ends));
-        let has_ended = shard.0.watch.until(end, running.wait(0)).await.is_some();
+        let wait = async |open_max| running.wait(open_max).await;
+        let has_ended = wait_with_patience(shard, count, call.patience, deadline, wait).await;
         metrics.proposed(Ending { outcome: Outcome::Done, times: running.endings.times() });
         has_ended
     };
     let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
     running.take_outcomes(waits);
-    if !has_ended && !may_issue_tickets(shard, room, count) {
+    // A store that stops may be gone before the caller uses its tickets.
+    if !has_ended && (shard.0.shutdown.is_draining() || !room.tickets().make_room(count)) {
         running.wait(0).await;
     }
     let result = |part| match part {
@@ -177,32 +176,11 @@ fn finish(
     endings: &Endings,
 ) -> LocalBoxFuture<'static, CommandResult> {
     let Proposed { result, number, region, deadline, admitted } = proposed;
-    let ending = endings.forward(number);
+    let counted_as = Some((CallKind::TxnWrite, region));
+    let write = SlowWrite { ending: endings.forward(number), begun, deadline, counted_as };
     Box::pin(async move {
-        let metrics = &shard.0.metrics;
-        let waiting = pin!(async {
-            metrics.is_for(region);
-            let ending = until(&shard, deadline, ending).await.ok_or(Refusal::TimedOut)?;
-            match metrics.proposed(ending.map_err(|_| Refusal::Undetermined)?) {
-                Outcome::Refused(refusal) => Err(refusal),
-                _ => Ok(result),
-            }
-        });
-        let (result, waits) = metrics.watch(begun, waiting).await;
-        metrics.called(CallKind::TxnWrite, begun, result.as_ref().err(), waits);
+        let outcome = write.finish(&shard).await;
         drop(admitted);
-        result.unwrap_or_else(CommandResult::Refused)
+        outcome.map_or_else(CommandResult::Refused, |()| result)
     })
-}
-
-/// `None` if there is a deadline, and it comes first.
-async fn until<T>(
-    shard: &Shard,
-    deadline: Option<Instant>,
-    work: impl Future<Output = T>,
-) -> Option<T> {
-    match deadline {
-        Some(deadline) => shard.0.watch.until(deadline, work).await,
-        None => Some(work.await),
-    }
 }

@@ -4,15 +4,17 @@
 //! alone. The forwarder gets all others, and those that meet a lock or keys of another region.
 
 use super::LOCK_WAIT_MAX;
+use super::room::Read;
 use crate::core::Shard;
-use crate::core::forwarding::{self, Forward, Forwarder};
-use crate::services::route::serving_peer_of;
+use crate::core::forwarding::{Forward, Forwarder};
+use crate::request::route::{has_moved, serving_peer_of};
+use crate::request::single::room_without_context;
 use futures_util::future::{Either, LocalBoxFuture};
 use pinion_capnp::TxnAnswer;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{InRegion, Place, TxnCommand};
 use pinion_runtime::{boxed, now};
-use pinion_types::{Refusal, TxnRefusal};
+use pinion_types::TxnRefusal;
 use std::time::Duration;
 
 /// How long the store's own try waits for a lock. The forwarder waits the rest of the time, and
@@ -44,33 +46,34 @@ where
             call.header.lock_wait = lock_wait.min(OWN_LOCK_WAIT_MAX);
             match here(call.clone()).await {
                 Ok(Err(TxnRefusal::Locked(_))) => {}
-                Err(refusal) if is_for_another_leader(&refusal) => {}
+                Err(refusal) if has_moved(&refusal) => {}
+                Err(refusal) if room.is_some_and(|room| room.is_over_limit(&refusal)) => {}
                 answer => return answer,
             }
         }
-        let taken = match room {
-            Some(room) => Some(forwarding::room_for_answer(room).await),
-            None => None,
-        };
+        // The forwarder takes room when it knows the size of the answer.
+        let taken = room.map(|room| room.charge(0));
         call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
         call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));
         forwarder.forward(shard.clone(), call, taken).await
     }))
 }
 
+/// The same for a read whose answer may be large.
+pub(super) async fn read_anywhere<C: Read>(
+    shard: &Shard,
+    call: InRegion<C>,
+    room: &AnswerRoom,
+) -> TxnAnswer<C::Answer>
+where
+    dyn Forwarder: Forward<C>,
+{
+    let own = call.header.context.is_none().then(|| room_without_context(shard, room));
+    let room = own.as_ref().unwrap_or(room);
+    anywhere(shard, call, Some(room), |call| shard.read_with_room(call, room)).await
+}
+
 fn may_be_led_here(shard: &Shard, place: &Place) -> bool {
     shard.0.transport.stores().is_alone()
         || matches!(place, Place::Of(key) if serving_peer_of(shard, key).is_some())
-}
-
-/// Whether nothing was done because of where the call's keys are.
-fn is_for_another_leader(refusal: &Refusal) -> bool {
-    matches!(
-        refusal,
-        Refusal::NotLeader { .. }
-            | Refusal::RegionNotFound(_)
-            | Refusal::StaleCommand
-            | Refusal::EpochNotMatch { .. }
-            | Refusal::KeyNotInRegion { .. }
-    )
 }

@@ -25,8 +25,8 @@ use crate::core::read_rounds::ReadCheck;
 use crate::core::waits::Stage;
 use crate::error::ShardError;
 use crate::replica::{Leadership, Peer};
+use crate::request::route::serving_peer_of;
 use crate::services::checks;
-use crate::services::route::serving_peer_of;
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use pinion_capnp::txn::{

@@ -9,7 +9,7 @@ use super::{Effect, Started};
 use crate::core::Shard;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::mailbox::NoAnswer;
-use crate::services::tasks::ROOM_AT_FIRST;
+use crate::request::single::ROOM_AT_FIRST;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{
     Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand, TxnPage,
@@ -78,8 +78,10 @@ impl Shard {
     ) -> TxnAnswer<C::Answer> {
         let home = self.0.core;
         let deadline = call.header.timeout.map(|timeout| self.0.metrics.arrived() + timeout);
-        let mut taken = room.try_take(ROOM_AT_FIRST);
-        let mut bytes_max = if taken.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX };
+        let mut taken = room.try_take_spare(ROOM_AT_FIRST);
+        let limit = room.answer_limit().unwrap_or(usize::MAX);
+        let room_bytes = if taken.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX };
+        let mut bytes_max = room_bytes.min(limit);
         loop {
             let sent =
                 self.at_region(call, 0, Effect::Reads, async move |shard, header, command| {
@@ -88,7 +90,7 @@ impl Shard {
                         let bytes_max = if is_in_task || C::STOPS_EARLY {
                             bytes_max
                         } else {
-                            bytes_max.max(C::FREE_BYTES)
+                            bytes_max.max(C::FREE_BYTES.min(limit))
                         };
                         return shard
                             .read_at_most(header, command, bytes_max)
@@ -105,6 +107,11 @@ impl Shard {
             match sent.await? {
                 Ok(Sent::Answer(answer)) => return Ok(Ok(answer)),
                 Ok(Sent::TooLarge(bytes, again)) => {
+                    // The wanted room is an estimate, so the answer may still be within the limit.
+                    if bytes_max == limit {
+                        room.check_answer(bytes)?;
+                    }
+                    let bytes = bytes.min(limit);
                     drop(taken.take());
                     let waited = match deadline {
                         Some(deadline) => self.0.watch.until(deadline, room.take(bytes)).await,

@@ -37,6 +37,7 @@ impl Shard {
                     return Err(peer.epoch_not_match());
                 }
                 if let Some(present) = present {
+                    execution.check_value(present.len())?;
                     let previous = Some(Bytes::copy_from_slice(&present));
                     return Ok(RawReply::Swap { swapped: false, previous });
                 }

@@ -1,15 +1,15 @@
 //! Batches. A batch is executed as a whole if all its keys are in one region. Otherwise it is
 //! executed region by region, if the caller allows that.
 
-use super::raw_lookup::{Lookup, get_all_ready, set_value};
-use super::raw_writes::{batch_for, encode};
-use super::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
-use crate::core::Shard;
+use super::in_region;
 use crate::core::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
 use crate::core::small_reads::KEYS_TOGETHER;
+use crate::core::{Shard, checks};
 use crate::error::ShardError;
 use crate::replica::{Basis, Peer, ReadValue};
-use crate::services::checks;
+use crate::request::local::{command_for, encode};
+use crate::request::lookup::{Lookup, get_all_ready, set_value};
+use crate::request::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_raw_key};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{
@@ -27,7 +27,7 @@ impl Shard {
     /// if the caller allows that.
     pub(super) async fn batch(&self, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
         if self.is_of_one_region(&request.call) {
-            let answer = self.routed(&request, room, Answer::Sent).await;
+            let answer = in_region(self, &request, room, Answer::Sent).await;
             if !is_border_moved(&answer) {
                 return answer;
             }
@@ -76,16 +76,18 @@ impl Shard {
                 if pinion_runtime::should_yield() {
                     pinion_runtime::yield_now().await;
                 }
-                (self.routed(&RawRequest::new(call), room, Answer::Kept).await, indexes)
+                (in_region(self, &RawRequest::new(call), room, Answer::Kept).await, indexes)
             };
             let mut answers: FuturesUnordered<_> = parts.into_iter().map(execute).collect();
             rest.clear();
             // Each part may be as large as the whole answer, so none is kept longer than needed.
             while let Some((answer, indexes)) = answers.next().await {
-                match is_border_moved(&answer) {
-                    true => rest.extend(indexes),
-                    false if indexes.len() == operations.len() => return answer,
-                    false => merge(&mut results, &indexes, answer),
+                if is_border_moved(&answer) {
+                    rest.extend(indexes);
+                } else if indexes.len() == operations.len() {
+                    return answer;
+                } else {
+                    merge(&mut results, &indexes, answer);
                 }
                 drop(std::mem::replace(&mut charge, room.charge(results.size_bytes())));
             }
@@ -141,7 +143,7 @@ impl Shard {
             if kind == OperationKind::Get {
                 on_disk.push((index, family, key.to_vec()));
             } else if batch.is_empty() {
-                batch = batch_for(operations.len(), operations.size_bytes());
+                batch = command_for(operations.len(), operations.size_bytes());
             }
             encode(&mut batch, peer, key, operation);
         }
@@ -206,11 +208,13 @@ fn read_cached(
     execution: &Execution,
 ) -> Result<Results, Refusal> {
     let gets = || operations.iter().enumerate().filter(|(_, it)| it.kind == OperationKind::Get);
-    let mut lookup = Lookup::with_capacity(gets().count());
-    for (index, get) in gets() {
+    let mut lookup = Lookup::default();
+    lookup.reserve_once(gets().count());
+    for (index, get) in gets().filter(|(_, get)| has_raw_key(&peer.region(), get.key)) {
         lookup.add(peer, index, get);
     }
-    let (mut results, mut has_room) = (Results::done(operations.len()), Ok(()));
+    let mut results = Results::done(operations.len());
+    let mut has_room = Ok(());
     lookup.run(|index, value| {
         if has_room.is_ok() {
             set_value(&mut results, index, value);

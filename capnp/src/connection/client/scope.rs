@@ -1,0 +1,138 @@
+//! How the calls of one future travel, and how large their answers may be.
+//!
+//! A store forwards the calls of many callers with one client. It runs each forwarded call in a
+//! [`Scope`], which holds for the calls that the future makes while it is polled. So the routing
+//! code between the two passes nothing on. Tasks that the future spawns are outside of the scope.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+
+/// One of a client's connections to a store. A message delays only those of its own lane.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Lane {
+    /// Small messages of busy callers, and all calls outside of a scope.
+    #[default]
+    Shared,
+    /// Small messages of light callers.
+    Light,
+    /// Pipelined writes and large ones.
+    Writes,
+    /// Reads with large answers.
+    Bulk,
+}
+
+/// The memory for the answers to the reads of one scope. The connection asks for it when it has
+/// the first bytes of an answer.
+pub trait AnswerBudget {
+    /// Takes memory for an answer. Without it the connection discards the answer as it arrives.
+    fn try_take(&self, bytes: usize) -> bool;
+
+    /// Takes memory for an answer that must not be discarded, because its call has written.
+    fn take(&self, bytes: usize);
+
+    /// Gives back the memory of an answer that its caller has given up.
+    fn give_back(&self, bytes: usize);
+
+    /// Notes that an answer of this size was not delivered.
+    fn note_missed(&self, bytes: usize);
+
+    /// Bytes that are reserved and not taken.
+    fn spare_bytes(&self) -> usize;
+}
+
+/// What holds for the calls of a future.
+#[derive(Clone, Default)]
+pub struct Scope {
+    settings: Settings,
+    budget: Option<Rc<dyn AnswerBudget>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Settings {
+    lane: Lane,
+    /// The store refuses reads with larger answers. 0 is no limit.
+    answer_bytes_max: u32,
+}
+
+thread_local! {
+    static SETTINGS: Cell<Settings> =
+        const { Cell::new(Settings { lane: Lane::Shared, answer_bytes_max: 0 }) };
+    static BUDGET: RefCell<Option<Rc<dyn AnswerBudget>>> = const { RefCell::new(None) };
+}
+
+impl Scope {
+    /// A scope whose calls take this lane.
+    pub fn new(lane: Lane) -> Self {
+        Self { settings: Settings { lane, answer_bytes_max: 0 }, budget: None }
+    }
+
+    /// Asks stores not to send larger answers to reads. Stores before 0.4.0 send them anyway.
+    #[must_use]
+    pub fn with_limit(mut self, answer_bytes_max: usize) -> Self {
+        self.settings.answer_bytes_max = u32::try_from(answer_bytes_max).unwrap_or(u32::MAX);
+        self
+    }
+
+    /// Reads answers only if `budget` has memory for them. The scope must have a limit. A read
+    /// without memory fails with [`NoRoom`](super::ClientError::NoRoom).
+    #[must_use]
+    pub fn with_budget(mut self, budget: Rc<dyn AnswerBudget>) -> Self {
+        self.budget = Some(budget);
+        self
+    }
+
+    /// Runs a future in the scope.
+    pub fn run<F: Future + ?Sized>(
+        mut self,
+        mut work: Pin<&mut F>,
+    ) -> impl Future<Output = F::Output> {
+        poll_fn(move |context| {
+            self.swap_with_current();
+            let polled = work.as_mut().poll(context);
+            self.swap_with_current();
+            polled
+        })
+    }
+
+    /// The lane of the future that is being polled.
+    #[inline]
+    pub fn lane() -> Lane {
+        SETTINGS.get().lane
+    }
+
+    /// Whether it has a limit.
+    #[inline]
+    pub fn is_limited() -> bool {
+        Self::limit() > 0
+    }
+
+    /// Takes memory from its budget for a value that a shared call has brought.
+    pub fn hold(bytes: usize) -> Result<(), super::ClientError> {
+        match Self::budget() {
+            Some(budget) if !budget.try_take(bytes) => {
+                budget.note_missed(bytes);
+                Err(super::ClientError::NoRoom(bytes))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Its limit, or 0.
+    #[inline]
+    pub(super) fn limit() -> u32 {
+        SETTINGS.get().answer_bytes_max
+    }
+
+    /// Its budget.
+    pub(super) fn budget() -> Option<Rc<dyn AnswerBudget>> {
+        BUDGET.with_borrow(Clone::clone)
+    }
+
+    fn swap_with_current(&mut self) {
+        self.settings = SETTINGS.replace(self.settings);
+        self.budget = BUDGET.replace(self.budget.take());
+    }
+}

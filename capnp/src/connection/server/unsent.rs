@@ -1,0 +1,94 @@
+//! The room that forwarded answers keep until the socket has taken them.
+
+use pinion_runtime::Instant;
+use std::any::Any;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The room of one answer. Dropping it gives the room back.
+#[derive(Debug)]
+pub(super) struct KeptRoom {
+    pub(super) bytes: usize,
+    pub(super) _room: Box<dyn Any>,
+}
+
+/// The answers in a connection's send buffer that keep room.
+#[derive(Default)]
+pub(super) struct Unsent {
+    /// Each answer's end, as an offset in all that the connection sends, and when it came.
+    answers: VecDeque<(u64, Instant, KeptRoom)>,
+    sent: u64,
+    bytes: usize,
+}
+
+impl Unsent {
+    /// Keeps `room` until `ahead` more bytes are sent.
+    pub(super) fn keep(&mut self, room: KeptRoom, ahead: usize, now: Instant) {
+        self.bytes += room.bytes;
+        self.answers.push_back((self.sent + ahead as u64, now, room));
+    }
+
+    /// Counts bytes that the socket has taken. Returns whether that has freed room.
+    #[inline]
+    pub(super) fn advance(&mut self, bytes: usize) -> bool {
+        self.sent += bytes as u64;
+        let before = self.bytes;
+        while let Some((.., room)) = self.answers.pop_front_if(|(end, ..)| *end <= self.sent) {
+            self.bytes -= room.bytes;
+        }
+        self.bytes < before
+    }
+
+    /// Gives back the room that was kept for `time_max`. The connection is then charged for those
+    /// answers, so a peer that reads very slowly holds up no other.
+    pub(super) fn expire(&mut self, now: Instant, time_max: Duration) {
+        while let Some((.., room)) =
+            self.answers.pop_front_if(|(_, at, _)| now.since(*at) >= time_max)
+        {
+            self.bytes -= room.bytes;
+        }
+    }
+
+    /// Bytes of the room that is kept.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::rc::Rc;
+
+    #[test]
+    fn room_is_kept_until_the_last_byte_of_its_answer_is_sent() {
+        let room = Rc::new(());
+        let mut unsent = Unsent::default();
+        unsent.advance(7);
+        for ahead in [100, 150] {
+            unsent.keep(
+                KeptRoom { bytes: 50, _room: Box::new(room.clone()) },
+                ahead,
+                Instant::default(),
+            );
+        }
+        assert!(!unsent.advance(99));
+        assert!(unsent.advance(1));
+        assert_eq!((unsent.bytes(), Rc::strong_count(&room)), (50, 2));
+        assert!(unsent.advance(60));
+        assert_eq!((unsent.bytes(), Rc::strong_count(&room)), (0, 1));
+    }
+
+    #[test]
+    fn a_peer_that_reads_very_slowly_keeps_no_room_for_ever() {
+        let second = Duration::from_secs(1);
+        let begun = Instant::default();
+        let mut unsent = Unsent::default();
+        for (ahead, at) in [(100, begun), (200, begun + second)] {
+            unsent.keep(KeptRoom { bytes: 100, _room: Box::new(()) }, ahead, at);
+        }
+        unsent.advance(1);
+        unsent.expire(begun + 30 * second, 30 * second);
+        assert_eq!(unsent.bytes(), 100);
+    }
+}

@@ -1,0 +1,241 @@
+//! The local route: operations whose regions this core leads.
+//!
+//! Writes are proposed at once. Gets are gathered and then looked up together, in memory only. A
+//! get whose leader has yet to be confirmed by a quorum is *held* until then.
+
+use super::batch::{Access, Batch, Part, is_get, operations_of};
+use super::lookup::{KEY_BYTES_EXPECTED, Lookup};
+use crate::core::Shard;
+use crate::core::read_rounds::{ReadCheck, RoundOutcome};
+use crate::core::waits::Stage;
+use crate::records::value;
+use crate::replica::Peer;
+use futures_util::future::join_all;
+use pinion_capnp::raw::Each;
+use pinion_capnp::{Operation, OperationKind};
+use pinion_engine::batch::WriteBatch;
+use pinion_runtime::{compiled_once, now};
+use pinion_types::key::Zone;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A peer of this core that serves calls.
+pub(super) struct Leader {
+    peer: Rc<Peer>,
+    /// It is checked when the first get needs it.
+    readiness: Option<Readiness>,
+}
+
+/// When a leader's tree may be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Readiness {
+    /// Now, because the leader has its lease.
+    Now,
+    /// After the core's next round of quorum reads.
+    AfterRound,
+    /// After a read index of its own.
+    AfterReadIndex,
+}
+
+impl Leader {
+    pub(super) fn new(peer: Rc<Peer>) -> Self {
+        Self { peer, readiness: None }
+    }
+
+    pub(super) fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
+    #[inline]
+    fn readiness(&mut self, check: &mut ReadCheck<'_>) -> Readiness {
+        *self.readiness.get_or_insert_with(|| {
+            if !check.admits(&self.peer) {
+                Readiness::AfterReadIndex
+            } else if self.peer.needs_quorum() {
+                Readiness::AfterRound
+            } else {
+                Readiness::Now
+            }
+        })
+    }
+}
+
+/// The local parts of one batch, while it is divided.
+pub(super) struct Local<'a> {
+    call: &'a Each,
+    check: ReadCheck<'a>,
+    writer: Writer<'a>,
+    reads: Reads,
+}
+
+/// The local gets of a batch.
+#[derive(Default)]
+pub(super) struct Reads {
+    /// The gets that may be looked up now.
+    pub(super) ready: Lookup,
+    /// The gets that need [`confirm`](Self::confirm) first.
+    pub(super) held: Lookup,
+    round: Option<RoundOutcome>,
+    /// The leaders that need a read index.
+    unconfirmed: Vec<Rc<Peer>>,
+    /// The parts that also write. They are proposed once their gets have values.
+    pub(super) mixed: Vec<(Part, Rc<Peer>)>,
+}
+
+impl<'a> Local<'a> {
+    pub(super) fn new(shard: &'a Shard, call: &'a Each) -> Self {
+        let writer = Writer::new(shard, call);
+        Self { call, check: ReadCheck::new(shard), writer, reads: Reads::default() }
+    }
+
+    /// Takes a part whose keys are in the leader's region. Returns `false` if it must fall back.
+    #[inline]
+    pub(super) fn add<B: Batch>(
+        &mut self,
+        batch: &mut B,
+        part: Part,
+        access: Access,
+        leader: &mut Leader,
+    ) -> bool {
+        if access == Access::Writes {
+            return self.writer.propose(batch, part, &leader.peer);
+        }
+        if !batch.admit_gets() {
+            return false;
+        }
+        let is_checked = leader.readiness.is_some();
+        let lookup = match leader.readiness(&mut self.check) {
+            Readiness::Now => &mut self.reads.ready,
+            Readiness::AfterRound => &mut self.reads.held,
+            Readiness::AfterReadIndex if !B::WAITS_FOR_LEADERS => return false,
+            Readiness::AfterReadIndex => {
+                self.reads.unconfirmed.extend((!is_checked).then(|| leader.peer.clone()));
+                &mut self.reads.held
+            }
+        };
+        lookup.reserve_once(self.call.operations.len() - part.start);
+        for (index, operation) in part.clone().zip(operations_of(self.call, part.clone())) {
+            if is_get(operation) {
+                lookup.add(&leader.peer, index, operation);
+            }
+        }
+        if access == Access::Both {
+            self.reads.mixed.push((part, leader.peer.clone()));
+        }
+        true
+    }
+
+    pub(super) fn into_reads(self) -> Reads {
+        Reads { round: self.check.round(), ..self.reads }
+    }
+}
+
+impl Reads {
+    /// Waits until quorums have confirmed the leaders of the held gets. It waits for `patience`
+    /// beyond the round. Forgets the gets of unconfirmed leaders, and of regions that have changed.
+    #[compiled_once(?Send)]
+    pub(super) async fn confirm(&mut self, shard: &Shard, patience: Duration) {
+        if let Some(round) = self.round.take()
+            && !round.succeeds(shard).await
+        {
+            self.unconfirmed = self.held.peers().cloned().collect();
+        }
+        if !self.unconfirmed.is_empty() && !patience.is_zero() {
+            self.wait_for_read_indexes(shard, patience).await;
+        }
+        let is_confirmed =
+            |peer: &Rc<Peer>| !self.unconfirmed.iter().any(|it| Rc::ptr_eq(it, peer));
+        self.held.retain_unchanged(shard, is_confirmed);
+        self.ready.retain_unchanged(shard, |_| true);
+    }
+
+    async fn wait_for_read_indexes(&mut self, shard: &Shard, patience: Duration) {
+        let mut waiting: Vec<_> = self.unconfirmed.drain(..).map(Some).collect();
+        let confirm = async |slot: &mut Option<Rc<Peer>>| {
+            if let Some(peer) = slot
+                && shard.wait_until_readable(peer).await.is_ok()
+            {
+                *slot = None;
+            }
+        };
+        let all = shard.0.watch.until(now() + patience, join_all(waiting.iter_mut().map(confirm)));
+        // The waits overlap, so only the whole counts.
+        let metrics = &shard.0.metrics;
+        metrics.wait(Stage::Confirm, metrics.watch(now(), pin!(all))).await;
+        self.unconfirmed.extend(waiting.into_iter().flatten());
+    }
+}
+
+/// Proposes the writes of a batch's parts. Each part is one command.
+pub(super) struct Writer<'a> {
+    shard: &'a Shard,
+    call: &'a Each,
+    /// `None` until the first write.
+    buffers: Option<Buffers>,
+}
+
+struct Buffers {
+    has_disk_space: bool,
+    command: WriteBatch,
+    stored_key: Vec<u8>,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(shard: &'a Shard, call: &'a Each) -> Self {
+        Self { shard, call, buffers: None }
+    }
+
+    /// Proposes a part whose keys are in the peer's region. Returns `false` if it must fall back.
+    #[inline]
+    pub(super) fn propose(&mut self, batch: &mut impl Batch, part: Part, peer: &Rc<Peer>) -> bool {
+        let operations = || operations_of(self.call, part.clone());
+        let Buffers { has_disk_space, command, stored_key } =
+            self.buffers.get_or_insert_with(|| Buffers {
+                has_disk_space: self.shard.check_writes().is_ok(),
+                command: command_for(part.len(), operations().map(|it| it.size_bytes()).sum()),
+                stored_key: Vec::with_capacity(KEY_BYTES_EXPECTED),
+            });
+        if !*has_disk_space {
+            return false;
+        }
+        command.clear();
+        for operation in operations() {
+            encode(command, peer, Zone::Raw.stored_in(operation.key, stored_key), operation);
+        }
+        if !peer.takes_part(command.as_bytes()) {
+            return false;
+        }
+        let Some(ending) = batch.admit_writes(part, peer) else { return false };
+        peer.propose_part(command.as_bytes(), ending, None);
+        self.shard.enqueue_proposal(peer);
+        true
+    }
+}
+
+/// An empty command with room for `count` raw writes with `bytes` bytes of keys and values.
+pub(super) fn command_for(count: usize, bytes: usize) -> WriteBatch {
+    let overhead = value::ENVELOPE_BYTES_MAX + WriteBatch::OPERATION_OVERHEAD_MAX + 1;
+    WriteBatch::with_capacity(bytes + count * overhead)
+}
+
+/// Adds a write of a stored key to a command, and counts it for the region's load. Ignores a get.
+#[inline]
+pub(super) fn encode(command: &mut WriteBatch, peer: &Peer, key: &[u8], operation: Operation<'_>) {
+    match operation.kind {
+        OperationKind::Get => return,
+        OperationKind::Put { value, ttl } => {
+            command.put_parts(operation.family, key, [&envelope(peer, ttl), value]);
+        }
+        OperationKind::Delete => command.delete(operation.family, key),
+    }
+    peer.count_write(key);
+}
+
+/// The header of a stored value. A time to live begins at the region's present time.
+pub(super) fn envelope(peer: &Peer, ttl: Option<Duration>) -> value::Envelope {
+    value::envelope(ttl.map(|ttl| {
+        let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
+        peer.stamp_ms().saturating_add(ttl)
+    }))
+}

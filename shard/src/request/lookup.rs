@@ -1,0 +1,198 @@
+//! Raw gets of many regions from memory, without a future or an allocation for each.
+
+use super::route::{has_raw_key, serving_peer, serving_peer_of};
+use crate::core::Shard;
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
+use crate::replica::Peer;
+use pinion_capnp::raw::{Each, RegionOperations};
+use pinion_capnp::{Context, Operation, Operations, Results};
+use pinion_engine::tree::{Get, Tree, get_many_cached};
+use pinion_types::key::Zone;
+use pinion_types::{ColumnFamily, RegionId};
+use std::ops::Range;
+use std::rc::Rc;
+
+/// Bytes that are reserved for each key.
+pub(super) const KEY_BYTES_EXPECTED: usize = 32;
+
+/// Gets that are looked up together. If anything waits between `add` and `run`, the caller must
+/// call [`retain_unchanged`](Self::retain_unchanged) afterwards.
+#[derive(Default)]
+pub(super) struct Lookup {
+    /// The stored keys, one after the other.
+    keys: Vec<u8>,
+    regions: Vec<ReadRegion>,
+    gets: Vec<Wanted>,
+}
+
+struct ReadRegion {
+    peer: Rc<Peer>,
+    tree: Tree,
+    /// The version of the range that has the keys.
+    version: u64,
+}
+
+struct Wanted {
+    index: usize,
+    region: usize,
+    family: ColumnFamily,
+    key: Range<usize>,
+}
+
+impl Lookup {
+    /// Makes room for so many gets, unless the lookup has some.
+    #[inline]
+    pub(super) fn reserve_once(&mut self, count: usize) {
+        if self.gets.capacity() == 0 {
+            self.keys.reserve_exact(count * KEY_BYTES_EXPECTED);
+            self.regions.reserve_exact(count);
+            self.gets.reserve_exact(count);
+        }
+    }
+
+    /// Adds the get with this index in the caller's list. Its key must be in the peer's region.
+    #[inline]
+    pub(super) fn add(&mut self, peer: &Rc<Peer>, index: usize, get: Operation<'_>) {
+        let start = self.keys.len();
+        self.keys.push(Zone::Raw.prefix());
+        self.keys.extend_from_slice(get.key);
+        if !self.regions.last().is_some_and(|last| Rc::ptr_eq(&last.peer, peer)) {
+            let version = peer.region().epoch.version;
+            self.regions.push(ReadRegion { peer: peer.clone(), tree: peer.tree(), version });
+        }
+        let region = self.regions.len() - 1;
+        self.gets.push(Wanted { index, region, family: get.family, key: start..self.keys.len() });
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.gets.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.gets.is_empty()
+    }
+
+    pub(super) fn peers(&self) -> impl Iterator<Item = &Rc<Peer>> {
+        self.regions.iter().map(|region| &region.peer)
+    }
+
+    pub(super) fn first_region(&self) -> Option<RegionId> {
+        self.peers().next().map(|peer| peer.id())
+    }
+
+    /// Gives each get the index that it has in another list.
+    pub(super) fn renumber(&mut self, mut new_index: impl FnMut(usize) -> usize) {
+        for get in &mut self.gets {
+            get.index = new_index(get.index);
+        }
+    }
+
+    /// Keeps the gets of the wanted peers that still serve the same range on this core.
+    pub(super) fn retain_unchanged(
+        &mut self,
+        shard: &Shard,
+        is_wanted: impl Fn(&Rc<Peer>) -> bool,
+    ) {
+        for region in &mut self.regions {
+            region.tree = region.peer.tree();
+        }
+        let is_unchanged = |ReadRegion { peer, version, .. }: &ReadRegion| {
+            peer.serves() && peer.region().epoch.version == *version && is_wanted(peer)
+        };
+        let has_failed = shard.has_failed();
+        self.gets.retain(|get| !has_failed && is_unchanged(&self.regions[get.region]));
+    }
+
+    /// Calls `found` with the index and the caller's value of each get. It leaves out those that
+    /// need the disk, and damaged values.
+    pub(super) fn run(&self, mut found: impl FnMut(usize, Option<&[u8]>)) {
+        if self.is_empty() {
+            return;
+        }
+        let key_of = |wanted: &Wanted| &self.keys[wanted.key.clone()];
+        let gets = self.gets.iter();
+        let gets = gets.map(|it| Get::new(&self.regions[it.region].tree, it.family, key_of(it)));
+        get_many_cached(gets, |position, cached| {
+            let wanted = &self.gets[position];
+            let peer = &self.regions[wanted.region].peer;
+            let Some(stored) = cached else { return };
+            if let Ok(value) = stored.map_or(Ok(None), |stored| peer.live_value(stored)) {
+                peer.count_read(key_of(wanted));
+                found(wanted.index, value);
+            }
+        });
+    }
+
+    /// The gets whose regions this core may read at once. Region 0 is the region of the key.
+    fn of_readable<'a>(
+        shard: &Shard,
+        gets: impl ExactSizeIterator<Item = (Operation<'a>, &'a Context)>,
+    ) -> Self {
+        let mut lookup = Self::default();
+        lookup.reserve_once(gets.len());
+        let mut buffer = Vec::new();
+        let mut last: Option<(&Context, Rc<Peer>)> = None;
+        for (index, (get, context)) in gets.enumerate() {
+            let has_key = |peer: &Peer| has_raw_key(&peer.region(), get.key);
+            if !last.as_ref().is_some_and(|(same, peer)| *same == context && has_key(peer)) {
+                let peer = match context.region {
+                    RegionId(0) => {
+                        serving_peer_of(shard, Zone::Raw.stored_in(get.key, &mut buffer))
+                    }
+                    _ => serving_peer(shard, context),
+                };
+                let peer = peer.filter(|peer| peer.reads_at_once() && has_key(peer));
+                last = peer.map(|peer| (context, peer));
+            }
+            if let Some((_, peer)) = &last {
+                lookup.add(peer, index, get);
+            }
+        }
+        lookup
+    }
+}
+
+/// Answers and counts the gets that need no waiting.
+pub(crate) fn get_ready(
+    shard: &Shard,
+    gets: &RegionOperations,
+    mut answer: impl FnMut(usize, Option<&[u8]>) -> bool,
+) {
+    let Ok(_admitted) = shard.admit(gets.operations().size_bytes()) else { return };
+    let lookup = Lookup::of_readable(shard, gets.operations().iter().zip(gets.contexts()));
+    let mut count = 0;
+    lookup.run(|index, value| count += usize::from(answer(index, value)));
+    let waits = lookup.first_region().map(Waits::in_region).unwrap_or_default();
+    let metrics = &shard.0.metrics;
+    metrics.called_together(CallKind::RawGet, count, metrics.arrived(), None, waits);
+}
+
+/// The results of a list of gets without a context, if none of them needs waiting.
+pub(super) fn get_all_ready(shard: &Shard, gets: &Operations) -> Option<Results> {
+    if gets.len() > Each::COUNT_MAX {
+        return None;
+    }
+    let no_context = Context::default();
+    let lookup = Lookup::of_readable(shard, gets.iter().map(|get| (get, &no_context)));
+    if lookup.len() < gets.len() {
+        return None;
+    }
+    let mut results = Results::new(gets.len());
+    let mut count = 0;
+    lookup.run(|index, value| {
+        // After a miss the values would be copied in vain.
+        if index == count {
+            set_value(&mut results, index, value);
+            count += 1;
+        }
+    });
+    (count == gets.len()).then_some(results)
+}
+
+pub(super) fn set_value(results: &mut Results, index: usize, value: Option<&[u8]>) {
+    match value {
+        Some(value) => results.set_value(index, value),
+        None => results.set_not_found(index),
+    }
+}

@@ -1,0 +1,156 @@
+//! The core's queue of plain gets, puts and deletes as a batch (decision 0060). Each operation is
+//! a call of its own, and is answered as soon as it ends.
+
+mod writes;
+
+use self::writes::WriteLists;
+use super::batch::{Batch, Part, Responder};
+use super::local::Reads;
+use super::lookup::Lookup;
+use super::route::{self, forwarder};
+use super::single::ROOM_AT_FIRST;
+use crate::core::Shard;
+use crate::core::admission::Admitted;
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
+use crate::replica::{EndingSender, Peer};
+use pinion_capnp::Context;
+use pinion_capnp::raw::Each;
+use pinion_capnp::server::PlainCalls;
+use pinion_runtime::{Instant, spawn};
+use pinion_types::Refusal;
+use std::pin::pin;
+use std::time::Duration;
+
+/// Runs the queue. The calls that stay open fall back.
+pub(crate) fn run(shard: &Shard, calls: &PlainCalls) {
+    let mut queue = Queue { shard, calls, gets: None, writes: WriteLists::default() };
+    let mut reads = route::divide(shard, calls.each(), &mut queue);
+    let Some(admitted) = queue.gets else { return };
+    let begun = shard.0.metrics.arrived();
+    if let Some(region) = reads.ready.first_region() {
+        answer_gets(shard, &reads.ready, calls, begun, Waits::in_region(region));
+    }
+    if !reads.held.is_empty() {
+        // The queue is used again at once, so these gets need a list of their own.
+        let mut held = calls.sized_for_rest(calls.count() - reads.held.len());
+        reads.ready = Lookup::default();
+        reads.held.renumber(|index| {
+            calls.move_to(index, &mut held, *calls.context(index));
+            held.count() - 1
+        });
+        spawn(answer_after_round(shard.clone(), reads, held, begun, admitted));
+    }
+}
+
+async fn answer_after_round(
+    shard: Shard,
+    mut reads: Reads,
+    calls: PlainCalls,
+    begun: Instant,
+    _admitted: Admitted,
+) {
+    let metrics = &shard.0.metrics;
+    let confirming = async {
+        metrics.is_for(reads.held.first_region().unwrap_or_default());
+        reads.confirm(&shard, Duration::ZERO).await;
+    };
+    let ((), waits) = metrics.watch(begun, pin!(confirming)).await;
+    answer_gets(&shard, &reads.held, &calls, begun, waits);
+    calls.hand_back_rest();
+}
+
+/// Answers and counts the gets whose values are in memory.
+fn answer_gets(shard: &Shard, gets: &Lookup, calls: &PlainCalls, begun: Instant, waits: Waits) {
+    let mut count = 0;
+    gets.run(|index, value| count += usize::from(calls.answer(index, value)));
+    shard.0.metrics.called_together(CallKind::RawGet, count, begun, None, waits);
+}
+
+/// One run of the queue.
+struct Queue<'a> {
+    shard: &'a Shard,
+    calls: &'a PlainCalls,
+    /// The local gets are admitted as one call.
+    gets: Option<Admitted>,
+    writes: WriteLists,
+}
+
+impl Batch for Queue<'_> {
+    type List = PlainCalls;
+
+    // The gets are of many callers.
+    const WAITS_FOR_LEADERS: bool = false;
+
+    #[inline]
+    fn may_start(&self, index: usize, is_write: bool) -> bool {
+        self.calls.is_open(index) && !(is_write && self.calls.follows_returned_write(index))
+    }
+
+    #[inline]
+    fn admit_gets(&mut self) -> bool {
+        if self.gets.is_none() {
+            self.gets =
+                self.shard.admit(self.calls.each().operations.operations().size_bytes()).ok();
+        }
+        self.gets.is_some()
+    }
+
+    #[inline]
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Option<EndingSender> {
+        self.writes.admit(self.shard, self.calls, part.start, peer.id())
+    }
+
+    fn new_list(&mut self, first: usize, _: bool) -> Option<PlainCalls> {
+        (self.calls.count() > 1).then(|| self.calls.sized_for_rest(first))
+    }
+
+    #[inline]
+    fn move_to(&mut self, part: Part, list: &mut PlainCalls, context: Context) {
+        self.calls.move_to(part.start, list, context);
+    }
+
+    #[inline]
+    fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool {
+        forwarder(self.shard).is_some_and(|it| it.enlist(self.shard, self.calls, index, stored_key))
+    }
+
+    fn fall_back(&mut self, part: Part) {
+        self.calls.hand_back(part.start);
+    }
+}
+
+impl Responder for PlainCalls {
+    fn operations(&self) -> &Each {
+        self.each()
+    }
+
+    fn values_bytes_max(&self) -> usize {
+        ROOM_AT_FIRST
+    }
+
+    #[inline]
+    fn value(&self, index: usize, value: Option<&[u8]>) -> bool {
+        self.answer(index, value)
+    }
+
+    #[inline]
+    fn done(&self, index: usize) {
+        self.acknowledge(index);
+    }
+
+    fn refuse(&self, index: usize, refusal: Refusal) {
+        if route::has_moved(&refusal) {
+            return self.hand_back(index);
+        }
+        Self::refuse(self, index, refusal);
+    }
+
+    fn fall_back(&self, index: usize) {
+        self.hand_back(index);
+    }
+
+    fn split_off(&self, index: usize) -> Self {
+        Self::split_off(self, index)
+    }
+}

@@ -1,0 +1,348 @@
+//! The call `Raw.each` as a batch. Its parts share one answer.
+//!
+//! 1. If the core's writers are slowed, the call waits like one of them.
+//! 2. The parts take their routes. A part that falls back is *skipped*: its caller sends it again
+//!    as a call of its own.
+//! 3. The local gets are looked up, once their leaders are confirmed. Then the parts that have
+//!    gets and writes are proposed.
+//! 4. The call waits for its writes and for the other cores, with [patience](super::pending).
+
+mod list;
+
+use self::list::{Collected, SharedList};
+use super::batch::{Batch, Part, is_get, operations_of, part_at};
+use super::local::{Reads, Writer};
+use super::pending::{SlowWrite, wait_with_patience};
+use super::route::{self, serving_peer};
+use super::single::ROOM_AT_FIRST;
+use crate::core::Shard;
+use crate::core::admission::Admitted;
+use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
+use crate::core::writers::SlowedWrite;
+use crate::replica::{Ending, EndingSender, Endings, Peer};
+use pinion_capnp::Context;
+use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_runtime::{Instant, compiled_once};
+use pinion_types::{Outcome, Refusal, RegionId};
+use std::cell::{Cell, LazyCell, RefCell};
+use std::pin::pin;
+use std::rc::Rc;
+
+/// Bytes of the values in an answer that is sent at once. The gets of further values are skipped.
+pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes that an operation holds besides those in its message.
+const OPERATION_BYTES: usize = 192;
+
+/// Runs the call and counts it.
+#[compiled_once(?Send)]
+pub(crate) async fn run(
+    shard: &Shard,
+    call: &Each,
+    room: &AnswerRoom,
+    begun: Instant,
+    values_bytes_max: usize,
+) -> Result<EachAnswer, Refusal> {
+    let collected = Rc::new(Collected {
+        answer: RefCell::new(EachAnswer::skipped(call.operations.len())),
+        bytes_max: Cell::new(values_bytes_max),
+        value_bytes_max: room.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX),
+    });
+    let mut running = SharedCall {
+        shard,
+        call,
+        room,
+        begun,
+        collected,
+        endings: None,
+        started: Vec::new(),
+        slowed: Vec::new(),
+        waiting_room: None,
+        counts: Counts::default(),
+    };
+    let (outcome, waits) = shard.0.metrics.watch(begun, pin!(running.execute())).await;
+    let answer = running.collected.answer.replace(EachAnswer::skipped(0));
+    running.count(&answer, outcome.as_ref().err(), waits);
+    outcome?;
+    if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
+        room.check_answer(answer.results.size_bytes())?;
+    }
+    Ok(answer)
+}
+
+struct SharedCall<'a> {
+    shard: &'a Shard,
+    call: &'a Each,
+    room: &'a AnswerRoom,
+    begun: Instant,
+    collected: Rc<Collected>,
+    /// One for each of `started`. `None` until the first.
+    endings: Option<Endings>,
+    started: Vec<Started>,
+    /// The regions whose writes would hold up the others for too long.
+    slowed: Vec<RegionId>,
+    /// The room of the values while the call waits.
+    waiting_room: Option<TakenRoom>,
+    counts: Counts,
+}
+
+/// What the call waits for: the writes of a part, or the gets of another core.
+struct Started {
+    /// It is empty for gets.
+    part: Part,
+    /// The region, if this core has proposed the part.
+    local: Option<RegionId>,
+}
+
+/// Operations that this core has ended.
+#[derive(Default)]
+struct Counts {
+    gets: usize,
+    writes: usize,
+    refused: Vec<Refusal>,
+    /// Operations that were sent to other cores, which count them.
+    remote: usize,
+}
+
+impl SharedCall<'_> {
+    async fn execute(&mut self) -> Result<(), Refusal> {
+        let Self { shard, call, .. } = *self;
+        let bytes = call.operations.message_bytes() + call.operations.len() * OPERATION_BYTES;
+        // A call that fits a message must be admitted by an idle core.
+        let admitted = shard.admit(bytes.min(shard.0.limits.admission.bytes_max))?;
+        if let Some(write) = SlowedWrite::of(shard) {
+            let writes = self.local_writes();
+            // The caller should hear at once if other stores lead the regions now.
+            if !writes.is_empty() {
+                self.slowed = write.wait_for_most(writes, call.patience).await?;
+            }
+        }
+        let mut reads = route::divide(shard, call, self);
+        if let Some(region) = reads.ready.first_region().or(reads.held.first_region()) {
+            shard.0.metrics.is_for(region);
+        }
+        if !reads.held.is_empty() {
+            reads.confirm(shard, call.patience).await;
+        }
+        self.read(reads);
+        if let Some(endings) = self.endings.take() {
+            self.wait_for(&endings).await;
+            self.take_outcomes(&endings, admitted);
+        }
+        self.skip_incomplete_parts();
+        Ok(())
+    }
+
+    /// The bytes that the call writes to the regions that this core serves.
+    fn local_writes(&self) -> Vec<(RegionId, usize)> {
+        let mut operations = self.call.operations.operations().iter();
+        let runs = self.call.operations.contexts().chunk_by(|a, b| a == b);
+        let writes = runs.filter_map(|same| {
+            let writes = operations.by_ref().take(same.len()).filter(|it| !is_get(*it));
+            let bytes: usize = writes.map(RegionOperations::message_bytes_of).sum();
+            Some((serving_peer(self.shard, &same[0])?.id(), bytes))
+        });
+        writes.filter(|(_, bytes)| *bytes > 0).collect()
+    }
+
+    /// Lowers the bound on the values to what may stay in memory while the call waits.
+    fn limit_waiting_values(&mut self) {
+        if self.waiting_room.is_some() {
+            return;
+        }
+        let spare = self.room.try_take_spare(ROOM_AT_FIRST);
+        let bytes = if spare.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX };
+        self.collected.bytes_max.update(|bytes_max| bytes_max.min(bytes));
+        self.waiting_room = Some(spare.unwrap_or_else(|| self.room.charge(0)));
+    }
+
+    /// Looks up the local gets, and proposes the parts that have waited for them.
+    fn read(&mut self, reads: Reads) {
+        let has_gets = !reads.ready.is_empty() || !reads.held.is_empty();
+        if has_gets && (self.endings.is_some() || !reads.mixed.is_empty()) {
+            self.limit_waiting_values();
+        }
+        for gets in [&reads.ready, &reads.held] {
+            gets.run(|index, value| {
+                self.counts.gets += usize::from(self.collected.add(index, value));
+            });
+        }
+        let mut writer = Writer::new(self.shard, self.call);
+        for (part, peer) in reads.mixed {
+            if self.has_all_values(part.clone()) {
+                writer.propose(self, part, &peer);
+            }
+        }
+    }
+
+    fn has_all_values(&self, part: Part) -> bool {
+        let answer = self.collected.answer.borrow();
+        let mut operations = operations_of(self.call, part.clone()).zip(&answer.progress[part]);
+        operations
+            .all(|(operation, progress)| !is_get(operation) || *progress == Progress::Finished)
+    }
+
+    fn start(&mut self, part: Part, local: Option<RegionId>) -> EndingSender {
+        let rest = if self.call.is_batch { 0 } else { self.call.operations.len() - part.start };
+        let endings = self.endings.get_or_insert_with(|| {
+            self.started.reserve_exact(rest);
+            Endings::with_capacity(rest)
+        });
+        self.started.push(Started { part, local });
+        endings.sender()
+    }
+
+    /// Waits for all that has started, or until a finished or skipped part has waited long enough.
+    async fn wait_for(&mut self, endings: &Endings) {
+        let local = self.started.iter().filter(|started| started.local.is_some());
+        let waiting = self.counts.remote + local.map(|started| started.part.len()).sum::<usize>();
+        let count = self.started.len() + usize::from(waiting < self.call.operations.len());
+        let wait = async |open_max| endings.wait(open_max).await;
+        let has_ended = wait_with_patience(self.shard, count, self.call.patience, None, wait).await;
+        // A store that stops waits for pending parts, and then for their callers to ask.
+        if !has_ended && !self.room.tickets().make_room(endings.open()) {
+            endings.wait(0).await;
+        }
+        self.shard.0.metrics.proposed(Ending { outcome: Outcome::Done, times: endings.times() });
+    }
+
+    /// Sets the results of the writes. Those that are still under way get tickets, and stay
+    /// admitted until they end.
+    fn take_outcomes(&mut self, endings: &Endings, mut admitted: Admitted) {
+        let Self { shard, call, begun, .. } = *self;
+        let writes = || self.started.iter().enumerate().filter(|(_, it)| !it.part.is_empty());
+        let admitted = LazyCell::new(|| {
+            let pending = writes().filter(|(number, _)| endings.outcome(*number).is_none());
+            let pending = pending.flat_map(|(_, it)| operations_of(call, it.part.clone()));
+            let bytes = pending.map(|it| RegionOperations::message_bytes_of(it) + OPERATION_BYTES);
+            admitted.shrink_to(bytes.sum());
+            Rc::new(admitted)
+        });
+        let kind = if call.is_batch { CallKind::RawBatch } else { CallKind::RawWrite };
+        let EachAnswer { progress, results, .. } = &mut *self.collected.answer.borrow_mut();
+        for (number, Started { part, local }) in writes() {
+            let Some(outcome) = endings.outcome(number) else {
+                let admitted = admitted.clone();
+                let ending = endings.forward(number);
+                let counted_as = local.map(|region| (kind, region));
+                let write = SlowWrite { ending, begun, deadline: None, counted_as };
+                let shard = shard.clone();
+                let ticket = self.room.tickets().issue(async move {
+                    let _admitted = admitted;
+                    write.finish(&shard).await
+                });
+                let indexes = part.clone().zip(operations_of(call, part.clone()));
+                for (index, _) in indexes.filter(|(_, operation)| !is_get(*operation)) {
+                    progress[index] = Progress::Pending(ticket);
+                }
+                continue;
+            };
+            match outcome {
+                Ok(()) => self.counts.writes += usize::from(local.is_some()),
+                Err(Refusal::ServerBusy { .. }) if local.is_none() => continue,
+                Err(refusal) => {
+                    part.clone().for_each(|index| results.set_error(index, refusal.clone()));
+                    self.counts.refused.extend(local.map(|_| refusal));
+                }
+            }
+            progress[part.clone()].fill(Progress::Finished);
+        }
+    }
+
+    /// Skips each part that has a skipped operation. Such a part has written nothing.
+    fn skip_incomplete_parts(&self) {
+        if !self.call.is_batch {
+            return;
+        }
+        let progress = &mut self.collected.answer.borrow_mut().progress;
+        let mut part = 0..0;
+        while part.end < progress.len() {
+            part = part_at(self.call, part.end);
+            if progress[part.clone()].contains(&Progress::Skipped) {
+                progress[part.clone()].fill(Progress::Skipped);
+            }
+        }
+    }
+
+    /// Counts a batch as one call, and single operations as the calls that they stand for. Skipped
+    /// and pending parts are counted when they end.
+    fn count(&self, answer: &EachAnswer, refused: Option<&Refusal>, waits: Waits) {
+        let metrics = &self.shard.0.metrics;
+        let Counts { mut gets, mut writes, remote, .. } = self.counts;
+        if self.call.is_batch {
+            if remote < answer.progress.len() {
+                let refused = refused.or(self.counts.refused.first());
+                metrics.called(CallKind::RawBatch, self.begun, refused, waits);
+            }
+            return;
+        }
+        if refused.is_some() {
+            gets = self.call.operations.operations().iter().filter(|it| is_get(*it)).count();
+            writes = self.call.operations.len() - gets;
+        }
+        for refusal in &self.counts.refused {
+            metrics.called(CallKind::RawWrite, self.begun, Some(refusal), waits);
+        }
+        metrics.called_together(CallKind::RawGet, gets, self.begun, refused, waits);
+        metrics.called_together(CallKind::RawWrite, writes, self.begun, refused, waits);
+    }
+}
+
+impl Batch for SharedCall<'_> {
+    type List = SharedList;
+
+    const WAITS_FOR_LEADERS: bool = true;
+
+    #[inline]
+    fn may_start(&self, _: usize, _: bool) -> bool {
+        true
+    }
+
+    #[inline]
+    fn admit_gets(&mut self) -> bool {
+        true
+    }
+
+    #[inline]
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Option<EndingSender> {
+        if self.slowed.contains(&peer.id()) {
+            return None;
+        }
+        if self.started.is_empty() {
+            self.shard.0.metrics.is_for(peer.id());
+        }
+        Some(self.start(part, Some(peer.id())))
+    }
+
+    fn new_list(&mut self, _: usize, is_write: bool) -> Option<SharedList> {
+        if !is_write {
+            self.limit_waiting_values();
+        }
+        let bytes_each = self.collected.bytes_max.get() / self.call.operations.len();
+        Some(SharedList::new(self.call, self.collected.clone(), bytes_each))
+    }
+
+    fn move_to(&mut self, part: Part, list: &mut SharedList, context: Context) {
+        self.counts.remote += part.len();
+        let operations = part.clone().zip(operations_of(self.call, part.clone()));
+        if is_get(self.call.operations.operations().at(part.start)) {
+            if list.is_empty() {
+                list.expect(self.start(part.start..part.start, None));
+            }
+            operations.for_each(|(index, get)| list.push_get(index, context, get));
+        } else {
+            list.expect(self.start(part, None));
+            operations.for_each(|(_, write)| list.push_write(context, write));
+        }
+    }
+
+    fn forward(&mut self, _: usize, _: &[u8]) -> bool {
+        false
+    }
+
+    // Operations are skipped until they have an outcome.
+    fn fall_back(&mut self, _: Part) {}
+}
