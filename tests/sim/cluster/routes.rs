@@ -11,7 +11,7 @@
 //! A list may hand any call to the slow path, and the answers would not show that. So the test also
 //! checks which calls were forwarded, and what one more call of a group allocates.
 //!
-//! `PINION_SIM_FROM=N` plays another seed, and `PINION_SIM_SEEDS=N` plays several.
+//! `PINION_SIM_FROM=N` plays another seed, and `PINION_SIM_SEEDS=N` plays up to [`SEEDS_MAX`].
 
 mod caller;
 mod changes;
@@ -29,8 +29,11 @@ use pinion_client::Remaining;
 use pinion_runtime::sim::{Config, meter, run};
 use pinion_runtime::sleep;
 use pinion_shard::testing;
+use pinion_types::RegionId;
 use std::time::Duration;
 
+/// The twelve plays of one seed take several seconds.
+const SEEDS_MAX: u64 = 4;
 /// The sizes of the two groups whose allocations are compared. Both fit into one list.
 const PROBE_SIZES: [u8; 2] = [8, 56];
 /// How often each of them is sent. The cheapest counts, because stores also work in the background.
@@ -67,7 +70,7 @@ fn single_calls_give_the_answers_of_the_model() {
 
 fn play(route: Route) {
     let first = from_environment("PINION_SIM_FROM").unwrap_or(1);
-    for seed in first..first + from_environment("PINION_SIM_SEEDS").unwrap_or(1) {
+    for seed in first..first + from_environment("PINION_SIM_SEEDS").unwrap_or(1).min(SEEDS_MAX) {
         println!("seed {seed}: {route:?}");
         // A short read would divide a group into several lists.
         run(Config { short_transfer_percent: 0, ..Config::new(seed) }, |simulation| {
@@ -108,8 +111,12 @@ impl Player<'_> {
         self.caller.expect_lost_writes(false);
         for group in &phase.settled {
             self.caller.find_leaders().await;
-            let before = self.forwarded();
+            let (before, places) = (self.forwarded(), self.places().await);
             play_groups(&mut self.caller, std::slice::from_ref(group)).await;
+            if self.places().await != places {
+                println!("the scheduler has moved a leader, so calls may have taken any route");
+                continue;
+            }
             let forwarded = self.forwarded() - before;
             let calls = group.len() as u64;
             if self.route.is_forwarded() {
@@ -118,6 +125,12 @@ impl Player<'_> {
                 assert_eq!(forwarded, 0, "calls were forwarded after {:?}", phase.change);
             }
         }
+    }
+
+    /// The store and the core of each region's leader.
+    async fn places(&self) -> Vec<(RegionId, usize, u16)> {
+        let leaders = caller::leaders(self.cluster).await;
+        leaders.iter().map(|leader| (leader.region.id, leader.place, leader.core)).collect()
     }
 
     fn forwarded(&self) -> u64 {

@@ -75,11 +75,6 @@ pub(super) async fn make(cluster: &Cluster<'_>, client: &Client, change: &Change
         Change::FillDisks => {
             // Compactions would free room, and the logs prepare their next segments.
             sleep(Duration::from_secs(2)).await;
-            for store in &cluster.stores {
-                // This is less than the reserve, from which deletes are taken.
-                let free_bytes = store.shards()[0].engine().options().log.segment_bytes / 4;
-                store.host.set_disk_size(Some(store.host.disk_used() + free_bytes));
-            }
             wait_for_disks(cluster, true).await;
         }
         Change::FreeDisks => {
@@ -93,6 +88,12 @@ async fn wait_for_disks(cluster: &Cluster<'_>, are_full: bool) {
     let begun = now();
     let shards = || cluster.stores.iter().flat_map(Store::shards);
     while shards().any(|shard| shard.engine().check_writes().is_err() != are_full) {
+        // A deleted file gives room back, so a disk is filled again until its cores refuse writes.
+        for store in cluster.stores.iter().filter(|_| are_full) {
+            // This is less than the reserve, from which deletes are taken.
+            let free_bytes = store.shards()[0].engine().options().log.segment_bytes / 4;
+            store.host.set_disk_size(Some(store.host.disk_used() + free_bytes));
+        }
         assert!(begun.elapsed() < 4 * WITHIN, "a core has not noticed the size of its disk");
         sleep(LOOK_EVERY).await;
     }
