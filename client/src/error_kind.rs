@@ -2,7 +2,7 @@
 
 use crate::{ClientError, Error, ErrorCode, LeaseError, Refusal, TxnRefusal};
 
-/// What an [`Error`] means for its caller. [`Error::kind`] returns it.
+/// A caller matches on the kind of an [`Error`] to decide what to do. [`Error::kind`] returns it.
 ///
 /// A later release may give an error of the kind `Other` a kind of its own, so match those errors
 /// with a wildcard.

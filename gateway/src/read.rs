@@ -61,7 +61,7 @@ pub(crate) struct Read<'a> {
     pub(crate) wanted: Option<Weak<()>>,
 }
 
-/// What the function that makes a try needs to know.
+/// [`Read::run`] passes this to the function that makes a try.
 #[derive(Clone, Copy)]
 pub(crate) struct Attempt {
     pub(crate) deadline: Instant,

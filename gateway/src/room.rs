@@ -22,7 +22,7 @@ use std::rc::Rc;
 pub(crate) const FREE_BYTES_MAX: usize = 1 << 10;
 
 /// Bytes of an answer that needs none of the core's room.
-const SMALL_BYTES_MAX: usize = 32 << 10;
+const OWN_BYTES_MAX: usize = 32 << 10;
 
 /// A connection's window is this part of the large answers that it has taken so far. A socket takes
 /// some megabytes even if its peer reads nothing, and such a peer should keep only one answer.
@@ -151,7 +151,7 @@ impl Reservation {
     }
 
     pub(crate) fn needs_core_room(bytes: usize) -> bool {
-        bytes > SMALL_BYTES_MAX
+        bytes > OWN_BYTES_MAX
     }
 
     pub(crate) fn has_core_room(&self) -> bool {
@@ -166,7 +166,7 @@ impl Reservation {
         bytes: usize,
         is_wanted: &dyn Fn() -> bool,
     ) -> bool {
-        if bytes <= SMALL_BYTES_MAX {
+        if bytes <= OWN_BYTES_MAX {
             self.small = Share::empty(&connection.small);
             self.small.wait_for(bytes).await;
             return is_wanted();
@@ -185,7 +185,7 @@ impl Reservation {
         if bytes <= self.bytes() {
             return true;
         }
-        let has_room = if bytes <= SMALL_BYTES_MAX {
+        let has_room = if bytes <= OWN_BYTES_MAX {
             self.small.may_grow_to(bytes)
         } else {
             self.large_shares().all(|share| share.may_grow_to(bytes))
@@ -199,14 +199,14 @@ impl Reservation {
     /// Covers an answer of `bytes` that is in memory whether or not it has room. It takes no more
     /// of the core's room than it has, and charges the connection for the rest.
     pub(crate) fn cover(&mut self, bytes: usize, room: &AnswerRoom) -> Option<TakenRoom> {
-        self.set(bytes.min(self.core.bytes().max(SMALL_BYTES_MAX)));
+        self.set(bytes.min(self.core.bytes().max(OWN_BYTES_MAX)));
         (bytes > self.core.bytes().max(FREE_BYTES_MAX))
             .then(|| room.charge(bytes - self.core.bytes()))
     }
 
     /// Changes to `bytes`, whether or not there is room.
     pub(crate) fn set(&mut self, bytes: usize) {
-        let is_large = bytes > SMALL_BYTES_MAX;
+        let is_large = bytes > OWN_BYTES_MAX;
         self.small.set(if is_large || bytes <= FREE_BYTES_MAX { 0 } else { bytes });
         self.large_shares().for_each(|share| share.set(if is_large { bytes } else { 0 }));
     }

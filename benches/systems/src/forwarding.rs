@@ -50,7 +50,7 @@ enum Part {
     Instructions,
 }
 
-/// What all parts share.
+/// All parts of the benchmark run with these options and programs.
 struct Bench<'a> {
     arguments: &'a ForwardingArguments,
     now: PathBuf,

@@ -21,6 +21,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The time that a gateway needs to ask again for the parts that had no room.
 const SECOND_TRY_TIME: Duration = Duration::from_secs(1);
 
+/// That second try gets at most this part of a short timeout.
+const SECOND_TRY_PART_MAX: u32 = 4;
+
 /// Operations of one region, by their places in the list.
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
 
@@ -138,8 +141,8 @@ impl Cluster {
     ) -> Results {
         let mut results = Results::new(operations.len());
         let gathered = self.known.gathering.begin();
-        let early_deadline =
-            now() + retry.timeout.saturating_sub(SECOND_TRY_TIME.min(retry.timeout / 4));
+        let second_try = SECOND_TRY_TIME.min(retry.timeout / SECOND_TRY_PART_MAX);
+        let early_deadline = now() + retry.timeout.saturating_sub(second_try);
         loop {
             let round = Round::new(self, operations, atomicity, &retry, &gathered, &mut results);
             let failures = round.run(&parts).await;

@@ -85,7 +85,7 @@ pub(super) fn is_get(operation: Operation<'_>) -> bool {
     matches!(operation.kind, OperationKind::Get)
 }
 
-/// What the operations of a part do.
+/// Says whether the operations of a part read, write, or do both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Reads,

@@ -1,4 +1,4 @@
-//! What happens to the cluster while the sequence is played.
+//! The test changes the cluster in these ways while it plays the sequence.
 
 use super::caller::{Leader, leaders};
 use super::sequence::{LETTERS, SHORT_TTL};
