@@ -11,7 +11,8 @@ class Server(subprocess.Popen):
     """A ready store of one core on a free port. The end of a `with` block kills it."""
 
     def __init__(self, program: Word, data: Word, log: Path, *flags: Word, **options: Any) -> None:
-        command = [program, "server", "--data-dir", data, "--listen", "127.0.0.1:0"]
+        command = [program, "server", "--data-dir", data]
+        command += [] if "--listen" in flags else ["--listen", "127.0.0.1:0"]
         command += ["--cores", "1", "--cpus", "none", *flags]
         with log.open("w") as file:
             super().__init__(command, stdout=subprocess.PIPE, stderr=file, text=True, **options)

@@ -25,10 +25,14 @@ def wait_until(holds):
 
 
 class Cluster(contextlib.ExitStack):
-    """Store n has `addresses[n - 1]` and `servers[n - 1]`, and logs to `directory`/n.log."""
+    """Store n has `addresses[n - 1]` and `servers[n - 1]`, and logs to `directory`/n.log.
 
-    def __init__(self, directory, stores=3):
+    Each store gets the `flags` of `pinion server`.
+    """
+
+    def __init__(self, directory, stores=3, flags=()):
         super().__init__()
+        self._directory, self._flags = directory, ["--memory", "1G", *flags]
         self.program = os.environ["PINION_SERVER"]
         self.addresses, self.servers = [], []
         try:
@@ -49,9 +53,16 @@ class Cluster(contextlib.ExitStack):
     def regions(self):
         return [json.loads(line) for line in self.command("regions").splitlines()]
 
+    def restart(self, number):
+        """Starts a store that has ended, at the address that it had."""
+        data, address = self._directory / str(number), self.addresses[number - 1]
+        flags = [*self._flags, "--listen", address]
+        server = Server(self.program, data, data.with_suffix(".log"), *flags)
+        self.servers[number - 1] = self.enter_context(server)
+
     def _start(self, data):
         join = ["--join", self.addresses[0]] if self.addresses else []
-        server = Server(self.program, data, data.with_suffix(".log"), "--memory", "1G", *join)
+        server = Server(self.program, data, data.with_suffix(".log"), *self._flags, *join)
         self.servers.append(self.enter_context(server))
         self.addresses.append(server.address)
 

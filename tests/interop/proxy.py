@@ -11,7 +11,7 @@ class Proxy:
     Answers pass while `answering` is set.
     """
 
-    def __init__(self, store):
+    def __init__(self, store, listen=("127.0.0.1", 0)):
         self.requests = bytearray()
         self.calling = threading.Event()
         self.calling.set()
@@ -19,8 +19,8 @@ class Proxy:
         self.answering.set()
         self._store = store.rsplit(":", 1)
         self._sockets = []
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self._listener = socket.create_server(listen)
+        self.address = f"{listen[0]}:{self._listener.getsockname()[1]}"
         threading.Thread(target=self._accept, daemon=True).start()
 
     def cut(self):
@@ -46,9 +46,13 @@ class Proxy:
                 client, _ = self._listener.accept()
                 store = socket.create_connection(self._store)
                 self._sockets += [client, store]
-                answers = (store, client, lambda _: self.answering.wait())
-                for way in (client, store, self._record), answers:
-                    threading.Thread(target=_copy, args=way, daemon=True).start()
+                self.serve(client, store)
+
+    def serve(self, client, store):
+        """Starts the threads of a new connection."""
+        answers = (store, client, lambda _: self.answering.wait())
+        for way in (client, store, self._record), answers:
+            threading.Thread(target=_copy, args=way, daemon=True).start()
 
 
 def _copy(source, sink, before_sending):

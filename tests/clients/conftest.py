@@ -1,0 +1,63 @@
+"""Builds the adapters, and plays the selected scenarios in the background.
+
+PINION_SERVER   the pinion binary.
+PINION_CLIENTS  the languages, with spaces between them; by default all.
+PINION_FLOOD    how many calls a flood starts at once.
+PINION_SEED     the seed of the codecs' test.
+"""
+
+from collections import defaultdict
+from concurrent.futures import Future, ThreadPoolExecutor
+
+import pytest
+from language import selected
+from player import play
+from worlds import WORLDS
+
+
+@pytest.fixture(scope="session")
+def builds():
+    """Maps the name of a language to the future of its build."""
+    with ThreadPoolExecutor() as pool:
+        yield {language.name: pool.submit(language.run, language.build) for language in selected()}
+
+
+@pytest.fixture
+def built(builds, language):
+    builds[language.name].result()
+
+
+@pytest.fixture(scope="session")
+def plays(request, builds, tmp_path_factory):
+    """Maps the name of a scenario to the future of its failures, by language.
+
+    The worlds mostly wait, so each has a thread. Its scenarios come one after another.
+    """
+    wanted, outcomes = defaultdict(dict), defaultdict(Future)
+    for item in request.session.items:
+        parameters = item.callspec.params if hasattr(item, "callspec") else {}
+        if scenario := parameters.get("scenario"):
+            entry = (scenario, [], outcomes[scenario.name])
+            _, languages, _ = wanted[scenario.world].setdefault(scenario.name, entry)
+            if not builds[parameters["language"].name].exception():
+                languages.append(parameters["language"])
+    with ThreadPoolExecutor(len(WORLDS)) as pool:
+        for name, entries in wanted.items():
+            pool.submit(_play_all, WORLDS[name], tmp_path_factory.mktemp(name), entries.values())
+        yield outcomes
+        for outcome in outcomes.values():
+            outcome.cancel()
+
+
+def _play_all(world_type, directory, entries):
+    """After a failure of the stores or of the runner, all later scenarios fail with it."""
+    try:
+        with world_type() as world:
+            world.found(directory)
+            for scenario, languages, outcome in entries:
+                if languages and outcome.set_running_or_notify_cancel():
+                    outcome.set_result(play(scenario, world, languages))
+    except Exception as error:
+        for _, _, outcome in entries:
+            if not outcome.done():
+                outcome.set_exception(error)

@@ -1,0 +1,182 @@
+"""The adapter of `pinion_kv.AsyncClient`. ../README.md describes its requests."""
+
+import asyncio
+import sys
+from collections import Counter
+
+import pinion_kv as kv
+
+LINE_BYTES_MAX = 40 << 20
+
+
+class AbandonedError(Exception):
+    """The step `fail` raises this."""
+
+
+CLASSES = [
+    (kv.UndeterminedError, "undetermined"),
+    (asyncio.CancelledError, "cancelled"),
+    (AbandonedError, "abandoned"),
+    (kv.PermissionDeniedError, "denied"),
+    (kv.TlsError, "tls"),
+    (kv.InvalidArgumentError, "invalid"),
+    (kv.ConditionFailedError, "condition"),
+    (kv.LeaseError, "lease"),
+    (kv.ConflictError, "conflict"),
+    (kv.WatchLostError, "watch-lost"),
+    ((kv.UnavailableError, kv.TimedOutError), "unavailable"),
+    (kv.PinionError, "failed"),
+    (BaseException, "untyped"),
+]
+
+
+def data(word):
+    return None if word == "-" else bytes.fromhex(word[1:])
+
+
+def words(values):
+    return ["-" if value is None else f"x{value.hex()}" for value in values]
+
+
+def seconds(word):
+    return int(word) / 1000
+
+
+class Adapter:
+    """Each request is a method, which takes its arguments and returns its results as words."""
+
+    def __init__(self):
+        self.tasks = {}
+        self._client = self._watch = self._lease = self._lock = None
+
+    async def connect(self, addresses, timeout, failover, certs, token):
+        if self._client:
+            await self._client.close()
+        times = {"timeout": seconds(timeout), "failover_after": seconds(failover)}
+        certs, token = ("" if word == "-" else word for word in (certs, token))
+        self._client = kv.AsyncClient(addresses, certs=certs, token=token, **times)
+
+    async def get(self, key):
+        return words([await self._client.get(data(key))])
+
+    async def put(self, key, value, ttl):
+        await self._client.put(data(key), data(value), ttl=seconds(ttl) or None)
+
+    async def delete(self, key):
+        await self._client.delete(data(key))
+
+    async def cas(self, *arguments):
+        return [str(await self._client.compare_and_swap(*map(data, arguments))).lower()]
+
+    async def batch_get(self, *keys):
+        return words(await self._client.batch_get([data(key) for key in keys]))
+
+    async def batch_put(self, *pairs):
+        await self._client.batch_put(dict(zip(map(data, pairs[::2]), map(data, pairs[1::2]))))
+
+    async def scan(self, start, end):
+        pairs = self._client.scan(data(start), data(end))
+        return [word async for pair in pairs for word in words(pair)]
+
+    async def transact(self, *steps):
+        async def run(transaction):
+            read = []
+            for verb, key, argument in zip(steps[::3], steps[1::3], steps[2::3]):
+                if verb == "get":
+                    read.append(await transaction.get(data(key)))
+                else:
+                    await self._step(transaction, verb, data(key), argument)
+            return read
+
+        return words(await self._client.transact(run))
+
+    async def _step(self, transaction, verb, key, argument):
+        if verb == "put":
+            transaction.put(key, data(argument))
+        elif verb == "delete":
+            transaction.delete(key)
+        elif verb == "increase":
+            number = int(await transaction.get(key) or 0)
+            transaction.put(key, str(number + int(argument)))
+        elif verb == "insert":
+            transaction.put(key, data(argument), kv.Absent())
+        elif verb == "attach":
+            transaction.put(key, data(argument), lease=self._lease)
+        elif verb == "sleep":
+            await asyncio.sleep(seconds(argument))
+        else:
+            raise AbandonedError
+
+    async def watch(self, keys, start, end):
+        begin = self._client.watch if keys == "raw" else self._client.txn_watch
+        self._watch = await begin(start=data(start), end=data(end))
+
+    async def next(self):
+        async for batch in self._watch:
+            if batch.events:
+                return [word for event in batch.events for word in words([event.key, event.value])]
+
+    async def lease(self, ttl):
+        self._lease = await self._client.hold_lease(seconds(ttl))
+
+    async def lease_lost(self):
+        await self._lease.wait_lost()
+
+    async def revoke(self):
+        await self._lease.revoke()
+
+    async def lock(self, name, ttl):
+        self._lock = await self._client.lock(data(name), ttl=seconds(ttl))
+        return [str(self._lock.fence)]
+
+    async def unlock(self):
+        await self._lock.release()
+
+    async def cancel(self, request):
+        if task := self.tasks.get(request):
+            task.cancel()
+
+    async def flood(self, count, verb, *arguments):
+        call, arguments = getattr(self._client, verb), [data(word) for word in arguments]
+        ends = Counter()
+
+        async def one():
+            try:
+                await call(*arguments)
+                ends["done"] += 1
+            except kv.PinionError as error:
+                ends["undetermined" if isinstance(error, kv.UndeterminedError) else "failed"] += 1
+
+        await asyncio.gather(*(one() for _ in range(int(count))))
+        return [str(ends[end]) for end in ("done", "undetermined", "failed")]
+
+    async def structs(self):
+        from pinion_kv.generated import codec
+
+        names = (name.removeprefix("read_") for name in vars(codec) if name.startswith("read_"))
+        return [name.title().replace("_", "") for name in names]
+
+    async def recode(self, name, message):
+        raise NotImplementedError
+
+
+async def answer(adapter, request, name, arguments):
+    try:
+        results = ["ok", *(await getattr(adapter, name.replace("-", "_"))(*arguments) or [])]
+    except (Exception, asyncio.CancelledError) as error:
+        label = next(label for kind, label in CLASSES if isinstance(error, kind))
+        results = ["error", label, *repr(error).split()]
+    del adapter.tasks[request]
+    print(request, *results, flush=True)
+
+
+async def main():
+    adapter, lines = Adapter(), asyncio.StreamReader(LINE_BYTES_MAX)
+    protocol = asyncio.StreamReaderProtocol(lines)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
+    async for line in lines:
+        request, name, *arguments = line.decode().split()
+        adapter.tasks[request] = asyncio.create_task(answer(adapter, request, name, arguments))
+
+
+asyncio.run(main())

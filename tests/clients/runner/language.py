@@ -1,0 +1,73 @@
+"""The languages' adapter.toml files, and their commands."""
+
+import functools
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib
+
+FOLDER = Path(__file__).resolve().parents[1]
+ROOT = FOLDER.parents[1]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+COMMAND_SECONDS_MAX = 1000
+
+
+@dataclass(frozen=True)
+class Language:
+    """The fields are those of adapter.toml."""
+
+    name: str
+    needs: list
+    build: list
+    adapter: str
+    tour: str
+    tour_source: str
+    tour_lines_max: int
+    test: list
+    lint: list
+    lacks: list
+    call_bytes: int
+    lint_needs: tuple = ()
+
+    def has(self, *features):
+        return not set(features) & set(self.lacks)
+
+    def run(self, commands):
+        """Runs commands that must succeed."""
+        for command in commands:
+            both = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+            done = subprocess.run(
+                ["sh", "-c", command], timeout=COMMAND_SECONDS_MAX, **both, **self._options()
+            )
+            assert done.returncode == 0, f"`{command}` has failed:\n{done.stdout}"
+
+    def start(self, command, *arguments, **streams):
+        """Starts one simple command, which takes the place of the shell."""
+        words = ["sh", "-c", f'exec {command} "$@"', "sh", *arguments]
+        return subprocess.Popen(words, **streams, **self._options())
+
+    def _options(self):
+        out = TARGET / "clients" / self.name
+        out.mkdir(parents=True, exist_ok=True)
+        env = {"PROFILE": "ci", **os.environ, "OUT": str(out), "PYTHON": sys.executable}
+        # These would make every client use TLS.
+        env.pop("PINION_CERTS", None)
+        env.pop("PINION_TOKEN", None)
+        return {"cwd": ROOT, "env": env, "text": True, "errors": "replace"}
+
+
+@functools.cache
+def language(name):
+    return Language(name, **tomllib.loads((FOLDER / name / "adapter.toml").read_text()))
+
+
+def selected():
+    """The languages that PINION_CLIENTS names, or else all."""
+    every = sorted(path.parent.name for path in FOLDER.glob("*/adapter.toml"))
+    return [language(name) for name in os.environ.get("PINION_CLIENTS", "").split() or every]
