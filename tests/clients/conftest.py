@@ -27,7 +27,12 @@ def built(builds, language):
     builds[language.name].result()
 
 
-@pytest.fixture(scope="session")
+def pytest_collection_modifyitems(items):
+    """The other tests come first, and run while the scenarios are played."""
+    items.sort(key=lambda item: item.originalname == "test_scenario")
+
+
+@pytest.fixture(scope="session", autouse=True)
 def plays(request, builds, tmp_path_factory):
     """Maps the name of a scenario to the future of its failures, by language.
 
@@ -39,25 +44,26 @@ def plays(request, builds, tmp_path_factory):
         if scenario := parameters.get("scenario"):
             entry = (scenario, [], outcomes[scenario.name])
             _, languages, _ = wanted[scenario.world].setdefault(scenario.name, entry)
-            if not builds[parameters["language"].name].exception():
-                languages.append(parameters["language"])
+            languages.append(parameters["language"])
     with ThreadPoolExecutor(len(WORLDS)) as pool:
         for name, entries in wanted.items():
-            pool.submit(_play_all, WORLDS[name], tmp_path_factory.mktemp(name), entries.values())
+            directory = tmp_path_factory.mktemp(name)
+            pool.submit(_play_all, WORLDS[name], directory, entries.values(), builds)
         yield outcomes
         for outcome in outcomes.values():
             outcome.cancel()
 
 
-def _play_all(world_type, directory, entries):
+def _play_all(world_type, directory, entries, builds):
     """After a failure of the stores or of the runner, all later scenarios fail with it."""
     try:
         with world_type() as world:
             world.found(directory)
             for scenario, languages, outcome in entries:
-                if languages and outcome.set_running_or_notify_cancel():
-                    outcome.set_result(play(scenario, world, languages))
-    except Exception as error:
+                ready = [it for it in languages if not builds[it.name].exception()]
+                if ready and outcome.set_running_or_notify_cancel():
+                    outcome.set_result(play(scenario, world, ready))
+    except Exception as error:  # noqa: BLE001, the tests raise it.
         for _, _, outcome in entries:
             if not outcome.done():
                 outcome.set_exception(error)

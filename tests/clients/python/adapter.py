@@ -1,10 +1,14 @@
 """The adapter of `pinion_kv.AsyncClient`. ../README.md describes its requests."""
 
 import asyncio
+import base64
+import json
 import sys
 from collections import Counter
 
 import pinion_kv as kv
+from pinion_kv import _wire as wire
+from pinion_kv.generated.codec import LAYOUTS
 
 LINE_BYTES_MAX = 40 << 20
 
@@ -25,7 +29,7 @@ CLASSES = [
     (kv.ConflictError, "conflict"),
     (kv.WatchLostError, "watch-lost"),
     ((kv.UnavailableError, kv.TimedOutError), "unavailable"),
-    (kv.PinionError, "failed"),
+    ((kv.PinionError, wire.MalformedError), "failed"),
     (BaseException, "untyped"),
 ]
 
@@ -151,19 +155,22 @@ class Adapter:
         return [str(ends[end]) for end in ("done", "undetermined", "failed")]
 
     async def structs(self):
-        from pinion_kv.generated import codec
-
-        names = (name.removeprefix("read_") for name in vars(codec) if name.startswith("read_"))
-        return [name.title().replace("_", "") for name in names]
+        return list(LAYOUTS)
 
     async def recode(self, name, message):
-        raise NotImplementedError
+        value = wire.decode(data(message), LAYOUTS[name])
+        shown = json.dumps(value, default=lambda it: base64.b64encode(it).decode())
+        try:
+            return [*words([wire.encode(value, LAYOUTS[name])]), shown]
+        except KeyError:
+            # The value has an enumerant that the schema lacks.
+            return ["-", shown]
 
 
 async def answer(adapter, request, name, arguments):
     try:
         results = ["ok", *(await getattr(adapter, name.replace("-", "_"))(*arguments) or [])]
-    except (Exception, asyncio.CancelledError) as error:
+    except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001, the class `untyped`.
         label = next(label for kind, label in CLASSES if isinstance(error, kind))
         results = ["error", label, *repr(error).split()]
     del adapter.tasks[request]

@@ -45,15 +45,14 @@ class Driver(contextlib.AbstractContextManager):
                 self.process.stdin.flush()
         return request
 
-    def has_answered(self, request):
-        return self._answers[request].done()
+    def has_answered(self, request, seconds=0):
+        return bool(futures.wait([self._answers[request]], timeout=seconds).done)
 
     def wait(self, request, seconds=2 * PATIENCE_SECONDS):
-        answer = self._answers[request]
         for _ in range(10 * seconds):
             is_running = self._reader.is_alive()
-            if futures.wait([answer], timeout=0.1).done:
-                return answer.result()
+            if self.has_answered(request, seconds=0.1):
+                return self._answers[request].result()
             assert is_running, f"the adapter {self._fault}: {self._error_output()}"
         raise AssertionError(f"the adapter has not answered: {self._error_output()}")
 
@@ -73,7 +72,7 @@ class Driver(contextlib.AbstractContextManager):
 
     def _read(self):
         for line in self.process.stdout:
-            request, *words = line.split() or [""]
+            request, *words = line.rstrip(" \n").split(" ")
             if request not in self._answers or self._answers[request].done():
                 self._fault = f"has given an answer that nobody waits for, {line[:200]!r}"
                 return

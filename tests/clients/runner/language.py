@@ -43,7 +43,11 @@ class Language:
         for command in commands:
             both = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
             done = subprocess.run(
-                ["sh", "-c", command], timeout=COMMAND_SECONDS_MAX, **both, **self._options()
+                ["sh", "-c", command],
+                check=False,
+                timeout=COMMAND_SECONDS_MAX,
+                **both,
+                **self._options(),
             )
             assert done.returncode == 0, f"`{command}` has failed:\n{done.stdout}"
 
