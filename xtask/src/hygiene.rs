@@ -22,6 +22,10 @@ const LINES_MAX: usize = 800;
 /// Columns that a line of code or of a comment may have: two files fit beside each other.
 const COLUMNS_MAX: usize = 100;
 
+/// The kinds of files that are checked.
+const EXTENSIONS: [&str; 14] =
+    ["rs", "md", "toml", "capnp", "py", "c", "sh", "js", "css", "go", "ts", "mjs", "h", "cpp"];
+
 /// One place where the tree breaks a rule.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
@@ -48,9 +52,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Fault>> {
             continue;
         }
         let is_minified = path.to_string_lossy().contains(".min.");
-        let is_read =
-            matches!(extension, "rs" | "md" | "toml" | "capnp" | "py" | "c" | "sh" | "js" | "css");
-        if !is_read || is_minified {
+        if !EXTENSIONS.contains(&extension) || is_minified {
             continue;
         }
         let text =

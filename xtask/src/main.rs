@@ -52,6 +52,8 @@ enum Task {
     Test(test::suite::TestArguments),
     /// Check that the commands, schemas and clients of earlier releases still work
     Released(test::ReleasedArguments),
+    /// Play the scenarios of tests/clients in each language, and run each client's own tests
+    Clients(test::clients::ClientsArguments),
     /// Build the program for production, with profile-guided optimization: target/dist/pinion
     Dist,
     /// Build the Debian package and the Python wheel, in target/packages
@@ -161,6 +163,7 @@ fn run(task: Task) -> Result<()> {
         Task::Python => python::check(),
         Task::Test(arguments) => test::suite::run(&arguments),
         Task::Released(arguments) => test::released(&arguments),
+        Task::Clients(arguments) => test::clients::run(&arguments),
         Task::Dist => dist::run(),
         Task::Package(arguments) => package::run(&arguments),
         Task::Codegen { check } => codegen::run(check),

@@ -1,5 +1,6 @@
 //! Tests: the workspace's own, the simulator's campaigns, golden scripts, and other languages.
 
+pub(crate) mod clients;
 pub(crate) mod needs;
 mod released;
 mod results;

@@ -70,13 +70,20 @@ pub(super) fn run_allowed(
         }
     }
     let failed = results.failed();
-    let has_passed = shell::watch_beside(&mut pytest, beside, |line| results.add_pytest(line))?;
-    results.end_step(has_passed, failed, "cargo xtask released");
+    let command = "cargo xtask released";
+    let each = |line: &str| results.add_pytest(line, command);
+    let has_passed = shell::watch_beside(&mut pytest, beside, each)?;
+    results.end_step(has_passed, failed, command);
     Ok(())
 }
 
 fn released_python(program: &Path) -> Result<Command> {
-    let mut python = Command::new(setup::python(REQUIREMENTS)?);
+    python_with_store(&setup::python(REQUIREMENTS)?, program)
+}
+
+/// A Python for tests that start stores of `program`.
+pub(super) fn python_with_store(python: &Path, program: &Path) -> Result<Command> {
+    let mut python = Command::new(python);
     python.current_dir(workspace::root());
     python.env("PINION_SERVER", program).env("PYTHONDONTWRITEBYTECODE", "1");
     // The stores need direct I/O, which the system's temporary folder may not have.

@@ -56,10 +56,10 @@ impl Results {
         }
     }
 
-    /// Takes a line of `pytest -rfE`.
-    pub(super) fn add_pytest(&mut self, line: &str) {
+    /// Takes a line of `pytest -rfE`, which `command` runs.
+    pub(super) fn add_pytest(&mut self, line: &str, command: &str) {
         if let Some(test) = line.strip_prefix("FAILED ").or_else(|| line.strip_prefix("ERROR ")) {
-            self.fail(test, "cargo xtask released");
+            self.fail(test, command);
         } else if line.starts_with('=') {
             self.passed += count(line, " passed");
             if count(line, " skipped") > 0 {
@@ -196,7 +196,7 @@ mod tests {
     fn no_test_is_left_out_in_silence() {
         for add in [
             |it: &mut Results| it.add_cargo("test result: ok. 1 passed; 0 failed; 1 ignored"),
-            |it: &mut Results| it.add_pytest("=== 1 passed, 1 skipped in 3.21s ==="),
+            |it: &mut Results| it.add_pytest("=== 1 passed, 1 skipped in 3.21s ===", "pytest"),
         ] {
             let mut results = Results::default();
             add(&mut results);
@@ -209,9 +209,9 @@ mod tests {
     fn results_of_pytest_are_added_to_those_of_cargo() {
         let mut results = Results::default();
         results.add_cargo("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured");
-        results.add_pytest("FAILED tests/test_a.py::test_one - assert 1 == 2");
-        results.add_pytest("ERROR tests/test_a.py::test_two");
-        results.add_pytest("====== 1 failed, 12 passed, 1 error in 3.21s ======");
+        results.add_pytest("FAILED tests/test_a.py::test_one - assert 1 == 2", "pytest");
+        results.add_pytest("ERROR tests/test_a.py::test_two", "pytest");
+        results.add_pytest("====== 1 failed, 12 passed, 1 error in 3.21s ======", "pytest");
         assert_eq!((results.passed, results.failed()), (15, 2));
         assert!(results.to_string().contains("test_a.py::test_two"));
     }

@@ -4,8 +4,8 @@
 //! beside them at the lowest priority, and takes the processor time that they leave.
 
 use super::needs::Machine;
-use super::released;
 use super::results::Results;
+use super::{clients, released};
 use crate::{shell, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -23,8 +23,8 @@ pub(crate) struct TestArguments {
     arguments: Vec<String>,
 }
 
-/// Every test of the workspace and, unless arguments select some, those of tests/released and each
-/// benchmark once. A failure does not end the run.
+/// Every test of the workspace and, unless arguments select some, those of tests/clients and
+/// tests/released, and each benchmark once. A failure does not end the run.
 pub(crate) fn run(TestArguments { complete, arguments }: &TestArguments) -> Result<()> {
     let mut suite = Suite::default();
     match arguments.is_empty() {
@@ -63,6 +63,7 @@ impl Suite {
         let mut simulator = simulator.context("cannot run `nice`")?;
         self.simulator = Some(simulator.id());
 
+        clients::run_allowed(&program, &[], self.simulator, &mut self.results)?;
         self.run_cargo(&["--exclude", "pinion-sim"])?;
         self.run_ignored(&["--tests"], &[])?;
         self.run_cargo(&["--benches", "--", "--test"])?;
