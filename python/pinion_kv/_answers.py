@@ -84,6 +84,8 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     exception.code = cause.get("code") or codes.of_text(kind, text or cause.get("message", ""))
     if isinstance(exception, errors.LeaseError):
         exception.lease = detail
+    if kind == "notLeader" and isinstance(detail, dict):
+        exception._leader_address = detail.get("leaderAddress", "")
     key = detail.get("key") if isinstance(detail, dict) else detail
     exception.key = key if isinstance(key, bytes) else None
     return exception
@@ -107,7 +109,9 @@ def _classify(kind: str, reason: str, message: str, effect: Effect) -> errors.Pi
     if kind == "DISCONNECTED" and reason.startswith(codes.REMOTE):
         message += f": {reason.removeprefix(codes.REMOTE)}"
     if kind == "UNIMPLEMENTED":
-        return errors.StoreError(f"the store is too old for this call: {message}")
+        too_old = errors.StoreError(f"the store is too old for this call: {message}")
+        too_old._is_unimplemented = True
+        return too_old
     if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(codes.REMOTE)):
         return errors.UnavailableError(message)
     cause = errors.StoreError if kind == "FAILED" else errors.UnavailableError

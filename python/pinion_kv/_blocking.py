@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
-from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient
+from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient, Key
 from ._credentials import Folder
 from ._election import AsyncElection
 from ._functions import call_blocking
@@ -205,6 +205,7 @@ class Client:
             token=token,
         )
         self._inner._run = run_blocking
+        self._inner._lanes.block()
 
     def __enter__(self) -> Self:
         return self
@@ -214,6 +215,7 @@ class Client:
 
     close = _blocking(AsyncClient.close)
     get = _blocking(AsyncClient.get)
+    get_ttl = _blocking(AsyncClient.get_ttl)
     put = _blocking(AsyncClient.put)
     delete = _blocking(AsyncClient.delete)
     delete_range = _blocking(AsyncClient.delete_range)
@@ -225,6 +227,8 @@ class Client:
     scan = _iterating(AsyncClient.scan)
     atomic_write = _blocking(AsyncClient.atomic_write)
     txn_get = _blocking(AsyncClient.txn_get)
+    txn_scan = _iterating(AsyncClient.txn_scan)
+    timestamp = _blocking(AsyncClient.timestamp)
     txn_delete_range = _blocking(AsyncClient.txn_delete_range)
     outcome = _blocking(AsyncClient.outcome)
     grant_lease = _blocking(AsyncClient.grant_lease)
@@ -233,6 +237,19 @@ class Client:
     describe_lease = _blocking(AsyncClient.describe_lease)
     lease_of = _blocking(AsyncClient.lease_of)
     leases = _blocking(AsyncClient.leases)
+
+    def bulk_load(
+        self,
+        pairs: Mapping[Key, Data] | Iterable[tuple[Data, Data]],
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Writes any number of raw keys. See `AsyncClient.bulk_load`."""
+        if not isinstance(pairs, Iterable):
+            raise TypeError(f"expected an iterable of pairs, not {type(pairs).__name__}")
+        items = pairs.items() if isinstance(pairs, Mapping) else pairs
+        return _finish(self._inner.bulk_load(iter(items), ttl=ttl, timeout=timeout))
 
     def hold_lease(self, ttl: float, *, timeout: float | None = None) -> Lease:
         """Grants a lease, and keeps it alive in the background. Dropping the result revokes it."""

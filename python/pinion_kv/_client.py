@@ -1,4 +1,4 @@
-"""The client's methods. They wait only through a `Runner`, so the blocking client shares them."""
+"""The client's methods. They wait only in a lane or a `Runner`, so the blocking client has them."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ import asyncio
 import contextlib
 import functools
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+import time
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
 from . import _lease_calls as lease_calls
 from ._answers import Effect, Struct
+from ._batch import run_batch
 from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
 from ._election import AsyncElection
@@ -22,9 +24,11 @@ from ._errors import (
     WatchLostError,
 )
 from ._functions import call_async
+from ._lanes import Lanes
 from ._lease import AsyncLease, hold
 from ._lease_calls import LeaseInfo
 from ._line import Lines
+from ._load import bulk_load
 from ._lock import TTL_SECONDS, AsyncLock
 from ._name import TransactionName
 from ._operations import (
@@ -42,7 +46,9 @@ from ._operations import (
     to_mutation,
     to_operation,
     to_ttl_ms,
+    written_bytes,
 )
+from ._past import timestamp_ago, to_snapshot
 from ._question import ask_outcome
 from ._renewals import Renewals
 from ._scan import scan_pages, to_bounds
@@ -62,6 +68,9 @@ Key = TypeVar("Key", bound=Data)
 TIMEOUT_SECONDS = 10.0
 FAILOVER_SECONDS = 3.0
 _WAIT_MS_MAX = 1000
+# Looking up a member of an enum is slow in Python 3.10 and 3.11.
+_READ = Effect.READ
+_RAW_WRITE = Effect.RAW_WRITE
 
 
 class AsyncClient:
@@ -94,6 +103,7 @@ class AsyncClient:
         self._family = to_family(family)
         self._renewals = Renewals(self._stores)
         self._lines = Lines(self._stores, self._timeout)
+        self._lanes = Lanes(self._stores)
         self._run: Runner = run_async
 
     def __del__(self) -> None:
@@ -120,14 +130,36 @@ class AsyncClient:
 
     async def get(self, key: Data, *, timeout: float | None = None) -> bytes | None:
         """Returns a raw key's value, or None."""
-        return (await self._raw("get", {"key": to_bytes(key)}, Effect.READ, timeout)).get("value")
+        key = to_bytes(key)
+        end = self._end(timeout)
+        lane = self._lanes.current()
+        # Unlike `_call`, this builds no request before its turn, which saves memory in a burst.
+        if lane.gate.is_full:
+            await lane.gate.wait(0, end)
+        request = {"key": key, "family": self._family}
+        return (await lane.call("raw", "get", request, _READ, end)).get("value")
+
+    async def get_ttl(self, key: Data, *, timeout: float | None = None) -> float | None:
+        """Returns the seconds that a raw key has left: `math.inf` without end, None if absent."""
+        answer = await self._raw("getTtl", {"key": to_bytes(key)}, Effect.READ, timeout)
+        if "remainingMs" in answer:
+            return int(answer["remainingMs"]) / 1000
+        return math.inf if "forever" in answer else None
 
     async def put(
         self, key: Data, value: Data, *, ttl: float | None = None, timeout: float | None = None
     ) -> None:
         """Writes a raw key durably. With `ttl` the key expires after so many seconds."""
-        request = {"key": to_bytes(key), "value": to_bytes(value), "ttlMs": to_ttl_ms(ttl)}
-        await self._raw("put", request, Effect.RAW_WRITE, timeout)
+        key = to_bytes(key)
+        end = self._end(timeout)
+        lane = self._lanes.current()
+        if lane.gate.is_full:
+            # Text is encoded after the wait, so that waiting puts can share it.
+            value = value if isinstance(value, str) else to_bytes(value)
+            await lane.gate.wait(len(value), end)
+        value = to_bytes(value)
+        request = {"key": key, "value": value, "family": self._family, "ttlMs": to_ttl_ms(ttl)}
+        await lane.call("raw", "put", request, _RAW_WRITE, end, len(value))
 
     async def delete(self, key: Data, *, timeout: float | None = None) -> None:
         """Removes a raw key, if it is there."""
@@ -168,11 +200,14 @@ class AsyncClient:
 
         A region's reads come before its writes, which are atomic. Regions fail independently.
         """
-        shared = {"family": self._family, "ttlMs": to_ttl_ms(ttl)}
-        encoded = [{**to_operation(operation), **shared} for operation in operations]
-        effect = Effect.READ if all("get" in each for each in encoded) else Effect.BATCH_WRITE
+        ttl_ms = to_ttl_ms(ttl)
+        encoded = [to_operation(operation, self._family, ttl_ms) for operation in operations]
         deadline = self._deadline(timeout)
-        return await self._run(self._stores.batch(encoded, deadline), deadline, effect)
+        return await run_batch(
+            encoded,
+            lambda request, effect: self._call("raw", "batch", request, effect, deadline.end),
+            lambda: self._run(deadline.back_off(), deadline),
+        )
 
     async def batch_get(
         self, keys: Iterable[Data], *, timeout: float | None = None
@@ -209,6 +244,22 @@ class AsyncClient:
         elif encoded := to_keys(keys):
             await self._raw("batchDelete", {"keys": encoded}, Effect.RAW_WRITE, timeout)
 
+    async def bulk_load(
+        self,
+        pairs: Mapping[Key, Data] | Iterable[tuple[Data, Data]] | AsyncIterable[tuple[Data, Data]],
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Writes any number of raw keys in their order, and returns how many there were.
+
+        It reads `pairs` as it sends them, in chunks that each have their own `timeout`. The load
+        is not atomic: after an error, any part of it may be written.
+        """
+        request = {"family": self._family, "ttlMs": to_ttl_ms(ttl)}
+        new_deadline = functools.partial(self._deadline, timeout)
+        return await bulk_load(self._stores, self._run, new_deadline, request, pairs)
+
     def scan(
         self,
         start: Data = b"",
@@ -234,22 +285,69 @@ class AsyncClient:
     async def atomic_write(self, changes: Iterable[Change], *, timeout: float | None = None) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
         mutations, deadline = list(map(to_mutation, changes)), self._deadline(timeout)
-        write = self._stores.atomic_write(mutations, deadline)
-        return await self._run(write, deadline, Effect.COMMIT)
+        gate = self._lanes.current().transactions
+        if gate.is_full:
+            await gate.wait(0, deadline.end)
+        gate.enter(0)
+        try:
+            write = self._stores.atomic_write(mutations, deadline)
+            return await self._run(write, deadline, Effect.COMMIT)
+        finally:
+            gate.leave(0)
 
     async def txn_get(
         self,
         keys: Iterable[Data],
         *,
+        at: int | None = None,
         age_max: float | None = None,
         from_replicas: bool = False,
         timeout: float | None = None,
     ) -> list[bytes | None]:
-        """Reads up to 256 transactional keys from one snapshot, which may be `age_max` old."""
-        age_ms = 0 if age_max is None else math.floor(positive_seconds("age_max", age_max) * 1000)
-        request = {"keys": to_keys(keys), "ageMaxMs": age_ms, "fromReplica": bool(from_replicas)}
-        answer = await self._call("txn", "get", request, Effect.READ, timeout)
+        """Reads up to 256 transactional keys from one snapshot.
+
+        The snapshot is that of the timestamp `at`, or else of now. It may be `age_max` old.
+        """
+        request = {"keys": to_keys(keys), **to_snapshot(at, age_max, from_replicas)}
+        answer = await self._call("txn", "get", request, Effect.READ, self._end(timeout))
         return [found.get("value") for found in answer["results"]]
+
+    def txn_scan(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        at: int | None = None,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Like `scan` for transactional keys. All pages have one snapshot, as in `txn_get`."""
+        snapshot = to_snapshot(at, age_max, from_replicas)
+
+        async def read_page(request: Struct) -> Struct:
+            request.update(snapshot)
+            answer = await self._call("txn", "scan", request, Effect.READ, self._end(timeout))
+            snapshot.update(readTs=answer["readTs"], ageMaxMs=0)
+            return answer
+
+        return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+
+    async def timestamp(self, *, ago: float = 0, timeout: float | None = None) -> int:
+        """Returns the timestamp of the transactional keys as they are, or were `ago` seconds ago.
+
+        With `ago`, the user needs the right to all keys.
+        """
+        deadline = self._deadline(timeout)
+        if ago == 0:
+            answer = await self._call("txn", "get", {"keys": []}, Effect.READ, deadline.end)
+            return int(answer["readTs"])
+        question = timestamp_ago(self._stores, positive_seconds("ago", ago), deadline)
+        return await self._run(question, deadline)
 
     async def txn_delete_range(
         self, start: Data, end: Data, *, timeout: float | None = None
@@ -262,7 +360,8 @@ class AsyncClient:
         request, deleted = {"start": to_bytes(start), "end": to_bytes(end)}, 0
         while True:
             try:
-                answer = await self._call("txn", "deleteRange", request, Effect.COMMIT, timeout)
+                until = self._end(timeout)
+                answer = await self._call("txn", "deleteRange", request, Effect.COMMIT, until)
             except PinionError as error:
                 if deleted:
                     error.retryable = False
@@ -365,6 +464,10 @@ class AsyncClient:
         """
         options = _begin_options(strict, serializable, pessimistic, from_replicas)
         session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
+        gate = self._lanes.current().transactions
+        if gate.is_full:
+            await gate.wait(0, session.deadline.end)
+        gate.enter(0)
         try:
             while True:
                 try:
@@ -380,6 +483,7 @@ class AsyncClient:
                     session = following
         finally:
             call_soon(session.close)
+            gate.leave(0)
 
     async def outcome(
         self, name: TransactionName | str, *, timeout: float | None = None
@@ -453,17 +557,25 @@ class AsyncClient:
     def _deadline(self, timeout: float | None) -> Deadline:
         return Deadline(self._timeout if timeout is None else timeout)
 
-    async def _raw(
+    def _end(self, timeout: float | None) -> float:
+        """Returns the monotonic time of a call's deadline."""
+        seconds = self._timeout if timeout is None else positive_seconds("timeout", timeout)
+        return time.monotonic() + seconds
+
+    def _raw(
         self, method: str, request: Struct, effect: Effect, timeout: float | None
-    ) -> Struct:
-        return await self._call("raw", method, {**request, "family": self._family}, effect, timeout)
+    ) -> Awaitable[Struct]:
+        request["family"] = self._family
+        return self._call("raw", method, request, effect, self._end(timeout))
 
     async def _call(
-        self, target: str, method: str, request: Struct, effect: Effect, timeout: float | None
+        self, target: str, method: str, request: Struct, effect: Effect, end: float
     ) -> Struct:
-        deadline = self._deadline(timeout)
-        call = self._stores.call(target, method, request, effect, deadline)
-        return await self._run(call, deadline, effect)
+        size = 0 if effect is Effect.READ else written_bytes(request)
+        lane = self._lanes.current()
+        if lane.gate.is_full:
+            await lane.gate.wait(size, end)
+        return await lane.call(target, method, request, effect, end, size)
 
 
 def _watched(key: Data | None, start: Data, end: Data, prefix: Data) -> Struct:

@@ -6,7 +6,7 @@ the words that are named here are part of the protocol, and stores never change 
 
 from __future__ import annotations
 
-# The library puts this before the reason of an exception or an `Abort` of the store.
+# The channel puts this before the reason of an exception or an `Abort` of the store.
 REMOTE = "remote exception: "
 STOPPING = "the store is stopping; unanswered calls were not executed"
 _DENIED = f"{REMOTE}permission denied: "

@@ -7,12 +7,13 @@ import math
 import random
 import time
 
+from ._answers import Struct
 from ._errors import InvalidArgumentError
 
 _PAUSE_SECONDS_MIN = 0.004
 _PAUSE_SECONDS_MAX = 0.25
 # A try with less time would probably turn a definite refusal into an unknown outcome.
-_TRY_SECONDS_MIN = 0.05
+TRY_SECONDS_MIN = 0.05
 _TIMEOUT_MS_MAX = 2**32 - 1
 
 
@@ -30,35 +31,63 @@ def end_of_wait(name: str, seconds: float | None) -> float:
     return math.inf if seconds is None else time.monotonic() + seconds
 
 
+def set_timeout(target: str, request: Struct, seconds: float) -> None:
+    """Tells the store how much time a call of a capability has."""
+    fields = request if target != "txn" else request.setdefault("header", {})
+    fields["timeoutMs"] = _to_timeout_ms(seconds)
+
+
+def _to_timeout_ms(seconds: float) -> int:
+    milliseconds = math.ceil(seconds * 1000)
+    if milliseconds > _TIMEOUT_MS_MAX:
+        return _TIMEOUT_MS_MAX
+    return milliseconds if milliseconds > 0 else 1
+
+
 class Deadline:
     """The time that all tries of a call or a transaction share."""
 
     def __init__(self, timeout: float) -> None:
-        self._end = time.monotonic() + positive_seconds("timeout", timeout)
+        self.end = time.monotonic() + positive_seconds("timeout", timeout)
         self._pause = _PAUSE_SECONDS_MIN
 
+    @classmethod
+    def until(cls, end: float) -> Deadline:
+        """Returns the deadline at a monotonic time, which may have passed."""
+        deadline = cls(1)
+        deadline.end = end
+        return deadline
+
     def seconds_left(self) -> float:
-        return self._end - time.monotonic()
+        return self.end - time.monotonic()
 
     def within(self, seconds: float) -> Deadline:
         """Returns a deadline in `seconds`, or at the same time as this one if that is earlier."""
         part = Deadline(seconds)
-        part._end = min(part._end, self._end)
+        part.end = min(part.end, self.end)
         return part
 
     def timeout_ms(self) -> int:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""
-        return min(max(math.ceil(self.seconds_left() * 1000), 1), _TIMEOUT_MS_MAX)
+        return _to_timeout_ms(self.seconds_left())
 
     def is_near(self) -> bool:
         """Returns whether the next `back_off` may find no time for another try."""
-        return self.seconds_left() < self._pause + 2 * _TRY_SECONDS_MIN
+        return self.seconds_left() < self.margin()
+
+    def margin(self) -> float:
+        """Returns the time left below which the deadline `is_near`."""
+        return self._pause + 2 * TRY_SECONDS_MIN
+
+    def allows_retry(self) -> bool:
+        """Returns whether there is time for a pause and another try."""
+        return self.seconds_left() >= self._pause + TRY_SECONDS_MIN
 
     async def back_off(self) -> bool:
         """Pauses before the next try. Returns False if there is no time for one."""
         pause = random.uniform(self._pause / 2, self._pause)
         self._pause = min(2 * self._pause, _PAUSE_SECONDS_MAX)
-        if self.seconds_left() < pause + _TRY_SECONDS_MIN:
+        if self.seconds_left() < pause + TRY_SECONDS_MIN:
             return False
         await asyncio.sleep(pause)
         return True

@@ -95,7 +95,8 @@ class AsyncElection:
     async def _read(self, timeout: float | None, at: int = 0) -> tuple[Leader | None, int]:
         async def get(*keys: bytes) -> Struct:
             request = {"keys": list(keys), "readTs": at}
-            return await self._client._call("txn", "get", request, Effect.READ, timeout)
+            end = self._client._end(timeout)
+            return await self._client._call("txn", "get", request, Effect.READ, end)
 
         try:
             answer = await get(self._name, _FENCES + self._name)

@@ -23,6 +23,9 @@ class PinionError(Exception):
     retryable: bool = False
     """Nothing was changed, and the same call or a new transaction may succeed."""
 
+    _is_unimplemented = False
+    _leader_address = ""
+
 
 class UndeterminedError(PinionError):
     """A write or a commit may or may not take effect. The client has not sent it again."""

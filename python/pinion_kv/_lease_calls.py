@@ -67,7 +67,7 @@ async def revoke(
     question = Question(stores, "lease", {"revoke": lease})
     try:
         states = _states(await question.ask(deadline))
-        if (is_repeated or question.tries > 1) and isinstance(states[0], LeaseEndedError):
+        if (is_repeated or question.tries > 1) and isinstance(_one(states), LeaseEndedError):
             await _wait_until_deleted(stores, lease, deadline)
             return None
         return only(states)
@@ -113,10 +113,15 @@ async def find(stores: Stores, key: bytes, deadline: Deadline) -> LeaseInfo | No
 
 def only(states: list[LeaseInfo | LeaseError]) -> LeaseInfo:
     """Returns the one lease of an answer, or raises its error."""
-    [state] = states
-    if isinstance(state, LeaseError):
+    if isinstance(state := _one(states), LeaseError):
         raise state
     return state
+
+
+def _one(states: list[LeaseInfo | LeaseError]) -> LeaseInfo | LeaseError:
+    if len(states) != 1:
+        raise StoreError(f"the store has answered with {len(states)} leases instead of one")
+    return states[0]
 
 
 async def _ask(stores: Stores, request: Struct, deadline: Deadline) -> list[LeaseInfo | LeaseError]:

@@ -1,17 +1,21 @@
-"""Threads of the operating system, also under gevent and while the interpreter exits.
+"""Threads of the operating system and waits, also under gevent and while the interpreter exits.
 
-pycapnp keeps its event loop in such a thread. A greenlet cannot replace it: a forked child would
-go on running its parent's loop.
+The I/O thread is such a thread. A greenlet cannot replace it: heartbeats would stop while the
+application computes, and a forked child would go on running its parent's loop.
 """
 
 from __future__ import annotations
 
 import functools
 import os
+import select
+import socket
 import sys
 from collections import deque
 from collections.abc import Callable
 from typing import Any
+
+_WAIT_SECONDS_MAX = 3600.0
 
 _unstarted: deque[Callable[[], None]] = deque()
 
@@ -40,15 +44,38 @@ def start_thread(function: Callable[[], None]) -> None:
 
 def new_event() -> tuple[Callable[[], object], Callable[[float], bool]]:
     """Returns `wake`, which any thread may call once, and `wait(seconds)` for this thread."""
-    if _gevent_patches("socket") or _gevent_patches("threading"):
-        gevent = sys.modules["gevent"]
-        # Signal handlers and finalizers may run in the hub, which cannot yield to other greenlets.
-        if (hub := gevent.get_hub()) is not gevent.getcurrent():
-            event = __import__("gevent.event").event.Event()
-            return functools.partial(hub.loop.run_callback_threadsafe, event.set), event.wait
+    if _is_greenlet():
+        event = __import__("gevent.event").event.Event()
+        loop = sys.modules["gevent"].get_hub().loop
+        return functools.partial(loop.run_callback_threadsafe, event.set), event.wait
     lock = original("_thread", "allocate_lock")()
     lock.acquire()
     return lock.release, functools.partial(lock.acquire, True)
+
+
+def wait_for_socket(connected: socket.socket, to_write: bool, seconds: float) -> None:
+    """Waits until a socket can be read or, with `to_write`, written."""
+    seconds = min(max(seconds, 0), _WAIT_SECONDS_MAX)
+    if _is_greenlet():
+        wait = __import__("gevent.select").select.select
+    elif hasattr(select, "poll"):
+        # Unlike `select`, this takes descriptors above 1,023.
+        poll = original("select", "poll")()
+        poll.register(connected, select.POLLIN | (select.POLLOUT if to_write else 0))
+        poll.poll(seconds * 1000)
+        return
+    else:
+        wait = original("select", "select")
+    wait([connected], [connected] if to_write else [], [], seconds)
+
+
+def _is_greenlet() -> bool:
+    """Returns whether the caller should let other greenlets run while it waits."""
+    if "gevent.monkey" in sys.modules and any(map(_gevent_patches, ("socket", "threading"))):
+        gevent = sys.modules["gevent"]
+        # Signal handlers and finalizers may run in the hub, which cannot yield to other greenlets.
+        return gevent.get_hub() is not gevent.getcurrent()
+    return False
 
 
 def _gevent_patches(module: str) -> Any:

@@ -20,6 +20,14 @@ _KEEPALIVE = {"TCP_KEEPIDLE": 60, "TCP_KEEPALIVE": 60, "TCP_KEEPINTVL": 10, "TCP
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 _forks = 0
 
+
+class _Socket(original("socket", "socket")):  # type: ignore[misc]
+    """Closes itself without a warning: a client need not be closed, and a loop may end first."""
+
+    def __del__(self) -> None:
+        self.close()
+
+
 # The resolver imports this codec. A fork during that import would leave it locked in the child.
 codecs.lookup("idna")
 
@@ -48,6 +56,7 @@ async def connect(endpoint: Endpoint) -> socket.socket:
     connected = _new_socket(endpoint.family)
     try:
         connected.setblocking(False)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in _KEEPALIVE.items():
             if hasattr(socket, name):
@@ -79,11 +88,9 @@ async def _on_new_thread(function: Callable[[], Any]) -> Any:
 
 def _new_socket(family: socket.AddressFamily) -> socket.socket:
     """Returns a socket that forked children do not keep open."""
-    make = original("socket", "socket")
     while True:
         forks = _forks
-        # asyncio sets TCP_NODELAY only if the protocol is named.
-        new: socket.socket = make(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+        new: socket.socket = _Socket(family, socket.SOCK_STREAM)
         _sockets.add(new)
         if forks == _forks:
             return new

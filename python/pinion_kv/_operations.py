@@ -135,6 +135,8 @@ Change = Put | Delete | Check | Computed | DemandLease
 
 
 def to_bytes(data: Data) -> bytes:
+    if type(data) is bytes:
+        return data
     if not isinstance(data, Data):
         raise TypeError(f"a key or a value must be bytes or str, not {type(data).__name__}")
     return data.encode() if isinstance(data, str) else bytes(data)
@@ -165,17 +167,20 @@ def to_lease_id(lease: LeaseRef) -> int:
     return number
 
 
-def to_operation(operation: Get | Put | Delete) -> Struct:
+def to_operation(operation: Get | Put | Delete, family: Family, ttl_ms: int) -> Struct:
     """Returns an `Operation` of raw.capnp."""
     if isinstance(operation, Get):
-        return {"key": to_bytes(operation.key), "get": None}
-    if not isinstance(operation, Put | Delete):
+        return {"key": to_bytes(operation.key), "family": family, "get": None}
+    if not isinstance(operation, (Put, Delete)):
         raise TypeError(f"expected Get, Put or Delete, not {type(operation).__name__}")
     if operation.condition is not None:
         raise InvalidArgumentError("a raw batch has no conditions: use compare_and_swap")
-    if isinstance(operation, Put) and operation.lease is not None:
+    key = to_bytes(operation.key)
+    if isinstance(operation, Delete):
+        return {"key": key, "family": family, "delete": None}
+    if operation.lease is not None:
         raise InvalidArgumentError("a raw key cannot belong to a lease: use ttl, or atomic_write")
-    return to_mutation(operation)
+    return {"key": key, "family": family, "put": to_bytes(operation.value), "ttlMs": ttl_ms}
 
 
 def to_mutation(change: Change) -> Struct:
@@ -214,6 +219,13 @@ def size_of(mutation: Struct) -> int:
     """Returns the bytes of a mutation's key and value."""
     leased = mutation.get("putLeased", {}).get("value", b"")
     return len(leased) + sum(len(mutation.get(part, b"")) for part in ("key", "put", "append"))
+
+
+def written_bytes(request: Struct) -> int:
+    """Returns the bytes of the values in a raw request."""
+    size = len(request.get("value", b""))
+    size += sum(len(pair["value"]) for pair in request.get("pairs", ()))
+    return size + sum([len(each.get("put", b"")) for each in request.get("operations", ())])
 
 
 def _to_number(number: int) -> int:

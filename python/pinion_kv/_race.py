@@ -36,8 +36,7 @@ async def open_first(
         try:
             await connection.open()
         except (UnavailableError, PermissionDeniedError, TlsError) as error:
-            # A copy, because the traceback would keep objects of pycapnp.
-            failures.append(type(error)(str(error)))
+            failures.append(error.with_traceback(None))
             return None
         return connection
 

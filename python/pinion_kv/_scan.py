@@ -31,7 +31,7 @@ async def scan_pages(
         page = (await read_page({**bounds, **options}))["page"]
         for pair in page.get("pairs", []):
             left -= 1
-            yield pair["key"], pair.get("value", b"")
+            yield pair.get("key", b""), pair.get("value", b"")
         if not page.get("resumeKey"):
             return
         bounds["end" if reverse else "start"] = page["resumeKey"]

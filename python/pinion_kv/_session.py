@@ -5,13 +5,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections import deque
 from collections.abc import Collection
 
 from ._answers import Effect, Struct
-from ._connection import Connection
+from ._connection import Connection, Reply
 from ._deadline import Deadline
 from ._errors import (
     ClosedError,
@@ -251,6 +250,6 @@ class Session:
         sent.add_done_callback(self._note_denial)
         self._has_written = True
 
-    def _note_denial(self, write: asyncio.Task[Struct | PinionError]) -> None:
+    def _note_denial(self, write: Reply) -> None:
         if isinstance(answer := write.result(), PermissionDeniedError):
             self._denial = self._denial or str(answer)

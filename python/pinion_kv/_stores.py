@@ -10,10 +10,10 @@ from collections.abc import Collection, Iterable
 from contextlib import ExitStack
 
 from ._admission import Admission
-from ._answers import Effect, Struct, from_error
+from ._answers import Effect, Struct
 from ._connection import Connection
 from ._credentials import Credentials
-from ._deadline import Deadline, positive_seconds
+from ._deadline import Deadline, positive_seconds, set_timeout
 from ._errors import (
     ClosedError,
     InvalidArgumentError,
@@ -24,6 +24,7 @@ from ._errors import (
 )
 from ._network import Endpoint
 from ._operations import size_of
+from ._pool import Pool
 from ._race import open_first, race
 from ._thread import call_soon, spawn
 
@@ -37,9 +38,10 @@ class Stores:
     def __init__(
         self, addresses: str | Iterable[str], failover_after: float, credentials: Credentials
     ) -> None:
+        self.pool = Pool()
         self._credentials = credentials
-        listed = addresses.split(",") if isinstance(addresses, str) else addresses
-        self._addresses = [_parse(address) for address in listed]
+        self._listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
+        self._addresses = [_parse(address) for address in self._listed]
         if not self._addresses:
             raise InvalidArgumentError("a client needs the address of at least one store")
         self._failover_after = positive_seconds("failover_after", failover_after)
@@ -54,7 +56,17 @@ class Stores:
     def close(self) -> None:
         """Refuses new calls, and has the connections closed. Any thread may call this."""
         self._is_closed = True
+        self._retire()
         call_soon(self._close_connections)
+
+    def others(self, first: str) -> Stores:
+        """Returns the same stores with connections of their own, after `first` if it is given."""
+        others = Stores(self._listed, self._failover_after, self._credentials)
+        # The store that has last worked is the last of the list.
+        others._addresses = self._addresses[-1:] + self._addresses[:-1]
+        if first:
+            others._addresses.insert(0, _parse(first))
+        return others
 
     async def connection(self, deadline: Deadline) -> Connection:
         """Returns a usable connection. Concurrent callers share one attempt to connect."""
@@ -83,13 +95,30 @@ class Stores:
         """Makes a call, and repeats it only after errors that say that nothing was changed."""
         while True:
             connection = await self.connection(deadline)
-            timeout = {"timeoutMs": deadline.timeout_ms()}
-            timed = {**request, **timeout} if target != "txn" else {**request, "header": timeout}
+            timed = request.copy()
+            set_timeout(target, timed, deadline.seconds_left())
             try:
                 return await connection.call(target, method, timed, effect, deadline)
             except PinionError as error:
                 if not (error.retryable and await deadline.back_off()):
                     raise
+
+    async def take_over(
+        self,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        deadline: Deadline,
+        is_retry: bool,
+    ) -> Struct:
+        """Makes a call for a lane that has no channel, or whose try has changed nothing."""
+        if is_retry:
+            await deadline.back_off()
+        # A client that makes only one call needs only one connection.
+        elif self._current and self._current.is_usable():
+            self.pool.grow(self._current)
+        return await self.call(target, method, request, effect, deadline)
 
     async def turn(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
         """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
@@ -103,39 +132,14 @@ class Stores:
             answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
         return int(answer["committedTs"])
 
-    async def batch(
-        self, operations: list[Struct], deadline: Deadline
-    ) -> list[bytes | PinionError | None]:
-        """Runs a raw batch, and repeats only the operations that were refused."""
-        results: dict[int, bytes | PinionError | None] = {}
-        pending = dict(enumerate(operations))
-        while pending:
-            request = {"operations": list(pending.values())}
-            only_reads = all("get" in operation for operation in pending.values())
-            effect = Effect.READ if only_reads else Effect.BATCH_WRITE
-            try:
-                answer = await self.call("raw", "batch", request, effect, deadline)
-            except PinionError as error:
-                if not results:
-                    raise
-                results.update(dict.fromkeys(pending, error))
-                break
-            for index, result in zip(list(pending), answer["results"], strict=True):
-                if "error" in result:
-                    refusal = from_error(result["error"], _effect(pending[index]))
-                    results[index] = refusal
-                    if refusal.retryable:
-                        continue
-                else:
-                    results[index] = result.get("value")
-                del pending[index]
-            if pending and not await deadline.back_off():
-                break
-        return list(results.values())
+    def _retire(self) -> None:
+        if current := self._current:
+            current.channel.standing.is_retired = True
 
     def _close_connections(self) -> None:
         for connection in self._connections:
             connection.close("the client is closed")
+        self.pool.close("the client is closed")
 
     def _refusal(self) -> PinionError | None:
         """Returns the error of the latest attempt to connect, if another one would not help."""
@@ -156,6 +160,7 @@ class Stores:
         turn = deadline.seconds_left() / (2 * len(self._addresses) + 1)
         head_start = min(self._failover_after * _HEAD_START_SHARE, turn)
         if won := await race(self._addresses, lambda it: self._open(it, head_start), head_start):
+            self._retire()
             address, self._current = won
             self._current.spares.order()
             following = self._addresses.index(address) + 1
@@ -177,10 +182,6 @@ class Stores:
         connection = Connection(endpoint, self._failover_after, self._credentials)
         self._connections.add(connection)
         return connection
-
-
-def _effect(operation: Struct) -> Effect:
-    return Effect.READ if "get" in operation else Effect.RAW_WRITE
 
 
 def _parse(address: str) -> tuple[str, int]:

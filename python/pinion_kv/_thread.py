@@ -1,7 +1,7 @@
-"""The I/O thread, which runs the connections of all clients of a process.
+"""The I/O thread, which does for all clients of a process what must not depend on the callers.
 
-pycapnp needs an event loop of its own within asyncio's, and a thread can have only one. With a
-separate thread the caller needs no `capnp.run`, and remains free to use pycapnp.
+It opens connections, retries calls, and runs transactions, leases and watches. So heartbeats and
+keep-alives go on while a caller's loop is blocked.
 
 A finalizer or a signal handler can interrupt any line here and make a call of its own. So callers
 share no lock with each other or with the I/O thread, which rules out `concurrent.futures`.
@@ -12,15 +12,11 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
-import inspect
 import os
 import sys
 import threading
-import traceback
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Protocol, TypeVar
-
-import capnp
 
 from ._answers import Effect, unanswered
 from ._deadline import Deadline
@@ -90,6 +86,12 @@ async def run_blocking(
         job.end()
 
 
+def check_caller() -> None:
+    """Raises an error where a blocking call could wait for the I/O thread for ever."""
+    if refusal := _threads[-1].refusal():
+        raise refusal
+
+
 def call_soon(callback: Callable[[], object]) -> None:
     """Has the I/O thread call a function, if the thread runs. Finalizers may use this."""
     _threads[-1].call_soon(callback)
@@ -157,7 +159,6 @@ class _IoThread:
         if _is_finalizing() or (caller := thread_id()) == self._stopped_by:
             return ClosedError("the interpreter is shutting down: make last calls with `atexit`")
         if caller == self._id:
-            self._clear_frames_later()
             return PinionError(
                 "the garbage collector runs this finalizer on the client's I/O thread, where a "
                 "call cannot wait for its answer: nothing was sent"
@@ -185,34 +186,13 @@ class _IoThread:
             self._loops[0].call_soon_threadsafe(callback)
 
     def stop(self) -> None:
-        """Blocks the thread for good, at a place outside pycapnp."""
+        """Blocks the thread for good, between two of its callbacks."""
         if self._is_reachable() and self._is_started and not self.refusal():
             self._stopped_by = thread_id()
             stopped = original("_thread", "allocate_lock")()
             stopped.acquire()
             self.call_soon(lambda: (stopped.release(), self._claim.acquire()))
             stopped.acquire(timeout=_BLOCKED_SECONDS_MAX)
-
-    def _clear_frames_later(self) -> None:
-        """Clears the frames that a finalizer has interrupted, once they have returned.
-
-        The finalizer's exception refers to them, and their variables to objects of pycapnp. The
-        process would abort if another thread freed those.
-        """
-        frames = [frame for frame, _ in traceback.walk_stack(sys._getframe(1))]
-
-        def clear(_: object = None) -> None:
-            for frame in frames:
-                # The loop's own frames still run, and clearing would close a generator.
-                if not frame.f_code.co_flags & inspect.CO_GENERATOR:
-                    with contextlib.suppress(RuntimeError):
-                        frame.clear()
-            frames.clear()
-
-        if task := asyncio.current_task(self._loops[0]):
-            task.add_done_callback(clear)
-        else:
-            self.call_soon(clear)
 
     def _is_reachable(self) -> bool:
         return not _is_finalizing() and bool(self._loops) and self is _threads[-1]
@@ -221,14 +201,12 @@ class _IoThread:
         if self._claim.acquire(False):
             self._id = thread_id()
             loop = self._loops[0]
-            # As the loop's first task, this starts pycapnp before any other work runs.
-            self.tasks.add(loop.create_task(capnp.run(loop.create_future())))
             # This frame refers to the tasks, so the main thread does not free them when it exits.
             loop.run_forever()
 
 
 class _StopAfterExitHandlers:
-    """Stops the I/O thread before the interpreter kills it, which within pycapnp is a crash.
+    """Stops the I/O thread before the interpreter kills it, which within OpenSSL can be a crash.
 
     Any `atexit` handler may still make calls. `atexit` frees the arguments of its handlers after
     the last handler has run, so this object is registered as an argument.

@@ -1,21 +1,15 @@
-"""One attempt to open a stream to a store, and its failures in words that say what to do.
-
-pycapnp passes `ssl` on to asyncio, and hides the transport. So the checks of the store's subject
-are in the `SSLObject` that asyncio makes.
-"""
+"""One attempt to open a stream to a store, and its failures in words that say what to do."""
 
 from __future__ import annotations
 
 import asyncio
 import ssl
-from typing import Any
-
-import capnp
 
 from ._certificate import Certificate, parse
 from ._credentials import Identity
 from ._errors import PinionError, TlsError, UnavailableError
 from ._network import Endpoint, connect
+from ._stream import Stream
 
 _NO_TLS = "connect without `certs` and PINION_CERTS, or give the store certificates"
 # OpenSSL's reasons for an answer that is no TLS record.
@@ -34,7 +28,6 @@ class Dialer:
         self._host, self._port = endpoint.host, endpoint.port
         self._patience = patience
         self._identity = identity
-        self._alerts: list[str] = []
         self.has_tls = False
 
     @property
@@ -42,29 +35,28 @@ class Dialer:
         """The token to log in with. A stream without TLS has none."""
         return self._identity.token if self._identity and self.has_tls else None
 
-    async def connect(self) -> Any:
+    async def connect(self) -> Stream:
         """Returns the stream. Raises a `PinionError` or an `OSError`."""
         if identity := self._identity:
-            identity.context.sslobject_class = _checking(identity.certificate, self._alerts)
             try:
-                stream = await self._open(ssl=identity.context, server_hostname=self._host)
+                stream = await self._open(identity)
             except (ssl.SSLError, ConnectionResetError, BrokenPipeError) as error:
                 if not (identity.allows_plain and _may_be_plain(error)):
                     raise self._explain(error) from None
             else:
                 self.has_tls = True
                 return stream
-        return await self._open()
+        return await self._open(None)
 
-    def explain_loss(self, message: str) -> PinionError:
+    def explain_loss(self, message: str, failure: OSError | None) -> PinionError:
         """Says why no first answer came. In TLS 1.3 a store refuses a certificate only then."""
-        if not self._alerts:
+        alert = getattr(failure, "reason", None) or ""
+        if "ALERT" not in alert:
             # A reset of the connection can overtake the alert.
             has_shown_one = self.has_tls and self._identity and self._identity.certificate
             if has_shown_one and message.endswith("was lost"):
                 message += " (if this persists, check that the store trusts this certificate)"
             return UnavailableError(message)
-        alert = self._alerts[0]
         if alert.endswith("EXPIRED"):
             why = "it has expired, or the clocks differ. Renew it with `pinion cert`"
         elif alert.endswith(("UNKNOWN_CA", "DECRYPT_ERROR")):
@@ -73,10 +65,17 @@ class Dialer:
             why = f"it is not made for this use ({alert})"
         return TlsError(f"{self._host}:{self._port}: the store refuses this certificate: {why}")
 
-    async def _open(self, **tls: Any) -> Any:
-        connected = await asyncio.wait_for(connect(self._endpoint), self._patience)
-        opening = capnp.AsyncIoStream.create_connection(sock=connected, **tls)
-        return await asyncio.wait_for(opening, self._patience)
+    async def _open(self, identity: Identity | None) -> Stream:
+        stream = Stream(await asyncio.wait_for(connect(self._endpoint), self._patience))
+        try:
+            if identity:
+                handshake = stream.start_tls(identity.context, self._host)
+                presented = await asyncio.wait_for(handshake, self._patience)
+                _check_subject(presented, identity.certificate)
+        except BaseException:
+            stream.close()
+            raise
+        return stream
 
     def _explain(self, error: OSError) -> PinionError:
         name = f"{self._host}:{self._port}"
@@ -95,25 +94,6 @@ class Dialer:
 
 class _WrongSubjectError(ssl.SSLError):
     """A trusted certificate is not that of a store of the cluster."""
-
-
-def _checking(own: Certificate | None, alerts: list[str]) -> type[ssl.SSLObject]:
-    """Returns a class that takes only stores of `own`'s cluster, and notes their alerts."""
-
-    class Checking(ssl.SSLObject):
-        def do_handshake(self) -> None:
-            super().do_handshake()
-            _check_subject(self.getpeercert(binary_form=True) or b"", own)
-
-        def read(self, len: int = 1024, buffer: Any = None) -> Any:
-            try:
-                return super().read(len, buffer)
-            except ssl.SSLError as error:
-                if "ALERT" in (reason := getattr(error, "reason", None) or ""):
-                    alerts.append(reason)
-                raise
-
-    return Checking
 
 
 def _check_subject(der: bytes, own: Certificate | None) -> None:

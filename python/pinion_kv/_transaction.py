@@ -100,7 +100,8 @@ class AsyncTransaction:
         if (bounds := to_bounds(start, end, prefix)) is None:
             return []
         answer = await self._wait_for_locks(session.read("lockFree", {**bounds, "limit": limit}))
-        return [(pair["key"], pair.get("value", b"")) for pair in answer["page"].get("pairs", [])]
+        pairs = answer["page"].get("pairs", [])
+        return [(pair.get("key", b""), pair.get("value", b"")) for pair in pairs]
 
     def scan(
         self,

@@ -78,7 +78,7 @@ class AsyncWatch:
     ) -> None:
         self._polls = polls
         self._ask = ask
-        self._position: bytes = _batch_of(first)["position"]
+        self._position: bytes = _batch_of(first).get("position", b"")
         self._mark: int = _batch_of(first)["mark"]
         self._pending: dict[tuple[int, int, bytes], Event] = {}
 
@@ -121,7 +121,7 @@ class AsyncWatch:
         """Waits for changes for a second at most. The batch may be empty."""
         batch = _batch_of(await self._ask({"position": self._position}))
         events = [_to_event(event) for event in batch.get("events", [])]
-        self._position = batch["position"]
+        self._position = batch.get("position", b"")
         if batch["mark"]:
             events = self._complete(events, batch["mark"])
         return Batch(events, self._mark)

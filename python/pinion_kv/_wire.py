@@ -12,10 +12,8 @@ from __future__ import annotations
 import bisect
 import struct
 from collections.abc import Callable, Sequence
-from typing import Any
 
-# A struct of the schemas as plain Python data.
-Struct = dict[str, Any]
+from ._answers import Struct
 
 PADDING = [bytes(-size % 8) for size in range(8)]
 

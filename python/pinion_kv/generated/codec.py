@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from .. import _wire as wire
-from .._wire import PADDING, Layout, Method, Reader, Struct
+from .._answers import Struct
+from .._wire import PADDING, Layout, Method, Reader
 
 _pack_1 = struct.Struct("<1Q").pack
 _unpack_1 = struct.Struct("<1Q").unpack_from

@@ -62,7 +62,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from .. import _wire as wire
-from .._wire import PADDING, Layout, Method, Reader, Struct
+from .._answers import Struct
+from .._wire import PADDING, Layout, Method, Reader
 "#;
 
 fn module(model: &Model) -> String {
