@@ -1,7 +1,9 @@
 """The answers of the scripted store: refusals, and messages that no store should send."""
 
+import random
 from dataclasses import dataclass
 
+from layouts import rearrange
 from schemas import FILES, RPC
 from wire import (
     BYTES,
@@ -35,6 +37,8 @@ class Reply:
     data: bytes
     # What the connection does afterwards: "serve", "close" or "silence".
     then: str = "serve"
+    # If this is set, the data is sent in pieces of this size, with pauses.
+    piece_bytes: int = 0
 
 
 def change(kind, arguments, question, results, true):
@@ -45,6 +49,10 @@ def change(kind, arguments, question, results, true):
         return Reply(_answer(question, results, lambda answer: setattr(answer, "lost", None)))
     if kind in ("exception", "abort"):
         return _exception(kind, question, *EXCEPTIONS[arguments[0]])
+    if kind == "rearranged":
+        return Reply(rearrange(true, random.Random(true), sets_new_fields=False))
+    if kind == "trickling":
+        return Reply(true, piece_bytes=3)
     if kind == "lose":
         return Reply(b"", "close")
     if kind == "cut":

@@ -25,10 +25,13 @@ class Sequence:
     content: list
 
 
-def rearrange(message, rng):
-    """Spreads a message of one segment over several, and makes its structs larger or smaller."""
+def rearrange(message, rng, sets_new_fields=True):
+    """Spreads a message of one segment over several, and makes its structs larger or smaller.
+
+    New fields may be set only if the structs have the full size of their schemas.
+    """
     (words,) = segments_of(message)
-    writer = _Writer(rng)
+    writer = _Writer(rng, sets_new_fields)
     writer.place(_parse(words, 0), 0, 0)
     return frame(*writer.segments)
 
@@ -78,8 +81,8 @@ def _parse_record(words, start, pointer):
 
 
 class _Writer:
-    def __init__(self, rng):
-        self._rng = rng
+    def __init__(self, rng, sets_new_fields):
+        self._rng, self._sets_new_fields = rng, sets_new_fields
         # The first word is for the root pointer, or unused. The reference refuses an empty segment.
         self.segments = [[0] for _ in range(rng.randint(1, _SEGMENTS_MAX))]
 
@@ -124,8 +127,9 @@ class _Writer:
 
     def _resize(self, records):
         """Cuts off unset fields as an older schema would, or adds fields as a newer one would."""
-        data = self._section([it.data for it in records], lambda: self._rng.getrandbits(64))
-        objects = self._section([it.objects for it in records], lambda: Record([7], []))
+        data = self._section([it.data for it in records], lambda: self._rng.getrandbits(64), int)
+        objects = [it.objects for it in records]
+        objects = self._section(objects, lambda: Record([7], []), lambda: None)
         words, children = [], []
         for own_data, own_objects in zip(data, objects):
             words += own_data
@@ -133,11 +137,11 @@ class _Writer:
             words += [0] * len(own_objects)
         return words, children, (len(data[0]), len(objects[0])) if records else (1, 1)
 
-    def _section(self, sections, make_unknown):
+    def _section(self, sections, make_set, make_unset):
         change = self._rng.choice(["none", "smaller", "larger"])
         if change == "larger":
-            more = self._rng.randint(1, 3)
-            return [section + [make_unknown() for _ in range(more)] for section in sections]
+            more, make = self._rng.randint(1, 3), make_set if self._sets_new_fields else make_unset
+            return [section + [make() for _ in range(more)] for section in sections]
         while change == "smaller" and sections and all(it and not it[-1] for it in sections):
             sections = [section[:-1] for section in sections]
         return sections

@@ -9,6 +9,7 @@ import contextlib
 import re
 import socket
 import threading
+import time
 from collections import defaultdict
 from dataclasses import dataclass
 
@@ -156,15 +157,19 @@ class _Connection:
             self._script.hold(lambda: self._send(data, question))
         else:
             reply = answers.change(change.kind, change.arguments, question, change.results, data)
-            self._send(reply.data, question)
+            self._send(reply.data, question, reply.piece_bytes)
             self._is_silent |= reply.then == "silence"
             if reply.then == "close":
                 self._close()
 
-    def _send(self, data, question=None):
+    def _send(self, data, question=None, piece_bytes=0):
         with self._sending, contextlib.suppress(OSError):
             if not self._is_silent:
                 self._questions.pop(question, None)
+                while 0 < piece_bytes < len(data):
+                    self._client.sendall(data[:piece_bytes])
+                    data = data[piece_bytes:]
+                    time.sleep(0.001)
                 self._client.sendall(data)
 
     def _close(self):

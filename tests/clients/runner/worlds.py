@@ -111,6 +111,9 @@ class ThreeStores(World):
     def all_pause(self, number):
         self._server(number).send_signal(signal.SIGSTOP)
 
+    def all_restart(self):
+        self.reset()
+
     def all_meet(self):
         """Only waits for all players."""
 

@@ -83,7 +83,7 @@ fn released_python(program: &Path) -> Result<Command> {
 
 /// A Python for tests that start stores of `program`.
 pub(super) fn python_with_store(python: &Path, program: &Path) -> Result<Command> {
-    let mut python = Command::new(python);
+    let mut python = shell::command(&python.to_string_lossy(), []);
     python.current_dir(workspace::root());
     python.env("PINION_SERVER", program).env("PYTHONDONTWRITEBYTECODE", "1");
     // The stores need direct I/O, which the system's temporary folder may not have.
