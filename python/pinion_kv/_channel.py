@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import time
+import weakref
 from collections.abc import Callable
 
 from ._answers import Effect, Struct, from_error, from_exception, unanswered
@@ -27,6 +28,8 @@ _SILENT_TICKS_BEFORE_PROBE = 2
 # A store that answers so is stopping, or may be cut off from the others.
 _RETIRING_KINDS = ("shuttingDown", "notLeader", "timedOut", "undetermined")
 _LOST = "the connection was lost"
+
+_channels: weakref.WeakSet[Channel] = weakref.WeakSet()
 
 
 class Standing:
@@ -62,22 +65,19 @@ class Channel:
         self.on_close: Callable[[], None] | None = None
         # Asks the store on a second connection, and gives the waiter its answer.
         self.probe: Callable[[Answer], None] | None = None
+        self.is_open = True
         self.end_reason = ""
         self._tick_seconds = failover_after / _SILENT_TICKS_MAX
         self._failover_after = failover_after
-        self._process = os.getpid()
-        self._is_closed = False
         self._silent_ticks = 0
         self._next_tick = NEVER
         self._probed = Answer()
         self._version = _Version(name)
-
-    def is_open(self) -> bool:
-        return not self._is_closed and self._process == os.getpid()
+        _channels.add(self)
 
     def is_usable(self) -> bool:
         """Returns whether new calls and transactions should use this channel."""
-        return not (self._is_closed or self.standing.is_retired) and self._process == os.getpid()
+        return self.is_open and not self.standing.is_retired
 
     def resume(self, now: float) -> None:
         """Begins to count the store's silence anew, for a new driver."""
@@ -107,7 +107,7 @@ class Channel:
 
     def catch_up(self) -> None:
         """Reads all that has arrived, so that no write is sent on a connection that has ended."""
-        while not self._is_closed and self.receive():
+        while self.is_open and self.receive():
             pass
 
     def receive(self) -> bool:
@@ -129,7 +129,7 @@ class Channel:
     def tick(self, now: float) -> None:
         """Ends the calls whose time is over, and watches the store."""
         self.receive()
-        if not self._is_closed and now >= self._next_tick:
+        if self.is_open and now >= self._next_tick:
             self._next_tick = now + self._tick_seconds
             self._watch()
         wake_at = self._next_tick
@@ -143,16 +143,16 @@ class Channel:
 
     def interrupt(self, reason: str) -> None:
         """Makes the driver close the channel. Any thread may call this."""
-        if self.is_open():
+        if self.is_open:
             self.standing.is_retired = True
             self.end_reason = self.end_reason or reason
             self.stream.shut_down()
 
     def close(self, reason: str = "the connection is closed", remote: str = "") -> None:
         """Closes the connection, which fails its calls and rolls back its transactions."""
-        if not self.is_open():
+        if not self.is_open:
             return
-        self._is_closed = True
+        self.is_open = False
         self.end_reason = self.end_reason or reason
         if self.on_close:
             self.on_close()
@@ -241,6 +241,17 @@ class Channel:
             if self._silent_ticks == _SILENT_TICKS_BEFORE_PROBE and self.probe:
                 self._probed = Answer()
                 self.probe(self._probed)
+
+
+def _disown_channels() -> None:
+    """Keeps a forked child from its parent's connections, and from the loops that watch them."""
+    for channel in list(_channels):
+        channel.is_open = False
+        channel.end_reason = channel.end_reason or "the process has forked"
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disown_channels)
 
 
 class _Version:

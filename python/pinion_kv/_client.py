@@ -158,7 +158,9 @@ class AsyncClient:
             value = value if isinstance(value, str) else to_bytes(value)
             await lane.gate.wait(len(value), end)
         value = to_bytes(value)
-        request = {"key": key, "value": value, "family": self._family, "ttlMs": to_ttl_ms(ttl)}
+        request: Struct = {"key": key, "value": value, "family": self._family}
+        if ttl is not None:
+            request["ttlMs"] = to_ttl_ms(ttl)
         await lane.call("raw", "put", request, _RAW_WRITE, end, len(value))
 
     async def delete(self, key: Data, *, timeout: float | None = None) -> None:
@@ -482,7 +484,7 @@ class AsyncClient:
                         raise
                     session = following
         finally:
-            call_soon(session.close)
+            session.close_soon()
             gate.leave(0)
 
     async def outcome(

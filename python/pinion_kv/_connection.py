@@ -85,7 +85,10 @@ class Connection:
         if self._pump:
             self._pump.detach()
             self._pump = None
-        return self.channel
+        # This object waits for the garbage collector, and a channel that a caller loses must not.
+        channel = self.channel
+        del self.channel
+        return channel
 
     def is_usable(self) -> bool:
         """Returns whether new calls and transactions should use this connection."""
@@ -118,7 +121,7 @@ class Connection:
 
     def release(self, name: str) -> None:
         """Drops a capability. The store rolls a transaction back unless it has its commit."""
-        if not (self._pump and self.channel.is_open()):
+        if not (self._pump and self.channel.is_open):
             return
         # Unanswered calls keep the transaction alive, and one may be waiting for a lock.
         if reads := [call for call in self._held.pop(name, ()) if call.question >= 0]:
@@ -162,11 +165,9 @@ class Connection:
             raise refusal
 
     def _open_pump(self) -> Pump:
-        if self._pump and self.channel.is_open():
+        if self._pump and self.channel.is_open:
             return self._pump
-        raise UnavailableError(
-            f"{self._name}: {self.channel.end_reason or 'the process has forked'}"
-        )
+        raise UnavailableError(f"{self._name}: {self.channel.end_reason}")
 
     async def _log_in(self, token: str) -> None:
         answer = await self.send("pinion", "login", {"token": token}, Effect.READ)
@@ -193,7 +194,7 @@ class Connection:
     async def _show_life(self) -> None:
         """Pings the store while transactions are open, so that they keep their locks."""
         await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
-        while self._held and self._pump and self.channel.is_open():
+        while self._held and self._pump and self.channel.is_open:
             self.channel.ping()
             self._pump.flush_soon()
             await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)

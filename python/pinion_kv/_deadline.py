@@ -33,15 +33,11 @@ def end_of_wait(name: str, seconds: float | None) -> float:
 
 def set_timeout(target: str, request: Struct, seconds: float) -> None:
     """Tells the store how much time a call of a capability has."""
+    milliseconds = int(seconds * 1000) + 1
+    if not 0 < milliseconds <= _TIMEOUT_MS_MAX:
+        milliseconds = min(max(milliseconds, 1), _TIMEOUT_MS_MAX)
     fields = request if target != "txn" else request.setdefault("header", {})
-    fields["timeoutMs"] = _to_timeout_ms(seconds)
-
-
-def _to_timeout_ms(seconds: float) -> int:
-    milliseconds = math.ceil(seconds * 1000)
-    if milliseconds > _TIMEOUT_MS_MAX:
-        return _TIMEOUT_MS_MAX
-    return milliseconds if milliseconds > 0 else 1
+    fields["timeoutMs"] = milliseconds
 
 
 class Deadline:
@@ -69,7 +65,7 @@ class Deadline:
 
     def timeout_ms(self) -> int:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""
-        return _to_timeout_ms(self.seconds_left())
+        return min(max(math.ceil(self.seconds_left() * 1000), 1), _TIMEOUT_MS_MAX)
 
     def is_near(self) -> bool:
         """Returns whether the next `back_off` may find no time for another try."""

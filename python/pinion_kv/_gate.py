@@ -91,7 +91,7 @@ class Gate:
         if self._waiters:
             lateness = _LATENESS_SECONDS_MIN + _LATENESS_SECONDS_FOR_WAITER * len(self._waiters)
             self._expire_at(max(min(end for _, _, end in self._waiters), now + lateness))
-        self._admit_soon()
+        self._admit()
 
 
 def _expire(turn: asyncio.Future[None]) -> None:

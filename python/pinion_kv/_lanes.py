@@ -15,7 +15,6 @@ from ._channel import Answer, Channel
 from ._deadline import Deadline, set_timeout
 from ._errors import PinionError, TimedOutError, UnavailableError
 from ._gate import Gate
-from ._native import wait_for_socket
 from ._pump import Pump
 from ._questions import Call, Waiter
 from ._stores import Stores
@@ -25,6 +24,7 @@ from ._thread import check_caller, run_async, run_blocking
 _CALLS_MAX = 1000
 # These may wait for each other's locks, so their bound only guards the memory.
 _TRANSACTIONS_MAX = 16_384
+_READ = Effect.READ
 
 
 class LoopLane:
@@ -49,7 +49,7 @@ class LoopLane:
             pump = self._pump
             if not (pump and pump.channel.is_usable()):
                 pump = self._replace_pump()
-            if pump and effect is not Effect.READ and not pump.channel.questions.calls:
+            if pump and effect is not _READ and not pump.channel.questions.calls:
                 pump.catch_up()
                 pump = pump if pump.channel.is_usable() else None
             if pump:
@@ -71,7 +71,7 @@ class LoopLane:
 
     def give_back(self) -> None:
         """Returns the channel of a closed loop to the pool."""
-        if self._pump and self._pump.channel.is_open():
+        if self._pump and self._pump.channel.is_open:
             channel = self._pump.channel
             self._pump.detach()
             # The futures of its calls cannot be completed any more.
@@ -144,12 +144,13 @@ class ThreadLane:
         end: float,
     ) -> Struct | PinionError | None:
         """Sends a call and waits for its answer. Returns None if the channel had ended."""
+        stream = channel.stream
         answer = Answer()
         call = _timed_call(answer, target, request, effect, end)
         # An exception of a signal handler can leave the channel in any state, except in a wait.
         is_sound = False
         try:
-            if effect is not Effect.READ:
+            if effect is not _READ and stream.wait(0):
                 channel.catch_up()
                 if not channel.is_usable():
                     return None
@@ -157,13 +158,12 @@ class ThreadLane:
             answer.result = channel.start(call, target, method, request)
             while answer.result is None:
                 channel.flush()
-                if not channel.is_open():
+                if not channel.is_open:
                     # Unless the channel has ended the call, a signal handler has forked.
                     forked = UnavailableError("the process has forked")
                     return answer.result or unanswered(forked, effect)
                 is_sound = True
-                seconds = channel.wake_at - time.monotonic()
-                wait_for_socket(channel.stream.socket, bool(channel.stream.unsent), seconds)
+                stream.wait(channel.wake_at - time.monotonic(), bool(stream.unsent))
                 is_sound = False
                 if (now := time.monotonic()) >= channel.wake_at:
                     channel.tick(now)

@@ -10,7 +10,7 @@ from typing import Any
 from ._answers import Effect, Struct
 from ._connection import Connection
 from ._deadline import Deadline
-from ._errors import PinionError, UndeterminedError
+from ._errors import PermissionDeniedError, PinionError, UndeterminedError
 from ._operations import Data, to_bytes
 from ._stores import Stores
 from ._thread import Runner, call_soon, spawn
@@ -106,7 +106,8 @@ class _Load:
         try:
             answer = await connection.call(self._name, "done", {}, Effect.RAW_WRITE, deadline)
         except PinionError as error:
-            failure = error if error.kind or not failure else failure
+            if not failure or (error.kind and not isinstance(failure, PermissionDeniedError)):
+                failure = error
         else:
             if not failure:
                 return int(answer["pairs"])

@@ -22,7 +22,7 @@ _unstarted: deque[Callable[[], None]] = deque()
 
 def original(module: str, name: str) -> Any:
     """Returns a member of an imported standard module, without gevent's patches."""
-    if monkey := _gevent_patches(module):
+    if "gevent.monkey" in sys.modules and (monkey := _gevent_patches(module)):
         return monkey.get_original(module, name)
     return getattr(sys.modules[module], name)
 
@@ -53,25 +53,36 @@ def new_event() -> tuple[Callable[[], object], Callable[[float], bool]]:
     return lock.release, functools.partial(lock.acquire, True)
 
 
-def wait_for_socket(connected: socket.socket, to_write: bool, seconds: float) -> None:
-    """Waits until a socket can be read or, with `to_write`, written."""
-    seconds = min(max(seconds, 0), _WAIT_SECONDS_MAX)
-    if _is_greenlet():
-        wait = __import__("gevent.select").select.select
-    elif hasattr(select, "poll"):
-        # Unlike `select`, this takes descriptors above 1,023.
-        poll = original("select", "poll")()
-        poll.register(connected, select.POLLIN | (select.POLLOUT if to_write else 0))
-        poll.poll(seconds * 1000)
-        return
-    else:
-        wait = original("select", "select")
-    wait([connected], [connected] if to_write else [], [], seconds)
+class SocketWaiter:
+    """Lets one thread or greenlet at a time wait for a socket."""
+
+    def __init__(self, connected: socket.socket) -> None:
+        self._socket = connected
+        # Unlike `select`, `poll` takes descriptors above 1,023. Windows and eventlet lack it.
+        self._poll = original("select", "poll")() if hasattr(select, "poll") else None
+        if self._poll:
+            self._poll.register(connected, select.POLLIN)
+
+    def wait(self, seconds: float, to_write: bool = False) -> bool:
+        """Returns whether the socket can be read or, with `to_write`, written within the time."""
+        if not 0 <= seconds <= _WAIT_SECONDS_MAX:
+            seconds = min(max(seconds, 0), _WAIT_SECONDS_MAX)
+        if seconds and "gevent.monkey" in sys.modules and _is_greenlet():
+            wait = __import__("gevent.select").select.select
+        elif not self._poll:
+            wait = original("select", "select")
+        elif to_write:
+            poll = original("select", "poll")()
+            poll.register(self._socket, select.POLLIN | select.POLLOUT)
+            return bool(poll.poll(seconds * 1000))
+        else:
+            return bool(self._poll.poll(seconds * 1000))
+        return any(wait([self._socket], [self._socket] if to_write else [], [], seconds))
 
 
 def _is_greenlet() -> bool:
     """Returns whether the caller should let other greenlets run while it waits."""
-    if "gevent.monkey" in sys.modules and any(map(_gevent_patches, ("socket", "threading"))):
+    if any(map(_gevent_patches, ("socket", "threading"))):
         gevent = sys.modules["gevent"]
         # Signal handlers and finalizers may run in the hub, which cannot yield to other greenlets.
         return gevent.get_hub() is not gevent.getcurrent()

@@ -20,6 +20,8 @@ class Pump:
     """The calls of one iteration of the loop share a write, and all calls share one timer.
 
     An exception such as `KeyboardInterrupt` can leave the channel in any state, and so closes it.
+    It can also make the loop drop a callback. So the timer flushes too, and a call renews a timer
+    that is overdue.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, channel: Channel) -> None:
@@ -48,7 +50,7 @@ class Pump:
                 self._flush()
             elif not self._is_flush_due:
                 self.flush_soon()
-            if channel.wake_at < self._timer_at:
+            if channel.wake_at < self._timer_at or self._timer_at < call.began:
                 self._set_timer()
         except BaseException:
             channel.close(_INTERRUPTED)
@@ -75,18 +77,17 @@ class Pump:
                 self._loop.remove_writer(self._descriptor)
 
     def _is_attached(self) -> bool:
-        return self.channel.on_close == self.detach and self.channel.is_open()
+        return self.channel.on_close == self.detach and self.channel.is_open
 
     def _watch(self, add: Callable[..., None], step: Callable[[], Any]) -> None:
         self._context.copy().run(add, self._descriptor, self._run, step)
 
     def _run(self, step: Callable[[], Any]) -> None:
-        if not self._is_attached():
-            return
         try:
-            step()
-            if self.channel.questions.unsent:
-                self.flush_soon()
+            if self._is_attached():
+                step()
+                if self.channel.questions.unsent:
+                    self.flush_soon()
         except BaseException:
             self.channel.close(_INTERRUPTED)
             raise
@@ -106,6 +107,8 @@ class Pump:
 
     def _tick(self) -> None:
         self.channel.tick(time.monotonic())
+        if self.channel.is_open:
+            self._flush_due()
         self._set_timer()
 
     def _set_timer(self) -> None:

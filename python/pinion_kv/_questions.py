@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from typing import Any, Protocol
+from typing import Protocol
 
 from . import _rpc as rpc
 from ._answers import Effect, Struct
@@ -165,7 +165,9 @@ class Questions:
                 yield call, details.failure
             elif call.waiter:
                 answer = call.method.results.read(reader, at, sizes)
-                yield call, _unknown() if reader.has_unknown else _checked(answer, call.count)
+                if "results" in answer:
+                    _check_count(answer["results"], call.count)
+                yield call, _unknown() if reader.has_unknown else answer
             if details and details.needs_finish and not call.is_finished:
                 keeps = call.grants is not None and not call.grants.is_released
                 self.unsent.append(rpc.finish(question, keeps))
@@ -182,11 +184,9 @@ class Questions:
             raise MalformedError("an answer lacks its capability")
 
 
-def _checked(answer: Struct, count: int) -> Struct:
-    results: list[Any] | None = answer.get("results")
-    if results is not None and len(results) != count:
+def _check_count(results: list[Struct], count: int) -> None:
+    if len(results) != count:
         raise MalformedError(f"an answer has {len(results)} results instead of {count}")
-    return answer
 
 
 def _unknown() -> Struct:

@@ -170,7 +170,7 @@ def _read_message(reader: Reader, pointer: int, at: int) -> tuple[int, int, int,
     starts, sizes = reader.find_structs(table, at + 8)
     exports = tuple(_read_export(reader, start, sizes) for start in starts)
     # The content of the answer to `Bootstrap` is a capability, and no struct.
-    results = (at, 0) if content & 3 == 3 else reader.find_struct(content, at)
+    results = (0, 0) if content & 3 == 3 else reader.find_struct(content, at)
     return question, *results, Details(needs_finish, None, exports)
 
 

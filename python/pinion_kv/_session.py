@@ -27,6 +27,7 @@ from ._name import TransactionName
 from ._operations import size_of
 from ._question import ask_outcome
 from ._stores import Stores
+from ._thread import call_soon
 
 # The store's limits for a transaction's life and for one `get`.
 _TIMEOUT_MS_MAX = 600_000
@@ -62,6 +63,7 @@ class Session:
         self._changed_key = b""
         self._has_written = False
         self._is_released = False
+        self._is_committed = False
         self._denial = ""
         self._retry_turn: contextlib.ExitStack | None = None
 
@@ -107,16 +109,17 @@ class Session:
         self._check_open()
         effect = Effect.COMMIT if self._has_written or self._unsent else Effect.READ
         if effect is Effect.READ and self._read_ts:
-            return self._read_ts
+            return self._end_committed(self._read_ts)
         with await self._turn(self._unsent):
             if self._changed_key:
                 await self._learn_start()
             self.may_be_committed = True
             try:
-                return await self._commit(effect)
+                commit_ts = await self._commit(effect)
             except PinionError as error:
                 self.may_be_committed = isinstance(error, UndeterminedError)
                 raise
+        return self._end_committed(commit_ts)
 
     def end_after_conflict(self) -> None:
         self._is_released = True
@@ -132,6 +135,11 @@ class Session:
         if self._connection:
             self._connection.release(self._target)
             self._connection = None
+
+    def close_soon(self) -> None:
+        """Has the I/O thread close the session, unless its commit has. Any thread may call this."""
+        if not self._is_committed:
+            call_soon(self.close)
 
     async def next_try(self, after: PinionError) -> Session | None:
         """Returns the session of the next try, or None if there is no time for one."""
@@ -150,6 +158,11 @@ class Session:
                 await self._admit_retry(session, after)
                 return session
         return None
+
+    def _end_committed(self, commit_ts: int) -> int:
+        self.close()
+        self._is_committed = True
+        return commit_ts
 
     async def _restart(self, connection: Connection) -> None:
         """Restarts again after giving way in line: the store still has the keys and the age."""

@@ -8,6 +8,8 @@ import socket
 import ssl
 from collections import deque
 
+from ._native import SocketWaiter
+
 # Python allocates so much for each read, so a large size pays only while the reads are full.
 _READ_BYTES_MIN = 32 << 10
 _READ_BYTES_MAX = 1 << 20
@@ -18,6 +20,7 @@ class Stream:
 
     def __init__(self, connected: socket.socket) -> None:
         self.socket = connected
+        self.wait = SocketWaiter(connected).wait
         self.failure: OSError | None = None
         self.unsent: deque[bytes | memoryview] = deque()
         self._read_bytes = _READ_BYTES_MIN

@@ -24,9 +24,11 @@ from ._errors import ClosedError, PinionError, TimedOutError, UnavailableError
 from ._native import new_event, original, start_thread, thread_id
 
 T = TypeVar("T")
+Loop = asyncio.AbstractEventLoop
 
 # The last finalizers run after the interpreter has cleared `sys`.
 _is_finalizing = sys.is_finalizing
+_get_ident = original("_thread", "get_ident")
 
 # The I/O thread enforces deadlines, unless a finalizer of the application blocks it. A caller
 # gives up by itself so long after the deadline.
@@ -47,18 +49,12 @@ async def run_async(
 ) -> T:
     """The `Runner` that suspends the caller's task."""
     loop, done = asyncio.get_running_loop(), asyncio.Event()
-
-    def wake() -> None:
-        # The caller's loop may be closed by now.
-        with contextlib.suppress(RuntimeError):
-            loop.call_soon_threadsafe(done.set)
-
-    job = _Job(work, wake)
+    job = _Job(work, lambda: _post(loop, done.set))
     timer = deadline and loop.call_later(
         deadline.seconds_left(), loop.call_later, _BLOCKED_SECONDS_MAX, done.set
     )
     try:
-        job.submit()
+        _post(job.prepare(), job.start)
         await done.wait()
         return job.result(effect)
     finally:
@@ -77,7 +73,7 @@ async def run_blocking(
     wake, wait = new_event()
     job = _Job(work, wake)
     try:
-        job.submit()
+        job.prepare().call_soon_threadsafe(job.start)
         # With two waits, the I/O thread also gets its time after a pause of the whole process.
         if not wait(min(max(deadline.seconds_left(), 0), threading.TIMEOUT_MAX / 2)):
             wait(_BLOCKED_SECONDS_MAX)
@@ -88,7 +84,8 @@ async def run_blocking(
 
 def check_caller() -> None:
     """Raises an error where a blocking call could wait for the I/O thread for ever."""
-    if refusal := _threads[-1].refusal():
+    is_special = _is_finalizing() or _get_ident() in _threads[-1].idents
+    if is_special and (refusal := _threads[-1].refusal()):
         raise refusal
 
 
@@ -105,6 +102,29 @@ def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     return task
 
 
+# The callbacks that one loop has for another.
+_outboxes: dict[tuple[Loop, Loop], list[Callable[[], object]]] = {}
+
+
+def _post(target: Loop, callback: Callable[[], object]) -> None:
+    """Has another loop call a function. One iteration of this loop wakes that thread only once."""
+    source = asyncio.get_running_loop()
+    source.call_soon(_send_outbox, source, target)
+    _outboxes.setdefault((source, target), []).append(callback)
+
+
+def _send_outbox(source: Loop, target: Loop) -> None:
+    if callbacks := _outboxes.pop((source, target), None):
+        # The caller's loop may be closed by now.
+        with contextlib.suppress(RuntimeError):
+            target.call_soon_threadsafe(_call_all, callbacks)
+
+
+def _call_all(callbacks: list[Callable[[], object]]) -> None:
+    for callback in callbacks:
+        callback()
+
+
 class _Job(Generic[T]):
     """A coroutine that the I/O thread runs for a caller. It calls `wake` when it is done."""
 
@@ -113,12 +133,21 @@ class _Job(Generic[T]):
         self._wake = wake
         self._thread = _threads[-1]
         self._task: asyncio.Task[T] | None = None
+        self._has_ended = False
 
-    def submit(self) -> None:
+    def prepare(self) -> Loop:
+        """Returns the I/O thread's loop, which must call `start`."""
         if refusal := self._thread.refusal() or self._thread.start():
             self._work.close()
             raise refusal
-        self._thread.call_soon(self._start)
+        return self._thread.loop()
+
+    def start(self) -> None:
+        if self._has_ended:
+            self._work.close()
+        else:
+            self._task = task = spawn(self._work)
+            task.add_done_callback(self._finish)
 
     def result(self, effect: Effect) -> T:
         if self._task and self._task.done():
@@ -131,11 +160,8 @@ class _Job(Generic[T]):
             # The task's exception would form a cycle that keeps the caller's transaction alive.
             self._task = None
         else:
+            self._has_ended = True
             self._thread.call_soon(lambda: self._task and self._task.cancel())
-
-    def _start(self) -> None:
-        self._task = task = spawn(self._work)
-        task.add_done_callback(self._finish)
 
     def _finish(self, task: asyncio.Task[T]) -> None:
         if not task.cancelled():
@@ -153,6 +179,8 @@ class _IoThread:
         self._is_started = False
         self._id: int | None = None
         self._stopped_by: int | None = None
+        # The threads that may get a `refusal`. A look at these is cheaper than that method.
+        self.idents: set[int] = set()
 
     def refusal(self) -> PinionError | None:
         """Returns an error if the calling thread would wait for this thread for ever."""
@@ -181,6 +209,9 @@ class _IoThread:
             return UnavailableError(f"cannot start the client's I/O thread: {error}")
         return None
 
+    def loop(self) -> Loop:
+        return self._loops[0]
+
     def call_soon(self, callback: Callable[[], object]) -> None:
         if self._is_reachable():
             self._loops[0].call_soon_threadsafe(callback)
@@ -189,6 +220,7 @@ class _IoThread:
         """Blocks the thread for good, between two of its callbacks."""
         if self._is_reachable() and self._is_started and not self.refusal():
             self._stopped_by = thread_id()
+            self.idents.add(_get_ident())
             stopped = original("_thread", "allocate_lock")()
             stopped.acquire()
             self.call_soon(lambda: (stopped.release(), self._claim.acquire()))
@@ -200,6 +232,7 @@ class _IoThread:
     def _run(self) -> None:
         if self._claim.acquire(False):
             self._id = thread_id()
+            self.idents.add(_get_ident())
             loop = self._loops[0]
             # This frame refers to the tasks, so the main thread does not free them when it exits.
             loop.run_forever()

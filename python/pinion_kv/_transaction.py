@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import os
-from collections.abc import AsyncIterator, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._answers import Effect, Struct
@@ -153,18 +154,18 @@ class AsyncTransaction:
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
         session = self._active()
-        end = session.close
+        end: Callable[[], None] = session.close_soon
         try:
             self._has_ended = True
             return await self._run(session.commit(), session.deadline, Effect.COMMIT)
         except ConflictError:
-            end = session.end_after_conflict
+            end = functools.partial(call_soon, session.end_after_conflict)
             raise
         except UndeterminedError as error:
             error.name = session.known_name()
             raise
         finally:
-            call_soon(end)
+            end()
 
     def rollback(self) -> None:
         """Gives the transaction up, without waiting. Does nothing if it has ended."""

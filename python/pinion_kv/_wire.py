@@ -161,7 +161,7 @@ class Reader:
     def find_struct(self, pointer: int, at: int) -> tuple[int, int]:
         """Returns where a struct begins, and its sizes."""
         if not pointer:
-            return at, 0
+            return 0, 0
         start, pointer, end = self._follow(pointer, at, _STRUCT)
         self._take(start, 8 * _words(pointer >> 32), end)
         return start, pointer >> 32
@@ -210,7 +210,7 @@ class Reader:
     def _list(self, pointer: int, at: int, kind: int, element_bytes: int) -> tuple[int, int]:
         """Returns where a list begins, and the number of its elements."""
         if not pointer:
-            return at, 0
+            return 0, 0
         start, pointer, end = self._follow(pointer, at, _LIST)
         if pointer >> 32 & 7 != kind:
             raise MalformedError("a list has elements of another size")

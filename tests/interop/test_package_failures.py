@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import gc
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,6 +12,7 @@ from pinion_kv._answers import Effect, from_error, from_exception
 from pinion_kv._client import _check_writes
 from proxy import Proxy
 from test_package import PATIENT, committed
+from test_package_lanes import warm
 
 
 @pytest.fixture
@@ -21,14 +21,12 @@ def proxy(cluster):
         yield proxy
 
 
-@pytest.fixture
-def client(proxy):
-    """A client that is connected through the proxy."""
+@pytest.fixture(params=["shared", "own"])
+def client(proxy, request):
+    """A client that is connected through the proxy, with or without a connection for its caller."""
     with kv.Client(proxy.address, **PATIENT) as client:
         client.get("k")
-        yield client
-    # This would abort if a traceback had taken a pycapnp object from the I/O thread.
-    gc.collect()
+        yield warm(client) if request.param == "own" else client
 
 
 @pytest.fixture

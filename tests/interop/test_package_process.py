@@ -220,6 +220,48 @@ def test_a_child_makes_calls_and_leaves_the_parents_transactions_alone(play, fir
     assert play(program, first, tls) == ["None", "0", "[b'vv']"]
 
 
+WARM = """
+        client = connect()
+        while not client._inner._stores.pool._idle:
+            client.get(KEY)
+"""
+
+
+@plain_and_tls
+def test_a_child_does_not_use_the_connection_of_its_parents_caller(play, tls):
+    program = """
+        child = os.fork()
+        for number in range(300):
+            client.put(KEY + str(child), str(number))
+            assert client.get(KEY + str(child)) == b"%d" % number
+        if child:
+            print(os.waitpid(child, 0)[1])
+    """
+    assert play(WARM + program, tls=tls) == ["0"]
+
+
+def test_a_greenlet_lets_others_run_while_it_drives_a_connection(play):
+    program = """
+        other = gevent.spawn(print, "other")
+        client.put(KEY, "v" * 4_000_000)
+        print("put")
+        readers = [gevent.spawn(client.get, KEY) for _ in range(20)]
+        print({len(each.get()) for each in readers})
+    """
+    assert play(WARM + program, GEVENT) == ["other", "put", "{4000000}"]
+
+
+def test_the_package_runs_without_pycapnp_and_leaves_no_warning(play):
+    first = "import sys, warnings; sys.modules['capnp'] = None; warnings.simplefilter('error')"
+    program = """
+        awaited = connect(kv.AsyncClient)
+        while not awaited._stores.pool._channels:
+            asyncio.run(awaited.get(KEY))
+        print(asyncio.run(awaited.get(KEY)), client.get(KEY))
+    """
+    assert play(WARM + program, first) == ["None", "None"]
+
+
 def test_a_waiting_greenlet_lets_others_run_and_the_hub_can_make_calls(play):
     program = """
         client = connect()

@@ -18,7 +18,7 @@ from test_package import PATIENT, committed
 
 @pytest.fixture(autouse=True)
 def quiet(caplog):
-    """asyncio logs what goes wrong between its TLS and pycapnp."""
+    """asyncio logs what goes wrong in its callbacks."""
     yield
     assert not [each for each in caplog.get_records("call") if each.levelno >= logging.ERROR]
 
