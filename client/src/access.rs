@@ -11,6 +11,8 @@ use pinion_security::table::Change;
 use pinion_security::{Access, Certificate, Table};
 
 handles! {
+    //! # Administration: users and security
+
     /// Changes users, roles or tokens; see [`Cluster::change_access`].
     change_access(change: Change => change, change) -> Table;
     /// Who this client is, and what it may do.

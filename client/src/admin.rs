@@ -27,6 +27,8 @@ use std::time::Duration;
 const INFO_MAX: Duration = Duration::from_secs(2);
 
 handles! {
+    //! # Administration: stores, regions and the scheduler
+
     /// The cluster's stores, in order of their ids, whether or not they can be reached.
     stores() -> Vec<StoreRecord>;
     /// Asks a store for its id, version and uptime. Fails if the store cannot be reached.
@@ -54,6 +56,8 @@ handles! {
     transfer_leader(region: RegionId => region, region, to: StoreId => to, to) -> ();
     /// How the timestamp oracle stands.
     timestamp_oracle() -> OracleState;
+    /// Trouble with the stores' wall clocks; see [`Cluster::clock_report`].
+    clock_report() -> crate::ClockReport;
     /// What the scheduler knows of the stores, what is wrong with regions, and what it does.
     scheduler() -> SchedulerState;
     /// Why a region is where it is.

@@ -3,12 +3,19 @@
 
 mod blocking;
 mod builder;
-mod lease;
-mod load;
-mod scan;
-mod snapshot;
+
+// The documentation of `Client` lists its methods in the order of these groups.
 mod transaction;
+
+mod snapshot;
+
+mod raw;
+mod scan;
+
+mod load;
 mod watch;
+
+mod lease;
 
 pub use blocking::{BlockingSnapshot, BlockingTransaction};
 pub use builder::ClientBuilder;
@@ -37,10 +44,18 @@ const QUEUE_MAX: usize = 1024;
 /// A call on its way to the client's thread.
 type Job = Box<dyn FnOnce(Cluster) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// A client of a cluster, to be used from any thread and any executor. Clones share it; the last
-/// one that is dropped ends its thread.
+/// The client of a cluster, for any thread and any executor. [`Client::builder`] connects one.
 ///
-/// A call goes on when its future is dropped: a write is not undone by that.
+/// Make one for the program, and clone it. The clones share one I/O thread and its connections,
+/// which end when the last clone is dropped.
+///
+/// Its methods are grouped below: [transactions](#transactions), [snapshots](#snapshots), [raw
+/// keys](#raw-keys), [batches](#batches-of-raw-keys), [scans](#scans-of-raw-keys), [bulk
+/// loads](#bulk-loads-of-raw-keys), [watches](#watches), and [leases and locks](#leases-and-locks).
+/// [Administration](crate::administration) comes last. The crate's page says [how calls
+/// fail](crate#errors).
+///
+/// A call goes on when its future is dropped, so that does not undo a write.
 #[derive(Clone)]
 pub struct Client {
     /// A caller that waits for room and is not polled again holds up no other caller.
@@ -48,6 +63,7 @@ pub struct Client {
     id: u64,
 }
 
+/// # Blocking calls, and the client's thread
 impl Client {
     /// Connects to the cluster of the first of these stores that can be reached.
     /// [`Self::builder`] also takes host names.
@@ -71,12 +87,25 @@ impl Client {
         Ok(Self { queue, id })
     }
 
-    /// The same on a thread that may wait.
+    /// Like [`Self::connect`], but blocks the thread.
     pub fn connect_blocking(addresses: &[SocketAddr], options: Options) -> Result<Self, Error> {
         block_on(Self::connect(addresses, options))
     }
 
-    /// The same client for a thread that waits.
+    /// Returns the same calls for a thread without an executor. Each blocks until it has its
+    /// answer.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let client = client.blocking();
+    /// client.put(ColumnFamily::Default, b"greeting", b"hello", None)?;
+    /// assert_eq!(client.get(ColumnFamily::Default, b"greeting")?.unwrap(), "hello");
+    /// client.transact_with(TxnOptions::default(), |txn| txn.put(b"alice", b"100"))?;
+    /// # Ok(()) });
+    /// ```
     pub fn blocking(&self) -> Blocking<'_> {
         Blocking(self)
     }
@@ -147,10 +176,11 @@ fn owned(keys: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
 /// Gives both handles a call of [`Cluster`]. Each argument has its type, how it is owned on its way
 /// to the client's thread, and how the call takes it there.
 macro_rules! handles {
-    ($(
+    ($(#![$heading:meta])* $(
         $(#[$doc:meta])*
         $name:ident($($argument:ident: $given:ty => $owned:expr, $lent:expr),*) -> $answer:ty;
     )*) => {
+        $(#[$heading])*
         impl $crate::Client {
             $($(#[$doc])*
             pub async fn $name(&self, $($argument: $given),*) -> Result<$answer, $crate::Error> {
@@ -159,8 +189,12 @@ macro_rules! handles {
             })*
         }
 
+        $(#[$heading])*
         impl $crate::Blocking<'_> {
-            $($(#[$doc])*
+            $(#[doc = concat!(
+                "Like [`Client::", stringify!($name), "`](crate::Client::", stringify!($name),
+                "), but blocks the thread."
+            )]
             // So only the programs that call it compile it.
             #[inline]
             pub fn $name(&self, $($argument: $given),*) -> Result<$answer, $crate::Error> {
@@ -172,7 +206,7 @@ macro_rules! handles {
 
 pub(crate) use handles;
 
-/// A [`Client`] for a thread that waits for its calls.
+/// The calls of a [`Client`] for a thread without an executor. [`Client::blocking`] returns it.
 #[derive(Clone, Copy)]
 pub struct Blocking<'a>(pub(crate) &'a Client);
 

@@ -44,6 +44,8 @@ use std::time::Duration;
 const REVOKED_KEYS_MAX: usize = 16;
 
 handles! {
+    //! # Leases that the caller keeps alive
+
     /// Grants a lease that the caller keeps alive; see [`Cluster::grant_lease`].
     grant_lease(ttl: Duration => ttl, ttl) -> LeaseId;
     /// Prolongs leases; see [`Cluster::keep_alive`].

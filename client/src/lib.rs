@@ -1,60 +1,115 @@
-//! The client of a Pinion cluster.
+//! The client of Pinion, a distributed key-value store with transactions. It runs on Linux.
 //!
-//! ```no_run
-#![doc = include_str!("../examples/transfer.rs")]
+//! A program needs one [`Client`], and runs each transaction with [`Client::transact_with`]:
+//!
+//! ```
+//! use pinion_client::{Client, ColumnFamily, Error, SendTransaction, TxnOptions};
+//!
+//! # pinion_client_tests::example(async |client| {
+//! # let address = client.stores().await?[0].addresses[0].clone();
+//! // `address` is that of any store, such as "localhost:20160".
+//! let client = Client::builder([address]).connect().await?;
+//!
+//! // Both keys change, or neither. The closure runs again after a conflict.
+//! let book = async |txn: &SendTransaction| {
+//!     let is_free = txn.get(b"seat/12").await?.is_none();
+//!     if is_free {
+//!         txn.put(b"seat/12", b"ada")?;
+//!         txn.put(b"ticket/ada", b"12")?;
+//!     }
+//!     Ok::<_, Error>(is_free)
+//! };
+//! assert!(client.transact_with(TxnOptions::default(), book).await?);
+//!
+//! // Raw keys cost less, and need no transaction.
+//! client.put(ColumnFamily::Default, b"greeting", b"hello", None).await?;
+//! assert_eq!(client.get(ColumnFamily::Default, b"greeting").await?.unwrap(), "hello");
+//! # Ok(()) });
 //! ```
 //!
-//! Start with [`Client::builder`]. [`Client::transact_with`], [`Client::begin`] and
-//! [`Client::snapshot`] are for transactional keys. [`Client::get`], [`Client::put`],
-//! [`Client::scan_stream`] and [`Client::bulk_load`] are for raw keys. [`Client::watch`] tells of
-//! the changes of either. [`Client::hold_lease`] and [`Client::lock`] are for leases, locks and
-//! elections. [`Client::blocking`] has the same calls for programs without an executor.
+//! Its futures are `Send`, and run on any executor. The other examples assume such a `client`.
 //!
-//! [`ThinClient`] leaves routing and transactions to one store. Two clients do both themselves:
-//! - [`Cluster`] runs on `pinion_runtime`: on a core, and in the simulator. It knows which region a
-//!   key is in, which store leads it and on which of that store's cores it is, and sends each call
-//!   straight there, over one connection for each core.
-//! - [`Client`] is for everybody else: it has a thread of its own with a `Cluster` on it, and its
-//!   calls are futures for any executor, or wait on the calling thread.
+//! # Finding a call
 //!
-//! What is done about failures:
-//! - A call has one deadline. Until then, what was refused without having been done is tried again,
-//!   at once where the refusal says who to ask, else after a pause that grows and has a random
-//!   part. Reads are also tried again when no answer came.
-//! - A write of which nobody can say whether it was done is **not** tried again: it is
-//!   [`Error::Undetermined`], and its caller decides.
-//! - A batch is parted by region, and each part is all or nothing. The parts for one core share a
-//!   call, and so do gets, puts and deletes that start together. Each keeps its own result.
+//! Transactional keys and raw keys are separate: a transaction does not see what [`Client::put`]
+//! has written. Use transactional keys for values that must agree with each other, and raw keys for
+//! independent ones.
 //!
-//! Bounds: calls in flight, the queue to a `Client`'s thread, and time.
+//! | To | transactional keys | raw keys |
+//! | --- | --- | --- |
+//! | read | [`Client::snapshot`], [`SendTransaction::get`] | [`Client::get`], [`Client::batch_get`] |
+//! | write | [`Client::transact_with`] | [`Client::put`], [`Client::batch`], [`Client::bulk_load`] |
+//! | write on a condition | [`Client::atomic_write`] | [`Client::compare_and_swap`] |
+//! | scan | [`SendSnapshot::scan`], [`SendTransaction::scan`] | [`Client::scan_stream`] |
+//! | let a key expire | [`Client::hold_lease`] | [`Client::put`] with a `ttl` |
+//! | follow changes | [`Client::watch`] | [`Client::watch`] |
+//! | take a lock, elect a leader | [`Client::lock`] | |
+//!
+//! The module [`tuple`](mod@tuple) makes keys of several values.
+//!
+//! # Other clients and transactions
+//!
+//! | If you | use | whose transaction is |
+//! | --- | --- | --- |
+//! | have an executor, such as tokio | [`Client`] | [`SendTransaction`] |
+//! | have none | [`Client::blocking`] | [`BlockingTransaction`] |
+//! | must save a thread switch for each read | [`Client::transact`] | [`Transaction`] |
+//! | write a part of Pinion itself | [`Cluster`] | [`Transaction`] |
+//! | test how a store serves other languages | [`ThinClient`] | [`ThinTransaction`] |
+//!
+//! # Errors
+//!
+//! Match on [`Error::kind`] to decide what to do.
+//!
+//! - Each call has a deadline, 10 s by default. Until then the client retries reads, and writes
+//!   that a store has refused because of an election, a split or overload.
+//! - A write whose answer was lost is **not** sent again. It fails with
+//!   [`ErrorKind::Undetermined`], and may still take effect.
+//! - After any other error nothing was changed, except that a batch, a bulk load or the deletion
+//!   of a range may be done in part.
+//! - In a secure cluster, any call may fail with [`ErrorKind::PermissionDenied`].
 
-mod access;
-mod admin;
+pub mod administration;
+pub mod advanced;
+pub mod tuple;
+
+// The documentation of `Client` lists its methods in the order of these groups.
+mod handle;
+
+mod txn;
+
 mod attempt;
 mod cache;
 mod cluster;
 mod error;
 mod error_kind;
 mod gathering;
-mod handle;
 mod health;
 mod holding;
 mod hosted;
 mod lease;
 mod lookup;
-mod merge;
 mod options;
 mod pool;
 mod raw;
-mod recover;
-mod restores;
 mod retry;
 mod store_list;
-mod txn;
 mod watch;
 mod within;
 
-pub use cluster::Cluster;
+mod access;
+mod admin;
+mod merge;
+mod recover;
+mod restores;
+
+#[doc(no_inline)]
+pub use administration::*;
+#[doc(no_inline)]
+pub use advanced::*;
+/// The type of the values that reads return.
+#[doc(no_inline)]
+pub use bytes::Bytes;
 pub use error::Error;
 pub use error_kind::ErrorKind;
 pub use handle::{
@@ -67,49 +122,24 @@ pub use health::Verdict;
 pub use lease::LockObstacle;
 pub use lease::{Leader, Lease, Lock, LockOptions};
 pub use options::Options;
-/// The earlier name of [`Refusal`].
-pub use pinion_capnp::WireError;
 #[doc(hidden)]
 pub use pinion_capnp::admin::SplitCause;
-pub use pinion_capnp::admin::{
-    BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
-    DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, MergeRegions, MoveToCore,
-    OperatorInfo, OracleState, Placement, RawCursorPage, ReplicaLoad, Rule, RuleCheck, RuleOptions,
-    SPLIT_BY_LOAD, Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock,
-    StoreLoad, StorePlacement, TransferLeader, UnmetRule,
-};
-pub use pinion_capnp::admin::{MaintenanceState, ScrubState, SecurityState};
-pub use pinion_capnp::identity::Identity;
-pub use pinion_capnp::txn::{
-    ClockJump, ClockReport, GcBarrier, SafePointsReport, TxnPage, TxnPair,
-};
 pub use pinion_capnp::watch::{Event, EventKind, WatchBatch, WatchFrom, WatchRange};
 pub use pinion_capnp::{
-    Atomicity, ClientError, OperationKind, OperationResult, Operations, Page, Pairs, PeerChange,
-    PeerChangeKind, RawCall, RawReply, Refusal, RegionInfo, Remaining, Results, Scan, StoreInfo,
-    StoreRecord,
+    OperationResult, Operations, Page, Pairs, Refusal, Remaining, Results, Scan,
 };
 /// Certificates, tokens, users and roles.
 pub use pinion_security as security;
 pub use pinion_security::Credentials;
 pub use pinion_txn::Condition;
 pub use pinion_txn::compute::{ComputeError, Operation};
-pub use pinion_txn::deadlock::Deadlock;
 pub use pinion_txn::lease::{LeaseError, LeaseId, LeaseInfo};
 #[doc(hidden)]
 pub use pinion_txn::lease::{
     check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
 };
-pub use pinion_types::key::Zone;
-pub use pinion_types::{
-    ColumnFamily, ErrorCode, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal,
-};
-pub use raw::RawCursor;
-pub use recover::{RegionRemains, Remains, uncovered_ranges};
+pub use pinion_types::{ColumnFamily, ErrorCode, Timestamp, TxnRefusal};
 #[doc(hidden)]
 pub use txn::Caller;
-pub use txn::{
-    At, Changes, Footprint, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction,
-    TxnOptions, TxnOutcome, TxnRange, TxnScan, Version,
-};
-pub use watch::{Commit, Commits, Watcher};
+pub use txn::{At, Changes, TxnOptions, TxnRange};
+pub use watch::{Commit, Commits};

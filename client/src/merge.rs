@@ -13,6 +13,8 @@ use std::time::Duration;
 const MERGE_AGAIN: Pause = Pause::AtLeast(Duration::from_millis(100));
 
 handles! {
+    //! # Administration: merges and cores
+
     /// Merges two neighbouring regions. The merged region, which has the id of the left one.
     merge(call: MergeRegions => call, call) -> RegionInfo;
     /// Moves a store's replica of a region to another core of that store.

@@ -9,39 +9,11 @@ mod range;
 pub use cursor::RawCursor;
 
 use crate::cluster::Cluster;
-use crate::handle::handles;
 use crate::{ColumnFamily, Error, Remaining};
 use bytes::Bytes;
 use pinion_capnp::{ClientError, RawCall, RawReply, RawRequest};
 use pinion_types::key::Zone;
 use std::time::Duration;
-
-handles! {
-    /// The value of a key; `None` when it is not there.
-    get(family: ColumnFamily => family, family, key: &[u8] => key.to_vec(), &key) -> Option<Bytes>;
-    /// Writes a key, for ever or for a time.
-    put(
-        family: ColumnFamily => family, family,
-        key: &[u8] => key.to_vec(), &key,
-        value: &[u8] => value.to_vec(), &value,
-        ttl: Option<Duration> => ttl, ttl
-    ) -> ();
-    /// Removes a key.
-    delete(family: ColumnFamily => family, family, key: &[u8] => key.to_vec(), &key) -> ();
-    /// Writes a key if its value is `expected`. Whether it did, and the value before.
-    compare_and_swap(
-        family: ColumnFamily => family, family,
-        key: &[u8] => key.to_vec(), &key,
-        expected: Option<&[u8]> => expected.map(<[u8]>::to_vec), expected.as_deref(),
-        value: &[u8] => value.to_vec(), &value,
-        ttl: Option<Duration> => ttl, ttl
-    ) -> (bool, Option<Bytes>);
-    /// How long a key has still to live.
-    time_to_live(
-        family: ColumnFamily => family, family,
-        key: &[u8] => key.to_vec(), &key
-    ) -> Remaining;
-}
 
 impl Cluster {
     /// The value of a key; `None` when it is not there.

@@ -127,11 +127,45 @@ impl Default for TxnOptions {
 }
 
 handles! {
-    /// Changes keys of one region without a transaction, if all conditions hold; see
-    /// [`Cluster::atomic_write`].
+    //! # More calls for transactional keys
+
+    /// Changes transactional keys of one region in one request, if all conditions hold. Returns the
+    /// commit's timestamp once it is durable.
+    ///
+    /// # Errors
+    /// - [`ConditionFailed`](crate::ErrorKind::ConditionFailed): nothing was changed.
+    /// - [`Error::SeveralRegions`]: use a transaction. Changes of which one is computed run as a
+    ///   transaction anyway.
+    /// - [`Undetermined`](crate::ErrorKind::Undetermined): the write may still take effect.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Changes, Condition, ErrorKind};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let insert = Changes::default().put_if(Condition::Absent, b"user/7", b"Ada");
+    /// client.atomic_write(insert.clone()).await?;
+    /// let again = client.atomic_write(insert).await;
+    /// assert_eq!(again.unwrap_err().kind(), ErrorKind::ConditionFailed);
+    /// # Ok(()) });
+    /// ```
     atomic_write(changes: Changes => changes, changes) -> Timestamp;
-    /// Deletes the transactional keys of a range, not atomically; see
-    /// [`Cluster::delete_txn_range`].
+    /// Deletes the transactional keys from `start` to before `end`, and returns how many there
+    /// were. An empty `end` is the end of all keys.
+    ///
+    /// # Errors
+    /// Each page of keys is one transaction. After an error, earlier pages stay deleted, and the
+    /// call may be repeated.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::Changes;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.atomic_write(Changes::default().put(b"log/1", b"").put(b"log/2", b"")).await?;
+    /// assert_eq!(client.delete_txn_range(b"log/", b"log0").await?, 2);
+    /// # Ok(()) });
+    /// ```
     delete_txn_range(
         start: &[u8] => start.to_vec(), &start,
         end: &[u8] => end.to_vec(), &end
@@ -143,10 +177,12 @@ handles! {
         start_ts: Timestamp => start_ts, start_ts,
         primary: &[u8] => primary.to_vec(), &primary
     ) -> Option<Timestamp>;
-    /// Waits until the locks of finished transactions are gone; see [`Cluster::finish_cleanups`].
+    /// Waits until the locks of finished transactions and the dropped leases are gone. Call it
+    /// before the program exits; see [`Cluster::finish_cleanups`].
     finish_cleanups() -> ();
 }
 
+/// # Closures on the client's thread
 impl crate::Client {
     /// Runs `work` in a transaction until that commits; see [`Cluster::transact`]. It runs on the
     /// client's thread.
@@ -356,7 +392,8 @@ impl Cluster {
     }
 }
 
-/// A transaction under way. It reads the snapshot of its beginning and its own writes.
+/// A transaction on the client's thread. It reads the snapshot of its beginning and its own writes.
+/// Most programs want [`SendTransaction`](crate::SendTransaction).
 pub struct Transaction {
     start_ts: Timestamp,
     begun: pinion_runtime::Instant,

@@ -2,3 +2,4 @@
 
 mod outcomes;
 mod refusals;
+mod tuples;

@@ -23,9 +23,28 @@ pub struct ClientBuilder {
     wait: Duration,
 }
 
+/// # Connecting
 impl Client {
     /// Prepares a connection to the cluster of these stores. Each is `HOST:PORT`, where the host is
-    /// a name or an IP address. One store that can be reached is enough.
+    /// a name or an IP address. One store that can be reached is enough: the client finds the
+    /// others.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Client, Options};
+    /// use std::time::Duration;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// # let address = client.stores().await?[0].addresses[0].clone();
+    /// let options = Options { call_timeout: Duration::from_secs(30), ..Options::default() };
+    /// let client = Client::builder([address])
+    ///     .options(options)
+    ///     .wait(Duration::from_secs(60))
+    ///     .connect()
+    ///     .await?;
+    /// assert_eq!(client.stores().await?.len(), 1);
+    /// # Ok(()) });
+    /// ```
     pub fn builder(stores: impl IntoIterator<Item: AsRef<str>>) -> ClientBuilder {
         let stores = stores.into_iter().map(|store| store.as_ref().to_owned()).collect();
         ClientBuilder {

@@ -7,15 +7,62 @@ use futures_util::future::{Either, select};
 use std::pin::pin;
 use std::time::Duration;
 
+/// # Leases and locks
 impl Client {
-    /// Grants a lease and keeps it alive; see [`Cluster::hold_lease`](crate::Cluster::hold_lease).
+    /// Grants a lease, and keeps it alive until it is revoked or dropped. If the program dies, the
+    /// lease ends after `ttl`. The cluster then deletes its keys.
+    ///
+    /// # Errors
+    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument) unless `ttl` is between a second and
+    /// 30 days.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{At, TxnOptions};
+    /// use std::time::Duration;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let lease = client.hold_lease(Duration::from_secs(10)).await?;
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.put_leased(b"services/web/1", b"web-1:8080", lease.id()).await?;
+    /// txn.commit().await?;
+    ///
+    /// lease.revoke().await?;
+    /// assert_eq!(client.snapshot(At::Now).await?.get(b"services/web/1").await?, None);
+    /// # Ok(()) });
+    /// ```
     pub async fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let client = Some(self.clone());
         self.run(async move |cluster| Lease::hold(&cluster, ttl, client).await).await
     }
 
-    /// Waits for a lock, or to be elected; see [`Cluster::lock`](crate::Cluster::lock). Dropping
-    /// the future ends the wait.
+    /// Waits for a lock, or to be elected. Waiters are served in the order of their arrival, and
+    /// dropping the future ends the wait.
+    ///
+    /// The lock is the transactional key `name`, with a lease that the client keeps alive. Nothing
+    /// else may change that key. A holder may be paused and lose the lock at any time, so let its
+    /// transactions demand the lease.
+    ///
+    /// # Errors
+    /// [`Error::LockHeld`] if the time of [`LockOptions::wait`] is over. By default it has no end.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ErrorKind, LockOptions, TxnOptions};
+    /// use std::time::Duration;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let lock = client.lock(b"locks/report", LockOptions::default()).await?;
+    /// let rival = client.lock(b"locks/report", LockOptions::default().wait(Duration::ZERO)).await;
+    /// assert_eq!(rival.unwrap_err().kind(), ErrorKind::LockHeld);
+    ///
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.demand_lease(lock.lease().id());
+    /// txn.put(b"report", b"done")?;
+    /// txn.commit().await?;
+    /// lock.release().await?;
+    /// # Ok(()) });
+    /// ```
     pub async fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
         let (name, client) = (name.to_vec(), Some(self.clone()));
         let (mut caller, taken) = oneshot::channel();

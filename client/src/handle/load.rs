@@ -37,12 +37,24 @@ pub struct LoadError {
     pub error: Error,
 }
 
+/// # Bulk loads of raw keys
 impl Client {
-    /// Writes any number of raw pairs, in any order, over all regions. Returns their number. The
-    /// load is not atomic. If a key comes twice, its last value stays.
+    /// Writes any number of raw pairs, in any order, over all regions. Returns their number once
+    /// all are durable. The load is not atomic. If a key comes twice, its last value stays.
     ///
     /// # Errors
-    /// The load stops at the first batch that fails. The call timeout applies to each batch.
+    /// The load stops at the first batch that fails, and [`LoadError::written`] says where to go
+    /// on. The call timeout applies to each batch.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::LoadOptions;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let pairs = (0..1000).map(|n| (format!("square/{n:03}"), (n * n).to_string()));
+    /// assert_eq!(client.bulk_load(LoadOptions::default(), pairs).await?, 1000);
+    /// # Ok(()) });
+    /// ```
     pub fn bulk_load<'a, K: AsRef<[u8]> + Send + 'a, V: AsRef<[u8]> + Send + 'a>(
         &'a self,
         options: LoadOptions,

@@ -18,12 +18,33 @@ pub struct ScanStream<'a>(stream::Fuse<BoxStream<'a, Result<Pair, Error>>>);
 #[must_use = "a scan reads nothing until it is iterated"]
 pub struct ScanIter<'a>(pub(super) ScanStream<'a>);
 
+/// # Scans of raw keys
 impl Client {
-    /// The raw pairs of a range, over all regions. It is not a snapshot: a later page may show
-    /// later writes.
+    /// Returns the raw pairs of a range as a stream, over all regions. It is not a snapshot: a
+    /// later page may show later writes.
     ///
-    /// `scan.limit` bounds the whole stream, so give `usize::MAX` for all pairs. `scan.bytes_max`
-    /// and the call timeout apply to each page.
+    /// `scan.limit` bounds the whole stream and is 0 by default, so give `usize::MAX` for all
+    /// pairs. `scan.bytes_max` and the call timeout apply to each page.
+    ///
+    /// # Errors
+    /// The stream fails as [`Self::get`] does, and ends after its first error.
+    ///
+    /// # Examples
+    /// ```
+    /// use futures_util::TryStreamExt;
+    /// use pinion_client::{ColumnFamily, Scan, tuple};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// for id in [10, 9] {
+    ///     let key = tuple::pack(("sessions", id))?;
+    ///     client.put(ColumnFamily::Default, &key, id.to_string().as_bytes(), None).await?;
+    /// }
+    /// let (start, end) = tuple::range(("sessions",))?;
+    /// let pairs = client.scan_stream(Scan { start, end, limit: usize::MAX, ..Scan::default() });
+    /// let values: Vec<_> = pairs.map_ok(|(_, value)| value).try_collect().await?;
+    /// assert_eq!(values, ["9", "10"]);
+    /// # Ok(()) });
+    /// ```
     pub fn scan_stream(&self, scan: Scan) -> ScanStream<'static> {
         let client = self.clone();
         ScanStream::new(scan, move |scan| raw_page(client.clone(), scan))

@@ -15,8 +15,30 @@ pub struct SendSnapshot {
     from_replicas: bool,
 }
 
+/// # Snapshots
 impl Client {
-    /// Takes a snapshot of the present, or of the past.
+    /// Takes a snapshot of all transactional keys, in the present or in the past. It needs no
+    /// commit, and conflicts with nothing.
+    ///
+    /// # Errors
+    /// [`TimedOut`](crate::ErrorKind::TimedOut) if the cluster issues no timestamp. The reads of a
+    /// snapshot that is older than the retention, ten minutes by default, fail with
+    /// [`TooOld`](crate::ErrorKind::TooOld).
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{At, Changes};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let earlier = client.atomic_write(Changes::default().put(b"price", b"10")).await?;
+    /// client.atomic_write(Changes::default().put(b"price", b"12")).await?;
+    ///
+    /// let present = client.snapshot(At::Now).await?;
+    /// assert_eq!(present.get(b"price").await?.unwrap(), "12");
+    /// let past = client.snapshot(At::Timestamp(earlier)).await?;
+    /// assert_eq!(past.get(b"price").await?.unwrap(), "10");
+    /// # Ok(()) });
+    /// ```
     pub async fn snapshot(&self, at: At) -> Result<SendSnapshot, Error> {
         let read_ts = self.read(at, async |snapshot| Ok(snapshot.read_ts())).await?;
         Ok(SendSnapshot { client: self.clone(), read_ts, from_replicas: false })
@@ -42,19 +64,44 @@ impl SendSnapshot {
         self.from_replicas = from_replicas;
     }
 
-    /// A key's value.
+    /// Returns the value of a key, or `None` if it is absent. [`Client::snapshot`] has the errors
+    /// and an example.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let key = key.to_vec();
         self.clone().read(async move |snapshot| snapshot.get(&key).await).await
     }
 
-    /// The values of several keys, in their order.
+    /// Returns the values of several keys, in their order.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{At, Changes};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.atomic_write(Changes::default().put(b"bob", b"100")).await?;
+    /// let snapshot = client.snapshot(At::Now).await?;
+    /// assert_eq!(snapshot.batch_get(&["alice", "bob"]).await?, [None, Some("100".into())]);
+    /// # Ok(()) });
+    /// ```
     pub async fn batch_get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = super::owned(keys);
         self.clone().read(async move |snapshot| snapshot.batch_get(&keys).await).await
     }
 
-    /// The pairs of a range. The call timeout applies to each page.
+    /// Returns the pairs of a range as a stream. The call timeout applies to each page.
+    ///
+    /// # Examples
+    /// ```
+    /// use futures_util::TryStreamExt;
+    /// use pinion_client::{At, Changes, TxnRange};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let snapshot = client.snapshot(At::Now).await?;
+    /// client.atomic_write(Changes::default().put(b"later", b"unseen")).await?;
+    /// let pairs: Vec<_> = snapshot.scan(TxnRange::new(b"", b"")).try_collect().await?;
+    /// assert!(pairs.is_empty());
+    /// # Ok(()) });
+    /// ```
     pub fn scan(&self, range: impl Into<TxnRange>) -> ScanStream<'static> {
         let this = self.clone();
         ScanStream::of_txn(range.into(), move |range| {

@@ -13,8 +13,11 @@ use owner::{Next, Owner};
 use std::ops::ControlFlow;
 use std::sync::OnceLock;
 
-/// A transaction for any thread and any executor. It reads the snapshot of its beginning and its
-/// own writes. No store sees a write before the commit, so dropping the transaction rolls it back.
+/// The transaction of a [`Client`], for any thread and any executor. [`Client::transact_with`]
+/// lends one to a closure, and [`Client::begin`] returns one.
+///
+/// It reads the snapshot of its beginning, and its own writes. No store sees a write before the
+/// commit, so dropping the transaction rolls it back.
 ///
 /// Reads may run concurrently. Dropping the future of a read leaves the transaction usable.
 #[must_use = "dropping a transaction rolls it back"]
@@ -24,14 +27,34 @@ pub struct SendTransaction {
     retryable: OnceLock<Error>,
 }
 
+/// # Transactions
 impl Client {
-    /// Begins a transaction. Nothing runs it again after a conflict; [`Self::transact_with`] does.
+    /// Begins a transaction that the caller commits. Nothing runs it again after a conflict, so
+    /// most programs want [`Self::transact_with`].
+    ///
     /// `options.timeout` applies to the beginning, to each read, and to the commit.
+    ///
+    /// # Errors
+    /// [`TimedOut`](crate::ErrorKind::TimedOut) if the cluster issues no timestamp.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::TxnOptions;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.put(b"alice", b"100")?;
+    /// let start_ts = txn.start_ts();
+    /// let commit_ts = txn.commit().await?;
+    /// assert!(commit_ts > start_ts);
+    /// # Ok(()) });
+    /// ```
     pub async fn begin(&self, options: TxnOptions) -> Result<SendTransaction, Error> {
         SendTransaction::start(self, options, false).await
     }
 
     /// Runs `work` in a transaction on the caller's executor, and commits if it returns `Ok`.
+    /// Returns the result of `work` once the commit is durable.
     ///
     /// If the commit fails with an error that [is retryable](Error::is_retryable), or `work` fails
     /// after a read has returned such an error, a clone of `work` runs in a new transaction. It
@@ -42,7 +65,30 @@ impl Client {
     /// reads and commits fail.
     ///
     /// # Errors
-    /// The error of the last try. It is undetermined only if the cluster stays away.
+    /// - The error of `work`: the transaction is rolled back.
+    /// - [`Conflict`](crate::ErrorKind::Conflict), [`TimedOut`](crate::ErrorKind::TimedOut): no try
+    ///   has committed in the time.
+    /// - [`Undetermined`](crate::ErrorKind::Undetermined): the commit's answer was lost, and no
+    ///   store could tell its outcome in the time. Ask [`Self::commit_outcome`] before you run it
+    ///   again.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Error, SendTransaction, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let register = async |txn: &SendTransaction| {
+    ///     if txn.get(b"email/ada@example.org").await?.is_some() {
+    ///         return Ok::<_, Error>(false);
+    ///     }
+    ///     txn.put(b"email/ada@example.org", b"7")?;
+    ///     txn.put(b"user/7", b"Ada")?;
+    ///     Ok(true)
+    /// };
+    /// assert!(client.transact_with(TxnOptions::default(), register).await?);
+    /// assert!(!client.transact_with(TxnOptions::default(), register).await?);
+    /// # Ok(()) });
+    /// ```
     // With `AsyncFn` or `AsyncFnMut`, rustc cannot prove the future `Send` if `work` borrows.
     pub async fn transact_with<T, E: From<Error>>(
         &self,
@@ -66,45 +112,159 @@ impl SendTransaction {
         self.owner.start_ts
     }
 
-    /// A key's value.
+    /// Returns the value of a key, or `None` if it is absent. If another transaction is committing
+    /// the key, the read may wait for its outcome.
+    ///
+    /// # Errors
+    /// [`TimedOut`](crate::ErrorKind::TimedOut), or an error that [is
+    /// retryable](Error::is_retryable). In [`Client::transact_with`], pass the error on, and the
+    /// closure runs again if that can help.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::TxnOptions;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// assert_eq!(txn.get(b"alice").await?, None);
+    /// txn.put(b"alice", b"100")?;
+    /// assert_eq!(txn.get(b"alice").await?.unwrap(), "100");
+    /// # Ok(()) });
+    /// ```
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let key = key.to_vec();
         self.read(async move |transaction| transaction.get(&key).await).await
     }
 
-    /// The values of several keys, in their order.
+    /// Returns the values of several keys, in their order. Fails as [`Self::get`] does.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::TxnOptions;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.put(b"bob", b"100")?;
+    /// assert_eq!(txn.batch_get(&["alice", "bob"]).await?, [None, Some("100".into())]);
+    /// # Ok(()) });
+    /// ```
     pub async fn batch_get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = super::owned(keys);
         self.read(async move |transaction| transaction.batch_get(&keys).await).await
     }
 
-    /// The pairs of a range. A write that the transaction makes during the scan shows only if its
-    /// page has not been read yet.
+    /// Returns the pairs of a range as a stream, which reads a page at a time and fails as
+    /// [`Self::get`] does.
+    ///
+    /// A write that the transaction makes during the scan shows only if its page has not been read
+    /// yet.
+    ///
+    /// # Examples
+    /// ```
+    /// use futures_util::TryStreamExt;
+    /// use pinion_client::{TxnOptions, TxnRange};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.put(b"log/1", b"started")?;
+    /// txn.put(b"log/2", b"stopped")?;
+    /// // `0` is the byte after `/`.
+    /// let mut newest_first = txn.scan(TxnRange::new(b"log/", b"log0").reverse(true));
+    /// let (_, value) = newest_first.try_next().await?.unwrap();
+    /// assert_eq!(value, "stopped");
+    /// # Ok(()) });
+    /// ```
     pub fn scan(&self, range: impl Into<TxnRange>) -> ScanStream<'_> {
         ScanStream::of_txn(range.into(), |range| self.scan_page(range))
     }
 
-    /// Gives a key a value when the transaction commits.
+    /// Gives a key a value when the transaction commits. Until then the write stays in the client.
     ///
     /// # Errors
     /// If the key is empty, or the key, the value or the transaction is too large. The transaction
     /// is unchanged then.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{At, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.put(b"alice", b"100")?;
+    /// assert_eq!(client.snapshot(At::Now).await?.get(b"alice").await?, None);
+    /// txn.commit().await?;
+    /// assert_eq!(client.snapshot(At::Now).await?.get(b"alice").await?.unwrap(), "100");
+    /// # Ok(()) });
+    /// ```
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.owner.buffer.put(key, value)
     }
 
     /// Deletes a key when the transaction commits. Fails as [`Self::put`] does.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Changes, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.atomic_write(Changes::default().put(b"alice", b"100")).await?;
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.delete(b"alice")?;
+    /// assert_eq!(txn.get(b"alice").await?, None);
+    /// txn.commit().await?;
+    /// # Ok(()) });
+    /// ```
     pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
         self.owner.buffer.delete(key)
     }
 
-    /// Makes the commit fail if another transaction changes the key; see [`Transaction::check`].
+    /// Makes the commit fail if another transaction changes the key after this one's snapshot. Use
+    /// it for a key that you read and do not write. Fails as [`Self::put`] does.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Changes, ErrorKind, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// assert_eq!(txn.get(b"closed").await?, None);
+    /// txn.check(b"closed")?;
+    /// txn.put(b"order/1", b"tea")?;
+    ///
+    /// client.atomic_write(Changes::default().put(b"closed", b"yes")).await?;
+    /// assert_eq!(txn.commit().await.unwrap_err().kind(), ErrorKind::Conflict);
+    /// # Ok(()) });
+    /// ```
     pub fn check(&self, key: &[u8]) -> Result<(), Error> {
         self.owner.buffer.check(key)
     }
 
-    /// Commits, and returns the timestamp; see [`Transaction::commit`]. If the future is dropped
-    /// after its first poll, the transaction may still commit.
+    /// Commits, and returns the commit's timestamp once it is durable. A transaction that has
+    /// written nothing returns the timestamp of its snapshot.
+    ///
+    /// If the future is dropped after its first poll, the transaction may still commit.
+    ///
+    /// # Errors
+    /// - An error that [is retryable](Error::is_retryable): nothing was committed, and a new
+    ///   transaction may succeed.
+    /// - [`Undetermined`](crate::ErrorKind::Undetermined): the transaction may be committed. Ask
+    ///   [`Client::commit_outcome`].
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::TxnOptions;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let first = client.begin(TxnOptions::default()).await?;
+    /// let second = client.begin(TxnOptions::default()).await?;
+    /// for txn in [&first, &second] {
+    ///     assert_eq!(txn.get(b"seat/1").await?, None);
+    ///     txn.put(b"seat/1", b"taken")?;
+    /// }
+    /// first.commit().await?;
+    /// assert!(second.commit().await.unwrap_err().is_retryable());
+    /// # Ok(()) });
+    /// ```
     pub async fn commit(self) -> Result<Timestamp, Error> {
         match self.owner.end(Ok(())).await {
             Next::Done(done) => done,
@@ -112,36 +272,111 @@ impl SendTransaction {
         }
     }
 
-    /// Lets the store compute a key's value; see [`Transaction::compute`].
+    /// Lets the store compute a key's value from its newest one, when the transaction commits.
+    /// Unless the transaction reads the key, others' changes of it are no conflict.
+    ///
+    /// # Errors
+    /// As [`Self::put`]. If the operation has no result, the commit or a read of the key fails with
+    /// [`Error::Compute`]. This call does so if the transaction has put or deleted the key.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ErrorKind, Operation, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.compute(b"sold", Operation::add(1)).await?;
+    /// txn.compute(b"stock", Operation::add_within(-1, 0..=i64::MAX)).await?;
+    /// // An absent key counts as 0, so nothing is in stock.
+    /// assert_eq!(txn.commit().await.unwrap_err().kind(), ErrorKind::ComputeFailed);
+    /// # Ok(()) });
+    /// ```
     pub async fn compute(&self, key: &[u8], operation: Operation) -> Result<(), Error> {
         let key = key.to_vec();
         self.read(async move |transaction| transaction.compute(&key, operation)).await
     }
 
-    /// Waits in line for keys, and returns their newest values; see [`Transaction::lock`].
+    /// Waits in line for keys, and returns their newest values, like `SELECT FOR UPDATE`. The locks
+    /// last until the transaction ends; see [`Transaction::lock`].
+    ///
+    /// # Errors
+    /// [`Conflict`](crate::ErrorKind::Conflict) after a deadlock, if the time ends in line, or if a
+    /// key that was read before has changed. Each error ends the transaction.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Changes, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// client.atomic_write(Changes::default().put(b"stock", b"5")).await?;
+    /// assert_eq!(txn.lock(&["stock"]).await?, [Some("5".into())]);
+    /// txn.put(b"stock", b"4")?;
+    /// txn.commit().await?;
+    /// # Ok(()) });
+    /// ```
     pub async fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = super::owned(keys);
         self.read(async move |transaction| transaction.lock(&keys).await).await
     }
 
-    /// Locks the first free keys of a range; see [`Transaction::lock_free`].
+    /// Locks the first keys of a range that nobody has locked, and returns them with their newest
+    /// values, like `SKIP LOCKED`.
+    ///
+    /// The range's limit says how many, 256 at most. There may be fewer, or none. Fails as
+    /// [`Self::lock`] does.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Changes, TxnOptions, TxnRange};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.atomic_write(Changes::default().put(b"job/1", b"wash").put(b"job/2", b"dry")).await?;
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// let jobs = txn.lock_free(&TxnRange::new(b"job/", b"job0").limit(1)).await?;
+    /// assert_eq!(jobs[0].1, "wash");
+    /// txn.delete(&jobs[0].0)?;
+    /// txn.commit().await?;
+    /// # Ok(()) });
+    /// ```
     pub async fn lock_free(&self, range: &TxnRange) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
         let range = range.clone();
         self.read(async move |transaction| transaction.lock_free(&range).await).await
     }
 
-    /// Gives a key a value until a lease ends; see [`Transaction::put_leased`].
+    /// Gives a key a value until a lease ends. Any later change of the key takes it from the lease.
+    /// [`Client::hold_lease`] has an example.
+    ///
+    /// # Errors
+    /// As [`Self::put`]. The commit fails with [`Error::Lease`] if the lease has ended.
     pub async fn put_leased(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Result<(), Error> {
         let (key, value) = (key.to_vec(), value.to_vec());
         self.read(async move |transaction| transaction.put_leased(&key, &value, lease)).await
     }
 
-    /// Makes the commit fail unless a lease lives; see [`Transaction::demand_lease`].
+    /// Makes the commit fail with [`Error::Lease`] unless the lease lives then. [`Client::lock`]
+    /// has an example.
     pub fn demand_lease(&self, lease: LeaseId) {
         self.owner.buffer.set(move |transaction| transaction.demand_lease(lease));
     }
 
-    /// Whether the transaction is serializable; see [`Transaction::set_serializable`].
+    /// Sets whether the commit fails if others have changed a key or a range that the transaction
+    /// has read. By default only changes of the keys that it writes make it fail.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Changes, ErrorKind, TxnOptions};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// txn.set_serializable(true);
+    /// assert_eq!(txn.get(b"away/bob").await?, None);
+    /// txn.put(b"away/ada", b"yes")?;
+    ///
+    /// client.atomic_write(Changes::default().put(b"away/bob", b"yes")).await?;
+    /// assert_eq!(txn.commit().await.unwrap_err().kind(), ErrorKind::Conflict);
+    /// # Ok(()) });
+    /// ```
     pub fn set_serializable(&self, is_serializable: bool) {
         self.owner.buffer.set(move |transaction| transaction.set_serializable(is_serializable));
     }

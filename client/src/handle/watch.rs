@@ -4,7 +4,7 @@ use super::{Blocking, Client, block_on};
 use crate::{Error, Timestamp, WatchBatch, WatchFrom, WatchRange};
 use pinion_capnp::watch::WAIT_MAX;
 
-/// A [`Watcher`](crate::Watcher) for any thread. Dropping it ends the watch.
+/// The watch that [`Client::watch`] returns, for any thread. Dropping it ends the watch.
 pub struct SendWatcher {
     client: Client,
     range: WatchRange,
@@ -12,8 +12,32 @@ pub struct SendWatcher {
     position: Vec<u8>,
 }
 
+/// # Watches
 impl Client {
-    /// Begins to watch a range of keys; see [`Cluster::watch`](crate::Cluster::watch).
+    /// Begins to watch a range of raw or transactional keys. With [`WatchFrom::Now`], the watcher
+    /// delivers every change that is made after this returns.
+    ///
+    /// # Errors
+    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument) for a position of another range or
+    /// cluster.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, EventKind, WatchFrom, WatchRange};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let range = WatchRange::raw(b"config/", b"config0");
+    /// let mut watcher = client.watch(&range, WatchFrom::Now).await?;
+    /// client.put(ColumnFamily::Default, b"config/mode", b"fast", None).await?;
+    /// let batch = watcher.next().await?;
+    /// assert_eq!(batch.events[0].kind, EventKind::Put("fast".into()));
+    ///
+    /// // Any client can go on from a position.
+    /// client.delete(ColumnFamily::Default, b"config/mode").await?;
+    /// let mut watcher = client.watch(&range, WatchFrom::Position(batch.position)).await?;
+    /// assert_eq!(watcher.next().await?.events[0].kind, EventKind::Delete);
+    /// # Ok(()) });
+    /// ```
     pub async fn watch(&self, range: &WatchRange, from: WatchFrom) -> Result<SendWatcher, Error> {
         let (client, range) = (self.clone(), range.clone());
         self.run(move |cluster| async move {
@@ -32,7 +56,34 @@ impl Blocking<'_> {
 }
 
 impl SendWatcher {
-    /// Waits for events or a later mark; see [`Watcher::next`](crate::Watcher::next).
+    /// Waits for events, or for a later mark of transactional keys. Dropping the future loses no
+    /// event.
+    ///
+    /// Transactional events may come out of order, and twice. [`Commits`](crate::Commits) makes
+    /// whole transactions of them, in the order of their commits.
+    ///
+    /// # Errors
+    /// - [`WatchLost`](crate::ErrorKind::WatchLost), [`TooOld`](crate::ErrorKind::TooOld): the
+    ///   watch is too far behind. Begin a new one, and scan the range again.
+    /// - [`TimedOut`](crate::ErrorKind::TimedOut): a region of the range has no leader. The watch
+    ///   can go on.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{Changes, Commits, WatchFrom, WatchRange};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let mut watcher = client.watch(&WatchRange::txn(b"", b""), WatchFrom::Now).await?;
+    /// client.atomic_write(Changes::default().put(b"alice", b"90").put(b"bob", b"110")).await?;
+    ///
+    /// let mut assembler = Commits::default();
+    /// let mut commits = Vec::new();
+    /// while commits.is_empty() {
+    ///     commits = assembler.push(watcher.next().await?);
+    /// }
+    /// assert_eq!(commits[0].events.len(), 2);
+    /// # Ok(()) });
+    /// ```
     pub async fn next(&mut self) -> Result<WatchBatch, Error> {
         loop {
             // The client's thread does a call to its end, so each call must have one.

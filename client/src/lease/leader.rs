@@ -33,7 +33,20 @@ pub(super) struct Claim {
 }
 
 handles! {
-    /// The present holder of a lock.
+    //! # Elections
+
+    /// Returns the present holder of a lock, or `None` if it is free.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::LockOptions;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let lock = client.lock(b"primary", LockOptions::default().value(b"db-1:5432")).await?;
+    /// let leader = client.leader(b"primary").await?.unwrap();
+    /// assert_eq!((leader.value, leader.fence), ("db-1:5432".into(), lock.fence()));
+    /// # Ok(()) });
+    /// ```
     leader(name: &[u8] => name.to_vec(), &name) -> Option<Leader>;
 }
 

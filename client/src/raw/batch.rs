@@ -3,7 +3,6 @@
 use super::by_core::Round;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
-use crate::handle::handles;
 use crate::raw::mismatch;
 use crate::retry::{Failure, Retry};
 use crate::{Atomicity, ColumnFamily, Error, Operations, Refusal, Results};
@@ -26,30 +25,6 @@ const SECOND_TRY_PART_MAX: u32 = 4;
 
 /// Operations of one region, by their places in the list.
 pub(super) type Part = (Rc<Entry>, Vec<usize>);
-
-handles! {
-    /// Runs a mixed list of operations; each region's part is all or nothing.
-    batch(operations: Operations => operations, operations) -> Results;
-    /// Runs a list of operations. Writes that are to be one whole are of one region, or refused
-    /// with `BatchSpansRegions`.
-    run_batch(
-        operations: Operations => operations, operations,
-        atomicity: Atomicity => atomicity, atomicity
-    ) -> Results;
-    /// The values of several keys, one result for each.
-    batch_get(
-        family: ColumnFamily => family, family,
-        keys: &[Vec<u8>] => keys.to_vec(), &keys
-    ) -> Results;
-    /// Writes several keys of one region, all or nothing. `operations` are puts of one family and
-    /// one time to live.
-    batch_put(operations: Operations => operations, operations) -> ();
-    /// Removes several keys of one region, all or nothing.
-    batch_delete(
-        family: ColumnFamily => family, family,
-        keys: &[Vec<u8>] => keys.to_vec(), &keys
-    ) -> ();
-}
 
 impl Cluster {
     /// Runs a mixed list of operations; each region's part is all or nothing, and a part that was

@@ -1,7 +1,6 @@
 //! Calls for a range of keys: region after region.
 
 use crate::cluster::Cluster;
-use crate::handle::handles;
 use crate::holding::NextRegion;
 use crate::raw::mismatch;
 use crate::retry::Failure;
@@ -20,17 +19,6 @@ use std::time::Duration;
 const PAGE_BYTES: usize = 1 << 20;
 /// The same of the time that a page has taken: regions may be full of deleted keys.
 const PAGE_TIME: Duration = Duration::from_secs(2);
-
-handles! {
-    /// Part of a range, across regions; each region's part is as it was at one moment.
-    scan(scan: Scan => scan, scan) -> Page;
-    /// Removes every key of `[start, end)`, region by region; an empty end is no end.
-    delete_range(
-        family: ColumnFamily => family, family,
-        start: &[u8] => start.to_vec(), &start,
-        end: &[u8] => end.to_vec(), &end
-    ) -> ();
-}
 
 impl Cluster {
     /// Part of a range, across regions; each region's part is as it was at one moment. `bytes_max`

@@ -1,16 +1,10 @@
 //! Timestamps of the past, and trouble with the stores' wall clocks.
 
 use crate::cluster::Cluster;
-use crate::handle::handles;
 use crate::{ClientError, Error};
 use pinion_capnp::txn::{AskClocks, ClockReport, TimestampAgo};
 use pinion_types::Timestamp;
 use std::time::Duration;
-
-handles! {
-    /// Trouble with the stores' wall clocks; see [`Cluster::clock_report`].
-    clock_report() -> ClockReport;
-}
 
 impl Cluster {
     /// Recent jumps of the stores' wall clocks, and clocks that are far from the oracle's time.

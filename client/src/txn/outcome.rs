@@ -16,7 +16,30 @@ use pinion_types::{Timestamp, TxnRefusal};
 use std::time::Duration;
 
 handles! {
-    /// Whether a transaction is committed; see [`Cluster::commit_outcome`].
+    //! # The outcome of a commit
+
+    /// Returns when a transaction was committed, or `None` if it was not and never will be. Use it
+    /// after a commit that was [`Undetermined`](crate::ErrorKind::Undetermined).
+    ///
+    /// `key` must be a key that the transaction changes. Asking bars a commit that has not reached
+    /// that key yet.
+    ///
+    /// # Errors
+    /// [`TooOld`](crate::ErrorKind::TooOld) after the retention. No error says anything about the
+    /// transaction.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::TxnOptions;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let txn = client.begin(TxnOptions::default()).await?;
+    /// let start_ts = txn.start_ts();
+    /// txn.put(b"order/1", b"tea")?;
+    /// let commit_ts = txn.commit().await?;
+    /// assert_eq!(client.commit_outcome(start_ts, b"order/1").await?, Some(commit_ts));
+    /// # Ok(()) });
+    /// ```
     commit_outcome(
         start_ts: Timestamp => start_ts, start_ts,
         key: &[u8] => key.to_vec(), &key

@@ -1,0 +1,275 @@
+//! The calls of [`Client`](super::Client) for raw keys.
+
+use super::handles;
+use crate::{Atomicity, ColumnFamily, Operations, Page, Remaining, Results, Scan};
+use bytes::Bytes;
+use std::time::Duration;
+
+handles! {
+    //! # Raw keys
+
+    /// Returns the value of a raw key, or `None` if the key is absent or has expired.
+    ///
+    /// The read sees every write that was acknowledged before it began.
+    ///
+    /// # Errors
+    /// [`TimedOut`](crate::ErrorKind::TimedOut) if no leader has answered within the call timeout.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::ColumnFamily;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.put(ColumnFamily::Default, b"greeting", b"hello", None).await?;
+    /// assert_eq!(client.get(ColumnFamily::Default, b"greeting").await?.unwrap(), "hello");
+    /// assert_eq!(client.get(ColumnFamily::Default, b"farewell").await?, None);
+    /// # Ok(()) });
+    /// ```
+    get(family: ColumnFamily => family, family, key: &[u8] => key.to_vec(), &key) -> Option<Bytes>;
+    /// Stores `value` under a raw key, and returns once a majority of its replicas has synced it.
+    ///
+    /// With a `ttl` the key expires after that time. Without one it stays, even if its earlier
+    /// value had a `ttl`.
+    ///
+    /// # Errors
+    /// - [`Undetermined`](crate::ErrorKind::Undetermined): the write may still take effect. The
+    ///   client has not sent it again.
+    /// - [`TimedOut`](crate::ErrorKind::TimedOut): nothing was written.
+    /// - [`InvalidArgument`](crate::ErrorKind::InvalidArgument): the key is empty.
+    /// - [`TooLarge`](crate::ErrorKind::TooLarge): by default a key may have 4 KiB, and a value 8
+    ///   MiB.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, ErrorKind};
+    /// use std::time::Duration;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let hour = Duration::from_secs(3600);
+    /// client.put(ColumnFamily::Default, b"session/7", b"ada", Some(hour)).await?;
+    ///
+    /// let refused = client.put(ColumnFamily::Default, b"", b"ada", None).await;
+    /// assert_eq!(refused.unwrap_err().kind(), ErrorKind::InvalidArgument);
+    /// # Ok(()) });
+    /// ```
+    put(
+        family: ColumnFamily => family, family,
+        key: &[u8] => key.to_vec(), &key,
+        value: &[u8] => value.to_vec(), &value,
+        ttl: Option<Duration> => ttl, ttl
+    ) -> ();
+    /// Deletes a raw key, and returns once that is durable. An absent key is no error.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put).
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::ColumnFamily;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.put(ColumnFamily::Default, b"session/7", b"ada", None).await?;
+    /// client.delete(ColumnFamily::Default, b"session/7").await?;
+    /// assert_eq!(client.get(ColumnFamily::Default, b"session/7").await?, None);
+    /// # Ok(()) });
+    /// ```
+    delete(family: ColumnFamily => family, family, key: &[u8] => key.to_vec(), &key) -> ();
+    /// Stores `value` under a raw key if its present value is `expected`, where `None` means
+    /// absent. Returns whether it did, and the value that it found.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put). Finding another value is no error.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::ColumnFamily;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let family = ColumnFamily::Default;
+    /// let first = client.compare_and_swap(family, b"owner", None, b"ada", None).await?;
+    /// assert_eq!(first, (true, None));
+    /// let second = client.compare_and_swap(family, b"owner", None, b"bob", None).await?;
+    /// assert_eq!(second, (false, Some("ada".into())));
+    /// # Ok(()) });
+    /// ```
+    compare_and_swap(
+        family: ColumnFamily => family, family,
+        key: &[u8] => key.to_vec(), &key,
+        expected: Option<&[u8]> => expected.map(<[u8]>::to_vec), expected.as_deref(),
+        value: &[u8] => value.to_vec(), &value,
+        ttl: Option<Duration> => ttl, ttl
+    ) -> (bool, Option<Bytes>);
+    /// Returns the time until a raw key expires.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, Remaining};
+    /// use std::time::Duration;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let hour = Duration::from_secs(3600);
+    /// client.put(ColumnFamily::Default, b"session/7", b"ada", Some(hour)).await?;
+    /// let remaining = client.time_to_live(ColumnFamily::Default, b"session/7").await?;
+    /// assert!(matches!(remaining, Remaining::For(time) if time <= hour));
+    /// # Ok(()) });
+    /// ```
+    time_to_live(
+        family: ColumnFamily => family, family,
+        key: &[u8] => key.to_vec(), &key
+    ) -> Remaining;
+}
+
+handles! {
+    //! # Batches of raw keys
+
+    /// Runs gets, puts and deletes of any raw keys, and returns a result for each, in their order.
+    ///
+    /// The writes within one region are atomic. The batch as a whole is not: some regions may
+    /// succeed while others fail. It returns when all regions have answered.
+    ///
+    /// # Errors
+    /// A batch can fail as a whole, as [`put`](Self::put) does, or in its results, so check both.
+    /// [`Refusal::may_be_done`](crate::Refusal::may_be_done) says whether a failed write may still
+    /// take effect. An empty batch is [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, OperationResult, Operations};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let mut operations = Operations::default();
+    /// operations.put(ColumnFamily::Default, b"session/1", b"ada", None);
+    /// operations.delete(ColumnFamily::Default, b"session/2");
+    /// operations.get(ColumnFamily::Default, b"session/3");
+    /// let results = client.batch(operations).await?;
+    /// assert_eq!(results.first_error(), None);
+    /// assert_eq!(results.at(2), OperationResult::NotFound);
+    /// # Ok(()) });
+    /// ```
+    batch(operations: Operations => operations, operations) -> Results;
+    /// Like [`batch`](Self::batch), with a choice of what is atomic. With [`Atomicity::Whole`],
+    /// writes to several regions fail with [`SeveralRegions`](crate::ErrorKind::SeveralRegions).
+    run_batch(
+        operations: Operations => operations, operations,
+        atomicity: Atomicity => atomicity, atomicity
+    ) -> Results;
+    /// Reads raw keys of any regions, and returns a result for each, in their order.
+    ///
+    /// # Errors
+    /// As [`batch`](Self::batch). A value that does not fit in the 16 MiB of the answer has an
+    /// error as its result; read that key again in a smaller batch.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, OperationResult};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.put(ColumnFamily::Default, b"a", b"1", None).await?;
+    /// let keys = [b"a".to_vec(), b"b".to_vec()];
+    /// let results = client.batch_get(ColumnFamily::Default, &keys).await?;
+    /// assert_eq!(results.at(0), OperationResult::Value(b"1"));
+    /// assert_eq!(results.at(1), OperationResult::NotFound);
+    /// # Ok(()) });
+    /// ```
+    batch_get(
+        family: ColumnFamily => family, family,
+        keys: &[Vec<u8>] => keys.to_vec(), &keys
+    ) -> Results;
+    /// Writes raw keys of one region atomically, and returns once they are durable. `operations`
+    /// are puts of one family and one time to live.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put), and [`SeveralRegions`](crate::ErrorKind::SeveralRegions) if the keys
+    /// are not in one region. Regions split as they grow, so keep keys that must change together in
+    /// [transactions](Self::transact_with).
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, Operations};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let mut puts = Operations::default();
+    /// puts.put(ColumnFamily::Default, b"point/x", b"3", None);
+    /// puts.put(ColumnFamily::Default, b"point/y", b"4", None);
+    /// client.batch_put(puts).await?;
+    /// assert_eq!(client.get(ColumnFamily::Default, b"point/y").await?.unwrap(), "4");
+    /// # Ok(()) });
+    /// ```
+    batch_put(operations: Operations => operations, operations) -> ();
+    /// Deletes raw keys of one region atomically, and returns once that is durable.
+    ///
+    /// # Errors
+    /// As [`batch_put`](Self::batch_put).
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::ColumnFamily;
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.put(ColumnFamily::Default, b"point/x", b"3", None).await?;
+    /// let keys = [b"point/x".to_vec(), b"point/y".to_vec()];
+    /// client.batch_delete(ColumnFamily::Default, &keys).await?;
+    /// assert_eq!(client.get(ColumnFamily::Default, b"point/x").await?, None);
+    /// # Ok(()) });
+    /// ```
+    batch_delete(
+        family: ColumnFamily => family, family,
+        keys: &[Vec<u8>] => keys.to_vec(), &keys
+    ) -> ();
+}
+
+handles! {
+    //! # Ranges of raw keys
+
+    /// Reads one page of a range of raw keys. [`scan_stream`](Self::scan_stream) reads all pages.
+    ///
+    /// A page may be short, or empty, where many keys were deleted. The range has ended only if
+    /// [`Page::resume`] is `None`. Set `scan.limit`: its default of 0 reads nothing.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, Scan};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// for key in [b"a", b"b", b"c"] {
+    ///     client.put(ColumnFamily::Default, key, b"", None).await?;
+    /// }
+    /// let first = client.scan(Scan { limit: 2, ..Scan::default() }).await?;
+    /// let start = first.resume.unwrap();
+    /// let second = client.scan(Scan { start, limit: 2, ..Scan::default() }).await?;
+    /// assert_eq!((first.pairs.len(), second.pairs.len(), second.resume), (2, 1, None));
+    /// # Ok(()) });
+    /// ```
+    scan(scan: Scan => scan, scan) -> Page;
+    /// Deletes the raw keys from `start` to before `end`, and returns once that is durable. An
+    /// empty `end` is the end of all keys.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put). The regions are cleared one after another, so after any error a part
+    /// of the range may be deleted.
+    ///
+    /// # Examples
+    /// ```
+    /// use pinion_client::{ColumnFamily, tuple};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// let key = tuple::pack(("cache", 1))?;
+    /// client.put(ColumnFamily::Default, &key, b"stale", None).await?;
+    ///
+    /// let (start, end) = tuple::range(("cache",))?;
+    /// client.delete_range(ColumnFamily::Default, &start, &end).await?;
+    /// assert_eq!(client.get(ColumnFamily::Default, &key).await?, None);
+    /// # Ok(()) });
+    /// ```
+    delete_range(
+        family: ColumnFamily => family, family,
+        start: &[u8] => start.to_vec(), &start,
+        end: &[u8] => end.to_vec(), &end
+    ) -> ();
+}

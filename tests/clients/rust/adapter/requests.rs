@@ -1,0 +1,234 @@
+//! Turns each request into calls of the client.
+
+use crate::words::{bytes, present, time, word};
+use anyhow::{Context as _, Result, bail};
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use pinion_client::security::Secret;
+use pinion_client::{
+    Client, ColumnFamily, Commits, Credentials, Error, Event, EventKind, Lease, LeaseId, Lock,
+    LockOptions, OperationResult, Operations, Options, Scan, SendTransaction, SendWatcher,
+    TxnOptions, WatchFrom, WatchRange,
+};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+const FAMILY: ColumnFamily = ColumnFamily::Default;
+
+/// The words after `ok`.
+type Answer = Result<Vec<String>>;
+
+/// The adapter's own ways to end a request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Ended {
+    #[error("the future was dropped")]
+    Cancelled,
+    #[error("the step `fail` has ended the transaction")]
+    Abandoned,
+}
+
+#[derive(Default)]
+pub(crate) struct Adapter {
+    client: RefCell<Option<Client>>,
+    timeout: Cell<Duration>,
+    /// A watch of transactional keys has `Commits`.
+    watch: Cell<Option<(SendWatcher, Option<Commits>)>>,
+    lease: RefCell<Option<Rc<Lease>>>,
+    lock: Cell<Option<Lock>>,
+}
+
+impl Adapter {
+    pub(crate) async fn play(&self, request: &str) -> Answer {
+        let words: Vec<&str> = request.split(' ').collect();
+        if let ["connect", addresses, timeout, _failover, certs, token] = words[..] {
+            self.connect(addresses, time(timeout)?, present(certs), present(token)).await?;
+            return Ok(Vec::new());
+        }
+        let client = self.client.borrow().clone().context("no client is connected")?;
+        match words[..] {
+            ["transact", ref steps @ ..] => return self.transact(&client, steps).await,
+            ["watch", keys, start, end] => {
+                let is_txn = keys == "txn";
+                let range = if is_txn { WatchRange::txn } else { WatchRange::raw };
+                let range = range(&bytes(start)?, &bytes(end)?);
+                let watcher = client.watch(&range, WatchFrom::Now).await?;
+                self.watch.set(Some((watcher, is_txn.then(Commits::default))));
+            }
+            ["next"] => return self.next().await,
+            ["lease", ttl] => {
+                let lease = client.hold_lease(time(ttl)?).await?;
+                self.lease.replace(Some(Rc::new(lease)));
+            }
+            ["lease-lost"] => self.lease()?.lost().await,
+            // `Lease::revoke` would consume the lease, which other requests still use.
+            ["revoke"] => client.revoke_lease(self.lease()?.id()).await?,
+            ["lock", name, ttl] => {
+                let options = LockOptions::default().ttl(time(ttl)?);
+                let lock = client.lock(&bytes(name)?, options).await?;
+                let fence = lock.fence();
+                self.lock.set(Some(lock));
+                return Ok(vec![fence.to_string()]);
+            }
+            ["unlock"] => self.lock.take().context("no lock is held")?.release().await?,
+            ["flood", count, ref call @ ..] => return flood(&client, count.parse()?, call).await,
+            _ => return raw(&client, &words).await,
+        }
+        Ok(Vec::new())
+    }
+
+    async fn connect(
+        &self,
+        addresses: &str,
+        timeout: Duration,
+        certs: Option<&str>,
+        token: Option<&str>,
+    ) -> Result<()> {
+        self.watch.take();
+        self.lease.take();
+        self.lock.take();
+        self.client.take();
+        self.timeout.set(timeout);
+        let mut credentials = certs.map(Credentials::open).transpose()?.unwrap_or_default();
+        if let Some(token) = token {
+            credentials = credentials.with_token(Secret::new(token));
+        }
+        let options = Options { call_timeout: timeout, ..Options::default() };
+        let builder = Client::builder(addresses.split(',')).options(options);
+        let client = builder.credentials(credentials).connect().await?;
+        self.client.replace(Some(client));
+        Ok(())
+    }
+
+    fn lease(&self) -> Result<Rc<Lease>> {
+        self.lease.borrow().clone().context("no lease was granted")
+    }
+
+    async fn transact(&self, client: &Client, steps: &[&str]) -> Answer {
+        let options = TxnOptions { timeout: self.timeout.get(), ..TxnOptions::default() };
+        let lease = self.lease().ok().map(|lease| lease.id());
+        client.transact_with(options, async |txn| attempt(txn, steps, lease).await).await
+    }
+
+    async fn next(&self) -> Answer {
+        let (mut watcher, mut commits) = self.watch.take().context("no watch has begun")?;
+        let events = next_events(&mut watcher, commits.as_mut()).await;
+        let later = self.watch.take();
+        self.watch.set(later.or(Some((watcher, commits))));
+        let mut words = Vec::new();
+        for event in events? {
+            let value = if let EventKind::Put(value) = event.kind { Some(value) } else { None };
+            words.extend([word(Some(&event.key)), word(value.as_deref())]);
+        }
+        Ok(words)
+    }
+}
+
+async fn next_events(
+    watcher: &mut SendWatcher,
+    mut commits: Option<&mut Commits>,
+) -> Result<Vec<Event>> {
+    loop {
+        let batch = watcher.next().await?;
+        let events = match &mut commits {
+            Some(commits) => commits.push(batch).into_iter().flat_map(|it| it.events).collect(),
+            None => batch.events,
+        };
+        if !events.is_empty() {
+            return Ok(events);
+        }
+    }
+}
+
+async fn raw(client: &Client, request: &[&str]) -> Answer {
+    let mut words = Vec::new();
+    match *request {
+        ["get", key] => words.push(word(client.get(FAMILY, &bytes(key)?).await?.as_deref())),
+        ["put", key, value, ttl] => {
+            let ttl = Some(time(ttl)?).filter(|ttl| !ttl.is_zero());
+            client.put(FAMILY, &bytes(key)?, &bytes(value)?, ttl).await?;
+        }
+        ["delete", key] => client.delete(FAMILY, &bytes(key)?).await?,
+        ["cas", key, expected, value] => {
+            let key = bytes(key)?;
+            let value = bytes(value)?;
+            let expected = present(expected).map(bytes).transpose()?;
+            let swap = client.compare_and_swap(FAMILY, &key, expected.as_deref(), &value, None);
+            words.push(swap.await?.0.to_string());
+        }
+        ["batch-get", ref keys @ ..] => {
+            let keys = keys.iter().map(|key| bytes(key)).collect::<Result<Vec<_>>>()?;
+            for result in client.batch_get(FAMILY, &keys).await?.iter() {
+                words.push(match result {
+                    OperationResult::Value(value) => word(Some(value)),
+                    OperationResult::Error(refusal) => bail!(Error::from(refusal.clone())),
+                    OperationResult::NotFound | OperationResult::Done => word(None),
+                });
+            }
+        }
+        ["batch-put", ref pairs @ ..] => {
+            let mut puts = Operations::default();
+            for [key, value] in pairs.as_chunks().0 {
+                puts.put(FAMILY, &bytes(key)?, &bytes(value)?, None);
+            }
+            client.batch_put(puts).await?;
+        }
+        ["scan", start, end] => {
+            let all = Scan { limit: usize::MAX, ..Scan::default() };
+            let mut pairs =
+                client.scan_stream(Scan { start: bytes(start)?, end: bytes(end)?, ..all });
+            while let Some((key, value)) = pairs.try_next().await? {
+                words.extend([word(Some(&key)), word(Some(&value))]);
+            }
+        }
+        _ => bail!("unknown request {:?}", request.first()),
+    }
+    Ok(words)
+}
+
+async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) -> Answer {
+    let mut values = Vec::new();
+    for step in steps.as_chunks().0 {
+        match *step {
+            ["get", key, _] => values.push(word(txn.get(&bytes(key)?).await?.as_deref())),
+            ["put", key, value] => txn.put(&bytes(key)?, &bytes(value)?)?,
+            ["delete", key, _] => txn.delete(&bytes(key)?)?,
+            ["increase", key, amount] => {
+                let key = bytes(key)?;
+                let text = txn.get(&key).await?.unwrap_or("0".into());
+                let sum = str::from_utf8(&text)?.parse::<i64>()? + amount.parse::<i64>()?;
+                txn.put(&key, sum.to_string().as_bytes())?;
+            }
+            ["attach", key, value] => {
+                let lease = lease.context("no lease was granted")?;
+                txn.put_leased(&bytes(key)?, &bytes(value)?, lease).await?;
+            }
+            ["sleep", _, pause] => tokio::time::sleep(time(pause)?).await,
+            ["fail", ..] => bail!(Ended::Abandoned),
+            [name, ..] => bail!("unknown step {name:?}"),
+        }
+    }
+    Ok(values)
+}
+
+async fn flood(client: &Client, count: usize, call: &[&str]) -> Answer {
+    let key = bytes(call.get(1).context("a call has a key")?)?;
+    let value = call.get(2).map(|value| bytes(value)).transpose()?;
+    let start = |_| -> LocalBoxFuture<'_, Result<(), Error>> {
+        match &value {
+            Some(value) => client.put(FAMILY, &key, value, None).boxed_local(),
+            None => client.get(FAMILY, &key).map(|value| value.map(drop)).boxed_local(),
+        }
+    };
+    let mut calls: FuturesUnordered<_> = (0..count).map(start).collect();
+    let [mut done, mut undetermined, mut failed] = [0_usize; 3];
+    while let Some(result) = calls.next().await {
+        match result {
+            Ok(()) => done += 1,
+            Err(error) if error.is_undetermined() => undetermined += 1,
+            Err(_) => failed += 1,
+        }
+    }
+    Ok([done, undetermined, failed].map(|count| count.to_string()).to_vec())
+}
