@@ -6,6 +6,7 @@
 
 mod model;
 mod python;
+mod typescript;
 
 use crate::{docs, setup, workspace};
 use anyhow::{Context, Result, bail};
@@ -17,7 +18,7 @@ const SCHEMAS: &str = "capnp/schema";
 /// The Python package has a copy, because some checkouts have no symbolic links.
 const SCHEMA_COPY: &str = "python/pinion_kv/schema";
 
-const BACK_ENDS: &[BackEnd] = &[python::BACK_END];
+const BACK_ENDS: &[BackEnd] = &[python::BACK_END, typescript::BACK_END];
 
 /// Writes one file of a thin client.
 struct BackEnd {

@@ -1,0 +1,168 @@
+// Plays the requests of tests/clients/README.md with the TypeScript package.
+
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import * as kv from "pinion-kv";
+
+import { recode, structNames } from "./codec.mjs";
+
+type Word = Buffer | string | number | boolean | null;
+type Request = (words: string[], signal: AbortSignal) => Promise<Word[] | void> | Word[] | void;
+
+class Abandoned extends Error {}
+
+/** The first that fits is the error's class. */
+const CLASSES: [new () => Error, string][] = [
+  [kv.UndeterminedError, "undetermined"],
+  [kv.AbortError, "cancelled"],
+  [Abandoned, "abandoned"],
+  [kv.PermissionDeniedError, "denied"],
+  [kv.TlsError, "tls"],
+  [kv.InvalidArgumentError, "invalid"],
+  [kv.ConditionFailedError, "condition"],
+  [kv.LeaseError, "lease"],
+  [kv.ConflictError, "conflict"],
+  [kv.WatchLostError, "watch-lost"],
+  [kv.UnavailableError, "unavailable"],
+  [kv.TimedOutError, "unavailable"],
+  [kv.PinionError, "failed"],
+];
+
+const running = new Map<string, AbortController>();
+let client: kv.Client;
+let watch: kv.Watch | undefined;
+let lease: kv.Lease;
+
+const requests: Record<string, Request> = {
+  connect([addresses, timeout, failover, certs, token]) {
+    (client as kv.Client | undefined)?.close();
+    client = new kv.Client(addresses, {
+      timeoutMs: Number(timeout),
+      failoverAfterMs: Number(failover),
+      certs: certs === "-" ? undefined : certs,
+      token: token === "-" ? undefined : token,
+    });
+  },
+  get: async ([key], signal) => [await client.get(bytes(key), { signal })],
+  put: ([key, value, ttl], signal) =>
+    client.put(bytes(key), bytes(value), { ttlMs: Number(ttl) || undefined, signal }),
+  delete: ([key]) => client.delete(bytes(key)),
+  async cas([key, expected, value]) {
+    const old = expected === "-" ? null : bytes(expected);
+    return [await client.compareAndSwap(bytes(key), old, bytes(value))];
+  },
+  "batch-get": (keys) => client.batchGet(keys.map(bytes)),
+  "batch-put": (words) =>
+    client.batchPut(groups(words, 2).map(([key, value]) => [bytes(key), bytes(value)])),
+  async scan([start, end]) {
+    const words = [];
+    for await (const { key, value } of client.scan({ start: bytes(start), end: bytes(end) })) {
+      words.push(key, value);
+    }
+    return words;
+  },
+  transact: (words, signal) =>
+    client.transact((transaction) => runSteps(transaction, groups(words, 3)), { signal }),
+  async watch([keys, start, end]) {
+    watch?.close();
+    const range = { start: bytes(start), end: bytes(end) };
+    watch = await (keys === "raw" ? client.watch(range) : client.txnWatch(range));
+  },
+  async next() {
+    for await (const events of watch ?? []) {
+      if (events.length === 0) continue;
+      return events.flatMap((event) => [event.key, event.type === "put" ? event.value : null]);
+    }
+    throw new Error("there is no watch");
+  },
+  async lease([ttl]) {
+    lease = await client.lease(Number(ttl));
+  },
+  async "lease-lost"() {
+    const { signal } = lease;
+    if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
+  },
+  revoke: () => lease.revoke(),
+  cancel: ([id]) => running.get(id)?.abort(),
+  flood,
+  structs: structNames,
+  recode: ([name, message]) => recode(name, bytes(message)),
+};
+
+async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise<Word[]> {
+  const values: Word[] = [];
+  for (const [step, word, argument] of steps) {
+    const key = bytes(word);
+    if (step === "get") {
+      values.push(await transaction.get(key));
+    } else if (step === "put") {
+      transaction.put(key, bytes(argument));
+    } else if (step === "delete") {
+      transaction.delete(key);
+    } else if (step === "increase") {
+      const number = BigInt((await transaction.get(key))?.toString() ?? 0);
+      transaction.put(key, String(number + BigInt(argument)));
+    } else if (step === "insert") {
+      transaction.put(key, bytes(argument), { if: "absent" });
+    } else if (step === "attach") {
+      transaction.put(key, bytes(argument), { lease });
+    } else if (step === "sleep") {
+      await sleep(Number(argument));
+    } else {
+      throw step === "fail" ? new Abandoned() : new Error(`unknown step ${step}`);
+    }
+  }
+  return values;
+}
+
+function flood([count, operation, ...words]: string[]): Promise<Word[]> {
+  const [key, value] = words.map(bytes);
+  const counts = { done: 0, undetermined: 0, failed: 0 };
+  let left = Number(count);
+  return new Promise((resolve, reject) => {
+    const note = (how: keyof typeof counts): void => {
+      counts[how]++;
+      if (--left === 0) resolve(Object.values(counts));
+    };
+    const onValue = (): void => note("done");
+    const onError = (error: Error): void => {
+      if (!(error instanceof kv.PinionError)) reject(error);
+      note(error instanceof kv.UndeterminedError ? "undetermined" : "failed");
+    };
+    for (let started = 0; started < Number(count); started++) {
+      (operation === "get" ? client.get(key) : client.put(key, value)).then(onValue, onError);
+    }
+  });
+}
+
+function bytes(word: string): Buffer {
+  return Buffer.from(word.slice(1), "hex");
+}
+
+function groups(words: string[], size: number): string[][] {
+  const count = words.length / size;
+  return Array.from({ length: count }, (_, index) => words.slice(index * size, (index + 1) * size));
+}
+
+function print(word: Word): string {
+  return Buffer.isBuffer(word) ? `x${word.toString("hex")}` : String(word ?? "-");
+}
+
+async function answer(line: string): Promise<void> {
+  const [id, name, ...words] = line.split(" ");
+  const controller = new AbortController();
+  running.set(id, controller);
+  try {
+    const results = (await requests[name](words, controller.signal)) ?? [];
+    console.log([id, "ok", ...results.map(print)].join(" "));
+  } catch (error) {
+    const kind = CLASSES.find(([type]) => error instanceof type)?.[1] ?? "untyped";
+    console.log(`${id} error ${kind} ${String(error).replace(/\s+/g, " ")}`);
+  }
+  running.delete(id);
+}
+
+const lines = createInterface({ input: process.stdin });
+lines.on("line", (line) => void answer(line));
+lines.on("close", () => (client as kv.Client | undefined)?.close());
