@@ -86,7 +86,7 @@ def keys(request):
 def cpp(tmp_path_factory):
     """The folder of the compiled C++ examples."""
     out = tmp_path_factory.mktemp("cpp")
-    make = ["make", "-j2", f"OUT={out}", f"SCHEMAS={SCHEMAS}", "CXXFLAGS=-O0"]
+    make = ["make", "-j2", f"OUT={out}", f"SCHEMAS={SCHEMAS}", "CXXFLAGS=-O0", "stock"]
     subprocess.run(make, cwd=ROOT / "examples" / "cpp", check=True)
     return out
 

@@ -1,0 +1,265 @@
+// Plays the requests of tests/clients/README.md with the C++ client.
+#include <pinion/client.h>
+#include <pinion/tls.h>
+
+#include <unistd.h>
+
+#include <iostream>
+#include <map>
+
+namespace {
+
+using pinion::ErrorKind;
+using Words = std::vector<std::string>;
+using Events = std::vector<pinion::Event>;
+using Page = std::vector<pinion::Pair>;
+// The words of a result, each with a space before it.
+using Result = kj::Promise<std::string>;
+
+constexpr std::string_view DIGITS = "0123456789abcdef";
+constexpr const char* ABANDONED = "the step `fail` ends the transaction";
+
+Words split(std::string_view text, char separator) {
+  Words words;
+  for (size_t start = 0; start <= text.size(); start += words.back().size() + 1) {
+    words.emplace_back(text.substr(start, text.find(separator, start) - start));
+  }
+  return words;
+}
+
+std::string toBytes(const std::string& word) {
+  std::string bytes(word.size() / 2, '\0');
+  const char* digits = word.c_str() + 1;
+  auto number = [](char digit) { return digit <= '9' ? digit - '0' : digit - 'a' + 10; };
+  for (char& byte : bytes) {
+    byte = static_cast<char>(16 * number(digits[0]) + number(digits[1]));
+    digits += 2;
+  }
+  return bytes;
+}
+
+std::string toWord(const pinion::Value& value) {
+  if (!value) return " -";
+  std::string word = " x" + std::string(2 * value->size(), '0');
+  char* digits = word.data() + 2;
+  for (unsigned char byte : *value) {
+    *digits++ = DIGITS.data()[byte / 16];
+    *digits++ = DIGITS.data()[byte % 16];
+  }
+  return word;
+}
+
+kj::Duration toTime(const std::string& word) { return std::stoll(word) * kj::MILLISECONDS; }
+
+Result done(kj::Promise<void> promise) {
+  return promise.then([] { return std::string(); });
+}
+
+const char* classOf(const kj::Exception& exception) {
+  auto error = pinion::errorOf(exception);
+  if (!error) return exception.getDescription() == ABANDONED ? "abandoned" : "untyped";
+  switch (error->kind) {
+    case ErrorKind::UNDETERMINED: return "undetermined";
+    case ErrorKind::PERMISSION_DENIED: return "denied";
+    case ErrorKind::TLS: return "tls";
+    case ErrorKind::INVALID_ARGUMENT:
+    case ErrorKind::TOO_LARGE: return "invalid";
+    case ErrorKind::CONFLICT: return "conflict";
+    case ErrorKind::WATCH_LOST: return "watch-lost";
+    case ErrorKind::TIMED_OUT:
+    case ErrorKind::UNAVAILABLE: return "unavailable";
+    default: return "failed";
+  }
+}
+
+// The steps of one try of `transact`.
+struct Steps {
+  pinion::Transaction& txn;
+  kj::Timer& timer;
+  const Words& words;
+  std::string found{};
+
+  Result runFrom(size_t at) {
+    if (at == words.size()) return found;
+    return run(words[at], words[at + 1], words[at + 2]).then([this, at] { return runFrom(at + 3); });
+  }
+
+  kj::Promise<void> run(const std::string& step, const std::string& keyWord,
+                        const std::string& argument) {
+    std::string key = toBytes(keyWord);
+    if (step == "sleep") return timer.afterDelay(toTime(argument));
+    if (step == "fail") {
+      return kj::Exception(kj::Exception::Type::FAILED, __FILE__, __LINE__, kj::str(ABANDONED));
+    }
+    if (step == "put") {
+      txn.put(key, toBytes(argument));
+      return kj::READY_NOW;
+    }
+    if (step == "delete") {
+      txn.remove(key);
+      return kj::READY_NOW;
+    }
+    KJ_REQUIRE(step == "get" || step == "increase", "unknown step");
+    return txn.get(key).then([this, key, &step, &argument](const pinion::Value& value) {
+      if (step == "get") {
+        found += toWord(value);
+      } else {
+        txn.put(key, std::to_string(std::stoll(value.value_or("0")) + std::stoll(argument)));
+      }
+    });
+  }
+};
+
+class Adapter final : private kj::TaskSet::ErrorHandler {
+ public:
+  explicit Adapter(kj::AsyncIoProvider& io) : io(io) {}
+
+  void start(std::string_view line) {
+    auto words = kj::heap<Words>(split(line, ' '));
+    std::string id = words->front();
+    words->erase(words->begin());
+    auto result = kj::evalNow([&] { return run(*words); });
+    auto printed = result.attach(kj::mv(words)).then(
+        [this, id](const std::string& text) { answer(id, "ok" + text); },
+        [this, id](kj::Exception&& exception) {
+          std::string text = exception.getDescription().cStr();
+          std::replace(text.begin(), text.end(), '\n', ' ');
+          answer(id, std::string("error ") + classOf(exception) + " " + text);
+        });
+    auto [cancelled, cancel] = kj::newPromiseAndFulfiller<void>();
+    cancels[id] = kj::mv(cancel);
+    auto dropped = cancelled.then([this, id] { answer(id, "error cancelled dropped"); });
+    tasks.add(printed.exclusiveJoin(kj::mv(dropped)).then([this, id] { cancels.erase(id); }));
+  }
+
+ private:
+  static void answer(const std::string& id, const std::string& text) {
+    std::cout << id << ' ' << text << std::endl;
+  }
+
+  Result run(const Words& words) {
+    const std::string& request = words.front();
+    if (request == "connect") return connect(words);
+    if (request == "cancel") {
+      auto cancel = cancels.find(words[1]);
+      if (cancel != cancels.end()) cancel->second->fulfill();
+      return std::string();
+    }
+    if (request == "get") {
+      auto found = client->get(toBytes(words[1]));
+      return found.then([](const pinion::Value& value) { return toWord(value); });
+    }
+    if (request == "put") {
+      auto ttl = words[3] == "0" ? std::nullopt : std::optional(toTime(words[3]));
+      return done(client->put(toBytes(words[1]), toBytes(words[2]), ttl));
+    }
+    if (request == "delete") return done(client->remove(toBytes(words[1])));
+    if (request == "cas") {
+      auto expected = words[2] == "-" ? std::nullopt : pinion::Value(toBytes(words[2]));
+      auto swapped = client->compareAndSwap(toBytes(words[1]), expected, toBytes(words[3]));
+      return swapped.then([](bool isSwapped) { return std::string(isSwapped ? " true" : " false"); });
+    }
+    if (request == "scan") return readAll(client->scan({toBytes(words[1]), toBytes(words[2])}), "");
+    if (request == "transact") return transact(words);
+    if (request == "watch") {
+      auto begun = client->watch({toBytes(words[2]), toBytes(words[3])});
+      return done(begun.then([this](const pinion::Watch& begun) { watch = begun; }));
+    }
+    if (request == "next") return watch->next().then([](Events all) { return describe(all); });
+    KJ_REQUIRE(request == "flood", "unknown request");
+    return flood(words);
+  }
+
+  Result connect(const Words& words) {
+    watch.reset();
+    client.reset();
+    pinion::Options options{toTime(words[2]), toTime(words[3])};
+    if (words[4] != "-") {
+      options.security = std::make_shared<pinion::Tls>(words[4], words[5] == "-" ? "" : words[5]);
+    } else if (words[5] != "-") {
+      // Only the environment can give this client a token without a folder.
+      setenv("PINION_TOKEN", words[5].c_str(), 1);
+      options.security = pinion::Tls::fromEnvironment();
+    }
+    client.emplace(io, split(words[1], ','), options);
+    return std::string();
+  }
+
+  static Result readAll(pinion::Scan scan, std::string text) {
+    return scan.next().then([scan, text = kj::mv(text)](const Page& page) mutable -> Result {
+      if (page.empty()) return kj::mv(text);
+      for (const auto& [key, value] : page) text += toWord(key) + toWord(value);
+      return readAll(scan, kj::mv(text));
+    });
+  }
+
+  static std::string describe(const Events& events) {
+    std::string text;
+    for (const auto& event : events) {
+      bool isPut = event.kind == pinion::Event::Kind::PUT;
+      text += toWord(event.key) + (isPut ? toWord(event.value) : " -");
+    }
+    return text;
+  }
+
+  Result transact(const Words& words) {
+    return client->transact([this, &words](pinion::Transaction& txn) {
+      auto steps = kj::heap<Steps>(Steps{txn, io.getTimer(), words});
+      auto ran = steps->runFrom(1);
+      return ran.attach(kj::mv(steps));
+    });
+  }
+
+  Result flood(const Words& words) {
+    bool isPut = words[2] == "put";
+    auto key = std::make_shared<std::string>(toBytes(words[3]));
+    auto value = std::make_shared<std::string>(isPut ? toBytes(words[4]) : "");
+    // Done, undetermined and failed.
+    auto counts = std::make_shared<std::array<size_t, 3>>();
+    auto calls = kj::heapArrayBuilder<kj::Promise<void>>(std::stoul(words[1]));
+    while (!calls.isFull()) {
+      auto call = isPut ? client->put(key, value) : client->get(key).ignoreResult();
+      auto counted = call.then([counts] { counts->at(0)++; },
+                               [counts](kj::Exception&& exception) {
+                                 auto kind = pinion::errorOf(exception).value().kind;
+                                 counts->at(kind == ErrorKind::UNDETERMINED ? 1 : 2)++;
+                               });
+      calls.add(counted.eagerlyEvaluate(nullptr));
+    }
+    return kj::joinPromises(calls.finish()).then([counts] {
+      std::string text;
+      for (size_t count : *counts) text += " " + std::to_string(count);
+      return text;
+    });
+  }
+
+  void taskFailed(kj::Exception&& exception) override { kj::throwFatalException(kj::mv(exception)); }
+
+  kj::AsyncIoProvider& io;
+  std::optional<pinion::Client> client;
+  std::optional<pinion::Watch> watch;
+  std::map<std::string, kj::Own<kj::PromiseFulfiller<void>>> cancels;
+  kj::TaskSet tasks{*this};
+};
+
+}  // namespace
+
+int main() try {
+  auto io = kj::setupAsyncIo();
+  auto input = io.lowLevelProvider->wrapInputFd(STDIN_FILENO);
+  Adapter adapter(*io.provider);
+  std::string chunk(size_t{64} << 10, '\0');
+  std::string line;
+  while (size_t size = input->tryRead(chunk.data(), 1, chunk.size()).wait(io.waitScope)) {
+    std::string_view rest(chunk.data(), size);
+    for (size_t end = 0; (end = rest.find('\n')) != std::string_view::npos;) {
+      line += rest.substr(0, end);
+      rest.remove_prefix(end + 1);
+      adapter.start(std::exchange(line, {}));
+    }
+    line += rest;
+  }
+} catch (const kj::Exception& error) {
+  std::cerr << error.getDescription().cStr() << '\n';
+  return 1;
+}
