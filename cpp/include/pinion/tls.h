@@ -56,6 +56,7 @@ class Tls final : public Security {
     });
   }
 
+  bool hasCertificate() const override { return isCertified; }
   const std::string& token() const override { return secret; }
 
  private:
@@ -74,6 +75,7 @@ class Tls final : public Security {
       std::string why(internal::descriptionOf(exception));
       internal::fail(ErrorKind::TLS, folder + " has an invalid ca.crt, tls.crt or tls.key: " + why);
     }
+    isCertified = !chain.empty();
     secret.clear();
     // Space around a token does not count.
     std::istringstream(givenToken.empty() ? read("token") : givenToken) >> secret;
@@ -123,6 +125,7 @@ class Tls final : public Security {
   std::string folder;
   std::string givenToken;
   std::string secret;
+  bool isCertified = false;
   kj::Own<kj::TlsContext> context;
 };
 

@@ -88,6 +88,8 @@ class Security {
   // Connects to `address`, and checks that a store with the name `host` answers.
   virtual kj::Promise<kj::Own<kj::AsyncIoStream>> connect(kj::NetworkAddress& address,
                                                           const std::string& host) = 0;
+  // Whether the client has a certificate of its own.
+  virtual bool hasCertificate() const = 0;
   // The token to log in with, or an empty string.
   virtual const std::string& token() const = 0;
 };

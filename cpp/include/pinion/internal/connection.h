@@ -1,6 +1,7 @@
 // One connection to a store: its capabilities, its load, and the detection of a silent store.
 #pragma once
 
+#include "../error.h"
 #include "frames.h"
 #include "pinion.capnp.h"
 
@@ -53,6 +54,13 @@ class Connection {
   kj::Promise<void> greet() {
     return rpc->pinion.limitsRequest().send().then([this](auto limits) {
       messageBytesMax = std::max<uint64_t>(limits.getMessageBytesMax(), ENVELOPE_BYTES);
+    });
+  }
+
+  // The library accepts a private key of another certificate, and then shows no certificate.
+  kj::Promise<void> checkCertificate() {
+    return rpc->pinion.identityRequest().send().then([](auto identity) {
+      if (identity.isAnonymous()) fail(ErrorKind::TLS, "tls.key does not fit tls.crt");
     });
   }
 

@@ -131,12 +131,15 @@ class Stores {
       return connection->greet().then([connection] { return connection; });
     });
     return within(options.failoverAfter, kj::mv(greeted)).then([this](const Opened& connection) {
-      if (!options.security || options.security->token().empty()) {
-        return kj::Promise<Opened>(connection);
-      }
-      auto loggedIn = connection->logIn(options.security->token());
-      return within(LOGIN_MAX, loggedIn.then([connection] { return connection; }));
+      return within(LOGIN_MAX, identify(*connection).then([connection] { return connection; }));
     });
+  }
+
+  kj::Promise<void> identify(Connection& connection) const {
+    const auto& security = options.security;
+    if (security && !security->token().empty()) return connection.logIn(security->token());
+    if (security && security->hasCertificate()) return connection.checkCertificate();
+    return kj::READY_NOW;
   }
 
   kj::Promise<void> after(kj::Duration delay) { return io.getTimer().atTime(now() + delay); }
