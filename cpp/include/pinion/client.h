@@ -64,7 +64,8 @@ class Client {
 
   // Reads a range page by page, each within the timeout. The pages are not one snapshot.
   Scan scan(Range range, ScanOptions options = {}) const {
-    return Scan(std::make_shared<internal::ScanSource>(dispatcher, timeout, range, options));
+    using internal::ScanSource;
+    return Scan(std::make_shared<ScanSource>(dispatcher, timeout, std::move(range), options));
   }
 
   // Begins a watch, which sees every change after this promise has ended, also across failovers.

@@ -81,7 +81,8 @@ struct Steps {
 
   Result runFrom(size_t at) {
     if (at == words.size()) return found;
-    return run(words[at], words[at + 1], words[at + 2]).then([this, at] { return runFrom(at + 3); });
+    auto ran = run(words[at], words[at + 1], words[at + 2]);
+    return ran.then([this, at] { return runFrom(at + 3); });
   }
 
   kj::Promise<void> run(const std::string& step, const std::string& keyWord,
@@ -120,15 +121,15 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     words->erase(words->begin());
     auto result = kj::evalNow([&] { return run(*words); });
     auto printed = result.attach(kj::mv(words)).then(
-        [this, id](const std::string& text) { answer(id, "ok" + text); },
-        [this, id](kj::Exception&& exception) {
+        [id](const std::string& text) { answer(id, "ok" + text); },
+        [id](kj::Exception&& exception) {
           std::string text = exception.getDescription().cStr();
           std::replace(text.begin(), text.end(), '\n', ' ');
           answer(id, std::string("error ") + classOf(exception) + " " + text);
         });
     auto [cancelled, cancel] = kj::newPromiseAndFulfiller<void>();
     cancels[id] = kj::mv(cancel);
-    auto dropped = cancelled.then([this, id] { answer(id, "error cancelled dropped"); });
+    auto dropped = cancelled.then([id] { answer(id, "error cancelled dropped"); });
     tasks.add(printed.exclusiveJoin(kj::mv(dropped)).then([this, id] { cancels.erase(id); }));
   }
 
@@ -157,7 +158,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     if (request == "cas") {
       auto expected = words[2] == "-" ? std::nullopt : pinion::Value(toBytes(words[2]));
       auto swapped = client->compareAndSwap(toBytes(words[1]), expected, toBytes(words[3]));
-      return swapped.then([](bool isSwapped) { return std::string(isSwapped ? " true" : " false"); });
+      return swapped.then([](bool isDone) { return std::string(isDone ? " true" : " false"); });
     }
     if (request == "scan") return readAll(client->scan({toBytes(words[1]), toBytes(words[2])}), "");
     if (request == "transact") return transact(words);
@@ -165,7 +166,9 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
       auto begun = client->watch({toBytes(words[2]), toBytes(words[3])});
       return done(begun.then([this](const pinion::Watch& begun) { watch = begun; }));
     }
-    if (request == "next") return watch->next().then([](Events all) { return describe(all); });
+    if (request == "next") {
+      return watch->next().then([](const Events& events) { return describe(events); });
+    }
     KJ_REQUIRE(request == "flood", "unknown request");
     return flood(words);
   }
@@ -233,7 +236,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     });
   }
 
-  void taskFailed(kj::Exception&& exception) override { kj::throwFatalException(kj::mv(exception)); }
+  void taskFailed(kj::Exception&& exception) override { KJ_LOG(FATAL, exception); }
 
   kj::AsyncIoProvider& io;
   std::optional<pinion::Client> client;

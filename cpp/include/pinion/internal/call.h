@@ -92,13 +92,12 @@ class Call {
   // Needs a call that is in flight.
   Connection& connection() const { return *flight->connection; }
 
-  Plan plan;
-
- protected:
   void leave() {
     leaveFlight();
     if (schedule != nullptr) std::exchange(schedule, nullptr)->erase(entry);
   }
+
+  Plan plan;
 
  private:
   virtual void rejectPromise(kj::Exception&& exception) = 0;

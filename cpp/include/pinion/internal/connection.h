@@ -18,23 +18,26 @@ namespace pinion::internal {
 enum class Lane {
   // Gets that may go together in one batch.
   GETS,
-  SINGLE,
+  READS,
+  WRITES,
   WATCHES,
   // An open transaction counts here until it ends.
   TRANSACTIONS,
   TRANSACTION_CALLS,
 };
 
-inline constexpr std::array LANES = {Lane::GETS, Lane::SINGLE, Lane::WATCHES, Lane::TRANSACTIONS,
-                                     Lane::TRANSACTION_CALLS};
+inline constexpr std::array LANES = {
+    Lane::GETS,    Lane::READS,        Lane::WRITES,
+    Lane::WATCHES, Lane::TRANSACTIONS, Lane::TRANSACTION_CALLS};
 
 // By lane. A store stops reading a connection with 1,024 requests in flight, and would then seem
-// silent. An open transaction is no request, and a commit is two.
-inline constexpr std::array<size_t, LANES.size()> REQUESTS_MAX = {16, 256, 384, 128, 160};
+// silent. An open transaction is no request. There is room for a call of each, so that those which
+// wait for a lock leave room for the commit of its owner.
+inline constexpr std::array<size_t, LANES.size()> REQUESTS_MAX = {16, 256, 256, 256, 128, 160};
 // For each lane. A larger request goes alone.
 inline constexpr size_t REQUEST_BYTES_MAX = size_t{2} << 20;
 // A store may be silent for so many ticks, and for one more for each MiB that it may be receiving.
-inline constexpr int64_t SILENT_TICKS_MAX = 4;
+inline constexpr unsigned SILENT_TICKS_MAX = 4;
 inline constexpr size_t BYTES_OF_TICK = size_t{1} << 20;
 // Room for the fields of a request and of the RPC protocol.
 inline constexpr size_t ENVELOPE_BYTES = 1024;
@@ -72,17 +75,17 @@ class Connection {
 
   // These three need an open connection.
   Raw::Client& raw() {
-    if (!rpc->raw) rpc->raw.emplace(rpc->pinion.rawRequest().send().getRaw());
+    if (!rpc->raw.get()) rpc->raw = kj::heap(rpc->pinion.rawRequest().send().getRaw());
     return *rpc->raw;
   }
 
   pinion_txn::Txn::Client& txn() {
-    if (!rpc->txn) rpc->txn.emplace(rpc->pinion.txnRequest().send().getTxn());
+    if (!rpc->txn.get()) rpc->txn = kj::heap(rpc->pinion.txnRequest().send().getTxn());
     return *rpc->txn;
   }
 
   pinion_watch::Watch::Client& watch() {
-    if (!rpc->watch) rpc->watch.emplace(rpc->pinion.watchRequest().send().getWatch());
+    if (!rpc->watch.get()) rpc->watch = kj::heap(rpc->pinion.watchRequest().send().getWatch());
     return *rpc->watch;
   }
 
@@ -150,9 +153,9 @@ class Connection {
     capnp::TwoPartyVatNetwork network{frames, capnp::rpc::twoparty::Side::CLIENT};
     capnp::RpcSystem<capnp::rpc::twoparty::VatId> system = capnp::makeRpcClient(network);
     Pinion::Client pinion = bootstrap();
-    std::optional<Raw::Client> raw;
-    std::optional<pinion_txn::Txn::Client> txn;
-    std::optional<pinion_watch::Watch::Client> watch;
+    kj::Own<Raw::Client> raw;
+    kj::Own<pinion_txn::Txn::Client> txn;
+    kj::Own<pinion_watch::Watch::Client> watch;
     kj::Promise<void> ping = nullptr;
   };
 

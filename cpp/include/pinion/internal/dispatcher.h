@@ -16,7 +16,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
  public:
   Dispatcher(kj::AsyncIoProvider& io, const std::vector<std::string>& addresses,
              const Options& options)
-      : timer(io.getTimer()), failoverAfter(options.failoverAfter), stores(io, addresses, options) {}
+      : timer(io.getTimer()),
+        failoverAfter(options.failoverAfter),
+        stores(io, addresses, options) {}
 
   ~Dispatcher() noexcept(false) {
     Error closed{ErrorKind::CLOSED, "the client was destroyed"};
@@ -56,6 +58,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       dispatcher.enqueue(*this);
       dispatcher.wake();
     }
+
+    // The subclass may own the last reference to the dispatcher, which ends the calls that it has.
+    ~Started() noexcept(false) override { this->leave(); }
   };
 
   template <typename Result, typename Send, typename Read>
@@ -145,7 +150,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         if (call->plan.pinned || stores.current()) {
           call->reject({ErrorKind::TIMED_OUT, "the time ran out before the call could be sent"});
         } else {
-          call->reject({ErrorKind::UNAVAILABLE, "cannot reach a store: " + stores.describeErrors()});
+          std::string why = stores.describeErrors();
+          call->reject({ErrorKind::UNAVAILABLE, "cannot reach a store: " + why});
         }
       }
     }
@@ -162,6 +168,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         auto message = kj::str("the call has ", plan.bytes, " bytes, and the store's limit is ",
                                connection->payloadBytesMax());
         call->reject({ErrorKind::TOO_LARGE, message.cStr()});
+      } else if (lane == Lane::GETS && !startsBatch(*connection)) {
+        call->plan.lane = Lane::READS;
+        enqueue(*call);
       } else if (connection->hasRoom(lane, plan.bytes)) {
         flights.push_front({connection, lane, plan.effect, 0, time, plan.deadline.end()});
         fill(flights.front());
@@ -172,11 +181,22 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     }
   }
 
+  static size_t batchBytesMax(const Connection& connection) {
+    return std::min(BATCH_BYTES_MAX, connection.payloadBytesMax());
+  }
+
+  bool startsBatch(const Connection& connection) {
+    const Schedule& gets = waitingIn(Lane::GETS);
+    if (gets.size() < 2) return false;
+    size_t bytes = firstOf(gets)->plan.bytes + std::next(gets.begin())->second->plan.bytes;
+    return bytes <= batchBytesMax(connection);
+  }
+
   // Puts the lane's first call into the flight, and as many further gets as a batch takes.
   void fill(Flight& flight) {
     const Schedule& queue = waitingIn(flight.lane);
     size_t callsMax = std::min(queue.size(), flight.lane == Lane::GETS ? BATCH_KEYS_MAX : 1);
-    size_t bytesMax = std::min(BATCH_BYTES_MAX, flight.connection->payloadBytesMax());
+    size_t bytesMax = batchBytesMax(*flight.connection);
     flight.calls.reserve(callsMax);
     while (flight.calls.size() < callsMax) {
       Call& call = *firstOf(queue);
@@ -233,19 +253,18 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   void handleRefusal(const Flight& flight, Call* call, const Failure& failure) {
     // A prompt refusal means load. A late one may mean that the store reaches no leader.
-    bool isLate = now() > std::min(flight.sentAt + failoverAfter, flight.deadline - GRACE);
+    kj::Duration promptMax = std::min(failoverAfter, (flight.deadline - flight.sentAt) / 2);
+    bool isLate = now() - flight.sentAt > promptMax;
     bool isUnavailable = failure.error.kind == ErrorKind::UNAVAILABLE;
     if (failure.leavesStore || (isLate && isUnavailable)) flight.connection->retire();
     if (call == nullptr) return;
-    // It would otherwise wait for the slowest region of each batch that it joins.
-    if (call->plan.lane == Lane::GETS) call->plan.lane = Lane::SINGLE;
     if (!failure.mayRepeat || call->plan.pinned) return call->reject(failure.error);
     repeatLater(*call, failure);
   }
 
   // The error of a batch may be another key's, or may come from the batch's short time.
   void sendAlone(Call& get, const Failure& failure) {
-    get.plan.lane = Lane::SINGLE;
+    get.plan.lane = Lane::READS;
     if (failure.retryAfter > 0 * kj::SECONDS) return repeatLater(get, failure);
     enqueue(get);
   }

@@ -37,7 +37,7 @@ inline void readCommit(pinion_txn::CommitAnswer::Reader answer) {
 }
 
 inline kj::Promise<Values> readSnapshot(Dispatcher& dispatcher, Deadline deadline, Keys keys) {
-  Plan plan{Lane::SINGLE, Effect::READ, deadline, bytesOf(keys)};
+  Plan plan{Lane::READS, Effect::READ, deadline, bytesOf(keys)};
   auto read = [count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
     return toValues(answer, count);
   };
@@ -55,7 +55,7 @@ inline kj::Promise<void> askOutcome(Dispatcher& dispatcher, kj::Duration timeout
                                     std::string key) {
   // A store that is cut off from the others uses all the time that it gets.
   kj::Duration tryMax = std::min(timeout / 4, 3 * kj::SECONDS);
-  Plan plan{Lane::SINGLE, Effect::READ, Deadline(timeout), key.size(), tryMax};
+  Plan plan{Lane::READS, Effect::READ, Deadline(timeout), key.size(), tryMax};
   auto send = [startTs, key = kj::mv(key)](Connection& to, const Plan& plan) {
     auto request = to.txn().outcomeRequest(plan.sizeHint());
     request.initHeader().setTimeoutMs(plan.timeoutMs());
@@ -162,11 +162,11 @@ class Session : public std::enable_shared_from_this<Session> {
   }
 
   pinion_txn::Transaction::Client& transaction() {
-    if (!capability) {
+    if (!capability.get()) {
       auto request = permit.connection->txn().beginRequest(capnp::MessageSize{8, 0});
       request.setTimeoutMs(deadline.timeoutMs(TRANSACTION_MAX));
       request.setSerializable(isolation == Isolation::SERIALIZABLE);
-      capability.emplace(request.send().getTransaction());
+      capability = kj::heap(request.send().getTransaction());
     }
     return *capability;
   }
@@ -194,7 +194,7 @@ class Session : public std::enable_shared_from_this<Session> {
   Permit permit;
   Deadline deadline;
   Isolation isolation;
-  std::optional<pinion_txn::Transaction::Client> capability;
+  kj::Own<pinion_txn::Transaction::Client> capability;
   uint64_t knownStartTs = 0;
 };
 

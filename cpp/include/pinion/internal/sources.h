@@ -26,7 +26,7 @@ class ScanSource final : public Source<Pair> {
       request.setTimeoutMs(plan.timeoutMs());
       return request.send().dropPipeline();
     };
-    Plan plan{Lane::SINGLE, Effect::READ, Deadline(timeout), rest.start.size() + rest.end.size()};
+    Plan plan{Lane::READS, Effect::READ, Deadline(timeout), rest.start.size() + rest.end.size()};
     return dispatcher->call<void>(plan, send, [this](ScanAnswer::Reader answer) { read(answer); });
   }
 
@@ -72,7 +72,7 @@ class WatchSource final : public Source<Event> {
       return request.send().dropPipeline();
     };
     size_t bytes = range.start.size() + range.end.size() + (position ? position->size() : 0);
-    Plan plan{position ? Lane::WATCHES : Lane::SINGLE, Effect::READ, Deadline(timeout), bytes};
+    Plan plan{position ? Lane::WATCHES : Lane::READS, Effect::READ, Deadline(timeout), bytes};
     auto reader = [this](pinion_watch::NextAnswer::Reader answer) { read(answer); };
     return dispatcher->call<void>(plan, send, reader);
   }

@@ -1,0 +1,260 @@
+// What only a C++ program can try. test_cases.py runs each case as `cases NAME ADDRESS`, and also
+// checks what the case has sent. The scripted store knows a case by the prefix of its keys.
+#include <pinion/client.h>
+
+#include <iostream>
+#include <random>
+
+namespace {
+
+using pinion::ErrorKind;
+
+constexpr kj::Duration PATIENCE = 60 * kj::SECONDS;
+
+struct Case {
+  Case(const std::string& name, const std::string& address)
+      : prefix("app/1-" + name + "/"), address(address) {}
+
+  pinion::Client connect() { return {*io.provider, {address}, {PATIENCE, PATIENCE}}; }
+
+  template <typename Result>
+  Result wait(kj::Promise<Result> promise) {
+    return promise.wait(io.waitScope);
+  }
+
+  template <typename Result>
+  pinion::Error errorOf(kj::Promise<Result> promise) {
+    try {
+      promise.wait(io.waitScope);
+    } catch (const kj::Exception& exception) {
+      return pinion::errorOf(exception).value();
+    }
+    KJ_FAIL_ASSERT("the call has succeeded");
+  }
+
+  // Lets the test act, while the event loop stands still.
+  static void pause() {
+    std::cout << "paused" << std::endl;
+    std::cin.get();
+  }
+
+  std::string key(size_t number) const { return prefix + std::to_string(number); }
+
+  // Gives each of so many keys itself as its value.
+  void fill(size_t count) {
+    std::vector<kj::Promise<void>> puts;
+    for (size_t at = 0; at < count; at++) puts.push_back(client.put(key(at), key(at)));
+    for (auto& put : puts) wait(kj::mv(put));
+  }
+
+  std::vector<kj::Promise<pinion::Value>> startGets(size_t count) const {
+    std::vector<kj::Promise<pinion::Value>> gets;
+    for (size_t at = 0; at < count; at++) gets.push_back(client.get(key(at)));
+    return gets;
+  }
+
+  std::string prefix;
+  std::string address;
+  kj::AsyncIoContext io = kj::setupAsyncIo();
+  pinion::Client client = connect();
+};
+
+void combined(Case& it) {
+  it.fill(299);
+  Case::pause();
+  auto gets = it.startGets(300);
+  for (size_t at = 0; at < 299; at++) KJ_ASSERT(it.wait(kj::mv(gets[at])) == it.key(at));
+  KJ_ASSERT(!it.wait(kj::mv(gets[299])));
+}
+
+void ownErrors(Case& it) {
+  it.fill(1);
+  auto empty = it.client.get("");
+  auto good = it.client.get(it.key(0));
+  auto large = it.client.get(std::string(20000, 'k'));
+  auto overMessage = it.client.get(std::string(size_t{33} << 20, 'k'));
+  KJ_ASSERT(it.errorOf(kj::mv(empty)).kind == ErrorKind::INVALID_ARGUMENT);
+  KJ_ASSERT(it.wait(kj::mv(good)) == it.key(0));
+  KJ_ASSERT(it.errorOf(kj::mv(large)).code == "keyTooLarge");
+  KJ_ASSERT(it.errorOf(kj::mv(overMessage)).kind == ErrorKind::TOO_LARGE);
+}
+
+// A batch's answer has room for two of these values.
+void largeValues(Case& it) {
+  std::string value(size_t{8} << 20, 'v');
+  it.wait(it.client.put(it.key(0), value));
+  std::vector<kj::Promise<pinion::Value>> gets;
+  while (gets.size() < 4) gets.push_back(it.client.get(it.key(0)));
+  for (auto& get : gets) KJ_ASSERT(it.wait(kj::mv(get)) == value);
+}
+
+void dropped(Case& it) {
+  it.fill(4);
+  Case::pause();
+  auto gets = it.startGets(4);
+  gets[0] = nullptr;
+  { auto unsent = it.client.put(it.key(3), "dropped"); }
+  // The batch is sent, and the test holds its answer back until the put has arrived.
+  KJ_ASSERT(!gets[1].poll(it.io.waitScope));
+  gets[1] = nullptr;
+  it.wait(it.client.put(it.key(4), "release"));
+  for (size_t at : {2, 3}) KJ_ASSERT(it.wait(kj::mv(gets[at])) == it.key(at));
+}
+
+void destroyed(Case& it) {
+  auto client = std::make_optional(it.connect());
+  it.wait(client->get(it.key(0)));
+  Case::pause();
+  auto sent = client->put(it.key(0), "sent");
+  KJ_ASSERT(!sent.poll(it.io.waitScope));
+  auto unsent = client->put(it.key(1), "unsent");
+  client.reset();
+  KJ_ASSERT(it.errorOf(kj::mv(sent)).kind == ErrorKind::UNDETERMINED);
+  KJ_ASSERT(it.errorOf(kj::mv(unsent)).kind == ErrorKind::CLOSED);
+}
+
+// The read holds the last reference to the client's state.
+void outlived(Case& it) {
+  kj::Promise<pinion::Value> read = nullptr;
+  it.wait(it.connect().transact([&](pinion::Transaction& txn) { read = txn.get(it.key(0)); }));
+  read = nullptr;
+}
+
+void idle(Case& it) {
+  it.fill(1);
+  Case::pause();
+  it.wait(it.client.put(it.key(0), "after"));
+}
+
+void ownTimeout(Case& it) {
+  it.fill(1);
+  Case::pause();
+  auto patient = it.client.get(it.key(0));
+  auto hasty = it.client.withTimeout(200 * kj::MILLISECONDS).get(it.key(0));
+  KJ_ASSERT(it.errorOf(kj::mv(hasty)).kind == ErrorKind::TIMED_OUT);
+  Case::pause();
+  KJ_ASSERT(it.wait(kj::mv(patient)) == it.key(0));
+}
+
+void pages(Case& it) {
+  it.fill(5);
+  auto scan = it.client.scan(pinion::Range::prefix(it.prefix), {true, true, 2});
+  {
+    auto untaken = scan.next();
+    KJ_ASSERT(it.errorOf(scan.next()).kind == ErrorKind::INVALID_ARGUMENT);
+    while (!untaken.poll(it.io.waitScope)) it.wait(it.client.get(it.key(0)));
+  }
+  std::string seen;
+  for (auto page = it.wait(scan.next()); !page.empty(); page = it.wait(scan.next())) {
+    for (const auto& [key, value] : page) seen += key.substr(it.prefix.size()) + value;
+    seen += " ";
+  }
+  KJ_ASSERT(seen == "43 21 0 ", seen);
+}
+
+void transactions(Case& it) {
+  auto inside = it.wait(it.client.transact([&it](pinion::Transaction& txn) {
+    txn.put(it.key(0), "first");
+    txn.put(it.key(1), "gone");
+    txn.remove(it.key(1));
+    auto read = txn.getMany({it.key(0), it.key(1)});
+    txn.put(it.key(0), "second");
+    return read;
+  }));
+  KJ_ASSERT((inside == pinion::Values{"first", std::nullopt}));
+
+  // A change of a key that the first try has only read makes a serializable one run again.
+  int tries = 0;
+  auto copy = [&](pinion::Transaction& txn) {
+    return txn.get(it.key(0)).then([&](const pinion::Value& value) {
+      txn.put(it.key(1), value.value());
+      if (++tries > 1) return kj::Promise<void>(kj::READY_NOW);
+      return it.client.transact([&it](pinion::Transaction& other) { other.put(it.key(0), "new"); });
+    });
+  };
+  it.wait(it.client.transact(copy, pinion::Isolation::SERIALIZABLE));
+  KJ_ASSERT((it.wait(it.client.snapshot({it.key(0), it.key(1)})) == pinion::Values{"new", "new"}));
+}
+
+void arguments(Case& it) {
+  auto refuses = [&](const std::vector<std::string>& addresses, const pinion::Options& options) {
+    auto made = kj::evalLater([&] { pinion::Client(*it.io.provider, addresses, options); });
+    return it.errorOf(kj::mv(made)).kind == ErrorKind::INVALID_ARGUMENT;
+  };
+  for (const char* address : {"", "store", "store:", ":1", "store:0", "store:65536", "a:1,b:2"}) {
+    KJ_ASSERT(refuses({address}, {}), address);
+  }
+  KJ_ASSERT(refuses({}, {}));
+  KJ_ASSERT(refuses({it.address}, {0 * kj::SECONDS}));
+  auto expired = it.client.put(it.key(0), "", 0 * kj::SECONDS);
+  KJ_ASSERT(it.errorOf(kj::mv(expired)).kind == ErrorKind::INVALID_ARGUMENT);
+  KJ_ASSERT(pinion::Range::prefix("a\x7f\xff").end == "a\x80");
+  KJ_ASSERT(pinion::Range::prefix("\xff").end.empty());
+}
+
+// Returns the sizes of the messages in `bytes`, which arrive in random pieces, until an error.
+std::vector<size_t> readFrames(Case& it, std::string_view bytes, std::mt19937& random) {
+  auto pipe = kj::newTwoWayPipe();
+  pinion::internal::Frames frames(kj::mv(pipe.ends[0]));
+  kj::Promise<void> written = kj::READY_NOW;
+  while (!bytes.empty()) {
+    auto piece = bytes.substr(0, 1 + random() % (size_t{1} << random() % 16));
+    written = written.then([&, piece] { return pipe.ends[1]->write(piece.data(), piece.size()); });
+    bytes.remove_prefix(piece.size());
+  }
+  written = written.then([&] { pipe.ends[1]->shutdownWrite(); }).eagerlyEvaluate(nullptr);
+  std::vector<size_t> sizes;
+  kj::runCatchingExceptions([&] {
+    for (;;) {
+      auto message = it.wait(frames.readMessage());
+      sizes.push_back(message->getRoot<capnp::AnyPointer>().targetSize().wordCount);
+    }
+  });
+  return sizes;
+}
+
+void frames(Case& it) {
+  for (unsigned seed = 0; seed < 200; seed++) {
+    std::mt19937 random(seed);
+    std::string bytes;
+    std::vector<size_t> sizes;
+    while (sizes.size() < 3) {
+      capnp::MallocMessageBuilder message(1 + random() % 8, capnp::AllocationStrategy::FIXED_SIZE);
+      auto root = message.initRoot<BatchGetRequest>();
+      auto keys = root.initKeys(random() % 80);
+      for (size_t at = 0; at < keys.size(); at++) keys.init(at, random() % (2 << seed % 12));
+      sizes.push_back(root.totalSize().wordCount);
+      auto words = capnp::messageToFlatArray(message);
+      bytes.append(words.asChars().begin(), words.asChars().size());
+    }
+    KJ_ASSERT(readFrames(it, bytes, random) == sizes, seed);
+    KJ_ASSERT(readFrames(it, bytes.substr(0, random() % bytes.size()), random).size() < 3, seed);
+    bytes[random() % std::min<size_t>(bytes.size(), 400)] = static_cast<char>(random());
+    for (size_t words : readFrames(it, bytes, random)) KJ_ASSERT(words < bytes.size() + 128, seed);
+  }
+}
+
+}  // namespace
+
+int main(int argc, char** argv) try {
+  const std::map<std::string, void (*)(Case&)> cases = {
+      {"arguments", arguments},
+      {"combined", combined},
+      {"destroyed", destroyed},
+      {"dropped", dropped},
+      {"frames", frames},
+      {"idle", idle},
+      {"large_values", largeValues},
+      {"outlived", outlived},
+      {"own_errors", ownErrors},
+      {"own_timeout", ownTimeout},
+      {"pages", pages},
+      {"transactions", transactions},
+  };
+  KJ_REQUIRE(argc == 3, "usage: cases NAME ADDRESS");
+  Case it(argv[1], argv[2]);
+  cases.at(argv[1])(it);
+} catch (const kj::Exception& error) {
+  std::cerr << kj::str(error).cStr() << '\n';
+  return 1;
+}
