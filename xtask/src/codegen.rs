@@ -4,6 +4,7 @@
 //!
 //! A new language needs a back end in [`BACK_ENDS`], which writes its codec from a [`model`].
 
+mod go;
 mod model;
 mod python;
 mod typescript;
@@ -18,7 +19,7 @@ const SCHEMAS: &str = "capnp/schema";
 /// The Python package has a copy, because some checkouts have no symbolic links.
 const SCHEMA_COPY: &str = "python/pinion_kv/schema";
 
-const BACK_ENDS: &[BackEnd] = &[python::BACK_END, typescript::BACK_END];
+const BACK_ENDS: &[BackEnd] = &[go::BACK_END, python::BACK_END, typescript::BACK_END];
 
 /// Writes one file of a thin client.
 struct BackEnd {

@@ -1,0 +1,155 @@
+package pinion
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func (f fixture) waiters(name string) int {
+	f.lines.mu.Lock()
+	defer f.lines.mu.Unlock()
+	if line := f.lines.byName[name]; line != nil {
+		return len(line.tickets)
+	}
+	return 0
+}
+
+func TestTheCallsOnALease(t *testing.T) {
+	f := newFixture(t)
+	id := must(f.Grant(background, time.Hour))
+	must(f.AtomicWrite(background, OpPut(f.key("a"), nil, WithLease(id)), OpDemandLease(id)))
+	f.equal(must(f.KeepAliveOnce(background, id)).TTL, time.Hour)
+	f.equal(must(f.DescribeLease(background, id)).Keys, []string{f.key("a")})
+	var listed []LeaseID
+	for _, info := range must(f.Leases(background)) {
+		listed = append(listed, info.ID)
+	}
+	f.equal(contains(listed, id), true)
+	f.ok(f.Revoke(background, id))
+	f.equal(f.committed("a"), []byte(nil))
+	for _, err := range []error{
+		f.Revoke(background, id),
+		errorOf(f.KeepAliveOnce(background, id)),
+		errorOf(f.AtomicWrite(background, OpPut(f.key("a"), nil), OpDemandLease(id))),
+	} {
+		f.equal(f.fails(err, ErrLeaseEnded).Lease, id)
+	}
+}
+
+func TestALeaseOutlastsTheContextOfItsGrant(t *testing.T) {
+	f := newFixture(t)
+	ctx, cancel := context.WithCancel(background)
+	lease := must(f.HoldLease(ctx, 3*time.Second))
+	cancel()
+	granted := bootTime()
+	f.eventually(func() bool {
+		f.renewals.mu.Lock()
+		defer f.renewals.mu.Unlock()
+		return lease.since > granted
+	})
+	f.ok(connect(t).Revoke(background, lease.ID()))
+	<-lease.Done()
+}
+
+func TestWaitersGetALockInTheOrderOfTheirArrival(t *testing.T) {
+	f := newFixture(t)
+	const waiters = lineNamedMax + 4
+	held, order := must(f.Lock(background, f.prefix)), make(chan int)
+	for i := 0; i < waiters; i++ {
+		go func(i int) {
+			lock := must(f.Lock(background, f.prefix))
+			order <- i
+			lock.Unlock(background)
+		}(i)
+		f.eventually(func() bool { return f.waiters(f.prefix) == i+1 })
+	}
+	f.equal(f.fails(errorOf(connect(t).TryLock(background, f.prefix)), ErrLockHeld).Key, f.prefix)
+	f.ok(held.Unlock(background))
+	for i := 0; i < waiters; i++ {
+		f.equal(<-order, i)
+	}
+}
+
+func TestALockHasOneHolderAndRisingFences(t *testing.T) {
+	f := newFixture(t)
+	clients := []*Client{f.Client, connect(t), connect(t)}
+	var holders, fence atomic.Int64
+	f.crowd(30, func(i int) error {
+		lock, err := clients[i%len(clients)].Lock(background, f.prefix)
+		if err != nil {
+			return err
+		}
+		if holders.Add(1) != 1 || fence.Swap(int64(lock.Fence())) >= int64(lock.Fence()) {
+			return errors.New("the lock has two holders")
+		}
+		time.Sleep(time.Millisecond)
+		holders.Add(-1)
+		return lock.Unlock(background)
+	})
+}
+
+func TestAWaiterThatGivesUpLeavesNothingBehind(t *testing.T) {
+	f := newFixture(t)
+	held := must(f.Lock(background, f.prefix, WithTTL(time.Hour)))
+	f.fails(errorOf(f.Lock(background, f.prefix, WithWait(50*time.Millisecond))), ErrLockHeld)
+	hurried := within(t, 100*time.Millisecond)
+	f.fails(errorOf(f.Lock(hurried, f.prefix, WithTTL(time.Hour))), context.DeadlineExceeded)
+	<-hurried.Done()
+	// A deferred release often has a context that has ended.
+	f.fails(held.Unlock(hurried), context.DeadlineExceeded)
+	f.ok(must(connect(t).Lock(within(t, patience), f.prefix)).Unlock(background))
+}
+
+func TestAHolderLearnsThatItsKeyWasOverwritten(t *testing.T) {
+	f := newFixture(t)
+	lock := must(f.Lock(background, f.key("a"), WithTTL(time.Hour)))
+	must(f.AtomicWrite(background, OpPut(f.key("a"), []byte("other"))))
+	<-lock.Done()
+	f.fails(lock.Proclaim(background, nil), ErrLeaseEnded)
+	f.fails(lock.Unlock(background), ErrLeaseEnded)
+	f.equal(f.committed("a"), []byte("other"))
+}
+
+func TestAHolderMayPutItsKeyAgainWithItsLease(t *testing.T) {
+	f := newFixture(t)
+	lock := must(f.Lock(background, f.key("a")))
+	must(f.AtomicWrite(background, OpPut(f.key("a"), nil, WithLease(lock.Lease().ID()))))
+	f.ok(lock.Proclaim(background, []byte("still mine")))
+	f.ok(lock.Unlock(background))
+	f.fails(lock.Unlock(background), ErrLeaseEnded)
+}
+
+func TestAnObserverSeesEachLeaderWithItsFence(t *testing.T) {
+	f := newFixture(t)
+	election, seen, ended := f.Election(f.prefix), make(chan *Leader, 1), make(chan error)
+	ctx, cancel := context.WithCancel(background)
+	go func() {
+		ended <- election.Observe(ctx, func(leader *Leader) error {
+			seen <- leader
+			return nil
+		})
+	}()
+	f.equal(<-seen, (*Leader)(nil))
+	won := must(election.Campaign(background, []byte("first")))
+	f.equal(<-seen, &Leader{[]byte("first"), won.Fence()})
+	f.ok(won.Proclaim(background, []byte("second")))
+	f.equal(<-seen, &Leader{[]byte("second"), won.Fence()})
+	f.equal(must(election.Leader(background)), &Leader{[]byte("second"), won.Fence()})
+	f.ok(won.Unlock(background))
+	f.equal(<-seen, (*Leader)(nil))
+	cancel()
+	f.fails(<-ended, context.Canceled)
+	own := errors.New("own")
+	f.equal(election.Observe(background, func(*Leader) error { return own }), own)
+}
+
+func TestTheEstimatedClockRunsOn(t *testing.T) {
+	before := estimatedBootTime()
+	time.Sleep(10 * time.Millisecond)
+	if passed := estimatedBootTime() - before; passed < 10*time.Millisecond {
+		t.Fatalf("only %v have passed", passed)
+	}
+}

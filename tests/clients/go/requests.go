@@ -1,0 +1,227 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pinion.invalid/pinion"
+)
+
+type adapter struct {
+	client  atomic.Pointer[pinion.Client]
+	watcher atomic.Pointer[pinion.Watcher]
+	lease   atomic.Pointer[pinion.Lease]
+	lock    atomic.Pointer[pinion.Lock]
+	// The function that cancels each request, by its id.
+	cancels sync.Map
+}
+
+func (a *adapter) serve(ctx context.Context, request string, args []string) ([]string, error) {
+	switch request {
+	case "connect":
+		return nil, a.connect(args)
+	case "cancel":
+		if cancel, ok := a.cancels.Load(args[0]); ok {
+			cancel.(context.CancelFunc)()
+		}
+		return nil, nil
+	case "structs":
+		return structNames(), nil
+	case "recode":
+		return recode(args[0], toBytes(args[1]))
+	case "transact":
+		return a.transact(ctx, args)
+	case "flood":
+		return a.flood(ctx, must(strconv.Atoi(args[0])), args[1], args[2:]), nil
+	case "watch", "next":
+		return a.watch(ctx, request, args)
+	case "lease", "lease-lost", "revoke", "lock", "unlock":
+		return a.coordinate(ctx, request, args)
+	}
+	return a.raw(ctx, request, args)
+}
+
+func (a *adapter) connect(args []string) error {
+	if old := a.client.Load(); old != nil {
+		old.Close()
+	}
+	client, err := pinion.New(args[:1],
+		pinion.WithTimeout(toTime(args[1])), pinion.WithFailoverAfter(toTime(args[2])),
+		pinion.WithCerts(toText(args[3])), pinion.WithToken(toText(args[4])))
+	a.client.Store(client)
+	return err
+}
+
+func (a *adapter) raw(ctx context.Context, request string, args []string) ([]string, error) {
+	client := a.client.Load()
+	switch request {
+	case "get":
+		value, err := client.Get(ctx, toKey(args[0]))
+		return toWords(value), err
+	case "put":
+		var opts []pinion.Option
+		if ttl := toTime(args[2]); ttl != 0 {
+			opts = append(opts, pinion.WithTTL(ttl))
+		}
+		return nil, client.Put(ctx, toKey(args[0]), toBytes(args[1]), opts...)
+	case "delete":
+		return nil, client.Delete(ctx, toKey(args[0]))
+	case "cas":
+		expected, value := toBytes(args[1]), toBytes(args[2])
+		swapped, err := client.CompareAndSwap(ctx, toKey(args[0]), expected, value)
+		return []string{fmt.Sprint(swapped)}, err
+	case "batch-get":
+		var keys []string
+		for _, word := range args {
+			keys = append(keys, toKey(word))
+		}
+		values, err := client.BatchGet(ctx, keys...)
+		return toWords(values...), err
+	case "batch-put":
+		var pairs []pinion.KeyValue
+		for i := 0; i < len(args); i += 2 {
+			pairs = append(pairs, pinion.KeyValue{Key: toKey(args[i]), Value: toBytes(args[i+1])})
+		}
+		return nil, client.BatchPut(ctx, pairs)
+	case "scan":
+		var words []string
+		pairs := client.Scan(ctx, toRange(args))
+		for pairs.Next() {
+			words = append(words, toWords([]byte(pairs.Key()), pairs.Value())...)
+		}
+		return words, pairs.Err()
+	}
+	return nil, fmt.Errorf("there is no request %q", request)
+}
+
+func toRange(args []string) pinion.Range {
+	return pinion.Range{Start: toKey(args[0]), End: toKey(args[1])}
+}
+
+func (a *adapter) transact(ctx context.Context, steps []string) (words []string, err error) {
+	_, err = a.client.Load().Transact(ctx, func(tx *pinion.Txn) error {
+		words = nil
+		for i := 0; i < len(steps); i += 3 {
+			read, err := a.step(ctx, tx, steps[i], toKey(steps[i+1]), steps[i+2])
+			if err != nil {
+				return err
+			}
+			words = append(words, read...)
+		}
+		return nil
+	})
+	return words, err
+}
+
+func (a *adapter) step(
+	ctx context.Context, tx *pinion.Txn, step, key, arg string,
+) ([]string, error) {
+	switch step {
+	case "get":
+		value, err := tx.Get(key)
+		return toWords(value), err
+	case "put":
+		tx.Put(key, toBytes(arg))
+	case "delete":
+		tx.Delete(key)
+	case "insert":
+		tx.Put(key, toBytes(arg), pinion.IfAbsent())
+	case "attach":
+		tx.Put(key, toBytes(arg), pinion.WithLease(a.lease.Load().ID()))
+	case "increase":
+		value, err := tx.Get(key)
+		if err != nil {
+			return nil, err
+		}
+		sum := must(strconv.Atoi(arg))
+		if value != nil {
+			sum += must(strconv.Atoi(string(value)))
+		}
+		tx.Put(key, []byte(strconv.Itoa(sum)))
+	case "sleep":
+		select {
+		case <-time.After(toTime(arg)):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	case "fail":
+		return nil, errAbandoned
+	default:
+		return nil, fmt.Errorf("there is no step %q", step)
+	}
+	return nil, nil
+}
+
+func (a *adapter) watch(ctx context.Context, request string, args []string) ([]string, error) {
+	if request == "watch" {
+		begin := a.client.Load().Watch
+		if args[0] == "txn" {
+			begin = a.client.Load().TxnWatch
+		}
+		watcher, err := begin(ctx, toRange(args[1:]))
+		a.watcher.Store(watcher)
+		return nil, err
+	}
+	var words []string
+	events, err := a.watcher.Load().Next(ctx)
+	for _, event := range events {
+		words = append(words, toWords([]byte(event.Key), event.Value)...)
+	}
+	return words, err
+}
+
+func (a *adapter) coordinate(ctx context.Context, request string, args []string) ([]string, error) {
+	switch request {
+	case "lease":
+		lease, err := a.client.Load().HoldLease(ctx, toTime(args[0]))
+		a.lease.Store(lease)
+		return nil, err
+	case "lease-lost":
+		<-a.lease.Load().Done()
+		return nil, nil
+	case "revoke":
+		return nil, a.lease.Load().Revoke(ctx)
+	case "lock":
+		lock, err := a.client.Load().Lock(ctx, toKey(args[0]), pinion.WithTTL(toTime(args[1])))
+		if err != nil {
+			return nil, err
+		}
+		a.lock.Store(lock)
+		return []string{fmt.Sprint(lock.Fence())}, nil
+	}
+	return nil, a.lock.Load().Unlock(ctx)
+}
+
+func (a *adapter) flood(ctx context.Context, count int, request string, args []string) []string {
+	client, key, value := a.client.Load(), toKey(args[0]), toBytes(args[len(args)-1])
+	var done, undetermined, failed atomic.Int64
+	var calls sync.WaitGroup
+	call := func() {
+		defer calls.Done()
+		var err error
+		if request == "get" {
+			_, err = client.Get(ctx, key)
+		} else {
+			err = client.Put(ctx, key, value)
+		}
+		switch {
+		case err == nil:
+			done.Add(1)
+		case errors.Is(err, pinion.ErrUndetermined):
+			undetermined.Add(1)
+		default:
+			failed.Add(1)
+		}
+	}
+	calls.Add(count)
+	for i := 0; i < count; i++ {
+		go call()
+	}
+	calls.Wait()
+	return []string{fmt.Sprint(done.Load(), undetermined.Load(), failed.Load())}
+}
