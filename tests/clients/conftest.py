@@ -1,4 +1,4 @@
-"""Builds the adapters, and plays the selected scenarios in the background.
+"""Builds the adapters, and runs the scenarios and the clients' own tests in the background.
 
 PINION_SERVER   the pinion binary.
 PINION_CLIENTS  the languages, with spaces between them; by default all.
@@ -28,8 +28,22 @@ def built(builds, language):
 
 
 def pytest_collection_modifyitems(items):
-    """The other tests come first, and run while the scenarios are played."""
-    items.sort(key=lambda item: item.originalname == "test_scenario")
+    """The tests that only wait for the background come last."""
+    items.sort(key=lambda item: item.originalname in ("test_scenario", "test_own_tests"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def own_tests(request, builds):
+    """Maps the name of a language to the future of its own tests."""
+
+    def run(language):
+        builds[language.name].result()
+        language.run(language.test)
+
+    items = [item for item in request.session.items if item.originalname == "test_own_tests"]
+    languages = [item.callspec.params["language"] for item in items]
+    with ThreadPoolExecutor() as pool:
+        yield {language.name: pool.submit(run, language) for language in languages}
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -5,5 +5,5 @@ from language import selected
 
 
 @pytest.mark.parametrize("language", [it for it in selected() if it.test], ids=lambda it: it.name)
-def test_own_tests(built, language):
-    language.run(language.test)
+def test_own_tests(own_tests, language):
+    own_tests[language.name].result()

@@ -24,7 +24,7 @@ const COLUMNS_MAX: usize = 100;
 
 /// The kinds of files that are checked.
 const EXTENSIONS: [&str; 14] =
-    ["rs", "md", "toml", "capnp", "py", "c", "sh", "js", "css", "go", "ts", "mjs", "h", "cpp"];
+    ["rs", "md", "toml", "capnp", "py", "c", "sh", "js", "css", "go", "ts", "mts", "h", "cpp"];
 
 /// One place where the tree breaks a rule.
 #[derive(Debug, PartialEq, Eq)]
