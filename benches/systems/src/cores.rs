@@ -5,7 +5,7 @@
 
 mod counts;
 mod rates;
-mod sockets;
+pub(crate) mod sockets;
 
 use crate::bounds::{Bound, Verdicts};
 use crate::cluster::Cluster;

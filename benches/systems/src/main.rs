@@ -5,6 +5,8 @@ mod against;
 mod backup;
 mod bounds;
 mod busy;
+mod callgrind;
+mod clients;
 mod cluster;
 mod contention;
 mod cores;
@@ -93,6 +95,8 @@ enum Bench {
     IdleRegions(idle_regions::IdleRegionsArguments),
     /// One store beside Valkey, Redis and Kvrocks, with pipelines, batches and stock clients
     Valkey(valkey::ValkeyArguments),
+    /// The processor time of each language's client, beside a client of Valkey
+    Clients(clients::ClientsArguments),
     /// The server beside Redis, each in turn on one processor, with durable writes
     Redis(redis::RedisArguments),
     /// Three stores beside a cluster of three etcd members, in turn, with durable writes and
@@ -204,6 +208,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Forwarding(arguments) => forwarding::run(arguments),
         Bench::IdleRegions(arguments) => idle_regions::run(arguments),
         Bench::Valkey(arguments) => valkey::run(arguments),
+        Bench::Clients(arguments) => clients::run(arguments),
         Bench::Redis(arguments) => redis::run(arguments),
         Bench::Etcd(arguments) => etcd::run(arguments),
         Bench::Postgres(arguments) => postgres::run(arguments),

@@ -10,7 +10,7 @@ use std::process::Command;
 type Ends = (SocketAddr, SocketAddr);
 
 /// The connected sockets of all stores at one moment.
-pub(super) struct Sockets(BTreeMap<Ends, Socket>);
+pub(crate) struct Sockets(BTreeMap<Ends, Socket>);
 
 #[derive(Clone, Copy, Default)]
 struct Socket {
@@ -22,13 +22,13 @@ struct Socket {
 
 /// Packets in both directions, bare acknowledgements included.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Packets {
+pub(crate) struct Packets {
     pub(super) between_stores: f64,
-    pub(super) with_clients: f64,
+    pub(crate) with_clients: f64,
 }
 
 impl Sockets {
-    pub(super) fn read(stores: &[Server]) -> Result<Self> {
+    pub(crate) fn read(stores: &[Server]) -> Result<Self> {
         let words = "--tcp --numeric --processes --info --oneline --no-header state established";
         let printed = output(Command::new("ss").args(words.split(' ')))
             .context("sockets are counted by `ss` of the package iproute2")?;
@@ -51,7 +51,7 @@ impl Sockets {
     }
 
     /// The packets since `before`, without those of connections that have ended meanwhile.
-    pub(super) fn packets_since(&self, before: &Self) -> Packets {
+    pub(crate) fn packets_since(&self, before: &Self) -> Packets {
         let mut packets = Packets::default();
         for (ends, socket) in &self.0 {
             let earlier = before.0.get(ends).copied().unwrap_or_default();

@@ -1,24 +1,21 @@
 //! The instructions that the three stores run in user space for a small pipelined call.
 //!
-//! Callgrind counts them, because most virtual machines have no hardware counters. It needs
-//! portable I/O. The stores are many times slower under it, so their batches are larger than usual.
-//! Their size depends on the load of the machine, so both programs run at the same time.
+//! The stores are many times slower under Callgrind, so their batches are larger than usual. Their
+//! size depends on the load of the machine, so both programs run at the same time.
 
 use super::trio::{STORES, Trio};
 use super::{Bench, EARLIER, NOW};
 use crate::bounds::{Bound, Verdicts, print_header};
+use crate::callgrind::Callgrind;
 use crate::load::{Interface, Load, Operation, with_retries};
 use crate::server::output;
-use crate::setup;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::{Args, ValueEnum, value_parser};
 use pinion_harness::figures::{figure, median};
 use std::num::NonZeroUsize;
 use std::panic::resume_unwind;
 use std::path::Path;
-use std::process::Command;
 use std::thread::ScopedJoinHandle;
-use tempfile::TempDir;
 
 const KEYS: u64 = 10_000;
 const REGIONS: NonZeroUsize = NonZeroUsize::new(4).expect("it is not 0");
@@ -60,7 +57,7 @@ enum Route {
 
 pub(super) fn run(bench: &Bench<'_>, verdicts: &mut Verdicts) -> Result<()> {
     let InstructionsArguments { calls, counts } = &bench.arguments.instructions;
-    setup::debian(&["valgrind"])?;
+    Callgrind::install()?;
     let programs = bench.programs();
     let clusters = at_once(&programs, |(_, program)| Counted::start(bench, program, calls))?;
     print_header("instructions for an operation", &["program", "median", "least", "most"]);
@@ -108,18 +105,15 @@ fn spread(figures: &[f64], decimals: usize) -> Result<String> {
 /// Three stores under Callgrind.
 struct Counted {
     trio: Trio,
-    dumps: TempDir,
+    callgrind: Callgrind,
 }
 
 impl Counted {
     fn start(bench: &Bench<'_>, program: &Path, calls: &[Call]) -> Result<Self> {
-        let dumps = crate::data_folder(bench.arguments.directory.as_deref())?;
+        let callgrind = Callgrind::new(bench.arguments.directory.as_deref())?;
         let trio = Trio::start_with(bench, [program; STORES], |index, store| {
-            let mut command = Command::new("valgrind");
-            command.args(["--quiet", "--tool=callgrind", "--fair-sched=yes"]);
-            command.arg(format!("--callgrind-out-file={}/{index}", dumps.path().display()));
-            command.arg(store.get_program()).args(store.get_args());
-            command.args(["--io", "portable", "--memory", "1G", "--listen", "127.0.0.1:0"]);
+            let mut command = callgrind.wrap(index, &store);
+            command.args(["--memory", "1G", "--listen", "127.0.0.1:0"]);
             command
         })?;
         for interface in [Interface::Raw, Interface::Txn] {
@@ -128,7 +122,7 @@ impl Counted {
                 trio.routing_client(KEYS).fill(interface)?;
             }
         }
-        Ok(Self { trio, dumps })
+        Ok(Self { trio, callgrind })
     }
 
     /// Returns the instructions for an operation.
@@ -147,25 +141,7 @@ impl Counted {
         Ok(self.take_instructions()? / done)
     }
 
-    /// The instructions of all stores since the last call.
     fn take_instructions(&self) -> Result<f64> {
-        let processes = self.trio.cluster.servers.iter().map(|server| server.id().to_string());
-        output(Command::new("callgrind_control").arg("--dump").args(processes))?;
-        let mut totals = Vec::new();
-        for entry in std::fs::read_dir(&self.dumps)? {
-            let path = entry?.path();
-            // The file without a number is for the end of the process.
-            if path.extension().is_some() {
-                let total = total_of(&std::fs::read_to_string(&path)?);
-                totals.push(total.with_context(|| format!("{} has no total", path.display()))?);
-                std::fs::remove_file(path)?;
-            }
-        }
-        ensure!(totals.len() == STORES, "Callgrind has written {} dumps", totals.len());
-        Ok(totals.iter().sum())
+        self.callgrind.take_instructions(&self.trio.cluster.servers)
     }
-}
-
-fn total_of(dump: &str) -> Option<f64> {
-    dump.lines().rev().find_map(|line| line.strip_prefix("totals:"))?.trim().parse().ok()
 }
