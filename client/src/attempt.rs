@@ -27,7 +27,11 @@ impl Cluster {
     ) -> Result<RawReply, Failure> {
         request.context = Some(Box::new(entry.context()));
         let request = &*request;
-        let call = async |connection: &Connection| connection.call_shared(request).await;
+        let place = self.place_among_cores(entry);
+        let call = async |connection: &Connection| match &place {
+            Some(place) => place.call(connection, request, &self.known.watch).await,
+            None => connection.call_shared(request).await,
+        };
         self.at_leader(entry, request.call.is_write(), retry, call).await
     }
 

@@ -1,6 +1,7 @@
 //! Connections: one to each address, made when it is first wanted. The client of a gateway has one
 //! for each [`Lane`].
 
+use crate::raw::across_cores::AcrossCores;
 use crate::within::{Home, OWN_CORE};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
@@ -32,6 +33,7 @@ pub(crate) struct Pool {
     slots: RefCell<BTreeMap<(StoreId, Lane, SocketAddr), Slot>>,
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
+    pub(crate) across_cores: AcrossCores,
 }
 
 enum Slot {

@@ -1,5 +1,6 @@
 //! Calls of the interface `Raw`: those for one key here, the other ones in modules of their own.
 
+pub(crate) mod across_cores;
 mod batch;
 mod by_core;
 mod cursor;

@@ -162,6 +162,12 @@ impl StoreList {
         known.copied().unwrap_or_default()
     }
 
+    /// To how many cores of a store the client has connections of their own.
+    pub(crate) fn cores_addressed(&self, store: StoreId) -> usize {
+        let known = self.known.get(&store).filter(|_| self.home.is_none());
+        known.map_or(1, |known| known.endpoints.names().len())
+    }
+
     /// Whether it is time to ask a store for its regions' cores. Who is told so does ask.
     pub(crate) fn take_turn_to_ask(&mut self, store: StoreId, region: RegionId) -> bool {
         let Some(known) = self.known.get_mut(&store) else { return false };

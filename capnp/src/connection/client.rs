@@ -21,6 +21,8 @@ pub(crate) use connection::Pending;
 pub use hosted::{RemoteHost, RemoteTransaction};
 pub use link::LinkClient;
 pub use load::BulkLoad;
+#[doc(hidden)]
+pub use sharing::PartReply;
 
 use crate::calls::admin::{Admin, StoreInfo};
 use crate::calls::raw::answer::read_answer;

@@ -7,6 +7,7 @@ thread_local! {
     static IS_COUNTING: Cell<bool> = const { Cell::new(false) };
     static IS_STEADY: Cell<bool> = const { Cell::new(false) };
     static TASKS: Cell<u64> = const { Cell::new(0) };
+    static PACKETS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Makes this world run its tasks as a real core does: oldest first, and without random yields.
@@ -26,6 +27,11 @@ pub fn tasks() -> u64 {
     TASKS.get()
 }
 
+/// The writes to sockets of all hosts, the driver included.
+pub fn packets() -> u64 {
+    PACKETS.get()
+}
+
 /// Stops counting until the result is dropped.
 pub fn pause() -> Scope {
     count_if(false)
@@ -41,6 +47,10 @@ pub(super) fn is_steady() -> bool {
 
 pub(super) fn note_task() {
     TASKS.set(TASKS.get() + u64::from(is_counting()));
+}
+
+pub(super) fn note_packet() {
+    PACKETS.set(PACKETS.get() + 1);
 }
 
 /// Restores the earlier state when it is dropped.

@@ -1,5 +1,6 @@
 //! Calls that carry parts for many regions of one core.
 
+mod across_cores;
 mod cleanups;
 mod faults;
 

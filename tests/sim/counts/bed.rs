@@ -25,6 +25,8 @@ pub(super) struct Counts {
     pub(super) syncs: f64,
     pub(super) frames: f64,
     pub(super) inserts: f64,
+    /// Those of clients count too.
+    pub(super) packets: f64,
 }
 
 impl Counts {
@@ -75,6 +77,16 @@ impl Bed {
         regions: u64,
         test: impl AsyncFn(&Self) -> T + Sync,
     ) -> T {
+        Self::run_with_cores((stores, 1), zone, regions, test)
+    }
+
+    /// The same with so many cores in each store.
+    pub(super) fn run_with_cores<T: Send>(
+        (stores, cores): (usize, u16),
+        zone: Zone,
+        regions: u64,
+        test: impl AsyncFn(&Self) -> T + Sync,
+    ) -> T {
         let micros = Duration::from_micros;
         let config = Config {
             io_latency: micros(150)..micros(250),
@@ -96,15 +108,16 @@ impl Bed {
             let (mut hosts, mut shards) = (Vec::new(), Vec::new());
             for number in 1..=stores {
                 let host = simulation.add_host(&format!("store-{number}"));
-                let join = hosts.first().map_or_else(Join::default, |first| join(first, &host, 1));
-                let life = Life::begin_with(&host, 1, &join, limits);
+                let join =
+                    hosts.first().map_or_else(Join::default, |first| join(first, &host, cores));
+                let life = Life::begin_with(&host, cores, &join, limits);
                 assert!(life.wait(simulation, &host));
                 shards.extend(life.shards());
                 hosts.push(host);
             }
             simulation.block_on(async {
                 let bed = Self::connect(&hosts[0], shards).await;
-                bed.spread(zone, regions).await;
+                bed.spread(stores, zone, regions).await;
                 test(&bed).await
             })
         })
@@ -119,8 +132,8 @@ impl Bed {
         Self { shards, ours, stock }
     }
 
-    async fn spread(&self, zone: Zone, regions: u64) {
-        let (client, stores) = (&self.ours[0], self.shards.len());
+    async fn spread(&self, stores: usize, zone: Zone, regions: u64) {
+        let client = &self.ours[0];
         let lacks_voters = |peer: &testing::PeerState| {
             peer.region.peers.iter().filter(|it| it.role == PeerRole::Voter).count() < stores
         };
@@ -167,19 +180,19 @@ impl Bed {
         allocator::begin_sampling(crate::seeds::from_environment("PINION_SIM_SITES").unwrap_or(0));
         self.load(count, callers, &operation).await;
         let (after, each) = (self.sums(), |sum: u64| sum as f64 / count as f64);
-        let [allocations, tasks, entries, syncs, frames, inserts] =
+        let [allocations, tasks, entries, syncs, frames, inserts, packets] =
             std::array::from_fn(|kind| each(after[kind] - before[kind]));
-        let counts = Counts { allocations, tasks, entries, syncs, frames, inserts };
+        let counts = Counts { allocations, tasks, entries, syncs, frames, inserts, packets };
         let line = counts.named().map(|(name, count)| format!("{count:.3} {name}")).join(", ");
         let rate = count as f64 / begun.elapsed().as_secs_f64();
-        println!("{name}: {line}; {rate:.0} in a simulated second");
+        println!("{name}: {line}, {packets:.3} packets; {rate:.0} in a simulated second");
         for (allocations, site) in allocator::sites().into_iter().take(60) {
             println!("{:10.3} {site}", each(allocations));
         }
         counts
     }
 
-    fn sums(&self) -> [u64; 6] {
+    fn sums(&self) -> [u64; 7] {
         let sum = |of: fn(&Shard) -> u64| self.shards.iter().map(of).sum::<u64>();
         let led = |shard: &Shard| {
             testing::peers(shard).iter().filter(|it| it.is_leader).map(|it| it.applied.0).sum()
@@ -191,6 +204,7 @@ impl Bed {
             sum(|shard| shard.engine().log().durable_through()),
             sum(|shard| testing::messages_sent(shard).1),
             pinion_engine::index_inserts(),
+            meter::packets(),
         ]
     }
 }

@@ -4,6 +4,7 @@
 //! adds the functions that allocate.
 
 mod bed;
+mod cores;
 mod frames;
 mod raw;
 mod transfers;

@@ -9,7 +9,7 @@ mod pipeline;
 pub(super) use budgets::ReadKind;
 
 use self::budgets::Budgets;
-use super::groups::{Group, Kind, PARTS_MAX, split_reply};
+use super::groups::{Group, Kind, split_reply};
 use super::{ClientError, SharingBackoff};
 use crate::connection::frame::{MessageReader, ReceiveBuffer, SendBuffer};
 use crate::connection::methods::RAW;
@@ -24,6 +24,7 @@ use futures_util::io::{AsyncRead, AsyncWrite};
 use std::any::Any;
 use std::cell::RefCell;
 use std::future::Future;
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -50,6 +51,8 @@ pub(crate) enum Reply {
     Answer(Box<dyn Any>),
     /// A part of a shared call has changed nothing.
     Skipped,
+    /// A part was not sent, because its group had too few parts.
+    Unsent,
     /// A part of a shared call is under way.
     Pending(Ticket),
 }
@@ -167,23 +170,31 @@ impl Shared {
         self.0.borrow().backoffs[kind as usize].note_outcome(asked, taken);
     }
 
-    /// Lets `add` put a part of `bytes` bytes into the group of its kind.
+    /// How many groups of this kind take no more parts.
+    pub(super) fn groups_closed(&self, kind: Kind) -> u64 {
+        self.0.borrow().groups[kind as usize].closed
+    }
+
+    /// Lets `add` put a part of `bytes` bytes into the group of its kind. The group is sent only
+    /// if the number of its parts is in the range `parts`.
     pub(super) fn join(
         self: &Rc<Self>,
         kind: Kind,
         capability: u32,
         bytes: usize,
+        parts: RangeInclusive<usize>,
         add: impl FnOnce(&mut Group),
     ) -> Result<Pending, ClientError> {
         let mut state = self.0.borrow_mut();
         let id = state.ask(None)?;
         let group = &state.groups[kind as usize];
-        if group.questions.len() == PARTS_MAX || group.bytes + bytes > state.shared_bytes_max {
+        if group.questions.len() >= *parts.end() || group.bytes + bytes > state.shared_bytes_max {
             state.send_group(kind);
         }
         let group = &mut state.groups[kind as usize];
         group.capability = capability;
         group.bytes += bytes;
+        group.parts_min = group.parts_min.max(*parts.start());
         group.questions.push(id);
         add(group);
         state.wake();
@@ -243,9 +254,19 @@ impl State {
     /// Moves the parts of a group to the send buffer.
     fn send_group(&mut self, kind: Kind) {
         let group = &mut self.groups[kind as usize];
+        if group.questions.is_empty() {
+            return;
+        }
         group.bytes = 0;
+        group.closed += 1;
+        let parts_min = std::mem::take(&mut group.parts_min);
         match group.questions[..] {
-            [] => {}
+            _ if group.questions.len() < parts_min => {
+                group.raw.operations.clear();
+                for id in std::mem::take(&mut group.questions) {
+                    self.answer_part(id, Ok(Reply::Unsent));
+                }
+            }
             [id] => {
                 group.questions.clear();
                 let (sent, message) = group.take_lone(id);
@@ -271,18 +292,22 @@ impl State {
         let taken = replies.iter().filter(|reply| !matches!(reply, Ok(Reply::Skipped))).count();
         self.backoffs[kind as usize].note_outcome(parts.len(), taken);
         for (&id, reply) in parts.iter().zip(replies) {
-            let question = &mut self.questions[id as usize];
-            match question {
-                Question::Waiting { target: None, waker } => {
-                    waker.take().into_iter().for_each(Waker::wake);
-                    *question = Question::Answered(reply);
-                }
-                Question::Abandoned => {
-                    *question = Question::Free;
-                    self.free.push(id);
-                }
-                _ => {}
+            self.answer_part(id, reply);
+        }
+    }
+
+    fn answer_part(&mut self, id: u32, reply: Result<Reply, ClientError>) {
+        let question = &mut self.questions[id as usize];
+        match question {
+            Question::Waiting { target: None, waker } => {
+                waker.take().into_iter().for_each(Waker::wake);
+                *question = Question::Answered(reply);
             }
+            Question::Abandoned => {
+                *question = Question::Free;
+                self.free.push(id);
+            }
+            _ => {}
         }
     }
 

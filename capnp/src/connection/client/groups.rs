@@ -14,6 +14,7 @@ use crate::connection::methods::{RAW, RAW_EACH};
 use crate::interface::{Call, MESSAGE_WORDS, Message, Method};
 use crate::{OperationResult, RawReply, Refusal};
 use bytes::Bytes;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// How long a finished part waits in the store for the others of its call. Too short: slow parts
@@ -22,7 +23,9 @@ const PATIENCE: Duration = Duration::from_millis(10);
 /// The same for cleanups. No caller waits for them, and the store defers them.
 const CLEANUP_PATIENCE: Duration = Duration::from_millis(200);
 /// Parts of a group at most. More would save little, and the first would wait for the last.
-pub(super) const PARTS_MAX: usize = Commands::COUNT_MAX;
+const PARTS_MAX: usize = Commands::COUNT_MAX;
+/// The numbers of parts with which a group for one core is sent.
+pub(super) const ANY_PARTS: RangeInclusive<usize> = 1..=PARTS_MAX;
 
 pub(super) const EACH: Target =
     Target { interface: RAW, method: RAW_EACH, read: read_results::<EachAnswer> };
@@ -48,6 +51,10 @@ pub(super) struct Group {
     pub(super) questions: Vec<u32>,
     /// Bytes that the parts take in a message.
     pub(super) bytes: usize,
+    /// With fewer parts the group is not sent, and its callers are told so.
+    pub(super) parts_min: usize,
+    /// How many earlier groups of this kind the connection has closed.
+    pub(super) closed: u64,
     pub(super) raw: Each,
     pub(super) commands: Vec<SharedCommand>,
 }

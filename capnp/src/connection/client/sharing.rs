@@ -2,7 +2,7 @@
 //! calls: this module sends a skipped part again, and asks for the outcome of a pending one.
 
 use super::connection::{ReadKind, Reply, Target};
-use super::groups::{EACH, Kind, check_count, command_reply, skips_all};
+use super::groups::{ANY_PARTS, EACH, Kind, check_count, command_reply, skips_all};
 use super::scope::Scope;
 use super::{Client, ClientError, answer, mismatch};
 use crate::calls::raw::answer::read_done;
@@ -14,6 +14,7 @@ use crate::interface::{Call, MESSAGE_WORDS, Method};
 use crate::server::Ticket;
 use crate::{Context, Operation, OperationKind, RawCall, RawReply, RawRequest, Refusal};
 use capnp_rpc::rpc_capnp::payload;
+use std::ops::RangeInclusive;
 
 /// Bytes of a call that may wait for others. To copy a larger one costs more than sharing saves.
 const PART_BYTES_MAX: usize = 8 << 10;
@@ -29,32 +30,79 @@ pub(super) struct StoreLimits {
     pub(super) bounds_answers: bool,
 }
 
+/// What a shared call says of one of its raw parts.
+#[doc(hidden)]
+pub enum PartReply {
+    /// The part has ended.
+    Finished(RawReply),
+    /// It is a write that is under way.
+    Pending(Ticket),
+    /// The store has skipped it, so it has changed nothing.
+    Skipped,
+    /// It cannot be shared, or too few calls have joined it.
+    Unsent,
+}
+
 impl Client {
     /// Like [`call`](Self::call), but gets, puts and deletes that start in one turn of the core
     /// share a call. The request's context should name a region that the connection's core leads.
     pub async fn call_shared(&self, request: &RawRequest) -> Result<RawReply, ClientError> {
-        if let Some((context, operation)) = as_part(request) {
-            let kind = raw_kind(operation.kind != OperationKind::Get);
-            let bytes = RegionOperations::message_bytes_of(operation);
-            // A shared call has no scope.
-            let is_scoped = kind == Kind::Gets && Scope::limit() > 0;
-            if !is_scoped && self.may_share(kind, bytes) {
-                let part = self.handle.0.join(kind, self.raw, bytes, |group| {
-                    group.raw.operations.push(*context, operation);
-                })?;
-                match part.await? {
-                    Reply::Raw(reply) => return Ok(reply),
-                    Reply::Pending(ticket) => match Box::pin(self.outcome(ticket)).await {
-                        // Another core has skipped the part after the answer had left.
-                        Err(ClientError::Refused(Refusal::ServerBusy { .. })) => {}
-                        outcome => return outcome.map(|()| RawReply::Done),
-                    },
-                    Reply::Skipped => {}
-                    other => return Err(mismatch(&other)),
-                }
-            }
+        let reply = match self.call_as_part(request, ANY_PARTS).await? {
+            PartReply::Finished(reply) => Some(reply),
+            PartReply::Pending(ticket) => Box::pin(self.finish_part(ticket)).await?,
+            PartReply::Skipped | PartReply::Unsent => None,
+        };
+        match reply {
+            Some(reply) => Ok(reply),
+            None => self.call(request).await,
         }
-        self.call(request).await
+    }
+
+    /// The first step of [`call_shared`](Self::call_shared). The request joins a shared call,
+    /// which is sent only if the number of its parts is in the range `parts`.
+    #[doc(hidden)]
+    pub async fn call_as_part(
+        &self,
+        request: &RawRequest,
+        parts: RangeInclusive<usize>,
+    ) -> Result<PartReply, ClientError> {
+        let Some((context, operation)) = as_part(request) else { return Ok(PartReply::Unsent) };
+        let kind = raw_kind(operation.kind != OperationKind::Get);
+        let bytes = RegionOperations::message_bytes_of(operation);
+        // A shared call has no scope.
+        let is_scoped = kind == Kind::Gets && Scope::limit() > 0;
+        if is_scoped || !self.may_share(kind, bytes) {
+            return Ok(PartReply::Unsent);
+        }
+        let part = self.handle.0.join(kind, self.raw, bytes, parts, |group| {
+            group.raw.operations.push(*context, operation);
+        })?;
+        match part.await? {
+            Reply::Raw(reply) => Ok(PartReply::Finished(reply)),
+            Reply::Pending(ticket) => Ok(PartReply::Pending(ticket)),
+            Reply::Skipped => Ok(PartReply::Skipped),
+            Reply::Unsent => Ok(PartReply::Unsent),
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// Waits for a pending part. `None` if another core has skipped it after the answer had left.
+    #[doc(hidden)]
+    pub async fn finish_part(&self, ticket: Ticket) -> Result<Option<RawReply>, ClientError> {
+        match self.outcome(ticket).await {
+            Err(ClientError::Refused(Refusal::ServerBusy { .. })) => Ok(None),
+            outcome => outcome.map(|()| Some(RawReply::Done)),
+        }
+    }
+
+    /// The number of the shared call that a get or a write would join now. It changes when that
+    /// call is closed. `None` if the connection has ended, or if its store is older than 0.4.0 and
+    /// may not pass on the parts of other cores.
+    #[doc(hidden)]
+    pub fn unsent_call(&self, is_write: bool) -> Option<u64> {
+        let shared = &self.handle.0;
+        (shared.allows_bounds() && !shared.is_closed())
+            .then(|| shared.groups_closed(raw_kind(is_write)))
     }
 
     /// Sends operations of many regions. All are skipped without a call if the store is too old or
@@ -127,8 +175,10 @@ impl Client {
         let command = as_command(call.clone());
         let bytes = command.words() * 8;
         if self.may_share(kind, bytes) {
-            let part =
-                self.handle.0.join(kind, txn, bytes, |group| group.commands.push(command))?;
+            let part = self
+                .handle
+                .0
+                .join(kind, txn, bytes, ANY_PARTS, |group| group.commands.push(command))?;
             let reply = match part.await? {
                 Reply::Pending(ticket) => command_reply(self.ask_txn(&ticket).await?)?,
                 reply => reply,

@@ -355,6 +355,7 @@ impl World {
         }
         let part = &buf[..self.transferred(buf.len().min(room))];
         self.event(Kind::Send, [id << 1 | side as u64, part.len() as u64, digest(part)]);
+        crate::sim::meter::note_packet();
         self.send(state, id, side, Packet::Data(part.to_vec()));
         Poll::Ready(Ok(part.len()))
     }

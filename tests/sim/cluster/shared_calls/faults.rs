@@ -4,12 +4,13 @@ use super::{Client, Cluster, FAMILY, Store, connect};
 use crate::seeds;
 use crate::store::REPLICAS;
 use futures_util::future::join_all;
-use pinion_client::{OperationResult, Operations, Refusal};
+use pinion_client::{MoveToCore, OperationResult, Operations, Refusal};
 use pinion_linearizability::{
     CallId, History, Limits, Operation, Outcome, ValueId, Verdict, check,
 };
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, random_u64, sleep};
+use pinion_types::CoreId;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ const STORES: usize = 3;
 const KEYS: u64 = 48;
 /// Operations that a caller starts together. Their keys differ.
 const TOGETHER: u64 = 8;
+/// Operations that fill a list of gets and a list of puts for eight cores.
+const BURST: u64 = 170;
 
 fn key(number: u64) -> Vec<u8> {
     format!("key{:02}", number % KEYS).into_bytes()
@@ -163,4 +166,69 @@ fn shared_calls_are_linearizable_in_trouble() {
         })
     });
     assert!(done > 100, "only {done} operations were done");
+}
+
+/// Makes one kind of trouble for the cores of a single store, and ends it.
+async fn trouble_of_cores(cluster: &Cluster<'_>, administrator: &Client) {
+    let (store, key) = (&cluster.stores[0], key(random_u64()));
+    let core = CoreId(u16::try_from(random_u64() % u64::from(store.cores.get())).unwrap());
+    let time = Duration::from_millis(random_u64() % 200);
+    match random_u64() % 8 {
+        0 => drop(administrator.split(&[key]).await),
+        1 | 2 => {
+            if let Ok(info) = administrator.region(&key).await {
+                let call = MoveToCore { region: info.region.id, core, dry_run: false };
+                drop(administrator.move_to_core(Store::id(0), call).await);
+            }
+        }
+        3 => cluster.simulation.cut_connections(cluster.simulation.driver(), &store.host),
+        4 => {
+            cluster.cut_power(0);
+            cluster.restart(0, store.cores.get()).await;
+        }
+        kind => {
+            store.host.pause_core(core);
+            sleep(time).await;
+            if kind == 5 {
+                cluster.simulation.cut_connections(cluster.simulation.driver(), &store.host);
+            }
+            store.host.resume();
+        }
+    }
+}
+
+#[test]
+fn lists_across_cores_are_linearizable_in_trouble() {
+    let done: u64 = seeds::play("lists_across_cores_are_linearizable", 4, 100, |seed| {
+        run(Config::new(seed), |simulation| {
+            let cluster = Cluster::start(simulation, &[8]);
+            let session = Session::default();
+            simulation.block_on(async {
+                let (administrator, client) = (connect(&cluster).await, connect(&cluster).await);
+                administrator.split(&[6, 12, 18, 24, 30, 36, 42].map(key)).await.unwrap();
+                sleep(Duration::from_secs(1)).await;
+                // The first bursts find the regions and their cores.
+                for burst in 0..10 {
+                    let all: Vec<_> = (0..BURST).map(|n| session.invoke(key(n))).collect();
+                    let calls = async {
+                        sleep(Duration::from_micros(random_u64() % 2000)).await;
+                        join_all(all.iter().map(|invoked| session.single(&client, invoked))).await;
+                    };
+                    futures_util::join!(calls, async {
+                        sleep(Duration::from_micros(random_u64() % 4000)).await;
+                        if burst > 1 {
+                            trouble_of_cores(&cluster, &administrator).await;
+                        }
+                    });
+                    // After a failure the next burst would wait for its connections, and so split.
+                    join_all((0..KEYS).map(async |n| drop(client.get(FAMILY, &key(n)).await)))
+                        .await;
+                }
+            });
+            let verdict = check(&session.history.borrow(), &Limits::default());
+            assert!(matches!(verdict, Ok(Verdict::Linearizable { .. })), "{verdict:?}");
+            session.done.get()
+        })
+    });
+    assert!(done > BURST, "only {done} operations were done");
 }

@@ -76,6 +76,11 @@ impl Shared {
         self.0.borrow_mut().budgets.pinion = Some(pinion);
     }
 
+    /// Whether the store knows `boundAnswers`.
+    pub(in crate::connection::client) fn allows_bounds(&self) -> bool {
+        self.0.borrow().budgets.pinion.is_some()
+    }
+
     /// Lets `send` make a call whose answer has values, within the current scope.
     #[inline]
     pub(in crate::connection::client) fn read(
