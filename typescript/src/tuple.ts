@@ -6,7 +6,6 @@
  * otherwise be of different types and sort apart.
  */
 
-import { isUtf8 } from "node:buffer";
 import { isUint8Array } from "node:util/types";
 
 import { wrong } from "./arguments";
@@ -222,8 +221,9 @@ class Unpacker {
 
   private text(): string {
     const content = this.escaped();
-    if (!isUtf8(content)) throw invalid("has text that is not UTF-8");
-    return content.toString();
+    const text = content.toString();
+    if (!content.equals(Buffer.from(text))) throw invalid("has text that is not UTF-8");
+    return text;
   }
 
   private integer(code: number): bigint {

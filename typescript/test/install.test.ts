@@ -1,0 +1,65 @@
+/** Installs the package as a user does, from the files that a fresh checkout has. */
+
+import assert from "node:assert/strict";
+import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { basename, join } from "node:path";
+import { test } from "node:test";
+
+import { PACKAGE, run, scratch } from "./support";
+
+const PRODUCTS = ["build", "dist", "node_modules"];
+const PROGRAM = `
+  import { Client, PinionError, tuple } from "pinion-kv";
+  import required = require("pinion-kv");
+
+  const client = new Client("127.0.0.1:20160");
+  client.close();
+  const value: Promise<Buffer | null> = client.get(tuple.pack(["key", 1n]));
+  // @ts-expect-error A number is no key.
+  client.get(1).catch(() => undefined);
+  value.catch((error) => {
+    console.log(error instanceof PinionError, error instanceof required.ClosedError);
+  });
+`;
+
+// The options of the npm that runs the tests must not apply.
+const env = Object.fromEntries(
+  Object.entries(process.env).filter(([name]) => !/^npm_(?!config_(registry|cache)$)/.test(name)),
+);
+
+function npm(folder: string, ...words: string[]): Promise<string> {
+  return run("npm", [...words, "--no-audit", "--no-fund", "--no-update-notifier"], folder, env);
+}
+
+async function install(project: string, source: string): Promise<void> {
+  mkdirSync(project);
+  writeFileSync(join(project, "package.json"), "{}");
+  await npm(project, "install", source);
+}
+
+test("it installs from a checkout and from a packed file, for import and require", async () => {
+  const home = scratch();
+  const [checkout, linked, packed] = ["checkout", "linked", "packed"].map((it) => join(home, it));
+  const filter = (file: string): boolean => !PRODUCTS.includes(basename(file));
+  cpSync(PACKAGE, checkout, { recursive: true, filter });
+  await install(linked, checkout);
+  await install(packed, join(checkout, (await npm(checkout, "pack", "--silent")).trim()));
+  const installed = readdirSync(join(packed, "node_modules")).filter((it) => !it.startsWith("."));
+  assert.deepEqual(installed, ["pinion-kv"]);
+
+  writeFileSync(join(packed, "main.mts"), PROGRAM);
+  const types = ["--typeRoots", join(PACKAGE, "node_modules/@types"), "--types", "node"];
+  const flags = "--strict --module node16 --target es2022 --lib es2022 main.mts".split(" ");
+  await run(process.execPath, [require.resolve("typescript/bin/tsc"), ...types, ...flags], packed);
+  cpSync(join(packed, "main.mjs"), join(linked, "main.mjs"));
+  for (const project of [linked, packed]) {
+    assert.equal(await run(process.execPath, ["main.mjs"], project), "true true\n");
+  }
+});
+
+test("the package has Pinion's version, and its lock file names no registry", () => {
+  const read = (name: string): string => readFileSync(join(PACKAGE, name), "utf8");
+  const { version } = JSON.parse(read("package.json")) as { version: string };
+  assert.equal(version, /^version = "(.*)"/m.exec(read("../Cargo.toml"))?.[1]);
+  assert.doesNotMatch(read("package-lock.json"), /"resolved"/);
+});
