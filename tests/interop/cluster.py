@@ -39,7 +39,7 @@ class Cluster(contextlib.ExitStack):
             output(self.program, "init", "--data-dir", directory / "1")
             for number in range(1, stores + 1):
                 self._start(directory / str(number))
-            if stores > 1:
+            if stores > 2:
                 self._spread_regions()
         except BaseException:
             self.close()

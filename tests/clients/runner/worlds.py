@@ -15,7 +15,7 @@ from driver import Driver, data_of
 from language import language
 from proxy import Proxy
 from scripted import ScriptedStore
-from secure import Home, found_cluster
+from secure import Home
 
 # A store can advertise another host, but no other port. With its proxy at this host, even a client
 # that routes by itself goes through the proxy.
@@ -78,13 +78,34 @@ class Holders:
             self._held.release()
 
 
+class Forwarding(World):
+    """Two stores. Clients get the second one first, which forwards all calls.
+
+    Only the first store votes, so no election on a busy machine makes a write undetermined.
+    """
+
+    def found(self, directory):
+        self._cluster = self.enter_context(Cluster(directory, stores=2))
+        self._cluster.command("balance", "off")
+        self._cluster.command("status", "--wait")
+        self.stores = self._cluster.addresses[::-1]
+        self.holders = Holders()
+        self._start_witness(self.stores)
+
+    def all_meet(self):
+        """Only waits for all players."""
+
+    def step_split(self, player, keys, key):
+        kind = ["--txn"] if keys == "txn" else []
+        self._cluster.command("split", *kind, data_of(player.encode(key)).decode())
+
+
 class ThreeStores(World):
     """Stores that are killed, stopped and paused."""
 
     def found(self, directory):
         self.cluster = self.enter_context(Cluster(directory))
         self.stores = self.cluster.addresses
-        self.holders = Holders()
         self._start_witness(self.stores[::-1])
 
     def reset(self):
@@ -113,13 +134,6 @@ class ThreeStores(World):
 
     def all_restart(self):
         self.reset()
-
-    def all_meet(self):
-        """Only waits for all players."""
-
-    def step_split(self, player, keys, key):
-        kind = ["--txn"] if keys == "txn" else []
-        self.cluster.command("split", *kind, data_of(player.encode(key)).decode())
 
     def _server(self, number):
         return self.cluster.servers[int(number) - 1]
@@ -199,11 +213,14 @@ class Scripted(Proxied):
 
 
 class Secure(World):
-    """Three stores that take only TLS, and the folders of their users."""
+    """One store that takes only TLS, and the folders of its users."""
 
     def found(self, directory):
         self._home = self.enter_context(Home(directory, os.environ["PINION_SERVER"]))
-        found_cluster(self._home)
+        self._home.run("init --secure --data-dir 1")
+        self._home.start("1")
+        self.all_user("app", "--write app/")
+        self.all_user("reader", "--read app/")
         self.stores = self._home.addresses
         self._start_witness(self.stores, self._home / "admin")
         self._make_bad_folders()
@@ -237,7 +254,7 @@ class Secure(World):
 
 
 WORLDS = {
-    "cluster": ThreeStores,
+    "forwarding": Forwarding,
     "faults": ThreeStores,
     "overloaded": Overloaded,
     "proxied": Proxied,
