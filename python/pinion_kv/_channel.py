@@ -67,10 +67,11 @@ class Channel:
         self.probe: Callable[[Answer], None] | None = None
         self.is_open = True
         self.end_reason = ""
+        self.process = os.getpid()
         self._tick_seconds = failover_after / _SILENT_TICKS_MAX
         self._failover_after = failover_after
         self._silent_ticks = 0
-        self._next_tick = NEVER
+        self._next_tick = time.monotonic() + self._tick_seconds
         self._probed = Answer()
         self._version = _Version(name)
         _channels.add(self)
@@ -80,9 +81,11 @@ class Channel:
         return self.is_open and not self.standing.is_retired
 
     def resume(self, now: float) -> None:
-        """Begins to count the store's silence anew, for a new driver."""
-        self._silent_ticks = 0
-        self.wake_at = self._next_tick = now + self._tick_seconds
+        """Prepares for a new driver. Silence still counts if the last one has left calls behind."""
+        if not self.questions.calls:
+            self._silent_ticks = 0
+            self._next_tick = now + self._tick_seconds
+        self.wake_at = self._next_tick
 
     def start(self, call: Call, target: str, method: str, request: Struct) -> PinionError | None:
         """Queues a call for `flush`, or returns why nothing will be sent."""
@@ -122,7 +125,7 @@ class Channel:
                 self._give_up(f"the store has sent an invalid message: {error}")
             except AbortedError as error:
                 self._give_up(_LOST, REMOTE + str(error))
-        elif self.stream.failure:
+        if self.stream.failure and (data is None or self.stream.has_ended):
             self._give_up(_LOST)
         return data is not None
 
@@ -147,6 +150,11 @@ class Channel:
             self.standing.is_retired = True
             self.end_reason = self.end_reason or reason
             self.stream.shut_down()
+
+    def disown(self) -> None:
+        """Keeps a forked child from its parent's connection, and from the loop that watches it."""
+        self.is_open = False
+        self.end_reason = self.end_reason or "the process has forked"
 
     def close(self, reason: str = "the connection is closed", remote: str = "") -> None:
         """Closes the connection, which fails its calls and rolls back its transactions."""
@@ -244,10 +252,8 @@ class Channel:
 
 
 def _disown_channels() -> None:
-    """Keeps a forked child from its parent's connections, and from the loops that watch them."""
     for channel in list(_channels):
-        channel.is_open = False
-        channel.end_reason = channel.end_reason or "the process has forked"
+        channel.disown()
 
 
 if hasattr(os, "register_at_fork"):

@@ -46,6 +46,7 @@ from ._operations import (
     to_mutation,
     to_operation,
     to_ttl_ms,
+    to_whole,
     written_bytes,
 )
 from ._past import timestamp_ago, to_snapshot
@@ -406,7 +407,7 @@ class AsyncClient:
         """Like `watch` for transactional keys. `after` is a timestamp within the retention."""
         keys = {"keys": {"transactional": None}, **_watched(key, start, end, prefix)}
         return await self._watch(
-            keys, {"now": None} if after is None else {"afterTs": after}, timeout
+            keys, {"now": None} if after is None else {"afterTs": to_whole(after)}, timeout
         )
 
     async def _watch(self, keys: Struct, begin: Struct, timeout: float | None) -> AsyncWatch:

@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+import weakref
 
 from ._answers import Effect, Struct, unanswered
 from ._channel import Answer, Channel
 from ._deadline import Deadline, set_timeout
 from ._errors import PinionError, TimedOutError, UnavailableError
 from ._gate import Gate
+from ._network import reserve_in_children
 from ._pump import Pump
 from ._questions import Call, Waiter
 from ._stores import Stores
@@ -28,13 +30,13 @@ _READ = Effect.READ
 
 
 class LoopLane:
-    """The lane of one event loop. It keeps its channel until the loop is closed."""
+    """The lane of one event loop. It keeps its channel until the loop is closed or freed."""
 
     def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
         self.gate = Gate(loop, _CALLS_MAX)
         self.transactions = Gate(loop, _TRANSACTIONS_MAX)
         self._stores = stores
-        self._loop = loop
+        self.loop = loop
         self._pump: Pump | None = None
         self._process = os.getpid()
         self._can_drive = True
@@ -49,11 +51,10 @@ class LoopLane:
             pump = self._pump
             if not (pump and pump.channel.is_usable()):
                 pump = self._replace_pump()
-            if pump and effect is not _READ and not pump.channel.questions.calls:
-                pump.catch_up()
-                pump = pump if pump.channel.is_usable() else None
+            if pump and not pump.channel.questions.calls:
+                pump = pump if _survived_pause(pump, effect) else None
             if pump:
-                reply = self._loop.create_future()
+                reply = self.loop.create_future()
                 call = _timed_call(reply, target, request, effect, end)
                 answer = pump.send(call, target, method, request) or await reply
                 if isinstance(answer, dict):
@@ -71,9 +72,10 @@ class LoopLane:
 
     def give_back(self) -> None:
         """Returns the channel of a closed loop to the pool."""
-        if self._pump and self._pump.channel.is_open:
-            channel = self._pump.channel
-            self._pump.detach()
+        pump, self._pump = self._pump, None
+        if pump and pump.channel.is_open:
+            channel = pump.channel
+            pump.detach()
             # The futures of its calls cannot be completed any more.
             for call in channel.questions.calls.values():
                 call.waiter = None
@@ -88,7 +90,8 @@ class LoopLane:
         can_drive = self._can_drive and self._process == os.getpid()
         if can_drive and (channel := self._stores.pool.take()):
             try:
-                self._pump = Pump(self._loop, channel)
+                self._pump = Pump(self.loop, channel, owner=self)
+                reserve_in_children(channel.stream.socket)
             except NotImplementedError:
                 self._can_drive = False
                 self._stores.pool.put_back(channel)
@@ -179,6 +182,16 @@ class ThreadLane:
                 channel.close()
 
 
+def _survived_pause(pump: Pump, effect: Effect) -> bool:
+    """Returns whether an idle channel can take a call. Its loop may have been stopped."""
+    # C code can fork without Python's handlers, as uWSGI does.
+    if pump.channel.process != os.getpid():
+        pump.channel.disown()
+    elif effect is not _READ:
+        pump.catch_up()
+    return pump.channel.is_usable()
+
+
 def _may_retry(error: PinionError, deadline: Deadline) -> bool:
     return error.retryable and deadline.allows_retry()
 
@@ -199,7 +212,9 @@ class Lanes:
 
     def __init__(self, stores: Stores) -> None:
         self._stores = stores
-        self._of_loops: dict[asyncio.AbstractEventLoop, LoopLane] = {}
+        # By the id of their loops, which keep them alive. A program may drop a loop unclosed.
+        self._of_loops: weakref.WeakValueDictionary[int, LoopLane] = weakref.WeakValueDictionary()
+        self._of_recent_loops: dict[asyncio.AbstractEventLoop, LoopLane] = {}
         self._of_threads: ThreadLane | None = None
 
     def block(self) -> None:
@@ -210,11 +225,17 @@ class Lanes:
         if self._of_threads:
             return self._of_threads
         loop = asyncio.get_running_loop()
-        return self._of_loops.get(loop) or self._add(loop)
+        return self._of_recent_loops.get(loop) or self._add(loop)
 
     def _add(self, loop: asyncio.AbstractEventLoop) -> LoopLane:
-        # Other threads may do the same, so each step is one operation on the dict.
-        for other in list(self._of_loops):
-            if other.is_closed() and (lane := self._of_loops.pop(other, None)):
-                lane.give_back()
-        return self._of_loops.setdefault(loop, LoopLane(self._stores, loop))
+        # Other threads may do the same, so each step is one operation on a dict.
+        for reference in self._of_loops.valuerefs():
+            old = reference()
+            if old and old.loop.is_closed() and self._of_loops.pop(id(old.loop), None):
+                old.give_back()
+        for other in list(self._of_recent_loops):
+            if not other.is_running():
+                self._of_recent_loops.pop(other, None)
+        lane = self._of_loops.get(id(loop)) or LoopLane(self._stores, loop)
+        self._of_loops[id(loop)] = self._of_recent_loops[loop] = lane
+        return lane

@@ -18,6 +18,7 @@ from ._native import original, start_thread
 _KEEPALIVE = {"TCP_KEEPIDLE": 60, "TCP_KEEPALIVE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
 
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+_reserved: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 _forks = 0
 
 
@@ -68,6 +69,14 @@ async def connect(endpoint: Endpoint) -> socket.socket:
     return connected
 
 
+def reserve_in_children(watched: socket.socket) -> None:
+    """Keeps forked children from reusing the descriptor of a socket that a caller's loop watches.
+
+    A daemon may go on with that loop, which would then take a new socket for the old one.
+    """
+    _reserved.add(watched)
+
+
 async def _on_new_thread(function: Callable[[], Any]) -> Any:
     """Replaces the loop's executor, which refuses work once the main thread has ended."""
     loop = asyncio.get_running_loop()
@@ -106,6 +115,10 @@ def _count_fork() -> None:
 def _close_inherited_sockets() -> None:
     """Lets a store see the death of the parent. Unlike `shutdown`, this sends nothing."""
     for inherited in list(_sockets):
+        if inherited in _reserved and inherited.fileno() >= 0:
+            with contextlib.suppress(OSError), open(os.devnull, "rb") as placeholder:
+                os.dup2(placeholder.fileno(), inherited.fileno(), inheritable=False)
+                inherited.detach()
         with contextlib.suppress(OSError):
             inherited.close()
 

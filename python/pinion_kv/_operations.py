@@ -158,6 +158,11 @@ def to_ttl_ms(ttl: float | None) -> int:
     return 0 if ttl is None else math.ceil(positive_seconds("ttl", ttl) * 1000)
 
 
+def to_whole(number: float) -> float:
+    """Accepts a float such as 1e6. The encoding refuses what else is not an int."""
+    return int(number) if isinstance(number, float) and number.is_integer() else number
+
+
 def to_lease_id(lease: LeaseRef) -> int:
     number = getattr(lease, "id", lease)
     if not isinstance(number, int) or isinstance(number, bool):
@@ -245,5 +250,5 @@ def _to_condition(condition: Condition) -> Struct:
         case Equals(value):
             return {"equals": to_bytes(value)}
         case UnchangedSince(timestamp):
-            return {"unchangedSince": timestamp}
+            return {"unchangedSince": to_whole(timestamp)}
     raise TypeError(f"expected a condition such as Absent(), not {condition!r}")

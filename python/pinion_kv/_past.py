@@ -30,8 +30,11 @@ async def timestamp_ago(stores: Stores, seconds: float, deadline: Deadline) -> i
     """
     request = {"ageMs": math.ceil(seconds * 1000)}
     leader = ""
+    tries = 0
     while True:
-        asked = stores.others(leader)
+        # A store may know no leader, or name an address that this client cannot reach.
+        asked = stores.others(leader, skipped=tries)
+        tries += 1
         try:
             connection = await asked.connection(deadline)
             answer = await connection.call("txnKv", "timestampAgo", request, Effect.READ, deadline)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import weakref
 
 from ._answers import Effect
@@ -35,7 +36,8 @@ class Pool:
                 channel = self._idle.pop()
             except IndexError:
                 break
-            if channel.is_usable():
+            # C code can fork without Python's handlers, as uWSGI does.
+            if channel.is_usable() and channel.process == os.getpid():
                 return channel
             channel.close()
         return None

@@ -13,6 +13,7 @@ from ._channel import Channel
 from ._errors import PinionError
 from ._questions import NEVER, Call
 
+_READS_AT_ONCE_MAX = 32
 _INTERRUPTED = "an exception has interrupted the connection"
 
 
@@ -24,9 +25,13 @@ class Pump:
     that is overdue.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, channel: Channel) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, channel: Channel, owner: object = None
+    ) -> None:
         """Raises `NotImplementedError` if the loop cannot watch a socket."""
         self.channel = channel
+        # The loop keeps the pump alive, and the pump its owner.
+        self._owner = owner
         self._loop = loop
         self._descriptor = channel.stream.socket.fileno()
         # The callbacks outlive the first caller, and must not keep the variables of its context.
@@ -35,7 +40,7 @@ class Pump:
         self._is_writing = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = NEVER
-        self._watch(loop.add_reader, channel.receive)
+        self._watch(loop.add_reader, self._receive)
         channel.on_close = self.detach
         channel.resume(time.monotonic())
         self._set_timer()
@@ -91,6 +96,13 @@ class Pump:
         except BaseException:
             self.channel.close(_INTERRUPTED)
             raise
+
+    def _receive(self) -> None:
+        """Reads a large answer in few iterations, because other tasks may make each one long."""
+        channel = self.channel
+        for _ in range(_READS_AT_ONCE_MAX):
+            if not (channel.receive() and channel.stream.may_have_more and channel.is_open):
+                return
 
     def _flush_due(self) -> None:
         self._is_flush_due = False

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from ._answers import Struct
 from ._errors import InvalidArgumentError
-from ._operations import Data, to_bytes
+from ._operations import Data, to_bytes, to_whole
 
 # Pages double, so a caller who stops early fetches little in vain. The store bounds their bytes.
 _FIRST_PAGE_PAIRS = 1024
@@ -22,7 +22,7 @@ async def scan_pages(
     keys_only: bool,
 ) -> AsyncIterator[tuple[bytes, bytes]]:
     """Yields the pairs within `bounds`, and reads a page only when it is needed."""
-    left = sys.maxsize if limit is None else limit
+    left = sys.maxsize if limit is None else to_whole(limit)
     if left < 0:
         raise InvalidArgumentError(f"limit must not be negative, and is {limit}")
     page_pairs = _FIRST_PAGE_PAIRS

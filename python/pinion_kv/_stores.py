@@ -59,11 +59,17 @@ class Stores:
         self._retire()
         call_soon(self._close_connections)
 
-    def others(self, first: str) -> Stores:
-        """Returns the same stores with connections of their own, after `first` if it is given."""
+    def others(self, first: str, skipped: int) -> Stores:
+        """Returns the same stores with connections of their own.
+
+        They begin with `first` if it is given, and go on `skipped` places after the present store.
+        """
+        if self._is_closed:
+            raise ClosedError("the client is closed")
         others = Stores(self._listed, self._failover_after, self._credentials)
-        # The store that has last worked is the last of the list.
-        others._addresses = self._addresses[-1:] + self._addresses[:-1]
+        # The present store is the last of the list.
+        start = (skipped - 1) % len(self._addresses)
+        others._addresses = self._addresses[start:] + self._addresses[:start]
         if first:
             others._addresses.insert(0, _parse(first))
         return others

@@ -10,7 +10,7 @@ from collections import deque
 
 from ._native import SocketWaiter
 
-# Python allocates so much for each read, so a large size pays only while the reads are full.
+# Python allocates so much for each read, so a large size pays only while the reads are large.
 _READ_BYTES_MIN = 32 << 10
 _READ_BYTES_MAX = 1 << 20
 
@@ -22,7 +22,11 @@ class Stream:
         self.socket = connected
         self.wait = SocketWaiter(connected).wait
         self.failure: OSError | None = None
+        # Whether TLS has ended. The socket may stay open and silent.
+        self.has_ended = False
         self.unsent: deque[bytes | memoryview] = deque()
+        # Whether another `receive` is worth its cost without a wait.
+        self.may_have_more = False
         self._read_bytes = _READ_BYTES_MIN
         self._tls: _Tls | None = None
 
@@ -61,13 +65,15 @@ class Stream:
         if not data:
             self.failure = self.failure or ConnectionResetError()
             return None
-        is_full = len(data) == self._read_bytes
-        self._read_bytes = min(2 * len(data), _READ_BYTES_MAX) if is_full else _READ_BYTES_MIN
+        self.may_have_more = is_large = len(data) >= _READ_BYTES_MIN
+        self._read_bytes = min(2 * len(data), _READ_BYTES_MAX) if is_large else _READ_BYTES_MIN
         if not self._tls:
             return data
         data, failure = self._tls.decrypt(data)
-        # An alert says more than the reset that a send has met.
-        self.failure = failure or self.failure
+        if failure:
+            # An alert says more than the reset that a send has met.
+            self.failure = failure
+            self.has_ended = True
         return data
 
     def shut_down(self) -> None:

@@ -27,6 +27,7 @@ from ._operations import (
     Put,
     to_keys,
     to_mutation,
+    to_whole,
 )
 from ._scan import scan_pages, to_bounds
 from ._session import Session
@@ -100,7 +101,8 @@ class AsyncTransaction:
             raise InvalidArgumentError(f"limit must be from 1 to {_LOCK_FREE_MAX}, not {limit}")
         if (bounds := to_bounds(start, end, prefix)) is None:
             return []
-        answer = await self._wait_for_locks(session.read("lockFree", {**bounds, "limit": limit}))
+        request = {**bounds, "limit": to_whole(limit)}
+        answer = await self._wait_for_locks(session.read("lockFree", request))
         pairs = answer["page"].get("pairs", [])
         return [(pair.get("key", b""), pair.get("value", b"")) for pair in pairs]
 

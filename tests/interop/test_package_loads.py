@@ -152,3 +152,29 @@ def test_bad_timestamps(client):
     with pytest.raises(kv.StoreError) as raised:
         client.txn_get(["k"], at=2**63)
     assert raised.value.kind == "fromFuture"
+
+
+def test_a_closed_client_asks_for_no_timestamp(client):
+    client.close()
+    with pytest.raises(kv.ClosedError):
+        client.timestamp(ago=1)
+
+
+def test_the_question_for_a_timestamp_moves_on_if_a_store_names_no_leader(cluster, monkeypatch):
+    monkeypatch.setattr(kv.PinionError, "_leader_address", property(lambda _: "", lambda *_: None))
+    for first in range(3):
+        addresses = cluster.addresses[first:] + cluster.addresses[:first]
+        with kv.Client(addresses, **PATIENT) as client:
+            assert client.timestamp(ago=0.001) > 0
+
+
+def test_whole_numbers_may_be_floats(client, keys):
+    client.bulk_load(pairs(keys[:1], 1500))
+    assert len(list(client.scan(prefix=keys[0], limit=1.2e3))) == 1200
+    client.atomic_write([kv.Put(keys[0], "v")])
+    assert client.transact(lambda each: each.lock_free(prefix=keys[0], limit=1.0))
+    client.txn_watch(keys[0], after=0.0).close()
+    with pytest.raises(kv.ConditionFailedError):
+        client.atomic_write([kv.Check(keys[0], kv.UnchangedSince(5.0))])
+    with pytest.raises(kv.InvalidArgumentError):
+        list(client.scan(prefix=keys[0], limit=1.5))

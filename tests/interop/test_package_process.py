@@ -293,3 +293,55 @@ def test_a_forked_child_neither_keeps_nor_revokes_the_leases_of_its_parent(play)
             print(os.wait()[1], lock.lease.is_lost(), len(client.describe_lease(lock.lease).keys))
     """
     assert play(program) == ["True", "refused", "True", "0", "False", "1"]
+
+
+@pytest.mark.parametrize("kind", ["Client", "AsyncClient"])
+def test_a_child_of_a_fork_in_c_does_not_share_its_parents_connection(play, kind):
+    """uWSGI forks so, without the handlers of `os.register_at_fork`."""
+    program = f"""
+        import ctypes
+        client, loop = connect(kv.{kind}), asyncio.new_event_loop()
+        def get(**options):
+            value = client.get(KEY, **options)
+            return loop.run_until_complete(value) if asyncio.iscoroutine(value) else value
+        while not getattr(client, "_inner", client)._stores.pool._channels:
+            get()
+        get()
+        kv._thread._BLOCKED_SECONDS_MAX = 0.1
+        # The child would wait for ever to hand the GIL to a thread that has asked for it.
+        sys.setswitchinterval(600)
+        time.sleep(0.05)
+        if ctypes.PyDLL(None).fork() == 0:
+            try:
+                print(get(timeout=0.2), flush=True)
+            except kv.TimedOutError as error:
+                print("forked" in str(error), flush=True)
+            os._exit(0)
+        os.wait()
+        print(get())
+        loop.close()
+    """
+    assert play(program) == ["True", "None"]
+
+
+def test_a_daemon_can_use_the_loop_on_which_its_parent_made_calls(play):
+    program = """
+        import socket
+        client, loop = connect(kv.AsyncClient), asyncio.new_event_loop()
+        while not client._stores.pool._channels:
+            loop.run_until_complete(client.get(KEY))
+        loop.run_until_complete(client.get(KEY))
+        if os.fork():
+            os._exit(0)
+        async def main():
+            # One of these would get the number of the parent's socket.
+            for left, right in [socket.socketpair() for _ in range(8)]:
+                for source, sink in (left, right), (right, left):
+                    sink.setblocking(False)
+                    loop.call_later(0.001, source.send, b"x")
+                    await asyncio.wait_for(loop.sock_recv(sink, 1), 10)
+            print(await client.get(KEY))
+        loop.run_until_complete(main())
+        loop.close()
+    """
+    assert play(program) == ["None"]
