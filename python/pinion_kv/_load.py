@@ -71,6 +71,8 @@ class _Load:
 
     async def put(self, pairs: list[Struct], deadline: Deadline) -> None:
         if not self._connection:
+            # Unlike a chunk, this is retried if the store has gone or the user's rights are new.
+            await self._stores.call("pinion", "limits", {}, Effect.READ, deadline)
             connection = await self._stores.connection(deadline)
             self._name = connection.hold("BulkLoader", "raw", "bulkLoad", self._request)
             self._connection = connection

@@ -71,19 +71,30 @@ def test_a_load_is_released_when_its_source_fails(client, keys):
 def test_a_load_that_loses_its_connection_is_not_sent_again(cluster, keys):
     def produce():
         yield from pairs(keys[:1], 3000)
-        wait_until(lambda: keys[0] + b"/000000" in proxy.requests)
+        proxy.answering.clear()
+        yield from pairs(keys[1:2], 3000)
+        wait_until(lambda: keys[1] + b"/000000" in proxy.requests)
         proxy.cut()
-        yield from pairs(keys[1:], 3000)
+        yield from pairs(keys[2:], 3000)
 
     with (
         contextlib.closing(Proxy(cluster.addresses[0])) as proxy,
         kv.Client(proxy.address, **PATIENT) as client,
     ):
-        client.get("k")
-        proxy.answering.clear()
         with pytest.raises(kv.UndeterminedError):
             client.bulk_load(produce())
-        assert proxy.requests.count(keys[0] + b"/000000") == 1
+        assert [proxy.requests.count(key + b"/000000") for key in keys[:2]] == [1, 1]
+
+
+def test_a_load_begins_at_a_store_that_answers(cluster, keys):
+    with (
+        contextlib.closing(Proxy(cluster.addresses[0])) as proxy,
+        kv.Client([proxy.address, cluster.addresses[1]], timeout=60, failover_after=2) as client,
+    ):
+        client.get("k")
+        proxy.answering.clear()
+        assert client.bulk_load({keys[0]: "v"}) == 1
+        assert keys[0] not in proxy.requests
 
 
 def test_a_load_needs_the_right_to_its_keys(secure):
