@@ -103,7 +103,7 @@ def test_a_large_answer_takes_few_iterations_of_a_busy_loop(address, keys):
         stream = client._lanes.current()._pump.channel.stream
         read = asyncio.create_task(client.get(keys[0]))
         await asyncio.sleep(0)
-        wait_until(lambda: unread_bytes(stream.socket) > 64 << 10)
+        wait_until(lambda: unread_bytes(stream.socket) > 40 << 10)
         waiting, sizes, receive = unread_bytes(stream.socket), [], stream.receive
 
         def counted():
@@ -113,7 +113,7 @@ def test_a_large_answer_takes_few_iterations_of_a_busy_loop(address, keys):
         stream.receive = counted
         while not sizes:
             await asyncio.sleep(0)
-        assert sum(sizes) > waiting - (32 << 10)
+        assert sum(sizes) >= waiting
         assert len(await read) == 1 << 20
 
     asyncio.run(test())
