@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// A lease with this option outlasts any stall of a busy machine.
+var lasting = WithTTL(time.Hour)
+
 func (f fixture) waiters(name string) int {
 	f.lines.mu.Lock()
 	defer f.lines.mu.Unlock()
@@ -42,25 +45,32 @@ func TestTheCallsOnALease(t *testing.T) {
 func TestALeaseOutlastsTheContextOfItsGrant(t *testing.T) {
 	f := newFixture(t)
 	ctx, cancel := context.WithCancel(background)
-	lease := must(f.HoldLease(ctx, 3*time.Second))
+	lease := must(f.HoldLease(ctx, time.Hour))
 	cancel()
+	makeDue := func() {
+		f.renewals.mu.Lock()
+		defer f.renewals.mu.Unlock()
+		lease.since -= lease.ttl / 2
+	}
 	granted := bootTime()
+	makeDue()
 	f.eventually(func() bool {
 		f.renewals.mu.Lock()
 		defer f.renewals.mu.Unlock()
 		return lease.since > granted
 	})
 	f.ok(connect(t).Revoke(background, lease.ID()))
+	makeDue()
 	<-lease.Done()
 }
 
 func TestWaitersGetALockInTheOrderOfTheirArrival(t *testing.T) {
 	f := newFixture(t)
 	const waiters = lineNamedMax + 4
-	held, order := must(f.Lock(background, f.prefix)), make(chan int)
+	held, order := must(f.Lock(background, f.prefix, lasting)), make(chan int)
 	for i := 0; i < waiters; i++ {
 		go func(i int) {
-			lock := must(f.Lock(background, f.prefix))
+			lock := must(f.Lock(background, f.prefix, lasting))
 			order <- i
 			lock.Unlock(background)
 		}(i)
@@ -78,7 +88,7 @@ func TestALockHasOneHolderAndRisingFences(t *testing.T) {
 	clients := []*Client{f.Client, connect(t), connect(t)}
 	var holders, fence atomic.Int64
 	f.crowd(30, func(i int) error {
-		lock, err := clients[i%len(clients)].Lock(background, f.prefix)
+		lock, err := clients[i%len(clients)].Lock(background, f.prefix, lasting)
 		if err != nil {
 			return err
 		}
@@ -93,19 +103,19 @@ func TestALockHasOneHolderAndRisingFences(t *testing.T) {
 
 func TestAWaiterThatGivesUpLeavesNothingBehind(t *testing.T) {
 	f := newFixture(t)
-	held := must(f.Lock(background, f.prefix, WithTTL(time.Hour)))
+	held := must(f.Lock(background, f.prefix, lasting))
 	f.fails(errorOf(f.Lock(background, f.prefix, WithWait(50*time.Millisecond))), ErrLockHeld)
 	hurried := within(t, 100*time.Millisecond)
-	f.fails(errorOf(f.Lock(hurried, f.prefix, WithTTL(time.Hour))), context.DeadlineExceeded)
+	f.fails(errorOf(f.Lock(hurried, f.prefix, lasting)), context.DeadlineExceeded)
 	<-hurried.Done()
 	// A deferred release often has a context that has ended.
 	f.fails(held.Unlock(hurried), context.DeadlineExceeded)
-	f.ok(must(connect(t).Lock(within(t, patience), f.prefix)).Unlock(background))
+	f.ok(must(connect(t).Lock(within(t, patience), f.prefix, lasting)).Unlock(background))
 }
 
 func TestAHolderLearnsThatItsKeyWasOverwritten(t *testing.T) {
 	f := newFixture(t)
-	lock := must(f.Lock(background, f.key("a"), WithTTL(time.Hour)))
+	lock := must(f.Lock(background, f.key("a"), lasting))
 	must(f.AtomicWrite(background, OpPut(f.key("a"), []byte("other"))))
 	<-lock.Done()
 	f.fails(lock.Proclaim(background, nil), ErrLeaseEnded)
@@ -115,7 +125,7 @@ func TestAHolderLearnsThatItsKeyWasOverwritten(t *testing.T) {
 
 func TestAHolderMayPutItsKeyAgainWithItsLease(t *testing.T) {
 	f := newFixture(t)
-	lock := must(f.Lock(background, f.key("a")))
+	lock := must(f.Lock(background, f.key("a"), lasting))
 	must(f.AtomicWrite(background, OpPut(f.key("a"), nil, WithLease(lock.Lease().ID()))))
 	f.ok(lock.Proclaim(background, []byte("still mine")))
 	f.ok(lock.Unlock(background))
@@ -133,7 +143,7 @@ func TestAnObserverSeesEachLeaderWithItsFence(t *testing.T) {
 		})
 	}()
 	f.equal(<-seen, (*Leader)(nil))
-	won := must(election.Campaign(background, []byte("first")))
+	won := must(election.Campaign(background, []byte("first"), lasting))
 	f.equal(<-seen, &Leader{[]byte("first"), won.Fence()})
 	f.ok(won.Proclaim(background, []byte("second")))
 	f.equal(<-seen, &Leader{[]byte("second"), won.Fence()})

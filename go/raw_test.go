@@ -137,7 +137,7 @@ func TestAnEndedContextSendsNothing(t *testing.T) {
 }
 
 func TestCallersThatGiveUpDisturbNoOthers(t *testing.T) {
-	f := newFixture(t)
+	f := alone(t)
 	f.crowd(2*plainCallsMax, func(i int) error {
 		key, value := f.key(i), []byte(fmt.Sprint(i))
 		err := f.Put(background, key, value)
@@ -160,8 +160,8 @@ func TestCallersThatGiveUpDisturbNoOthers(t *testing.T) {
 // This test is not parallel, because it counts the goroutines of the process.
 func TestCloseEndsAllCallsAndGoroutines(t *testing.T) {
 	before := runtime.NumGoroutine()
-	f := fixture{connect(t), t, t.Name()}
-	lock := must(f.Lock(background, f.key(time.Now().UnixNano())))
+	f := alone(t)
+	lock := must(f.Lock(background, f.key("lock"), lasting))
 	watcher, tx := must(f.Watch(background, Key(f.prefix))), must(f.Begin(background))
 	must(tx.Lock(f.prefix))
 	errs := make(chan error)

@@ -64,6 +64,11 @@ type fixture struct {
 
 func newFixture(t *testing.T, opts ...ClientOption) fixture {
 	t.Parallel()
+	return alone(t, opts...)
+}
+
+// alone is for a test that must not run beside others, such as one that keeps the store busy.
+func alone(t *testing.T, opts ...ClientOption) fixture {
 	return fixture{connect(t, opts...), t, fmt.Sprintf("%s/%d/", t.Name(), time.Now().UnixNano())}
 }
 

@@ -149,7 +149,7 @@ func TestASleepingTransactionKeepsItsLocks(t *testing.T) {
 }
 
 func TestMoreTransactionsThanAConnectionTakes(t *testing.T) {
-	f := newFixture(t)
+	f := alone(t)
 	const keys, each = 50, 24
 	f.crowd(keys*each, func(i int) error {
 		return errorOf(f.Transact(background, func(tx *Txn) error {

@@ -49,7 +49,7 @@ func TestATransactionalWatchResumesAtItsMark(t *testing.T) {
 }
 
 func TestMoreWatchersThanAConnectionHasCalls(t *testing.T) {
-	f := newFixture(t)
+	f := alone(t)
 	const watchers = 1200
 	go func() {
 		for f.polls.Load() < watchers && f.ctx.Err() == nil {
