@@ -74,7 +74,7 @@ pub(super) fn run_allowed(
         match language.set_up("needs", &python) {
             Ok(()) => allowed.push(language.name),
             Err(why) => {
-                results.leave_out(&format!("{FOLDER}/{}", language.name), format!("{why:#}"))
+                results.leave_out(&format!("{FOLDER}/{}", language.name), format!("{why:#}"));
             }
         }
     }
