@@ -302,7 +302,7 @@ impl Client {
             None => send()?,
         };
         match self.wait(pending).await? {
-            Reply::Raw(reply) => Ok(reply),
+            Reply::Raw(reply) => check_results(&request.call, &reply).map(|()| reply),
             other => Err(mismatch(&other)),
         }
     }
@@ -335,6 +335,17 @@ impl Client {
         })
         .await
     }
+}
+
+/// Fails unless a batch has a result for each operation. One that only writes may have none.
+fn check_results(call: &RawCall, reply: &RawReply) -> Result<(), ClientError> {
+    let (RawCall::Batch { operations, .. }, RawReply::Results(results)) = (call, reply) else {
+        return Ok(());
+    };
+    if results.is_empty() && operations.iter().all(|it| it.kind != OperationKind::Get) {
+        return Ok(());
+    }
+    groups::check_count(operations.len(), results.len())
 }
 
 /// `None` if the answer to a call has no values.
