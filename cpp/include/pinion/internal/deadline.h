@@ -34,7 +34,7 @@ class Backoff {
 class Deadline {
  public:
   explicit Deadline(kj::Duration timeout)
-      : endTime(now() + timeout), lastStartTime(endTime - std::min(timeout / 4, TRY_MIN)) {}
+      : endTime(now() + timeout), lastStartTime(endTime - shortestTry(timeout)) {}
 
   kj::TimePoint end() const { return endTime; }
   kj::Duration left() const { return endTime - now(); }
@@ -56,7 +56,10 @@ class Deadline {
   }
 
  private:
-  static constexpr kj::Duration TRY_MIN = 50 * kj::MILLISECONDS;
+  // When more calls wait than the store can serve, each is sent with only this much time left.
+  static kj::Duration shortestTry(kj::Duration timeout) {
+    return std::min(timeout / 4, std::clamp(timeout / 20, 50 * kj::MILLISECONDS, 1 * kj::SECONDS));
+  }
 
   kj::TimePoint endTime;
   kj::TimePoint lastStartTime;

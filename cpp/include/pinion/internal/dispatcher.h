@@ -98,13 +98,17 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   void wake() {
     if (std::exchange(isAwake, true)) return;
-    tasks.add(kj::evalLast([this] {
-      if (now() - timer.now() <= UNPOLLED_MAX) return turn();
-      // The program was busy. Answers may have arrived, or the store may have closed the
-      // connection, and a write that is sent there would be undetermined for no reason.
-      auto polled = timer.atTime(timer.now());
-      tasks.add(polled.then([this] { return kj::evalLast([this] { turn(); }); }));
-    }));
+    // The latest `evalLast` runs first. The delay puts this one before the stream's flush of an
+    // answer's `Finish`, so that the next call shares that system call.
+    tasks.add(kj::evalLater([this] { return kj::evalLast([this] { pollAndTurn(); }); }));
+  }
+
+  void pollAndTurn() {
+    if (now() - timer.now() <= UNPOLLED_MAX) return turn();
+    // The program was busy. Answers may have arrived, or the store may have closed the connection,
+    // and a write that is sent there would be undetermined for no reason.
+    auto polled = timer.atTime(timer.now());
+    tasks.add(polled.then([this] { return kj::evalLast([this] { turn(); }); }));
   }
 
   void turn() {
@@ -147,10 +151,10 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     }
     for (Lane lane : LANES) {
       while (Call* call = firstDue(waitingIn(lane), time)) {
-        if (call->plan.pinned || stores.current()) {
-          call->reject({ErrorKind::TIMED_OUT, "the time ran out before the call could be sent"});
+        std::string why = call->plan.pinned ? "" : stores.describeErrors();
+        if (why.empty()) {
+          call->reject({ErrorKind::TIMED_OUT, "the time ran out before a store took the call"});
         } else {
-          std::string why = stores.describeErrors();
           call->reject({ErrorKind::UNAVAILABLE, "cannot reach a store: " + why});
         }
       }

@@ -44,12 +44,13 @@ class Stores {
     return Error{ErrorKind::TLS, describeErrors()};
   }
 
+  // Empty if no attempt has failed since the last connection was made.
   std::string describeErrors() const {
     std::string text;
     for (const Store& store : stores) {
       if (store.error) text += (text.empty() ? "" : "; ") + store.error->message;
     }
-    return text.empty() ? "no answer in time" : text;
+    return text;
   }
 
  private:
