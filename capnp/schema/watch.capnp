@@ -99,7 +99,7 @@ struct Event {
 
   startTs @5 :UInt64;
   commitTs @6 :UInt64;
-  # Together they name the transaction of a change. `startTs` is 0 for an `atomicWrite`.
+  # Together they name the transaction of a change. `startTs` may be 0 for an `atomicWrite`.
 }
 
 struct Piece {

@@ -53,7 +53,7 @@ impl Reading {
         for field in &body.fields {
             if let Some(tag) = field.discriminant {
                 code.block(&format!("{keyword} tag == {tag}:"), |code| {
-                    self.field(code, field, dict)
+                    self.field(code, field, dict);
                 });
                 keyword = "elif";
             }
