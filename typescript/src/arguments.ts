@@ -59,6 +59,12 @@ export function checkObject<T extends object>(name: string, value: T): T {
   throw wrong(name, "an object", value);
 }
 
+/** @internal Refuses a field that belongs to the other kind of keys, and would have no effect. */
+export function checkAbsent(fields: object | undefined, name: string, advice: string): void {
+  if ((fields as Record<string, unknown> | undefined)?.[name] === undefined) return;
+  throw new InvalidArgumentError(`\`${name}\` does not apply here: ${advice}`);
+}
+
 /** @internal */
 export function checkDuration(name: string, ms: number): number {
   if (typeof ms === "number" && ms > 0 && ms <= Number.MAX_SAFE_INTEGER) return ms;

@@ -37,7 +37,8 @@ export class Attempt {
   hasConflict = false;
   private unsent: Mutation[] = [];
   private hasWritten = false;
-  private hasEnded = false;
+  private state: "open" | "committing" | "ended" = "open";
+  private readonly pendingReads = new Set<Promise<unknown>>();
   private changedKey: Buffer | undefined;
   /** It is 0 if the store is too old to tell. */
   private startTs: bigint | undefined;
@@ -85,12 +86,14 @@ export class Attempt {
   }
 
   async commit(): Promise<void> {
-    this.end();
+    this.state = "committing";
     if (!this.hasWritten && this.unsent.length === 0) {
       // What was read is from one snapshot, however the transaction has fared since.
       if (this.hosted.lane.failure instanceof errors.AbortError) throw this.hosted.lane.failure;
       return;
     }
+    // If the function has forgotten an `await`, more of its writes may follow these reads.
+    if (this.pendingReads.size > 0) await Promise.all(this.pendingReads);
     if (this.changedKey && this.startTs === undefined) await this.read(GET, { keys: [] });
     try {
       await this.call(COMMIT, {});
@@ -103,7 +106,7 @@ export class Attempt {
 
   /** Refuses the caller's later calls, which must not reach the next try. */
   end(): void {
-    this.hasEnded = true;
+    this.state = "ended";
   }
 
   /** Begins the next try at the store, which first waits in line for the keys of this one. */
@@ -146,16 +149,28 @@ export class Attempt {
   }
 
   private checkOpen(): void {
-    if (this.hasEnded) throw new errors.ClosedError("the transaction has ended");
+    if (this.state === "open") return;
+    if (this.state === "committing") {
+      // This stops the commit, unless it was sent.
+      const why = "the transaction was used after its function had returned: await each read";
+      this.hosted.lane.close(new errors.InvalidArgumentError(why));
+    }
+    throw new errors.ClosedError("the transaction has ended");
   }
 
   private async read<Params extends object, Results extends Answer, T extends { startTs: bigint }>(
     plan: Plan<Params, Results, T>,
     params: NoInfer<Params>,
   ): Promise<T> {
-    const answer = await this.call(plan, params);
-    this.startTs = answer.startTs;
-    return answer;
+    const read = this.call(plan, params);
+    this.pendingReads.add(read);
+    try {
+      const answer = await read;
+      this.startTs = answer.startTs;
+      return answer;
+    } finally {
+      this.pendingReads.delete(read);
+    }
   }
 
   private async call<Params extends object, Results extends Answer, Value>(

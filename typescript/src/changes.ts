@@ -1,6 +1,6 @@
 /** The changes of transactional keys, and their encoding. */
 
-import { checkInt64, checkObject, checkUint64, toLeaseId } from "./arguments";
+import { checkAbsent, checkInt64, checkObject, checkUint64, toLeaseId } from "./arguments";
 import type { Data, LeaseRef } from "./arguments";
 import { InvalidArgumentError } from "./errors";
 import type { TxnCondition, TxnMutation } from "./generated/codec";
@@ -44,6 +44,7 @@ type Take = (name: string, data: Data) => Data;
 /** @internal */
 export function toMutation(change: Change, take: Take): Mutation {
   checkObject("a change", change);
+  checkAbsent(change, "ttlMs", "a transactional key expires only with a lease");
   if (change.type === "demandLease") {
     return { which: "demandLease", demandLease: toLeaseId(change.lease) };
   }

@@ -8,7 +8,8 @@ import { hold, type Lease } from "./lease";
 import { describe, type LeaseInfo, revoke } from "./lease-calls";
 import { askOutcome } from "./question";
 import { type Pair, type Range, type ScanOptions, scanPages, toBounds } from "./range";
-import { type Operation, type OperationResult, plans as raw, runBatch, valuesOf } from "./raw";
+import { checkUnconditional, type Operation, type OperationResult } from "./raw";
+import { plans as raw, runBatch, valuesOf } from "./raw";
 import { Renewals } from "./renewals";
 import { type SnapshotOptions, toSnapshot, plans as txn } from "./snapshots";
 import { transact, type Transaction, type TransactionOptions } from "./transaction";
@@ -96,6 +97,7 @@ export class Client {
   /** Writes a raw key durably. */
   put(key: Data, value: Data, options?: PutOptions): Promise<void> {
     try {
+      checkUnconditional(options);
       const context = this.#context;
       const request = {
         key: checkData("a key", key),
@@ -112,6 +114,7 @@ export class Client {
 
   /** Removes a raw key, if it is there. */
   async delete(key: Data, options?: CallOptions): Promise<void> {
+    checkUnconditional(options);
     const context = this.#context;
     const request = { key: checkData("a key", key), family: context.family };
     await context.call(raw.delete, request, context.deadline(options));
@@ -290,6 +293,9 @@ export class Client {
 
   /** Ends any lease of the user, and deletes its keys. It may always be repeated. */
   async revokeLease(lease: LeaseRef, options?: CallOptions): Promise<void> {
-    await revoke(this.#context.dispatcher, toLeaseId(lease), this.#context.deadline(options));
+    const id = toLeaseId(lease);
+    const deadline = this.#context.deadline(options);
+    this.#renewals.giveUp(id);
+    await revoke(this.#context.dispatcher, id, deadline);
   }
 }

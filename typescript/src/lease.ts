@@ -2,7 +2,7 @@
 
 import type { CallOptions } from "./arguments";
 import type { Context } from "./context";
-import { grant, keepAlive, leaseError, only, revoke } from "./lease-calls";
+import { grant, keepAlive, only, revoke } from "./lease-calls";
 import { clock, DUE_SHARE, Held, type Renewals } from "./renewals";
 
 /**
@@ -37,7 +37,7 @@ export class Lease {
   /** Ends it and deletes its keys. A `LeaseError` says that it had ended before. */
   async revoke(options?: CallOptions): Promise<void> {
     const deadline = this.#context.deadline(options);
-    this.#renewals.lose(this.#held, leaseError(this.id, "is revoked"));
+    this.#renewals.giveUp(this.id);
     await revoke(this.#context.dispatcher, this.id, deadline);
   }
 }

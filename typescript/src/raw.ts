@@ -1,6 +1,6 @@
 /** The calls of raw keys, and batches that repeat only their refused operations. */
 
-import { checkData, checkObject, type Data } from "./arguments";
+import { checkAbsent, checkData, checkObject, type Data } from "./arguments";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError, ProtocolError, UndeterminedError } from "./errors";
 import * as codec from "./generated/codec";
@@ -77,15 +77,21 @@ export function valuesOf(results: OperationResult[], isWrite: boolean): (Buffer 
   throw error;
 }
 
+/** @internal Takes an operation, or the options of a write. */
+export function checkUnconditional(fields: object | undefined): void {
+  if (fields === undefined) return;
+  checkAbsent(fields, "if", "raw keys have no conditions, so use compareAndSwap or atomicWrite");
+  checkAbsent(fields, "lease", "raw keys have no leases, so use ttlMs or atomicWrite");
+}
+
 function isError(result: OperationResult): result is PinionError {
   return result instanceof PinionError;
 }
 
 function encode(operation: Operation, family: number, ttlMs: bigint): Encoded {
   const key = checkData("a key", checkObject("an operation", operation).key);
-  if ("if" in operation || "lease" in operation) {
-    throw new InvalidArgumentError("a raw batch has no conditions or leases: use atomicWrite");
-  }
+  checkUnconditional(operation);
+  if ("ttlMs" in operation) throw new InvalidArgumentError("`ttlMs` is an option of a whole batch");
   switch (operation.type) {
     case "get":
     case "delete":

@@ -52,7 +52,7 @@ export class Held {
 }
 
 export class Renewals {
-  private readonly held = new Set<Held>();
+  private readonly held = new Map<bigint, Held>();
   private timer: NodeJS.Timeout | undefined;
   private timerDueAt = Infinity;
   private isClosed = false;
@@ -60,30 +60,36 @@ export class Renewals {
   constructor(private readonly dispatcher: Dispatcher) {}
 
   add(held: Held): void {
-    this.held.add(held);
+    this.held.set(held.id, held);
     if (this.isClosed) this.close();
     else this.wakeAt(held.dueAt);
   }
 
-  /** The loss is final: a late keep-alive does not change it. */
-  lose(held: Held, reason: LeaseError): void {
-    if (this.held.delete(held)) held.controller.abort(reason);
+  /** Loses a lease that is about to be revoked, if this client holds it. */
+  giveUp(id: bigint): void {
+    const held = this.held.get(id);
+    if (held) this.lose(held, leaseError(id, "is revoked"));
   }
 
   /** Returns whether the lease is lost, which it is when its time is over. */
   check(held: Held, time: number): boolean {
-    if (time >= held.expiry && this.held.has(held)) {
+    if (time >= held.expiry && this.held.has(held.id)) {
       this.lose(held, leaseError(held.id, "may have ended: no keep-alive was answered in time"));
     }
-    return !this.held.has(held);
+    return !this.held.has(held.id);
   }
 
   close(): void {
     this.isClosed = true;
     clearTimeout(this.timer);
-    for (const held of this.held) {
+    for (const held of this.held.values()) {
       this.lose(held, leaseError(held.id, "will end, because its client is closed"));
     }
+  }
+
+  /** The loss is final: a late keep-alive does not change it. */
+  private lose(held: Held, reason: LeaseError): void {
+    if (this.held.delete(held.id)) held.controller.abort(reason);
   }
 
   private wakeAt(dueAt: number): void {
@@ -105,7 +111,7 @@ export class Renewals {
     }
     const due: Held[] = [];
     let nextAt = Infinity;
-    for (const held of this.held) {
+    for (const held of this.held.values()) {
       if (this.check(held, time)) continue;
       if (!held.isRenewing && time - held.since >= held.ttlMs * JOIN_SHARE) {
         held.isRenewing = true;

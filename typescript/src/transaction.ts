@@ -5,7 +5,7 @@ import { toArray, toBuffer, toKeys, wrong } from "./arguments";
 import { Attempt } from "./attempt";
 import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
-import { PinionError } from "./errors";
+import { InvalidArgumentError, PinionError } from "./errors";
 import { type Pair, type Range, type ScanOptions, scanPages } from "./range";
 import { Hosted } from "./transport/hosted";
 import { abortError } from "./transport/schedule";
@@ -34,24 +34,18 @@ export class Transaction {
   }
 
   /** Returns a key's value, or null. */
-  async get(key: Data): Promise<Buffer | null> {
-    return (await this.batchGet([key]))[0];
+  get(key: Data): Promise<Buffer | null> {
+    return quietly(this.#get([key]).then(([value]) => value));
   }
 
   /** Returns the values in the order of the keys. */
-  async batchGet(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
-    return this.#attempt.get(toKeys(keys), "get");
+  batchGet(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    return quietly(this.#get(keys));
   }
 
   /** Waits in line for keys, and returns their newest values. An error ends the try. */
-  async lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
-    const names = toKeys(keys).map((key) => toBuffer("a key", key).toString("latin1"));
-    // In the order of their bytes, so that two such calls cannot deadlock.
-    const ordered = [...new Set(names)].sort();
-    const orderedKeys = ordered.map((name) => Buffer.from(name, "latin1"));
-    const values = await this.#attempt.get(orderedKeys, "lock");
-    const byName = new Map(ordered.map((name, index) => [name, values[index]]));
-    return names.map((name) => byName.get(name) ?? null);
+  lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    return quietly(this.#lock(keys));
   }
 
   /** Iterates over a range, like the client's `scan`. Use it before the transaction ends. */
@@ -77,8 +71,34 @@ export class Transaction {
 
   /** Returns the name of this try for the client's `outcome`. Change a key first. */
   name(): Promise<string> {
-    return this.#attempt.name();
+    return quietly(this.#attempt.name());
   }
+
+  async #get(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    return this.#attempt.get(toKeys(keys), "get");
+  }
+
+  async #lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    const names = toKeys(keys).map((key) => toBuffer("a key", key).toString("latin1"));
+    // In the order of their bytes, so that two such calls cannot deadlock.
+    const ordered = [...new Set(names)].sort();
+    const orderedKeys = ordered.map((name) => Buffer.from(name, "latin1"));
+    const values = await this.#attempt.get(orderedKeys, "lock");
+    const byName = new Map(ordered.map((name, index) => [name, values[index]]));
+    return names.map((name) => byName.get(name) ?? null);
+  }
+}
+
+/**
+ * All pending reads fail when a try ends, and the function may have stopped at the first of them.
+ * The others must not end the process as unhandled rejections, unless their arguments are wrong.
+ */
+function quietly<T>(read: Promise<T>): Promise<T> {
+  const result = read.catch((error: unknown) => {
+    if (!(error instanceof InvalidArgumentError)) result.catch(() => undefined);
+    throw error;
+  });
+  return result;
 }
 
 /** @internal */

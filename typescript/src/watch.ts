@@ -1,6 +1,7 @@
 /** Watches: the changes of a range of keys, batch by batch. */
 
-import { type CallOptions, checkObject, checkUint64, type Data, toBuffer } from "./arguments";
+import { type CallOptions, checkAbsent, checkObject, checkUint64 } from "./arguments";
+import { type Data, toBuffer } from "./arguments";
 import type { Context } from "./context";
 import { ClosedError, InvalidArgumentError, PinionError, ProtocolError } from "./errors";
 import { TimedOutError, WatchLostError } from "./errors";
@@ -60,6 +61,7 @@ export class Watches {
   async raw(watched: Watched, options: WatchOptions): Promise<Watch> {
     const keys = { which: "raw", raw: this.context.family } as const;
     const deadline = this.context.deadline(options);
+    checkAbsent(options, "after", "a raw watch resumes from a `position`");
     const scope = { keys, ...boundsOf(watched) };
     if (options.position === undefined) return this.begin({ ...scope, which: "now" }, deadline);
     return new Watch(this, scope, deadline.signal, toBuffer("position", options.position));
@@ -67,6 +69,7 @@ export class Watches {
 
   async transactional(watched: Watched, options: TxnWatchOptions): Promise<Watch> {
     const deadline = this.context.deadline(options);
+    checkAbsent(options, "position", "a transactional watch resumes `after` a mark");
     const scope = { keys: { which: "transactional" }, ...boundsOf(watched) } as const;
     if (options.after === undefined) return this.begin({ ...scope, which: "now" }, deadline);
     const afterTs = checkUint64("after", options.after);

@@ -6,7 +6,12 @@ import { after, before, test } from "node:test";
 
 import * as kv from "pinion-kv";
 
-import { keysOf, PATIENT, Store, texts } from "./support";
+import { Context } from "#internal/context";
+import { transact } from "#internal/transaction";
+import { Credentials } from "#internal/transport/credentials";
+import { Dispatcher } from "#internal/transport/dispatcher";
+
+import { keysOf, PATIENCE_MS, PATIENT, Store, texts } from "./support";
 
 const store = new Store();
 let client: kv.Client;
@@ -115,6 +120,26 @@ test("bad arguments reject with InvalidArgumentError, and delete nothing", async
   }
 });
 
+test("an option of the other kind of keys is refused, and not ignored", async () => {
+  await client.put("other", "v");
+  const [condition, expiry] = [{ if: "absent" } as object, { ttlMs: 1000 } as object];
+  const calls = [
+    client.put("other", "w", condition),
+    client.put("other", "w", { lease: 1n } as object),
+    client.delete("other", condition),
+    client.batch([{ type: "put", key: "other", value: "w", ...expiry }]),
+    client.atomicWrite([{ type: "put", key: "other", value: "w", ...expiry }]),
+    client.transact((transaction) => transaction.put("other", "w", expiry)),
+    client.watch({ key: "other" }, { after: 1n } as object),
+    client.txnWatch({ key: "other" }, { position: Buffer.of(1) } as object),
+  ];
+  await Promise.all(calls.map((call) => assert.rejects(call, kv.InvalidArgumentError)));
+  assert.deepEqual(texts([await client.get("other"), ...(await client.txnGet(["other"]))]), [
+    "v",
+    null,
+  ]);
+});
+
 test("a write that is aborted before it is sent is not done", async () => {
   const controller = new AbortController();
   const put = client.put("aborted", "v", { signal: controller.signal });
@@ -189,6 +214,39 @@ test("a transaction commits nothing after a write that could not be sent", async
   assert.deepEqual(await client.txnGet(["partial/a"]), [null]);
 });
 
+test("a function that forgets an await commits no part of its writes", async () => {
+  let credit = Promise.resolve();
+  const forgetful = client.transact((transaction) => {
+    transaction.put("forgot/debit", "1");
+    const late = transaction.get("forgot/credit").then(() => transaction.put("forgot/credit", "1"));
+    credit = assert.rejects(late, kv.ClosedError);
+  });
+  await assert.rejects(forgetful, kv.InvalidArgumentError);
+  await credit;
+  assert.deepEqual(await client.txnGet(["forgot/debit", "forgot/credit"]), [null, null]);
+});
+
+test("a read whose result is not needed does not prevent the commit", async () => {
+  await client.transact((transaction) => {
+    void transaction.get("unneeded");
+    transaction.put("unneeded", "v");
+  });
+  assert.deepEqual(texts(await client.txnGet(["unneeded"])), ["v"]);
+});
+
+test("a turn does not visit the transactions that wait for their own", async () => {
+  const dispatcher = new Dispatcher(store.address, new Credentials("", ""), 3000, PATIENCE_MS);
+  const context = new Context(dispatcher, PATIENCE_MS, 0);
+  const { active } = dispatcher as unknown as { active: Set<unknown> };
+  const read = async (transaction: kv.Transaction): Promise<number> => {
+    await transaction.get("absent");
+    return active.size;
+  };
+  const sizes = await Promise.all(Array.from({ length: 600 }, () => transact(context, read, {})));
+  dispatcher.close();
+  assert.ok(Math.max(...sizes) <= dispatcher.lanes.transactions.callsInFlightMax + 1);
+});
+
 test("more transactions than a connection may hold each count once", async () => {
   const increase = (index: number): Promise<void> =>
     client.transact(async (transaction) => {
@@ -261,7 +319,9 @@ test("a lease that another revokes is lost, and the others live on", async () =>
   const [lost, kept] = await Promise.all([client.lease(3000), client.lease(3000)]);
   await client.atomicWrite([{ type: "put", key: "leased", value: "v", lease: lost }]);
   assert.deepEqual(texts((await client.describeLease(lost)).keys), ["leased"]);
-  await Promise.all([once(lost.signal, "abort"), client.revokeLease(lost.id)]);
+  const other = new kv.Client(store.address, PATIENT);
+  await Promise.all([once(lost.signal, "abort"), other.revokeLease(lost.id)]);
+  other.close();
   assert.ok(lost.isLost() && lost.signal.reason instanceof kv.LeaseError);
   assert.deepEqual(await client.txnGet(["leased"]), [null]);
   const demand = client.atomicWrite([
@@ -272,4 +332,10 @@ test("a lease that another revokes is lost, and the others live on", async () =>
   assert.equal(kept.isLost(), false);
   await kept.revoke();
   await assert.rejects(kept.revoke(), kv.LeaseError);
+});
+
+test("a lease that its own client revokes by its id is lost at once", async () => {
+  const lease = await client.lease(600_000);
+  await client.revokeLease(lease.id);
+  assert.ok(lease.signal.aborted && lease.isLost());
 });

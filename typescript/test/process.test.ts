@@ -26,6 +26,23 @@ test("a process ends with an open client, a held lease and a watch that nobody r
   assert.equal(output, "v\n");
 });
 
+test("reads that fail together, or outlive their function, do not end the process", async () => {
+  const output = await runScript(`${connect()}
+    await client.transact(async (transaction) => {
+      await transaction.get("needed");
+      transaction.get("unneeded");
+    });
+    const controller = new AbortController();
+    const read = async (transaction) => {
+      const reads = [transaction.get("a"), transaction.batchGet(["b"]), transaction.lock(["c"])];
+      controller.abort();
+      for (const each of reads) await each;
+    };
+    console.log(await client.transact(read, { signal: controller.signal }).catch((it) => it.name));
+  `);
+  assert.equal(output, "AbortError\n");
+});
+
 test("a blocked loop delays an answer, but does not lose it", async () => {
   const client = new kv.Client(store.address, PATIENT);
   await client.put("blocked", "v");

@@ -103,7 +103,8 @@ export class Dispatcher implements StoresOwner {
     for (const lane of this.active) {
       const { first } = lane;
       if (first) this.send(lane, time);
-      if (!lane.first) this.active.delete(lane);
+      // A transaction that still waits for its turn activates its lane when it begins.
+      if (!lane.first || (lane.pin && !lane.pin.connection)) this.active.delete(lane);
       else if (lane.first !== first) served.push(lane);
     }
     // These lanes come last in the next turn, so that large writes cannot starve the others.
