@@ -1,14 +1,16 @@
 // Compiles the package, unless that was done. npm does not install the compiler of a folder that
-// another project installs, so this script does.
+// another project installs, so this script does. With --tools it installs the linter and the rest.
 
 import { execFileSync, execSync } from "node:child_process";
-import { readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
+import { rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 
-const COMPILER = "node_modules/typescript/bin/tsc";
-const INSTALLED = "node_modules/.package-lock.json";
-const COMPILED = "node_modules/.compiled";
+const COMPILER_PACKAGES = ["typescript", "@types/node"];
+const COMPILER_FOLDER = "build/compiler";
+const COMPILED = "build/compiled";
+const SOURCES = ["src", "tsconfig.build.json", "package-lock.json"];
 // The options of the npm that runs this script are in the environment, and must not apply.
 const INSTALL =
   "npm ci --prefix . --global=false --dry-run=false --include=dev --ignore-scripts " +
@@ -23,14 +25,37 @@ function changedAt(path) {
   return Math.max(status?.mtimeMs ?? 0, ...names.map((name) => changedAt(join(path, name))));
 }
 
-if (!changedAt(COMPILER) || changedAt(INSTALLED) < changedAt("package-lock.json")) {
-  execSync(INSTALL, options);
+function compilerIn(folder) {
+  return join(folder, "node_modules/typescript/bin/tsc");
 }
-const sourcesChangedAt = Math.max(changedAt("src"), changedAt("tsconfig.build.json"));
-if (Math.min(changedAt("dist"), changedAt(COMPILED)) <= sourcesChangedAt) {
+
+function isInstalled(folder) {
+  const installedAt = changedAt(join(folder, "node_modules/.package-lock.json"));
+  return changedAt(compilerIn(folder)) > 0 && installedAt >= changedAt("package-lock.json");
+}
+
+/** Returns the folder whose `node_modules` has the compiler, in the version of the lock file. */
+function provideCompiler() {
+  const folder = [".", COMPILER_FOLDER].find(isInstalled);
+  if (folder) return folder;
+  const all = JSON.parse(readFileSync("package.json", "utf8")).devDependencies;
+  const devDependencies = Object.fromEntries(COMPILER_PACKAGES.map((name) => [name, all[name]]));
+  mkdirSync(COMPILER_FOLDER, { recursive: true });
+  writeFileSync(join(COMPILER_FOLDER, "package.json"), JSON.stringify({ devDependencies }));
+  copyFileSync("package-lock.json", join(COMPILER_FOLDER, "package-lock.json"));
+  execSync(INSTALL, { ...options, cwd: COMPILER_FOLDER });
+  return COMPILER_FOLDER;
+}
+
+if (process.argv.includes("--tools") && !isInstalled(".")) execSync(INSTALL, options);
+if (Math.min(changedAt("dist"), changedAt(COMPILED)) <= Math.max(...SOURCES.map(changedAt))) {
+  const folder = provideCompiler();
   rmSync(COMPILED, { force: true });
   rmSync("dist", { recursive: true, force: true });
   // `npm run lint` checks the types.
-  execFileSync(process.execPath, [COMPILER, "--noCheck", "-p", "tsconfig.build.json"], options);
+  const flags = ["--noCheck", "--typeRoots", join(folder, "node_modules/@types")];
+  const words = [compilerIn(folder), ...flags, "-p", "tsconfig.build.json"];
+  execFileSync(process.execPath, words, options);
+  mkdirSync("build", { recursive: true });
   writeFileSync(COMPILED, "");
 }

@@ -5,9 +5,12 @@ import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "nod
 import { basename, join } from "node:path";
 import { test } from "node:test";
 
+import ts from "typescript";
+
 import { PACKAGE, run, scratch } from "./support";
 
 const PRODUCTS = ["build", "dist", "node_modules"];
+const TOOLS = join(PACKAGE, "node_modules");
 const PROGRAM = `
   import { Client, PinionError, tuple } from "pinion-kv";
   import required = require("pinion-kv");
@@ -37,6 +40,24 @@ async function install(project: string, source: string): Promise<void> {
   await npm(project, "install", source);
 }
 
+/** Compiles a program, and returns the errors in it and in the package's declarations. */
+function compile(main: string): string[] {
+  const program = ts.createProgram([main], {
+    strict: true,
+    module: ts.ModuleKind.Node16,
+    target: ts.ScriptTarget.ES2022,
+    lib: ["lib.es2022.d.ts"],
+    typeRoots: [join(TOOLS, "@types")],
+    types: ["node"],
+  });
+  // A check of Node's own declarations would take most of the time.
+  const files = program.getSourceFiles().filter((file) => !file.fileName.startsWith(TOOLS));
+  assert.ok(files.some((file) => file.fileName.endsWith("pinion-kv/dist/client.d.ts")));
+  const errors = files.flatMap((file) => ts.getPreEmitDiagnostics(program, file));
+  program.emit();
+  return errors.map((error) => ts.flattenDiagnosticMessageText(error.messageText, "\n"));
+}
+
 test("it installs from a checkout and from a packed file, for import and require", async () => {
   const home = scratch();
   const [checkout, linked, packed] = ["checkout", "linked", "packed"].map((it) => join(home, it));
@@ -48,9 +69,7 @@ test("it installs from a checkout and from a packed file, for import and require
   assert.deepEqual(installed, ["pinion-kv"]);
 
   writeFileSync(join(packed, "main.mts"), PROGRAM);
-  const types = ["--typeRoots", join(PACKAGE, "node_modules/@types"), "--types", "node"];
-  const flags = "--strict --module node16 --target es2022 --lib es2022 main.mts".split(" ");
-  await run(process.execPath, [require.resolve("typescript/bin/tsc"), ...types, ...flags], packed);
+  assert.deepEqual(compile(join(packed, "main.mts")), []);
   cpSync(join(packed, "main.mjs"), join(linked, "main.mjs"));
   for (const project of [linked, packed]) {
     assert.equal(await run(process.execPath, ["main.mjs"], project), "true true\n");
