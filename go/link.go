@@ -140,6 +140,8 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 	failure := l.conn.Do(b.ctx, &rpc.Call{
 		Target: target, Method: r.method, Params: r.params, Results: r.results,
 		Deadline: b.deadline,
+		// A lease must not expire, nor a waiter lose its place, behind large writes.
+		IsUrgent: r.method == generated.MethodTxnLease,
 	})
 	if failure != nil {
 		if isDisconnect(failure) {

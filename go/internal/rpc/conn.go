@@ -20,8 +20,6 @@ import (
 )
 
 const (
-	// A call waits, and is not encoded, while so many bytes wait for the socket.
-	unsentBytesMax = 1 << 20
 	// Callers bound their calls, so only the calls that they have given up can reach this.
 	questionsMax = 1 << 16
 	// The limit of a message until the store has told its own. It is that before a login.
@@ -43,6 +41,8 @@ type Call struct {
 	// Import, if it is not nil, gets the capability that the method returns.
 	Import   *Target
 	Deadline time.Duration
+	// IsUrgent lets a small call pass those that wait for room in the buffer.
+	IsUrgent bool
 }
 
 // A Conn is a connection to a store. Any goroutine may use it.
@@ -61,6 +61,7 @@ type Conn struct {
 	err             error
 	questions       questions
 	outbox          outbox
+	roomLine        roomLine
 	messageBytesMax int
 	timer           *time.Timer
 	timerDue        time.Duration
@@ -117,9 +118,9 @@ func (c *Conn) Send(ctx context.Context, call *Call, onException func(*Exception
 	return failure
 }
 
-// Ping sends a call without parameters, unless the socket is too far behind. It never waits.
+// Ping sends a call without parameters. It never waits.
 func (c *Conn) Ping(target Target, method wire.Method) {
-	c.start(context.Background(), &Call{Target: target, Method: method}, question{})
+	c.start(context.Background(), &Call{Target: target, Method: method, IsUrgent: true}, question{})
 }
 
 // Open sends a call that returns a capability, which takes calls at once. It needs a Release.
@@ -196,7 +197,7 @@ func (c *Conn) closeLocked(cause error) {
 // start encodes a call as soon as the buffer has room.
 func (c *Conn) start(ctx context.Context, call *Call, q question) (uint32, *Failure) {
 	c.mu.Lock()
-	for c.err == nil && len(c.outbox.Bytes) >= unsentBytesMax {
+	if !call.IsUrgent && (!c.hasRoom() || c.roomLine.callers.Len() > 0) {
 		if err := c.waitForRoom(ctx, call.Deadline); err != nil {
 			c.mu.Unlock()
 			return 0, &Failure{Cause: err}
@@ -212,24 +213,6 @@ func (c *Conn) start(ctx context.Context, call *Call, q question) (uint32, *Fail
 		c.flush()
 	}
 	return id, nil
-}
-
-// waitForRoom unlocks the connection until the writer takes the buffer, or the timer fires.
-func (c *Conn) waitForRoom(ctx context.Context, deadline time.Duration) error {
-	if Now() >= deadline {
-		return context.DeadlineExceeded
-	}
-	c.armTimer(deadline)
-	changed := c.outbox.changed()
-	c.mu.Unlock()
-	defer c.mu.Lock()
-	c.flush()
-	select {
-	case <-changed:
-	case <-c.done:
-	case <-ctx.Done():
-	}
-	return ctx.Err()
 }
 
 func (c *Conn) encode(call *Call, q question) (uint32, error) {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"strconv"
 	"testing"
 	"time"
 
@@ -145,10 +146,7 @@ func TestALostConnectionTellsSentCallsFromUnsentOnes(t *testing.T) {
 
 func TestAFullBufferTakesNoCallAndKeepsItsDeadline(t *testing.T) {
 	p := newPeer(t)
-	p.block()
-	p.conn.SetMessageBytesMax(2 * unsentBytesMax)
-	get(background, p.conn, string(make([]byte, unsentBytesMax)), time.Minute)
-	p.awaitOutbox(func(o *outbox) bool { return len(o.Bytes) > 0 })
+	p.fill()
 	got := <-get(background, p.conn, "waiting", 10*time.Millisecond)
 	if got.failure.Cause != context.DeadlineExceeded || got.failure.IsSent {
 		t.Fatalf("got %+v", *got.failure)
@@ -240,5 +238,37 @@ func TestAnEndThatHasArrivedUnseenLeavesTheNextCallUnsent(t *testing.T) {
 	close(socket.resume)
 	if failure := (<-called).failure; failure.IsSent {
 		t.Fatalf("the call was sent, and has failed with %v", failure)
+	}
+}
+
+// fill makes the writer wait, and fills the buffer with a call for the key that it returns.
+func (p *peer) fill() string {
+	p.block()
+	p.conn.SetMessageBytesMax(2 * unsentBytesMax)
+	key := string(make([]byte, unsentBytesMax))
+	get(background, p.conn, key, time.Minute)
+	p.awaitOutbox(func(o *outbox) bool { return len(o.Bytes) > 0 })
+	return key
+}
+
+func TestCallsGetRoomInTheirOrderAndUrgentOnesAtOnce(t *testing.T) {
+	p := newPeer(t)
+	large := p.fill()
+	const waiters = 8
+	for i := 0; i < waiters; i++ {
+		get(background, p.conn, large+strconv.Itoa(i), time.Minute)
+		p.awaitOutbox(func(*outbox) bool { return p.conn.roomLine.callers.Len() > i })
+	}
+	urgent := &Call{Params: &generated.RawGetRequest{Key: "urgent"}, IsUrgent: true}
+	if failure := p.conn.Send(background, urgent, nil); failure != nil {
+		t.Fatal(failure)
+	}
+	for _, key := range []string{"blocker", large, "urgent"} {
+		p.expectGet(key)
+	}
+	for i := 0; i < waiters; i++ {
+		if got := p.expect(callMessage).Struct(1).Struct(0).Key(0); got != large+strconv.Itoa(i) {
+			t.Fatalf("call %s has the place %d", got[len(large):], i)
+		}
 	}
 }

@@ -132,5 +132,5 @@ func (c *Conn) expire() {
 	c.timerDue = never
 	c.armTimer(next)
 	// Those who wait for room check their own deadlines.
-	c.outbox.announce()
+	c.roomLine.wakeAll()
 }

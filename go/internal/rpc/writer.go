@@ -28,27 +28,11 @@ type outbox struct {
 	// The number of the write that will carry them.
 	write     uint64
 	withdrawn []span
-	change    chan struct{}
 	// No answer was due when the first call was added.
 	followsIdle bool
 }
 
 func (o *outbox) withdraw(bytes span) { o.withdrawn = append(o.withdrawn, bytes) }
-
-// changed returns a channel that the next announce closes.
-func (o *outbox) changed() <-chan struct{} {
-	if o.change == nil {
-		o.change = make(chan struct{})
-	}
-	return o.change
-}
-
-func (o *outbox) announce() {
-	if o.change != nil {
-		close(o.change)
-		o.change = nil
-	}
-}
 
 // take returns the messages that were not withdrawn, and goes on with the spare buffer.
 func (o *outbox) take(spare []byte) []byte {
@@ -58,7 +42,6 @@ func (o *outbox) take(spare []byte) []byte {
 	}
 	o.Bytes, o.withdrawn, o.followsIdle = spare[:0], nil, false
 	o.write++
-	o.announce()
 	return taken
 }
 
@@ -72,12 +55,7 @@ func without(bytes []byte, spans []span) []byte {
 	return append(kept, bytes[next:]...)
 }
 
-func (c *Conn) flush() {
-	select {
-	case c.wakeWriter <- struct{}{}:
-	default:
-	}
-}
+func (c *Conn) flush() { signal(c.wakeWriter) }
 
 // flushSoon wakes the writer, unless the last resuming caller will.
 func (c *Conn) flushSoon() {
@@ -131,6 +109,7 @@ func (c *Conn) takeWrite(spare []byte) []byte {
 	if c.resuming.Load() != 0 && len(c.outbox.Bytes) < writeBytesMin {
 		return spare[:0]
 	}
+	c.roomLine.wakeFirst()
 	return c.outbox.take(spare)
 }
 
