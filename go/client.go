@@ -181,7 +181,7 @@ func (c *Client) ask(b *budget, g gate, r *request) (tries int, err *Error) {
 		return 0, err
 	}
 	defer g.leave()
-	share := clamp(b.left()/questionShare, questionTryTimeMin, questionTryTimeMax)
+	share := tryTime(b.left())
 	for {
 		var l *link
 		if l, err = c.stores.link(b); err != nil {
@@ -198,4 +198,9 @@ func (c *Client) ask(b *budget, g gate, r *request) (tries int, err *Error) {
 			return tries, err
 		}
 	}
+}
+
+// tryTime returns how long a question waits for one store before it goes to the next.
+func tryTime(left time.Duration) time.Duration {
+	return clamp(left/questionShare, questionTryTimeMin, questionTryTimeMax)
 }

@@ -171,9 +171,12 @@ func (c *Client) askLeases(
 	b *budget, g gate, params *generated.TxnLeaseRequest,
 ) (leases []generated.TxnLease, tries int, err *Error) {
 	var results generated.TxnLeaseAnswer
-	r := txnRequest(generated.MethodTxnLease, reads, params, &params.Header, &results)
-	tries, err = c.ask(b, g, r)
+	tries, err = c.ask(b, g, leaseRequest(params, &results))
 	return results.Leases, tries, err
+}
+
+func leaseRequest(params *generated.TxnLeaseRequest, results *generated.TxnLeaseAnswer) *request {
+	return txnRequest(generated.MethodTxnLease, reads, params, &params.Header, results)
 }
 
 func infoOf(lease *generated.TxnLease) (LeaseInfo, *Error) {

@@ -64,6 +64,39 @@ func TestALeaseOutlastsTheContextOfItsGrant(t *testing.T) {
 	<-lease.Done()
 }
 
+func TestAKeepAliveCountsEvenIfItsAnswerIsSlow(t *testing.T) {
+	f, slow := newFixture(t), newProxy(t)
+	client := connectTo(t, slow.listener.Addr().String())
+	lease := must(client.HoldLease(background, time.Hour))
+	granted, first := bootTime(), client.stores.current.Load()
+	// No other connection will succeed, so only the first keep-alive can renew the lease.
+	slow.listener.Close()
+	slow.answers.Lock()
+	client.renewals.mu.Lock()
+	lease.since -= lease.ttl / 2
+	client.renewals.mu.Unlock()
+	f.eventually(first.isRetired.Load)
+	slow.answers.Unlock()
+	f.eventually(func() bool {
+		client.renewals.mu.Lock()
+		defer client.renewals.mu.Unlock()
+		return lease.since > granted
+	})
+}
+
+func TestAWaiterGetsNoLockThatIsAlreadyLost(t *testing.T) {
+	f := newFixture(t)
+	blocker := must(connect(t).Begin(background))
+	must(blocker.Lock(f.prefix))
+	taken := make(chan *Lock)
+	go func() { taken <- must(f.Lock(background, f.prefix, lasting)) }()
+	f.eventually(func() bool { return len(f.admission.transactions) > 0 })
+	// As if no keep-alive had been answered while the put of the key waits.
+	f.renewals.loseAll()
+	blocker.Rollback()
+	f.ok((<-taken).Proclaim(background, nil))
+}
+
 func TestWaitersGetALockInTheOrderOfTheirArrival(t *testing.T) {
 	f := newFixture(t)
 	const waiters = lineNamedMax + 4

@@ -17,7 +17,7 @@ const (
 	joinShare = 6
 	// Timers stand still while the machine is suspended, so the clock is read this often.
 	renewalTick    = 50 * time.Millisecond
-	renewalTimeMin = 500 * time.Millisecond
+	renewalTimeMax = 30 * time.Second
 	// The keys of locks are read so often. A lock joins after half that time.
 	claimReadPeriod  = time.Second
 	claimReadTimeMax = 5 * time.Second
@@ -134,34 +134,62 @@ func (r *renewals) startDue() bool {
 
 func (r *renewals) startRenewals(leases []*Lease, now time.Duration) {
 	for _, part := range parts(leases, leasesAtOnceMax) {
-		left := durationMax
+		left, timeout := durationMax, renewalTimeMax
 		for _, lease := range part {
 			lease.isRenewing = true
-			left = clamp(lease.since+lease.ttl-now, renewalTimeMin, left)
+			left = clamp(lease.since+lease.ttl-now, 0, left)
+			timeout = clamp(lease.ttl, 0, timeout)
 		}
-		go r.renew(part, now, left)
+		go r.renew(part, tryTime(left), timeout)
 	}
 }
 
-func (r *renewals) renew(leases []*Lease, sent, timeout time.Duration) {
+// renew sends one keep-alive. If that fails, the leases are still due at the next tick.
+func (r *renewals) renew(leases []*Lease, patience, timeout time.Duration) {
+	var once sync.Once
+	allowNext := func() { once.Do(func() { r.endRenewal(leases) }) }
+	defer allowNext()
+	b := budgetWithin(r.client.ctx, timeout)
+	l, err := r.client.stores.link(&b)
+	if err != nil {
+		return
+	}
+	// The store may be cut off, or only slow. So the next store is asked, and either answer counts.
+	impatience := time.AfterFunc(patience, func() {
+		l.isRetired.Store(true)
+		allowNext()
+	})
+	defer impatience.Stop()
 	ids := make([]uint64, len(leases))
 	for i, lease := range leases {
 		ids[i] = uint64(lease.id)
 	}
-	b := budgetWithin(r.client.ctx, timeout)
-	states, _, err := r.client.askLeases(&b, nil, keepAliveRequest(ids...))
+	var results generated.TxnLeaseAnswer
+	sent := bootTime()
+	err = l.callService(&b, leaseRequest(keepAliveRequest(ids...), &results))
+	if err == nil && len(results.Leases) == len(leases) {
+		r.noteStates(leases, results.Leases, sent)
+	}
+}
+
+func (r *renewals) noteStates(leases []*Lease, states []generated.TxnLease, sent time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	now := bootTime()
 	for i, lease := range leases {
-		lease.isRenewing = false
-		if err != nil || len(states) != len(leases) || r.isLost(lease, bootTime()) {
-			continue
-		}
-		if states[i].Which == generated.TxnLeaseIsAlive {
-			lease.since = sent
-		} else {
+		if states[i].Which != generated.TxnLeaseIsAlive {
 			r.remove(lease)
+		} else if !r.isLost(lease, now) && sent > lease.since {
+			lease.since = sent
 		}
+	}
+}
+
+func (r *renewals) endRenewal(leases []*Lease) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, lease := range leases {
+		lease.isRenewing = false
 	}
 }
 

@@ -72,7 +72,9 @@ func alone(t *testing.T, opts ...ClientOption) fixture {
 	return fixture{connect(t, opts...), t, fmt.Sprintf("%s/%d/", t.Name(), time.Now().UnixNano())}
 }
 
-func connect(t *testing.T, opts ...ClientOption) *Client {
+func connect(t *testing.T, opts ...ClientOption) *Client { return connectTo(t, address, opts...) }
+
+func connectTo(t *testing.T, address string, opts ...ClientOption) *Client {
 	usual := []ClientOption{
 		WithTimeout(patience), WithFailoverAfter(patience), WithCerts(""), WithToken(""),
 	}

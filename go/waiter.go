@@ -74,6 +74,9 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 		ticket := w.client.lines.enter(w.name, lease.id)
 		fence, err := w.standInLine(ticket, lease)
 		ticket.leave()
+		if err == nil && lease.isLost() {
+			err = leaseEnded(lease.id, "was lost while it took a lock")
+		}
 		if err == nil {
 			return lease, fence, nil
 		}
