@@ -3,6 +3,7 @@ package pinion
 import (
 	"context"
 	"math"
+	"sync"
 	"time"
 
 	"pinion.invalid/pinion/internal/generated"
@@ -12,19 +13,46 @@ import (
 // Forever is what [Client.TTL] returns for a key that does not expire.
 const Forever = time.Duration(math.MaxInt64)
 
-// Get returns the value of a raw key, or nil if it is absent.
-func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
-	// The two share one allocation.
-	call := &struct {
+// Gets and puts are the most frequent calls. They reuse their structs, and take them only after the
+// gate, so that a caller who waits needs little stack and heap.
+type (
+	getCall struct {
 		params  generated.RawGetRequest
 		results generated.RawGetAnswer
-	}{params: generated.RawGetRequest{Key: key, Family: c.family}}
-	params, results := &call.params, &call.results
-	err := c.raw(ctx, generated.MethodRawGet, reads, params, &params.TimeoutMs, results)
-	if err != nil || results.Which == generated.RawGetAnswerIsNotFound {
+	}
+	putCall struct {
+		params  generated.RawPutRequest
+		results generated.RawDoneAnswer
+	}
+)
+
+var (
+	getCalls = sync.Pool{New: func() any { return new(getCall) }}
+	putCalls = sync.Pool{New: func() any { return new(putCall) }}
+)
+
+// Get returns the value of a raw key, or nil if it is absent.
+func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
+	b := newBudget(ctx, c.timeout)
+	if err := c.admission.enter(c.admission.plain, &b); err != nil {
 		return nil, err
 	}
-	return present(results.Value), nil
+	return c.get(&b, key)
+}
+
+func (c *Client) get(b *budget, key string) (value []byte, err error) {
+	defer c.admission.plain.leave()
+	call := getCalls.Get().(*getCall)
+	params, results := &call.params, &call.results
+	params.Key, params.Family = key, c.family
+	r := request{rawService, reads, generated.MethodRawGet, params, results, &params.TimeoutMs}
+	err = c.call(b, nil, &r).public()
+	if err == nil && results.Which != generated.RawGetAnswerIsNotFound {
+		value = present(results.Value)
+	}
+	*call = getCall{}
+	getCalls.Put(call)
+	return value, err
 }
 
 // Put writes a raw key, and returns when the write is durable. It takes [WithTTL].
@@ -33,12 +61,23 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...Opti
 	if err != nil {
 		return err
 	}
-	call := &struct {
-		params  generated.RawPutRequest
-		results generated.RawDoneAnswer
-	}{params: generated.RawPutRequest{Key: key, Value: value, Family: c.family, TtlMs: o.ttlMs()}}
-	params := &call.params
-	return c.raw(ctx, generated.MethodRawPut, writesRaw, params, &params.TimeoutMs, &call.results)
+	b := newBudget(ctx, c.timeout)
+	if err := c.admission.enter(c.admission.plain, &b); err != nil {
+		return err
+	}
+	return c.put(&b, key, value, o.ttlMs()).public()
+}
+
+func (c *Client) put(b *budget, key string, value []byte, ttlMs uint64) *Error {
+	defer c.admission.plain.leave()
+	call := putCalls.Get().(*putCall)
+	params, results := &call.params, &call.results
+	params.Key, params.Value, params.Family, params.TtlMs = key, value, c.family, ttlMs
+	r := request{rawService, writesRaw, generated.MethodRawPut, params, results, &params.TimeoutMs}
+	err := c.call(b, nil, &r)
+	*call = putCall{}
+	putCalls.Put(call)
+	return err
 }
 
 // Delete removes a raw key, if it is there.
