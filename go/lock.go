@@ -30,8 +30,11 @@ func (c *Client) Lock(ctx context.Context, name string, opts ...Option) (*Lock, 
 }
 
 // TryLock is [Client.Lock] with a wait of 0. It fails with [ErrLockHeld] if the lock has a holder,
-// or a waiter that has asked for it lately.
+// or a waiter that has asked for it lately. It takes [WithTTL].
 func (c *Client) TryLock(ctx context.Context, name string, opts ...Option) (*Lock, error) {
+	if _, err := parseOptions("TryLock", ttlOption, opts); err != nil {
+		return nil, err
+	}
 	return c.lock(ctx, "TryLock", name, nil, append(opts[:len(opts):len(opts)], WithWait(0)))
 }
 

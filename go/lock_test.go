@@ -138,6 +138,7 @@ func TestAWaiterThatGivesUpLeavesNothingBehind(t *testing.T) {
 	f := newFixture(t)
 	held := must(f.Lock(background, f.prefix, lasting))
 	f.fails(errorOf(f.Lock(background, f.prefix, WithWait(50*time.Millisecond))), ErrLockHeld)
+	f.fails(errorOf(f.TryLock(background, f.prefix, WithWait(time.Hour))), ErrInvalidArgument)
 	hurried := within(t, 100*time.Millisecond)
 	f.fails(errorOf(f.Lock(hurried, f.prefix, lasting)), context.DeadlineExceeded)
 	<-hurried.Done()
