@@ -7,7 +7,6 @@ import { rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 
-const COMPILER_PACKAGES = ["typescript", "@types/node"];
 const COMPILER_FOLDER = "build/compiler";
 const COMPILED = "build/compiled";
 const SOURCES = ["src", "tsconfig.build.json", "package-lock.json"];
@@ -38,10 +37,10 @@ function isInstalled(folder) {
 function provideCompiler() {
   const folder = [".", COMPILER_FOLDER].find(isInstalled);
   if (folder) return folder;
-  const all = JSON.parse(readFileSync("package.json", "utf8")).devDependencies;
-  const devDependencies = Object.fromEntries(COMPILER_PACKAGES.map((name) => [name, all[name]]));
+  const { typescript } = JSON.parse(readFileSync("package.json", "utf8")).devDependencies;
+  const manifest = { devDependencies: { typescript } };
   mkdirSync(COMPILER_FOLDER, { recursive: true });
-  writeFileSync(join(COMPILER_FOLDER, "package.json"), JSON.stringify({ devDependencies }));
+  writeFileSync(join(COMPILER_FOLDER, "package.json"), JSON.stringify(manifest));
   copyFileSync("package-lock.json", join(COMPILER_FOLDER, "package-lock.json"));
   execSync(INSTALL, { ...options, cwd: COMPILER_FOLDER });
   return COMPILER_FOLDER;
@@ -53,8 +52,7 @@ if (Math.min(changedAt("dist"), changedAt(COMPILED)) <= Math.max(...SOURCES.map(
   rmSync(COMPILED, { force: true });
   rmSync("dist", { recursive: true, force: true });
   // `npm run lint` checks the types.
-  const flags = ["--noCheck", "--typeRoots", join(folder, "node_modules/@types")];
-  const words = [compilerIn(folder), ...flags, "-p", "tsconfig.build.json"];
+  const words = [compilerIn(folder), "--noCheck", "-p", "tsconfig.build.json"];
   execFileSync(process.execPath, words, options);
   mkdirSync("build", { recursive: true });
   writeFileSync(COMPILED, "");

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { test } from "node:test";
+import { setFlagsFromString } from "node:v8";
 
 import ts from "typescript";
 
@@ -25,6 +26,9 @@ const PROGRAM = `
   });
 `;
 
+// The compiler runs too briefly for V8's optimizer to pay.
+setFlagsFromString("--no-opt");
+
 // The options of the npm that runs the tests must not apply.
 const env = Object.fromEntries(
   Object.entries(process.env).filter(([name]) => !/^npm_(?!config_(registry|cache)$)/.test(name)),
@@ -42,14 +46,17 @@ async function install(project: string, source: string): Promise<void> {
 
 /** Compiles a program, and returns the errors in it and in the package's declarations. */
 function compile(main: string): string[] {
-  const program = ts.createProgram([main], {
+  const options = {
     strict: true,
     module: ts.ModuleKind.Node16,
     target: ts.ScriptTarget.ES2022,
     lib: ["lib.es2022.d.ts"],
     typeRoots: [join(TOOLS, "@types")],
     types: ["node"],
-  });
+  };
+  const host = ts.createCompilerHost(options);
+  host.jsDocParsingMode = ts.JSDocParsingMode.ParseNone;
+  const program = ts.createProgram([main], options, host);
   // A check of Node's own declarations would take most of the time.
   const files = program.getSourceFiles().filter((file) => !file.fileName.startsWith(TOOLS));
   assert.ok(files.some((file) => file.fileName.endsWith("pinion-kv/dist/client.d.ts")));
