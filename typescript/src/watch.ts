@@ -52,6 +52,12 @@ export type WatchEvent = {
 type Request = Init<codec.WatchNextRequest>;
 type Batch = Extract<codec.WatchNextAnswer, { which: "batch" }>["batch"];
 
+/** One iteration over a watch. */
+interface Loop {
+  isLeft: boolean;
+  stopPoll?: (error: PinionError) => void;
+}
+
 /** @internal A client's watches. If they outnumber its polls in flight, each waits less. */
 export class Watches {
   private pollCount = 0;
@@ -126,7 +132,8 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
   #position: Buffer;
   #mark: bigint;
   #unread: Batch | undefined;
-  #stopPoll: ((error: PinionError) => void) | undefined;
+  /** The loop whose poll is pending. */
+  #polling: Loop | undefined;
   #isClosed = false;
 
   /** @internal */
@@ -159,34 +166,48 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
   /** Ends the iteration at once. */
   close(): void {
     this.#isClosed = true;
-    this.#stopPoll?.(new ClosedError("the watch is closed"));
+    if (this.#polling) leave(this.#polling);
   }
 
-  async *[Symbol.asyncIterator](): AsyncGenerator<WatchEvent[], void, undefined> {
-    while (!this.#isClosed) {
+  [Symbol.asyncIterator](): AsyncIterator<WatchEvent[], void, undefined> {
+    const loop: Loop = { isLeft: false };
+    const batches = this.#batches(loop);
+    return {
+      next: () => batches.next(),
+      // A generator alone would first wait for the next batch, and give it to nobody.
+      return: () => {
+        leave(loop);
+        return batches.return();
+      },
+    };
+  }
+
+  async *#batches(loop: Loop): AsyncGenerator<WatchEvent[], void, undefined> {
+    while (!this.#isClosed && !loop.isLeft) {
       const mark = this.#mark;
-      const events = await this.#next();
+      const events = await this.#next(loop);
       if (events.length > 0 || this.#mark > mark) yield events;
     }
   }
 
-  async #next(): Promise<WatchEvent[]> {
-    if (this.#stopPoll) throw new InvalidArgumentError("another loop is reading this watch");
+  async #next(loop: Loop): Promise<WatchEvent[]> {
+    if (this.#polling) throw new InvalidArgumentError("another loop is reading this watch");
     const unread = this.#unread;
     this.#unread = undefined;
     if (unread) return this.#accept(unread);
     const watches = this.#watches;
     const request = { ...this.#scope, which: "position", position: this.#position } as const;
     const deadline = new Deadline(Math.max(watches.context.timeoutMs, POLL_MS_MIN), this.#signal);
+    this.#polling = loop;
     try {
-      const batch = await watches.poll(request, deadline, (stop) => (this.#stopPoll = stop));
-      return this.#isClosed ? [] : this.#accept(batch);
+      const batch = await watches.poll(request, deadline, (stop) => (loop.stopPoll = stop));
+      return loop.isLeft ? [] : this.#accept(batch);
     } catch (error) {
       const mayPass = error instanceof TimedOutError || (error as PinionError).retryable;
-      if (mayPass || this.#isClosed) return [];
+      if (mayPass || loop.isLeft) return [];
       throw error;
     } finally {
-      this.#stopPoll = undefined;
+      this.#polling = undefined;
     }
   }
 
@@ -204,6 +225,11 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
     for (const [name] of complete) this.#incomplete.delete(name);
     return complete.sort(([left], [right]) => (left < right ? -1 : 1)).map(([, event]) => event);
   }
+}
+
+function leave(loop: Loop): void {
+  loop.isLeft = true;
+  loop.stopPoll?.(new ClosedError("the loop over the watch has ended"));
 }
 
 /** Names sort by commit, then by transaction, and then by key. */

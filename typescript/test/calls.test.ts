@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { getEventListeners, once } from "node:events";
+import { Readable } from "node:stream";
 import { after, before, test } from "node:test";
 
 import * as kv from "pinion-kv";
@@ -289,6 +290,15 @@ test("a raw watch goes on after a break, and from its position", async () => {
   const waiting = take(watch, 1);
   watch.close();
   assert.deepEqual(await waiting, []);
+});
+
+test("a stream that is destroyed stops reading its watch, and takes no changes", async () => {
+  const watch = await client.watch({ key: "streamed" });
+  const stream = Readable.from(watch).resume();
+  await client.get("streamed");
+  await once(stream.destroy(), "close", { signal: AbortSignal.timeout(PATIENCE_MS) });
+  await client.put("streamed", "v");
+  assert.deepEqual(texts((await take(watch, 1)).map((event) => event.key)), ["streamed"]);
 });
 
 test("a transactional watch gives whole transactions after a timestamp", async () => {
