@@ -67,7 +67,7 @@ struct Store {
 
 #[derive(Default)]
 struct Core {
-    /// The list that the core has not answered.
+    /// The last list that the core has got.
     list: RefCell<Weak<List>>,
     /// Calls for the core's keys that have left their lists unfinished.
     unfinished: Cell<usize>,
@@ -82,6 +82,8 @@ struct List {
     /// The numbers of parts with which it is sent.
     parts: RangeInclusive<usize>,
     joined: Cell<usize>,
+    /// The first caller starts its next call before the last one has seen the answer.
+    is_answered: Cell<bool>,
     begun: Instant,
     /// When the gets of other cores leave it.
     overdue_at: Instant,
@@ -151,7 +153,7 @@ impl Place {
             list.joined.update(|joined| joined + 1);
             return Some(list);
         }
-        if core.list.borrow().strong_count() > 0 {
+        if core.unanswered_list().is_some() {
             return None;
         }
         let list = Rc::new(List {
@@ -160,6 +162,7 @@ impl Place {
             number: own.unsent_call(is_write)?,
             connection: own.clone(),
             joined: Cell::new(1),
+            is_answered: Cell::new(false),
             begun: now(),
             overdue_at: now() + LIST_WAIT_MIN + 2 * store.list_took.get(),
         });
@@ -183,7 +186,8 @@ impl Place {
         } else {
             watch.until(list.overdue_at, part).await.unwrap_or(Ok(PartReply::Skipped))
         };
-        if is_own && !is_write && matches!(reply, Ok(PartReply::Finished(_))) {
+        let is_finished = matches!(reply, Ok(PartReply::Finished(_)));
+        if is_finished && !list.is_answered.replace(true) && !is_write {
             self.store.list_took.set(list.begun.elapsed());
         }
         match reply {
@@ -256,8 +260,11 @@ impl Store {
 impl Core {
     /// Whether its calls would probably hold up a list.
     fn is_behind(&self) -> bool {
-        let list = self.list.borrow().upgrade();
-        self.unfinished.get() > 0 || list.is_some_and(|list| list.overdue_at < now())
+        self.unfinished.get() > 0 || self.unanswered_list().is_some_and(|it| it.overdue_at < now())
+    }
+
+    fn unanswered_list(&self) -> Option<Rc<List>> {
+        self.list.borrow().upgrade().filter(|list| !list.is_answered.get())
     }
 }
 

@@ -23,6 +23,12 @@ async fn gets(bed: &Bed, load: (u64, usize), value_bytes: usize) -> Counts {
     bed.count(&name, load, async |_, _| get_any(bed, value_bytes).await).await
 }
 
+/// The counts for 256 gets that start together.
+async fn waves(bed: &Bed, value_bytes: usize) -> Counts {
+    let wave = async |_, _| drop(join_all((0..256).map(|_| get_any(bed, value_bytes))).await);
+    bed.count(&format!("32 cores, 256 gets of {value_bytes} bytes at once"), (16, 1), wave).await
+}
+
 async fn fill(bed: &Bed, value_bytes: usize) {
     bed.load(RECORDS, 256, async |_, record| put(bed, record, value_bytes).await).await;
 }
@@ -31,19 +37,18 @@ async fn fill(bed: &Bed, value_bytes: usize) {
 fn a_few_calls_for_each_core_share_packets() {
     Bed::run_with_cores((1, 32), Zone::Raw, 64, async |bed| {
         fill(bed, 100).await;
-        let get = gets(bed, (8192, 256), 100).await;
+        let get = gets(bed, (32_768, 256), 100).await;
         let put_any = async |_, _| put(bed, random_u64() % RECORDS, 100).await;
         let put = bed.count("32 cores, a put", (8192, 256), put_any).await;
-        let wave = async |_, _| drop(join_all((0..256).map(|_| get_any(bed, 100))).await);
-        let wave = bed.count("32 cores, 256 gets at once", (16, 1), wave).await;
-        fill(bed, 400).await;
-        let larger = gets(bed, (8192, 256), 400).await;
+        let wave = waves(bed, 100).await;
+        fill(bed, 300).await;
+        let larger = waves(bed, 300).await;
 
-        assert!(get.packets <= 0.015 && get.tasks <= 0.3 && get.allocations <= 6.0, "{get:?}");
+        assert!(get.packets <= 0.01 && get.tasks <= 0.3 && get.allocations <= 6.0, "{get:?}");
         assert!(put.packets <= 0.015 && put.syncs <= 0.15, "{put:?}");
         assert!(wave.packets <= 4.0, "{wave:?}");
         // The store has room for the values of a list, so it skips none.
-        assert!(larger.packets <= 0.05, "{larger:?}");
+        assert!(larger.packets <= 10.0, "{larger:?}");
     });
 }
 
