@@ -33,6 +33,8 @@ const IN_FLIGHT: u32 = 256;
 const KEYS: u64 = 10_000;
 /// The gets of one count of instructions.
 const COUNTED_GETS: u32 = 50_000;
+/// The load goes on for so much longer than asked: a closed socket has no counters.
+const READINGS_MAX: Duration = Duration::from_secs(1);
 /// Each core fills its log segments with zeros, which takes long at the default size.
 const SETTINGS: &str = "log.segment_size = '8M'\nlimits.value_max = '1M'\n";
 const PACKETS: Bound = Bound::new(0.15, 0.05).exact();
@@ -175,9 +177,8 @@ impl Store {
             anyhow::Ok((Sockets::read(servers)?, Instant::now()))
         };
         std::thread::scope(|scope| {
-            // The second reading comes before the client's end: a closed socket has no counters.
-            let readings = scope.spawn(|| [WARMUP, duration * 3 / 4].map(read_after));
-            let cost = self.filled.client.measure(load, duration, servers)?;
+            let readings = scope.spawn(|| [WARMUP, duration / 2].map(read_after));
+            let cost = self.filled.client.measure(load, duration + READINGS_MAX, servers)?;
             let [first, last] = readings.join().unwrap_or_else(|panic| resume_unwind(panic));
             let ((first, begun), (last, ended)) = (first?, last?);
             let packets = last.packets_since(&first).with_clients;
