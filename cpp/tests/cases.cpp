@@ -4,6 +4,7 @@
 
 #include <iostream>
 #include <random>
+#include <thread>
 
 namespace {
 
@@ -116,8 +117,78 @@ void destroyed(Case& it) {
 // The read holds the last reference to the client's state.
 void outlived(Case& it) {
   kj::Promise<pinion::Value> read = nullptr;
-  it.wait(it.connect().transact([&](pinion::Transaction& txn) { read = txn.get(it.key(0)); }));
+  it.errorOf(it.connect().transact([&](pinion::Transaction& txn) { read = txn.get(it.key(0)); }));
   read = nullptr;
+}
+
+// The function does not return the promise of its second change.
+void pendingRead(Case& it) {
+  kj::Promise<void> rest = nullptr;
+  auto half = it.client.transact([&](pinion::Transaction& txn) {
+    txn.put(it.key(0), "debit");
+    rest = txn.get(it.key(1)).then([&](const pinion::Value&) { txn.put(it.key(1), "credit"); });
+  });
+  KJ_ASSERT(it.errorOf(kj::mv(half)).kind == ErrorKind::INVALID_ARGUMENT);
+  KJ_ASSERT(it.errorOf(kj::mv(rest)).kind == ErrorKind::CLOSED);
+  KJ_ASSERT(it.wait(it.client.snapshot({it.key(0), it.key(1)})) == pinion::Values(2));
+}
+
+void swallowedError(Case& it) {
+  auto blind = it.client.transact([&](pinion::Transaction& txn) {
+    auto read = txn.getMany(std::vector<std::string>(257, it.key(0))).ignoreResult();
+    return read.catch_([&](kj::Exception&&) { txn.put(it.key(0), "absent"); });
+  });
+  KJ_ASSERT(it.errorOf(kj::mv(blind)).kind == ErrorKind::TOO_LARGE);
+  KJ_ASSERT(it.wait(it.client.snapshot({it.key(0)})) == pinion::Values(1));
+}
+
+// The function turns the loss of its connection into an error of its own.
+void wrappedError(Case& it) {
+  int tries = 0;
+  it.wait(it.client.transact([&](pinion::Transaction& txn) {
+    if (++tries == 1) Case::pause();
+    return txn.get(it.key(0)).ignoreResult().catch_([](kj::Exception&&) { KJ_FAIL_ASSERT("own"); });
+  }));
+  KJ_ASSERT(tries == 2);
+}
+
+// A large commit that waits at the store for a lock leaves room for the commit of its owner.
+void largeCommits(Case& it) {
+  const auto& client = it.client;
+  std::string value(size_t{3} << 20, 'v');
+  kj::Promise<void> large = nullptr;
+  int tries = 0;
+  auto owner = [&](pinion::Transaction& txn) {
+    return txn.get(it.key(0)).then([&](const pinion::Value&) {
+      txn.put(it.key(0), "owner");
+      // The first try loses, so the second one holds the key's lock.
+      if (++tries == 1) return client.transact([&](auto& other) { other.put(it.key(0), "small"); });
+      KJ_ASSERT(tries == 2);
+      large = client.transact([&](auto& other) { other.put(it.key(0), value); });
+      return it.io.provider->getTimer().afterDelay(100 * kj::MILLISECONDS);
+    });
+  };
+  it.wait(client.transact(owner));
+  it.wait(kj::mv(large));
+}
+
+// No get is sent again alone: its caller has gone, or its time is over when the answer is read.
+template <bool isDropped>
+void impatient(Case& it) {
+  constexpr int timeoutMs = 100;
+  it.fill(1);
+  Case::pause();
+  auto client = it.client.withTimeout(isDropped ? PATIENCE : timeoutMs * kj::MILLISECONDS);
+  for (int round = 0; round < 3; round++) {
+    std::array gets{client.get(it.key(0)), client.get(it.key(1))};
+    gets[0].poll(it.io.waitScope);
+    if (isDropped) {
+      gets = {nullptr, nullptr};
+    } else {
+      std::this_thread::sleep_for(std::chrono::milliseconds(timeoutMs));
+    }
+    it.wait(it.client.remove(it.key(0)));
+  }
 }
 
 void idle(Case& it) {
@@ -243,13 +314,19 @@ int main(int argc, char** argv) try {
       {"destroyed", destroyed},
       {"dropped", dropped},
       {"frames", frames},
+      {"gone_callers", impatient<true>},
+      {"hasty_callers", impatient<false>},
       {"idle", idle},
+      {"large_commits", largeCommits},
       {"large_values", largeValues},
       {"outlived", outlived},
       {"own_errors", ownErrors},
       {"own_timeout", ownTimeout},
       {"pages", pages},
+      {"pending_read", pendingRead},
+      {"swallowed_error", swallowedError},
       {"transactions", transactions},
+      {"wrapped_error", wrappedError},
   };
   KJ_REQUIRE(argc == 3, "usage: cases NAME ADDRESS");
   Case it(argv[1], argv[2]);

@@ -73,7 +73,18 @@ def raw_calls(proxy):
 
 @pytest.mark.parametrize(
     "name",
-    ["arguments", "frames", "large_values", "outlived", "own_errors", "pages", "transactions"],
+    [
+        "arguments",
+        "frames",
+        "large_commits",
+        "large_values",
+        "outlived",
+        "own_errors",
+        "pages",
+        "pending_read",
+        "swallowed_error",
+        "transactions",
+    ],
 )
 def test_a_case_that_checks_itself(store, name):
     command = [f"{os.environ['OUT']}/cases", name, store]
@@ -137,3 +148,19 @@ def test_each_get_of_a_batch_has_its_own_deadline(proxy):
         with case.paused():
             case.script.release()
     assert case.script.fault is None
+
+
+def test_a_function_that_wraps_the_loss_of_its_store_runs_again(proxy):
+    with Case("wrapped_error", proxy) as case, case.paused():
+        proxy.cut()
+
+
+@pytest.mark.parametrize("name", ["gone_callers", "hasty_callers"])
+def test_callers_that_give_up_early_leave_a_store_that_fails_batches(proxy, name):
+    with Case(name, proxy) as case, case.paused():
+        case.script.set("raw", "error", "timedOut", "always")
+    stream, kinds = io.BytesIO(proxy.requests), set()
+    while data := wire.read_message(stream):
+        with RPC.Message.from_bytes(data) as message:
+            kinds.add(str(message.which()))
+    assert "bootstrap" in kinds

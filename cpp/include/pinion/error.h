@@ -31,7 +31,7 @@ enum class ErrorKind {
   // A watch is too far behind. Begin a new one, and scan the range again.
   WATCH_LOST,
   DISK_FULL,
-  // The client was destroyed before the call ended.
+  // The client was destroyed, or the transaction has ended, before the call ended.
   CLOSED,
   // Any other failure of a store, such as damaged data or a malformed answer.
   FAILED,

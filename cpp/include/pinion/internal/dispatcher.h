@@ -44,6 +44,12 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   kj::Promise<void> sleepUntil(kj::TimePoint time) { return timer.atTime(time); }
 
+  // The store has taken the flight's bytes, so they no longer hold up the calls of its lane.
+  void releaseBytes(Flight& flight) {
+    flight.connection->load(flight.lane).bytes -= std::exchange(flight.bytes, 0);
+    wake();
+  }
+
  private:
   // The store answers at the deadline, and its answer may say that a write was not done.
   static constexpr kj::Duration GRACE = 250 * kj::MILLISECONDS;
@@ -242,28 +248,31 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   void land(std::list<Flight>::iterator flight) {
     for (const auto& [index, failure] : flight->refusals) {
       Call* call = flight->calls[index];
-      if (flight->calls.size() == 1) {
-        handleRefusal(*flight, call, failure);
-      } else if (call != nullptr) {
+      bool isBatch = flight->calls.size() > 1;
+      // A get that goes again alone will show whether the store or the batch was at fault.
+      bool goesAlone = isBatch && call != nullptr &&
+                       now() + failure.retryAfter < call->plan.deadline.lastStart();
+      if (!goesAlone) judgeStore(*flight, failure);
+      if (call == nullptr) continue;
+      if (isBatch) {
         sendAlone(*call, failure);
+      } else if (failure.mayRepeat && !call->plan.pinned) {
+        repeatLater(*call, failure);
+      } else {
+        call->reject(failure.error);
       }
     }
-    Connection::Load& load = flight->connection->load(flight->lane);
-    load.requests--;
-    load.bytes -= flight->bytes;
+    flight->connection->load(flight->lane).requests--;
+    releaseBytes(*flight);
     flights.erase(flight);
-    wake();
   }
 
-  void handleRefusal(const Flight& flight, Call* call, const Failure& failure) {
+  void judgeStore(const Flight& flight, const Failure& failure) const {
     // A prompt refusal means load. A late one may mean that the store reaches no leader.
     kj::Duration promptMax = std::min(failoverAfter, (flight.deadline - flight.sentAt) / 2);
     bool isLate = now() - flight.sentAt > promptMax;
     bool isUnavailable = failure.error.kind == ErrorKind::UNAVAILABLE;
     if (failure.leavesStore || (isLate && isUnavailable)) flight.connection->retire();
-    if (call == nullptr) return;
-    if (!failure.mayRepeat || call->plan.pinned) return call->reject(failure.error);
-    repeatLater(*call, failure);
   }
 
   // The error of a batch may be another key's, or may come from the batch's short time.

@@ -119,13 +119,8 @@ class Session : public std::enable_shared_from_this<Session> {
     for (const auto& [key, value] : changes) {
       bytes += key.size() + (value ? value->size() : 0) + ITEM_BYTES;
     }
-    auto send = [self = shared_from_this(), changes = kj::mv(changes)](Connection&,
-                                                                       const Plan& plan) {
-      auto written = self->write(changes, plan);
-      auto committed = self->transaction().commitRequest(capnp::MessageSize{4, 0}).send();
-      return written.then([answer = committed.dropPipeline()]() mutable { return kj::mv(answer); });
-    };
-    return dispatcher->call<void>(planFor(Effect::COMMIT, bytes), kj::mv(send), readCommit);
+    return dispatcher->start<void, Commit>(planFor(Effect::COMMIT, bytes), shared_from_this(),
+                                           kj::mv(changes));
   }
 
   // Begins the next try, which first waits in line for the keys of the earlier ones.
@@ -155,6 +150,29 @@ class Session : public std::enable_shared_from_this<Session> {
       // The caller may drop the permit before it becomes a session.
       return released.catch_([](kj::Exception&& /*dropped*/) {});
     }
+  };
+
+  class Commit : public CallFor<void> {
+   public:
+    Commit(kj::PromiseFulfiller<void>& fulfiller, Plan plan, std::shared_ptr<Session> session,
+           Changes changes)
+        : CallFor(fulfiller, kj::mv(plan)), session(kj::mv(session)), changes(kj::mv(changes)) {}
+
+    kj::Promise<void> send(Flight& flight) override {
+      auto written = session->write(changes, plan);
+      auto sent = session->transaction().commitRequest(capnp::MessageSize{4, 0}).send();
+      // The commit may wait for a lock, whose owner needs room for its own calls.
+      auto committed = written.then(
+          [&dispatcher = *session->dispatcher, &flight, answer = sent.dropPipeline()]() mutable {
+            dispatcher.releaseBytes(flight);
+            return kj::mv(answer);
+          });
+      return await(flight, kj::mv(committed), readCommit);
+    }
+
+   private:
+    std::shared_ptr<Session> session;
+    Changes changes;
   };
 
   Plan planFor(Effect effect, size_t bytes) const {

@@ -44,6 +44,12 @@ class Tries {
   }
 
   kj::Promise<void> learnStartAndCommit() {
+    const Reads& reads = *transaction->reads;
+    if (reads.failure) return kj::cp(*reads.failure);
+    if (reads.pending > 0) {
+      fail(ErrorKind::INVALID_ARGUMENT,
+           "the transaction's function has ended before one of its reads: return that promise");
+    }
     if (transaction->changes.empty()) return kj::READY_NOW;
     if (transaction->session->startTs() != 0) return commit();
     return transaction->session->get({}).then([this](const Values& /*none*/) { return commit(); });
@@ -69,11 +75,15 @@ class Tries {
     });
   }
 
-  kj::Promise<void> retry(kj::Exception cause) {
+  kj::Promise<void> retry(kj::Exception thrown) {
     auto session = transaction ? transaction->session : nullptr;
+    auto failedRead = transaction ? transaction->reads->failure : std::nullopt;
     transaction.reset();
+    // The function may have made an error of its own from that of the read.
+    bool isWrapped = failedRead && allowsRetry(*failedRead) && !errorOf(thrown);
+    kj::Exception cause = kj::mv(isWrapped ? *failedRead : thrown);
+    if (!allowsRetry(cause)) return cause;
     bool isConflict = is(cause, ErrorKind::CONFLICT);
-    if (!isConflict && !is(cause, ErrorKind::UNAVAILABLE)) return cause;
     if (!isConflict || !session || !session->isUsable()) return beginLater(kj::mv(cause));
     // The store may be too old for a restart, or the wait for the keys may fail.
     return session->restart().then(
@@ -85,6 +95,10 @@ class Tries {
     auto start = deadline.nextTry();
     if (!start) return cause;
     return dispatcher->sleepUntil(*start).then([this] { return begin(); });
+  }
+
+  static bool allowsRetry(const kj::Exception& exception) {
+    return is(exception, ErrorKind::CONFLICT) || is(exception, ErrorKind::UNAVAILABLE);
   }
 
   static bool is(const kj::Exception& exception, ErrorKind kind) {
