@@ -8,7 +8,7 @@ use crossbeam_queue::ArrayQueue;
 use futures_util::task::AtomicWaker;
 use pinion_types::CoreId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 
 pub use futures_channel::oneshot;
@@ -16,6 +16,9 @@ pub use futures_channel::oneshot;
 /// What a core receives through: a queue from each core, and whom to wake.
 struct Inbox<T> {
     from: Vec<ArrayQueue<T>>,
+    /// At least the number of messages in all queues. Without it, a core would look at each queue
+    /// to learn that it has no message.
+    waiting: AtomicUsize,
     waker: AtomicWaker,
     closed: AtomicBool,
 }
@@ -26,6 +29,7 @@ pub fn mesh<T: Send + 'static>(cores: usize, capacity: usize) -> Vec<(Sender<T>,
     let inboxes: Arc<[Inbox<T>]> = (0..cores)
         .map(|_| Inbox {
             from: (0..cores).map(|_| ArrayQueue::new(capacity)).collect(),
+            waiting: AtomicUsize::new(0),
             waker: AtomicWaker::new(),
             closed: AtomicBool::new(false),
         })
@@ -83,7 +87,11 @@ impl<T: Send + 'static> Sender<T> {
         if inbox.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed(message));
         }
-        inbox.from[self.core].push(message).map_err(SendError::Full)?;
+        inbox.waiting.fetch_add(1, Ordering::SeqCst);
+        if let Err(message) = inbox.from[self.core].push(message) {
+            inbox.waiting.fetch_sub(1, Ordering::SeqCst);
+            return Err(SendError::Full(message));
+        }
         inbox.waker.wake();
         Ok(())
     }
@@ -105,10 +113,12 @@ impl<T: Send + 'static> Receiver<T> {
     /// The next message that is there already; senders take turns.
     pub fn try_recv(&mut self) -> Option<T> {
         let inbox = &self.inboxes[self.core];
-        let count = inbox.from.len();
-        for turn in 0..count {
-            let from = (self.next + turn) % count;
+        if inbox.waiting.load(Ordering::SeqCst) == 0 {
+            return None;
+        }
+        for from in (self.next..inbox.from.len()).chain(0..self.next) {
             if let Some(message) = inbox.from[from].pop() {
+                inbox.waiting.fetch_sub(1, Ordering::SeqCst);
                 self.next = from + 1;
                 return Some(message);
             }

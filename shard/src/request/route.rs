@@ -11,6 +11,7 @@ use crate::replica::Peer;
 use pinion_capnp::raw::Each;
 use pinion_capnp::{Context, ReadFrom};
 use pinion_types::key::Zone;
+use pinion_types::map::HashMap;
 use pinion_types::{CoreId, Refusal, Region, RegionId};
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -38,7 +39,8 @@ enum Target<'a> {
 /// Gives each part of a batch its route. The local writes are proposed, and the lists for other
 /// cores are sent. The caller must answer the local gets, which this returns.
 pub(super) fn divide<B: Batch>(shard: &Shard, call: &Each, batch: &mut B) -> Reads {
-    let mut finder = Finder { shard, call, last: None, stored_key: Vec::new() };
+    let cores = HashMap::default();
+    let mut finder = Finder { shard, call, last: None, cores, stored_key: Vec::new() };
     let mut local = Local::new(shard, call);
     let mut lists = CoreLists::default();
     let mut part = 0..0;
@@ -69,6 +71,8 @@ struct Finder<'a> {
     call: &'a Each,
     /// The last local leader, and the context that named it. The next part is often for it too.
     last: Option<(&'a Context, Leader)>,
+    /// The cores of the regions that were named and not served here. The router is slower.
+    cores: HashMap<RegionId, Option<CoreId>>,
     stored_key: Vec<u8>,
 }
 
@@ -96,17 +100,22 @@ impl Finder<'_> {
         }
         match &mut self.last {
             Some((_, leader)) => Target::Local(leader),
-            None if has_context => other_core_named(shard, context),
+            None if has_context => other_core_named(shard, context, &mut self.cores),
             None if forwarder(shard).is_some() => Target::Store(&self.stored_key),
             None => other_core_of(shard, &self.stored_key),
         }
     }
 }
 
-fn other_core_named(shard: &Shard, context: &Context) -> Target<'static> {
-    match shard.router().get(context.region) {
-        Some(route) if route.core != shard.core() && context.read_from == ReadFrom::Leader => {
-            Target::Core(route.core, *context)
+fn other_core_named(
+    shard: &Shard,
+    context: &Context,
+    cores: &mut HashMap<RegionId, Option<CoreId>>,
+) -> Target<'static> {
+    let look_up = || shard.router().get(context.region).map(|route| route.core);
+    match *cores.entry(context.region).or_insert_with(look_up) {
+        Some(core) if core != shard.core() && context.read_from == ReadFrom::Leader => {
+            Target::Core(core, *context)
         }
         _ => Target::Single,
     }
