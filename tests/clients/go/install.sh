@@ -7,6 +7,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 export GOPROXY=off GOFLAGS=-modcacherw GOMODCACHE="$work/modules" GIT_ALLOW_PROTOCOL=file:https
 export GIT_CONFIG_GLOBAL="$work/gitconfig" GIT_CONFIG_NOSYSTEM=1
+# Otherwise git leaves a process behind, which could write to the folder while it is removed.
+git config --global maintenance.auto false
 
 begin() {
     mkdir "$work/$1"
