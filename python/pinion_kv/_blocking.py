@@ -205,7 +205,7 @@ class Client:
             token=token,
         )
         self._inner._run = run_blocking
-        self._inner._lanes.block()
+        self._inner._drivers.block()
 
     def __enter__(self) -> Self:
         return self

@@ -1,4 +1,4 @@
-"""The client's methods. They wait only in a lane or a `Runner`, so the blocking client has them."""
+"""The client's methods. The blocking client shares them, with its own driver and `Runner`."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from ._answers import Effect, Struct
 from ._batch import run_batch
 from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
+from ._drivers import Drivers
 from ._election import AsyncElection
 from ._errors import (
     InvalidArgumentError,
@@ -24,7 +25,6 @@ from ._errors import (
     WatchLostError,
 )
 from ._functions import call_async
-from ._lanes import Lanes
 from ._lease import AsyncLease, hold
 from ._lease_calls import LeaseInfo
 from ._line import Lines
@@ -104,7 +104,7 @@ class AsyncClient:
         self._family = to_family(family)
         self._renewals = Renewals(self._stores)
         self._lines = Lines(self._stores, self._timeout)
-        self._lanes = Lanes(self._stores)
+        self._drivers = Drivers(self._stores)
         self._run: Runner = run_async
 
     def __del__(self) -> None:
@@ -133,12 +133,12 @@ class AsyncClient:
         """Returns a raw key's value, or None."""
         key = to_bytes(key)
         end = self._end(timeout)
-        lane = self._lanes.current()
+        driver = self._drivers.current()
         # Unlike `_call`, this builds no request before its turn, which saves memory in a burst.
-        if lane.gate.is_full:
-            await lane.gate.wait(0, end)
+        if driver.gate.is_full:
+            await driver.gate.wait(0, end)
         request = {"key": key, "family": self._family}
-        return (await lane.call("raw", "get", request, _READ, end)).get("value")
+        return (await driver.call("raw", "get", request, _READ, end)).get("value")
 
     async def get_ttl(self, key: Data, *, timeout: float | None = None) -> float | None:
         """Returns the seconds that a raw key has left: `math.inf` without end, None if absent."""
@@ -153,16 +153,16 @@ class AsyncClient:
         """Writes a raw key durably. With `ttl` the key expires after so many seconds."""
         key = to_bytes(key)
         end = self._end(timeout)
-        lane = self._lanes.current()
-        if lane.gate.is_full:
+        driver = self._drivers.current()
+        if driver.gate.is_full:
             # Text is encoded after the wait, so that waiting puts can share it.
             value = value if isinstance(value, str) else to_bytes(value)
-            await lane.gate.wait(len(value), end)
+            await driver.gate.wait(len(value), end)
         value = to_bytes(value)
         request: Struct = {"key": key, "value": value, "family": self._family}
         if ttl is not None:
             request["ttlMs"] = to_ttl_ms(ttl)
-        await lane.call("raw", "put", request, _RAW_WRITE, end, len(value))
+        await driver.call("raw", "put", request, _RAW_WRITE, end, len(value))
 
     async def delete(self, key: Data, *, timeout: float | None = None) -> None:
         """Removes a raw key, if it is there."""
@@ -288,7 +288,7 @@ class AsyncClient:
     async def atomic_write(self, changes: Iterable[Change], *, timeout: float | None = None) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
         mutations, deadline = list(map(to_mutation, changes)), self._deadline(timeout)
-        gate = self._lanes.current().transactions
+        gate = self._drivers.current().transactions
         if gate.is_full:
             await gate.wait(0, deadline.end)
         gate.enter(0)
@@ -467,7 +467,7 @@ class AsyncClient:
         """
         options = _begin_options(strict, serializable, pessimistic, from_replicas)
         session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
-        gate = self._lanes.current().transactions
+        gate = self._drivers.current().transactions
         if gate.is_full:
             await gate.wait(0, session.deadline.end)
         gate.enter(0)
@@ -575,10 +575,10 @@ class AsyncClient:
         self, target: str, method: str, request: Struct, effect: Effect, end: float
     ) -> Struct:
         size = 0 if effect is Effect.READ else written_bytes(request)
-        lane = self._lanes.current()
-        if lane.gate.is_full:
-            await lane.gate.wait(size, end)
-        return await lane.call(target, method, request, effect, end, size)
+        driver = self._drivers.current()
+        if driver.gate.is_full:
+            await driver.gate.wait(size, end)
+        return await driver.call(target, method, request, effect, end, size)
 
 
 def _watched(key: Data | None, start: Data, end: Data, prefix: Data) -> Struct:

@@ -118,7 +118,7 @@ class Stores:
         deadline: Deadline,
         is_retry: bool,
     ) -> Struct:
-        """Makes a call for a lane that has no channel, or whose try has changed nothing."""
+        """Makes a call for a driver that has no channel, or whose try has changed nothing."""
         if is_retry:
             await deadline.back_off()
         # A client that makes only one call needs only one connection.

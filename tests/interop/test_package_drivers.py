@@ -13,7 +13,7 @@ import pytest
 from cluster import wait_until
 from proxy import Proxy
 from test_package import PATIENT
-from test_package_lanes import warm, warm_async
+from test_package_callers import warm, warm_async
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def test_loops_that_take_turns_keep_their_connections(address):
 
         async def has_pump():
             await client.get("k")
-            return client._lanes.current()._pump
+            return client._drivers.current()._pump
 
         for loop in loops:
             wait_until(lambda loop=loop: loop.run_until_complete(has_pump()))
@@ -100,7 +100,7 @@ def test_a_large_answer_takes_few_iterations_of_a_busy_loop(address, keys):
     async def test():
         client = await warm_async(kv.AsyncClient(address, **PATIENT))
         await client.put(keys[0], b"x" * (1 << 20))
-        stream = client._lanes.current()._pump.channel.stream
+        stream = client._drivers.current()._pump.channel.stream
         read = asyncio.create_task(client.get(keys[0]))
         await asyncio.sleep(0)
         wait_until(lambda: unread_bytes(stream.socket) > 40 << 10)
@@ -145,10 +145,10 @@ class Damaging(Proxy):
 def test_a_damaged_tls_record_ends_the_connection_at_once(secure, caplog):
     async def test(proxy):
         client = kv.AsyncClient(proxy.address, certs=secure / "app", **PATIENT)
-        while not client._lanes.current()._pump:
+        while not client._drivers.current()._pump:
             await client.get("app/damaged")
         proxy.is_damaging = True
-        stream = client._lanes.current()._pump.channel.stream
+        stream = client._drivers.current()._pump.channel.stream
         write = asyncio.create_task(client.put("app/damaged", "v"))
         while not stream.failure:
             await asyncio.sleep(0.01)

@@ -12,7 +12,7 @@ from pinion_kv._answers import Effect, from_error, from_exception
 from pinion_kv._client import _check_writes
 from proxy import Proxy
 from test_package import PATIENT, committed
-from test_package_lanes import warm
+from test_package_callers import warm
 
 
 @pytest.fixture

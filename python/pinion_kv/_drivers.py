@@ -1,7 +1,7 @@
 """Runs the calls that hold nothing in the store on the caller's own loop or thread.
 
-A lane makes the first try of a call, on a channel from the client's pool. If it has no channel, or
-the call must be sent again, the I/O thread takes over. So the rules for retries stand once.
+A driver makes the first try of a call, on a channel from the client's pool. If it has no channel,
+or the call must be sent again, the I/O thread takes over. So the rules for retries stand once.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ _TRANSACTIONS_MAX = 16_384
 _READ = Effect.READ
 
 
-class LoopLane:
-    """The lane of one event loop. It keeps its channel until the loop is closed or freed."""
+class LoopDriver:
+    """The driver of one event loop. It keeps its channel until the loop is closed or freed."""
 
     def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
         self.gate = Gate(loop, _CALLS_MAX)
@@ -111,8 +111,8 @@ class _OpenGate:
         pass
 
 
-class ThreadLane:
-    """The lane of all blocking callers. Its coroutines never suspend."""
+class ThreadDriver:
+    """The driver of all blocking callers. Its coroutines never suspend."""
 
     gate = transactions = _OpenGate()
 
@@ -204,30 +204,30 @@ def _timed_call(waiter: Waiter, target: str, request: Struct, effect: Effect, en
     return Call(waiter, effect, now, end)
 
 
-Lane = LoopLane | ThreadLane
+Driver = LoopDriver | ThreadDriver
 
 
-class Lanes:
-    """The lanes of one client."""
+class Drivers:
+    """The drivers of one client."""
 
     def __init__(self, stores: Stores) -> None:
         self._stores = stores
         # By the id of their loops, which keep them alive. A program may drop a loop unclosed.
-        self._of_loops: weakref.WeakValueDictionary[int, LoopLane] = weakref.WeakValueDictionary()
-        self._of_recent_loops: dict[asyncio.AbstractEventLoop, LoopLane] = {}
-        self._of_threads: ThreadLane | None = None
+        self._of_loops: weakref.WeakValueDictionary[int, LoopDriver] = weakref.WeakValueDictionary()
+        self._of_recent_loops: dict[asyncio.AbstractEventLoop, LoopDriver] = {}
+        self._of_threads: ThreadDriver | None = None
 
     def block(self) -> None:
         """Makes this the blocking client's."""
-        self._of_threads = ThreadLane(self._stores)
+        self._of_threads = ThreadDriver(self._stores)
 
-    def current(self) -> Lane:
+    def current(self) -> Driver:
         if self._of_threads:
             return self._of_threads
         loop = asyncio.get_running_loop()
         return self._of_recent_loops.get(loop) or self._add(loop)
 
-    def _add(self, loop: asyncio.AbstractEventLoop) -> LoopLane:
+    def _add(self, loop: asyncio.AbstractEventLoop) -> LoopDriver:
         # Other threads may do the same, so each step is one operation on a dict.
         for reference in self._of_loops.valuerefs():
             old = reference()
@@ -236,6 +236,6 @@ class Lanes:
         for other in list(self._of_recent_loops):
             if not other.is_running():
                 self._of_recent_loops.pop(other, None)
-        lane = self._of_loops.get(id(loop)) or LoopLane(self._stores, loop)
-        self._of_loops[id(loop)] = self._of_recent_loops[loop] = lane
-        return lane
+        driver = self._of_loops.get(id(loop)) or LoopDriver(self._stores, loop)
+        self._of_loops[id(loop)] = self._of_recent_loops[loop] = driver
+        return driver

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv import _lanes, _thread
+from pinion_kv import _drivers, _thread
 from proxy import Proxy
 from test_package import PATIENT
 
@@ -70,7 +70,7 @@ def test_raw_calls_do_without_the_io_thread(address, keys, jobs):
 def test_the_calls_of_one_turn_share_a_write(address):
     async def test():
         client = await warm_async(kv.AsyncClient(address, **PATIENT))
-        questions = client._lanes.current()._pump.channel.questions
+        questions = client._drivers.current()._pump.channel.questions
         before = questions.batch
         await asyncio.gather(*(client.get(f"turn/{number}") for number in range(200)))
         # The first call does not wait for the others, and a ping may add a write.
@@ -259,7 +259,7 @@ def drain(loop):
 
 
 def test_waiting_puts_are_not_encoded_and_time_out_unsent(proxy, keys, monkeypatch):
-    monkeypatch.setattr(_lanes, "_CALLS_MAX", 8)
+    monkeypatch.setattr(_drivers, "_CALLS_MAX", 8)
     value = "v" * 100_000
 
     async def test():
@@ -276,7 +276,7 @@ def test_waiting_puts_are_not_encoded_and_time_out_unsent(proxy, keys, monkeypat
         last = asyncio.create_task(client.get(keys[1]))
         proxy.answering.set()
         assert await asyncio.gather(*sent, last) == [None] * 9
-        assert not client._lanes.current().gate._calls
+        assert not client._drivers.current().gate._calls
 
     asyncio.run(test())
 
