@@ -95,7 +95,7 @@ fn declare(name: &str, body: &Body, declarations: &mut Vec<String>) {
     declarations.push(block(&format!("type {name} struct {{"), rows, "}").join("\n"));
     if body.discriminant_offset.is_some() {
         let rows =
-            members(body).map(|(field, number)| (member(name, field), format!("= {number}")));
+            body.members().map(|(field, number)| (member(name, field), format!("= {number}")));
         declarations.push(block("const (", aligned(rows), ")").join("\n"));
     }
     for field in &body.fields {
@@ -120,9 +120,9 @@ fn codec(model: &Model, item: &Struct) -> [String; 3] {
 
 /// Lets the client find the member `error` of any answer, and a member that it does not know.
 fn refusal(Struct { name, body, .. }: &Struct) -> Option<String> {
-    let (error, _) = members(body).find(|(field, _)| field.name == "error")?;
+    let (error, _) = body.members().find(|(field, _)| field.name == "error")?;
     let is_error = format!("if x.Which == {} {{", member(name, error));
-    let is_unknown = format!("if x.Which >= {} {{", members(body).count());
+    let is_unknown = format!("if x.Which >= {} {{", body.members().count());
     let lines = [
         block(&is_error, vec!["return x.Error".to_owned()], "}"),
         block(&is_unknown, vec!["return wire.UnknownMember(x.Which)".to_owned()], "}"),
@@ -131,11 +131,6 @@ fn refusal(Struct { name, body, .. }: &Struct) -> Option<String> {
     Some(block(&format!("func (x *{name}) Refusal() any {{"), lines.concat(), "}").join("\n"))
 }
 
-fn members(body: &Body) -> impl Iterator<Item = (&Field, u16)> {
-    body.fields.iter().filter_map(|field| Some((field, field.discriminant?)))
-}
-
-/// The constant for a member of a union, such as `RawGetAnswerIsValue`.
 fn member(type_name: &str, field: &Field) -> String {
     format!("{type_name}Is{}", capitalized(&field.name))
 }

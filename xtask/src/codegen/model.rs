@@ -113,6 +113,13 @@ impl Model {
     }
 }
 
+impl Body {
+    /// The members of the union, each with its discriminant.
+    pub(super) fn members(&self) -> impl Iterator<Item = (&Field, u16)> {
+        self.fields.iter().filter_map(|field| Some((field, field.discriminant?)))
+    }
+}
+
 impl Number {
     pub(super) fn bytes(self) -> u32 {
         match self {

@@ -115,10 +115,6 @@ fn shared(body: &Body) -> impl Iterator<Item = &Field> {
     body.fields.iter().filter(|it| it.discriminant.is_none() && !matches!(it.kind, Kind::Void))
 }
 
-fn members(body: &Body) -> impl Iterator<Item = (u16, &Field)> {
-    body.fields.iter().filter_map(|field| Some((field.discriminant?, field)))
-}
-
 /// `which` and the member's value, with `describe` for what follows the colon.
 fn member_entries(field: &Field, describe: impl Fn(&Field) -> String) -> Vec<String> {
     let mut entries = vec![format!("which: \"{}\"", field.name)];
@@ -142,7 +138,7 @@ fn type_of_body(name: &str, body: &Body) -> String {
     } else {
         (object("", &format!("export type {name} = "), &fields, ';', " & ("), "\n);\n")
     };
-    for (_, field) in members(body) {
+    for (field, _) in body.members() {
         text += &object("  ", "| ", &member_entries(field, entry), ';', "");
     }
     text + "  | { which: \"unknown\" }" + end
@@ -182,8 +178,9 @@ fn reader(name: &str, body: &Body) -> String {
         let value = object("      ", "return ", &[entries, fields.clone()].concat(), ',', ";");
         format!("    {label}:\n{value}")
     };
-    let mut cases: String = members(body)
-        .map(|(number, field)| case(format!("case {number}"), member_entries(field, entry)))
+    let mut cases: String = body
+        .members()
+        .map(|(field, number)| case(format!("case {number}"), member_entries(field, entry)))
         .collect();
     cases += &case("default".into(), vec!["which: \"unknown\"".into()]);
     let switch = format!("  switch (r.uint16({offset})) {{\n{cases}  }}\n");
@@ -219,7 +216,7 @@ fn writer(owner: &Struct, name: &str, body: &Body) -> String {
     let mut lines: Vec<String> = shared(body).map(|field| statement("  ", field)).collect();
     if let Some(offset) = body.discriminant_offset {
         lines.push("  switch (v.which) {\n".into());
-        for (number, field) in members(body) {
+        for (field, number) in body.members() {
             lines.push(format!("    case \"{}\":\n", field.name));
             lines.push(format!("      w.uint16({}, {number});\n", place(offset)));
             lines.push(statement("      ", field) + "      break;\n");

@@ -1,6 +1,6 @@
 //! The Go types of fields, and the statements that write and read them.
 
-use super::{block, group_name, indented, member, members};
+use super::{block, group_name, indented, member};
 use crate::codegen::model::{Body, Field, Kind, Model, Number, Struct, Target, capitalized};
 
 /// Fields of `Data` with these names hold keys. The module's keys are strings, so the codec's are
@@ -72,7 +72,7 @@ impl Place<'_> {
         let mut lines: Vec<String> = plain.flat_map(|field| of_field(self, field)).collect();
         lines.extend(which);
         let mut cases = Vec::new();
-        for (field, _) in members(body).filter(|(field, _)| !matches!(field.kind, Kind::Void)) {
+        for (field, _) in body.members().filter(|(field, _)| !matches!(field.kind, Kind::Void)) {
             cases.push(format!("case {}:", member(&self.type_name, field)));
             cases.extend(indented(of_field(self, field)));
         }
@@ -181,7 +181,8 @@ impl Place<'_> {
     }
 }
 
-/// The method of the builder and of the reader for a pointer.
+/// The method of the builder and of the reader for a pointer. No call of the module has a list of
+/// texts, so the generator refuses one.
 fn accessor(field: &Field, target: &Target) -> &'static str {
     match target {
         Target::Data if is_key(field) => "Key",
@@ -189,7 +190,7 @@ fn accessor(field: &Field, target: &Target) -> &'static str {
         Target::Text => "Text",
         Target::Capability => "Capability",
         Target::DataList => "Keys",
-        Target::TextList => unimplemented!("go/internal/wire has no lists of texts"),
+        Target::TextList => panic!("add lists of texts to go/internal/wire: {}", field.name),
         Target::UInt64List => "Uint64s",
         Target::Struct(_) => "Struct",
         Target::StructList(_) => "Structs",

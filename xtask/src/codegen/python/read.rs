@@ -50,13 +50,9 @@ impl Reading {
         let Some(offset) = body.discriminant_offset else { return };
         code.line(format!("tag = {}", bits(8 * offset, 16)));
         let mut keyword = "if";
-        for field in &body.fields {
-            if let Some(tag) = field.discriminant {
-                code.block(&format!("{keyword} tag == {tag}:"), |code| {
-                    self.field(code, field, dict);
-                });
-                keyword = "elif";
-            }
+        for (field, tag) in body.members() {
+            code.block(&format!("{keyword} tag == {tag}:"), |code| self.field(code, field, dict));
+            keyword = "elif";
         }
         code.block("else:", |code| {
             code.line(format!("{dict}[\"unknown\"] = tag"));

@@ -51,8 +51,7 @@ impl Writing {
         }
         let Some(offset) = body.discriminant_offset else { return };
         let mut keyword = "if";
-        for field in &body.fields {
-            let Some(tag) = field.discriminant else { continue };
+        for (field, tag) in body.members() {
             code.block(&format!("{keyword} \"{}\" in {dict}:", field.name), |code| {
                 if tag != 0 {
                     let bits = u64::from(tag) << (offset % 8 * 8);
