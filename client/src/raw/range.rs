@@ -184,7 +184,7 @@ fn check_range(start: &[u8], end: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// Where a scan begins.
+/// Returns the place among the stored keys at which the scan begins.
 fn place_of(scan: &Scan) -> Place {
     if scan.reverse {
         Place::Before(stored_end(&scan.end))

@@ -1,4 +1,4 @@
-//! What the routes need of a batch of gets, puts and deletes, whoever has sent it.
+//! The routes use this interface for a batch of gets, puts and deletes from any sender.
 
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::raw::Each;

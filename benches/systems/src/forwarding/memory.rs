@@ -34,7 +34,7 @@ pub(super) struct MemoryArguments {
     late: u64,
 }
 
-/// What the clients have seen.
+/// The calls, failures and closed connections that the clients have counted.
 struct Outcome {
     calls: usize,
     failures: Vec<anyhow::Error>,
