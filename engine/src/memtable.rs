@@ -1,8 +1,9 @@
 //! Memtables: a tree's newest writes, in memory.
 //!
 //! A memtable is written to until it is rotated, and read until it is flushed and its last reader
-//! is gone. A write only appends to the arena of its column [`family`]. The family's [`index`] is
-//! brought up to date when it is read ([`catch_up`]), and a [`flush`] sorts what nobody has read.
+//! is gone. A write appends to the arena of its column [`family`]. Rare readers search the new
+//! entries through their [`summary`], frequent ones bring the family's [`index`] up to date
+//! ([`catch_up`]), and a [`flush`] sorts what is not indexed.
 //! Range tombstones stand apart ([`TombstoneHistory`]); lookups consult them only when
 //! there are any. See docs/decisions/0062-indexed-when-read.md.
 //!
@@ -10,8 +11,8 @@
 //! - sequences only grow: an entry that is written is newer than all that are there;
 //! - entries are never removed and never move, so that an iterator's place survives writes: it
 //!   remembers its entry, and finds its place in the order again when the leaf has changed;
-//! - a reader searches an index only when that has all entries up to the reader's sequence;
-//! - `allocated_bytes` is at least what entries, indexes and sorts have taken from the allocator.
+//! - each entry is in the index, in the summary, or among a few entries behind the summary;
+//! - `allocated_bytes` is at least what entries, summaries, indexes and sorts have allocated.
 //!
 //! Cost with 500,000 entries of 120 bytes in random order: see `cargo bench memtable`; an insert
 //! touches no other entry unless key prefixes tie, a lookup one.
@@ -25,21 +26,24 @@ mod iterator;
 mod many;
 mod node;
 mod sort;
+mod source;
+mod summary;
 mod tombstones;
+mod window;
 
 pub(crate) use self::arena::WritePosition;
 pub(crate) use self::flush::FlushCursor;
-pub(crate) use self::iterator::MemtableIterator;
 pub(crate) use self::many::{GROUP, Newest};
+pub(crate) use self::source::MemtableSource;
 
 use self::family::Family;
 use self::node::Access;
 use self::tombstones::TombstoneHistory;
 use crate::batch::{BatchView, Operation};
 use crate::table::{EntryKind, EntryRef, Found, Value};
-use crate::tree::{Turn, Watch};
+use crate::tree::Watch;
 use pinion_types::{ColumnFamily, LogIndex, Term};
-use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 
 /// Bytes of a memtable at most, whatever the options say.
@@ -49,6 +53,13 @@ const KEY_BYTES_PER_WORK: usize = 64;
 
 thread_local! {
     static INDEX_INSERTS: Cell<u64> = const { Cell::new(0) };
+    static SEARCH_COST: Cell<u64> = const { Cell::new(0) };
+}
+
+/// What this thread's searches of tails have [cost](family::cost).
+#[cfg(test)]
+pub(crate) fn search_cost() -> u64 {
+    SEARCH_COST.get()
 }
 
 /// How many entries this thread has inserted into the indexes of memtables.
@@ -68,8 +79,6 @@ pub(crate) struct Memtable {
     has_deletions: Cell<bool>,
     families: [RefCell<Family>; ColumnFamily::ALL.len()],
     last_range_deletion: Cell<u64>,
-    /// The task that indexes a family for waiting readers has its turn.
-    indexing: [OnceCell<Rc<Turn>>; ColumnFamily::ALL.len()],
     /// Is told when `allocated_bytes` changes.
     watch: Rc<Watch>,
 }
@@ -84,7 +93,6 @@ impl Memtable {
             has_deletions: Cell::new(false),
             families: Default::default(),
             last_range_deletion: Cell::new(0),
-            indexing: Default::default(),
             watch: watch.clone(),
         }
     }
@@ -188,7 +196,7 @@ impl Memtable {
     }
 
     /// The newest version of a tree key at `at`, and the newest range tombstone over it at `at` (0
-    /// for none). The caller has [caught up](Self::catch_up) to `at`.
+    /// for none). It indexes nothing: a reader calls [`try_catch_up`](Self::try_catch_up) first.
     pub(crate) fn get(&self, family: ColumnFamily, key: &[u8], at: u64) -> (Option<Found>, u64) {
         let family = self.family(family).borrow();
         let (entry, covered) = family.get(key, at);
@@ -208,7 +216,7 @@ impl Memtable {
     }
 
     /// Two keys that enclose a family's entries up to the sequence `at`: the first and the last, if
-    /// they are known without waiting.
+    /// they are indexed.
     pub(crate) fn key_range(&self, family: ColumnFamily, at: u64) -> Option<(Vec<u8>, Vec<u8>)> {
         if !self.try_catch_up(family, at) {
             return Some((vec![family.as_byte()], vec![family.as_byte() + 1]));

@@ -40,6 +40,7 @@ mod writer;
 pub(crate) mod tests;
 
 pub use self::frame::Compression;
+pub(crate) use self::hash::fold;
 pub use self::hash::hash_key;
 pub use self::iterator::{ReadOptions, TableIterator};
 pub use self::meta::{EntryKind, EntryRef, Found, Lookup, RangeTombstone, TableId, TableMeta};

@@ -15,8 +15,8 @@
 //!   its place;
 //! - `flushed` moves only when tables, their names and the manifest's edit are durable.
 //!
-//! Cost: a lookup that ends in the memtable copies the value, and waits only if many writes have
-//! to be indexed first; one that ends in a cached block copies nothing.
+//! Cost: a lookup that ends in the memtable copies the value, and never waits; one that ends in a
+//! cached block copies nothing.
 //!
 //! Paper: O'Neil et al., "The Log-Structured Merge-Tree", 1996.
 
@@ -54,7 +54,7 @@ use self::flush::Flushed;
 use self::gaps::{Finder, Gaps};
 pub(crate) use self::merging::Merging;
 use self::row_owners::RowOwners;
-pub(crate) use self::source::{Source, TablesSource};
+pub(crate) use self::source::{Direction, Source, TablesSource};
 pub(crate) use self::turn::Turn;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
 pub(crate) use self::waste::Waste;
@@ -264,8 +264,8 @@ impl Tree {
     /// A hint that these batches are written next. It does nothing: a write searches nothing.
     pub fn touch_batches(&self, _batches: &[BatchView<'_>]) {}
 
-    /// The value of a stored key, when no block must be read and only few writes must be indexed
-    /// for it; `None` asks for [`get`](Self::get).
+    /// The value of a stored key, when no block must be read for it; `None` asks for
+    /// [`get`](Self::get).
     #[inline]
     pub fn get_cached(&self, family: ColumnFamily, key: &[u8]) -> Option<Option<Value>> {
         self.get_cached_at(family, key, self.last_sequence())
@@ -294,11 +294,8 @@ impl Tree {
         let view = self.0.view.borrow();
         let tree_key = self.tree_key(family, key);
         let key = tree_key.as_slice();
-        match view.get_in_memtables(family, key, at) {
-            InMemtables::Known(found) => Some(found),
-            InMemtables::Unindexed(_) => None,
-            InMemtables::Absent => view.get_in_cached_blocks(family, key, at).ok(),
-        }
+        view.get_in_memtables(family, key, at)
+            .or_else(|| view.get_in_cached_blocks(family, key, at).ok())
     }
 
     #[inline]
@@ -319,12 +316,8 @@ impl Tree {
         let view = self.view();
         let tree_key = [&[family.as_byte()], key].concat();
         let key = tree_key.as_slice();
-        loop {
-            match view.get_in_memtables(family, key, at) {
-                InMemtables::Known(found) => return Ok(found),
-                InMemtables::Unindexed(memtable) => memtable.catch_up(family, at).await,
-                InMemtables::Absent => break,
-            }
+        if let Some(found) = view.get_in_memtables(family, key, at) {
+            return Ok(found);
         }
         let hash = hash_key(key);
         for table in view.version.family(family).candidates(key) {
@@ -632,31 +625,21 @@ impl View {
         Ok(None)
     }
 
+    /// The value of a tree key, or that it has none; `None` if the tables may have it.
     #[inline]
-    fn get_in_memtables(&self, family: ColumnFamily, key: &[u8], at: u64) -> InMemtables<'_> {
+    #[expect(clippy::option_option, reason = "it is the result of `Tree::get_cached`")]
+    fn get_in_memtables(&self, family: ColumnFamily, key: &[u8], at: u64) -> Option<Option<Value>> {
         for memtable in self.memtables() {
-            if !memtable.try_catch_up(family, at) {
-                return InMemtables::Unindexed(memtable);
-            }
+            memtable.try_catch_up(family, at);
             match memtable.get(family, key, at) {
-                (Some(found), deleted) => return InMemtables::Known(visible(found, deleted)),
+                (Some(found), deleted) => return Some(visible(found, deleted)),
                 (None, 0) => {}
                 // All that is older is deleted.
-                (None, _) => return InMemtables::Known(None),
+                (None, _) => return Some(None),
             }
         }
-        InMemtables::Absent
+        None
     }
-}
-
-/// What the memtables say of a tree key.
-enum InMemtables<'a> {
-    /// Its value, or that it has none.
-    Known(Option<Value>),
-    /// The reader has to wait for the index of this one.
-    Unindexed(&'a Rc<Memtable>),
-    /// Nothing; the tables may have it.
-    Absent,
 }
 
 fn visible(found: Found, deleted: u64) -> Option<Value> {

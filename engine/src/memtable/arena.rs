@@ -38,7 +38,7 @@ const CHUNKS_MAX: usize = 1 << (u32::BITS - UNITS_BITS);
 pub(super) struct Position(pub(super) u32);
 
 /// The end of an arena's entries at some moment.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WritePosition {
     chunk: usize,
     offset: usize,
@@ -102,6 +102,12 @@ impl Arena {
     /// The entry that was pushed at `from`, which then moves behind it.
     #[inline]
     pub(super) fn next(&self, from: &mut WritePosition) -> Option<Position> {
+        self.next_key(from).map(|(position, _)| position)
+    }
+
+    /// The same with the entry's key.
+    #[inline]
+    pub(super) fn next_key(&self, from: &mut WritePosition) -> Option<(Position, &[u8])> {
         if from.offset == self.chunk(from.chunk).len() {
             if from.chunk == self.chunks.len() {
                 return None;
@@ -115,7 +121,7 @@ impl Arena {
             bytes.get(ahead).into_iter().for_each(pinion_runtime::prefetch);
         }
         from.offset += len;
-        Some(position)
+        Some((position, &bytes[..key_len]))
     }
 
     /// Bytes that an entry takes.

@@ -1,85 +1,75 @@
-//! Brings a family's index up to date for a reader.
+//! Decides how much of a family's tail a reader indexes.
 //!
-//! A reader indexes a short tail itself. For a long one it waits, while one task of the memtable
-//! indexes in slices. That task ends at the writes that were there when it began, so later writes
-//! cannot starve a reader. It does not depend on any reader, which may be dropped or not polled.
+//! A reader indexes a short tail at once. It searches a long one, which is much cheaper than to
+//! index it. When the searches have added up, each further one also indexes a part of the tail, in
+//! proportion to its own cost. So no reader waits for the index, and many readers cannot starve it.
 
-use super::family::SHORT_TAIL_MAX;
-use super::{GROUP, Memtable, place_of};
-use pinion_runtime::{Lane, is_overdue, should_yield, spawn_in, yield_now};
+use super::family::{Family, OWED_STEPS_MAX, SHORT_TAIL_MAX, cost};
+use super::{GROUP, Memtable};
+use pinion_runtime::{is_overdue, should_yield, yield_now};
 use pinion_types::ColumnFamily;
-use std::rc::Rc;
+
+/// A scan that has to index spends about so many times its search on that.
+const INDEXING_FACTOR: usize = 4;
 
 impl Memtable {
-    /// Prepares a family for reads at the sequence `at`; `false` asks for
-    /// [`catch_up`](Self::catch_up).
+    /// Does a reader's share of the indexing. Returns whether the index has all entries up to the
+    /// sequence `at`.
     #[inline]
     pub(crate) fn try_catch_up(&self, family: ColumnFamily, at: u64) -> bool {
-        self.family(family).borrow().is_settled() || self.index_short_tail(family, at)
+        self.family(family).borrow().tail_work() == 0 || self.work_on_tail(family, at)
     }
 
-    /// Prepares a family for reads at `at`, the sequence of a write that was made.
-    pub(crate) async fn catch_up(self: &Rc<Self>, family: ColumnFamily, at: u64) {
-        while !self.try_catch_up(family, at) {
-            if is_overdue() {
-                yield_now().await;
-            }
-            let turn = self.indexing[place_of(family)].get_or_init(Rc::default).take().await;
-            // Outside a core no slice ends, so a tree needs no task there.
-            if self.index_for_a_slice(family, at) {
-                return;
-            }
-            let memtable = self.clone();
-            spawn_in(Lane::Latency, async move {
-                memtable.index_in_slices(family).await;
-                drop(turn);
-            });
-        }
-    }
-
-    /// Indexes what was written to a family so far.
+    /// Completes the index of a family that is not written any more.
     pub(super) async fn index_in_slices(&self, family: ColumnFamily) {
-        let at = self.last_sequence();
-        while !self.index_for_a_slice(family, at) {
-            yield_now().await;
+        self.index_while(family, |family| family.tail_work() > 0).await;
+    }
+
+    /// Counts the [cost] of a scan's search, and does its share of the indexing.
+    pub(super) async fn pay_for_scan(&self, family: ColumnFamily, cost: usize) {
+        let wants_index = self.family(family).borrow().wants_index();
+        self.family(family).borrow().note_search(cost);
+        if wants_index {
+            let mut steps = 0..INDEXING_FACTOR * cost / cost::INDEX_STEP;
+            self.index_while(family, |it| it.tail_work() > 0 && steps.next().is_some()).await;
         }
     }
 
-    /// Indexes up to the sequence `at`; `false` if the task should yield first.
-    fn index_for_a_slice(&self, family: ColumnFamily, at: u64) -> bool {
-        while !self.family(family).borrow().is_indexed(at) {
-            self.family(family).borrow_mut().index_step();
+    async fn index_while(&self, family: ColumnFamily, mut goes_on: impl FnMut(&Family) -> bool) {
+        let cell = self.family(family);
+        while goes_on(&cell.borrow()) && cell.try_borrow_mut().map(|mut it| it.index_step()).is_ok()
+        {
             self.count_bytes();
             if should_yield() {
-                return false;
+                yield_now().await;
             }
         }
-        true
     }
 
-    fn index_short_tail(&self, family: ColumnFamily, at: u64) -> bool {
-        let mut family = self.family(family).borrow_mut();
-        family.note_read();
-        if family.is_indexed(at) {
+    fn work_on_tail(&self, family: ColumnFamily, at: u64) -> bool {
+        let cell = self.family(family);
+        if cell.borrow().is_indexed(at) {
             return true;
         }
+        // A lookup of many keys holds the values that it has found. The next one does its steps.
+        let Ok(mut family) = cell.try_borrow_mut() else { return false };
+        let before = family.parts();
         // One task may read many trees, so their short tails add up.
-        let must_wait = match family.tail_work() {
-            work if work > SHORT_TAIL_MAX => true,
-            work if work > GROUP => should_yield(),
-            _ => is_overdue(),
+        let is_short = match family.tail_work() {
+            work if work > SHORT_TAIL_MAX => false,
+            work if work > GROUP => !should_yield(),
+            _ => !is_overdue(),
         };
-        if must_wait {
-            return false;
-        }
-        let nodes = family.index.nodes();
-        while family.tail_work() > 0 {
+        let is_due = |owed| owed == OWED_STEPS_MAX || owed > 0 && !is_overdue();
+        while family.tail_work() > 0 && (is_short || is_due(family.owed_steps())) {
             family.index_step();
         }
-        if family.index.nodes() != nodes {
-            drop(family);
+        family.prepare_search();
+        let (is_indexed, has_changed) = (family.is_indexed(at), family.parts() != before);
+        drop(family);
+        if has_changed {
             self.count_bytes();
         }
-        true
+        is_indexed
     }
 }

@@ -1,17 +1,19 @@
 //! Iterates over a memtable's entries of one family while others are written.
 
 use super::Memtable;
+use super::arena::Position;
 use super::index::Place;
 use crate::table::{EntryKind, EntryRef};
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
 
-/// A cursor over a memtable's entries. The current entry is a copy, in buffers that are used again:
+/// A cursor over a memtable's index. The current entry is a copy, in buffers that are used again:
 /// the memtable may be written to at any time.
-pub(crate) struct MemtableIterator {
+pub(super) struct MemtableIterator {
     memtable: Rc<Memtable>,
     family: ColumnFamily,
     place: Option<Place>,
+    is_valid: bool,
     key: Vec<u8>,
     value: Vec<u8>,
     sequence: u64,
@@ -19,11 +21,12 @@ pub(crate) struct MemtableIterator {
 }
 
 impl MemtableIterator {
-    pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily) -> Self {
+    pub(super) fn new(memtable: Rc<Memtable>, family: ColumnFamily) -> Self {
         Self {
             memtable,
             family,
             place: None,
+            is_valid: false,
             key: Vec::new(),
             value: Vec::new(),
             sequence: 0,
@@ -31,24 +34,24 @@ impl MemtableIterator {
         }
     }
 
-    /// Must come before a seek that is to find the entries up to the sequence `at`.
-    pub(crate) async fn catch_up(&self, at: u64) {
-        self.memtable.catch_up(self.family, at).await;
+    /// The memtable and the family that it reads.
+    pub(super) fn family(&self) -> (&Memtable, ColumnFamily) {
+        (&self.memtable, self.family)
     }
 
-    pub(crate) fn is_valid(&self) -> bool {
-        self.place.is_some()
+    pub(super) fn is_valid(&self) -> bool {
+        self.is_valid
     }
 
     /// The current entry.
     #[inline]
-    pub(crate) fn entry(&self) -> EntryRef<'_> {
+    pub(super) fn entry(&self) -> EntryRef<'_> {
         debug_assert!(self.is_valid());
         EntryRef { key: &self.key, sequence: self.sequence, kind: self.kind, value: &self.value }
     }
 
     /// Goes to the first entry that does not come before (`key`, `sequence`).
-    pub(crate) fn seek(&mut self, key: &[u8], sequence: u64) {
+    pub(super) fn seek(&mut self, key: &[u8], sequence: u64) {
         self.place = {
             let content = self.memtable.family(self.family).borrow();
             content.index.seek(&content.arena, key, sequence)
@@ -57,7 +60,7 @@ impl MemtableIterator {
     }
 
     /// Goes to the last entry that comes before (`key`, `sequence`).
-    pub(crate) fn seek_before(&mut self, key: &[u8], sequence: u64) {
+    pub(super) fn seek_before(&mut self, key: &[u8], sequence: u64) {
         self.place = {
             let content = self.memtable.family(self.family).borrow();
             content.index.seek_before(&content.arena, key, sequence)
@@ -67,7 +70,7 @@ impl MemtableIterator {
 
     /// Goes to the entry after the current one.
     #[inline]
-    pub(crate) fn next(&mut self) {
+    pub(super) fn next(&mut self) {
         self.place = {
             let content = self.memtable.family(self.family).borrow();
             let index = &content.index;
@@ -83,7 +86,7 @@ impl MemtableIterator {
 
     /// Goes to the first entry of the next key, without reading the current key's older versions.
     #[inline]
-    pub(crate) fn next_key(&mut self) {
+    pub(super) fn next_key(&mut self) {
         self.place = self.place.and_then(|place| {
             let content = self.memtable.family(self.family).borrow();
             let (index, arena) = (&content.index, &content.arena);
@@ -103,7 +106,7 @@ impl MemtableIterator {
 
     /// Goes to the entry before the current one.
     #[inline]
-    pub(crate) fn previous(&mut self) {
+    pub(super) fn previous(&mut self) {
         self.place = {
             let content = self.memtable.family(self.family).borrow();
             let index = &content.index;
@@ -115,11 +118,25 @@ impl MemtableIterator {
         self.load();
     }
 
+    /// Makes any entry the current one, or none. Only a seek leads back to the index.
+    pub(super) fn show(&mut self, position: Option<Position>) {
+        self.place = None;
+        self.copy(position);
+    }
+
     #[inline]
     fn load(&mut self) {
-        let Some(place) = self.place else { return };
+        let family = self.memtable.family(self.family);
+        let position = self.place.map(|place| family.borrow().index.entry(place));
+        self.copy(position);
+    }
+
+    #[inline]
+    fn copy(&mut self, position: Option<Position>) {
+        self.is_valid = position.is_some();
+        let Some(position) = position else { return };
         let content = self.memtable.family(self.family).borrow();
-        let entry = content.arena.entry(content.index.entry(place));
+        let entry = content.arena.entry(position);
         self.key.clear();
         self.key.extend_from_slice(entry.key);
         self.value.clear();

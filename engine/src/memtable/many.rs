@@ -15,8 +15,6 @@ pub(crate) const GROUP: usize = 32;
 pub(crate) enum Newest<'a> {
     Value(Ref<'a, [u8]>),
     Deleted,
-    /// The reader has to wait for the index.
-    Unknown,
 }
 
 impl Memtable {
@@ -39,9 +37,7 @@ impl Memtable {
     /// The state of a tree key now, without a copy of its value.
     #[inline]
     pub(crate) fn newest(&self, family: ColumnFamily, key: &[u8]) -> Option<Newest<'_>> {
-        if !self.try_catch_up(family, u64::MAX) {
-            return Some(Newest::Unknown);
-        }
+        self.try_catch_up(family, u64::MAX);
         let mut is_known = false;
         let value = Ref::filter_map(self.family(family).borrow(), |family: &Family| {
             let (entry, deleted) = family.get(key, u64::MAX);

@@ -1,8 +1,10 @@
 //! Memtables, in order and by version.
 
+mod searches;
 mod tails;
 
 use super::arena::Arena;
+use super::iterator::MemtableIterator;
 use super::*;
 use crate::batch::WriteBatch;
 use pinion_types::ColumnFamily::{Default, Lock};

@@ -35,7 +35,8 @@ fn halves(pair: [u8; 16]) -> (u64, u64) {
 }
 
 /// Both halves of the product, one over the other.
-fn fold(left: u64, right: u64) -> u64 {
+#[inline]
+pub(crate) fn fold(left: u64, right: u64) -> u64 {
     let product = u128::from(left) * u128::from(right);
     low(product) ^ low(product >> 64)
 }

@@ -7,7 +7,7 @@ mod misses;
 
 pub(super) use self::misses::Misses;
 
-use super::{InMemtables, Tree, visible};
+use super::{Tree, visible};
 use crate::table::{Block, Missing, Table, Value};
 use futures_util::future::join_all;
 use pinion_types::ColumnFamily;
@@ -22,7 +22,7 @@ pub enum Probe {
     Known(Option<Value>),
     /// The lookup needs a small block.
     Small(Box<SmallRead>),
-    /// It needs a large one, or has to wait for a memtable's index.
+    /// It needs a large one.
     Large,
 }
 
@@ -44,15 +44,6 @@ pub struct SmallRead {
 pub struct HeldBlocks(Vec<Block>);
 
 impl Tree {
-    /// Waits until the writes so far are in the family's indexes. That needs no turn at the disk.
-    #[doc(hidden)]
-    pub async fn until_indexed(&self, family: ColumnFamily) {
-        let (view, at) = (self.view(), self.last_sequence());
-        for memtable in view.memtables() {
-            memtable.catch_up(family, at).await;
-        }
-    }
-
     /// As [`Self::get_cached`], and says what has to be read.
     #[doc(hidden)]
     pub fn probe(&self, family: ColumnFamily, key: &[u8]) -> Probe {
@@ -64,10 +55,8 @@ impl Tree {
             return Probe::Small(Box::new(read));
         }
         let at = view.active.last_sequence();
-        match view.get_in_memtables(family, &key, at) {
-            InMemtables::Known(found) => return Probe::Known(found),
-            InMemtables::Unindexed(_) => return Probe::Large,
-            InMemtables::Absent => {}
+        if let Some(found) = view.get_in_memtables(family, &key, at) {
+            return Probe::Known(found);
         }
         match view.get_in_cached_blocks(family, &key, at) {
             Ok(found) => Probe::Known(found),

@@ -180,7 +180,6 @@ fn search<'a>(gets: &[Get<'_>], views: &'a Views<'_>) -> Vec<Outcome<'a>> {
         outcomes.push(match view.memtables().find_map(|memtable| memtable.newest(family, key)) {
             Some(Newest::Value(value)) => Outcome::InMemtable(value),
             Some(Newest::Deleted) => Outcome::Absent,
-            Some(Newest::Unknown) => Outcome::Unknown,
             None => {
                 let (place, hash) = (outcomes.len(), hash_key(key));
                 prefetch_all(view.version.family(family));

@@ -5,11 +5,10 @@
 
 use super::version::Tables;
 use crate::Error;
-use crate::memtable::{FlushCursor, Memtable, MemtableIterator};
+use crate::memtable::FlushCursor;
+pub(super) use crate::memtable::MemtableSource;
 use crate::table::{Demand, EntryRef, FramedValue, ReadOptions, TableCursor};
-use pinion_types::ColumnFamily;
 use std::ops::Range;
-use std::rc::Rc;
 
 /// A cursor over the entries of one source.
 pub(crate) enum Source {
@@ -32,7 +31,7 @@ impl Source {
     #[inline]
     pub(crate) fn is_valid(&self) -> bool {
         match self {
-            Self::Memtable(source) => source.iterator.is_valid(),
+            Self::Memtable(source) => source.is_valid(),
             Self::Flush(cursor) => cursor.is_valid(),
             Self::Tables(source) => source.valid,
         }
@@ -42,7 +41,7 @@ impl Source {
     #[inline]
     pub(crate) fn entry(&self) -> EntryRef<'_> {
         match self {
-            Self::Memtable(source) => source.iterator.entry(),
+            Self::Memtable(source) => source.entry(),
             Self::Flush(cursor) => cursor.entry(),
             Self::Tables(source) => source.entry(),
         }
@@ -57,7 +56,7 @@ impl Source {
     /// The highest sequence that the source may hold.
     pub(crate) fn largest_sequence(&self) -> u64 {
         match self {
-            Self::Memtable(source) => source.at,
+            Self::Memtable(source) => source.at(),
             Self::Flush(_) => u64::MAX,
             Self::Tables(source) => source.largest_sequence,
         }
@@ -67,10 +66,7 @@ impl Source {
     #[inline]
     pub(crate) fn try_step(&mut self, direction: Direction) -> bool {
         match self {
-            Self::Memtable(source) => {
-                source.step(direction);
-                true
-            }
+            Self::Memtable(source) => source.try_step(direction),
             Self::Flush(cursor) => {
                 cursor.step();
                 true
@@ -87,7 +83,7 @@ impl Source {
     ) -> Result<(), Error> {
         match self {
             Self::Memtable(source) => {
-                source.step(direction);
+                source.step(direction).await;
                 Ok(())
             }
             Self::Flush(cursor) => {
@@ -102,9 +98,7 @@ impl Source {
     pub(crate) async fn seek(&mut self, key: &[u8], sequence: u64) -> Result<(), Error> {
         match self {
             Self::Memtable(source) => {
-                source.iterator.catch_up(source.at).await;
-                source.iterator.seek(key, sequence);
-                source.skip_invisible(Direction::Forward);
+                source.seek(key, sequence).await;
                 Ok(())
             }
             Self::Flush(_) => {
@@ -119,46 +113,11 @@ impl Source {
     pub(crate) async fn seek_before(&mut self, key: &[u8]) -> Result<(), Error> {
         match self {
             Self::Memtable(source) => {
-                source.iterator.catch_up(source.at).await;
-                source.iterator.seek_before(key, u64::MAX);
-                source.skip_invisible(Direction::Backward);
+                source.seek_before(key).await;
                 Ok(())
             }
             Self::Flush(_) => unreachable!("a flush reads forward"),
             Self::Tables(source) => source.seek_before(key).await,
-        }
-    }
-}
-
-/// A memtable's entries that were there at a moment; later ones are stepped over, so that they
-/// never come before the first or behind the last key that the memtable had then.
-pub(crate) struct MemtableSource {
-    iterator: MemtableIterator,
-    at: u64,
-}
-
-impl MemtableSource {
-    /// The source of a reader at the sequence `at`.
-    pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily, at: u64) -> Self {
-        Self { iterator: MemtableIterator::new(memtable, family), at }
-    }
-
-    #[inline]
-    fn step(&mut self, direction: Direction) {
-        match direction {
-            Direction::Forward => self.iterator.next_key(),
-            Direction::Backward => self.iterator.previous(),
-        }
-        self.skip_invisible(direction);
-    }
-
-    #[inline]
-    fn skip_invisible(&mut self, direction: Direction) {
-        while self.iterator.is_valid() && self.iterator.entry().sequence > self.at {
-            match direction {
-                Direction::Forward => self.iterator.next(),
-                Direction::Backward => self.iterator.previous(),
-            }
         }
     }
 }

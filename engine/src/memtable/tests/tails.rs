@@ -5,10 +5,10 @@ use crate::memtable::sort::Sort;
 use crate::table::common_len;
 use std::cmp::Reverse;
 
-const SHAPES: u64 = 10;
+pub(super) const SHAPES: u64 = 10;
 
 /// The shapes of [`key`], their mixture, and those that are hard for a sort.
-fn hard_key(numbers: &mut Numbers, shape: u64, number: u64) -> Vec<u8> {
+pub(super) fn hard_key(numbers: &mut Numbers, shape: u64, number: u64) -> Vec<u8> {
     match shape {
         0..5 => key(numbers, shape),
         5 => key(numbers, number % 5),
@@ -69,14 +69,6 @@ fn a_tail_is_indexed_while_it_grows() {
 }
 
 #[test]
-fn a_long_tail_is_indexed_outside_a_core() {
-    let memtable = memtable();
-    (0..2000u32).for_each(|number| append(&memtable, &number.to_le_bytes(), b"value"));
-    futures_util::FutureExt::now_or_never(memtable.catch_up(Default, 2000)).unwrap();
-    assert_eq!(value_at(&memtable, &[0; 4], 2000).unwrap(), b"value");
-}
-
-#[test]
 fn versions_of_a_key_behind_a_full_leaf_share_leaves() {
     let memtable = memtable();
     (0..node::FANOUT).for_each(|number| put(&memtable, &number.to_be_bytes(), b""));
@@ -97,6 +89,23 @@ fn prefixes_by_words_equal_those_by_bytes() {
 }
 
 #[test]
+fn a_task_that_never_yields_completes_the_index_with_its_gets() {
+    pinion_runtime::machine::block_on(async {
+        let memtable = memtable();
+        (0..5000u32).for_each(|number| append(&memtable, &number.to_le_bytes(), b"value"));
+        while !pinion_runtime::is_overdue() {
+            std::hint::spin_loop();
+        }
+        for number in 0..1000u32 {
+            memtable.try_catch_up(Default, 5000);
+            assert_eq!(value_at(&memtable, &number.to_le_bytes(), 5000).unwrap(), b"value");
+        }
+        assert!(memtable.try_catch_up(Default, 5000));
+    })
+    .unwrap();
+}
+
+#[test]
 fn an_overdue_task_indexes_none_of_many_short_tails() {
     pinion_runtime::machine::block_on(async {
         let memtables: Vec<_> = (0..300).map(|_| memtable()).collect();
@@ -109,13 +118,13 @@ fn an_overdue_task_indexes_none_of_many_short_tails() {
         }
         for memtable in &memtables {
             assert!(!memtable.try_catch_up(Default, at));
-            assert!(
-                futures_util::FutureExt::now_or_never(memtable.catch_up(Default, at)).is_none()
-            );
+            assert_eq!(value_at(memtable, &7usize.to_le_bytes(), at).unwrap(), b"");
         }
         assert_eq!(index_inserts(), before);
         for memtable in &memtables {
-            memtable.catch_up(Default, at).await;
+            while !memtable.try_catch_up(Default, at) {
+                pinion_runtime::yield_now().await;
+            }
         }
         assert_eq!(index_inserts() - before, 300 * at);
     })

@@ -60,7 +60,7 @@ struct Run {
     iterators: Vec<OpenIterator>,
     /// Batches that no flush has put into tables yet, with their index.
     unflushed: Vec<(u64, WriteBatch)>,
-    /// Whether writes come in bursts and no lookups follow a step, so that indexes fall behind.
+    /// Whether writes come in bursts and few lookups follow a step, so that indexes fall behind.
     has_bursts: bool,
     seen: Seen,
 }
@@ -329,12 +329,6 @@ impl Run {
             assert_eq!(*index, fixture.index + 1);
             fixture.write(batch);
         }
-        if !self.has_bursts {
-            // `check_many_gets` expects that only blocks make a lookup wait.
-            for family in ColumnFamily::ALL {
-                fixture.tree.get(family, b"").await.unwrap();
-            }
-        }
         self.seen.reopens += 1;
         Self { fixture, ..self }
     }
@@ -371,9 +365,10 @@ impl Run {
             98 if self.numbers.below(4) == 0 => return self.reopen().await,
             _ => {}
         }
-        if !self.has_bursts {
+        if !self.has_bursts || self.numbers.below(20) == 0 {
             self.check_many_gets();
-        } else if self.numbers.below(40) == 0 {
+        }
+        if self.has_bursts && self.numbers.below(40) == 0 {
             (0..self.numbers.below(500)).for_each(|_| self.write());
             self.seen.bursts += 1;
         }

@@ -1,9 +1,9 @@
-//! Writes that are not indexed yet: who indexes them, who waits, and what is counted.
+//! Writes that are not indexed yet: what their readers pay, and what is counted.
 
 use super::*;
 use crate::index_inserts;
+use crate::memtable::search_cost;
 use crate::tree::{Probe, Waste};
-use futures_util::FutureExt as _;
 use futures_util::future::{join, join_all};
 use pinion_runtime::yield_now;
 use pinion_types::ColumnFamily::Lock;
@@ -39,62 +39,98 @@ fn a_bulk_load_and_its_upkeep_index_nothing() {
 }
 
 #[test]
-fn lookups_that_cannot_wait_give_no_older_value() {
+fn a_rare_get_neither_waits_nor_indexes() {
     simulated(1, |directory| async {
         let mut fixture = filled(directory).await;
-        fixture.flush().await;
-        assert_eq!(fixture.get(&key(1)).await.unwrap(), b"old");
-        let snapshot = fixture.tree.snapshot();
+        let (snapshot, before) = (fixture.tree.snapshot(), (index_inserts(), search_cost()));
         burst(&mut fixture, KEYS, b"new");
+        fixture.delete_range(&key(4), &key(5));
         for _ in 0..2 {
-            assert_eq!(fixture.tree.get_cached(Values, &key(1)), None);
-            assert!(matches!(fixture.tree.probe(Values, &key(1)), Probe::Large));
-            get_many_cached([Get::new(&fixture.tree, Values, &key(1))], |_, got| {
-                assert_eq!(got, None);
+            let tree = &fixture.tree;
+            assert_eq!(&*tree.get_cached(Values, &key(1)).unwrap().unwrap(), b"new");
+            assert!(
+                matches!(tree.probe(Values, &key(2)), Probe::Known(Some(it)) if *it == *b"new")
+            );
+            get_many_cached([Get::new(tree, Values, &key(3))], |_, got| {
+                assert_eq!(got, Some(Some(&b"new"[..])));
             });
-            assert_eq!(&*snapshot.get_cached(Values, &key(1)).unwrap().unwrap(), b"old");
-            fixture.tree.rotate();
+            assert_eq!(tree.get_cached(Values, &key(4)), Some(None));
+            assert_eq!(tree.get_cached(Values, &key(KEYS)), Some(None));
+            assert_eq!(&*snapshot.get_cached(Values, &key(4)).unwrap().unwrap(), b"old");
+            tree.rotate();
         }
-        assert_eq!(fixture.get(&key(1)).await.unwrap(), b"new");
+        assert_eq!(index_inserts(), before.0);
+        assert!(search_cost() - before.1 < 12 * 100, "{}", search_cost() - before.1);
     });
 }
 
 #[test]
-fn readers_share_the_work_and_end_under_faster_writes() {
-    simulated(1, |directory| async {
-        let mut fixture = filled(directory).await;
-        let (tree, before, is_done) = (fixture.tree.clone(), index_inserts(), Cell::new(false));
-        // The first reader is never polled again, and the second is dropped.
-        let mut stalled = Box::pin(tree.get(Values, b"stalled"));
-        assert!((&mut stalled).now_or_never().is_none());
-        assert!(tree.get(Values, b"dropped").now_or_never().is_none());
-        let read = async |number| tree.get(Values, &key(number)).await.unwrap().unwrap();
-        let readers = join_all((0..20).map(read)).inspect(|_| is_done.set(true));
-        let writer = async {
-            while !is_done.get() {
-                assert!(fixture.index < 100 * KEYS, "the readers starve");
-                burst(&mut fixture, 2000, b"new");
-                yield_now().await;
+fn frequent_readers_complete_the_index_under_writes() {
+    for kind in ["gets", "batches", "scans"] {
+        simulated(1, |directory| async move {
+            let mut fixture = filled(directory).await;
+            let (tree, before) = (fixture.tree.clone(), (index_inserts(), search_cost()));
+            let keys: Vec<_> = (0..100).map(key).collect();
+            while index_inserts() - before.0 < fixture.index {
+                assert!(fixture.index < 2 * KEYS, "{kind} starve the index");
+                burst(&mut fixture, 100, kind.as_bytes());
+                let check = |got: &[u8]| assert_eq!(got, kind.as_bytes());
+                match kind {
+                    "gets" => {
+                        for key in &keys {
+                            check(&tree.get_cached(Values, key).unwrap().unwrap());
+                        }
+                    }
+                    "batches" => {
+                        let gets = keys.iter().map(|key| Get::new(&tree, Values, key));
+                        get_many_cached(gets, |_, got| check(got.unwrap().unwrap()));
+                    }
+                    _ => {
+                        let scan = tree.iter(Values, b"", &key(100), IterOptions::default());
+                        collect(scan).await.iter().for_each(|(_, value)| check(value));
+                    }
+                }
             }
-        };
-        let (values, ()) = join(readers, writer).await;
-        assert!(values.iter().all(|value| &**value == b"old"));
-        assert!((KEYS..fixture.index).contains(&(index_inserts() - before)));
-    });
+            let cost = search_cost() - before.1;
+            assert!(cost < 30 * KEYS, "{kind} searched for {cost}");
+        });
+    }
 }
 
 #[test]
-fn reads_between_batches_do_not_wait_and_indexing_ends_with_them() {
+fn scans_see_their_moment_while_others_write_and_index() {
+    for seed in 0..4 {
+        simulated(seed, |directory| async move {
+            let mut fixture = filled(directory).await;
+            let (tree, scans) = (fixture.tree.clone(), Cell::new(0));
+            let scan = async |from: u64| {
+                let iterator = tree.iter(Values, &key(from), &key(from + 300), Default::default());
+                scans.update(|scans| scans + 1);
+                let expected: Vec<_> =
+                    (from..from + 300).map(|it| (key(it), b"old".to_vec())).collect();
+                assert_eq!(collect(iterator).await, expected);
+                scans.update(|scans| scans - 1);
+            };
+            let writer = async {
+                while scans.get() > 0 {
+                    burst(&mut fixture, 300, b"new");
+                    (0..100).for_each(|number| drop(tree.get_cached(Values, &key(number))));
+                    yield_now().await;
+                }
+            };
+            join(join_all([0, 100, 2500, KEYS - 300].map(scan)), writer).await;
+        });
+    }
+}
+
+#[test]
+fn writes_index_nothing_however_recently_they_were_read() {
     simulated(1, |directory| async {
-        let mut fixture = filled(directory).await;
-        fixture.get(&key(1)).await;
-        burst(&mut fixture, KEYS, b"new");
-        fixture.get(&key(1)).await;
-        for count in [2, 32, 33, 300, KEYS, KEYS + 1, KEYS + 2, KEYS + 3] {
-            burst(&mut fixture, count, &key(count));
-            assert_eq!(&*fixture.tree.get_cached(Values, &key(1)).unwrap().unwrap(), key(count));
+        let mut fixture = Fixture::new(directory, TreeOptions::default()).await;
+        for _ in 0..3 {
+            burst(&mut fixture, 10, b"read");
+            fixture.get(&key(1)).await;
         }
-        burst(&mut fixture, 4 * KEYS, b"unread");
         let before = index_inserts();
         burst(&mut fixture, KEYS, b"unread");
         assert_eq!(index_inserts(), before);
@@ -106,7 +142,7 @@ fn a_scan_may_index_what_a_flush_sorts() {
     for seed in 0..4 {
         simulated(seed, |directory| async move {
             let mut fixture = filled(directory).await;
-            fixture.get(&key(1)).await;
+            fixture.content().await;
             let count = [KEYS / 2, 2 * KEYS][usize::from(seed > 0)];
             burst(&mut fixture, count, b"new");
             let value = |number| if number < count { b"new".to_vec() } else { b"old".to_vec() };
@@ -125,7 +161,10 @@ fn the_index_is_counted_before_a_read_makes_it() {
         let (tree, changed) = (&fixture.tree, crate::tree::Changed::default());
         let before = tree.memtable_bytes();
         tree.0.files.watch.arm(pinion_types::RegionId(1), changed.clone());
-        fixture.get(&key(1)).await;
+        let inserts = index_inserts();
+        while index_inserts() - inserts < 5 * KEYS {
+            tree.get_cached(Values, &key(1));
+        }
         assert_eq!(tree.memtable_bytes(), before);
         assert_eq!(changed.borrow().len(), 1, "the sort beside the index was reported");
     });
@@ -144,17 +183,5 @@ fn a_lookup_within_another_may_index_another_family() {
             inner = fixture.tree.get_cached(Lock, b"key");
         });
         assert_eq!(&*inner.unwrap().unwrap(), b"lock");
-    });
-}
-
-#[test]
-fn a_get_needs_no_wait_once_all_memtables_are_indexed() {
-    simulated(1, |directory| async {
-        let mut fixture = filled(directory).await;
-        fixture.tree.rotate();
-        burst(&mut fixture, KEYS / 2, b"new");
-        assert_eq!(fixture.tree.get_cached(Values, &key(KEYS - 1)), None);
-        fixture.tree.until_indexed(Values).await;
-        assert_eq!(&*fixture.tree.get_cached(Values, &key(KEYS - 1)).unwrap().unwrap(), b"old");
     });
 }

@@ -181,9 +181,6 @@ impl Shard {
         let value = match stored {
             Some(stored) => peer.opened(stored),
             None => {
-                if !execution.is_in_connection() {
-                    self.0.metrics.wait(Stage::Read, peer.tree().until_indexed(family)).await;
-                }
                 let _turn = self.0.budgets.turn_to_read(execution, GET_BYTES).await?;
                 // A split may have taken the key while the get waited.
                 if !peer.region().contains(key) {

@@ -140,7 +140,6 @@ impl<'a> BoundedReader<'a> {
         let (shard, tree, key) = (shard.clone(), self.region.0.tree(), key.to_vec());
         let left = self.bytes_max.saturating_sub(self.bytes.get());
         let read = pinion_runtime::spawn(async move {
-            tree.until_indexed(family).await;
             let _turn = shard.0.budgets.turn_to_read_record().await;
             let (value, bytes) = with_length(tree.get(family, &key).await?);
             Ok((value.filter(|_| bytes <= left), bytes))

@@ -1,0 +1,179 @@
+//! A memtable as the source of a scan.
+//!
+//! The source follows the index if that has all entries that the reader sees. Otherwise it follows
+//! [windows](super::window) of growing length, until the index is there.
+
+use super::Memtable;
+use super::iterator::MemtableIterator;
+use super::window::Window;
+use crate::table::EntryRef;
+use crate::tree::Direction;
+use pinion_runtime::compiled_once;
+use pinion_types::ColumnFamily;
+use std::rc::Rc;
+
+/// Keys of a scan's first window. Each window costs a pass over the tail's ranks.
+const WINDOW_KEYS_MIN: usize = 32;
+/// Keys of its longest window. An insert into a window moves half of them.
+const WINDOW_KEYS_MAX: usize = 2048;
+const WINDOW_GROWTH: usize = 8;
+
+/// A memtable's entries that were there at a moment; later ones are stepped over, so that they
+/// never come before the first or behind the last key that the memtable had then. It may leave out
+/// all versions of a key but the newest one of that moment.
+///
+/// A function with `try_` returns `false` if it needs a new window. It has then changed nothing.
+pub(crate) struct MemtableSource {
+    iterator: MemtableIterator,
+    at: u64,
+    /// `None` while the source follows the index.
+    window: Option<Box<Window>>,
+    slot: usize,
+    window_keys: usize,
+}
+
+impl MemtableSource {
+    /// The source of a reader at the sequence `at`.
+    pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily, at: u64) -> Self {
+        let iterator = MemtableIterator::new(memtable, family);
+        Self { iterator, at, window: None, slot: 0, window_keys: WINDOW_KEYS_MIN }
+    }
+
+    /// The reader's sequence.
+    pub(crate) fn at(&self) -> u64 {
+        self.at
+    }
+
+    #[inline]
+    pub(crate) fn is_valid(&self) -> bool {
+        self.iterator.is_valid()
+    }
+
+    /// The current entry.
+    #[inline]
+    pub(crate) fn entry(&self) -> EntryRef<'_> {
+        self.iterator.entry()
+    }
+
+    /// Goes on in the direction of the last seek.
+    #[inline]
+    pub(crate) fn try_step(&mut self, direction: Direction) -> bool {
+        if let Some(window) = &self.window {
+            let next = window.get(self.slot + 1);
+            if next.is_none() && !window.is_last() {
+                return false;
+            }
+            self.slot += 1;
+            self.iterator.show(next);
+            return true;
+        }
+        match direction {
+            Direction::Forward => self.iterator.next_key(),
+            Direction::Backward => self.iterator.previous(),
+        }
+        self.skip_invisible(direction);
+        true
+    }
+
+    /// Goes on in the direction of the last seek.
+    pub(crate) async fn step(&mut self, direction: Direction) {
+        if !self.try_step(direction) {
+            self.leave_window(direction).await;
+        }
+    }
+
+    /// Goes to the first entry that does not come before (`key`, `sequence`).
+    pub(crate) fn try_seek(&mut self, key: &[u8], sequence: u64) -> bool {
+        self.try_index(key, sequence, Direction::Forward)
+    }
+
+    /// Goes to the last entry of a key before `key`.
+    pub(crate) fn try_seek_before(&mut self, key: &[u8]) -> bool {
+        self.try_index(key, u64::MAX, Direction::Backward)
+    }
+
+    /// Goes to the first entry that does not come before (`key`, `sequence`).
+    pub(crate) async fn seek(&mut self, key: &[u8], sequence: u64) {
+        if !self.try_seek(key, sequence) {
+            self.seek_in_windows(key.to_vec(), Direction::Forward).await;
+            if self.is_valid() && self.entry().key == key && self.entry().sequence > sequence {
+                self.step(Direction::Forward).await;
+            }
+        }
+    }
+
+    /// Goes to the last entry of a key before `key`.
+    pub(crate) async fn seek_before(&mut self, key: &[u8]) {
+        if !self.try_seek_before(key) {
+            self.seek_in_windows(key.to_vec(), Direction::Backward).await;
+        }
+    }
+
+    fn try_index(&mut self, key: &[u8], sequence: u64, direction: Direction) -> bool {
+        let (memtable, family) = self.iterator.family();
+        if !memtable.try_catch_up(family, self.at) {
+            return false;
+        }
+        self.window = None;
+        match direction {
+            Direction::Forward => self.iterator.seek(key, sequence),
+            Direction::Backward => self.iterator.seek_before(key, sequence),
+        }
+        self.skip_invisible(direction);
+        true
+    }
+
+    #[compiled_once(?Send)]
+    async fn leave_window(&mut self, direction: Direction) {
+        let Some(target) = self.next_target() else { return self.iterator.show(None) };
+        self.window_keys = (self.window_keys * WINDOW_GROWTH).min(WINDOW_KEYS_MAX);
+        if !self.try_index(&target, u64::MAX, direction) {
+            self.seek_in_windows(target, direction).await;
+        }
+    }
+
+    /// Goes to the first key from a [target](Window) on.
+    #[compiled_once(?Send)]
+    async fn seek_in_windows(&mut self, mut target: Vec<u8>, direction: Direction) {
+        loop {
+            let Some((window, slot)) = self.slot_of(&target, direction) else {
+                let (family, from) = (self.iterator.family(), (target.clone(), direction));
+                let window = Window::find(family, from, self.at, self.window_keys).await;
+                self.window = Some(Box::new(window));
+                continue;
+            };
+            if let Some(entry) = window.get(slot) {
+                self.slot = slot;
+                return self.iterator.show(Some(entry));
+            }
+            let Some(next) = self.next_target() else { return self.iterator.show(None) };
+            target = next;
+            if self.try_index(&target, u64::MAX, direction) {
+                return;
+            }
+        }
+    }
+
+    /// The place of a target in the window, if that covers it.
+    fn slot_of(&self, target: &[u8], direction: Direction) -> Option<(&Window, usize)> {
+        let (memtable, family) = self.iterator.family();
+        let arena = &memtable.family(family).borrow().arena;
+        let window = self.window.as_deref().filter(|it| it.covers(arena, target, direction))?;
+        Some((window, window.slot_of(arena, target)))
+    }
+
+    fn next_target(&self) -> Option<Vec<u8>> {
+        let (memtable, family) = self.iterator.family();
+        self.window.as_ref()?.next_target(&memtable.family(family).borrow().arena)
+    }
+
+    #[inline]
+    fn skip_invisible(&mut self, direction: Direction) {
+        while self.iterator.is_valid() && self.iterator.entry().sequence > self.at {
+            match direction {
+                Direction::Forward => self.iterator.next(),
+                Direction::Backward => self.iterator.previous(),
+            }
+        }
+    }
+}

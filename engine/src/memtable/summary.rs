@@ -1,0 +1,226 @@
+//! A summary of a family's tail, which lets readers search the tail without an index.
+//!
+//! The entries are divided into *segments*, in the order in which they were written. A segment has
+//! a Bloom filter of its keys, and for each entry its position and a *rank*. A get asks each
+//! filter, and a scan compares the ranks with those of its range. Both read only the keys that
+//! pass.
+//!
+//! A rank is a number that never falls as the key rises. It says where the key begins to differ
+//! from the segment's first key, and has three bytes from there on. This is offset-value coding
+//! (Conner, "Offset-Value Coding", 1977), for keys on both sides of the base.
+//!
+//! Cost: 10 bytes for an entry. A get reads one word of each segment, and a scan 4 bytes an entry.
+
+use super::arena::{Arena, Position, WritePosition};
+use super::prefix_at;
+use crate::table::fold;
+use std::collections::VecDeque;
+use std::ops::{Range, RangeInclusive};
+
+/// Entries of a full segment.
+const SEGMENT_ENTRIES: usize = 1024;
+/// With 16 bits for a key, about one absent key in 200 passes a filter.
+const FILTER_WORDS: usize = 256;
+/// Ranks tell keys apart that differ within so many words. Other keys are read and compared.
+const BASE_WORDS_MAX: usize = 15;
+/// Ranks that are compared without a branch between them.
+const RANKS_TOGETHER: usize = 32;
+
+/// The segments of the entries from the start of the tail on. The first one may begin earlier.
+#[derive(Default)]
+pub(super) struct Summary {
+    segments: VecDeque<Segment>,
+    /// The number of the first segment. Numbers are not used again.
+    first: usize,
+    /// Where the entries begin that are neither in a segment nor in the index.
+    end: WritePosition,
+    /// Differs between summaries, so that keys with equal hashes in one do not have them in all.
+    seed: u64,
+}
+
+/// Entries that were written one after the other.
+pub(super) struct Segment {
+    first_sequence: u64,
+    table: Box<Table>,
+}
+
+struct Table {
+    len: usize,
+    end: WritePosition,
+    base: Base,
+    filter: [u64; FILTER_WORDS],
+    ranks: [u32; SEGMENT_ENTRIES],
+    positions: [Position; SEGMENT_ENTRIES],
+}
+
+/// The beginning of a segment's first key.
+struct Base {
+    len: usize,
+    words: [u64; BASE_WORDS_MAX],
+}
+
+/// The bits of a key in the filters of one summary.
+#[derive(Clone, Copy)]
+struct FilterBits {
+    word: u8,
+    mask: u64,
+}
+
+impl Summary {
+    /// Bytes taken from the allocator.
+    pub(super) fn allocated_bytes(&self) -> usize {
+        self.segments.len() * size_of::<Table>() + self.segments.capacity() * size_of::<Segment>()
+    }
+
+    /// Where the entries begin that are neither in a segment nor in the index.
+    pub(super) fn end(&self) -> WritePosition {
+        self.end
+    }
+
+    /// The numbers of all segments.
+    pub(super) fn numbers(&self) -> Range<usize> {
+        self.first..self.first + self.segments.len()
+    }
+
+    /// A segment, unless the index has all its entries by now.
+    pub(super) fn segment(&self, number: usize) -> Option<&Segment> {
+        self.segments.get(number.checked_sub(self.first)?)
+    }
+
+    /// The segments that may have a tree key at the sequence `at`, the newest first.
+    pub(super) fn candidates(&self, key: &[u8], at: u64) -> impl Iterator<Item = &Segment> {
+        let FilterBits { word, mask } = FilterBits::of(key, self.seed);
+        let passes = move |segment: &&Segment| {
+            segment.table.filter[usize::from(word)] & mask == mask && segment.is_visible(at)
+        };
+        self.segments.iter().rev().filter(passes)
+    }
+
+    /// Adds the entries from the [end](Self::end) on.
+    #[inline(never)]
+    pub(super) fn extend(&mut self, arena: &Arena) {
+        while let Some(next) = arena.entries_since(self.end).next() {
+            if self.segments.is_empty() {
+                self.seed = fold(next.sequence, MIXERS[0]);
+            }
+            if self.segments.back().is_none_or(|last| last.table.len == SEGMENT_ENTRIES) {
+                let table = Table::new(next.key, self.end);
+                self.segments.push_back(Segment { first_sequence: next.sequence, table });
+            }
+            let table = &mut self.segments.back_mut().expect("a segment has room").table;
+            table.fill(arena, self.seed);
+            self.end = table.end;
+        }
+    }
+
+    /// Frees the segments that end before the tail, which now begins at `tail`.
+    #[inline]
+    pub(super) fn forget_before(&mut self, tail: WritePosition) {
+        while self.segments.front().is_some_and(|segment| segment.table.end <= tail) {
+            self.segments.pop_front();
+            self.first += 1;
+        }
+        self.end = self.end.max(tail);
+    }
+}
+
+impl Segment {
+    /// Whether a reader at the sequence `at` sees any of its entries.
+    pub(super) fn is_visible(&self, at: u64) -> bool {
+        self.first_sequence <= at
+    }
+
+    /// The rank that a tree key has in this segment, or would have.
+    pub(super) fn rank(&self, key: &[u8]) -> u32 {
+        self.table.base.rank(key)
+    }
+
+    /// The entries with these ranks, the oldest first.
+    #[inline]
+    pub(super) fn select(
+        &self,
+        ranks: RangeInclusive<u32>,
+    ) -> impl DoubleEndedIterator<Item = Position> {
+        let (low, width) = (*ranks.start(), ranks.end() - ranks.start());
+        let is_wanted = move |rank: &u32| rank.wrapping_sub(low) <= width;
+        let Table { len, ranks, positions, .. } = &*self.table;
+        let groups = ranks.as_chunks::<RANKS_TOGETHER>().0.iter();
+        groups
+            .zip(positions[..*len].chunks(RANKS_TOGETHER))
+            .filter(move |(ranks, _)| ranks.iter().fold(false, |any, rank| any | is_wanted(rank)))
+            .flat_map(|(ranks, positions)| ranks.iter().zip(positions))
+            .filter_map(move |(rank, position)| is_wanted(rank).then_some(*position))
+    }
+}
+
+impl Table {
+    /// An empty table for the entries from `start` on, of which the first has this key.
+    fn new(key: &[u8], start: WritePosition) -> Box<Self> {
+        Box::new(Self {
+            len: 0,
+            end: start,
+            base: Base::new(key),
+            filter: [0; FILTER_WORDS],
+            ranks: [0; SEGMENT_ENTRIES],
+            positions: [Position::default(); SEGMENT_ENTRIES],
+        })
+    }
+
+    /// Adds the next entries, as many as fit.
+    fn fill(&mut self, arena: &Arena, seed: u64) {
+        let (mut len, mut end) = (self.len, self.end);
+        while len < SEGMENT_ENTRIES
+            && let Some((position, key)) = arena.next_key(&mut end)
+        {
+            let FilterBits { word, mask } = FilterBits::of(key, seed);
+            self.filter[usize::from(word)] |= mask;
+            self.ranks[len] = self.base.rank(key);
+            self.positions[len] = position;
+            len += 1;
+        }
+        (self.len, self.end) = (len, end);
+    }
+}
+
+impl Base {
+    fn new(key: &[u8]) -> Self {
+        let words = std::array::from_fn(|word| prefix_at(key, 8 * word));
+        Self { len: key.len().div_ceil(8).min(BASE_WORDS_MAX), words }
+    }
+
+    /// Keys count as if zeros followed them. Below the base, a longer common prefix means a higher
+    /// key, and above it a lower one.
+    #[inline]
+    fn rank(&self, key: &[u8]) -> u32 {
+        let (mut shared, mut side) = (0, 0);
+        for base in &self.words[..self.len] {
+            let word = prefix_at(key, shared);
+            if word != *base {
+                shared += (word ^ base).leading_zeros() as usize / 8;
+                side = if word > *base { 0xff } else { 0 };
+                break;
+            }
+            shared += 8;
+        }
+        let rank = ((shared as u64 ^ side) << 24) | (prefix_at(key, shared) >> 40);
+        u32::try_from(rank).expect("a base has fewer than 128 bytes")
+    }
+}
+
+/// Odd numbers without a pattern.
+const MIXERS: [u64; 2] = [0x9e37_79b9_7f4a_7c15, 0xa409_3822_299f_31d1];
+
+impl FilterBits {
+    #[inline]
+    fn of(key: &[u8], seed: u64) -> Self {
+        let (mut hash, other) = (seed ^ fold(key.len() as u64, MIXERS[1]), seed ^ MIXERS[1]);
+        let mut at = 0;
+        while at < key.len() {
+            hash = fold(prefix_at(key, at) ^ hash, prefix_at(key, at + 8) ^ other);
+            at += 16;
+        }
+        let [a, b, c, d, .., word] = fold(hash, MIXERS[0]).to_le_bytes();
+        let bit = |byte: u8| 1u64 << (byte % 64);
+        Self { word, mask: bit(a) | bit(b) | bit(c) | bit(d) }
+    }
+}
