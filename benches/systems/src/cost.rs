@@ -23,6 +23,8 @@ pub(super) struct Cost {
     pub(super) errors: f64,
     /// The fewest flushes of any store, or the rewrites of a log, if they were counted.
     pub(super) flushes: Option<f64>,
+    /// What the stores read from the disk for an operation, if it was counted.
+    pub(super) read_bytes: f64,
     pub(super) usage: Usage,
 }
 

@@ -129,7 +129,7 @@ impl std::fmt::Display for Load {
 }
 
 /// `pinion bench` as the client of a cluster.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Client {
     pub(super) pinion: PathBuf,
     pub(super) address: String,

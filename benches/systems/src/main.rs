@@ -24,6 +24,7 @@ mod metrics;
 mod overwrite;
 mod postgres;
 mod postgres_server;
+mod reads;
 mod redis;
 mod regions;
 mod reports;
@@ -113,6 +114,8 @@ enum Bench {
     Overwrite(overwrite::OverwriteArguments),
     /// Stores with many times more data than memory, beside RocksDB and fio
     Size(size::SizeArguments),
+    /// Scans, gets from the disk and rare reads beside a writer; the latency of an open loop
+    Reads(reads::ReadsArguments),
     /// Stores of many cores: the busiest core, sockets, packets, and rates by the number of cores
     Cores(cores::CoresArguments),
     /// How soon a store serves again that was killed under load
@@ -216,6 +219,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Txn(arguments) => txn::run(arguments),
         Bench::Overwrite(arguments) => overwrite::run(arguments),
         Bench::Size(arguments) => size::run(arguments),
+        Bench::Reads(arguments) => reads::run(arguments),
         Bench::Cores(arguments) => cores::run(arguments),
         Bench::Restart(arguments) => size::restart::run(arguments),
         Bench::Shortages(arguments) => size::shortages::run(arguments),
