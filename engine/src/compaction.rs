@@ -31,7 +31,7 @@ use self::survivors::{Filter, Older, Survivors};
 use crate::Error;
 use crate::manifest::TableRef;
 use crate::memtable::{FlushCursor, Memtable};
-use crate::table::ReadOptions;
+use crate::table::{ReadOptions, ZstdUse};
 use crate::tombstones::{Layer, Span, TombstoneSet};
 use crate::tree::{
     LAST_LEVEL, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
@@ -299,7 +299,11 @@ impl Tree {
             survivors.tombstones().await,
             is_last,
         )
-        .with_zstd(is_last || density::for_compaction(levels, &read));
+        .with_zstd(if is_last {
+            ZstdUse::Always
+        } else {
+            density::for_compaction(levels, &read)
+        });
         Merge::new(Merging::new(sources, &smallest, &largest), survivors, output)
     }
 
@@ -349,7 +353,7 @@ impl Tree {
                 _ => older.add(tables.clone(), 0..tables.len()),
             }
         }
-        let wants_zstd = density::for_flush(levels, bytes, &self.0.env.options);
+        let zstd = density::for_flush(levels, bytes, &self.0.env.options);
         drop(version);
         let (smallest, largest) = range.unwrap_or_default();
         // A table that overlaps nothing will move to the last level as it is.
@@ -364,7 +368,7 @@ impl Tree {
             survivors.tombstones().await,
             is_last,
         )
-        .with_zstd(is_last || wants_zstd);
+        .with_zstd(if is_last { ZstdUse::Always } else { zstd });
         let mut merge = Merge::new(Merging::new(sources, &smallest, &largest), survivors, output);
         merge.run(u64::MAX).await?;
         let tables = merge.finish().await?;

@@ -3,6 +3,7 @@
 //! Most of them are rewritten soon, and LZ4 takes less than half the time. But where flushes are
 //! large, half of a tree may rest in level 0. So the share of LZ4 has a bound.
 
+use crate::table::ZstdUse;
 use crate::tree::{LAST_LEVEL, Levels, TableHandle, TreeOptions};
 use std::rc::Rc;
 
@@ -10,21 +11,24 @@ use std::rc::Rc;
 /// Too large: more bytes pass through zstd twice.
 const PLAIN_SHARE: u64 = 6;
 
-/// Whether a flush of so many bytes of keys and values should have zstd.
-pub(super) fn for_flush(levels: &Levels, bytes: u64, options: &TreeOptions) -> bool {
+/// How a flush of so many bytes of keys and values should use zstd.
+pub(super) fn for_flush(levels: &Levels, bytes: u64, options: &TreeOptions) -> ZstdUse {
     // The first flushes of a tree go down together, however small they are.
     let is_young =
         levels.level(LAST_LEVEL).is_empty() && levels.level(0).len() < options.level0_tables;
-    !is_young && exceeds_share(levels.tables(), bytes)
+    match by_share(levels.tables(), bytes) {
+        ZstdUse::Always if is_young => ZstdUse::Fallback,
+        zstd => zstd,
+    }
 }
 
 /// The same for the output of a compaction that reads these tables.
-pub(super) fn for_compaction(levels: &Levels, inputs: &[Rc<TableHandle>]) -> bool {
+pub(super) fn for_compaction(levels: &Levels, inputs: &[Rc<TableHandle>]) -> ZstdUse {
     let stays = |table: &&Rc<TableHandle>| !inputs.iter().any(|input| Rc::ptr_eq(input, table));
-    exceeds_share(levels.tables().filter(stays), inputs.iter().map(|it| data_bytes(it)).sum())
+    by_share(levels.tables().filter(stays), inputs.iter().map(|it| data_bytes(it)).sum())
 }
 
-fn exceeds_share<'a>(others: impl Iterator<Item = &'a Rc<TableHandle>>, bytes: u64) -> bool {
+fn by_share<'a>(others: impl Iterator<Item = &'a Rc<TableHandle>>, bytes: u64) -> ZstdUse {
     let (mut plain, mut all) = (bytes, bytes);
     for table in others {
         all += data_bytes(table);
@@ -32,7 +36,7 @@ fn exceeds_share<'a>(others: impl Iterator<Item = &'a Rc<TableHandle>>, bytes: u
             plain += data_bytes(table);
         }
     }
-    plain > all / PLAIN_SHARE
+    if plain > all / PLAIN_SHARE { ZstdUse::Always } else { ZstdUse::Never }
 }
 
 /// Bytes of the keys and values within a table's bounds, before compression.

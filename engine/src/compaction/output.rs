@@ -9,7 +9,7 @@ use crate::formats::Format;
 use crate::manifest::TableRef;
 use crate::table::{
     Encoding, EntryKind, EntryRef, FramedValue, RangeTombstone, Table, TableId, TableOptions,
-    TableWriter,
+    TableWriter, ZstdUse,
 };
 use crate::tombstones::{Pending, Span};
 use crate::tree::{TableHandle, Tables, Tree};
@@ -27,7 +27,7 @@ pub(super) struct Output {
     family: ColumnFamily,
     level: u8,
     options: TableOptions,
-    wants_zstd: bool,
+    zstd: ZstdUse,
     /// Bytes at which a table ends.
     limit: u64,
     /// The level below the output's.
@@ -58,7 +58,7 @@ impl Output {
             family,
             level: u8::try_from(level).expect("levels are few"),
             options,
-            wants_zstd: false,
+            zstd: ZstdUse::Never,
             limit,
             below,
             below_next: 0,
@@ -69,9 +69,9 @@ impl Output {
         }
     }
 
-    /// Says whether blocks should have zstd in place of LZ4.
-    pub(super) fn with_zstd(mut self, wants_zstd: bool) -> Self {
-        self.wants_zstd = wants_zstd;
+    /// Says which blocks should have zstd.
+    pub(super) fn with_zstd(mut self, zstd: ZstdUse) -> Self {
+        self.zstd = zstd;
         self
     }
 
@@ -202,7 +202,7 @@ impl Output {
         let env = &self.tree.0.env;
         self.writer = Some(writer.with_encoding(&Encoding {
             formats: env.formats.clone(),
-            wants_zstd: self.wants_zstd,
+            zstd: self.zstd,
             value_compression: env.options.compression_bottom,
             table_bytes: env.options.table_bytes,
         }));

@@ -3,6 +3,9 @@
 //! A compressed part is its plain length (4 bytes), and then an LZ4 block or a zstd frame.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+mod sample;
+
+use self::sample::has_few_bytes;
 use super::Compression;
 use super::frame::FRAME_LEN_MAX;
 use crate::formats::{Format, Formats};
@@ -92,15 +95,27 @@ impl<'a> Stored<'a> {
     }
 }
 
+/// Which of a table's blocks get zstd, if it is allowed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ZstdUse {
+    Never,
+    /// Those from the first that LZ4 cannot shrink, as long as zstd shrinks them.
+    Fallback,
+    Always,
+}
+
 /// Compresses one part after the other.
 ///
 /// Values that are random, encrypted or compressed already would cost the time and save nothing. So
-/// it pauses after a part that shrank too little, and uses zstd only after LZ4 has succeeded.
+/// it pauses after a part that shrank too little. It uses zstd only after LZ4 has succeeded, or if
+/// a [sample] of the part promises a saving. Such a sample also ends a pause.
 #[derive(Default)]
 pub(super) struct Compressor {
     compression: Compression,
     /// Decides about zstd. `None` if the parts should have LZ4 anyway.
     formats: Option<Rc<Formats>>,
+    /// Whether a part that LZ4 shrinks keeps LZ4.
+    prefers_lz4: bool,
     context: Option<CCtx<'static>>,
     buffer: Vec<u8>,
     /// How the last part was stored.
@@ -108,11 +123,23 @@ pub(super) struct Compressor {
     /// Parts that are still skipped, and how many will be after the next failure.
     left: u8,
     backoff: u8,
+    /// Whether the last part that was tried did not shrink in spite of its sample.
+    was_misled: bool,
 }
 
 impl Compressor {
     pub(super) fn new(compression: Compression, formats: Option<Rc<Formats>>) -> Self {
         Self { compression, formats, ..Self::default() }
+    }
+
+    /// A compressor for the blocks of a tree's table.
+    pub(super) fn of_blocks(
+        compression: Compression,
+        formats: &Rc<Formats>,
+        zstd: ZstdUse,
+    ) -> Self {
+        let formats = (zstd != ZstdUse::Never).then(|| formats.clone());
+        Self { prefers_lz4: zstd == ZstdUse::Fallback, ..Self::new(compression, formats) }
     }
 
     /// Whether the data has not shrunk for many parts.
@@ -145,7 +172,8 @@ impl Compressor {
 
     /// The form in which the next part is stored.
     pub(super) fn compress<'a>(&'a mut self, part: &'a [u8]) -> Stored<'a> {
-        if self.compression == Compression::None || self.left > 0 {
+        let is_paused = self.left > 0 && (self.was_misled || !self.suits_zstd(part));
+        if self.compression == Compression::None || is_paused {
             self.left = self.left.saturating_sub(1);
             return Stored::plain(part);
         }
@@ -154,19 +182,40 @@ impl Compressor {
             self.backoff = (self.backoff * 2 + 1).min(SKIPPED_MAX);
             return Stored::plain(part);
         };
-        (self.last, self.backoff) = (codec, 0);
+        (self.last, self.left, self.backoff) = (codec, 0, 0);
         Stored { codec, bytes: self.buffer.split_at(len).0 }
     }
 
     fn shrink(&mut self, part: &[u8]) -> Option<(Codec, usize)> {
         let is_long = part.len() > ZSTD_LEN_MAX;
+        self.was_misled = false;
         if is_long || self.last != Codec::Zstd {
-            let len = self.encode(Codec::Lz4, part)?;
-            if is_long || self.request_codec() != Codec::Zstd {
+            let Some(len) = self.encode(Codec::Lz4, part) else {
+                return self.shrink_without_repetitions(part);
+            };
+            if is_long || self.prefers_lz4 || self.request_codec() != Codec::Zstd {
                 return Some((Codec::Lz4, len));
             }
         }
         Some((Codec::Zstd, self.encode(Codec::Zstd, part)?))
+    }
+
+    /// Tries zstd on a part that LZ4 has not shrunk.
+    fn shrink_without_repetitions(&mut self, part: &[u8]) -> Option<(Codec, usize)> {
+        if !self.suits_zstd(part) {
+            return None;
+        }
+        let len = self.encode(Codec::Zstd, part);
+        self.was_misled = len.is_none();
+        Some((Codec::Zstd, len?))
+    }
+
+    /// Whether a sample says that zstd will shrink the part, and zstd may be used.
+    fn suits_zstd(&self, part: &[u8]) -> bool {
+        self.formats.is_some()
+            && part.len() <= ZSTD_LEN_MAX
+            && has_few_bytes(part)
+            && self.request_codec() == Codec::Zstd
     }
 
     /// Compresses into the buffer. Returns the length, if that saves enough.
@@ -198,6 +247,18 @@ impl Compressor {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::table::tests::noise;
+
+    /// Random text of the first `letters` bytes.
+    fn random_text(seed: u64, len: usize, letters: u8) -> Vec<u8> {
+        noise(seed, len).iter().map(|byte| byte % letters).collect()
+    }
+
+    fn with_zstd(zstd: ZstdUse) -> Compressor {
+        let formats = Rc::new(Formats::default());
+        formats.allow(Format::Zstd);
+        Compressor::of_blocks(Compression::Lz4, &formats, zstd)
+    }
 
     fn text() -> Vec<u8> {
         b"the same words, ".repeat(100)
@@ -238,6 +299,55 @@ mod tests {
         assert_eq!([4096, 1 << 20].map(|wanted| on.block_len(wanted)), [6144, 1 << 20]);
         assert_eq!(codec_of(&mut on, &vec![0; ZSTD_LEN_MAX + 1]), Codec::Lz4);
         assert_eq!(on.block_len(4096), 4096);
+    }
+
+    #[test]
+    fn zstd_takes_text_without_repetitions_even_between_random_parts() {
+        for (letters, len) in [(10, 4096), (16, 1024), (16, 72 << 10), (64, 4096), (85, 4096)] {
+            let mut compressor = with_zstd(ZstdUse::Always);
+            for round in 0..20 {
+                for seed in 0..round {
+                    assert_eq!(codec_of(&mut compressor, &noise(seed, 4096)), Codec::None);
+                }
+                let part = random_text(round, len, letters);
+                assert_eq!(codec_of(&mut compressor, &part), Codec::Zstd, "{letters} letters");
+            }
+        }
+    }
+
+    #[test]
+    fn random_values_never_reach_zstd_whatever_their_length() {
+        let formats = Rc::new(Formats::default());
+        let mut compressor = Compressor::new(Compression::Lz4, Some(formats.clone()));
+        for len in 120..1120 {
+            let record = |seed| [random_text(seed, 24, 16), noise(!seed, len - 24)].concat();
+            let block: Vec<u8> = (len as u64 * 100..).flat_map(record).take(4096).collect();
+            assert_eq!(codec_of(&mut compressor, &block), Codec::None);
+        }
+        assert!(!formats.is_wanted(Format::Zstd));
+        assert_eq!(codec_of(&mut compressor, &random_text(0, 4096, 16)), Codec::None);
+        assert!(formats.is_wanted(Format::Zstd));
+    }
+
+    #[test]
+    fn samples_that_mislead_do_not_end_the_pause() {
+        // zstd's code tables take more than it saves in such short parts.
+        let parts = (0..).map(|seed| random_text(seed, 256, 128).iter().map(|it| it * 2).collect());
+        let parts = parts.filter(|part: &Vec<u8>| has_few_bytes(part));
+        let (mut compressor, mut tried) = (with_zstd(ZstdUse::Always), 0);
+        for part in parts.take(64) {
+            assert_eq!(codec_of(&mut compressor, &part), Codec::None);
+            tried += usize::from(compressor.context.take().is_some());
+        }
+        assert_eq!(tried, 8);
+    }
+
+    #[test]
+    fn as_a_fallback_zstd_leaves_to_lz4_what_that_shrinks() {
+        let (mut fallback, mut never) = (with_zstd(ZstdUse::Fallback), with_zstd(ZstdUse::Never));
+        assert_eq!(codec_of(&mut fallback, &text()), Codec::Lz4);
+        assert_eq!(codec_of(&mut fallback, &random_text(0, 4096, 64)), Codec::Zstd);
+        assert_eq!(codec_of(&mut never, &random_text(0, 4096, 64)), Codec::None);
     }
 
     #[test]

@@ -61,7 +61,8 @@ async fn write(
 async fn write_new(path: &Path, options: TableOptions, entries: &[Entry]) -> TableMeta {
     let (formats, value_compression) = (Rc::new(Formats::default()), options.compression);
     formats.allow(Format::Zstd);
-    let encoding = Encoding { formats, wants_zstd: true, value_compression, table_bytes: 4 << 20 };
+    let encoding =
+        Encoding { formats, zstd: super::ZstdUse::Always, value_compression, table_bytes: 4 << 20 };
     let mut writer = TableWriter::create(path, options).await.unwrap().with_encoding(&encoding);
     for entry in entries {
         match entry.value.len() >= FRAMED_LEN_MIN {

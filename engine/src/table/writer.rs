@@ -12,7 +12,7 @@ use self::garbage::Garbage;
 use self::output::Output;
 use self::values::Values;
 use super::block::{BlockBuilder, Shape};
-use super::codec::{Compressor, Stored};
+use super::codec::{Compressor, Stored, ZstdUse};
 use super::filter::Filter;
 use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section};
 use super::frame::{Compression, Salt, TRAILER_LEN};
@@ -67,8 +67,7 @@ impl Default for TableOptions {
 #[derive(Clone)]
 pub(crate) struct Encoding {
     pub(crate) formats: Rc<Formats>,
-    /// Whether blocks should have zstd in place of LZ4.
-    pub(crate) wants_zstd: bool,
+    pub(crate) zstd: ZstdUse,
     /// The compression of the last level. Framed values get it at once, and keep it from then on.
     pub(crate) value_compression: Compression,
     /// The usual length of the tree's tables.
@@ -121,8 +120,8 @@ impl TableWriter {
 
     /// Lets a new table use the formats of version 3, as far as they are allowed.
     pub(crate) fn with_encoding(self, encoding: &Encoding) -> Self {
-        let formats = encoding.wants_zstd.then(|| encoding.formats.clone());
-        let compressor = Compressor::new(self.options.compression, formats);
+        let compressor =
+            Compressor::of_blocks(self.options.compression, &encoding.formats, encoding.zstd);
         Self { compressor, values: Values::new(encoding), ..self }
     }
 

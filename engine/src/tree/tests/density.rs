@@ -3,6 +3,7 @@
 use super::cold::on_host;
 use super::large::{ALL, open};
 use super::*;
+use crate::table::tests::noise;
 
 /// Flushes 100 pairs at a time. Returns after each how many pairs are in tables without zstd.
 async fn plain_pairs(number_of: impl Fn(u64) -> u64) -> Vec<u64> {
@@ -32,4 +33,25 @@ fn shuffled_keys_leave_at_most_a_sixth_with_lz4() {
         assert!(grown.all(|(plain, flushes)| plain * 6 <= flushes * 100), "{counts:?}");
         assert!(counts[20..].iter().any(|plain| *plain >= 300), "small flushes keep LZ4");
     });
+}
+
+#[test]
+fn digests_take_half_their_bytes_in_any_order_and_of_any_length() {
+    for (len, step) in [(200, 1), (200, 7919), (20_000, 7919)] {
+        on_host(async move |_| {
+            let (mut fixture, count) = (open(TreeState::default(), ALL, None).await, 200_000 / len);
+            for flush in 1..=8 {
+                for at in (flush - 1) * count..flush * count {
+                    let digit = |byte: &u8| b"0123456789abcdef"[usize::from(byte % 16)];
+                    let bytes = noise(at, usize::try_from(len).unwrap());
+                    let digest: Vec<u8> = bytes.iter().map(digit).collect();
+                    fixture.put(&key(at * step % (8 * count)), &digest);
+                }
+                fixture.flush().await;
+                fixture.compact_all().await;
+                let bytes = fixture.tree.version().bytes;
+                assert!(bytes < flush * 140_000, "{bytes} after {flush} flushes, of {len} bytes");
+            }
+        });
+    }
 }
