@@ -6,6 +6,8 @@
 //! come back soon after they left. What is read once, as a scan's blocks are, passes through the
 //! small queue and displaces nothing else. A hit only counts up to three; nothing is moved.
 //!
+//! Blocks that enter when they are [written] have a third queue, which is emptied before the others.
+//!
 //! A decoded index has a [frame](Frames) for each block, in which the cache puts a block that it
 //! holds, and from which it takes it when it evicts it. So a hit follows one pointer and hashes
 //! nothing (as pointer swizzling in LeanStore: Leis et al., ICDE 2018, §3).
@@ -24,11 +26,14 @@
 
 mod frame;
 mod ghost;
+mod list;
 mod rows;
 mod state;
+mod written;
 
 pub(crate) use self::frame::{Frames, Home};
 pub(crate) use self::rows::{Owner, RowKey, Rows};
+pub(crate) use self::written::Heat;
 
 use self::state::State;
 use crate::disk_times::{DiskTimes, ReadTimer};
@@ -145,6 +150,16 @@ impl BlockCache {
         !self.rows.borrow().is_empty()
     }
 
+    /// A mark behind all present rows.
+    pub(crate) fn rows_end(&self) -> u64 {
+        self.rows.borrow().chunk_numbers().end
+    }
+
+    /// Whether rows from before that mark are left.
+    pub(crate) fn has_rows_before(&self, end: u64) -> bool {
+        self.rows.borrow().chunk_numbers().start < end
+    }
+
     /// Drops the row of a key that is written.
     #[inline]
     pub(crate) fn invalidate_row(&self, key: RowKey<'_>) {
@@ -259,6 +274,11 @@ impl BlockCache {
     /// cache that nobody else uses.
     pub(crate) fn peek(&self, key: BlockKey) -> Option<Block> {
         self.state.borrow().peek(key)
+    }
+
+    /// Whether a block of this length is small enough for the cache.
+    pub(crate) fn takes(&self, len: usize) -> bool {
+        self.state.borrow().takes(allocated(len))
     }
 
     /// Takes a block that was read, if there is room or room can be made; `home` is its frame.

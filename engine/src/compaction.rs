@@ -10,9 +10,11 @@
 //! - [`pick`]: what to compact next; [`reclaim`]: what to compact only for its room;
 //! - [`merge`]: the pass, for flushes too;
 //! - [`survivors`]: what is dropped on the way;
-//! - [`output`]: the tables that come out; [`density`]: which of them get zstd.
+//! - [`output`]: the tables that come out; [`density`]: which of them get zstd;
+//! - [`handover`]: how they take the inputs' place in the cache.
 
 mod density;
+mod handover;
 mod levels;
 mod merge;
 mod output;
@@ -233,7 +235,9 @@ impl Tree {
             self.0.row_owners.invalidate_family(job.plan.family);
         }
         self.keep_unless_refused(&mut job.merge, &committed);
-        committed.map(|()| CompactionStep::Done(read))
+        committed?;
+        handover::start(&self.0.env.cache, job.plan.inputs(), job.merge.take_refills());
+        Ok(CompactionStep::Done(read))
     }
 
     /// Files stay when the tree has them now, and when it may have them after the next start.
@@ -289,6 +293,7 @@ impl Tree {
         };
         let survivors = Survivors::new(plan.family, filter, snapshots, tombstones, older);
         let is_last = plan.output_level == LAST_LEVEL;
+        let zstd = density::for_compaction(levels, &read);
         let limit = if plan.output_level == 0 { u64::MAX } else { self.0.env.options.table_bytes };
         let output = Output::new(
             self.clone(),
@@ -299,11 +304,8 @@ impl Tree {
             survivors.tombstones().await,
             is_last,
         )
-        .with_zstd(if is_last {
-            ZstdUse::Always
-        } else {
-            density::for_compaction(levels, &read)
-        });
+        .with_zstd(if is_last { ZstdUse::Always } else { zstd })
+        .with_warming(self.is_read(plan.family).then(|| handover::predecessors(&read)));
         Merge::new(Merging::new(sources, &smallest, &largest), survivors, output)
     }
 
@@ -368,7 +370,8 @@ impl Tree {
             survivors.tombstones().await,
             is_last,
         )
-        .with_zstd(if is_last { ZstdUse::Always } else { zstd });
+        .with_zstd(if is_last { ZstdUse::Always } else { zstd })
+        .with_warming(self.is_read(family).then(Rc::default));
         let mut merge = Merge::new(Merging::new(sources, &smallest, &largest), survivors, output);
         merge.run(u64::MAX).await?;
         let tables = merge.finish().await?;

@@ -52,7 +52,9 @@ pub(crate) use self::block::{Block, common_len};
 pub(crate) use self::codec::ZstdUse;
 pub(crate) use self::framed::{FRAMED_LEN_MIN, VALUE_HEAD_LEN};
 pub(crate) use self::iterator::{Demand, TableCursor};
-pub(crate) use self::reader::{FileCheck, FramedValue, Missing, OpenTables, Search};
+pub(crate) use self::reader::{
+    FileCheck, FramedValue, Missing, OpenTables, Refill, Search, Warming,
+};
 pub(crate) use self::writer::Encoding;
 
 /// The longest key that a table takes, in bytes: above the largest key setting, with room for what

@@ -30,6 +30,7 @@ mod many;
 mod merge;
 mod merging;
 mod options;
+mod reads;
 mod row_owners;
 mod snapshot;
 mod source;
@@ -53,6 +54,7 @@ pub(crate) use self::files::Files;
 use self::flush::Flushed;
 use self::gaps::{Finder, Gaps};
 pub(crate) use self::merging::Merging;
+use self::reads::Reads;
 use self::row_owners::RowOwners;
 pub(crate) use self::source::{Direction, Source, TablesSource};
 pub(crate) use self::turn::Turn;
@@ -130,6 +132,7 @@ pub(crate) struct Inner {
     pub(crate) row_owners: RowOwners,
     pub(crate) env: Rc<TreeEnv>,
     gaps: Gaps,
+    reads: Reads,
     view: RefCell<Rc<View>>,
     sink: Rc<dyn EditSink>,
     pub(crate) files: Rc<Files>,
@@ -225,6 +228,7 @@ impl Tree {
             view: RefCell::new(Rc::new(view)),
             row_owners: RowOwners::default(),
             gaps: Gaps::default(),
+            reads: Reads::default(),
             state: RefCell::new(state),
             snapshots: RefCell::default(),
             garbage_readers: Cell::new(0),
@@ -268,7 +272,8 @@ impl Tree {
     /// [`get`](Self::get).
     #[inline]
     pub fn get_cached(&self, family: ColumnFamily, key: &[u8]) -> Option<Option<Value>> {
-        self.get_cached_at(family, key, self.last_sequence())
+        let value = self.get_cached_at(family, key, self.last_sequence())?;
+        Some(self.note_found(family, value))
     }
 
     /// Asks the memory for what [`get_cached`](Self::get_cached) of these stored keys looks at in
@@ -283,7 +288,8 @@ impl Tree {
     /// # Errors
     /// When a block cannot be read or is damaged.
     pub async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, Error> {
-        self.get_at(family, key, self.last_sequence()).await
+        let value = self.get_at(family, key, self.last_sequence()).await?;
+        Ok(self.note_found(family, value))
     }
 
     #[expect(
@@ -336,6 +342,19 @@ impl Tree {
     /// [absent](CompactionFilter::absent_from) at the present mark.
     #[expect(clippy::iter_not_returning_iterator, reason = "its steps may wait")]
     pub fn iter(
+        &self,
+        family: ColumnFamily,
+        start: &[u8],
+        end: &[u8],
+        options: IterOptions,
+    ) -> TreeIterator {
+        let iterator = self.iter_unnoted(family, start, end, options);
+        self.note_scan(family, &iterator, options);
+        iterator
+    }
+
+    /// The same for the store's own searches, after which the family does not count as read.
+    pub(crate) fn iter_unnoted(
         &self,
         family: ColumnFamily,
         start: &[u8],

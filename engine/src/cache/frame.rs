@@ -37,8 +37,12 @@ impl Frames {
         self.0[index].block.set(Some(block.clone()));
     }
 
-    /// How often the frame's block was used, up to [`USES_MAX`]; `next` is what is counted from now
-    /// on.
+    /// How often the frame's block was used, up to [`USES_MAX`].
+    pub(super) fn uses(&self, index: usize) -> u8 {
+        self.0[index].uses.get()
+    }
+
+    /// The same; `next` is what is counted from now on.
     pub(super) fn replace_uses(&self, index: usize, next: u8) -> u8 {
         self.0[index].uses.replace(next)
     }

@@ -26,6 +26,7 @@ use crate::table::hash_key;
 use pinion_runtime::prefetch;
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// A longer row is not cached: its copy costs more than its lookup.
@@ -66,6 +67,8 @@ pub(crate) struct Rows {
     chunks: VecDeque<Vec<u8>>,
     /// The position of the oldest chunk.
     start: u32,
+    /// Chunks that were evicted.
+    evicted: u64,
     /// Rows in the chunks, including those that the index no longer has.
     stored: usize,
     /// Hashes that must leave the index before the next lookup.
@@ -82,6 +85,11 @@ impl Rows {
     /// Whether no lookup can find a row.
     pub(super) fn is_empty(&self) -> bool {
         self.index.len() == 0
+    }
+
+    /// The numbers of the chunks, counted from the first that there ever was.
+    pub(super) fn chunk_numbers(&self) -> Range<u64> {
+        self.evicted..self.evicted + self.chunks.len() as u64
     }
 
     /// An owner without rows.
@@ -177,6 +185,7 @@ impl Rows {
             }
         }
         self.start = self.position(CHUNK_BYTES);
+        self.evicted += 1;
         chunk.clear();
         Some(chunk)
     }

@@ -2,14 +2,15 @@
 
 use super::frame::{Frames, Home};
 use super::ghost::Ghost;
-use super::{BlockKey, CacheStats, Rows};
+use super::list::{Links, List};
+use super::{BlockKey, CacheStats, Heat, Rows};
 use crate::table::Block;
-use pinion_types::map::{HashMap, HashSet};
-use std::collections::VecDeque;
+use pinion_types::map::HashMap;
+use std::ops::Range;
 use std::rc::{Rc, Weak};
 
-/// Bytes that a block costs beside its own: slot, queue and hash table, with their spare capacity.
-const OVERHEAD: usize = 176;
+/// Bytes that a block costs beside its own: slot, links and hash table, with their spare capacity.
+pub(super) const OVERHEAD: usize = 176;
 /// Part of the room for blocks that the small queue takes: one in so many.
 const SMALL_SHARE: usize = 10;
 /// Up to how many a block's uses are counted.
@@ -17,14 +18,23 @@ pub(super) const USES_MAX: u8 = 3;
 /// Slots that one insertion looks at to make room. Past it, the block is not admitted: nobody waits
 /// for a long search.
 const EVICTION_STEPS_MAX: usize = 512;
-/// Slots that one insertion clears of removed tables' blocks.
-const SWEEP_STEPS: usize = 32;
+/// Blocks of removed tables that one insertion frees, even if it needs no room.
+const SWEEP_STEPS: usize = 8;
 /// A block is remembered for each so many bytes of the budget.
 const GHOST_BYTES: usize = 8 << 10;
 /// No block larger than one part in so many of the budget is admitted.
 const BLOCK_SHARE: usize = 8;
 /// Rows may displace blocks from one part in so many of the budget.
 const ROWS_SHARE: usize = 8;
+
+/// The queue that a block is in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    /// Blocks that entered when they were written. Those that nobody has used leave first of all.
+    Written,
+    Small,
+    Main,
+}
 
 /// A block in the cache.
 struct Slot {
@@ -33,12 +43,21 @@ struct Slot {
     /// The frame that has the block, too, as long as its table is open.
     frames: Weak<Frames>,
     frame: usize,
-    charge: usize,
     uses: u8,
-    in_main: bool,
+    queue: Queue,
 }
 
 impl Slot {
+    /// The bytes that it takes from the budget.
+    fn charge(&self) -> usize {
+        self.block.as_ref().map_or(0, Block::byte_len) + OVERHEAD
+    }
+
+    /// How often the block was used since it was asked the last time.
+    fn uses(&self) -> u8 {
+        self.frames.upgrade().map_or(0, |frames| frames.uses(self.frame)).max(self.uses)
+    }
+
     /// How often the block was used since it was asked the last time, in place of which `next` is
     /// counted.
     fn replace_uses(&mut self, next: u8) -> u8 {
@@ -80,18 +99,19 @@ pub(super) struct State {
     slots: Vec<Slot>,
     free: Vec<u32>,
     index: HashMap<BlockKey, u32>,
-    small: VecDeque<u32>,
-    main: VecDeque<u32>,
+    queues: [List; 3],
+    queue_links: Links,
+    /// The slots of each table that has any.
+    tables: HashMap<u64, List>,
+    table_links: Links,
     ghost: Ghost,
     small_bytes: usize,
     block_bytes: usize,
     row_bytes: usize,
     reserved: usize,
     budget: usize,
-    /// Tables whose blocks are to go; `sweeping` are those that the sweep at `sweep_at` takes out.
-    removed: HashSet<u64>,
-    sweeping: HashSet<u64>,
-    sweep_at: usize,
+    /// Tables whose blocks are to go.
+    removed: Vec<u64>,
 }
 
 impl State {
@@ -101,17 +121,17 @@ impl State {
             slots: Vec::new(),
             free: Vec::new(),
             index: HashMap::default(),
-            small: VecDeque::new(),
-            main: VecDeque::new(),
+            queues: Default::default(),
+            queue_links: Links::default(),
+            tables: HashMap::default(),
+            table_links: Links::default(),
             reserved: ghost.byte_len(),
             ghost,
             small_bytes: 0,
             block_bytes: 0,
             row_bytes: 0,
             budget,
-            removed: HashSet::default(),
-            sweeping: HashSet::default(),
-            sweep_at: 0,
+            removed: Vec::new(),
         }
     }
 
@@ -168,47 +188,71 @@ impl State {
         self.slots[index as usize].block.clone()
     }
 
+    pub(super) fn heat(&self, key: BlockKey) -> Heat {
+        let Some(index) = self.index.get(&key) else { return Heat::Absent };
+        let slot = &self.slots[*index as usize];
+        match (slot.queue, slot.uses()) {
+            (_, 2..) => Heat::Hot,
+            (Queue::Main, _) | (Queue::Small, 1) => Heat::Kept,
+            (Queue::Written | Queue::Small, _) => Heat::Cached,
+        }
+    }
+
+    /// Whether a block of so many bytes is small enough for the cache.
+    pub(super) fn takes(&self, bytes: usize) -> bool {
+        bytes + OVERHEAD <= self.budget / BLOCK_SHARE
+    }
+
     /// Takes a block, if it is admitted.
     pub(super) fn insert(&mut self, key: BlockKey, block: &Block, home: Option<Home<'_>>) {
-        self.sweep();
+        self.sweep(SWEEP_STEPS);
         if self.index.contains_key(&key) {
             return;
         }
-        let charge = block.byte_len() + OVERHEAD;
-        let in_main = self.ghost.take(key);
-        if charge > self.budget / BLOCK_SHARE || !self.make_room(charge, EVICTION_STEPS_MAX) {
-            return;
+        let queue = if self.ghost.take(key) { Queue::Main } else { Queue::Small };
+        let bytes = block.byte_len();
+        if self.takes(bytes) && self.make_room(bytes + OVERHEAD, EVICTION_STEPS_MAX) {
+            self.add(key, block, home, queue);
         }
-        let mut slot = Slot {
-            key,
-            block: Some(block.clone()),
-            frames: Weak::new(),
-            frame: 0,
-            charge,
-            uses: 0,
-            in_main,
-        };
-        slot.settle(home);
-        let index = self.place(slot);
-        self.index.insert(key, index);
-        self.block_bytes += charge;
-        if in_main {
-            self.main.push_back(index);
-        } else {
-            self.small_bytes += charge;
-            self.small.push_back(index);
+    }
+
+    /// Takes a block, if it fits as things are.
+    pub(super) fn insert_written(&mut self, key: BlockKey, block: &Block, heat: Heat) {
+        let queue = if heat >= Heat::Kept { Queue::Main } else { Queue::Written };
+        let fits = self.used() + block.byte_len() + OVERHEAD <= self.budget;
+        if fits && !self.index.contains_key(&key) {
+            self.add(key, block, None, queue);
         }
+    }
+
+    /// See [`BlockCache::free_bytes`](super::BlockCache::free_bytes). Rows beyond their share give
+    /// way to any block.
+    pub(super) fn free_bytes(&mut self) -> usize {
+        self.sweep(EVICTION_STEPS_MAX);
+        let rows = self.row_bytes.min(self.budget / ROWS_SHARE);
+        self.budget.saturating_sub(self.block_bytes + self.reserved + rows)
     }
 
     /// See [`BlockCache::admits`](super::BlockCache::admits).
     pub(super) fn admits(&mut self, key: BlockKey, bytes: usize) -> bool {
-        let has_dead = !(self.removed.is_empty() && self.sweeping.is_empty());
-        if has_dead || self.used() + bytes + OVERHEAD <= self.budget {
+        let has_unwanted = !self.removed.is_empty() || self.first(Queue::Written).is_some();
+        if has_unwanted || self.used() + bytes + OVERHEAD <= self.budget {
             return true;
         }
         let was_missed = self.ghost.take(key);
         self.ghost.insert(key);
         was_missed
+    }
+
+    fn add(&mut self, key: BlockKey, block: &Block, home: Option<Home<'_>>, queue: Queue) {
+        let block = Some(block.clone());
+        let mut slot = Slot { key, block, frames: Weak::new(), frame: 0, uses: 0, queue };
+        slot.settle(home);
+        self.block_bytes += slot.charge();
+        let index = self.place(slot);
+        self.index.insert(key, index);
+        self.table_links.push_back(self.tables.entry(key.table).or_default(), index);
+        self.enqueue(index, queue);
     }
 
     fn place(&mut self, slot: Slot) -> u32 {
@@ -221,16 +265,40 @@ impl State {
             .expect("each block takes more than its overhead of the budget")
     }
 
+    fn first(&self, queue: Queue) -> Option<u32> {
+        self.queues[queue as usize].first()
+    }
+
+    fn enqueue(&mut self, index: u32, queue: Queue) {
+        let slot = &mut self.slots[index as usize];
+        slot.queue = queue;
+        self.queue_links.push_back(&mut self.queues[queue as usize], index);
+        if queue == Queue::Small {
+            self.small_bytes += slot.charge();
+        }
+    }
+
+    fn dequeue(&mut self, index: u32) {
+        let slot = &self.slots[index as usize];
+        self.queue_links.remove(&mut self.queues[slot.queue as usize], index);
+        if slot.queue == Queue::Small {
+            self.small_bytes -= slot.charge();
+        }
+    }
+
     /// Evicts until `bytes` more fit, or `steps` slots were looked at.
     fn make_room(&mut self, bytes: usize, steps: usize) -> bool {
         for _ in 0..steps {
             if self.used() + bytes <= self.budget {
                 return true;
             }
+            if self.evict_removed() {
+                continue;
+            }
             let small_max = self.budget.saturating_sub(self.reserved) / SMALL_SHARE;
-            let from_small = self.small_bytes > small_max || self.main.is_empty();
-            let next = if from_small { self.small.pop_front() } else { self.main.pop_front() };
-            match next {
+            let (small, main) = (self.first(Queue::Small), self.first(Queue::Main));
+            let used = if self.small_bytes > small_max { small } else { main.or(small) };
+            match self.first(Queue::Written).or(used) {
                 Some(index) => self.consider(index),
                 None => break,
             }
@@ -241,38 +309,60 @@ impl State {
     /// Keeps or evicts the block that is first in its queue.
     fn consider(&mut self, index: u32) {
         let slot = &mut self.slots[index as usize];
-        let uses = slot.replace_uses(0);
-        let kept = slot.block.is_some() && (uses > 0 || slot.is_held());
-        let was_in_main = slot.in_main;
-        slot.in_main |= kept;
-        if !was_in_main {
-            self.small_bytes -= slot.charge;
-        }
-        if kept {
-            if was_in_main {
-                slot.replace_uses(uses.saturating_sub(1));
+        let (uses, queue) = (slot.replace_uses(0), slot.queue);
+        if uses == 0 && !slot.is_held() {
+            if queue == Queue::Small {
+                self.ghost.insert(slot.key);
             }
-            self.main.push_back(index);
-            return;
+            return self.evict(index);
         }
-        if !was_in_main && slot.block.is_some() {
-            let key = slot.key;
-            self.ghost.insert(key);
+        if queue != Queue::Small {
+            slot.replace_uses(uses.saturating_sub(1));
         }
-        self.evict(index);
+        self.dequeue(index);
+        // The first use of a written block counts as the miss that it has saved.
+        self.enqueue(index, if queue == Queue::Written { Queue::Small } else { Queue::Main });
     }
 
-    /// Frees a slot that is in no queue any more.
+    /// Frees a slot.
     fn evict(&mut self, index: u32) {
+        self.dequeue(index);
         let slot = &mut self.slots[index as usize];
-        self.block_bytes -= slot.charge;
-        slot.charge = 0;
-        if slot.block.is_some() {
-            slot.clear();
-            let key = slot.key;
-            self.index.remove(&key);
+        self.block_bytes -= slot.charge();
+        slot.clear();
+        self.index.remove(&slot.key);
+        let list = self.tables.get_mut(&slot.key.table).expect("each slot is in its table's list");
+        self.table_links.remove(list, index);
+        if list.first().is_none() {
+            self.tables.remove(&slot.key.table);
         }
         self.free.push(index);
+    }
+
+    /// The first in the list of a table's blocks.
+    pub(super) fn first_of(&self, table: u64) -> Option<BlockKey> {
+        Some(self.slots[self.tables.get(&table)?.first()? as usize].key)
+    }
+
+    /// Visits `count` blocks in a table's list from `first` on, and evicts those at `offsets`.
+    /// Returns the next block. If `first` has left meanwhile, it begins again.
+    pub(super) fn evict_within(
+        &mut self,
+        first: BlockKey,
+        offsets: &Range<u64>,
+        count: usize,
+    ) -> Option<BlockKey> {
+        let Some(mut index) = self.index.get(&first).copied() else {
+            return self.first_of(first.table);
+        };
+        for _ in 0..count {
+            let (slot, next) = (&self.slots[index as usize], self.table_links.next(index));
+            if offsets.contains(&slot.key.offset) && !slot.is_held() {
+                self.evict(index);
+            }
+            index = next?;
+        }
+        Some(self.slots[index as usize].key)
     }
 
     /// Takes room from blocks, as much as there is.
@@ -296,42 +386,34 @@ impl State {
 
     /// Steps in which every use of every slot is counted down.
     fn steps_for_all(&self) -> usize {
-        (self.small.len() + self.main.len()) * (usize::from(USES_MAX) + 2)
+        self.index.len() * (usize::from(USES_MAX) + 3)
     }
 
     /// Notes a table whose blocks are to go.
     pub(super) fn remove_table(&mut self, table: u64) {
-        if !self.index.is_empty() {
-            self.removed.insert(table);
+        if self.tables.contains_key(&table) {
+            self.removed.push(table);
         }
     }
 
-    /// Clears a few slots of removed tables' blocks. The slots stay in their queues, at the price
-    /// of their overhead, until they are first there.
-    fn sweep(&mut self) {
-        if self.sweeping.is_empty() {
-            if self.removed.is_empty() {
-                return;
-            }
-            std::mem::swap(&mut self.sweeping, &mut self.removed);
-            self.sweep_at = 0;
-        }
-        for _ in 0..SWEEP_STEPS {
-            let Some(slot) = self.slots.get_mut(self.sweep_at) else {
-                self.sweeping.clear();
-                return;
-            };
-            self.sweep_at += 1;
-            if slot.block.is_some() && self.sweeping.contains(&slot.key.table) {
-                let freed = slot.charge - OVERHEAD;
-                slot.clear();
-                slot.charge = OVERHEAD;
-                self.block_bytes -= freed;
-                if !slot.in_main {
-                    self.small_bytes -= freed;
-                }
-                self.index.remove(&slot.key);
+    /// Frees up to `steps` blocks of removed tables.
+    fn sweep(&mut self, steps: usize) {
+        for _ in 0..steps {
+            if !self.evict_removed() {
+                break;
             }
         }
+    }
+
+    /// Frees a block of a removed table; `false` if there is none.
+    fn evict_removed(&mut self) -> bool {
+        while let Some(table) = self.removed.last() {
+            if let Some(index) = self.tables.get(table).and_then(|list| list.first()) {
+                self.evict(index);
+                return true;
+            }
+            self.removed.pop();
+        }
+        false
     }
 }

@@ -3,7 +3,7 @@
 use super::output::Output;
 use super::survivors::Survivors;
 use crate::Error;
-use crate::table::{Block, Demand, EntryKind, EntryRef, FRAMED_LEN_MIN, FramedValue};
+use crate::table::{Block, Demand, EntryKind, EntryRef, FRAMED_LEN_MIN, FramedValue, Refill};
 use crate::tree::{Merging, TableHandle, Verdict};
 use pinion_runtime::{compiled_once, is_overdue, should_yield, yield_now};
 use std::rc::Rc;
@@ -158,6 +158,11 @@ impl Merge {
     /// Ends the output's tables and opens them.
     pub(super) async fn finish(&mut self) -> Result<Vec<Rc<TableHandle>>, Error> {
         self.output.finish().await
+    }
+
+    /// What the output's tables should read into the cache when the inputs have left it.
+    pub(super) fn take_refills(&mut self) -> Vec<Refill> {
+        std::mem::take(&mut self.output.refills)
     }
 
     /// Whether the compaction filter has removed an entry, which readers can notice.

@@ -8,8 +8,8 @@ use crate::Error;
 use crate::formats::Format;
 use crate::manifest::TableRef;
 use crate::table::{
-    Encoding, EntryKind, EntryRef, FramedValue, RangeTombstone, Table, TableId, TableOptions,
-    TableWriter, ZstdUse,
+    Encoding, EntryKind, EntryRef, FramedValue, RangeTombstone, Refill, Table, TableId,
+    TableOptions, TableWriter, Warming, ZstdUse,
 };
 use crate::tombstones::{Pending, Span};
 use crate::tree::{TableHandle, Tables, Tree};
@@ -39,6 +39,11 @@ pub(super) struct Output {
     /// Files that were begun.
     files: Vec<u64>,
     done: Vec<TableRef>,
+    /// The tables that it replaces, if its blocks should enter the cache.
+    predecessors: Option<Rc<[Table]>>,
+    /// In that case, one for each file.
+    warmings: Vec<Rc<Warming>>,
+    pub(super) refills: Vec<Refill>,
 }
 
 impl Output {
@@ -66,12 +71,21 @@ impl Output {
             writer: None,
             files: Vec::new(),
             done: Vec::new(),
+            predecessors: None,
+            warmings: Vec::new(),
+            refills: Vec::new(),
         }
     }
 
     /// Says which blocks should have zstd.
     pub(super) fn with_zstd(mut self, zstd: ZstdUse) -> Self {
         self.zstd = zstd;
+        self
+    }
+
+    /// With `Some`, the blocks enter the cache in place of those of these tables.
+    pub(super) fn with_warming(mut self, predecessors: Option<Rc<[Table]>>) -> Self {
+        self.predecessors = predecessors;
         self
     }
 
@@ -148,9 +162,13 @@ impl Output {
         self.end_table(None).await?;
         let inner = &self.tree.0;
         let mut tables = Vec::new();
-        for reference in &self.done {
-            let path = inner.files.path(reference.file);
-            let table = Table::open(&path, TableId(reference.file), &inner.env.cache).await?;
+        for (index, reference) in self.done.iter().enumerate() {
+            let (path, id) = (inner.files.path(reference.file), TableId(reference.file));
+            let (table, refill) = match self.warmings.get(index) {
+                Some(warming) => warming.open(&path, id).await?,
+                None => (Table::open(&path, id, &inner.env.cache).await?, None),
+            };
+            self.refills.extend(refill);
             tables.push(TableHandle::new(reference.clone(), table, &inner.files));
         }
         if !tables.is_empty() {
@@ -200,7 +218,9 @@ impl Output {
         self.files.push(file);
         let writer = TableWriter::create(self.tree.0.files.path(file), self.options).await?;
         let env = &self.tree.0.env;
-        self.writer = Some(writer.with_encoding(&Encoding {
+        let warming = self.predecessors.as_ref().map(|tables| Warming::new(&env.cache, tables));
+        self.warmings.extend(warming.clone());
+        self.writer = Some(writer.with_warming(warming).with_encoding(&Encoding {
             formats: env.formats.clone(),
             zstd: self.zstd,
             value_compression: env.options.compression_bottom,

@@ -218,6 +218,9 @@ impl Engine {
         let sequence = self.0.log.last_sequence(region.id);
         split.await?;
         region.manifest.set_meta(parent.meta);
+        // A table that only a child needs would otherwise close, and lose its cached blocks.
+        let _open: Vec<_> = region.tree.version().tables().map(|it| it.table.clone()).collect();
+        let read_families = region.tree.read_families();
         region.tree.install(kept).await?;
         narrowed();
         region.manifest.installed(sequence);
@@ -228,7 +231,11 @@ impl Engine {
             // It has no tables.
             child.region().tree.retire().await;
         }
-        self.open_made(made).await
+        let children = self.open_made(made).await?;
+        for tree in children.iter().map(|child| &child.tree).chain([&region.tree]) {
+            tree.inherit_reads(&read_families);
+        }
+        Ok(children)
     }
 
     /// Holds a child of a split that is on this core already.

@@ -9,6 +9,7 @@ mod reclaim;
 mod regions;
 mod retention;
 mod snapshots;
+mod warm;
 mod writers;
 
 use super::{

@@ -5,19 +5,23 @@ mod around;
 mod balance;
 mod missing;
 mod open;
+mod refill;
 mod resident;
 mod sample;
 mod search;
 mod values;
 mod verify;
+mod warming;
 
 pub(crate) use self::balance::OpenTables;
 pub(crate) use self::missing::Missing;
+pub(crate) use self::refill::Refill;
 pub(crate) use self::search::Search;
 pub(crate) use self::values::FramedValue;
 pub(super) use self::values::ValueReader;
 pub(crate) use self::verify::FileCheck;
 pub use self::verify::Verified;
+pub(crate) use self::warming::Warming;
 
 use self::balance::Sizes;
 use self::resident::Resident;
@@ -157,7 +161,7 @@ impl Table {
     /// # Errors
     /// When the file is not a whole table of a known version.
     pub async fn open(path: impl AsRef<Path>, id: TableId, cache: &Rc<BlockCache>) -> Result<Self> {
-        open::open(path.as_ref(), id, cache).await
+        open::open(path.as_ref(), id, cache, cache.add_table()).await
     }
 
     /// Stands for a table that is damaged or missing. Every read of a key in its range is an error:

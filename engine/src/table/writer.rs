@@ -19,7 +19,7 @@ use super::frame::{Compression, Salt, TRAILER_LEN};
 use super::index::{encode_pointer, separate};
 use super::{
     EntryKind, EntryRef, KEY_LEN_MAX, RangeTombstone, SEQUENCE_MAX, TableMeta, VALUE_LEN_MAX,
-    hash_key, tombstones,
+    Warming, hash_key, tombstones,
 };
 use crate::error::Result;
 use crate::formats::Formats;
@@ -89,6 +89,7 @@ pub struct TableWriter {
     tombstones: Vec<RangeTombstone>,
     meta: TableMeta,
     garbage: Garbage,
+    warming: Option<Rc<Warming>>,
 }
 
 impl TableWriter {
@@ -113,6 +114,7 @@ impl TableWriter {
             tombstones: Vec::new(),
             meta: TableMeta { smallest_sequence: u64::MAX, ..TableMeta::default() },
             garbage: Garbage::default(),
+            warming: None,
         };
         writer.begin_block();
         Ok(writer)
@@ -123,6 +125,11 @@ impl TableWriter {
         let compressor =
             Compressor::of_blocks(self.options.compression, &encoding.formats, encoding.zstd);
         Self { compressor, values: Values::new(encoding), ..self }
+    }
+
+    /// Offers the blocks and framed values of a new table to the cache.
+    pub(crate) fn with_warming(self, warming: Option<Rc<Warming>>) -> Self {
+        Self { warming, ..self }
     }
 
     /// Adds the next entry. Waits only when chunks are full and the device is behind.
@@ -318,10 +325,14 @@ impl TableWriter {
                 0
             }
         };
+        let heat = self.warming.as_ref().map(|warming| warming.next_heat(last_key));
         self.frame.clear();
         self.block.finish(&mut self.frame);
         let section = self.output.append_frame(self.compressor.compress(&self.frame));
         self.index.add(separator, section);
+        if let Some((warming, heat)) = self.warming.as_ref().zip(heat) {
+            warming.add_block(section, &self.frame, heat);
+        }
         if self.keeps_to_pages() {
             let padding = to_usize(
                 self.output.position().next_multiple_of(ALIGNMENT as u64) - self.output.position(),

@@ -56,10 +56,10 @@ impl Tree {
         }
         let at = view.active.last_sequence();
         if let Some(found) = view.get_in_memtables(family, &key, at) {
-            return Probe::Known(found);
+            return Probe::Known(self.note_found(family, found));
         }
         match view.get_in_cached_blocks(family, &key, at) {
-            Ok(found) => Probe::Known(found),
+            Ok(found) => Probe::Known(self.note_found(family, found)),
             Err((_, missing)) if !missing.is_small() => Probe::Large,
             Err((handle, missing)) => Probe::Small(Box::new(SmallRead {
                 table: handle.table.clone(),

@@ -77,7 +77,7 @@ impl Tree {
         if committed.is_ok() || self.is_uncertain() {
             files.iter_mut().for_each(FlushedFiles::keep);
         }
-        committed
+        committed.inspect(|()| self.note_flushed(&added))
     }
 
     /// Whether it is unknown what the manifest says.

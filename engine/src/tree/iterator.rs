@@ -50,6 +50,8 @@ pub struct TreeIterator {
     #[expect(dead_code, reason = "held for what it pins")]
     view: Rc<View>,
     at: u64,
+    /// Whether a memtable or a table may have keys within the bounds.
+    pub(super) has_data: bool,
     /// Tree keys: the bounds `[lower, upper)`.
     lower: Vec<u8>,
     upper: Vec<u8>,
@@ -162,6 +164,7 @@ impl TreeIterator {
             }
         }
         Self {
+            has_data: !parts.sources.is_empty() && parts.smallest < upper && lower <= parts.largest,
             merging: Merging::new(parts.sources, &parts.smallest, &parts.largest),
             view,
             at,

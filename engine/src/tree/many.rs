@@ -104,8 +104,9 @@ fn get_group(gets: &[Get<'_>], each: &mut Each<'_>) {
     for value in values {
         each(if value.is_some() { Some(*value) } else { results.next().flatten() });
     }
-    for (key, outcome) in missed_keys.into_iter().zip(&outcomes) {
+    for ((key, get), outcome) in missed_keys.into_iter().zip(&missed_gets).zip(&outcomes) {
         if let Some(Some(value)) = outcome.result() {
+            get.tree.note_read(get.family);
             cache.insert_row(&mut rows, key, value);
         }
     }

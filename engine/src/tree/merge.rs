@@ -17,6 +17,7 @@ impl Tree {
         let version = Rc::new(view.version.with(&[], added));
         self.set_view(View { active: view.active.clone(), rotated: view.rotated.clone(), version });
         self.0.gaps.clear();
+        self.note_merged(added);
         self.install(state).await?;
         self.look_for_damage();
         Ok(())

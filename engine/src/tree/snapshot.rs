@@ -28,12 +28,14 @@ impl TreeSnapshot {
 
     /// As [`Tree::get_cached`].
     pub fn get_cached(&self, family: ColumnFamily, key: &[u8]) -> Option<Option<Value>> {
-        self.tree.get_cached_at(family, key, self.at)
+        let value = self.tree.get_cached_at(family, key, self.at)?;
+        Some(self.tree.note_found(family, value))
     }
 
     /// As [`Tree::get`].
     pub async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, Error> {
-        self.tree.get_at(family, key, self.at).await
+        let value = self.tree.get_at(family, key, self.at).await?;
+        Ok(self.tree.note_found(family, value))
     }
 
     /// As [`Tree::iter`].
@@ -46,7 +48,10 @@ impl TreeSnapshot {
         options: IterOptions,
     ) -> TreeIterator {
         let finder = Finder::disabled(family);
-        TreeIterator::new(self.tree.view(), family, start..end, self.at, options, finder)
+        let iterator =
+            TreeIterator::new(self.tree.view(), family, start..end, self.at, options, finder);
+        self.tree.note_scan(family, &iterator, options);
+        iterator
     }
 }
 

@@ -125,7 +125,7 @@ impl Tree {
     pub async fn first_key(&self, start: &[u8], end: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let mut first: Option<Vec<u8>> = None;
         for family in ColumnFamily::ALL {
-            let mut iterator = self.iter(family, start, end, IterOptions::default());
+            let mut iterator = self.iter_unnoted(family, start, end, IterOptions::default());
             iterator.defer_large_values();
             if iterator.seek_to_first().await?
                 && first.as_deref().is_none_or(|first| iterator.key() < first)
@@ -143,7 +143,7 @@ impl Tree {
     pub async fn last_key(&self, start: &[u8], end: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let mut last: Option<Vec<u8>> = None;
         for family in ColumnFamily::ALL {
-            let mut iterator = self.iter(family, start, end, IterOptions::default());
+            let mut iterator = self.iter_unnoted(family, start, end, IterOptions::default());
             iterator.defer_large_values();
             if iterator.seek_to_last().await?
                 && last.as_deref().is_none_or(|last| iterator.key() > last)

@@ -12,6 +12,7 @@ mod promises;
 mod ranges;
 mod tails;
 mod tiers;
+mod warm;
 
 use super::{
     EditSink, Get, IterOptions, Tree, TreeEnv, TreeIterator, TreeOptions, get_many_cached,

@@ -209,7 +209,9 @@ impl Tree {
         }
         let Some([family, key @ ..]) = key.as_deref() else { return Ok(0) };
         let Some(family) = ColumnFamily::from_byte(*family) else { return Ok(NEVER) };
-        let Some(value) = self.get(family, key).await? else { return Ok(0) };
+        let Some(value) = self.get_at(family, key, self.last_sequence()).await? else {
+            return Ok(0);
+        };
         let filter = self.0.env.filter.as_ref();
         Ok(filter.and_then(|filter| filter.garbage_from(family, key, &value)).unwrap_or(NEVER))
     }

@@ -55,14 +55,20 @@ impl Deref for Piece<'_> {
     }
 }
 
+/// `cache_id` becomes the table's number in the cache, unless another link to it is open.
 #[compiled_once(?Send)]
-pub(super) async fn open(path: &Path, id: TableId, cache: &Rc<BlockCache>) -> Result<Table> {
+pub(super) async fn open(
+    path: &Path,
+    id: TableId,
+    cache: &Rc<BlockCache>,
+    cache_id: u64,
+) -> Result<Table> {
     let file = OpenOptions::read().open(path).await.map_err(|source| Error::io(path, source))?;
     let (source, footer) = read_footer(path, &file).await?;
     let properties = source.properties(&footer).await?;
     let inner = match cache.tables().find(footer.salt, &properties) {
         Some(inner) => inner,
-        None => read_parts(&source, &footer, properties, cache).await?,
+        None => read_parts(&source, &footer, properties, cache, cache_id).await?,
     };
     let (path, is_damaged) = (path.to_owned(), Cell::new(false));
     let link = Rc::new(Link { id, path, file: Some(file), is_damaged });
@@ -77,6 +83,7 @@ async fn read_parts(
     footer: &Footer,
     properties: Properties,
     cache: &Rc<BlockCache>,
+    cache_id: u64,
 ) -> Result<Rc<Inner>> {
     let tombstones = source.tombstones(properties.tombstones).await?;
     let partitions_end =
@@ -90,7 +97,7 @@ async fn read_parts(
             source.corrupt(footer.properties.offset, "the table's properties contradict its parts")
         );
     }
-    let inner = Inner::new(Some(footer), properties, top, tombstones, cache);
+    let inner = Inner::new(Some(footer), properties, top, tombstones, cache, cache_id);
     inner.load(source, balance::opening_shape(cache, inner.sizes.get())).await?;
     // Another link to the file may have been opened meanwhile.
     let inner = cache.tables().find(inner.salt, &inner.properties).unwrap_or(inner);
@@ -105,6 +112,7 @@ impl Inner {
         top: Option<Node>,
         tombstones: Vec<RangeTombstone>,
         cache: &Rc<BlockCache>,
+        cache_id: u64,
     ) -> Rc<Self> {
         let held = TABLE_BYTES
             + KEY_COPIES * (properties.meta.smallest.len() + properties.meta.largest.len())
@@ -116,7 +124,7 @@ impl Inner {
             salt: footer.map(|footer| footer.salt).unwrap_or_default(),
             garbage_from: footer.and_then(|footer| footer.garbage_from),
             cache: cache.clone(),
-            cache_id: cache.add_table(),
+            cache_id,
             sizes: Cell::new(Sizes::estimate(&properties)),
             properties,
             top,
@@ -141,7 +149,7 @@ pub(super) fn lost(path: &Path, id: TableId, meta: TableMeta, cache: &Rc<BlockCa
         tombstones: none,
     };
     let link = Link { id, path: path.to_owned(), file: None, is_damaged: Cell::new(true) };
-    Table(Inner::new(None, properties, None, Vec::new(), cache), Rc::new(link))
+    Table(Inner::new(None, properties, None, Vec::new(), cache, cache.add_table()), Rc::new(link))
 }
 
 async fn read_footer<'a>(path: &'a Path, file: &'a File) -> Result<(Source<'a>, Footer)> {

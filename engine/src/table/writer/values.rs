@@ -50,14 +50,27 @@ impl TableWriter {
         let record = EntryRef { kind: EntryKind::Delete, value: &[0; REFERENCE_LEN], ..entry };
         let shape = self.make_room(&record, value_len);
         let start = self.output.position();
-        match source {
+        let cached = source.and_then(FramedValue::cached);
+        let plain = match source {
+            Some(_) => cached.as_ref().map(|(value, _)| value.bytes()),
+            None => Some(entry.value),
+        };
+        // To read compressed pieces costs less than to compress them again.
+        let is_copied = |source: &&FramedValue| {
+            plain.is_none() || (source.reference.section.len as usize) < value_len
+        };
+        match source.filter(is_copied) {
             Some(source) => self.copy_pieces(source).await?,
-            None => self.write_pieces(entry.value).await?,
+            None => self.write_pieces(plain.unwrap_or_default()).await?,
         }
         let reference = Reference {
             section: Section::between(start, self.output.position()),
             value_len: u32::try_from(value_len).expect("a value's length is bounded"),
         };
+        if let Some((warming, plain)) = self.warming.as_ref().zip(plain) {
+            let heat = cached.as_ref().map_or_else(|| warming.heat_of(entry.key), |(_, it)| *it);
+            warming.add_value(reference.section, plain, heat).await;
+        }
         let value = &reference.encode(&entry.value[..VALUE_HEAD_LEN]);
         self.block.push(&EntryRef { value, ..record }, shape);
         self.count(&entry, value_len);
