@@ -6,7 +6,7 @@
 //! come back soon after they left. What is read once, as a scan's blocks are, passes through the
 //! small queue and displaces nothing else. A hit only counts up to three; nothing is moved.
 //!
-//! Blocks that enter when they are [written] have a third queue, which is emptied before the others.
+//! Blocks that enter when they are [written] have a third queue, which is evicted first.
 //!
 //! A decoded index has a [frame](Frames) for each block, in which the cache puts a block that it
 //! holds, and from which it takes it when it evicts it. So a hit follows one pointer and hashes

@@ -1,7 +1,7 @@
 //! Read-around: while the cache has much unused room, a get also reads its block's neighbours.
 //!
-//! After a flush, a compaction or a start, none of a table's blocks is cached. A read costs nearly
-//! the same for eight blocks as for one, so the cache is warm again after far fewer reads.
+//! After a start, or a load that nobody read, none of a table's blocks is cached. A read costs
+//! nearly the same for eight blocks as for one, so the cache is warm after far fewer reads.
 
 use super::{Partition, Table};
 use crate::error::Result;
