@@ -49,6 +49,8 @@ use std::rc::Rc;
 pub const BUDGET_MIN: usize = 256 << 10;
 /// With so many reads under way, further ones take only their own block. This bounds their memory.
 const FILLING_READS_MAX: usize = 32;
+/// Windows that are read before they are needed take one part in so many of the budget at most.
+const AHEAD_SHARE: usize = 16;
 
 /// Names a block: its table's number in this cache, and its offset in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,6 +85,7 @@ pub struct BlockCache {
     last_table: Cell<u64>,
     filter_bytes: Cell<usize>,
     index_bytes: Cell<usize>,
+    ahead_bytes: Cell<usize>,
     hits: Cell<u64>,
     misses: Cell<u64>,
     damage: Cell<u64>,
@@ -100,6 +103,7 @@ impl BlockCache {
             last_table: Cell::new(0),
             filter_bytes: Cell::new(0),
             index_bytes: Cell::new(0),
+            ahead_bytes: Cell::new(0),
             hits: Cell::new(0),
             misses: Cell::new(0),
             damage: Cell::new(0),
@@ -187,10 +191,12 @@ impl BlockCache {
 
     /// What the cache did and holds.
     pub fn stats(&self) -> CacheStats {
+        let stats = self.state.borrow().stats();
         CacheStats {
             hits: self.hits.get(),
             misses: self.misses.get(),
-            ..self.state.borrow().stats()
+            reserved_bytes: stats.reserved_bytes - self.ahead_bytes.get(),
+            ..stats
         }
     }
 
@@ -212,7 +218,7 @@ impl BlockCache {
         self.state.borrow().row_bytes()
     }
 
-    /// Bytes of blocks, with the cache's bookkeeping.
+    /// Bytes of blocks, with the cache's bookkeeping and the windows that are read ahead.
     #[doc(hidden)]
     pub fn block_bytes(&self) -> usize {
         self.stats().used_bytes - self.filter_bytes() - self.index_bytes() - self.row_bytes()
@@ -343,10 +349,17 @@ impl BlockCache {
         Reservation { cache: self.clone(), purpose, bytes }
     }
 
+    /// Takes room for a window that is read before it is needed, unless such windows have enough.
+    pub(crate) fn reserve_ahead(self: &Rc<Self>, bytes: usize) -> Option<Reservation> {
+        let fits = self.ahead_bytes.get() + bytes <= self.stats().budget_bytes / AHEAD_SHARE;
+        fits.then(|| self.reserve(Purpose::Ahead, bytes))
+    }
+
     fn reserved_for(&self, purpose: Purpose) -> &Cell<usize> {
         match purpose {
             Purpose::Filter => &self.filter_bytes,
             Purpose::Index => &self.index_bytes,
+            Purpose::Ahead => &self.ahead_bytes,
         }
     }
 }
@@ -362,6 +375,7 @@ pub(crate) fn allocated(bytes: usize) -> usize {
 pub(crate) enum Purpose {
     Filter,
     Index,
+    Ahead,
 }
 
 /// Bytes of the budget that are taken by what is not a block.

@@ -51,7 +51,7 @@ pub use self::writer::{TableOptions, TableWriter};
 pub(crate) use self::block::{Block, common_len};
 pub(crate) use self::codec::ZstdUse;
 pub(crate) use self::framed::{FRAMED_LEN_MIN, VALUE_HEAD_LEN};
-pub(crate) use self::iterator::{Demand, TableCursor};
+pub(crate) use self::iterator::{Demand, Route, TableCursor};
 pub(crate) use self::reader::{
     FileCheck, FramedValue, Missing, OpenTables, Refill, Search, Warming,
 };

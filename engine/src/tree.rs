@@ -32,6 +32,7 @@ mod merging;
 mod options;
 mod reads;
 mod row_owners;
+mod run;
 mod snapshot;
 mod source;
 mod space;

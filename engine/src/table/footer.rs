@@ -68,6 +68,11 @@ impl Section {
         Self::between(self.offset.min(other.offset), self.end().max(other.end()))
     }
 
+    /// Whether all of `other` lies in it.
+    pub(super) fn contains(self, other: Self) -> bool {
+        self.offset <= other.offset && other.end() <= self.end()
+    }
+
     /// How many bytes lie between both.
     pub(super) fn gap_to(self, other: Self) -> u64 {
         self.offset.max(other.offset).saturating_sub(self.end().min(other.end()))

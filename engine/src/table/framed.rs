@@ -99,6 +99,19 @@ impl Pieces {
         self.frame(window).is_none().then_some(wanted)
     }
 
+    /// What to read when the pieces in the window are used; `None` if it has all of them. This
+    /// trusts their lengths, so it is only a hint.
+    pub(super) fn lacks_later(&self, window: &Window) -> Option<Section> {
+        let mut later = Self { ..*self };
+        while let Some((section, _)) = later.frame(window) {
+            if section.end() >= self.rest.end() {
+                return None;
+            }
+            later.rest = Section::between(section.end(), self.rest.end());
+        }
+        later.lacks(window)
+    }
+
     /// Checks the next piece, after what it [lacks](Self::lacks) was read.
     pub(super) fn take<'a>(
         &mut self,

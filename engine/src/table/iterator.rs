@@ -7,20 +7,26 @@
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 mod ahead;
+mod fetch;
+mod places;
 mod whole;
+mod window;
 
 pub(crate) use self::ahead::Demand;
-pub(super) use self::ahead::{WINDOW_MAX, Window, bulk_len};
+pub(super) use self::ahead::{WINDOW_MAX, bulk_len};
+pub(crate) use self::fetch::Route;
+pub(super) use self::places::values_after;
 pub use self::whole::TableIterator;
+pub(super) use self::window::{Window, WindowRead};
 
-use self::ahead::Ahead;
+use self::ahead::Pace;
+use self::fetch::Windows;
 use super::block::{Layout, Target};
 use super::footer::Section;
 use super::reader::{FramedValue, Partition, Table, ValueReader};
 use super::{Block, EntryKind, EntryRef, VALUE_HEAD_LEN};
 use crate::cache::Home;
 use crate::error::Result;
-use pinion_runtime::fs::ALIGNMENT;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -44,14 +50,14 @@ pub(crate) struct TableCursor {
     partition: Option<(usize, Block, Layout)>,
     /// The block that was last read.
     fetched: Option<(u64, Block)>,
-    ahead: Ahead,
-    window: Window,
+    pace: Pace,
+    windows: Windows,
     /// It is made at the first framed value.
     values: Option<Rc<ValueReader>>,
     at: At,
     block: Option<Block>,
-    /// Its length in the file.
-    block_len: usize,
+    /// Its place in the file.
+    section: Section,
     layout: Layout,
     entry: usize,
     valid: bool,
@@ -81,10 +87,18 @@ enum Movement<'a> {
     Prev,
 }
 
+impl Movement<'_> {
+    fn is_backward(self) -> bool {
+        matches!(self, Self::Prev | Self::SeekForPrev(_) | Self::Last)
+    }
+}
+
 /// What a movement needs before it can be done.
 enum Need {
     Partition(usize),
     Block(At, Section),
+    /// Nothing is missing, but it is time to begin the read of the next window.
+    EarlyRead,
 }
 
 type Step = std::result::Result<(), Need>;
@@ -92,16 +106,16 @@ type Step = std::result::Result<(), Need>;
 impl TableCursor {
     pub(super) fn new(table: Table, options: ReadOptions) -> Self {
         Self {
-            ahead: Ahead::new(options, &table),
+            pace: Pace::new(options, &table),
             table,
             options,
             partition: None,
             fetched: None,
-            window: Window::default(),
+            windows: Windows::default(),
             values: None,
             at: At::default(),
             block: None,
-            block_len: 0,
+            section: Section::default(),
             layout: Layout::default(),
             entry: 0,
             valid: false,
@@ -141,20 +155,29 @@ impl TableCursor {
         bytes.get(self.value.clone()).unwrap_or_default()
     }
 
-    pub(crate) async fn seek(&mut self, key: &[u8], sequence: u64) -> Result<()> {
-        self.run(Movement::Seek(Target { key, sequence }), None).await
+    /// See [`TableIterator::seek`]. A `route` says that a scan comes here from the table before.
+    pub(crate) async fn seek(
+        &mut self,
+        key: &[u8],
+        sequence: u64,
+        route: Option<&Route<'_>>,
+    ) -> Result<()> {
+        self.run(Movement::Seek(Target { key, sequence }), route).await
     }
 
-    pub(crate) async fn seek_for_prev(&mut self, key: &[u8], sequence: u64) -> Result<()> {
-        self.run(Movement::SeekForPrev(Target { key, sequence }), None).await
+    /// The same for the last entry of a key before `key`.
+    pub(crate) async fn seek_before(
+        &mut self,
+        key: &[u8],
+        route: Option<&Route<'_>>,
+    ) -> Result<()> {
+        self.run(Movement::SeekForPrev(Target { key, sequence: u64::MAX }), route).await
     }
 
-    pub(crate) async fn next(&mut self, demand: &Demand<'_>) -> Result<()> {
-        if self.try_next() { Ok(()) } else { self.run(Movement::Next, Some(demand)).await }
-    }
-
-    pub(crate) async fn prev(&mut self, demand: &Demand<'_>) -> Result<()> {
-        if self.try_prev() { Ok(()) } else { self.run(Movement::Prev, Some(demand)).await }
+    /// Goes on by one entry.
+    pub(crate) async fn advance(&mut self, route: &Route<'_>) -> Result<()> {
+        let movement = if route.is_backward { Movement::Prev } else { Movement::Next };
+        self.run(movement, Some(route)).await
     }
 
     #[inline]
@@ -185,11 +208,25 @@ impl TableCursor {
         self.step(Movement::SeekForPrev(Target { key, sequence })).is_ok()
     }
 
-    async fn run(&mut self, movement: Movement<'_>, demand: Option<&Demand<'_>>) -> Result<()> {
+    /// Notes that a scan begins at the present entry.
+    pub(crate) fn note_seek(&mut self, is_backward: bool) {
+        self.pace.note_seek(self.rest_of_block(is_backward));
+    }
+
+    /// About how many bytes of the block's frame belong to the present entry and those to come.
+    fn rest_of_block(&self, is_backward: bool) -> usize {
+        if !self.valid {
+            return 0;
+        }
+        let entries = if is_backward { self.entry + 1 } else { self.layout.len() - self.entry };
+        self.section.len as usize * entries / self.layout.len()
+    }
+
+    async fn run(&mut self, movement: Movement<'_>, route: Option<&Route<'_>>) -> Result<()> {
         while let Err(need) = self.step(movement) {
             // Each turn brings what the movement asked for, so it asks for something else the next
             // time.
-            if let Err(error) = self.fetch(need, movement, demand).await {
+            if let Err(error) = self.fetch(need, movement.is_backward(), route).await {
                 self.valid = false;
                 return Err(error);
             }
@@ -217,10 +254,7 @@ impl TableCursor {
     fn step_seek(&mut self, target: Target<'_>) -> Step {
         match self.enter(target)? {
             None => self.stand_nowhere(),
-            Some(entry) if entry < self.layout.len() => {
-                self.note_seek(self.layout.len() - entry);
-                self.stand_at(entry);
-            }
+            Some(entry) if entry < self.layout.len() => self.stand_at(entry),
             // Between the block's last entry and its separator.
             Some(entry) => return self.step_next(entry),
         }
@@ -231,7 +265,6 @@ impl TableCursor {
         let Some(entry) = self.enter(target)? else {
             return self.enter_last(self.table.children());
         };
-        self.note_seek(entry);
         if entry < self.layout.len() {
             self.stand_at(entry);
             if self.key == target.key && self.sequence == target.sequence {
@@ -239,11 +272,6 @@ impl TableCursor {
             }
         }
         self.step_prev(entry)
-    }
-
-    /// Notes that a scan begins here, and will use so many entries of this block.
-    fn note_seek(&mut self, entries: usize) {
-        self.ahead.used = self.block_len * entries / self.layout.len();
     }
 
     fn step_next(&mut self, entry: usize) -> Step {
@@ -336,6 +364,9 @@ impl TableCursor {
         if self.block.is_some() && self.at == at {
             return Ok(());
         }
+        if self.windows.is_early_read_due(&self.pace) {
+            return Err(Need::EarlyRead);
+        }
         let section = self.with_partition(at.child, |partition| partition.section(at.index))?;
         let section = section.unwrap_or_default();
         let block = match &self.fetched {
@@ -349,8 +380,8 @@ impl TableCursor {
         self.fetched = None;
         self.layout = layout;
         self.block = Some(block);
-        self.block_len = section.len as usize;
-        self.ahead.used += self.block_len;
+        self.section = section;
+        self.pace.used += section.len as usize;
         self.at = at;
         self.key_within = false;
         Ok(())
@@ -374,7 +405,7 @@ impl TableCursor {
 
     /// A block from what was read ahead; a scan's enters the cache when it is used.
     fn block_ahead(&self, at: At, section: Section) -> Result<Option<Block>> {
-        let Some(frame) = self.window.get(section) else { return Ok(None) };
+        let Some(frame) = self.windows.get(section) else { return Ok(None) };
         let block = self.table.unseal_block(frame, section.offset)?;
         if self.options == ReadOptions::Scan {
             let frames = self.table.frames(at.child);
@@ -411,77 +442,5 @@ impl TableCursor {
         self.kind = EntryKind::Put;
         self.value.end = self.value.start + VALUE_HEAD_LEN;
         self.values.get_or_insert_with(|| ValueReader::new(&self.table, self.options));
-    }
-
-    async fn fetch(
-        &mut self,
-        need: Need,
-        movement: Movement<'_>,
-        demand: Option<&Demand<'_>>,
-    ) -> Result<()> {
-        let (at, section) = match need {
-            Need::Partition(child) => {
-                if let Partition::Read(block, layout) = self.table.partition(child).await? {
-                    self.partition = Some((child, block, layout));
-                }
-                return Ok(());
-            }
-            Need::Block(at, section) => (at, section),
-        };
-        let backward =
-            matches!(movement, Movement::Prev | Movement::SeekForPrev(_) | Movement::Last);
-        let wanted = self.ahead.window_len(section, demand);
-        if wanted > section.len as usize {
-            let window = self.span(at, section, wanted, backward, demand.and_then(|it| it.bound));
-            self.window.fill(&self.table, window, self.options).await?;
-            if let Some(block) = self.block_ahead(at, section)? {
-                self.fetched = Some((section.offset, block));
-                return Ok(());
-            }
-        }
-        let read = || self.table.read_block(section);
-        let block = match self.options {
-            ReadOptions::Bulk => read().await?,
-            ReadOptions::Scan => {
-                let key = self.table.block_key(section.offset);
-                let frames = self.table.frames(at.child);
-                self.table
-                    .cache()
-                    .get_or_read(key, Home::of(frames.as_ref(), at.index), read)
-                    .await?
-            }
-        };
-        self.fetched = Some((section.offset, block));
-        Ok(())
-    }
-
-    /// The whole blocks of the partition that lie within `wanted` bytes of the block at `at`, in
-    /// the direction of the movement. They end at framed values, and one block behind `bound`.
-    fn span(
-        &mut self,
-        at: At,
-        section: Section,
-        wanted: usize,
-        backward: bool,
-        bound: Option<&[u8]>,
-    ) -> Section {
-        let widen = |partition: &Partition| {
-            let last = bound.and_then(|key| partition.search(Target { key, sequence: u64::MAX }));
-            let count = match backward {
-                true => (at.index + 1).saturating_sub(last.unwrap_or(0)).min(at.index),
-                false => (last.unwrap_or(partition.len()) + 1).saturating_sub(at.index),
-            };
-            let indexes =
-                (1..=count).map(|step| if backward { at.index - step } else { at.index + step });
-            let mut span = section;
-            for next in indexes.map_while(|index| partition.section(index)) {
-                if span.gap_to(next) >= ALIGNMENT as u64 || span.with(next).len as usize > wanted {
-                    break;
-                }
-                span = span.with(next);
-            }
-            span
-        };
-        self.with_partition(at.child, widen).unwrap_or(section)
     }
 }

@@ -99,6 +99,7 @@ impl Drop for Inner {
 type Cached<T> = std::result::Result<T, Missing>;
 
 /// A partition of the index, wherever it is.
+#[derive(Clone)]
 pub(super) enum Partition {
     /// One of those that stay in memory, by its number.
     Decoded(Rc<[Node]>, usize),
@@ -429,6 +430,11 @@ impl Table {
 
     pub(crate) fn cache(&self) -> &BlockCache {
         &self.0.cache
+    }
+
+    /// See [`BlockCache::reserve_ahead`].
+    pub(super) fn reserve_ahead(&self, bytes: usize) -> Option<Reservation> {
+        self.0.cache.reserve_ahead(bytes)
     }
 
     pub(super) fn block_key(&self, offset: u64) -> BlockKey {

@@ -129,6 +129,7 @@ impl RawCursor {
     async fn read(&self, from: Position, limits: PageLimits) -> Result<RawCursorPage, ShardError> {
         let options = IterOptions { read: ReadOptions::Bulk, entries_max: Some(limits.entries) };
         let mut iterator = self.snapshot.iter(from.family, &from.key, &self.range.end, options);
+        iterator.expect_page(usize::try_from(limits.entries).unwrap_or(0), limits.bytes);
         let has_any = iterator.seek_to_first().await?;
         let capacity = if has_any { limits.bytes } else { 0 };
         let mut page = RawCursorPage::with_capacity(from.family, capacity);
@@ -141,6 +142,7 @@ impl RawCursor {
                     break;
                 }
                 page.push(key, value, opened.expiry_ms);
+                iterator.count_pair(page.size_bytes() - bytes);
             }
             if should_yield() {
                 yield_now().await;

@@ -1,7 +1,7 @@
 //! The public iterator of a table, which reads each framed value that it comes to.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::{Demand, Movement, TableCursor};
+use super::{Demand, Movement, Route, TableCursor};
 use crate::error::Result;
 use crate::table::block::Target;
 use crate::table::{Block, EntryRef};
@@ -9,7 +9,7 @@ use crate::table::{Block, EntryRef};
 /// Walks over a table's point entries. It stands at one, or nowhere: before the first movement, and
 /// behind either end.
 ///
-/// What an iterator holds (its block, what is read ahead) is at most 1 MiB, one block and one
+/// What an iterator holds (its block, what is read ahead) is at most 1.5 MiB, one block and one
 /// value beside the cache's budget.
 pub struct TableIterator {
     cursor: TableCursor,
@@ -104,13 +104,17 @@ impl TableIterator {
     /// [`seek`](Self::seek) without waiting; `false` when something must be read, and the iterator
     /// then stands nowhere.
     pub fn try_seek(&mut self, key: &[u8], sequence: u64) -> bool {
-        self.cursor.try_seek(key, sequence) && self.arrive()
+        let is_done = self.cursor.try_seek(key, sequence);
+        self.cursor.note_seek(false);
+        is_done && self.arrive()
     }
 
     /// [`seek_for_prev`](Self::seek_for_prev) without waiting; `false` when something must be read,
     /// and the iterator then stands nowhere.
     pub fn try_seek_for_prev(&mut self, key: &[u8], sequence: u64) -> bool {
-        self.cursor.try_seek_for_prev(key, sequence) && self.arrive()
+        let is_done = self.cursor.try_seek_for_prev(key, sequence);
+        self.cursor.note_seek(true);
+        is_done && self.arrive()
     }
 
     /// Whether the entry at this index is known to have its value in its block.
@@ -132,9 +136,13 @@ impl TableIterator {
     }
 
     async fn run(&mut self, movement: Movement<'_>) -> Result<()> {
-        let demand = Demand::default();
+        let (demand, is_backward) = (Demand::default(), movement.is_backward());
+        let route = Route { is_backward, demand, following: None };
         let is_step = matches!(movement, Movement::Next | Movement::Prev);
-        self.cursor.run(movement, is_step.then_some(&demand)).await?;
+        self.cursor.run(movement, is_step.then_some(&route)).await?;
+        if !is_step {
+            self.cursor.note_seek(is_backward);
+        }
         if !self.arrive()
             && let Some(value) = self.cursor.framed()
         {

@@ -1,17 +1,24 @@
 //! Reading framed values. The cache keeps a whole value like a block.
+//!
+//! A window has values of one block, or a part of a large value. The next window is read while one
+//! is used: the value's next part, the block's next values, or the values of the next block.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 use super::Table;
 use crate::error::Result;
-use crate::table::block::Layout;
+use crate::table::block::{Layout, Target};
 use crate::table::footer::Section;
-use crate::table::framed::{Piece, Pieces, Reference};
-use crate::table::iterator::{WINDOW_MAX, Window, bulk_len};
-use crate::table::{Block, Demand, FRAMED_LEN_MIN, ReadOptions};
-use pinion_runtime::{SharedCopy, compiled_once, should_yield, yield_now};
+use crate::table::framed::{Piece, Pieces, READ_LEN_MAX, Reference};
+use crate::table::iterator::{WINDOW_MAX, Window, WindowRead, bulk_len, values_after};
+use crate::table::{Block, Demand, FRAMED_LEN_MIN, ReadOptions, Route};
+use pinion_runtime::fs::ALIGNMENT;
+use pinion_runtime::{SharedCopy, after_ready_tasks, compiled_once, should_yield, yield_now};
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
+
+/// The values of a block are read at once up to so many bytes. A block with more has one value.
+const BLOCK_VALUES_MAX: u32 = 1 << 20;
 
 /// A value that was not read yet. It can still be read after its cursor has moved on.
 pub(crate) struct FramedValue {
@@ -27,17 +34,30 @@ pub(in crate::table) struct ValueReader {
     table: Table,
     options: ReadOptions,
     window: Cell<Window>,
+    early: Cell<Option<WindowRead>>,
     /// The latest values that were read without leaving one out.
     run: Cell<Option<Section>>,
+    /// How full the page was before the first of them.
+    filled: Cell<u64>,
 }
 
 /// Reads the pieces of one value.
 pub(in crate::table) struct PieceReader<'a> {
-    reader: &'a ValueReader,
+    value: &'a FramedValue,
     window: Window,
     pieces: Pieces,
-    /// The value with the neighbours that are read ahead, if there are any.
-    span: Option<Section>,
+    reach: Reach,
+}
+
+/// How far the neighbours of a value are read ahead.
+#[derive(Clone, Copy)]
+struct Reach {
+    is_backward: bool,
+    /// Bytes of the value's window, and of that and the next one together.
+    window: usize,
+    both: usize,
+    /// The first window of the next block's values, if it may be within reach.
+    next_block: Option<Section>,
 }
 
 impl FramedValue {
@@ -81,39 +101,70 @@ impl FramedValue {
         let (reader, table) = (&*self.reader, self.table());
         let pieces = Pieces::new(self.reference, &table.0.data())
             .map_err(|what| table.corrupt(self.reference.section.offset, what))?;
-        Ok(PieceReader { reader, window: reader.window.take(), pieces, span: self.span(demand) })
+        Ok(PieceReader {
+            value: self,
+            window: reader.window.take(),
+            pieces,
+            reach: self.reach(demand),
+        })
     }
 
     /// Decides what is read ahead. Newer tables may hide any value, so a scan reads ahead only half
     /// as much as it has used in a row.
-    fn span(&self, demand: &Demand<'_>) -> Option<Section> {
-        let (ValueReader { table, options, run, .. }, own) =
+    fn reach(&self, demand: &Demand<'_>) -> Reach {
+        let (ValueReader { table, options, run, filled, .. }, own) =
             (&*self.reader, self.reference.section);
         let is_backward = run.get().is_some_and(|run| own.offset < run.offset);
         let before = run.get().filter(|run| run.gap_to(own) < FRAMED_LEN_MIN as u64);
         run.set(Some(before.map_or(own, |before| before.with(own))));
-        let wanted = match options {
-            ReadOptions::Bulk => bulk_len(table),
-            ReadOptions::Scan => {
-                let used = before?.len as usize;
-                let needed = demand.bytes_left(used, 0).unwrap_or(WINDOW_MAX);
-                (own.len as usize + used / 2).min(needed).min(WINDOW_MAX)
-            }
-        };
-        let (bytes, mut span, mut entry) = (self.block.bytes(), own, self.entry);
-        let layout = Layout::read(bytes)?;
-        loop {
-            entry = if is_backward { entry.wrapping_sub(1) } else { entry + 1 };
-            if entry >= layout.len() {
-                break;
-            }
-            let next = table.reference(&layout.record(bytes, entry));
-            match next.map_or(span, |next| span.with(next.section)) {
-                wider if wider.len as usize <= wanted => span = wider,
-                _ => break,
-            }
+        let used = before.map_or(0, |before| before.len as usize);
+        if before.is_none() {
+            filled.set(demand.filled);
         }
-        (span != own).then_some(span)
+        let needed = demand.bytes_left(used, filled.get()).unwrap_or(usize::MAX);
+        let both = (own.len as usize + used / 2).min(needed);
+        let window = match options {
+            ReadOptions::Bulk => bulk_len(table),
+            ReadOptions::Scan => both.min(WINDOW_MAX),
+        };
+        let route = Route { is_backward, demand: *demand, following: None };
+        let next_block = (both > own.len as usize).then(|| self.next_block(&route)).flatten();
+        Reach { is_backward, window, both, next_block }
+    }
+
+    /// The first window of the values of the block that a scan uses next.
+    fn next_block(&self, route: &Route<'_>) -> Option<Section> {
+        let (bytes, mut key) = (self.block.bytes(), Vec::new());
+        let layout = Layout::read(bytes)?;
+        let record = layout.record(bytes, self.entry);
+        layout.key_into(bytes, self.entry, &record, false, &mut key);
+        let entry = Target { key: &key, sequence: layout.sequence(&record) };
+        // Less than a page may be the padding after a block.
+        let all =
+            values_after(self.table(), entry, route).filter(|it| it.len as usize >= ALIGNMENT)?;
+        Some(match all.len <= BLOCK_VALUES_MAX {
+            true => all,
+            false => Section::between(all.offset, all.offset + READ_LEN_MAX + ALIGNMENT as u64),
+        })
+    }
+
+    /// The longest row of the block's values that has at most `len` bytes. It begins with this
+    /// value, or with the first one after it that is not in `held`.
+    fn row(&self, held: Section, len: usize, is_backward: bool) -> Option<Section> {
+        let (bytes, mut entry) = (self.block.bytes(), self.entry);
+        let (layout, mut row) = (Layout::read(bytes)?, None::<Section>);
+        while entry < layout.len() {
+            let next = self.table().reference(&layout.record(bytes, entry));
+            if let Some(next) = next.map(|it| it.section).filter(|it| !held.contains(*it)) {
+                let wider = row.map_or(next, |row| row.with(next));
+                if wider.len as usize > len {
+                    break;
+                }
+                row = Some(wider);
+            }
+            entry = if is_backward { entry.wrapping_sub(1) } else { entry + 1 };
+        }
+        row
     }
 }
 
@@ -123,7 +174,9 @@ impl ValueReader {
             table: table.clone(),
             options,
             window: Cell::default(),
+            early: Cell::default(),
             run: Cell::new(None),
+            filled: Cell::new(0),
         })
     }
 }
@@ -133,18 +186,69 @@ impl PieceReader<'_> {
         if self.pieces.is_empty() {
             return Ok(None);
         }
-        let ValueReader { table, options, .. } = self.reader;
         if let Some(wanted) = self.pieces.lacks(&self.window) {
-            self.window.fill(table, self.span.unwrap_or(wanted), *options).await?;
+            self.fill(wanted).await?;
         }
+        let table = self.value.table();
         let piece = self.pieces.take(&self.window, table.0.salt, table.path());
         piece.map(Some).inspect_err(|_| table.set_damaged())
+    }
+
+    /// Gets a window that has the bytes that are `wanted`, and begins to read the next one.
+    #[compiled_once(?Send)]
+    async fn fill(&mut self, wanted: Section) -> Result<()> {
+        let ValueReader { table, options, early, run, .. } = &*self.value.reader;
+        self.window = Window::default();
+        let read = early.take().filter(|read| read.has(table, wanted));
+        let read = read.unwrap_or_else(|| WindowRead::begin(table, self.span(wanted), *options));
+        let part = read.part();
+        self.read_early(self.neighbours_after(part)).await;
+        self.window = match read.finish().await {
+            // A neighbour's damage must not fail this value.
+            Err(_) if part != wanted => {
+                run.set(None);
+                WindowRead::begin(table, wanted, *options).finish().await?
+            }
+            window => window?,
+        };
+        self.read_early(self.pieces.lacks_later(&self.window)).await;
+        Ok(())
+    }
+
+    /// The bytes that are `wanted`, with the neighbours that are read together with them.
+    fn span(&self, wanted: Section) -> Section {
+        let Reach { is_backward, window, .. } = self.reach;
+        let row = self.value.row(Section::default(), window, is_backward);
+        row.filter(|row| row.contains(wanted)).unwrap_or(wanted)
+    }
+
+    /// The neighbours that are read early, while the window `part` is used.
+    fn neighbours_after(&self, part: Section) -> Option<Section> {
+        let Reach { is_backward, window, both, next_block } = self.reach;
+        let (value, table) = (self.value, self.value.table());
+        let own = value.reference.section;
+        let held = Some(part.with(own)).filter(|_| part.end() >= own.end())?;
+        let room = both.checked_sub(held.len as usize)?;
+        let next = match value.row(held, usize::MAX, is_backward) {
+            Some(_) => value.row(held, room.min(window), is_backward)?,
+            None => next_block.filter(|next| next.len as usize <= room)?,
+        };
+        let is_cached = table.cache().peek(table.block_key(next.offset)).is_some();
+        (!is_cached).then_some(next)
+    }
+
+    async fn read_early(&self, part: Option<Section>) {
+        if let Some(read) = part.and_then(|it| WindowRead::begin_early(self.value.table(), it)) {
+            self.value.reader.early.set(Some(read));
+            // The core submits reads between two tasks.
+            after_ready_tasks().await;
+        }
     }
 }
 
 impl Drop for PieceReader<'_> {
     fn drop(&mut self) {
-        self.reader.window.set(std::mem::take(&mut self.window));
+        self.value.reader.window.set(std::mem::take(&mut self.window));
     }
 }
 
