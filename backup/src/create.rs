@@ -81,7 +81,7 @@ impl CreateOptions {
         Self { bytes_per_second, ..self }
     }
 
-    /// Regions that are read at the same time. Default 4. Each takes about 8 MiB of memory.
+    /// Regions that are read at the same time. Default 4. Each takes about 9 MiB of memory.
     pub fn parallel(self, regions: NonZeroUsize) -> Self {
         Self { parallel: regions.get(), ..self }
     }

@@ -1,7 +1,8 @@
 //! `pinion export`: writes a range of keys to a file.
 //!
 //! The client reads page after page, and a thread of its own encodes and writes them. So a slow
-//! reader of a pipe does not stop the renewal of the GC barrier. Three pages are in memory at most.
+//! reader of a pipe does not stop the renewal of the GC barrier. The client asks for the next page
+//! before it hands one to that thread. Four pages are in memory at most.
 
 mod barrier;
 mod destination;
@@ -17,13 +18,14 @@ pub(super) use encoder::Encoder;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
 use omissions::Expiry;
-use pinion_client::{Cluster, Remaining, Scan, Snapshot, TxnRange};
+use pinion_client::{Cluster, Page, Remaining, Scan, Snapshot, TxnPage, TxnRange};
 use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
 use pinion_common::printer::{Output, json_line, line};
 use pinion_common::signals::Signals;
 use pinion_common::text::Notation;
+use pinion_runtime::pipeline;
 use pinion_types::ColumnFamily;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -146,9 +148,15 @@ impl Plan {
         writer: &mut Writer,
     ) -> anyhow::Result<Expiry> {
         let (mut rest, mut expiry) = (Some(self.start.clone()), Expiry::None(0));
-        while let Some(start) = rest {
+        let read = async || -> anyhow::Result<_> {
+            let Some(start) = rest.take() else { return Ok(None) };
             let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
-            let page = client.scan(Scan { family, start, end, limit, ..Scan::default() }).await?;
+            let mut page =
+                client.scan(Scan { family, start, end, limit, ..Scan::default() }).await?;
+            rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
+            Ok(Some(page))
+        };
+        let write = async |page: Page| {
             let pairs = page.pairs.iter().map(|(key, value)| Record::new(key.into(), value.into()));
             let records = match with_ttl {
                 true => add_ttls(client, family, pairs).await?,
@@ -158,19 +166,25 @@ impl Plan {
             if !with_ttl {
                 expiry = expiry.after(client, family, page.pairs.iter().map(|it| it.0)).await?;
             }
-            rest = page.resume.filter(|resume| self.end.is_empty() || *resume < self.end);
-        }
+            Ok(())
+        };
+        pipeline(read, write).await?;
         writer.finish().await.map(|()| expiry)
     }
 
     async fn copy_txn(&self, snapshot: &Snapshot, writer: &mut Writer) -> anyhow::Result<()> {
         let mut rest = Some(TxnRange::new(&self.start, &self.end));
-        while let Some(range) = rest {
+        let read = async || -> anyhow::Result<_> {
+            let Some(range) = rest.take() else { return Ok(None) };
             let page = snapshot.scan_page(&range).await?;
             rest = range.after(&page);
+            Ok(Some(page))
+        };
+        let write = async |page: TxnPage| {
             let pairs = page.pairs.into_iter().map(|pair| Record::new(pair.key, pair.value.into()));
-            writer.write(pairs.collect()).await?;
-        }
+            writer.write(pairs.collect()).await
+        };
+        pipeline(read, write).await?;
         writer.finish().await
     }
 }

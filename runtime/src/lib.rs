@@ -30,6 +30,7 @@ pub mod machine;
 pub mod mailbox;
 pub mod net;
 mod os;
+mod pipeline;
 mod portable;
 mod prefetch;
 pub mod random;
@@ -55,6 +56,7 @@ pub use async_recursion::async_recursion as compiled_once;
 pub use backend::io_backend;
 pub use boxed::boxed;
 pub use copy::{SharedCopy, shared_copy};
+pub use pipeline::pipeline;
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
 #[doc(hidden)]

@@ -1,5 +1,5 @@
 //! Reading ranges of a cluster into parts: raw keys through cursors, and transactional keys from a
-//! snapshot.
+//! snapshot. The next page is read while one is stored.
 
 use super::base::Base;
 use super::writer::PartWriter;
@@ -11,7 +11,8 @@ use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::retry::{is_passing, patiently};
 use crate::{BackupId, Destination, Error, Event, leases};
-use pinion_client::{Cluster, RawCursor, Snapshot, TxnRange, Zone};
+use pinion_client::{Cluster, RawCursor, RawCursorPage, Snapshot, TxnPage, TxnRange, Zone};
+use pinion_runtime::pipeline;
 use std::time::Duration;
 
 /// How often the raw keys of one region are read at most, if the cursor is lost again and again.
@@ -45,9 +46,13 @@ impl Source<'_> {
         let first = TxnRange::new(&range.start, &range.end).bytes_max(self.page_bytes as usize);
         let mut writer = self.writer(Part { transactional: true, range, ..Part::default() });
         let mut rest = Some(first);
-        while let Some(range) = rest {
+        let read = async || -> Result<_, Error> {
+            let Some(range) = rest.take() else { return Ok(None) };
             let page = patiently(async || self.snapshot.scan_page(&range).await).await?;
             rest = range.after(&page);
+            Ok(Some(page))
+        };
+        let store = async |page: TxnPage| {
             let mut bytes = 0;
             let since =
                 leases::since(self.cluster, page.pairs.iter().map(|it| &it.key[..])).await?;
@@ -61,7 +66,9 @@ impl Source<'_> {
             }
             (self.observer)(Event::Read(bytes as u64));
             self.pace.take(bytes).await;
-        }
+            Ok(())
+        };
+        pipeline(read, store).await?;
         writer.finish().await
     }
 
@@ -97,7 +104,9 @@ impl Source<'_> {
     ) -> Result<Option<Part>, Error> {
         let range = KeyRange::new(start, cursor.end());
         let (mut writer, mut unpaced) = (self.writer(Part { range, ..Part::default() }), 0);
-        while let Some(page) = cursor.next_page(if is_paced { self.page_bytes } else { 0 }).await? {
+        let page_bytes = if is_paced { self.page_bytes } else { 0 };
+        let read = async || Ok::<_, Error>(cursor.next_page(page_bytes).await?);
+        let store = async |page: RawCursorPage| {
             let keyspace = Keyspace::raw(page.family);
             for (key, value, expiry_ms) in page.pairs() {
                 writer.push(keyspace, Pair { key, value, expiry_ms }).await?;
@@ -107,7 +116,9 @@ impl Source<'_> {
             if is_paced || page.is_last {
                 self.pace.take(std::mem::take(&mut unpaced)).await;
             }
-        }
+            Ok(())
+        };
+        pipeline(read, store).await?;
         writer.finish().await
     }
 
