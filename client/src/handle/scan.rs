@@ -1,18 +1,36 @@
-//! Scans as streams and iterators. They hold one page, and read the next one when it is needed.
+//! Scans as streams and iterators. They hold one page, and read the next one when it is needed,
+//! or on request while the last one is used.
 
 use super::{Blocking, Client, block_on};
 use crate::{Error, Scan, TxnPage, TxnRange};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, FusedStream};
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use futures_util::{Stream, StreamExt as _};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 type Pair = (Vec<u8>, Bytes);
 
 /// The keys and values of a range, as a [`Stream`]. It ends after its first error.
 #[must_use = "a scan reads nothing until it is polled"]
-pub struct ScanStream<'a>(stream::Fuse<BoxStream<'a, Result<Pair, Error>>>);
+pub struct ScanStream<'a> {
+    pages: stream::Fuse<BoxStream<'a, Result<Vec<Pair>, Error>>>,
+    /// The rest of the present page.
+    pairs: std::vec::IntoIter<Pair>,
+    /// The next page, if it arrived as soon as it was asked for.
+    next: Option<Result<Vec<Pair>, Error>>,
+    ahead: Ahead,
+    has_ended: bool,
+}
+
+/// Whether a stream asks for a page before it is needed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ahead {
+    No,
+    Yes,
+    /// A transaction's page must show the writes up to its first pair, and counts as read.
+    Never,
+}
 
 /// A [`ScanStream`] that blocks the thread while it reads a page.
 #[must_use = "a scan reads nothing until it is iterated"]
@@ -59,6 +77,38 @@ impl Blocking<'_> {
 }
 
 impl<'a> ScanStream<'a> {
+    /// Makes the stream ask for the next page as soon as it has one, so that the stores work while
+    /// the caller does. Use it for a long scan that is read to its end.
+    ///
+    /// The stream then holds two pages, and one of them is read in vain if it is dropped early. A
+    /// raw page may lack the writes that were made while the page before it was used. An error
+    /// comes after all pairs before it.
+    ///
+    /// It has no effect on the scan of a transaction, which must see the transaction's writes.
+    ///
+    /// # Examples
+    /// ```
+    /// use futures_util::TryStreamExt;
+    /// use pinion_client::{ColumnFamily, Scan};
+    ///
+    /// # pinion_client_tests::example(async |client| {
+    /// client.put(ColumnFamily::Default, b"greeting", b"hello", None).await?;
+    /// let all = client.scan_stream(Scan { limit: usize::MAX, ..Scan::default() }).read_ahead();
+    /// assert_eq!(all.try_collect::<Vec<_>>().await?.len(), 1);
+    /// # Ok(()) });
+    /// ```
+    pub fn read_ahead(mut self) -> Self {
+        if self.ahead == Ahead::No {
+            self.ahead = Ahead::Yes;
+        }
+        self
+    }
+
+    /// Makes [`Self::read_ahead`] do nothing.
+    pub(super) fn within_transaction(self) -> Self {
+        Self { ahead: Ahead::Never, ..self }
+    }
+
     /// `read` returns the first pairs of a range, and the rest of the range.
     fn new<R, F>(range: R, mut read: impl FnMut(R) -> F + Send + 'a) -> Self
     where
@@ -72,7 +122,8 @@ impl<'a> ScanStream<'a> {
                 page.await.map(Some)
             }
         });
-        Self(pages.map_ok(|pairs| stream::iter(pairs).map(Ok)).try_flatten().boxed().fuse())
+        let (pages, pairs) = (pages.boxed().fuse(), Vec::new().into_iter());
+        Self { pages, pairs, next: None, ahead: Ahead::No, has_ended: false }
     }
 
     /// `read` returns the first page of a transactional range.
@@ -95,13 +146,39 @@ impl Stream for ScanStream<'_> {
     type Item = Result<(Vec<u8>, Bytes), Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context)
+        loop {
+            if let Some(pair) = self.pairs.next() {
+                return Poll::Ready(Some(Ok(pair)));
+            }
+            let page = match self.next.take() {
+                None => ready!(self.pages.poll_next_unpin(context)),
+                page => page,
+            };
+            let Some(page) = page else {
+                self.has_ended = true;
+                return Poll::Ready(None);
+            };
+            self.pairs = page?.into_iter();
+            // One poll gives the call to the client's thread, which needs no further one.
+            if self.ahead == Ahead::Yes
+                && let Poll::Ready(next) = self.pages.poll_next_unpin(context)
+            {
+                self.next = next;
+            }
+        }
     }
 }
 
 impl FusedStream for ScanStream<'_> {
     fn is_terminated(&self) -> bool {
-        self.0.is_terminated()
+        self.has_ended
+    }
+}
+
+impl ScanIter<'_> {
+    /// Asks for each page before it is needed; see [`ScanStream::read_ahead`].
+    pub fn read_ahead(self) -> Self {
+        Self(self.0.read_ahead())
     }
 }
 

@@ -175,7 +175,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn scan(&self, range: impl Into<TxnRange>) -> ScanStream<'_> {
-        ScanStream::of_txn(range.into(), |range| self.scan_page(range))
+        ScanStream::of_txn(range.into(), |range| self.scan_page(range)).within_transaction()
     }
 
     /// Gives a key a value when the transaction commits. Until then the write stays in the client.

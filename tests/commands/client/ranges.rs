@@ -3,8 +3,8 @@
 use super::{FAMILY, Store};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{
-    At, ColumnFamily, Error, LoadOptions, Options, Remaining, Scan, ScanStream, TxnOptions,
-    TxnRange,
+    At, BlockingTransaction, Bytes, ColumnFamily, Error, LoadOptions, Options, Remaining, Scan,
+    ScanStream, TxnOptions, TxnRange,
 };
 use std::time::Duration;
 
@@ -29,8 +29,11 @@ async fn a_raw_stream_crosses_pages_and_regions_and_ends_after_an_error() {
         loader.bulk_load_stream(options, borrowed).await
     });
     assert_eq!(count.await.unwrap(), Ok(6));
-    for bytes_max in [0, 1] {
-        let scan = |scan| joined(client.scan_stream(Scan { bytes_max, ..scan }));
+    for (bytes_max, is_ahead) in [(0, false), (1, false), (0, true), (1, true)] {
+        let scan = |scan| {
+            let pairs = client.scan_stream(Scan { bytes_max, ..scan });
+            joined(if is_ahead { pairs.read_ahead() } else { pairs })
+        };
         assert_eq!(scan(all()).await, "a1b2p3z4");
         assert_eq!(scan(Scan { limit: 3, keys_only: true, ..all() }).await, "abp");
         assert_eq!(scan(Scan { reverse: true, end: b"z".into(), ..all() }).await, "p3b2a1");
@@ -67,6 +70,34 @@ async fn a_transactional_stream_has_its_snapshot_and_its_own_writes() {
         assert!(past.scan(range()).flat_map(|pair| pair.unwrap().0).eq(*b"abhpz"));
     });
     task.await.unwrap();
+}
+
+#[test]
+fn a_stream_reads_one_page_ahead_on_request_and_never_within_a_transaction() {
+    // With one call at a time, the calls take effect in their order.
+    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (client, keys) = (client.blocking(), [b"a", b"b", b"c"]);
+    let value = |pair: Result<(Vec<u8>, Bytes), Error>| pair.unwrap().1[0];
+    for (is_ahead, rest) in [(false, *b"22"), (true, *b"12")] {
+        let put = |value| keys.map(|key| client.put(FAMILY, key, value, None).unwrap());
+        put(b"1");
+        let pairs = client.scan_iter(Scan { bytes_max: 1, ..all() });
+        let mut values = if is_ahead { pairs.read_ahead() } else { pairs }.map(value);
+        assert_eq!(values.next(), Some(b'1'));
+        put(b"2");
+        assert!(values.eq(rest), "{is_ahead}");
+    }
+    let put = |txn: &BlockingTransaction, value: &[u8]| {
+        keys.iter().try_for_each(|key| txn.put(*key, value))
+    };
+    client.transact_with(TxnOptions::default(), |txn| put(txn, b"1")).unwrap();
+    let range = || TxnRange::new(b"", b"").bytes_max(1);
+    let txn = client.begin(TxnOptions::default()).unwrap();
+    let mut values = txn.scan(range()).read_ahead().map(value);
+    assert_eq!(values.next(), Some(b'1'));
+    put(&txn, b"2").unwrap();
+    assert!(values.eq(*b"22"));
+    assert!(client.snapshot(At::Now).unwrap().scan(range()).read_ahead().map(value).eq(*b"111"));
 }
 
 #[test]
