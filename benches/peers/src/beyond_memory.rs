@@ -1,4 +1,4 @@
-//! The tables of `--beyond-memory`: gets from the disk, and the bytes that the load wrote.
+//! The tables of `--beyond-memory`: reads from the disk, and the bytes that the load wrote.
 
 use crate::report::{median, ratio, show, workloads};
 use anyhow::{Result, ensure};
@@ -7,8 +7,13 @@ use serde_json::Value;
 const RATE: &str = "operations_per_second";
 const TIME: &str = "cpu_us_per_operation";
 /// The field and the number of decimals of each column.
-const COLUMNS: [(&str, usize); 4] =
-    [(RATE, 0), (TIME, 2), ("latency_us_p99", 0), ("write_amplification", 2)];
+const COLUMNS: [(&str, usize); 5] = [
+    (RATE, 0),
+    (TIME, 3),
+    ("latency_us_p99", 0),
+    ("read_bytes_per_operation", 0),
+    ("write_amplification", 2),
+];
 /// A ratio may exceed its floor by this factor, which is the usual noise between runs.
 const TOLERANCE: f64 = 1.1;
 
@@ -19,7 +24,7 @@ pub(crate) fn judge(lines: &[Value], engines: &[String], lengths: &[usize]) -> R
         let lines: Vec<_> = lines.iter().filter(|line| line["value_bytes"] == length).collect();
         println!(
             "\n| values of {length} bytes | a second | processor time, us | p99, us | \
-             bytes written for a byte |\n| --- | ---: | ---: | ---: | ---: |"
+             bytes read | bytes written for a byte |\n| --- | ---: | ---: | ---: | ---: | ---: |"
         );
         for workload in workloads(&lines) {
             for engine in engines {

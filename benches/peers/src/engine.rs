@@ -44,6 +44,8 @@ pub(crate) struct Options {
     pub(crate) filters_in_cache: bool,
     /// Whether reads must bypass the kernel's page cache. Ours always do.
     pub(crate) reads_directly: bool,
+    /// Bytes that RocksDB's iterators read ahead. With 0 they double their reads, as ours do.
+    pub(crate) read_ahead_bytes: usize,
     /// Bytes of one memtable.
     pub(crate) memtable_bytes: usize,
     pub(crate) logging: Logging,

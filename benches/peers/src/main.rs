@@ -26,7 +26,7 @@ use workload::{Bench, Config, FRESH, LOADED};
 #[derive(Parser)]
 #[command(about = "The engine beside RocksDB and fjall")]
 struct Arguments {
-    /// Measure gets from the disk, with direct reads. The defaults become: five rounds of 3 s with
+    /// Measure reads from the disk, with direct reads. The defaults become: five rounds of 3 s with
     /// our engine and RocksDB, 1 GB of values of 1 KiB, and a cache of 64 MiB
     #[arg(long)]
     beyond_memory: bool,
@@ -37,7 +37,7 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "pinion,rocksdb,fjall")]
     #[arg(default_value_if("beyond_memory", "true", "pinion,rocksdb"))]
     engines: Vec<String>,
-    /// Workloads; all of them by default
+    /// Workloads; by default all but `get-hit-32` and `scan-long`
     #[arg(long, value_delimiter = ',')]
     #[arg(default_value_if("beyond_memory", "true", "get-hit,get-hit-32"))]
     workloads: Vec<String>,
@@ -71,6 +71,9 @@ struct Arguments {
     /// bounded
     #[arg(long)]
     filters_in_cache: bool,
+    /// What RocksDB's iterators read ahead. With 0 they double their reads up to 256 KiB
+    #[arg(long, default_value_t = 0)]
+    read_ahead_kib: usize,
     #[arg(long, default_value_t = 64)]
     memtable_mib: usize,
     #[arg(long, default_value_t = 42)]
@@ -151,6 +154,7 @@ fn run<E: Engine>(name: &str, arguments: &Arguments) -> Result<()> {
             cache_bytes: arguments.cache_mib << 20,
             filters_in_cache: arguments.filters_in_cache,
             reads_directly: arguments.beyond_memory,
+            read_ahead_bytes: arguments.read_ahead_kib << 10,
             memtable_bytes: arguments.memtable_mib << 20,
             logging: arguments.logging,
             log_buffer_bytes: arguments.log_buffer_kib << 10,

@@ -11,6 +11,7 @@
 //! | get-hit-32 | the same with 32 gets in flight; for data beyond memory | 32 |
 //! | get-miss | gets of absent keys between present ones | 1 |
 //! | scan-100 | 100 pairs from a present key on | 1 |
+//! | scan-long | the same with 8,192 pairs; each pair counts as an operation | 1 |
 //! | read-while-writing | one client gets, another overwrites in open loop at a rate; a write's latency counts from when it was due | 2 |
 //! | overwrite | overwrites of random keys, flat out | 1 |
 //! | delete | deletes of random keys; uses up the data | 1 |
@@ -36,6 +37,7 @@ pub(crate) const LOADED: [&str; 6] =
 
 const LOAD_BATCH: usize = 1000;
 const SCAN_LEN: usize = 100;
+const LONG_SCAN_LEN: usize = 8192;
 /// A fill of all keys ends here at the latest.
 const FILL_MAX: Duration = Duration::from_mins(5);
 
@@ -91,7 +93,7 @@ impl<E: Engine> Bench<E> {
             self.load().await?;
         }
         match workload {
-            "get-hit" | "get-miss" | "scan-100" => self.read(workload, 1).await,
+            "get-hit" | "get-miss" | "scan-100" | "scan-long" => self.read(workload, 1).await,
             "get-hit-32" => self.read(workload, 32).await,
             "read-while-writing" => self.read_while_writing().await,
             "overwrite" => self.overwrite().await,
@@ -243,7 +245,14 @@ impl<E: Engine> Bench<E> {
                 record.operations()
             );
         }
-        self.finish(workload, clients, &record, &usage, false).await
+        if workload != "scan-long" {
+            return self.finish(workload, clients, &record, &usage, false).await;
+        }
+        let (pairs, seconds) = (record.found, usage.seconds());
+        let rate = (pairs as f64 / seconds).round();
+        let counts = json!({ "operations": pairs, "operations_per_second": rate });
+        self.print(workload, clients, &[record.json(seconds), counts, usage.json(pairs)?]);
+        Ok(())
     }
 
     async fn readers(&mut self, workload: &str, clients: usize, seconds: f64) -> Result<Record> {
@@ -251,9 +260,10 @@ impl<E: Engine> Bench<E> {
         let first = self.reader_count;
         self.reader_count += clients;
         let shared = self.phase(seconds);
-        let records = if workload == "scan-100" {
+        let records = if workload.starts_with("scan") {
+            let limit = if workload == "scan-long" { LONG_SCAN_LEN } else { SCAN_LEN };
             self.clients(clients, async move |engine: &E, id| {
-                scan_client(engine, &shared, first + id).await
+                scan_client(engine, &shared, first + id, limit).await
             })
             .await?
         } else {
@@ -406,7 +416,12 @@ async fn get_client<E: Engine>(
     Ok(record)
 }
 
-async fn scan_client<E: Engine>(engine: &E, shared: &Shared, id: usize) -> Result<Record> {
+async fn scan_client<E: Engine>(
+    engine: &E,
+    shared: &Shared,
+    id: usize,
+    limit: usize,
+) -> Result<Record> {
     let mut random = shared.random(id, 2000);
     let mut record = Record::new();
     let (mut sum, mut last) = (0, Instant::now());
@@ -416,7 +431,7 @@ async fn scan_client<E: Engine>(engine: &E, shared: &Shared, id: usize) -> Resul
             touch(&mut sum, found);
             touch(&mut sum, value);
         };
-        let found = engine.scan(&from, SCAN_LEN, &mut visit).await;
+        let found = engine.scan(&from, limit, &mut visit).await;
         record.found += u64::try_from(shared.check(found)?)?;
         engine.pause().await;
         let now = Instant::now();

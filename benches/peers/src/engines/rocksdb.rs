@@ -2,7 +2,7 @@
 
 use crate::engine::{Durability, Engine, Logging, Options, on_threads, poll_ready};
 use anyhow::Result;
-use rocksdb::{BlockBasedOptions, Cache, DB, WriteBatch, WriteOptions};
+use rocksdb::{BlockBasedOptions, Cache, DB, ReadOptions, WriteBatch, WriteOptions};
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub(crate) struct RocksDb {
     db: DB,
     version: Option<String>,
+    read_ahead_bytes: usize,
     logged: WriteOptions,
     synced: WriteOptions,
 }
@@ -56,7 +57,13 @@ impl Engine for RocksDb {
         let db = DB::open(&settings, &options.path)?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
-        Ok(Self { db, version: version(&options.path), logged: WriteOptions::default(), synced })
+        Ok(Self {
+            db,
+            version: version(&options.path),
+            read_ahead_bytes: options.read_ahead_bytes,
+            logged: WriteOptions::default(),
+            synced,
+        })
     }
 
     fn version(&self) -> Option<&str> {
@@ -102,8 +109,10 @@ impl Engine for RocksDb {
         limit: usize,
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<usize> {
+        let mut options = ReadOptions::default();
+        options.set_readahead_size(self.read_ahead_bytes);
         // The raw iterator shows the engine's own memory; the other kind copies.
-        let mut iterator = self.db.raw_iterator();
+        let mut iterator = self.db.raw_iterator_opt(options);
         iterator.seek(from);
         let mut count = 0;
         while count < limit {
