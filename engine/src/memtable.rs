@@ -53,10 +53,20 @@ const KEY_BYTES_PER_WORK: usize = 64;
 
 thread_local! {
     static INDEX_INSERTS: Cell<u64> = const { Cell::new(0) };
+    #[cfg(test)]
     static SEARCH_COST: Cell<u64> = const { Cell::new(0) };
 }
 
-/// What this thread's searches of tails have [cost](family::cost).
+/// Adds to the cost of searches, which only tests count.
+#[cfg(test)]
+fn count_search(cost: usize) {
+    SEARCH_COST.set(SEARCH_COST.get() + cost as u64);
+}
+
+#[cfg(not(test))]
+fn count_search(_cost: usize) {}
+
+/// What this thread's searches have [cost](family::cost).
 #[cfg(test)]
 pub(crate) fn search_cost() -> u64 {
     SEARCH_COST.get()
@@ -280,11 +290,8 @@ pub(crate) fn prefix_at(key: &[u8], skip: usize) -> u64 {
     if let Some(last) = key.last_chunk::<8>() {
         return (u64::from_be_bytes(*last) << 8) << (8 * (7 - rest.len()));
     }
-    let mut bytes = [0; 8];
-    for (to, from) in bytes.iter_mut().zip(rest) {
-        *to = *from;
-    }
-    u64::from_be_bytes(bytes)
+    let number = rest.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte));
+    (number << 8) << (8 * (7 - rest.len()))
 }
 
 #[cfg(test)]

@@ -33,8 +33,8 @@ const WALKED_AHEAD: usize = 16;
 /// Chunks that a position can name.
 const CHUNKS_MAX: usize = 1 << (u32::BITS - UNITS_BITS);
 
-/// Where an entry is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Where an entry is. A newer entry has a higher position.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position(pub(super) u32);
 
 /// The end of an arena's entries at some moment.
@@ -102,12 +102,6 @@ impl Arena {
     /// The entry that was pushed at `from`, which then moves behind it.
     #[inline]
     pub(super) fn next(&self, from: &mut WritePosition) -> Option<Position> {
-        self.next_key(from).map(|(position, _)| position)
-    }
-
-    /// The same with the entry's key.
-    #[inline]
-    pub(super) fn next_key(&self, from: &mut WritePosition) -> Option<(Position, &[u8])> {
         if from.offset == self.chunk(from.chunk).len() {
             if from.chunk == self.chunks.len() {
                 return None;
@@ -121,7 +115,29 @@ impl Arena {
             bytes.get(ahead).into_iter().for_each(pinion_runtime::prefetch);
         }
         from.offset += len;
-        Some((position, &bytes[..key_len]))
+        Some(position)
+    }
+
+    /// The next entries of one chunk with their keys, faster than by [`next`](Self::next). `from`
+    /// moves behind each.
+    #[inline]
+    pub(super) fn keys_in_chunk(
+        &self,
+        from: &mut WritePosition,
+    ) -> impl Iterator<Item = (Position, &[u8])> {
+        if from.offset == self.chunk(from.chunk).len() && from.chunk < self.chunks.len() {
+            *from = WritePosition { chunk: from.chunk + 1, offset: 0 };
+        }
+        let (chunk, first) = (self.chunk(from.chunk), position(from.chunk, 0));
+        std::iter::from_fn(move || {
+            let (header, rest) = chunk.get(from.offset..)?.split_first_chunk()?;
+            let (_, key_len, value_len) = read_header(header);
+            let len = Self::entry_len(key_len, value_len);
+            rest.get(WALKED_AHEAD * len).into_iter().for_each(pinion_runtime::prefetch);
+            let units = u32::try_from(from.offset / UNIT).ok()?;
+            from.offset += len;
+            Some((Position(first.0 | units), &rest[..key_len]))
+        })
     }
 
     /// Bytes that an entry takes.
@@ -205,20 +221,22 @@ impl Arena {
         let bytes = &self.chunk(chunk)[offset..];
         let (header, rest) =
             bytes.split_first_chunk::<HEADER_LEN>().expect("positions are of entries");
-        let [tag, lengths] = *header.as_chunks::<8>().0 else {
-            unreachable!("sixteen bytes are two times eight")
-        };
-        let lengths = u64::from_le_bytes(lengths);
-        #[expect(clippy::cast_possible_truncation, reason = "the low half is the key's length")]
-        let key_len = lengths as u32;
-        let value_len = lengths >> 32;
-        (
-            rest,
-            u64::from_le_bytes(tag),
-            key_len as usize,
-            usize::try_from(value_len).unwrap_or(usize::MAX),
-        )
+        let (tag, key_len, value_len) = read_header(header);
+        (rest, tag, key_len, value_len)
     }
+}
+
+/// An entry's tag, and the lengths of its key and its value.
+#[inline]
+fn read_header(header: &[u8; HEADER_LEN]) -> (u64, usize, usize) {
+    let [tag, lengths] = *header.as_chunks::<8>().0 else {
+        unreachable!("sixteen bytes are two times eight")
+    };
+    let lengths = u64::from_le_bytes(lengths);
+    #[expect(clippy::cast_possible_truncation, reason = "the low half is the key's length")]
+    let key_len = lengths as u32;
+    let value_len = usize::try_from(lengths >> 32).unwrap_or(usize::MAX);
+    (u64::from_le_bytes(tag), key_len as usize, value_len)
 }
 
 fn position(chunk: usize, offset: usize) -> Position {

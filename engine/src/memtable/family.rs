@@ -8,7 +8,7 @@ use super::index::Index;
 use super::node::Access;
 use super::sort::{AHEAD, Sort};
 use super::summary::Summary;
-use super::{GROUP, INDEX_INSERTS, SEARCH_COST, TombstoneHistory, work_of};
+use super::{GROUP, INDEX_INSERTS, TombstoneHistory, count_search, work_of};
 use crate::table::EntryRef;
 use std::cell::Cell;
 
@@ -20,9 +20,9 @@ pub(super) mod cost {
     /// A pass over the ranks of a segment.
     pub(in crate::memtable) const RANKS: usize = 32;
     /// A search for the place of a key.
-    pub(in crate::memtable) const INSERT: usize = 16;
+    pub(in crate::memtable) const INSERT: usize = 32;
     /// [One step](super::Family::index_step) of indexing.
-    pub(in crate::memtable) const INDEX_STEP: usize = 2048;
+    pub(in crate::memtable) const INDEX_STEP: usize = 1024;
     /// Readers begin to index when their searches have cost so much for each unit of the tail's
     /// work, which is a tenth of what the index costs. Too low: rare reads make all writes slower.
     /// Too high: frequent reads are slow for longer.
@@ -127,7 +127,7 @@ impl Family {
 
     pub(super) fn note_search(&self, cost: usize) {
         self.searched.update(|searched| searched + cost);
-        SEARCH_COST.set(SEARCH_COST.get() + cost as u64);
+        count_search(cost);
     }
 
     /// The steps of indexing that gets have left to be done.

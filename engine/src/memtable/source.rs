@@ -3,9 +3,9 @@
 //! The source follows the index if that has all entries that the reader sees. Otherwise it follows
 //! [windows](super::window) of growing length, until the index is there.
 
-use super::Memtable;
 use super::iterator::MemtableIterator;
 use super::window::Window;
+use super::{Memtable, count_search};
 use crate::table::EntryRef;
 use crate::tree::Direction;
 use pinion_runtime::compiled_once;
@@ -13,14 +13,16 @@ use pinion_types::ColumnFamily;
 use std::rc::Rc;
 
 /// Keys of a scan's first window. Each window costs a pass over the tail's ranks.
-const WINDOW_KEYS_MIN: usize = 32;
+const WINDOW_KEYS_MIN: usize = 16;
 /// Keys of its longest window. An insert into a window moves half of them.
-const WINDOW_KEYS_MAX: usize = 2048;
+const WINDOW_KEYS_MAX: usize = 1024;
 const WINDOW_GROWTH: usize = 8;
+/// Later entries in a row after which a search passes the other later versions of the key.
+const LATER_STEPS_MAX: usize = 16;
 
 /// A memtable's entries that were there at a moment; later ones are stepped over, so that they
 /// never come before the first or behind the last key that the memtable had then. It may leave out
-/// all versions of a key but the newest one of that moment.
+/// the entries that a newer version or a range tombstone hides.
 ///
 /// A function with `try_` returns `false` if it needs a new window. It has then changed nothing.
 pub(crate) struct MemtableSource {
@@ -35,11 +37,12 @@ pub(crate) struct MemtableSource {
 impl MemtableSource {
     /// The source of a reader at the sequence `at`.
     pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily, at: u64) -> Self {
+        let at = at.min(memtable.last_sequence());
         let iterator = MemtableIterator::new(memtable, family);
         Self { iterator, at, window: None, slot: 0, window_keys: WINDOW_KEYS_MIN }
     }
 
-    /// The reader's sequence.
+    /// The highest sequence that the source may hold.
     pub(crate) fn at(&self) -> u64 {
         self.at
     }
@@ -169,11 +172,29 @@ impl MemtableSource {
 
     #[inline]
     fn skip_invisible(&mut self, direction: Direction) {
-        while self.iterator.is_valid() && self.iterator.entry().sequence > self.at {
-            match direction {
-                Direction::Forward => self.iterator.next(),
-                Direction::Backward => self.iterator.previous(),
+        if self.is_at_later_entry() {
+            self.pass_later_entries(direction);
+        }
+    }
+
+    #[inline]
+    fn is_at_later_entry(&self) -> bool {
+        self.iterator.is_valid() && self.iterator.entry().sequence > self.at
+    }
+
+    #[cold]
+    fn pass_later_entries(&mut self, direction: Direction) {
+        let mut steps = 0;
+        while self.is_at_later_entry() {
+            steps += 1;
+            let key = (steps % LATER_STEPS_MAX == 0).then(|| self.entry().key.to_vec());
+            match (direction, key) {
+                (Direction::Forward, None) => self.iterator.next(),
+                (Direction::Backward, None) => self.iterator.previous(),
+                (Direction::Forward, Some(key)) => self.iterator.seek(&key, self.at),
+                (Direction::Backward, Some(key)) => self.iterator.seek_before(&key, u64::MAX),
             }
         }
+        count_search(steps);
     }
 }

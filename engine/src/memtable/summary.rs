@@ -130,12 +130,17 @@ impl Segment {
         self.first_sequence <= at
     }
 
+    /// Its newest entry.
+    pub(super) fn last(&self) -> Position {
+        self.table.positions[self.table.len - 1]
+    }
+
     /// The rank that a tree key has in this segment, or would have.
     pub(super) fn rank(&self, key: &[u8]) -> u32 {
         self.table.base.rank(key)
     }
 
-    /// The entries with these ranks, the oldest first.
+    /// The entries with these ranks, the oldest first. The range must not be empty.
     #[inline]
     pub(super) fn select(
         &self,
@@ -166,11 +171,12 @@ impl Table {
         })
     }
 
-    /// Adds the next entries, as many as fit.
+    /// Adds the next entries of one chunk, as many as fit.
     fn fill(&mut self, arena: &Arena, seed: u64) {
         let (mut len, mut end) = (self.len, self.end);
+        let mut entries = arena.keys_in_chunk(&mut end);
         while len < SEGMENT_ENTRIES
-            && let Some((position, key)) = arena.next_key(&mut end)
+            && let Some((position, key)) = entries.next()
         {
             let FilterBits { word, mask } = FilterBits::of(key, seed);
             self.filter[usize::from(word)] |= mask;
@@ -178,6 +184,7 @@ impl Table {
             self.positions[len] = position;
             len += 1;
         }
+        drop(entries);
         (self.len, self.end) = (len, end);
     }
 }
@@ -190,14 +197,18 @@ impl Base {
 
     /// Keys count as if zeros followed them. Below the base, a longer common prefix means a higher
     /// key, and above it a lower one.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "each write needs a rank")]
     fn rank(&self, key: &[u8]) -> u32 {
-        let (mut shared, mut side) = (0, 0);
-        for base in &self.words[..self.len] {
+        let base = &self.words[..self.len];
+        let words = key.as_chunks::<8>().0.iter().map(|word| u64::from_be_bytes(*word));
+        let equal = words.zip(base).take_while(|(word, base)| word == *base).count();
+        let (mut shared, mut side) = (8 * equal, 0);
+        for base in &base[equal..] {
             let word = prefix_at(key, shared);
             if word != *base {
                 shared += (word ^ base).leading_zeros() as usize / 8;
-                side = if word > *base { 0xff } else { 0 };
+                side = 0xff * u64::from(word > *base);
                 break;
             }
             shared += 8;
@@ -213,14 +224,21 @@ const MIXERS: [u64; 2] = [0x9e37_79b9_7f4a_7c15, 0xa409_3822_299f_31d1];
 impl FilterBits {
     #[inline]
     fn of(key: &[u8], seed: u64) -> Self {
-        let (mut hash, other) = (seed ^ fold(key.len() as u64, MIXERS[1]), seed ^ MIXERS[1]);
-        let mut at = 0;
-        while at < key.len() {
-            hash = fold(prefix_at(key, at) ^ hash, prefix_at(key, at + 8) ^ other);
-            at += 16;
-        }
-        let [a, b, c, d, .., word] = fold(hash, MIXERS[0]).to_le_bytes();
+        let [a, b, c, d, .., word] = hash(key, seed).to_le_bytes();
         let bit = |byte: u8| 1u64 << (byte % 64);
         Self { word, mask: bit(a) | bit(b) | bit(c) | bit(d) }
     }
+}
+
+/// A hash of a key. Unlike that of tables it has a seed, and it is never stored.
+#[inline]
+pub(super) fn hash(key: &[u8], seed: u64) -> u64 {
+    let mix = |hash: u64, left: u64, right: u64| fold(left ^ hash, right ^ seed ^ MIXERS[1]);
+    let mix_pair = |hash: u64, pair: &[u8; 16]| mix(hash, prefix_at(pair, 0), prefix_at(pair, 8));
+    let first = seed ^ (key.len() as u64).wrapping_mul(MIXERS[0]);
+    let hash = match key.last_chunk() {
+        Some(last) => mix_pair(key.as_chunks().0.iter().fold(first, mix_pair), last),
+        None => mix(first, prefix_at(key, 0), prefix_at(key, 8)),
+    };
+    fold(hash, MIXERS[0])
 }

@@ -8,12 +8,15 @@ use super::Memtable;
 use super::arena::{Arena, Position};
 use super::family::{Family, cost};
 use super::sort::AHEAD;
-use super::summary::Segment;
+use super::summary::{Segment, hash};
 use super::work_of;
 use crate::tree::Direction;
 use pinion_runtime::{compiled_once, should_yield, yield_now};
 use pinion_types::ColumnFamily;
 use std::cmp::Ordering;
+
+/// Slots of [`Search::taken`] for a key of the window. Too few: hot keys displace each other.
+const TAKEN_PER_KEY: usize = 8;
 
 /// All keys from a target to a bound, each with its newest version that the reader sees.
 ///
@@ -21,14 +24,25 @@ use std::cmp::Ordering;
 pub(super) struct Window {
     direction: Direction,
     target: Vec<u8>,
-    at: u64,
-    keys_max: usize,
     /// In the order of the scan.
     entries: Vec<Position>,
     /// An entry with the last key that the window covers; `None` if it covers all keys.
     bound: Option<Position>,
-    /// The slot of the last entry that was taken.
-    recent: usize,
+}
+
+/// A window that is being filled.
+struct Search {
+    window: Window,
+    at: u64,
+    keys_max: usize,
+    /// If a range tombstone covers the target: the target behind its range, and its sequence.
+    deleted: Option<(Vec<u8>, u64)>,
+    /// Entries that were taken, by the hashes of their keys. A few keys may have most of the
+    /// entries, and their older versions then need no search in the window.
+    taken: Vec<Option<Position>>,
+    /// The entry of `taken` that has hidden the last entry.
+    hot: Option<Position>,
+    selected: Vec<Position>,
     /// What the search has [cost].
     cost: usize,
 }
@@ -42,23 +56,22 @@ impl Window {
         at: u64,
         keys_max: usize,
     ) -> Self {
-        let (cell, entries) = (memtable.family(family), Vec::with_capacity(keys_max + 1));
-        let mut window =
-            Self { direction, target, at, keys_max, entries, bound: None, recent: 0, cost: 0 };
-        window.take_unsummarized(&cell.borrow());
-        let (numbers, mut selected) = (cell.borrow().summary.numbers(), Vec::new());
+        let cell = memtable.family(family);
+        let mut search = Search::new(&cell.borrow(), (target, direction), at, keys_max);
+        search.take_unsummarized(&cell.borrow());
+        let numbers = cell.borrow().summary.numbers();
         for offset in scattered(numbers.len()) {
             if should_yield() {
                 yield_now().await;
             }
             let Family { arena, summary, .. } = &*cell.borrow();
             if let Some(segment) = summary.segment(numbers.start + offset) {
-                window.take_segment(arena, segment, &mut selected);
+                search.take_segment(arena, segment);
             }
         }
-        window.take_indexed(&cell.borrow());
-        memtable.pay_for_scan(family, window.cost).await;
-        window
+        search.take_indexed(&cell.borrow());
+        memtable.pay_for_scan(family, search.cost).await;
+        search.window
     }
 
     /// Whether the window has the first key from `target` on, or tells where to look for it.
@@ -93,99 +106,21 @@ impl Window {
         })
     }
 
-    fn take_unsummarized(&mut self, Family { arena, summary, .. }: &Family) {
-        let mut next = summary.end();
-        while let Some(position) = arena.next(&mut next) {
-            self.take(arena, position);
-        }
-    }
-
-    fn take_segment(&mut self, arena: &Arena, segment: &Segment, selected: &mut Vec<Position>) {
-        if !segment.is_visible(self.at) {
-            return;
-        }
-        let start = segment.rank(&self.target);
-        let bound = self.bound.map(|bound| segment.rank(arena.key(bound).0));
-        let ranks = match self.direction {
-            Direction::Forward => start..=bound.unwrap_or(u32::MAX),
-            Direction::Backward => bound.unwrap_or(0)..=start,
-        };
-        selected.clear();
-        segment.select(ranks).for_each(|position| selected.push(position));
-        self.cost += cost::RANKS;
-        // Keys are often written in order. The first ones of the scan then keep the others out.
-        if let [first, .., last] = selected[..]
-            && self.order(arena.key(first).0, arena.key(last).0).is_gt()
-        {
-            selected.reverse();
-        }
-        selected.iter().take(AHEAD).for_each(|position| arena.touch_key(*position));
-        for (done, position) in selected.iter().enumerate() {
-            if let Some(later) = selected.get(done + AHEAD) {
-                arena.touch_key(*later);
+    /// Adds an entry within the bound. Returns the newest version of its key so far.
+    fn insert(&mut self, arena: &Arena, position: Position, keys_max: usize) -> Position {
+        let key = arena.key(position).0;
+        match self.entries.binary_search_by(|entry| self.order(arena.key(*entry).0, key)) {
+            Ok(slot) => {
+                self.entries[slot] = self.entries[slot].max(position);
+                return self.entries[slot];
             }
-            self.take(arena, *position);
+            Err(slot) => self.entries.insert(slot, position),
         }
-    }
-
-    fn take_indexed(&mut self, family: &Family) {
-        let Family { arena, index, .. } = family;
-        let mut place = match self.direction {
-            Direction::Forward => index.seek(arena, &self.target, u64::MAX),
-            Direction::Backward => index.seek_before(arena, &self.target, u64::MAX),
-        };
-        let mut keys = 0;
-        while let Some(position) = place.map(|place| index.entry(place))
-            && let (key, _) = arena.key(position)
-            && self.is_within_bound(arena, key)
-        {
-            if let Some(version) = family.indexed_version(key, self.at) {
-                self.take(arena, version);
-            }
-            self.cost += cost::INSERT;
-            keys += 1;
-            // The index may have many keys that the reader does not see.
-            if keys == self.keys_max && self.is_within_bound(arena, key) {
-                self.end_at(arena, position);
-            }
-            place = match self.direction {
-                // No entry has the sequence 0.
-                Direction::Forward => index.seek(arena, key, 0),
-                Direction::Backward => index.seek_before(arena, key, u64::MAX),
-            };
-        }
-    }
-
-    /// Adds an entry, if it belongs in the window.
-    fn take(&mut self, arena: &Arena, position: Position) {
-        let (key, sequence) = arena.key(position);
-        self.cost += work_of(key.len());
-        if sequence > self.at
-            || !self.is_within_bound(arena, key)
-            || !self.is_reached(key, &self.target)
-        {
-            return;
-        }
-        // One key may have most of the entries.
-        let found = match self.get(self.recent) {
-            Some(recent) if arena.key(recent).0 == key => Ok(self.recent),
-            _ => {
-                self.cost += cost::INSERT;
-                self.entries.binary_search_by(|entry| self.order(arena.key(*entry).0, key))
-            }
-        };
-        let (Ok(slot) | Err(slot)) = found;
-        self.recent = slot;
-        if found.is_ok() {
-            // A newer entry has a higher position.
-            self.entries[slot].0 = self.entries[slot].0.max(position.0);
-            return;
-        }
-        self.entries.insert(slot, position);
-        if self.entries.len() > self.keys_max {
+        if self.entries.len() > keys_max {
             self.entries.pop();
             self.bound = self.entries.last().copied();
         }
+        position
     }
 
     /// Makes the key of an entry the bound.
@@ -214,6 +149,124 @@ impl Window {
         match self.direction {
             Direction::Forward => left.cmp(right),
             Direction::Backward => right.cmp(left),
+        }
+    }
+}
+
+impl Search {
+    fn new(
+        family: &Family,
+        (target, direction): (Vec<u8>, Direction),
+        at: u64,
+        keys_max: usize,
+    ) -> Self {
+        let span = family.tombstones.as_ref().map(|history| history.span(&target, at));
+        let deleted = span.filter(|span| span.sequence > 0).map(|span| match direction {
+            Direction::Forward => (span.end.to_vec(), span.sequence),
+            Direction::Backward => (span.start.to_vec(), span.sequence),
+        });
+        let entries = Vec::with_capacity(keys_max + 1);
+        let window = Window { direction, target, entries, bound: None };
+        let taken = vec![None; (TAKEN_PER_KEY * keys_max).next_power_of_two()];
+        Self { window, at, keys_max, deleted, taken, hot: None, selected: Vec::new(), cost: 0 }
+    }
+
+    fn take_unsummarized(&mut self, Family { arena, summary, .. }: &Family) {
+        let mut next = summary.end();
+        while let Some(position) = arena.next(&mut next) {
+            self.take(arena, position);
+        }
+    }
+
+    fn take_segment(&mut self, arena: &Arena, segment: &Segment) {
+        if !segment.is_visible(self.at) {
+            return;
+        }
+        let start = segment.rank(self.target_of(|| arena.key(segment.last()).1));
+        let bound = self.window.bound.map(|bound| segment.rank(arena.key(bound).0));
+        let ranks = match self.window.direction {
+            Direction::Forward => start..=bound.unwrap_or(u32::MAX),
+            Direction::Backward => bound.unwrap_or(0)..=start,
+        };
+        if ranks.is_empty() {
+            return;
+        }
+        let mut selected = std::mem::take(&mut self.selected);
+        selected.clear();
+        segment.select(ranks).for_each(|position| selected.push(position));
+        self.cost += cost::RANKS;
+        selected.iter().take(AHEAD).for_each(|position| arena.touch_key(*position));
+        // Keys are often written in order. The first ones of the scan then keep the others out.
+        if let [oldest, .., newest] = selected[..]
+            && self.window.order(arena.key(newest).0, arena.key(oldest).0).is_le()
+        {
+            selected.reverse();
+        }
+        for (done, position) in selected.iter().enumerate() {
+            if let Some(later) = selected.get(done + AHEAD) {
+                arena.touch_key(*later);
+            }
+            self.take(arena, *position);
+        }
+        self.selected = selected;
+    }
+
+    fn take_indexed(&mut self, family: &Family) {
+        let Family { arena, index, .. } = family;
+        let mut place = match self.window.direction {
+            Direction::Forward => index.seek(arena, &self.window.target, u64::MAX),
+            Direction::Backward => index.seek_before(arena, &self.window.target, u64::MAX),
+        };
+        let mut keys = 0;
+        while let Some(position) = place.map(|place| index.entry(place))
+            && let (key, _) = arena.key(position)
+            && self.window.is_within_bound(arena, key)
+        {
+            if let Some(version) = family.indexed_version(key, self.at) {
+                self.take(arena, version);
+            }
+            self.cost += cost::INSERT;
+            keys += 1;
+            // The index may have many keys that the reader does not see.
+            if keys == self.keys_max && self.window.is_within_bound(arena, key) {
+                self.window.end_at(arena, position);
+            }
+            place = match self.window.direction {
+                // No entry has the sequence 0.
+                Direction::Forward => index.seek(arena, key, 0),
+                Direction::Backward => index.seek_before(arena, key, u64::MAX),
+            };
+        }
+    }
+
+    /// The target for entries up to a sequence.
+    #[inline]
+    fn target_of(&self, sequence: impl FnOnce() -> u64) -> &[u8] {
+        match &self.deleted {
+            Some((behind, deleted)) if sequence() < *deleted => behind,
+            _ => &self.window.target,
+        }
+    }
+
+    /// Adds an entry, if it belongs in the window.
+    fn take(&mut self, arena: &Arena, position: Position) {
+        let (key, sequence) = arena.key(position);
+        self.cost += work_of(key.len());
+        let hides = |newer: &Position| *newer > position && arena.key(*newer).0 == key;
+        self.hot = self.hot.filter(hides);
+        if self.hot.is_some()
+            || sequence > self.at
+            || !self.window.is_within_bound(arena, key)
+            || !self.window.is_reached(key, self.target_of(|| sequence))
+        {
+            return;
+        }
+        let [low, high, ..] = hash(key, self.at).to_le_bytes();
+        let slot = usize::from(u16::from_le_bytes([low, high])) & (self.taken.len() - 1);
+        self.hot = self.taken[slot].filter(hides);
+        if self.hot.is_none() {
+            self.cost += cost::INSERT * work_of(key.len());
+            self.taken[slot] = Some(self.window.insert(arena, position, self.keys_max));
         }
     }
 }

@@ -118,6 +118,32 @@ fn gets_beside_a_hot_key_do_not_read_its_versions() {
 }
 
 #[test]
+fn most_versions_of_hot_keys_need_no_search_in_the_window() {
+    let memtable = memtable();
+    (0..50_000u32).for_each(|number| append(&memtable, &(number % 10).to_le_bytes(), b""));
+    let before = search_cost();
+    let found = scan(&memtable, 50_000, (b"", Forward), 20);
+    assert!(found.iter().map(|(_, sequence)| *sequence).eq(49_991..=50_000));
+    let cost = search_cost() - before;
+    assert!(cost < (50_000 * family::cost::INSERT / 3) as u64, "{cost}");
+}
+
+#[test]
+fn a_scan_of_the_index_passes_later_versions_by_a_search() {
+    let memtable = memtable();
+    for key in [b"a", b"b", b"c"] {
+        put(&memtable, key, b"");
+    }
+    (0..2000).for_each(|_| put(&memtable, b"b", b"later"));
+    let (before, mut expected) = (search_cost(), [(b"\0a", 1), (b"\0b", 2), (b"\0c", 3)]);
+    for from in [(&b""[..], Forward), (b"\x01", Backward)] {
+        assert_eq!(scan(&memtable, 3, from, 5), expected.map(|(key, at)| (key.to_vec(), at)));
+        expected.reverse();
+    }
+    assert!(search_cost() - before < 100);
+}
+
+#[test]
 fn a_summary_fits_in_the_reserved_bytes_and_goes_with_the_tail() {
     let memtable = memtable();
     (0..20_000u32).for_each(|number| append(&memtable, &number.to_le_bytes(), b""));

@@ -124,6 +124,33 @@ fn scans_see_their_moment_while_others_write_and_index() {
 }
 
 #[test]
+fn a_scan_passes_a_deleted_range_without_an_index() {
+    simulated(1, |directory| async {
+        let mut fixture = filled(directory).await;
+        fixture.tree.rotate();
+        burst(&mut fixture, KEYS, b"new");
+        fixture.delete_range(&key(2), &key(KEYS - 2));
+        fixture.put(&key(1000), b"new");
+        let before = index_inserts();
+        let expected = [0, 1, 1000, KEYS - 2, KEYS - 1].map(key);
+        let mut iterator = fixture.tree.iter(Values, b"", b"", IterOptions::default());
+        iterator.seek_to_first().await.unwrap();
+        for key in &expected {
+            assert_eq!((iterator.key(), iterator.value()), (&key[..], &b"new"[..]));
+            iterator.next().await.unwrap();
+        }
+        assert!(!iterator.is_valid());
+        assert!(index_inserts() - before < KEYS / 2, "{}", index_inserts() - before);
+        iterator.seek_to_last().await.unwrap();
+        for key in expected.iter().rev() {
+            assert_eq!(iterator.key(), key);
+            iterator.prev().await.unwrap();
+        }
+        assert!(!iterator.is_valid());
+    });
+}
+
+#[test]
 fn writes_index_nothing_however_recently_they_were_read() {
     simulated(1, |directory| async {
         let mut fixture = Fixture::new(directory, TreeOptions::default()).await;
