@@ -6,5 +6,6 @@
 mod bed;
 mod cores;
 mod frames;
+mod rare_reads;
 mod raw;
 mod transfers;
