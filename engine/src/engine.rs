@@ -5,7 +5,7 @@
 //! - [`maintenance`]: which tree to flush next; [`compactions`]: which to compact;
 //!   [`needs`]: the figures for that; [`throttle`]: slows writers while these are behind;
 //! - [`log_bound`]: the regions that keep the log from shrinking;
-//! - [`reclaimer`]: frees the room of deleted keys where no writes do;
+//! - [`reclaimer`]: frees the room of deleted keys and replaced values where no writes do;
 //! - [`examine()`]: a stopped store as a start would find it;
 //! - [`region`]: a region that is open, and who has it;
 //! - [`removal`]: removing regions, and what nobody owns;

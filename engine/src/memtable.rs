@@ -165,17 +165,36 @@ impl Memtable {
         self.families.iter().map(|family| family.borrow().arena.used_bytes() as u64).sum()
     }
 
-    /// The tree key of the entry that has this byte of the [`entry_bytes`](Self::entry_bytes).
-    pub(crate) fn key_at(&self, offset: u64) -> Option<Vec<u8>> {
+    /// The tree key and the sequence of the entry that has this byte of the
+    /// [`entry_bytes`](Self::entry_bytes).
+    pub(crate) fn key_at(&self, offset: u64) -> Option<(Vec<u8>, u64)> {
         let mut offset = usize::try_from(offset).ok()?;
         for family in &self.families {
             let arena = &family.borrow().arena;
             match offset.checked_sub(arena.used_bytes()) {
                 Some(behind) => offset = behind,
-                None => return arena.entry_at(offset).map(|entry| entry.key.to_vec()),
+                None => return arena.entry_at(offset).map(|it| (it.key.to_vec(), it.sequence)),
             }
         }
         None
+    }
+
+    /// As [`get`](Self::get), with at most so many bytes of the value.
+    pub(crate) fn get_head(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        at: u64,
+        len_max: usize,
+    ) -> (Option<Found>, u64) {
+        let family = self.family(family).borrow();
+        let (entry, covered) = family.get(key, at);
+        let found = entry.map(|EntryRef { sequence, kind, value, .. }| Found {
+            sequence,
+            kind,
+            value: Value::copied(value.get(..len_max).unwrap_or(value)),
+        });
+        (found, covered)
     }
 
     /// The tree key of a family's oldest entry.

@@ -60,7 +60,7 @@ use self::row_owners::RowOwners;
 pub(crate) use self::source::{Direction, Source, TablesSource};
 pub(crate) use self::turn::Turn;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
-pub(crate) use self::waste::Waste;
+pub(crate) use self::waste::{Activity, Occasion, Waste};
 pub(crate) use self::watch::{Changed, Watch};
 use pinion_runtime::compiled_once;
 

@@ -1,12 +1,15 @@
-//! Compactions that only free room: of deleted keys, of the parts of shared files that lie outside
-//! a tree's bounds, and of many tiny files.
+//! Compactions that only free room: of deleted keys, of replaced values, of the parts of shared
+//! files that lie outside a tree's bounds, and of many tiny files.
 //!
-//! Each is chosen only if it frees one byte for every [`COST_OF_FREEING_MAX`] that it reads.
+//! Each is chosen only if it frees one byte for every [`COST_OF_FREEING_MAX`] that it reads. A quiet
+//! core spends more on value records and on replaced values.
 
 use super::CompactionStep;
 use super::pick::{COST_OF_FREEING_MAX, Plan, plan_anew, plan_level0, plan_table};
 use crate::Error;
-use crate::tree::{LAST_LEVEL, Levels, TableHandle, Tree, TreeOptions, Version, Waste};
+use crate::tree::{
+    Activity, LAST_LEVEL, Levels, Occasion, TableHandle, Tree, TreeOptions, Version, Waste,
+};
 use pinion_runtime::fs::ALIGNMENT;
 use pinion_types::ColumnFamily;
 use std::collections::BTreeSet;
@@ -27,10 +30,12 @@ pub(crate) struct Reclaim {
     files: BTreeSet<u64>,
     /// About how many bytes are written.
     pub(crate) output_bytes: u64,
-    /// Deleted keys are dropped. A trim alone frees nothing while another tree has the file.
+    /// Entries are dropped. A trim alone frees nothing while another tree has the file.
     pub(crate) drops_keys: bool,
-    /// A table was left for a time without writes, because the tree uses much of it.
-    pub(crate) has_postponed: bool,
+    /// Work was left for a time when the core is at least so quiet.
+    pub(crate) waits_for: Option<Activity>,
+    /// The tree's sequence when it was examined.
+    sequence: u64,
 }
 
 fn pays(freed: u64, read: u64) -> bool {
@@ -43,37 +48,53 @@ fn is_small(levels: &Levels, options: &TreeOptions) -> bool {
 }
 
 impl Reclaim {
-    /// Decides by the keys that are gone at `mark`. `is_calm`: the core has few writes.
-    pub(crate) fn of(tree: &Tree, waste: &Waste, mark: u64, is_calm: bool) -> Self {
+    /// Decides by the values that are replaced, and by the keys that are gone at `mark`.
+    pub(crate) fn of(tree: &Tree, waste: &Waste, mark: u64, occasion: Occasion) -> Self {
         let (version, options) = (tree.version(), &tree.0.env.options);
         let gone = waste.memtables.gone_bytes(mark);
         let flushed = waste.memtables.bytes - gone;
         // Memtables take no room on the disk, so most of them must be gone.
         let is_spent = gone >= (ALIGNMENT as u64).max(flushed * COST_OF_FREEING_MAX);
-        let needs_flush = is_spent || pays(waste.covered_bytes, flushed);
-        let mut reclaim = Self { needs_flush, ..Self::default() };
+        let needs_flush = occasion.has_ebbed && (is_spent || pays(waste.covered_bytes, flushed));
+        let mut reclaim = Self { needs_flush, sequence: waste.sequence, ..Self::default() };
         for (family, sample) in &waste.families {
             let (levels, gone) = (version.family(*family), sample.gone_bytes(mark));
-            let trimmed: u64 = levels.tables().map(|table| reclaim.trim(table, is_calm)).sum();
-            let surplus = (levels.tables().count() as u64).saturating_sub(FEW_TABLES);
+            let idle_tables = || levels.tables().filter(|_| occasion.has_ebbed);
+            let trimmed: u64 = idle_tables().map(|it| reclaim.trim(it, occasion.is_calm())).sum();
+            let surplus = (idle_tables().count() as u64).saturating_sub(FEW_TABLES);
             let surplus = surplus * (options.table_bytes / FILE_COST_SHARE);
             // On a calm core, deleted value records count twice.
             let pays_if_calm = pays(gone + sample.deleted_value_bytes(), sample.bytes + flushed);
-            let pays_now = pays(gone, sample.bytes + flushed) || (pays_if_calm && is_calm);
-            reclaim.has_postponed |= pays_if_calm && !pays_now;
-            if pays_now {
-                (reclaim.needs_flush, reclaim.drops_keys) = (true, true);
-                reclaim.files.extend(sample.gone(mark).flatten());
-            } else if is_small(levels, options) && pays(trimmed + surplus, sample.bytes) {
-                reclaim.files.extend(levels.tables().map(|table| table.file()));
-            } else {
-                reclaim.output_bytes += trimmed;
+            let pays_now =
+                pays(gone, sample.bytes + flushed) || (pays_if_calm && occasion.is_calm());
+            let replaced = waste.replaced(sample, levels, mark);
+            let paying = replaced.filter(|it| it.pays(occasion.is_resting()));
+            if pays_now || paying.is_some() {
+                reclaim.needs_flush |= pays_now || paying.is_some_and(|it| it.needs_flush);
+                reclaim.drops_keys = true;
+                reclaim.files.extend(sample.wasteful_files(mark));
+                reclaim.families.push(*family);
+                reclaim.output_bytes += paying.map_or(sample.live_bytes(mark), |it| it.left_bytes);
                 continue;
             }
-            reclaim.families.push(*family);
-            reclaim.output_bytes += sample.bytes - gone;
+            if pays_if_calm {
+                reclaim.postpone(Activity::Calm);
+            } else if !occasion.is_resting() && replaced.is_some_and(|it| it.may_pay(true)) {
+                reclaim.postpone(Activity::Resting);
+            }
+            if is_small(levels, options) && pays(trimmed + surplus, sample.bytes) {
+                reclaim.files.extend(levels.tables().map(|table| table.file()));
+                reclaim.families.push(*family);
+                reclaim.output_bytes += sample.bytes - gone;
+            } else {
+                reclaim.output_bytes += trimmed;
+            }
         }
         reclaim
+    }
+
+    fn postpone(&mut self, until: Activity) {
+        self.waits_for = Some(self.waits_for.map_or(until, |other| other.min(until)));
     }
 
     /// Chooses a table whose file is much larger than its bounds. Returns the bytes to copy.
@@ -83,7 +104,7 @@ impl Reclaim {
             return 0;
         }
         if !is_calm && table.bytes * COST_OF_FREEING_MAX > file_len {
-            self.has_postponed = true;
+            self.postpone(Activity::Calm);
             return 0;
         }
         self.files.insert(table.file());
@@ -93,6 +114,12 @@ impl Reclaim {
     /// Whether tables are to be rewritten.
     pub(crate) fn has_compactions(&self) -> bool {
         !self.files.is_empty()
+    }
+
+    /// Whether a reader's snapshot would keep what the compactions are to drop.
+    pub(crate) fn is_held_up(&self, tree: &Tree) -> bool {
+        let is_older = tree.snapshot_sequences().first().is_some_and(|it| *it < self.sequence);
+        self.has_compactions() && (is_older || tree.has_garbage_readers())
     }
 
     /// The next compaction. Levels are emptied from the top, so the last is rewritten once.

@@ -204,6 +204,7 @@ struct State {
     /// Up to where each stream's entries were applied: what is not applied stays cached.
     applied: HashMap<RegionId, LogIndex>,
     damage: damage::Damage,
+    appended_bytes: u64,
 }
 
 impl Log {
@@ -248,6 +249,7 @@ impl Log {
             let bytes = records.iter().map(Record::encoded_len).sum();
             let group = writer.pending_group(bytes, self.group_bytes_max());
             let mut state = self.0.state.borrow_mut();
+            state.appended_bytes += bytes as u64;
             let append = |record| state.append(record, group, writer.body());
             let count = records.iter().map(append).sum();
             let State { cache, streams, applied, .. } = &mut *state;
@@ -260,6 +262,11 @@ impl Log {
             Durability::Sync => Ticket::waiting(group),
             Durability::Buffered => Ticket::done(),
         }
+    }
+
+    /// Bytes of the records since the log was opened, without the padding of their writes.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.0.state.borrow().appended_bytes
     }
 
     /// Raises a stream's commit index without a record of its own. The index is written in front of

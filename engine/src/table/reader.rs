@@ -16,6 +16,7 @@ mod warming;
 pub(crate) use self::balance::OpenTables;
 pub(crate) use self::missing::Missing;
 pub(crate) use self::refill::Refill;
+pub(crate) use self::sample::Sampler;
 pub(crate) use self::search::Search;
 pub(crate) use self::values::FramedValue;
 pub(super) use self::values::ValueReader;

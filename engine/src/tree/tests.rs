@@ -182,3 +182,9 @@ fn simulated<T: Send, F: Future<Output = T>>(
 fn key(number: u64) -> Vec<u8> {
     format!("rk{number:06}").into_bytes()
 }
+
+/// The samples of a tree whose writes have ebbed.
+async fn waste_of(tree: &Tree) -> super::Waste {
+    let occasion = super::Occasion { activity: super::Activity::Calm, has_ebbed: true };
+    super::Waste::of(tree, occasion, &|| false).await.unwrap().unwrap()
+}

@@ -1,26 +1,57 @@
-//! How many of a tree's bytes belong to deleted keys, estimated from a sample.
+//! How many of a tree's bytes belong to deleted keys or to replaced values, estimated from a sample.
 //!
-//! The number of tombstones does not tell: one may delete a megabyte or nothing, and the deletion
-//! of a versioned key is a put. So keys are drawn in proportion to their bytes, and looked up.
+//! Counts do not tell: a tombstone or a small value may hide a megabyte or nothing, and the deletion
+//! of a versioned key is a put. So entries are drawn in proportion to their bytes, and their keys
+//! are looked up.
 //!
-//! Cost: at most [`STRATA`] lookups for the memtables, and as many for each family's tables.
+//! Cost: 16 or 64 lookups for the memtables, and as many for each family's tables. A family takes
+//! 256 if its replaced values are about enough for a compaction.
 
-use super::{TableHandle, Tree};
+mod drawing;
+mod replaced;
+mod sample;
+
+use self::drawing::Drawing;
+use self::replaced::{FREED_BYTES_MIN, Replaced};
+use self::sample::{ENTRIES_MAX, FIRST_ENTRIES, NEVER, Sample, USUAL_ENTRIES};
+use super::{Levels, TableHandle, Tree, Version};
 use crate::Error;
 use crate::tombstones::table_bytes_within;
 use pinion_runtime::fs::ALIGNMENT;
 use pinion_types::ColumnFamily;
 use std::cell::Cell;
 
-/// The bytes are cut into so many equal parts, and each gives one key. The standard error of an
-/// estimate is at most 6 % of the bytes.
-const STRATA: u64 = 64;
-/// A sample ends after so many keys, which are evenly spread, if all of them are gone or none is.
-const UNANIMOUS: usize = 16;
 /// A tree is examined soon when its owner has deleted one part in so many of its bytes.
 const DELETED_SHARE: u64 = 16;
-/// The mark of a key that stays.
-const NEVER: u64 = u64::MAX;
+
+/// How much is written on a core, from most to least. A quieter core spends more on freeing room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Activity {
+    /// Writes cause flushes.
+    Busy,
+    /// They have caused none for a while.
+    Calm,
+    /// There are hardly any.
+    Resting,
+}
+
+/// The circumstances of an examination.
+#[derive(Clone, Copy)]
+pub(crate) struct Occasion {
+    pub(crate) activity: Activity,
+    /// Whether the tree itself has few writes. Otherwise only its replaced values count.
+    pub(crate) has_ebbed: bool,
+}
+
+impl Occasion {
+    pub(crate) fn is_calm(self) -> bool {
+        self.activity >= Activity::Calm
+    }
+
+    pub(crate) fn is_resting(self) -> bool {
+        self.activity == Activity::Resting
+    }
+}
 
 /// Whether a tree's waste may differ from its last estimate.
 #[derive(Default)]
@@ -36,122 +67,101 @@ pub(crate) struct Estimated {
     has_deleted: Cell<bool>,
 }
 
-/// Keys that stand for equal shares of some bytes.
-#[derive(Default)]
-pub(crate) struct Sample {
-    pub(crate) bytes: u64,
-    /// For each key the mark from which on it is gone, and its file if it has one.
-    keys: Vec<(u64, Option<u64>)>,
-    /// Whether a key is a value record, in a tree that may have tombstones over such records.
-    is_thorough: bool,
-    /// How many of the keys are deleted value records.
-    deleted_values: u64,
-}
-
-impl Sample {
-    /// The bytes of the keys that are gone at a mark.
-    pub(crate) fn gone_bytes(&self, mark: u64) -> u64 {
-        self.bytes * self.gone(mark).count() as u64 / self.keys.len().max(1) as u64
-    }
-
-    /// The bytes of the value records that are deleted.
-    pub(crate) fn deleted_value_bytes(&self) -> u64 {
-        self.bytes * self.deleted_values / self.keys.len().max(1) as u64
-    }
-
-    /// The files of the keys that are gone at a mark.
-    pub(crate) fn gone(&self, mark: u64) -> impl Iterator<Item = Option<u64>> {
-        self.keys.iter().filter(move |(from, _)| *from <= mark).map(|(_, file)| *file)
-    }
-
-    /// The byte whose key is drawn next; `None` if the sample is complete.
-    fn next_place(&self) -> Option<u64> {
-        let count = self.keys.len() as u64;
-        let are_all = |mark| self.keys.iter().all(|(from, _)| *from == mark);
-        // So few keys would often miss the share of value records that is worth freeing.
-        let is_plain =
-            self.keys.len() == UNANIMOUS && (are_all(0) || (are_all(NEVER) && !self.is_thorough));
-        (self.bytes > 0 && count < STRATA && !is_plain).then(|| {
-            let stratum = count.reverse_bits() >> (u64::BITS - STRATA.ilog2());
-            (stratum * self.bytes + pinion_runtime::random_u64() % self.bytes) / STRATA
-        })
-    }
-}
-
-/// The samples of a tree. They have no keys if nothing can be deleted in it.
+/// The samples of a tree. They have no entries if there is nothing to find.
 #[derive(Default)]
 pub(crate) struct Waste {
     pub(crate) memtables: Sample,
     pub(crate) families: Vec<(ColumnFamily, Sample)>,
     /// Bytes of tables below the range tombstones of the memtables.
     pub(crate) covered_bytes: u64,
+    /// The tree's sequence when the samples were begun.
+    pub(crate) sequence: u64,
+    /// The room of the tables' files, and the bytes of their keys and values before compression.
+    file_bytes: u64,
+    plain_bytes: u64,
 }
 
 impl Waste {
     /// Draws the samples. `None` if `should_stop` says so before they are complete.
     pub(crate) async fn of(
         tree: &Tree,
-        should_stop: impl Fn() -> bool,
+        occasion: Occasion,
+        should_stop: &dyn Fn() -> bool,
     ) -> Result<Option<Self>, Error> {
-        let (view, has_deletions) = (tree.view(), tree.may_have_deletions());
-        let mut waste = Self { covered_bytes: tree.covered_bytes(), ..Self::default() };
-        let memtables = || view.memtables().map(|memtable| (memtable, memtable.entry_bytes()));
-        waste.memtables.bytes = memtables().map(|(_, bytes)| bytes).sum();
-        while has_deletions && let Some(place) = waste.memtables.next_place() {
-            let (memtable, offset) = locate(memtables(), place);
-            waste.memtables.keys.push((tree.gone_from(memtable.key_at(offset)).await?, None));
+        let finds_gone = occasion.has_ebbed && tree.may_have_deletions();
+        let mut drawing = Drawing::new(tree, finds_gone, should_stop);
+        let view = drawing.view();
+        let mut waste = Self::without_samples(tree, &view.version);
+        waste.memtables.bytes = view.memtables().map(|memtable| memtable.entry_bytes()).sum();
+        if finds_gone || tree.may_have_replaced_values() {
+            let sample = &mut waste.memtables;
+            drawing.fill(sample, None, FIRST_ENTRIES).await?;
+            if !sample.is_all_waste() && !sample.is_all_lasting() {
+                drawing.fill(sample, None, USUAL_ENTRIES).await?;
+            }
         }
         for family in ColumnFamily::ALL {
-            let tables = || view.version.family(family).tables().map(|it| (it, room_of(it)));
-            let bytes = tables().map(|(_, bytes)| bytes).sum();
-            let has_tombstones = tree.0.estimated.has_deleted.get()
-                || tables().any(|(table, _)| table.reference.meta.tombstones > 0);
+            let levels = view.version.family(family);
+            let bytes = levels.tables().map(|table| room_of(table)).sum();
             let mut sample = Sample { bytes, ..Sample::default() };
-            while has_deletions && let Some(place) = sample.next_place() {
-                if should_stop() {
-                    return Ok(None);
+            if finds_gone || bytes > FREED_BYTES_MIN {
+                drawing.fill(&mut sample, Some(family), FIRST_ENTRIES).await?;
+                if !is_plain(&sample, tree, levels, occasion) {
+                    drawing.fill(&mut sample, Some(family), USUAL_ENTRIES).await?;
                 }
-                let (handle, offset) = locate(tables(), place);
-                let TableHandle { table, first, end, .. } = &**handle;
-                // The index and the filter are shared out among the entries.
-                let data_bytes = u128::from(table.approximate_size(first, Some(end)));
-                let offset = u128::from(offset) * data_bytes / u128::from(room_of(handle));
-                let key = table.sample_key(first, end, u64::try_from(offset).unwrap_or(0)).await?;
-                let is_value = key.as_ref().is_some_and(|key| tree.is_value_record(family, key));
-                let from = tree.gone_from(key).await?;
-                sample.is_thorough |= is_value && has_tombstones;
-                sample.deleted_values += u64::from(is_value && from == 0);
-                sample.keys.push((from, Some(handle.file())));
+                let replaced = waste.replaced(&sample, levels, tree.mark());
+                if replaced.is_some_and(|it| it.is_in_doubt(occasion.is_resting())) {
+                    drawing.fill(&mut sample, Some(family), ENTRIES_MAX).await?;
+                }
             }
             waste.families.push((family, sample));
         }
-        Ok(Some(waste))
+        Ok((!drawing.has_stopped()).then_some(waste))
+    }
+
+    fn without_samples(tree: &Tree, version: &Version) -> Self {
+        let metas = || version.tables().map(|table| &table.reference.meta);
+        Self {
+            covered_bytes: tree.covered_bytes(),
+            sequence: tree.last_sequence(),
+            file_bytes: metas().map(|meta| meta.file_len.next_multiple_of(ALIGNMENT as u64)).sum(),
+            plain_bytes: metas().map(|meta| meta.raw_key_bytes + meta.raw_value_bytes).sum(),
+            ..Self::default()
+        }
+    }
+
+    /// What a compaction at a mark would leave of a family, if it has replaced values.
+    pub(crate) fn replaced(&self, sample: &Sample, levels: &Levels, mark: u64) -> Option<Replaced> {
+        // The memtables probably compress as the tables do.
+        let live = u128::from(self.memtables.live_bytes(mark));
+        let flush_bytes = live * u128::from(self.file_bytes) / u128::from(self.plain_bytes.max(1));
+        Replaced::of(sample, levels, u64::try_from(flush_bytes).ok()?, mark)
     }
 
     /// The marks after `mark` at which more keys are gone, ascending.
     pub(crate) fn marks_after(&self, mark: u64) -> Vec<u64> {
         let samples = self.families.iter().map(|(_, sample)| sample).chain([&self.memtables]);
-        let marks = samples.flat_map(|sample| &sample.keys).map(|(from, _)| *from);
+        let marks = samples.flat_map(|sample| &sample.fates).map(|fate| fate.gone_from);
         let mut marks: Vec<_> = marks.filter(|from| mark < *from && *from < NEVER).collect();
         marks.sort_unstable();
         marks
     }
 }
 
+/// Whether the first entries of a family's sample are enough.
+fn is_plain(sample: &Sample, tree: &Tree, levels: &Levels, occasion: Occasion) -> bool {
+    let has_tombstones = tree.0.estimated.has_deleted.get()
+        || levels.tables().any(|table| table.reference.meta.tombstones > 0);
+    let has_values = sample.fates.iter().any(|fate| fate.is_value_record);
+    // So few entries would often miss the small shares that a quiet core frees.
+    let is_thorough = (has_values && has_tombstones)
+        || (occasion.has_ebbed && !levels.level(0).is_empty() && levels.tables().nth(1).is_some());
+    sample.is_all_waste() || (sample.is_all_lasting() && !is_thorough)
+}
+
 /// A table takes whole blocks of the disk.
 fn room_of(table: &TableHandle) -> u64 {
     table.bytes.next_multiple_of(ALIGNMENT as u64)
-}
-
-/// The part that has the byte `place` of parts with these lengths, and the offset in it.
-fn locate<T>(parts: impl Iterator<Item = (T, u64)>, mut place: u64) -> (T, u64) {
-    for (part, bytes) in parts {
-        if place < bytes {
-            return (part, place);
-        }
-        place -= bytes;
-    }
-    unreachable!("a place is below the sum of the lengths")
 }
 
 impl Tree {
@@ -175,17 +185,12 @@ impl Tree {
         }
     }
 
-    fn is_value_record(&self, family: ColumnFamily, tree_key: &[u8]) -> bool {
-        let stored = tree_key.get(1..).unwrap_or_default();
-        self.0.env.filter.as_ref().is_some_and(|filter| filter.is_value_record(family, stored))
-    }
-
     /// The sequence of the last range deletion that is not flushed; 0 for none.
     pub(crate) fn last_range_deletion(&self) -> u64 {
         self.view().memtables().map(|memtable| memtable.last_range_deletion()).max().unwrap_or(0)
     }
 
-    /// Whether a sample can find anything.
+    /// Whether a sample can find keys that are gone.
     pub(crate) fn may_have_deletions(&self) -> bool {
         let view = self.view();
         let is_versioned = |key: &[u8]| {
@@ -202,18 +207,10 @@ impl Tree {
             })
     }
 
-    /// The mark from which on a tree key has no value. Bytes without a key are gone already.
-    async fn gone_from(&self, key: Option<Vec<u8>>) -> Result<u64, Error> {
-        if pinion_runtime::should_yield() {
-            pinion_runtime::yield_now().await;
-        }
-        let Some([family, key @ ..]) = key.as_deref() else { return Ok(0) };
-        let Some(family) = ColumnFamily::from_byte(*family) else { return Ok(NEVER) };
-        let Some(value) = self.get_at(family, key, self.last_sequence()).await? else {
-            return Ok(0);
-        };
-        let filter = self.0.env.filter.as_ref();
-        Ok(filter.and_then(|filter| filter.garbage_from(family, key, &value)).unwrap_or(NEVER))
+    /// Whether the tables are large enough for a sample of replaced values. Even a single one may
+    /// have them, if it was written while there was a snapshot.
+    pub(crate) fn may_have_replaced_values(&self) -> bool {
+        self.version().bytes > FREED_BYTES_MIN
     }
 
     fn covered_bytes(&self) -> u64 {

@@ -1,4 +1,5 @@
-//! Room on the disks: that of deleted keys comes back, and a snapshot gets that of an old copy.
+//! Room on the disks: that of deleted keys and replaced values comes back, and a snapshot gets that
+//! of an old copy.
 
 use super::snapshots::noise;
 use super::stores::Store;
@@ -60,6 +61,19 @@ async fn write_all(story: &Story<'_>, keys: u64) {
     for number in 0..keys {
         story.put(&number.to_be_bytes(), &noise(VALUE_BYTES)).await;
     }
+}
+
+#[test]
+fn values_that_shrank_free_their_room_on_all_stores() {
+    tell(100 * DATA_BYTES, async |story| {
+        let stores = &story.cluster.stores[..3];
+        assert!(stores.iter().all(|store| table_bytes(store) > DATA_BYTES / 2));
+        for number in 0..KEYS {
+            story.put(&number.to_be_bytes(), b"small").await;
+        }
+        wait_until("room", || stores.iter().all(|store| table_bytes(store) < DATA_BYTES / 20))
+            .await;
+    });
 }
 
 /// Tells of three voters with data. The one at place 2 has so many bytes of room.

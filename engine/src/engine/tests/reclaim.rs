@@ -1,5 +1,7 @@
 //! The room of deleted keys comes back without further writes.
 
+mod replaced;
+
 use super::*;
 use crate::manifest::{LEVELS_MAX, TableRef};
 use pinion_runtime::sleep;
@@ -24,7 +26,7 @@ fn with_keys(test: impl AsyncFn(Engine, &sim::Host) + Send + Sync) {
                 let (engine, _) = opening.finish(|_| true).await.unwrap();
                 engine.bootstrap(Bytes::from("identity"), vec![new_tree(FIRST)]).await.unwrap();
                 for _ in 0..4 {
-                    write(&engine, FIRST, 0..KEYS, &VALUE).await;
+                    put(&engine, 0..KEYS, &VALUE).await;
                     engine.flush_region(FIRST).await.unwrap();
                 }
                 sleep(MINUTE).await;
@@ -38,6 +40,14 @@ async fn change(engine: &Engine, id: RegionId, make: impl FnOnce(&mut WriteBatch
     let mut batch = WriteBatch::new();
     make(&mut batch);
     append(engine, id, &engine.tree(id).unwrap(), batch, Durability::Sync).await.unwrap();
+}
+
+async fn put(engine: &Engine, keys: impl Iterator<Item = u64>, value: &[u8]) {
+    let keys: Vec<_> = keys.map(key).collect();
+    for keys in keys.chunks((40_000 / value.len()).clamp(1, 1000)) {
+        change(engine, FIRST, |batch| keys.iter().for_each(|it| batch.put(Values, it, value)))
+            .await;
+    }
 }
 
 async fn delete(engine: &Engine, keys: impl Iterator<Item = u64>) {

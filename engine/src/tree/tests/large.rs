@@ -5,7 +5,7 @@ use super::*;
 use crate::formats::Format;
 use crate::table::tests::noise;
 use crate::table::{Compression, VALUE_HEAD_LEN};
-use crate::tree::{CompactionFilter, Marks, Verdict, Waste};
+use crate::tree::{CompactionFilter, Marks, Verdict};
 
 pub(super) const ALL: &[Format] = &Format::ALL;
 const LEN: usize = 20_000;
@@ -171,7 +171,7 @@ fn sizes_and_samples_count_framed_values() {
         let middle = tree.split_key(b"", b"", 50).await.unwrap().unwrap();
         assert!((key(140)..key(260)).contains(&middle));
         fixture.write(&deletions);
-        let waste = Waste::of(&tree, || false).await.unwrap().unwrap();
+        let waste = waste_of(&tree).await;
         let gone: u64 = waste.families.iter().map(|(_, sample)| sample.gone_bytes(0)).sum();
         assert!((1_600_000..2_400_000).contains(&gone), "{gone}");
     });

@@ -3,7 +3,7 @@
 use super::*;
 use crate::table::KEY_LEN_MAX;
 use crate::tombstones::VISITS;
-use crate::tree::{LAST_LEVEL, Waste};
+use crate::tree::LAST_LEVEL;
 
 /// The keys below this number stay, and as many from `HIGH` on. Deletions lie between them.
 const LOW: u64 = 20;
@@ -77,7 +77,7 @@ async fn costs(directory: PathBuf, pattern: Pattern, count: u64) -> Vec<(&'stati
     costs.push(("in turn", visits(in_turn).await / 8));
     let old = async { assert_eq!(snapshot.get(Values, &key(MIDDLE)).await.unwrap(), None) };
     costs.push(("old reader", visits(old).await));
-    costs.push(("waste", visits(async { drop(Waste::of(&tree, || false).await.unwrap()) }).await));
+    costs.push(("waste", visits(async { drop(waste_of(&tree).await) }).await));
     tree.rotate();
     costs.push(("rotated", visits(read(&fixture)).await));
     costs.push(("flush", visits(fixture.flush()).await / count));

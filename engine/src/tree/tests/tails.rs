@@ -3,7 +3,7 @@
 use super::*;
 use crate::index_inserts;
 use crate::memtable::search_cost;
-use crate::tree::{Probe, Waste};
+use crate::tree::Probe;
 use futures_util::future::{join, join_all};
 use pinion_runtime::yield_now;
 use pinion_types::ColumnFamily::Lock;
@@ -29,7 +29,7 @@ fn a_bulk_load_and_its_upkeep_index_nothing() {
         fixture.tree.rotate();
         burst(&mut fixture, KEYS, b"new");
         assert_eq!(fixture.tree.size().keys, 2 * KEYS);
-        assert!(Waste::of(&fixture.tree, || false).await.unwrap().is_some());
+        waste_of(&fixture.tree).await;
         assert_eq!(fixture.tree.get_cached(Lock, &key(1)), Some(None));
         fixture.flush().await;
         let expected: Vec<_> = (0..KEYS).map(|number| (key(number), b"new".to_vec())).collect();

@@ -133,7 +133,7 @@ fn a_load_that_nobody_reads_caches_nothing() {
         assert!(!collect(fixture.tree.iter(Values, b"", b"", bulk)).await.is_empty());
         assert!(fixture.tree.split_key(b"", b"", 50).await.unwrap().is_some());
         fixture.delete_range(b"a", b"b");
-        crate::tree::Waste::of(&fixture.tree, || false).await.unwrap();
+        waste_of(&fixture.tree).await;
         core.load(&mut fixture, keys).await;
         core.rewrite(&mut fixture).await;
         assert_eq!(core.env.cache.stats().blocks, 0);
