@@ -6,7 +6,7 @@ use crate::bounds::{Bound, Verdicts};
 use crate::cost::{Cost, Figure, RATE, TIME};
 use crate::load::{Client, Interface, with_retries};
 use crate::rounds::Results;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use pinion_capnp::Scan;
 
 const PAIR_BYTES: u32 = 120;
@@ -22,6 +22,7 @@ const COLD_KEYS_FOR_A_MIB: u32 = (30 << 20) / PAIR_BYTES;
 const LOADER_MEMORY_MIB: u32 = 2048;
 const LONG_SCAN_PAIRS: u32 = 8192;
 const SHORT_SCAN_PAIRS: u32 = 10;
+const WARMUPS_MAX: u32 = 20;
 
 const PIPELINED: &str = "--connections 4 --depth 64";
 const LOAD: &str = "raw --workload load --batch 250 --connections 4 --depth 4";
@@ -119,8 +120,7 @@ impl Comparison<'_> {
             let stores = Stores::three(self.bench, program, CACHED_MEMORY_MIB, keys)?;
             stores.client.fill(Interface::Txn)?;
             stores.wait_until_idle()?;
-            // This fills the cache.
-            with_retries(|| measure(&stores))?;
+            fill_cache(|| with_retries(|| measure(&stores)))?;
             sides.push((name, stores));
         }
         let row = "a pair of a long transactional scan, forwarded";
@@ -193,6 +193,16 @@ fn read_all_in_full_pages(stores: &Stores, keys: u32) -> Result<()> {
         ensure!(left == 0, "a scan lacks {left} keys");
         Ok(())
     })
+}
+
+/// Repeats a load until it reads less than a byte from the disk for an operation.
+fn fill_cache(load: impl Fn() -> Result<Cost>) -> Result<()> {
+    for _ in 0..WARMUPS_MAX {
+        if load()?.read_bytes < 1.0 {
+            return Ok(());
+        }
+    }
+    bail!("the stores still read from the disk after {WARMUPS_MAX} loads")
 }
 
 fn scans(stores: &Stores, client: Client, pairs: u32, line: &str) -> Result<Cost> {
