@@ -509,7 +509,8 @@ impl Transaction {
     /// The pairs of a range, in ascending order, up to `scan.limit`.
     pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
         let mut retry = self.snapshot.retry();
-        TxnRange::from(scan).collect(async |range| self.page(range, &mut retry).await).await
+        let read = async |range: &TxnRange| self.page(range, &mut retry).await.map(Into::into);
+        TxnRange::from(scan).collect(read).await
     }
 
     /// Gives a key a value when the transaction commits.

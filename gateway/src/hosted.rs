@@ -115,7 +115,8 @@ impl Host for Session {
                 let page = async |deadline| {
                     let snapshot =
                         session.snapshot(scan.read_ts, source, has_all_keys, deadline).await?;
-                    Ok(Reply::Page(snapshot.scan_page(&range_of(&scan)).await?, snapshot.read_ts()))
+                    let page = snapshot.scan_flat(&range_of(&scan)).await?;
+                    Ok(Reply::FlatPage(Box::new(page), snapshot.read_ts()))
                 };
                 let start = Key::new(&scan.start);
                 session.read(responder, shape_of_scan(&start, &scan), limit, page).await;

@@ -28,13 +28,14 @@ use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Lane;
 use pinion_capnp::interface::AnswerOf;
-use pinion_capnp::server::{AnswerRoom, PlainCalls};
+use pinion_capnp::server::{AnswerRoom, PlainCalls, TakenRoom};
 use pinion_capnp::txn::hosted::Host;
+use pinion_capnp::txn::{FlatPage, FlatScan, InRegion};
 use pinion_capnp::watch::Next;
-use pinion_capnp::{Limits, RawAnswer, RawRequest};
+use pinion_capnp::{Limits, RawAnswer, RawRequest, TxnAnswer};
 use pinion_runtime::Watch;
 use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Forwarder};
+use pinion_shard::core::forwarding::{self, Forward as _, Forwarder};
 use read::Leaders;
 use room::CoreRoom;
 use std::cell::OnceCell;
@@ -88,6 +89,15 @@ impl Forwarder for Gateway {
             self.lists.send_now();
         }
         raw::start(self.clone(), shard, request, room.clone())
+    }
+
+    fn scan_flat(
+        &self,
+        shard: Shard,
+        call: InRegion<FlatScan>,
+        room: Option<TakenRoom>,
+    ) -> LocalBoxFuture<'_, TxnAnswer<FlatPage>> {
+        self.forward(shard, call, room)
     }
 
     fn answer_bytes(&self) -> usize {

@@ -10,8 +10,8 @@ use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Answer, Call, Method};
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{
-    GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
-    TxnKv, answer_of,
+    FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanKeys, ScanLocks,
+    TxnCommand, TxnKv, TxnPage, answer_of, convert_page,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
@@ -68,11 +68,11 @@ for_one_region!(Write: Prewrite, Commit, CheckTxnStatus, CheckSecondaryLocks, He
 for_one_region!(Write: ComputedPrewrite, LockKeys, HeldLocks<false>, HeldLocks<true>);
 for_one_region!(Rollback: BatchRollback);
 
-impl Command for ScanKeys {
+impl Command for FlatScan {
     const KIND: Relayed = Relayed::Read;
 
     fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
-        Shape::of_scan(stored_key, self.bytes_max, bytes)
+        Shape::of_scan(stored_key, self.0.bytes_max, bytes)
     }
 }
 
@@ -153,6 +153,18 @@ where
                 Err(other) => Err(refusal::of_forwarded(other, C::KIND != Relayed::Read).into()),
             })
         })
+    }
+}
+
+impl Forward<ScanKeys> for Gateway {
+    fn forward(
+        &self,
+        shard: Shard,
+        call: InRegion<ScanKeys>,
+        room: Option<TakenRoom>,
+    ) -> LocalBoxFuture<'_, TxnAnswer<TxnPage>> {
+        let page = Forward::<FlatScan>::forward(self, shard, call.into(), room);
+        Box::pin(async { convert_page(page.await) })
     }
 }
 

@@ -61,6 +61,8 @@ pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
 #[doc(hidden)]
 pub use sync::{Notify, Semaphore, SemaphorePermit};
+#[doc(hidden)]
+pub use task::ShortSteps;
 pub use task::{
     JoinHandle, Lane, TimeSlice, after_ready_tasks, is_overdue, should_yield, spawn, spawn_in,
     yield_now,

@@ -188,6 +188,28 @@ impl TimeSlice {
     }
 }
 
+/// The steps of a loop that are too short for a look at the clock in each.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct ShortSteps(u8);
+
+impl ShortSteps {
+    /// Steps between two looks at the clock.
+    const LOOK_EVERY: u8 = 32;
+
+    /// Counts a step, and says whether the task should yield before it. A simulated task may yield
+    /// before any step.
+    #[inline]
+    pub fn should_yield(&mut self) -> bool {
+        let is_due = self.0.is_multiple_of(Self::LOOK_EVERY);
+        self.0 = self.0.wrapping_add(1);
+        dispatch! {
+            real => is_due && crate::lanes::task::should_yield(),
+            simulated(here) => here.should_yield(),
+        }
+    }
+}
+
 /// Whether this task has run well beyond its slice, so that even short steps should wait. A
 /// simulated task takes no time, and never has.
 #[doc(hidden)]

@@ -64,7 +64,7 @@ impl Key {
         Self(Repr::Inline { len: u8::try_from(len).expect("it fits the array"), bytes })
     }
 
-    fn from_stored(stored: &[u8]) -> Self {
+    pub(crate) fn from_stored(stored: &[u8]) -> Self {
         let mut bytes = [0; INLINE_LEN];
         match (bytes.get_mut(..stored.len()), u8::try_from(stored.len())) {
             (Some(place), Ok(len)) => {

@@ -67,6 +67,12 @@ pub trait Cursor {
     /// The present entry's value.
     fn value(&self) -> &[u8];
 
+    /// Both of them.
+    #[doc(hidden)]
+    fn pair(&self) -> (&[u8], &[u8]) {
+        (self.key(), self.value())
+    }
+
     /// Allows a walk over newest versions to leave out the deletes committed at or before `ts`.
     #[doc(hidden)]
     fn skip_deletes_through(&mut self, ts: Timestamp) {

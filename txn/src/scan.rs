@@ -8,7 +8,8 @@ use crate::read::{self, KnownTransactions, Refreshed, Standing};
 use crate::record::Version;
 use crate::value::Stored;
 use crate::{Cursor, Key, Reader};
-use pinion_types::{ColumnFamily, LockInfo, Timestamp};
+use pinion_types::key::Zone;
+use pinion_types::{ColumnFamily, LockInfo, Timestamp, memcomparable};
 use std::ops::{ControlFlow, Range};
 
 /// What a scan is over.
@@ -36,8 +37,28 @@ pub enum ScanEnd {
     Blocked(LockInfo),
 }
 
+/// A stored key that is borrowed from its record. A long [`Key`] would take an allocation.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct KeyRef<'a>(&'a [u8]);
+
+impl KeyRef<'_> {
+    pub fn to_key(self) -> Key {
+        Key::from_stored(self.0)
+    }
+
+    /// Replaces the content of `buffer` with the caller's key.
+    #[inline]
+    pub fn decode_into(self, buffer: &mut Vec<u8>) {
+        let encoded = Zone::Transactional.caller_key(self.0).unwrap_or_default();
+        buffer.clear();
+        memcomparable::for_each_part(encoded, |part| buffer.extend_from_slice(part));
+    }
+}
+
 /// Keys that one call looks at.
-const KEYS_MAX: usize = 20_000;
+#[doc(hidden)]
+pub const KEYS_MAX: usize = 20_000;
 
 /// Locks that a scan meets, looked at in the step in which it begins.
 struct Locks {
@@ -92,9 +113,9 @@ pub async fn scan<R: Reader>(
         let mut unread = None;
         let rest = ScanRange { start: &start, end: &end, ..range };
         let ended = scan_stored(region, rest, at, known, |key, value, commit_ts| match value {
-            Stored::Inline(value) => take(key, value, commit_ts),
+            Stored::Inline(value) => take(&key.to_key(), value, commit_ts),
             Stored::Apart(reference) => {
-                unread = Some((key.clone(), reference, commit_ts));
+                unread = Some((key.to_key(), reference, commit_ts));
                 ControlFlow::Break(())
             }
         });
@@ -117,7 +138,7 @@ pub async fn scan_stored<R: Reader>(
     range: ScanRange<'_>,
     at: Timestamp,
     known: &KnownTransactions,
-    mut take: impl FnMut(&Key, Stored<'_>, Timestamp) -> ControlFlow<()>,
+    mut take: impl FnMut(KeyRef<'_>, Stored<'_>, Timestamp) -> ControlFlow<()>,
 ) -> Result<ScanEnd, R::Error> {
     let locks = Locks::look(region, range, at, known);
     let (start, end) = match &locks.blocked {
@@ -143,31 +164,33 @@ pub async fn scan_stored<R: Reader>(
         if !has_entry {
             break;
         }
-        let newest =
-            Version::newest(cursor.value()).map_err(|error| read::damaged(cursor.key(), error))?;
-        let Some((key, None)) = Key::parse(cursor.key()) else { continue };
-        let flow = if let Some((_, commit_ts)) = committed.next_if(|(locked, _)| *locked == key) {
+        let (stored, record) = cursor.pair();
+        let newest = Version::newest(record).map_err(|error| read::damaged(stored, error))?;
+        let Some((_, None)) = Key::split(stored) else { continue };
+        let key = KeyRef(stored);
+        let locked = committed.next_if(|(locked, _)| locked.stored() == stored);
+        let flow = if let Some((key, commit_ts)) = locked {
             take_locked(region, &key, (commit_ts, at), &mut take).await?
         } else if newest.commit_ts <= at {
-            take_version(&key, Some(&newest), &mut take)
+            take_version(key, Some(&newest), &mut take)
         } else {
-            take_version(&key, read::past(region, &key, at).await?.as_ref(), &mut take)
+            take_version(key, read::past(region, &key.to_key(), at).await?.as_ref(), &mut take)
         };
         if flow.is_break() {
             return Ok(ScanEnd::Full);
         }
         looked_at += 1;
         if looked_at == KEYS_MAX {
-            return Ok(ScanEnd::Paused(key));
+            return Ok(ScanEnd::Paused(key.to_key()));
         }
     }
     Ok(locks.blocked.map_or(ScanEnd::Complete, |(_, info)| ScanEnd::Blocked(info)))
 }
 
 fn take_version<V: std::ops::Deref<Target = [u8]>>(
-    key: &Key,
+    key: KeyRef<'_>,
     version: Option<&Version<V>>,
-    take: &mut impl FnMut(&Key, Stored<'_>, Timestamp) -> ControlFlow<()>,
+    take: &mut impl FnMut(KeyRef<'_>, Stored<'_>, Timestamp) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
     match version.and_then(|version| Some((version.stored()?, version.commit_ts))) {
         Some((value, commit_ts)) => take(key, value, commit_ts),
@@ -180,14 +203,15 @@ async fn take_locked<R: Reader>(
     region: &R,
     key: &Key,
     (commit_ts, at): (Timestamp, Timestamp),
-    take: &mut impl FnMut(&Key, Stored<'_>, Timestamp) -> ControlFlow<()>,
+    take: &mut impl FnMut(KeyRef<'_>, Stored<'_>, Timestamp) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, R::Error> {
+    let own = KeyRef(key.stored());
     match read::lock(region, key).await? {
         Some(lock) if lock.summary.min_commit_ts <= commit_ts => {
-            Ok(lock.stored().map_or(ControlFlow::Continue(()), |value| take(key, value, commit_ts)))
+            Ok(lock.stored().map_or(ControlFlow::Continue(()), |value| take(own, value, commit_ts)))
         }
         // It is a version by now.
-        _ => Ok(take_version(key, read::stored_at(region, key, at).await?.as_ref(), take)),
+        _ => Ok(take_version(own, read::stored_at(region, key, at).await?.as_ref(), take)),
     }
 }
 

@@ -21,6 +21,8 @@ mod tests;
 pub use each::{Each, EachAnswer, Progress, RegionOperations};
 pub(crate) use operations::ttl_ms;
 pub use operations::{Operation, OperationKind, Operations};
+#[doc(hidden)]
+pub use pairs::PageBounds;
 pub use pairs::Pairs;
 pub use results::{OperationResult, Results, VALUES_BYTES_MAX};
 

@@ -4,6 +4,7 @@
 //! - `request` and `scan`: the calls and their parameters;
 //! - `parts`: what several calls have in common;
 //! - `answer`: what they return;
+//! - `flat`: a scan whose page is one piece of memory;
 //! - `get_each`: the gets of many transactions in one call;
 //! - `each`: the commands of many regions in one call;
 //! - `pessimistic`: locks in the leader's memory, and deadlocks;
@@ -20,6 +21,7 @@ mod clocks;
 mod computed;
 mod each;
 pub(crate) mod error;
+mod flat;
 mod garbage;
 mod get_each;
 pub mod hosted;
@@ -38,6 +40,8 @@ pub use claim::Claim;
 pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
 pub use each::{CommandResult, Commands, SharedCommand};
 pub use error::Failure;
+#[doc(hidden)]
+pub use flat::{FlatPage, FlatPair, FlatScan, convert_page};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
@@ -172,6 +176,16 @@ interface! {
         /// Serves the interface `Watch`.
         fn watches(&self) -> impl WatchService {
             NoWatches
+        }
+
+        /// Reads a range of keys. A connection calls this in place of [`scan`](Self::scan).
+        #[doc(hidden)]
+        fn scan_flat(
+            &self,
+            call: ScanCall,
+            room: &AnswerRoom,
+        ) -> impl Future<Output = TxnAnswer<FlatPage>> {
+            async { convert_page(self.scan(call, room).await) }
         }
 
         /// Announces a call that reads a single key soon, so that the store can prefetch keys

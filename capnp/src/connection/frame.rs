@@ -285,6 +285,14 @@ impl SendBuffer {
         self.bytes.truncate(end);
     }
 
+    /// Begins a message of one segment. The caller appends exactly `words` words.
+    pub(crate) fn begin_segment(&mut self, words: usize) -> &mut Vec<u8> {
+        self.reserve_if_large(8 * words);
+        self.bytes.reserve(8 * (1 + words));
+        self.bytes.extend_from_slice(&((words as u64) << 32).to_le_bytes());
+        &mut self.bytes
+    }
+
     /// Moves the messages of another buffer to the end of this one.
     pub(crate) fn append(&mut self, other: &mut Self) {
         if self.bytes.is_empty() {

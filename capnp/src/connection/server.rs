@@ -30,6 +30,7 @@ mod failed_answers;
 mod guard;
 mod hosted;
 mod inbox;
+mod page_answer;
 mod permits;
 mod plain_message;
 mod pool;

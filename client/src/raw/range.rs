@@ -47,10 +47,8 @@ impl Cluster {
                 page.resume = Some(if scan.reverse { scan.end } else { scan.start });
                 return Ok(page);
             };
-            for (key, value) in got.pairs.iter() {
-                page.pairs.push(key, value);
-            }
             scan.limit -= got.pairs.len().min(scan.limit);
+            page.pairs.append(got.pairs);
             let bytes = page.pairs.size_bytes();
             let is_full = bytes >= if bytes_max == 0 { PAGE_BYTES } else { bytes_max };
             scan.bytes_max = bytes_max.saturating_sub(bytes);

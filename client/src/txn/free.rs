@@ -76,9 +76,9 @@ impl Transaction {
             let present = self.snapshot.cluster().snapshot(At::Now).await?;
             at_once = at_once.min(KEYS_AT_ONCE_MAX);
             let page = present.page(&range.clone().limit(at_once), &mut retry).await?;
-            (rest, at_once) = (range.after(&page), 2 * at_once);
+            (rest, at_once) = (range.after_flat(&page), 2 * at_once);
             let (promised, writes) = (self.locking.promised.borrow(), self.writes.borrow());
-            candidates.extend(page.pairs.iter().map(|pair| Key::new(&pair.key)));
+            candidates.extend(page.iter().map(|pair| Key::new(pair.key)));
             candidates.retain(|key| !promised.contains_key(key) && !writes.contains_key(key));
         }
         Ok(pairs)

@@ -7,7 +7,8 @@ use crate::holding::NextRegion;
 use crate::lease::records::Shown;
 use crate::retry::Retry;
 use bytes::Bytes;
-use pinion_capnp::txn::{ScanKeys, TxnCommand as _, TxnPage, TxnPair};
+use pinion_capnp::raw::PageBounds;
+use pinion_capnp::txn::{FlatPage, FlatPair, FlatScan, ScanKeys, TxnCommand as _, TxnPage};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_txn::lease::record;
@@ -57,14 +58,22 @@ impl TxnRange {
 
     /// The rest of the range and of its limit after one of its pages, if there is any.
     pub fn after(&self, page: &TxnPage) -> Option<Self> {
-        let mut rest = self.clone().limit(self.0.limit.saturating_sub(page.pairs.len()));
+        self.after_pairs(page.pairs.len(), page.resume.as_deref())
+    }
+
+    pub(super) fn after_flat(&self, page: &FlatPage) -> Option<Self> {
+        self.after_pairs(page.pairs().len(), page.resume.as_deref())
+    }
+
+    fn after_pairs(&self, count: usize, resume: Option<&[u8]>) -> Option<Self> {
+        let mut rest = self.clone().limit(self.0.limit.saturating_sub(count));
         let bound = if self.0.is_reverse { &mut rest.0.end } else { &mut rest.0.start };
-        *bound = page.resume.clone()?;
+        resume?.clone_into(bound);
         (!rest.is_empty()).then_some(rest)
     }
 
     /// The part of the range that a page has seen.
-    fn seen_by(&self, page: &TxnPage) -> Self {
+    fn seen_by(&self, page: &FlatPage) -> Self {
         let mut seen = self.clone();
         if let Some(resume) = &page.resume {
             let bound = if self.0.is_reverse { &mut seen.0.start } else { &mut seen.0.end };
@@ -92,8 +101,8 @@ impl TxnRange {
     }
 
     /// A page without the keys under that prefix. The range goes on behind the last of them.
-    fn without_lease_prefix(&self, mut page: TxnPage) -> TxnPage {
-        page.pairs.retain(|pair| !record::is_reserved(&pair.key));
+    fn without_lease_prefix(&self, mut page: FlatPage) -> FlatPage {
+        page.retain(|key| !record::is_reserved(key));
         if page.resume.as_deref().is_some_and(record::is_reserved) {
             page.resume = self.past_lease_prefix();
         }
@@ -115,30 +124,35 @@ impl TxnRange {
     }
 
     /// A page of the snapshot as a transaction with these writes sees it.
-    fn merge(&self, stored: TxnPage, writes: &BTreeMap<Key, Change>) -> TxnPage {
+    fn merge(&self, stored: &FlatPage, writes: &BTreeMap<Key, Change>) -> FlatPage {
         let ScanKeys { is_reverse, keys_only, bytes_max, limit, .. } = self.0;
-        let own = self.seen_by(&stored).changes(writes).filter_map(|(key, change)| {
+        let bounds = PageBounds { pairs: limit.min(PAGE_PAIRS_MAX), bytes: bytes_max };
+        let own = self.seen_by(stored).changes(writes).filter_map(|(key, change)| {
             let Change::Put(value) = change else { return None };
-            let value = if keys_only { Bytes::new() } else { value.clone() };
-            Some(TxnPair { key: key.caller_key(), value, commit_ts: Timestamp::ZERO })
+            Some((key.caller_key_inline(), if keys_only { &[] } else { &value[..] }))
         });
-        let is_unchanged =
-            |pair: &TxnPair| matches!(writes.get(&Key::new(&pair.key)), None | Some(Change::Check));
-        let mut others = stored.pairs.into_iter().filter(is_unchanged).peekable();
-        let (mut own, mut pairs, mut bytes) = (own.peekable(), Vec::<TxnPair>::new(), 0);
-        while let Some(pair) = own
-            .next_if(|own| others.peek().is_none_or(|other| (own.key < other.key) != is_reverse))
-            .or_else(|| others.next())
-        {
-            let is_full = pairs.len() >= limit.min(PAGE_PAIRS_MAX) || bytes >= bytes_max;
-            if let Some(last) = pairs.last().filter(|_| is_full) {
-                let resume = Some(if is_reverse { last.key.clone() } else { pair.key });
-                return TxnPage { pairs, resume };
+        let is_unchanged = |pair: &FlatPair<'_>| {
+            matches!(writes.get(&Key::new(pair.key)), None | Some(Change::Check))
+        };
+        let (mut own, mut others) = (own.peekable(), stored.iter().filter(is_unchanged).peekable());
+        let mut page = FlatPage::empty(stored.resume.clone());
+        loop {
+            let written = own.next_if(|(key, _)| {
+                others.peek().is_none_or(|other| (**key < *other.key) != is_reverse)
+            });
+            let pair = match &written {
+                Some((key, value)) => Some(FlatPair { key, value, commit_ts: Timestamp::ZERO }),
+                None => others.next(),
+            };
+            let Some(pair) = pair else { return page };
+            let pairs = page.pairs();
+            let is_full = pairs.len() >= bounds.pairs || pairs.size_bytes() >= bounds.bytes;
+            if is_full && let Some((_, last)) = pairs.outer_keys() {
+                page.resume = Some(if is_reverse { last } else { pair.key }.to_vec());
+                return page;
             }
-            bytes += pair_bytes(&pair);
-            pairs.push(pair);
+            page.push(bounds, pair);
         }
-        TxnPage { pairs, resume: stored.resume }
     }
 
     /// The pairs of all pages that `read` returns.
@@ -171,20 +185,26 @@ impl From<TxnScan> for TxnRange {
     }
 }
 
-fn pair_bytes(pair: &TxnPair) -> usize {
-    pair.key.len() + pair.value.len()
-}
-
 impl Snapshot {
     /// The first page of a range, over any regions; [`TxnRange::after`] gives the rest. A page may
     /// be short or empty although the range goes on.
     pub async fn scan_page(&self, range: &TxnRange) -> Result<TxnPage, Error> {
+        self.scan_flat(range).await.map(TxnPage::from)
+    }
+
+    /// The same for a store that passes the page on.
+    #[doc(hidden)]
+    pub async fn scan_flat(&self, range: &TxnRange) -> Result<FlatPage, Error> {
         self.page(range, &mut self.retry()).await
     }
 
     #[compiled_once(?Send)]
-    pub(super) async fn page(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
-        let (mut page, mut bytes, begun) = (TxnPage::default(), 0, now());
+    pub(super) async fn page(
+        &self,
+        range: &TxnRange,
+        retry: &mut Retry,
+    ) -> Result<FlatPage, Error> {
+        let (mut page, mut bytes, begun) = (FlatPage::default(), 0, now());
         let first = range.clone().limit(range.0.limit.min(PAGE_PAIRS_MAX));
         let mut rest = Some(first).filter(|first| !first.is_empty());
         let mut has_hidden = false;
@@ -203,7 +223,7 @@ impl Snapshot {
                     Ok(it) if self.cluster().shown() == Shown::Nothing => {
                         Ok(part.without_lease_prefix(it))
                     }
-                    Ok(it) if it.pairs.iter().any(|pair| self.cluster().may_hide(&pair.key)) => {
+                    Ok(it) if it.iter().any(|pair| self.cluster().may_hide(pair.key)) => {
                         has_hidden = true;
                         self.without_records(it, retry).await
                     }
@@ -212,23 +232,22 @@ impl Snapshot {
             };
             let found = match found {
                 // The caller gets the pairs that were read, and can go on behind them.
-                Err(Error::TimedOut { .. }) if !page.pairs.is_empty() => break,
+                Err(Error::TimedOut { .. }) if !page.pairs().is_empty() => break,
                 Err(Error::Txn(pinion_types::TxnRefusal::Locked(_))) if is_brief => break,
                 found => found?,
             };
-            bytes += found.pairs.iter().map(pair_bytes).sum::<usize>();
+            bytes += found.pairs().size_bytes();
             let goes_on = bytes < range.0.bytes_max && begun.elapsed() < PAGE_TIME;
-            rest = part.after(&found).filter(|_| goes_on);
-            page.pairs.extend(found.pairs);
-            page.resume = found.resume;
+            rest = part.after_flat(&found).filter(|_| goes_on);
+            page.append(found);
         }
         Ok(page)
     }
 
     #[compiled_once(?Send)]
-    async fn without_records(&self, mut page: TxnPage, retry: &Retry) -> Result<TxnPage, Error> {
+    async fn without_records(&self, mut page: FlatPage, retry: &Retry) -> Result<FlatPage, Error> {
         let since = self.cluster().leases_since_within(retry).await?;
-        page.pairs.retain(|pair| !since.has_record(&pair.key, self.read_ts()));
+        page.retain(|key| !since.has_record(key, self.read_ts()));
         Ok(page)
     }
 
@@ -238,24 +257,24 @@ impl Snapshot {
         &self,
         range: &TxnRange,
         retry: &mut Retry,
-    ) -> Result<TxnPage, Error> {
-        let whole = TxnPage { pairs: Vec::new(), resume: range.past_lease_prefix() };
+    ) -> Result<FlatPage, Error> {
+        let whole = FlatPage::empty(range.past_lease_prefix());
         let wide = range.seen_by(&whole).limit(PAGE_PAIRS_MAX).bytes_max(PAGE_BYTES);
         let mut page = self.page_of_region(&wide, retry).await?;
         page.resume = page.resume.or(whole.resume);
-        Ok(range.merge(self.without_records(page, retry).await?, &BTreeMap::new()))
+        Ok(range.merge(&self.without_records(page, retry).await?, &BTreeMap::new()))
     }
 
-    async fn page_of_region(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
+    async fn page_of_region(&self, range: &TxnRange, retry: &mut Retry) -> Result<FlatPage, Error> {
         if self.is_hosted() {
-            return self.page_at_host(range, retry).await;
+            return self.page_at_host(range, retry).await.map(FlatPage::from);
         }
         let place = range.0.place().expect("each scan begins somewhere");
         loop {
             let answer = match self.cluster().locate_place(&place).await {
                 Ok(entry) => {
                     let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
-                    self.try_read(&entry, retry, scan).await
+                    self.try_read(&entry, retry, FlatScan(scan)).await
                 }
                 Err(failure) => Err(failure),
             };
@@ -271,13 +290,23 @@ impl Snapshot {
 impl Transaction {
     /// Like [`Snapshot::scan_page`], with the transaction's own writes. Their `commit_ts` is 0.
     pub async fn scan_page(&self, range: &TxnRange) -> Result<TxnPage, Error> {
+        self.scan_flat(range).await.map(TxnPage::from)
+    }
+
+    /// The same for a store that passes the page on.
+    #[doc(hidden)]
+    pub async fn scan_flat(&self, range: &TxnRange) -> Result<FlatPage, Error> {
         self.page(range, &mut self.snapshot.retry()).await
     }
 
     #[compiled_once(?Send)]
-    pub(super) async fn page(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
+    pub(super) async fn page(
+        &self,
+        range: &TxnRange,
+        retry: &mut Retry,
+    ) -> Result<FlatPage, Error> {
         if range.is_empty() {
-            return Ok(TxnPage::default());
+            return Ok(FlatPage::default());
         }
         if self.reads_slowly() {
             self.locking.check()?;
@@ -296,13 +325,13 @@ impl Transaction {
             }
         };
         if hidden > 0 {
-            page = range.merge(page, &self.writes.borrow());
+            page = range.merge(&page, &self.writes.borrow());
         }
         let shown = self.snapshot.cluster().shown();
         if shown == Shown::Ordinary {
             // A refresh of the range may pass these keys together with the records around them.
-            let among = page.pairs.iter().filter(|pair| record::is_reserved(&pair.key));
-            self.seen.borrow_mut().keys.extend(among.map(|pair| Key::new(&pair.key)));
+            let among = page.iter().filter(|pair| record::is_reserved(pair.key));
+            self.seen.borrow_mut().keys.extend(among.map(|pair| Key::new(pair.key)));
         }
         let TxnRange(seen) = range.seen_by(&page);
         let (ScanKeys { mut start, end, .. }, ranges) = (seen, &mut self.seen.borrow_mut().ranges);

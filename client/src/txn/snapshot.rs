@@ -310,7 +310,8 @@ impl Snapshot {
     /// The pairs of a range, in ascending order, up to `scan.limit`.
     pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
         let mut retry = self.retry();
-        TxnRange::from(scan).collect(async |range| self.page(range, &mut retry).await).await
+        let read = async |range: &TxnRange| self.page(range, &mut retry).await.map(Into::into);
+        TxnRange::from(scan).collect(read).await
     }
 
     /// Finds a way past the lock that is in the way, or fails.

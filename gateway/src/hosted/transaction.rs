@@ -369,10 +369,10 @@ impl<'a> Open<'a> {
                 Step::Get(keys) | Step::Lock(keys) => transaction.versions(keys.clone()).await?,
                 Step::Scan(scan) => {
                     let range = range_of(scan);
-                    let page = boxed(|| transaction.scan_page(&range)).await?;
+                    let page = boxed(|| transaction.scan_flat(&range)).await?;
                     // The transaction remembers where the page has ended.
                     self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
-                    return Ok(self.reply(|read_ts| Reply::Page(page, read_ts)));
+                    return Ok(self.reply(|read_ts| Reply::FlatPage(Box::new(page), read_ts)));
                 }
                 _ => unreachable!("the step is a read"),
             };

@@ -2,9 +2,9 @@
 
 use crate::options::ShardLimits;
 use crate::records::formats::FormatSet;
-use crate::replica::Scanned;
 use crate::transport::Transport;
 use bytes::Bytes;
+use pinion_capnp::Page;
 use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
 use pinion_client::{Cluster, Error};
 use pinion_engine::batch::WriteBatch;
@@ -28,7 +28,7 @@ pub(crate) trait SystemRegion: 'static {
     /// Confirms the term, and reads a record.
     async fn read(&self, key: &[u8]) -> Result<Option<Bytes>, Refusal>;
     /// Reads at most so many records and bytes. It does not confirm the term.
-    async fn scan(&self, range: KeyRange, pairs: usize, bytes: usize) -> Result<Scanned, Refusal>;
+    async fn scan(&self, range: KeyRange, pairs: usize, bytes: usize) -> Result<Page, Refusal>;
     /// Replaces or removes a record if it is the expected one. Returns whether it was.
     async fn swap(
         &self,

@@ -234,7 +234,7 @@ impl<R: SystemRegion> Coordinator<R> {
     pub(super) async fn store_settings(&self) -> Result<BTreeMap<StoreId, StoreSettings>, Refusal> {
         let range = metadata::store_settings_range();
         let scanned = self.region.scan(range, metadata::ENTRIES_MAX, SETTINGS_BYTES_MAX).await?;
-        let settings = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        let settings = |(key, value): (&[u8], &[u8])| {
             let store = metadata::store_of_settings(key)
                 .ok_or_else(|| Refusal::Internal("a key of no store's settings".into()))?;
             Ok((store, StoreSettings::decode(Some(value)).map_err(damaged)?))

@@ -189,7 +189,7 @@ impl<R: SystemRegion> Coordinator<R> {
         self.region.confirm().await?;
         let range = metadata::stores_range();
         let scanned = self.region.scan(range, metadata::ENTRIES_MAX, METADATA_BYTES_MAX).await?;
-        let entry = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        let entry = |(key, value): (&[u8], &[u8])| {
             let store = metadata::store_of(key)
                 .ok_or_else(|| Refusal::Internal("a key of no store".into()))?;
             Ok((store, StoreEntry::decode(value).map_err(damaged)?))

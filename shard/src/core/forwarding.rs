@@ -12,7 +12,8 @@ use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::{AnswerRoom, PlainCalls, TakenRoom};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
-    GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
+    FlatPage, FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks,
+    TxnCommand, convert_page,
 };
 use pinion_capnp::watch::Next;
 use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
@@ -71,6 +72,17 @@ pub trait Forwarder:
             Ok(permit) => self.raw(shard, request).inspect(move |_| drop(permit)).boxed_local(),
             Err(refusal) => std::future::ready(Err(refusal)).boxed_local(),
         }
+    }
+
+    /// Admits and does a transactional scan.
+    #[doc(hidden)]
+    fn scan_flat(
+        &self,
+        shard: Shard,
+        InRegion { header, command: FlatScan(command) }: InRegion<FlatScan>,
+        room: Option<TakenRoom>,
+    ) -> LocalBoxFuture<'_, TxnAnswer<FlatPage>> {
+        self.forward(shard, InRegion { header, command }, room).map(convert_page).boxed_local()
     }
 
     /// Bytes of the room that large answers have taken.

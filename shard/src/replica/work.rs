@@ -5,6 +5,7 @@
 //! hundred times a second.
 
 use super::Peer;
+use pinion_capnp::Pairs;
 use pinion_scheduler::load::batches::AtomicBatches;
 use pinion_scheduler::load::tracker::{CoreWork, Sample, Work};
 use pinion_types::RegionId;
@@ -92,9 +93,9 @@ impl Peer {
     }
 
     /// Counts a scan from the stored key `start` that has found `pairs`.
-    pub(crate) fn count_scan<P>(&self, start: &[u8], pairs: &[P], key: impl Fn(&P) -> Vec<u8>) {
-        let sample = || match pairs.first().zip(pairs.last()) {
-            Some((first, last)) => Sample::of_scan(key(first), key(last)),
+    pub(crate) fn count_scan(&self, start: &[u8], pairs: &Pairs, stored: fn(&[u8]) -> Vec<u8>) {
+        let sample = || match pairs.outer_keys() {
+            Some((first, last)) => Sample::of_scan(stored(first), stored(last)),
             None => Sample::of_key(start.to_vec()),
         };
         let keys = pairs.len().max(1) as u64;

@@ -54,11 +54,11 @@ use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
-    ClockReport, CommandResult, Commands, Commit, Cycle, Found, GcBarrier, Get, GetEach,
-    GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases, LockKeys,
-    LockOutcome, LockPage, Locks, PastTimestamp, Place, Prewrite, PrewriteComputed, Refresh,
-    RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo, TxnCommand,
-    TxnPage, UnlockKeys, answer_of,
+    ClockReport, CommandResult, Commands, Commit, Cycle, FlatPage, FlatScan, Found, GcBarrier, Get,
+    GetEach, GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases,
+    LockKeys, LockOutcome, LockPage, Locks, PastTimestamp, Place, Prewrite, PrewriteComputed,
+    Refresh, RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo,
+    TxnCommand, TxnPage, UnlockKeys, answer_of, convert_page,
 };
 use pinion_capnp::watch::WatchService;
 use pinion_capnp::{TxnAnswer, TxnService};
@@ -125,7 +125,11 @@ impl TxnService for Shard {
     }
 
     async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<TxnPage> {
-        read_anywhere(self, call, room).await
+        convert_page(boxed(|| self.scan_flat(call, room)).await)
+    }
+
+    async fn scan_flat(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<FlatPage> {
+        read_anywhere::<FlatScan>(self, call.into(), room).await
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {

@@ -10,9 +10,10 @@ use crate::records::command::CompareAndSwap;
 use crate::records::formats::FormatSet;
 use crate::records::value;
 use crate::region_changes::merge::Merger;
-use crate::replica::{Proposal, ScanLimits, Scanned};
+use crate::replica::{Proposal, ScanLimits};
 use crate::transport::Transport;
 use bytes::Bytes;
+use pinion_capnp::Page;
 use pinion_capnp::RawReply;
 use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
 use pinion_client::{Cluster, Error};
@@ -75,8 +76,15 @@ impl SystemRegion for LedRegion {
         Ok(found.map(|found| Bytes::copy_from_slice(&found)))
     }
 
-    async fn scan(&self, range: KeyRange, pairs: usize, bytes: usize) -> Result<Scanned, Refusal> {
-        let limits = ScanLimits { pairs, bytes, entries: None, keys_only: false, reverse: false };
+    async fn scan(&self, range: KeyRange, pairs: usize, bytes: usize) -> Result<Page, Refusal> {
+        let limits = ScanLimits {
+            pairs,
+            bytes,
+            entries: None,
+            keys_only: false,
+            reverse: false,
+            prefix_len: 0,
+        };
         self.peer.scan(FAMILY, &range.0, &range.1, limits).await.map_err(|error| error.refusal())
     }
 

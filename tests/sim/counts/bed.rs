@@ -10,6 +10,7 @@ use pinion_shard::{AdmissionLimits, Join, Shard, ShardLimits, testing};
 use pinion_sim as allocator;
 use pinion_types::{PeerRole, StoreId};
 use std::cell::Cell;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The connections of a load, as in `cargo xtask bench regions`.
@@ -57,6 +58,8 @@ pub(super) struct Bed {
     pub(super) ours: Vec<Cluster>,
     /// Connections to the first store. Their calls have the bytes of a stock library's.
     pub(super) stock: Vec<Client>,
+    /// The first store's address.
+    pub(super) address: SocketAddr,
 }
 
 /// The key of a record. Records are spread evenly over the regions.
@@ -129,7 +132,7 @@ impl Bed {
             ours.push(Cluster::connect(&[address], Options::default()).await.unwrap());
             stock.push(Client::connect(address).await.unwrap());
         }
-        Self { shards, ours, stock }
+        Self { shards, ours, stock, address }
     }
 
     async fn spread(&self, stores: usize, zone: Zone, regions: u64) {

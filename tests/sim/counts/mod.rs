@@ -8,4 +8,5 @@ mod cores;
 mod frames;
 mod rare_reads;
 mod raw;
+mod scans;
 mod transfers;

@@ -1,5 +1,6 @@
 //! Raw answers.
 
+use super::PageBounds;
 use super::method::RawMethod;
 use crate::connection::rpc;
 use crate::convert::refusal::{read_error, write_error};
@@ -311,8 +312,10 @@ fn read_values(
 
 fn read_page(reader: schema::scan_answer::page::Reader<'_>) -> Result<Page, DecodeError> {
     let mut pairs = Pairs::default();
-    for pair in reader.get_pairs()? {
-        pairs.push(pair.get_key()?, pair.get_value()?);
+    let list = reader.get_pairs()?;
+    let bounds = PageBounds::of_count(list.len() as usize);
+    for pair in list {
+        pairs.push_within(bounds, pair.get_key()?, pair.get_value()?);
     }
     let resume = reader.has_resume_key().then(|| reader.get_resume_key()).transpose()?;
     Ok(Page { pairs, resume: resume.map(<[u8]>::to_vec) })

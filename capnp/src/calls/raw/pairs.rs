@@ -3,58 +3,156 @@
 use pinion_types::key::Escaped;
 use std::fmt;
 
+/// A list whose bounds are known grows to so many bytes at first, because its range may end soon.
+const FIRST_BYTES_MAX: usize = 16 << 10;
+/// It reserves no more than this for pairs that may not come: a usual page with its padding.
+const RESERVED_BYTES_MAX: usize = 5 << 18;
+const WORD_BYTES: usize = 8;
+
 /// A list of keys with their values.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Pairs {
+    /// Each key and each value is padded to a whole word, as it is in a message.
     bytes: Vec<u8>,
-    /// Where each pair's key ends, and where the pair ends.
-    ends: Vec<(u32, u32)>,
+    /// The lengths of each pair's key and value.
+    lengths: Vec<(u32, u32)>,
+    size_bytes: usize,
+}
+
+/// How many pairs, and bytes of keys and values, a list is expected to get at most.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct PageBounds {
+    pub pairs: usize,
+    pub bytes: usize,
+}
+
+impl PageBounds {
+    /// The bounds of a list that gets exactly so many pairs.
+    pub fn of_count(pairs: usize) -> Self {
+        Self { pairs, bytes: usize::MAX }
+    }
 }
 
 impl Pairs {
     /// An empty list with room for `count` pairs of `bytes` bytes.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
-        Self { bytes: Vec::with_capacity(bytes), ends: Vec::with_capacity(count) }
+        let bytes = Vec::with_capacity(bytes + count * 2 * WORD_BYTES);
+        Self { bytes, lengths: Vec::with_capacity(count), size_bytes: 0 }
     }
 
     /// Appends a pair. Copies both.
     ///
     /// # Panics
-    /// When the list comes to 4 GiB; answers are bounded far below.
+    /// When one of them has 4 GiB; answers are bounded far below.
+    #[inline]
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
-        self.bytes.extend_from_slice(key);
-        let key_end = position(&self.bytes);
-        self.bytes.extend_from_slice(value);
-        self.ends.push((key_end, position(&self.bytes)));
+        self.lengths.push((length(key), length(value)));
+        self.size_bytes += key.len() + value.len();
+        self.push_padded(key);
+        self.push_padded(value);
+    }
+
+    /// The same for a list with known bounds. It moves its pairs seldom while it grows.
+    #[doc(hidden)]
+    #[inline]
+    pub fn push_within(&mut self, bounds: PageBounds, key: &[u8], value: &[u8]) {
+        let bytes = key.len() + value.len();
+        if self.bytes.capacity() - self.bytes.len() < bytes + 2 * WORD_BYTES {
+            self.grow(bounds, bytes);
+        }
+        self.push(key, value);
+    }
+
+    /// Makes room for a pair of `bytes` bytes, and for further ones of the mean size.
+    #[cold]
+    fn grow(&mut self, bounds: PageBounds, bytes: usize) {
+        let count = self.len() + 1;
+        let mean_bytes = (self.size_bytes + bytes).div_ceil(count).max(1);
+        let padded_mean = mean_bytes + 2 * WORD_BYTES;
+        let bytes_max = if self.is_empty() { FIRST_BYTES_MAX } else { RESERVED_BYTES_MAX };
+        let expected = bounds.pairs.min(bounds.bytes / mean_bytes).min(bytes_max / padded_mean);
+        let further = expected.saturating_sub(count);
+        self.bytes.reserve(bytes + 2 * WORD_BYTES + further * padded_mean);
+        self.lengths.reserve(1 + further);
+    }
+
+    #[inline]
+    fn push_padded(&mut self, bytes: &[u8]) {
+        let end = self.bytes.len() + padded(bytes.len());
+        self.bytes.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(&[0; WORD_BYTES]);
+        self.bytes.truncate(end);
+    }
+
+    /// Appends another list. If this one is empty, nothing is copied.
+    #[doc(hidden)]
+    pub fn append(&mut self, other: Self) {
+        if self.is_empty() {
+            *self = other;
+            return;
+        }
+        self.bytes.extend_from_slice(&other.bytes);
+        self.lengths.extend_from_slice(&other.lengths);
+        self.size_bytes += other.size_bytes;
     }
 
     /// How many pairs there are.
+    #[inline]
     pub fn len(&self) -> usize {
-        self.ends.len()
+        self.lengths.len()
     }
 
     /// Whether there are none.
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        self.ends.is_empty()
+        self.lengths.is_empty()
+    }
+
+    /// How many pairs it has room for.
+    pub(crate) fn capacity(&self) -> usize {
+        self.lengths.capacity()
     }
 
     /// Bytes of all keys and values.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
-        self.bytes.len()
+        self.size_bytes
     }
 
     /// Keys with their values, in their order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
-        let mut start = 0;
-        self.ends.iter().map(move |&(key_end, end)| {
-            let key = &self.bytes[start as usize..key_end as usize];
-            start = end;
-            (key, &self.bytes[key_end as usize..end as usize])
+        let mut rest = self.bytes.as_slice();
+        self.lengths.iter().map(move |&(key_len, value_len)| {
+            let (key, value);
+            (key, rest) = rest.split_at(padded(key_len as usize));
+            (value, rest) = rest.split_at(padded(value_len as usize));
+            (&key[..key_len as usize], &value[..value_len as usize])
         })
+    }
+
+    /// The first key and the last one.
+    #[doc(hidden)]
+    pub fn outer_keys(&self) -> Option<(&[u8], &[u8])> {
+        let (first, _) = self.iter().next()?;
+        let &(key_len, value_len) = self.lengths.last()?;
+        let start = self.bytes.len() - padded(key_len as usize) - padded(value_len as usize);
+        Some((first, &self.bytes[start..start + key_len as usize]))
+    }
+
+    /// The keys and values as a message has them, and their lengths.
+    pub(crate) fn wire_form(&self) -> (&[u8], &[(u32, u32)]) {
+        (&self.bytes, &self.lengths)
     }
 }
 
-fn position(bytes: &[u8]) -> u32 {
+#[inline]
+fn padded(bytes: usize) -> usize {
+    bytes.next_multiple_of(WORD_BYTES)
+}
+
+#[inline]
+fn length(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).expect("an answer is far below 4 GiB")
 }
 
@@ -77,5 +175,21 @@ mod tests {
         pairs.push(b"bb", b"");
         assert_eq!(pairs.iter().collect::<Vec<_>>(), [(&b"a"[..], &b"1"[..]), (b"bb", b"")]);
         assert_eq!(pairs.size_bytes(), 4);
+        assert_eq!(pairs.outer_keys(), Some((&b"a"[..], &b"bb"[..])));
+    }
+
+    #[test]
+    fn a_page_within_its_bounds_moves_once_and_reserves_little_more_than_it_needs() {
+        for (count, bytes_max) in [(10, 1 << 20), (4096, 1 << 20), (65_536, 100_000)] {
+            let bounds = PageBounds { pairs: count, bytes: bytes_max };
+            let (mut pairs, mut capacities) = (Pairs::default(), Vec::new());
+            while pairs.len() < count && pairs.size_bytes() + 120 <= bytes_max {
+                pairs.push_within(bounds, &[1; 20], &[2; 100]);
+                capacities.push(pairs.bytes.capacity());
+            }
+            capacities.dedup();
+            assert!(capacities.len() <= 2, "{capacities:?}");
+            assert!(pairs.bytes.capacity() < pairs.bytes.len() * 9 / 8, "{capacities:?}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 pub(crate) mod wire;
 
-use super::{Failure, Found, LeasedEdit, Leases, ScanKeys, TxnPage};
+use super::{Failure, FlatPage, Found, LeasedEdit, Leases, ScanKeys, TxnPage};
 use futures_util::future::LocalBoxFuture;
 use pinion_security::Rights;
 use pinion_txn::compute::Edit;
@@ -141,6 +141,9 @@ pub enum Reply {
     /// The states of leases.
     #[doc(hidden)]
     Leases(Leases),
+    /// A page as a store sends it, and the snapshot's timestamp.
+    #[doc(hidden)]
+    FlatPage(Box<FlatPage>, Timestamp),
 }
 
 /// A call's reply, or why it has none.
@@ -206,6 +209,7 @@ impl Reply {
         8 * match self {
             Self::Found(found, _) => found.words(),
             Self::Page(page, _) => page.words(),
+            Self::FlatPage(page, _) => page.words(),
             Self::Started(_, read) => return read.size_bytes(),
             Self::Leases(leases) => leases.words(),
             Self::Done | Self::Committed(_) | Self::Deleted(..) | Self::Reserved(_) => 0,

@@ -4,7 +4,7 @@
 //! prefixes one binary search for each key.
 
 use super::permits::{self, Permit};
-use super::work::{Guarded, Task};
+use super::work::{Answered, Guarded, Task};
 use crate::Operation;
 use crate::calls::admin::AdminCall;
 use crate::calls::identity::{Enroll, Identity, Login};
@@ -226,7 +226,7 @@ impl Guard {
         };
         Ok(Task::Hosted(Box::pin(async move {
             sleep(pause).await;
-            rpc::denied(question, &why)
+            Answered::Message(rpc::denied(question, &why))
         })))
     }
 

@@ -3,12 +3,13 @@
 
 use super::exports::{Exports, grant_message};
 use super::guard::Guard;
+use super::page_answer::PageAnswer;
 use super::permits;
-use super::work::Task;
+use super::work::{Answered, Task};
 use crate::RequestLimits;
 use crate::calls::txn::hosted::wire::{LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::hosted::{
-    Begin, Host, Promise, Single, Step, TRANSACTIONS_MAX, Transaction,
+    Answer, Begin, Host, Promise, Single, Step, TRANSACTIONS_MAX, Transaction,
 };
 use crate::connection::rpc;
 use crate::convert::DecodeError;
@@ -38,7 +39,8 @@ pub(super) fn begin(
     }
     let (transaction, begun) = host.begin(options, guard.rights());
     let grant = exports.open_transaction(question, transaction);
-    Ok(Task::Hosted(Box::pin(begun.map(move |_| grant_message(question, grant)))))
+    let answered = move |_| Answered::Message(grant_message(question, grant));
+    Ok(Task::Hosted(Box::pin(begun.map(answered))))
 }
 
 pub(super) fn single(
@@ -85,7 +87,12 @@ pub(super) fn step(
 }
 
 fn task(question: u32, results: Results, promise: Promise) -> Task {
-    Task::Hosted(Box::pin(promise.map(move |answer| results.write(question, &answer))))
+    let answered =
+        move |mut answer: Answer| match answer.as_mut().ok().and_then(PageAnswer::take_from) {
+            Some(page) => Answered::Page(Box::new(page)),
+            None => Answered::Message(results.write(question, &answer)),
+        };
+    Task::Hosted(Box::pin(promise.map(answered)))
 }
 
 fn refuse(question: u32, results: Results, error: DecodeError) -> Message {

@@ -1,6 +1,7 @@
 //! What a connection has in flight: calls to the services, each as one future.
 
 use super::inbox::push_answer;
+use super::page_answer::PageAnswer;
 use super::room::AnswerRoom;
 use super::{Services, Ticket, clipped};
 use crate::calls::admin::{AdminCall, FindRegion, JoinRequest, Regions};
@@ -9,7 +10,7 @@ use crate::calls::link::LinkCall;
 use crate::calls::raw::Each;
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::txn::{Get, TxnCall};
+use crate::calls::txn::{Get, ScanCall, TxnCall};
 use crate::calls::watch::WatchCall;
 use crate::connection::frame::SendBuffer;
 use crate::connection::rpc;
@@ -46,7 +47,7 @@ pub(super) enum Task {
     Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
     Watch(Box<WatchCall>),
-    Hosted(LocalBoxFuture<'static, Message>),
+    Hosted(LocalBoxFuture<'static, Answered>),
     Guarded(Box<Guarded>),
 }
 
@@ -55,6 +56,7 @@ pub(super) enum Answered {
     Message(Message),
     /// The value of a raw get. It may be large, and a message would be one more copy of it.
     Value(Bytes),
+    Page(Box<PageAnswer>),
 }
 
 impl Answered {
@@ -65,6 +67,7 @@ impl Answered {
                 send.reserve_if_large(value.len());
                 push_answer(send, question, Some(value));
             }
+            Self::Page(page) => page.push_to(send, question),
         }
     }
 }
@@ -250,6 +253,9 @@ where
                 Ok(RawReply::Value(Some(value))) if method == RawMethod::Get => {
                     return Answered::Value(value);
                 }
+                Ok(RawReply::Page(page)) if method == RawMethod::Scan => {
+                    return Answered::Page(Box::new(PageAnswer::Raw(page)));
+                }
                 answer => raw_answer(question, method, &answer),
             }
         }
@@ -270,7 +276,7 @@ where
             turn.wait().await;
             load_answer(question, &loader.outcome())
         }
-        Task::Hosted(answer) => answer.await,
+        Task::Hosted(answer) => return answer.await,
         Task::Guarded(call) => boxed(|| call.run(question, &services.admin)).await,
         Task::Admin(call) => call.run(question, &services.admin, &room).await,
         Task::Link(call) => call.run(question, &services.link, &room).await,
@@ -285,9 +291,28 @@ where
                 let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
                 return Answered::Message(write_answer(question, &answer));
             }
+            if matches!(*call, TxnCall::ScanCall(_)) {
+                return boxed(|| scan(&services.txn, &room, question, call)).await;
+            }
             call.run(question, &services.txn, &room).await
         }
     })
+}
+
+/// Does the call `TxnKv.scan`.
+async fn scan(
+    service: &impl TxnService,
+    room: &AnswerRoom,
+    question: u32,
+    call: Box<TxnCall>,
+) -> Answered {
+    let TxnCall::ScanCall(call) = *call else { unreachable!("the call is a scan") };
+    let refused: AnswerOf<ScanCall> = match service.scan_flat(call, room).await {
+        Ok(Ok(page)) => return Answered::Page(Box::new(PageAnswer::of_region(page))),
+        Ok(Err(refusal)) => Ok(Err(refusal)),
+        Err(refusal) => Err(refusal),
+    };
+    Answered::Message(write_answer(question, &refused))
 }
 
 /// The answer to the call that ends a bulk load.

@@ -1,6 +1,6 @@
 //! How a scan tells its iterator what it needs, so that no more than that is read.
 
-use super::{Direction, TreeIterator};
+use super::{Direction, State, TreeIterator};
 use crate::Error;
 use crate::table::{Block, Demand, FramedValue};
 
@@ -67,6 +67,19 @@ impl TreeIterator {
         self.page.bytes += bytes;
     }
 
+    /// [`Self::key`] and [`Self::value`] together.
+    #[doc(hidden)]
+    #[inline]
+    pub fn pair(&self) -> (&[u8], &[u8]) {
+        if self.large.is_none()
+            && self.state == State::At(Direction::Forward)
+            && let Some(entry) = self.merging.entry()
+        {
+            return (&entry.key[1..], entry.value);
+        }
+        (self.key(), self.value())
+    }
+
     /// From now on, [`Self::value`] may have only the first 32 bytes of a large value, until
     /// [`Self::read_value`] is called.
     #[doc(hidden)]
@@ -78,7 +91,8 @@ impl TreeIterator {
     #[doc(hidden)]
     #[inline]
     pub fn deferred_len(&self) -> usize {
-        self.large.as_ref().map_or(0, |large| large.framed.len().saturating_sub(self.value().len()))
+        let unread = self.large.as_ref().filter(|large| large.whole.is_none());
+        unread.map_or(0, |large| large.framed.len().saturating_sub(self.value().len()))
     }
 
     /// Completes the value of the key at hand.

@@ -162,7 +162,7 @@ impl<R: SystemRegion> Coordinator<R> {
     async fn read_barriers(&self) -> Result<Vec<(String, Barrier)>, Refusal> {
         let scanned =
             self.region.scan(metadata::barriers_range(), BARRIERS_MAX, BARRIERS_BYTES_MAX).await?;
-        let barrier = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        let barrier = |(key, value): (&[u8], &[u8])| {
             let owner = metadata::owner_of_barrier(key)
                 .ok_or_else(|| Refusal::Internal("a key of no barrier".into()))?;
             let record = TimedBarrier::decode(Some(value)).map_err(damaged)?;

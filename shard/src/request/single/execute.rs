@@ -220,6 +220,7 @@ impl Shard {
             entries: Some(self.0.limits.scan_entries_max),
             keys_only: scan.keys_only,
             reverse: scan.reverse,
+            prefix_len: size_of_val(&Zone::Raw.prefix()),
         };
         if !has_context {
             // The region may have become smaller since the call was routed here.
@@ -230,19 +231,15 @@ impl Shard {
             }
         }
         let (start, end) = range_of(peer, &scan.start, &scan.end, has_context && !scan.reverse)?;
-        let mut page = Page::default();
         if start >= end || scan.limit == 0 {
-            return Ok(RawReply::Page(page));
+            return Ok(RawReply::Page(Page::default()));
         }
         let scanning = peer.scan(scan.family, &start, &end, limits);
         let scanned = self.0.metrics.wait(Stage::Read, scanning).await;
-        let scanned = scanned.map_err(|error| error.refusal())?;
-        peer.count_scan(&start, &scanned.pairs, |(key, _)| key.clone());
-        for (key, value) in &scanned.pairs {
-            page.pairs.push(caller_key(key), value);
-        }
-        page.resume = match scanned.resume {
-            Some(key) => Some(caller_key(&key).to_vec()),
+        let mut page = scanned.map_err(|error| error.refusal())?;
+        peer.count_scan(&start, &page.pairs, |key| Zone::Raw.stored(key));
+        page.resume = match page.resume {
+            Some(key) => Some(key),
             // The region ends before the range does.
             _ if scan.reverse && start > Zone::Raw.stored(&scan.start) => {
                 Some(caller_key(&start).to_vec())

@@ -66,11 +66,9 @@ pub(super) async fn scan(
                 continue;
             }
         };
-        for (key, value) in got.pairs.iter() {
-            page.pairs.push(key, value);
-        }
         scan.limit -= got.pairs.len().min(scan.limit);
         scan.bytes_max = scan.bytes_max.saturating_sub(got.pairs.size_bytes());
+        page.pairs.append(got.pairs);
         if got.resume.is_none() && ends_at(&scan, &border) {
             break;
         }

@@ -5,6 +5,7 @@ use crate::error::ShardError;
 use pinion_capnp::txn::ScanKeys;
 use pinion_engine::table::Value;
 use pinion_txn::reader::Entry;
+use pinion_txn::scan::KEYS_MAX;
 use pinion_txn::{Cursor, LockTable, Reader};
 use pinion_types::{ColumnFamily, Timestamp};
 use std::ops::Range;
@@ -43,7 +44,7 @@ impl Reader for PageReader<'_> {
 
     fn scan(&self, family: ColumnFamily, range: Range<&[u8]>, is_reverse: bool) -> PageCursor {
         let mut versions = self.region.scan(family, range, is_reverse);
-        versions.iterator.expect_page(self.scan.limit, self.scan.bytes_max);
+        versions.iterator.expect_page(self.scan.limit.min(KEYS_MAX), self.scan.bytes_max);
         if self.scan.keys_only {
             versions.iterator.defer_large_values();
         }
@@ -63,9 +64,10 @@ impl Cursor for PageCursor {
     fn advance(&mut self) -> impl Future<Output = Result<bool, ShardError>> {
         let iterator = &mut self.versions.iterator;
         if iterator.is_valid()
-            && let Some(value) = iterator.value().len().checked_sub(VERSION_HEAD_BYTES)
+            && let (key, version) = iterator.pair()
+            && let Some(value) = version.len().checked_sub(VERSION_HEAD_BYTES)
         {
-            let key = iterator.key().len().saturating_sub(KEY_ENCODING_BYTES);
+            let key = key.len().saturating_sub(KEY_ENCODING_BYTES);
             iterator.count_pair(if self.keys_only { key } else { key + value });
         }
         self.versions.advance()
@@ -77,6 +79,11 @@ impl Cursor for PageCursor {
 
     fn value(&self) -> &[u8] {
         self.versions.value()
+    }
+
+    #[inline]
+    fn pair(&self) -> (&[u8], &[u8]) {
+        self.versions.pair()
     }
 
     fn skip_deletes_through(&mut self, ts: Timestamp) {

@@ -9,14 +9,15 @@
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
 pub(super) mod changes;
+mod page;
 pub(super) mod replica;
 pub(super) mod values;
 
+use self::page::read_page;
 use self::replica::Follower;
 use super::ahead::Ahead;
 use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
-use super::page_reader::PageReader;
 use super::reader::{MemoryReader, PeerReader};
 use super::room::{lock_bytes, value_bytes};
 use super::run::{patience_ends, wait_for_lock};
@@ -30,16 +31,13 @@ use crate::services::checks;
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use pinion_capnp::txn::{
-    Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks, TxnPage, TxnPair,
+    FlatPage, Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks,
 };
 use pinion_engine::table::Value;
 use pinion_txn::read::{self, Refreshed};
-use pinion_txn::scan::{self, ScanEnd, ScanRange};
-use pinion_txn::value::Stored;
-use pinion_txn::{Key, record};
+use pinion_txn::{Key, record, scan};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, LockInfo, Refusal, Region, Timestamp, TxnRefusal, memcomparable};
-use std::ops::ControlFlow;
 use std::rc::Rc;
 
 /// How often a read of the newest versions begins again because something was written meanwhile.
@@ -349,11 +347,11 @@ impl Shard {
         &self,
         header: &Header,
         scan: &ScanKeys,
-    ) -> Result<TxnPage, TxnRefusal> {
+    ) -> Result<FlatPage, TxnRefusal> {
         self.past_locks(header, async || self.try_scan(header, scan).await).await
     }
 
-    async fn try_scan(&self, header: &Header, scan: &ScanKeys) -> Result<TxnPage, TxnRefusal> {
+    async fn try_scan(&self, header: &Header, scan: &ScanKeys) -> Result<FlatPage, TxnRefusal> {
         if let Some(follower) = Follower::of(self, header) {
             return Box::pin(follower.scan(scan)).await;
         }
@@ -365,7 +363,7 @@ impl Shard {
         let border = border_within(&peer.region(), &scan.start, &scan.end, scan.is_reverse);
         let (start, end) = range_within(&peer.region(), &scan.start, &scan.end);
         if start >= end || scan.limit == 0 {
-            return Ok(TxnPage { pairs: Vec::new(), resume: border });
+            return Ok(FlatPage::empty(border));
         }
         let ranges = [(start, end)];
         self.admit_read(&peer, &leadership, scan.read_ts, &[], &ranges).await?;
@@ -375,7 +373,7 @@ impl Shard {
             page.map_err(|it| values::reason(&peer, &leadership, scan.read_ts, it.into()))?;
         finish_read(&peer, &leadership, scan.read_ts)?;
         let page = page.map_err(TxnRefusal::Locked)?;
-        peer.count_scan(start, &page.pairs, |pair| stored_start(&pair.key));
+        peer.count_scan(start, page.pairs(), stored_start);
         Ok(page)
     }
 
@@ -452,55 +450,6 @@ impl Shard {
     }
 }
 
-/// Step 4 of a scan of a range of stored keys. `border` is where the next region goes on.
-async fn read_page(
-    peer: &Peer,
-    header: &Header,
-    scan: &ScanKeys,
-    (start, end): (&[u8], &[u8]),
-    border: Option<Vec<u8>>,
-) -> Result<read::Answer<TxnPage>, Refusal> {
-    let range = ScanRange { start, end, is_reverse: scan.is_reverse };
-    let (mut page, mut bytes, mut unread) = (TxnPage::default(), 0, Vec::new());
-    let take = |key: &Key, value: Stored<'_>, commit_ts| {
-        let value = match value {
-            _ if scan.keys_only => &[][..],
-            Stored::Inline(value) => value,
-            Stored::Apart(reference) => {
-                unread.push((page.pairs.len(), key.clone(), reference));
-                bytes += reference.byte_len();
-                &[]
-            }
-        };
-        let key = key.caller_key();
-        bytes += key.len() + value.len();
-        page.pairs.push(TxnPair { key, value: Bytes::copy_from_slice(value), commit_ts });
-        match page.pairs.len() >= scan.limit || bytes >= scan.bytes_max {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        }
-    };
-    let reader = PageReader { region: PeerReader(peer), scan };
-    let scanned = scan::scan_stored(&reader, range, scan.read_ts, &header.known, take).await;
-    let scanned = scanned.map_err(|error| error.refusal())?;
-    if !unread.is_empty() {
-        let filled = Box::pin(values::fill(peer, &mut page.pairs, &unread)).await;
-        filled.map_err(|error| error.refusal())?;
-    }
-    page.resume = match scanned {
-        ScanEnd::Complete => border,
-        ScanEnd::Blocked(lock) if page.pairs.is_empty() => {
-            return Ok(Err(lock));
-        }
-        ScanEnd::Paused(key) => Some(resume_after(&key.caller_key(), scan.is_reverse)),
-        // The caller meets the lock with its next call.
-        ScanEnd::Full | ScanEnd::Blocked(_) => {
-            page.pairs.last().map(|pair| resume_after(&pair.key, scan.is_reverse))
-        }
-    };
-    Ok(Ok(page))
-}
-
 /// Step 5 of a read: it may have waited for the disk.
 fn finish_read(peer: &Peer, leadership: &Leadership, at: Timestamp) -> Result<(), TxnRefusal> {
     check_led(peer, leadership)?;
@@ -572,12 +521,4 @@ fn border_within(region: &Region, start: &[u8], end: &[u8], is_reverse: bool) ->
     let border = memcomparable::decode(Zone::Transactional.caller_key(border)?)?;
     let is_within = border.as_slice() > start && (end.is_empty() || border.as_slice() < end);
     is_within.then_some(border)
-}
-
-/// The caller's key at which a scan goes on that has ended with `last`.
-fn resume_after(last: &[u8], is_reverse: bool) -> Vec<u8> {
-    match is_reverse {
-        true => last.to_vec(),
-        false => [last, &[0]].concat(),
-    }
 }

@@ -8,6 +8,7 @@ use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::formats::{Format, Formats};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
+use pinion_runtime::{ShortSteps, yield_now};
 use pinion_txn::reader::Entry;
 use pinion_txn::{Cursor, DamagedRecord, Key, LockTable, Reader, WriteSink};
 use pinion_types::{ColumnFamily, Timestamp};
@@ -63,7 +64,7 @@ impl Reader for PeerReader<'_> {
     fn scan(&self, family: ColumnFamily, range: Range<&[u8]>, is_reverse: bool) -> TreeCursor {
         let tree = self.0.tree();
         let iterator = tree.iter(family, range.start, range.end, IterOptions::default());
-        TreeCursor { iterator, is_reverse, has_begun: false }
+        TreeCursor { iterator, is_reverse, has_begun: false, steps: ShortSteps::default() }
     }
 }
 
@@ -136,27 +137,32 @@ impl Cursor for NotAtOnce {
     }
 }
 
-/// Lets other tasks of the core run when they are due. What is cached is read without waiting for
-/// anything, however much it is. The iterator has its view of the tree by then.
-async fn give_way() {
-    if pinion_runtime::should_yield() {
-        pinion_runtime::yield_now().await;
-    }
-}
-
 /// A walk over a tree's entries.
 pub(super) struct TreeCursor {
     pub(super) iterator: TreeIterator,
     is_reverse: bool,
     has_begun: bool,
+    steps: ShortSteps,
 }
 
 impl Cursor for TreeCursor {
     type Error = ShardError;
 
     async fn advance(&mut self) -> Result<bool, ShardError> {
-        give_way().await;
+        // What is cached is read without waiting for anything, however much it is. The iterator
+        // has its view of the tree by now.
+        if self.steps.should_yield() {
+            yield_now().await;
+        }
         let has_begun = std::mem::replace(&mut self.has_begun, true);
+        let stepped = match (self.is_reverse, has_begun) {
+            (_, false) => None,
+            (false, true) => self.iterator.try_next(),
+            (true, true) => self.iterator.try_prev(),
+        };
+        if let Some(has_entry) = stepped {
+            return Ok(has_entry);
+        }
         Ok(match (self.is_reverse, has_begun) {
             (false, false) => self.iterator.seek_to_first().await?,
             (false, true) => self.iterator.next().await?,
@@ -171,6 +177,11 @@ impl Cursor for TreeCursor {
 
     fn value(&self) -> &[u8] {
         self.iterator.value()
+    }
+
+    #[inline]
+    fn pair(&self) -> (&[u8], &[u8]) {
+        self.iterator.pair()
     }
 
     fn skip_deletes_through(&mut self, ts: Timestamp) {

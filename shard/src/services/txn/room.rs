@@ -10,9 +10,10 @@ use crate::core::Shard;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::mailbox::NoAnswer;
 use crate::request::single::ROOM_AT_FIRST;
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{
-    Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand, TxnPage,
+    FlatPage, FlatScan, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks,
+    TxnCommand,
 };
 use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
@@ -25,6 +26,9 @@ const GET_ROOM_FACTOR: usize = 4;
 /// Bytes of the largest key and a small value. A page ends with the pair that passes its limit, and
 /// is read once more if that pair is larger.
 const PAIR_BYTES_MAX: usize = 80 << 10;
+/// The spare room that a scan takes for each pair of its limit. Too small: the start of a long page
+/// is read twice. Too large: the connection's other reads find no spare room.
+const PAIR_BYTES_EXPECTED: usize = 256;
 
 /// A read that does not know the size of its answer in advance.
 pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
@@ -49,6 +53,11 @@ pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
 
     /// Bytes of an answer, roughly.
     fn answer_bytes(answer: &Self::Answer) -> usize;
+
+    /// Bytes that the answer is likely to have at most, if the call tells that.
+    fn bytes_expected(&self) -> usize {
+        0
+    }
 
     /// If the read has given up for lack of room, the room for the next attempt.
     fn room_wanted(&self, _: &TxnRefusal) -> Option<usize> {
@@ -78,9 +87,8 @@ impl Shard {
     ) -> TxnAnswer<C::Answer> {
         let home = self.0.core;
         let deadline = call.header.timeout.map(|timeout| self.0.metrics.arrived() + timeout);
-        let mut taken = room.try_take_spare(ROOM_AT_FIRST);
         let limit = room.answer_limit().unwrap_or(usize::MAX);
-        let room_bytes = if taken.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX };
+        let (mut taken, room_bytes) = first_room(room, call.command.bytes_expected().min(limit));
         let mut bytes_max = room_bytes.min(limit);
         loop {
             let sent =
@@ -144,6 +152,13 @@ impl Shard {
     }
 }
 
+/// Takes spare room for a first attempt. Also returns how large its answer may be.
+fn first_room(room: &AnswerRoom, bytes_expected: usize) -> (Option<TakenRoom>, usize) {
+    let take = |bytes: usize| Some((Some(room.try_take_spare(bytes)?), bytes));
+    let taken = take(bytes_expected.max(ROOM_AT_FIRST)).or_else(|| take(ROOM_AT_FIRST));
+    taken.unwrap_or((None, SMALL_ANSWER_BYTES_MAX))
+}
+
 impl Read for GetKeys {
     const FREE_BYTES: usize = SMALL_TXN_VALUE_BYTES_MAX;
 
@@ -196,7 +211,7 @@ impl Read for KeysAt {
     }
 }
 
-impl Read for ScanKeys {
+impl Read for FlatScan {
     const STOPS_EARLY: bool = true;
 
     async fn run(
@@ -204,8 +219,8 @@ impl Read for ScanKeys {
         shard: &Shard,
         header: &Header,
         bytes_max: usize,
-    ) -> Result<TxnPage, TxnRefusal> {
-        let scan = Self { bytes_max: self.bytes_max.min(bytes_max + 1), ..self.clone() };
+    ) -> Result<FlatPage, TxnRefusal> {
+        let scan = ScanKeys { bytes_max: self.0.bytes_max.min(bytes_max + 1), ..self.0.clone() };
         shard.txn_scan(header, &scan).await
     }
 
@@ -213,12 +228,16 @@ impl Read for ScanKeys {
         false
     }
 
-    fn answer_bytes(answer: &TxnPage) -> usize {
-        answer.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum()
+    fn answer_bytes(answer: &FlatPage) -> usize {
+        answer.pairs().size_bytes()
+    }
+
+    fn bytes_expected(&self) -> usize {
+        self.0.limit.saturating_mul(PAIR_BYTES_EXPECTED).min(self.0.bytes_max + PAIR_BYTES_MAX)
     }
 
     fn room_after(&self, bytes: usize) -> usize {
-        (bytes * SCAN_ROOM_FACTOR).min(self.bytes_max + PAIR_BYTES_MAX).max(bytes)
+        (bytes * SCAN_ROOM_FACTOR).min(self.0.bytes_max + PAIR_BYTES_MAX).max(bytes)
     }
 }
 

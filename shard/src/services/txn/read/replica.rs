@@ -12,7 +12,7 @@ use super::{border_within, check_led, check_start, range_within, read_page};
 use crate::core::{Shard, checks};
 use crate::replica::{Closed, Peer, WaitingRead, is_transactional};
 use pinion_capnp::link::{ReadIndex, ReadIndexAt};
-use pinion_capnp::txn::{Found, Header, ScanKeys, TxnPage};
+use pinion_capnp::txn::{FlatPage, Found, Header, ScanKeys};
 use pinion_capnp::{Context, ReadFrom};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
@@ -55,14 +55,14 @@ impl<'a> Follower<'a> {
         found.map_err(|refusal| self.reason(refusal))
     }
 
-    pub(super) async fn scan(self, scan: &ScanKeys) -> Result<TxnPage, TxnRefusal> {
+    pub(super) async fn scan(self, scan: &ScanKeys) -> Result<FlatPage, TxnRefusal> {
         let closed = self.admit(scan.read_ts).await?;
         let region = self.peer.region().clone();
         check_start(&region, scan)?;
         let border = border_within(&region, &scan.start, &scan.end, scan.is_reverse);
         let (start, end) = range_within(&region, &scan.start, &scan.end);
         if start >= end || scan.limit == 0 {
-            return Ok(TxnPage { pairs: Vec::new(), resume: border });
+            return Ok(FlatPage::empty(border));
         }
         let page = read_page(&self.peer, self.header, scan, (&start, &end), border).await;
         self.check(&closed, scan.read_ts)?;

@@ -5,7 +5,6 @@ use crate::error::ShardError;
 use crate::replica::{Leadership, Peer};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use pinion_capnp::txn::TxnPair;
 use pinion_engine::table::Value;
 use pinion_txn::Key;
 use pinion_txn::value::ValueRef;
@@ -38,23 +37,23 @@ pub(in crate::services) async fn read_value(
     reference.read(&PeerReader(peer), key).await.map(Value::into_bytes)
 }
 
-/// Gives the pairs at these indexes their values.
-pub(super) async fn fill(
+/// The values of a page's records, in their order.
+pub(super) async fn read_all(
     peer: &Peer,
-    pairs: &mut [TxnPair],
     unread: &[(usize, Key, ValueRef)],
-) -> Result<(), ShardError> {
+) -> Result<Vec<Bytes>, ShardError> {
+    let mut values = vec![Bytes::new(); unread.len()];
     for (first, step) in ROUNDS {
-        let round = unread.iter().skip(first).step_by(step);
-        let reads = round.map(|(index, key, reference)| async move {
-            (*index, read_value(peer, key, *reference).await)
+        let round = unread.iter().enumerate().skip(first).step_by(step);
+        let reads = round.map(|(index, (_, key, reference))| async move {
+            (index, read_value(peer, key, *reference).await)
         });
         let mut reads = stream::iter(reads).buffer_unordered(READS_MAX);
         while let Some((index, value)) = reads.next().await {
-            pairs[index].value = value?;
+            values[index] = value?;
         }
     }
-    Ok(())
+    Ok(values)
 }
 
 /// Whether a read may have failed because a value record was missing.

@@ -160,6 +160,9 @@ fn write_reply(results: Builder<'_>, reply: &Reply, start_ts: Option<Timestamp>)
             results.set_start_ts(start_ts.unwrap_or(*read_ts).0);
             page.write(results);
         }
+        Reply::FlatPage(page, read_ts) => {
+            write_reply(results, &Reply::Page((**page).clone().into(), *read_ts), start_ts);
+        }
         Reply::Done => ().write(results.init_as()),
         Reply::Committed(commit_ts) => commit_ts.write(results.init_as()),
         Reply::Deleted(count, resume) => {
