@@ -375,8 +375,8 @@ impl TreeIterator {
             let done = match self.todo {
                 Todo::Nothing => unreachable!("a search stops only where something is to be done"),
                 Todo::Step => {
-                    let demand =
-                        self.page.demand(self.merging.direction(), &self.lower, &self.upper);
+                    let (direction, left) = (self.merging.direction(), self.entries_left);
+                    let demand = self.page.demand(direction, left, &self.lower, &self.upper);
                     self.merging.step(&demand).await
                 }
                 Todo::ReadValue => self.read_value().await,

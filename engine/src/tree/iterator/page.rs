@@ -11,6 +11,7 @@ pub(super) struct Page {
     bytes_max: usize,
     pairs: usize,
     bytes: usize,
+    entries_max: u64,
 }
 
 impl Page {
@@ -18,14 +19,17 @@ impl Page {
     pub(super) fn demand<'a>(
         &self,
         direction: Direction,
+        entries_left: u64,
         lower: &'a [u8],
         upper: &'a [u8],
     ) -> Demand<'a> {
-        let share = |count: usize, max: usize| {
-            Demand::FULL.saturating_mul(count as u64).checked_div(max as u64).unwrap_or(0)
-        };
+        let share =
+            |count: u64, max: u64| Demand::FULL.saturating_mul(count).checked_div(max).unwrap_or(0);
+        let pairs = share(self.pairs as u64, self.pairs_max as u64);
+        let bytes = share(self.bytes as u64, self.bytes_max as u64);
+        let entries = share(self.entries_max.saturating_sub(entries_left), self.entries_max);
         Demand {
-            filled: share(self.pairs, self.pairs_max).max(share(self.bytes, self.bytes_max)),
+            filled: pairs.max(bytes).max(entries),
             bound: Some(if direction == Direction::Forward { upper } else { lower }),
         }
     }
@@ -49,7 +53,8 @@ impl TreeIterator {
     /// A hint that the scan ends when it has [counted](Self::count_pair) so many pairs or bytes.
     #[doc(hidden)]
     pub fn expect_page(&mut self, pairs_max: usize, bytes_max: usize) {
-        self.page = Page { pairs_max, bytes_max, pairs: 0, bytes: 0 };
+        self.page =
+            Page { pairs_max, bytes_max, pairs: 0, bytes: 0, entries_max: self.entries_left };
     }
 
     /// From now on, the iterator may also leave out the values that are
@@ -102,7 +107,8 @@ impl TreeIterator {
     #[doc(hidden)]
     pub async fn read_value(&mut self) -> Result<(), Error> {
         if let Some(Large { framed, whole: whole @ None }) = self.large.as_deref_mut() {
-            let demand = self.page.demand(self.merging.direction(), &self.lower, &self.upper);
+            let direction = self.merging.direction();
+            let demand = self.page.demand(direction, self.entries_left, &self.lower, &self.upper);
             *whole = Some(framed.read(&demand).await?);
         }
         Ok(())
