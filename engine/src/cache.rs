@@ -294,8 +294,8 @@ impl BlockCache {
 
     /// Whether there is room for a block, or it was missed not long ago. Notes this miss. Far
     /// beyond the cache's size, most blocks would only evict others and never be used.
-    pub(crate) fn admits(&self, key: BlockKey, block: &Block) -> bool {
-        self.state.borrow_mut().admits(key, block.byte_len())
+    pub(crate) fn admits(&self, key: BlockKey, len: usize) -> bool {
+        self.state.borrow_mut().admits(key, Block::bytes_for(len))
     }
 
     /// The block, from the cache, from whoever is reading it just now, or by `read`.

@@ -44,6 +44,8 @@ pub(crate) use self::hash::fold;
 pub use self::hash::hash_key;
 pub use self::iterator::{ReadOptions, TableIterator};
 pub use self::meta::{EntryKind, EntryRef, Found, Lookup, RangeTombstone, TableId, TableMeta};
+#[doc(hidden)]
+pub use self::reader::SharedReads;
 pub use self::reader::{Table, Verified};
 pub use self::value::Value;
 pub use self::writer::{TableOptions, TableWriter};
@@ -53,7 +55,7 @@ pub(crate) use self::codec::ZstdUse;
 pub(crate) use self::framed::{FRAMED_LEN_MIN, VALUE_HEAD_LEN};
 pub(crate) use self::iterator::{Demand, Route, TableCursor};
 pub(crate) use self::reader::{
-    FileCheck, FramedValue, Missing, OpenTables, Refill, Sampler, Search, Warming,
+    FileCheck, FramedValue, Missing, OpenTables, Refill, Sampler, Search, Shown, Wanted, Warming,
 };
 pub(crate) use self::writer::Encoding;
 

@@ -43,9 +43,11 @@ mod waste;
 mod watch;
 
 #[doc(hidden)]
-pub use self::cold::{HeldBlocks, Probe, SmallRead};
+pub use self::cold::{HeldBlocks, Miss, Probe, SmallRead};
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
 pub use self::iterator::{IterOptions, TreeIterator};
+#[doc(hidden)]
+pub use self::many::{Cached, get_many};
 pub use self::many::{Get, get_many_cached, touch_gets, touch_writes};
 pub use self::options::TreeOptions;
 pub use self::snapshot::TreeSnapshot;
@@ -100,14 +102,15 @@ pub struct TreeEnv {
     /// return. Otherwise the owner of the trees does it, with [`Tree::purge_next`].
     pub(crate) removes_files: bool,
     pub(crate) formats: Rc<Formats>,
-    pub(crate) misses: cold::Misses,
+    /// The memory for the tree keys of a group of lookups.
+    pub(crate) tree_keys: Cell<Vec<u8>>,
 }
 
 impl TreeEnv {
     /// An environment without a compaction filter.
     pub fn new(options: TreeOptions, cache: Rc<BlockCache>) -> Self {
-        let (formats, misses) = Default::default();
-        Self { options, cache, filter: None, removes_files: true, formats, misses }
+        let (formats, tree_keys) = Default::default();
+        Self { options, cache, filter: None, removes_files: true, formats, tree_keys }
     }
 
     /// The same with a compaction filter.
@@ -627,22 +630,10 @@ impl View {
         family: ColumnFamily,
         key: &'a [u8],
         at: u64,
-    ) -> Result<Option<Value>, (&'a TableHandle, Missing)> {
+    ) -> InCachedBlocks<'a> {
         let (levels, hash) = (self.version.family(family), hash_key(key));
         levels.touch_newest_filters(hash);
-        for handle in levels.filtered(key, hash) {
-            let TableHandle { table, tombstones, .. } = &**handle;
-            let deleted = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
-            if table.may_contain(hash)
-                && let Some(found) = table.search_cached(key, at).map_err(|it| (&**handle, it))?
-            {
-                return Ok(visible(found, deleted));
-            }
-            if deleted > 0 {
-                break;
-            }
-        }
-        Ok(None)
+        search_cached_blocks(levels.filtered(key, hash), key, hash, at)
     }
 
     /// The value of a tree key, or that it has none; `None` if the tables may have it.
@@ -660,6 +651,32 @@ impl View {
         }
         None
     }
+}
+
+/// The value of a key in some tables, or the first block that must be read for it.
+type InCachedBlocks<'a> = Result<Option<Value>, (&'a Rc<TableHandle>, Missing)>;
+
+/// Looks for a tree key in these tables, the newest first.
+#[inline]
+fn search_cached_blocks<'a>(
+    tables: impl Iterator<Item = &'a Rc<TableHandle>>,
+    key: &[u8],
+    hash: u64,
+    at: u64,
+) -> InCachedBlocks<'a> {
+    for handle in tables {
+        let TableHandle { table, tombstones, .. } = &**handle;
+        let deleted = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
+        if table.may_contain(hash)
+            && let Some(found) = table.search_cached(key, at).map_err(|it| (handle, it))?
+        {
+            return Ok(visible(found, deleted));
+        }
+        if deleted > 0 {
+            break;
+        }
+    }
+    Ok(None)
 }
 
 fn visible(found: Found, deleted: u64) -> Option<Value> {

@@ -3,8 +3,9 @@
 //! The calls of all ready connections gather in lists, by store and lane. One task then sends each
 //! list as a `Raw.each`. Gets and writes have separate lists, because only a get may be sent twice.
 //!
-//! A get that its list leaves open falls back to the single route. A write that has surely changed
-//! nothing is sent again at once, ahead of later writes.
+//! A leader skips the gets that need its disk, if many others do not. They are sent once more as a
+//! list of their own. A get that is still open then falls back to the single route. A write that has
+//! surely changed nothing is sent again at once, ahead of later writes.
 
 use crate::client::TIMEOUT;
 use crate::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};
@@ -18,7 +19,7 @@ use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Permit, WaitsFor, spawn_in_order};
-use pinion_shard::request::remote::{Unfinished, deliver_plain};
+use pinion_shard::request::remote::{Unfinished, deliver_plain, take_skipped_gets};
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
@@ -142,7 +143,7 @@ impl List {
             && self.calls.deadline(0).is_some() == calls.deadline(index).is_some()
     }
 
-    async fn run(self) {
+    async fn run(mut self) {
         let Self { sender, calls, .. } = &self;
         // A call of its own is never skipped, so a lone caller needs one round trip.
         if calls.count() == 1 && sender.to.is_write {
@@ -151,6 +152,15 @@ impl List {
         if calls.count() == 1 && calls.with_room(0, |room| room.presence().has_lone_call()) {
             return calls.hand_back(0);
         }
+        for may_repeat in [true, false] {
+            let Some(skipped) = self.send(may_repeat).await else { return };
+            self.calls = skipped;
+        }
+    }
+
+    /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
+    async fn send(&mut self, may_repeat: bool) -> Option<PlainCalls> {
+        let Self { sender, calls, .. } = &*self;
         let mut first = sender.deadline(calls, 0);
         let mut last = first;
         for deadline in (1..calls.count()).filter_map(|index| calls.deadline(index)) {
@@ -164,19 +174,24 @@ impl List {
             Scope::new(sender.to.lane).with_limit(SMALL_BYTES_MAX).run(sending).await
         };
         match sent {
-            Ok(Some((answer, connection))) => self.deliver(&answer, Some(&connection)),
+            Ok(Some((answer, connection))) => {
+                let skipped = may_repeat.then(|| take_skipped_gets(calls, &answer)).flatten();
+                self.deliver(&answer, Some(&connection));
+                return skipped;
+            }
             Ok(None) => {
                 let skipped = EachAnswer::skipped(calls.count());
                 self.deliver(&skipped, None);
             }
             Err(error) => sender.refuse(calls, &refusal::of_forwarded(error, true)),
         }
+        None
     }
 
     /// Answers the finished calls. Each other write goes on in a task of its own.
-    fn deliver(self, answer: &EachAnswer, connection: Option<&Connection>) {
-        let Self { sender, calls, mut permit, .. } = self;
-        let answered = deliver_plain(&calls, answer, &mut |index, unfinished| {
+    fn deliver(&mut self, answer: &EachAnswer, connection: Option<&Connection>) {
+        let Self { sender, calls, permit, .. } = self;
+        let answered = deliver_plain(calls, answer, &mut |index, unfinished| {
             let permit = permit.split_off(&sender.shard, calls.operation(index).size_bytes());
             let write = calls.split_off(index);
             let finishing = sender.clone().finish_write(write, unfinished, connection.cloned());

@@ -3,6 +3,8 @@
 #[path = "allocator/stalled_disk.rs"]
 mod stalled_disk;
 
+use futures_util::FutureExt as _;
+use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions};
 use pinion_runtime::{CoreCached, machine};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -105,6 +107,30 @@ fn a_block_has_the_alignment_that_was_asked_for() {
         }
     };
     machine::block_on(align).unwrap();
+}
+
+#[test]
+#[ignore = "needs io_uring"]
+fn reads_use_their_buffers_again_but_not_those_that_the_disk_has() {
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("buffers-of-reads");
+    let read = async move {
+        let file = OpenOptions::write().create().open(&path).await.unwrap();
+        let mut pages = Buffer::zeroed(2 * ALIGNMENT);
+        pages[ALIGNMENT..].fill(1);
+        file.write_at(pages, 0).await.unwrap();
+        let first = file.read_at(0, ALIGNMENT).await.unwrap().as_ptr();
+        WATCHED.set(Some(first.addr()));
+        assert_eq!(file.read_at(0, ALIGNMENT).await.unwrap().as_ptr(), first);
+        assert!(file.read_at(0, ALIGNMENT).now_or_never().is_none());
+        assert!(WATCHED.get().is_some(), "the buffer was freed while the disk had it");
+        let other = file.read_at(ALIGNMENT as u64, ALIGNMENT).await.unwrap();
+        assert!(other.as_ptr() != first && *other == [1; ALIGNMENT]);
+        while WATCHED.get().is_some() {
+            pinion_runtime::yield_now().await;
+        }
+        pinion_runtime::fs::remove_file(&path).await.unwrap();
+    };
+    machine::Io::Uring.block_on(read).unwrap();
 }
 
 #[test]

@@ -53,9 +53,9 @@ use pinion_security::{Barred, Session};
 pub use pool::{Crowded, Pool, Traffic};
 #[doc(hidden)]
 pub use presence::{Presence, Weight};
-#[doc(hidden)]
-pub use queue::PlainCalls;
 pub use queue::ReadyGets;
+#[doc(hidden)]
+pub use queue::{PlainCalls, PlainGet};
 pub use room::{AnswerRoom, TakenRoom};
 use std::future::poll_fn;
 use std::io;

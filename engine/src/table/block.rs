@@ -81,7 +81,12 @@ impl Block {
 
     /// Bytes in memory, with the two reference counts.
     pub(crate) fn byte_len(&self) -> usize {
-        crate::cache::allocated(self.0.len() + 2 * size_of::<usize>())
+        Self::bytes_for(self.0.len())
+    }
+
+    /// The same for a block of this length.
+    pub(crate) fn bytes_for(len: usize) -> usize {
+        crate::cache::allocated(len + 2 * size_of::<usize>())
     }
 
     /// How many hold the block, the caller among them.

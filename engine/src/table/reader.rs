@@ -9,15 +9,17 @@ mod refill;
 mod resident;
 mod sample;
 mod search;
+mod shared_reads;
 mod values;
 mod verify;
 mod warming;
 
 pub(crate) use self::balance::OpenTables;
-pub(crate) use self::missing::Missing;
+pub(crate) use self::missing::{Missing, Shown, Wanted};
 pub(crate) use self::refill::Refill;
 pub(crate) use self::sample::Sampler;
 pub(crate) use self::search::Search;
+pub use self::shared_reads::SharedReads;
 pub(crate) use self::values::FramedValue;
 pub(super) use self::values::ValueReader;
 pub(crate) use self::verify::FileCheck;

@@ -1,19 +1,21 @@
 //! Gets that read small blocks without a task, one by one or many at the same time.
 //!
-//! Such a read holds one table and one buffer, but no memtable. It is an attempt: where it gives no
-//! answer, the caller asks [`Tree::get`].
+//! Such a read holds the tables of its lookup and one buffer, but no memtable. It is an attempt:
+//! where it gives no answer, the caller asks [`Tree::get`].
 
-mod misses;
+mod key;
 
-pub(super) use self::misses::Misses;
-
-use super::{Tree, visible};
-use crate::table::{Block, Missing, Table, Value};
+use self::key::OwnKey;
+use super::{InCachedBlocks, TableHandle, Tree, Version, search_cached_blocks};
+use crate::table::{Block, Missing, SharedReads, Shown, Value, Wanted, hash_key};
 use futures_util::future::join_all;
 use pinion_types::ColumnFamily;
+use std::rc::Rc;
 
 /// Reads for one key of a batch: for a false positive of a filter, a partition, and the block.
 const ROUNDS_MAX: usize = 3;
+/// Reads of a get that goes on by itself: a partition and a block in each of eight sorted runs.
+const READS_MAX: usize = 16;
 
 /// What a lookup in memory has found.
 #[doc(hidden)]
@@ -26,14 +28,25 @@ pub enum Probe {
     Large,
 }
 
-/// The read of a small block that may have a key.
+/// A small block that a lookup lacks. No memtable and no newer table has the key.
+#[doc(hidden)]
+pub struct Miss<'a> {
+    pub(super) version: &'a Rc<Version>,
+    pub(super) table: &'a Rc<TableHandle>,
+    pub(super) missing: Missing,
+    pub(super) family: ColumnFamily,
+    pub(super) tree_key: &'a [u8],
+}
+
+/// The rest of a lookup that needs a small block. It finds the value that the key had at the
+/// lookup, because it goes on in the tables of that moment.
 #[doc(hidden)]
 pub struct SmallRead {
-    table: Table,
+    version: Rc<Version>,
+    table: Rc<TableHandle>,
     missing: Missing,
-    tree_key: Vec<u8>,
-    /// The sequence of the table's newest range tombstone over the key.
-    deleted: u64,
+    family: ColumnFamily,
+    tree_key: OwnKey,
     /// Whether no write will read the key again, as that of a transaction would. A full cache then
     /// takes the block only at its second miss.
     pub is_single: bool,
@@ -48,12 +61,6 @@ impl Tree {
     #[doc(hidden)]
     pub fn probe(&self, family: ColumnFamily, key: &[u8]) -> Probe {
         let (view, key) = (self.0.view.borrow(), self.tree_key(family, key));
-        let misses = &self.0.env.misses;
-        if !misses.is_empty()
-            && let Some(read) = misses.take(&view, &key)
-        {
-            return Probe::Small(Box::new(read));
-        }
         let at = view.active.last_sequence();
         if let Some(found) = view.get_in_memtables(family, &key, at) {
             return Probe::Known(self.note_found(family, found));
@@ -61,13 +68,10 @@ impl Tree {
         match view.get_in_cached_blocks(family, &key, at) {
             Ok(found) => Probe::Known(self.note_found(family, found)),
             Err((_, missing)) if !missing.is_small() => Probe::Large,
-            Err((handle, missing)) => Probe::Small(Box::new(SmallRead {
-                table: handle.table.clone(),
-                missing,
-                deleted: handle.tombstones.newest_over(&key, at),
-                tree_key: key.clone(),
-                is_single: false,
-            })),
+            Err((table, missing)) => {
+                let miss = Miss { version: &view.version, table, missing, family, tree_key: &key };
+                Probe::Small(Box::new(miss.read(false)))
+            }
         }
     }
 
@@ -80,10 +84,10 @@ impl Tree {
             let mut reads = Vec::new();
             keys.retain(|(family, key)| {
                 let Probe::Small(read) = self.probe(*family, key) else { return false };
-                let block = read.missing.key(&read.table);
+                let block = read.missing.key(&read.table.table);
                 if !begun.contains(&block) {
                     begun.push(block);
-                    reads.push(async move { read.missing.read(&read.table).await });
+                    reads.push(async move { read.missing.read(&read.table.table).await });
                 }
                 true
             });
@@ -93,19 +97,81 @@ impl Tree {
     }
 }
 
+impl Miss<'_> {
+    /// Keeps what the lookup needs to go on.
+    #[inline]
+    pub fn read(&self, is_single: bool) -> SmallRead {
+        SmallRead {
+            version: self.version.clone(),
+            table: self.table.clone(),
+            missing: self.missing,
+            family: self.family,
+            tree_key: OwnKey::new(self.tree_key),
+            is_single,
+        }
+    }
+}
+
 impl SmallRead {
-    /// The value that the key had at the [probe](Tree::probe); `None` asks for [`Tree::get`].
+    /// The key's family.
+    pub fn family(&self) -> ColumnFamily {
+        self.family
+    }
+
+    /// The stored key.
+    #[inline]
+    pub fn key(&self) -> &[u8] {
+        &self.tree_key[1..]
+    }
+
+    /// A copy of the key's value; `None` asks for [`Tree::get`].
     pub async fn get(&self) -> Option<Option<Value>> {
-        // That get reads the block's neighbours too.
-        if self.table.cache().is_filling() {
-            return None;
+        let mut found = None;
+        let mut keep = |value: Option<&[u8]>| {
+            found = Some(value.map(Value::copied));
+            true
+        };
+        self.answer(None, &mut keep).await;
+        found
+    }
+
+    /// Gives `take` the key's value. Returns `false` if the caller must ask [`Tree::get`], or if
+    /// `take` does. With `shared`, the future must be polled to its end.
+    pub async fn answer(
+        &self,
+        shared: Option<&SharedReads>,
+        take: &mut dyn FnMut(Option<&[u8]>) -> bool,
+    ) -> bool {
+        let (key, is_single) = (&*self.tree_key, self.is_single);
+        let (mut handle, mut missing) = (&self.table, self.missing);
+        for _ in 0..READS_MAX {
+            let TableHandle { table, tombstones, .. } = &**handle;
+            let deleted = tombstones.newest_over(key, u64::MAX);
+            let mut take_entry =
+                |sequence, value: Option<&[u8]>| take(value.filter(|_| sequence > deleted));
+            let wanted = Wanted { key, is_single, shared, take: &mut take_entry };
+            (handle, missing) = match missing.look_up(table, wanted).await {
+                Shown::Taken => return true,
+                Shown::Unknown => return false,
+                Shown::Next(block) => (handle, block),
+                Shown::Absent if deleted > 0 => return take(None),
+                Shown::Absent => match self.search_after(handle) {
+                    Ok(value) => return take(value.as_deref()),
+                    Err(next) => next,
+                },
+            };
+            if !missing.is_small() {
+                return false;
+            }
         }
-        let Self { table, missing, .. } = self;
-        let block = missing.read_uncached(table).await?;
-        let found = missing.find(table, block.clone(), &self.tree_key);
-        if !self.is_single || found.is_none() || table.cache().admits(missing.key(table), &block) {
-            missing.cache(table, &block);
-        }
-        found.map(|found| visible(found, self.deleted))
+        false
+    }
+
+    /// Searches the tables that are older than `newer`, as far as they are in memory.
+    fn search_after(&self, newer: &Rc<TableHandle>) -> InCachedBlocks<'_> {
+        let key = &*self.tree_key;
+        let tables = self.version.family(self.family).candidates(key);
+        let older = tables.skip_while(|table| !Rc::ptr_eq(table, newer)).skip(1);
+        search_cached_blocks(older, key, hash_key(key), u64::MAX)
     }
 }

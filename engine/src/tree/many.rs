@@ -4,15 +4,16 @@
 //! through each stage together, so that their waits overlap: first the row cache, then the
 //! memtables, the filters, and the first table whose filter lets the key pass.
 
-use super::{TableHandle, Tree, View, visible};
+mod search;
+
+use self::search::{Outcome, TreeKeys, search};
+use super::{Miss, Tree, View};
 use crate::batch::BatchView;
 use crate::cache::{BlockCache, RowKey, Rows};
-use crate::memtable::{GROUP, Memtable, Newest};
-use crate::table::{Search, Value, hash_key};
+use crate::memtable::{GROUP, Memtable};
 use pinion_runtime::prefetch_all;
 use pinion_types::ColumnFamily;
 use std::cell::Ref;
-use std::rc::Rc;
 
 /// A key to look up with [`get_many_cached`].
 #[derive(Clone, Copy)]
@@ -30,6 +31,18 @@ impl<'a> Get<'a> {
     }
 }
 
+/// What [`get_many`] has found in memory.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub enum Cached<'a> {
+    /// The key's value, or that it has none.
+    Known(Option<&'a [u8]>),
+    /// The lookup needs a small block.
+    Small(&'a Miss<'a>),
+    /// It needs a large one.
+    Large,
+}
+
 /// Looks up keys of any trees, several times as fast as one by one. Calls `each` for every key, in
 /// order, with its position and with what [`Tree::get_cached`] returns for it. The row cache may
 /// also know a value whose block is no longer cached.
@@ -39,6 +52,18 @@ impl<'a> Get<'a> {
 pub fn get_many_cached<'a>(
     gets: impl IntoIterator<Item = Get<'a>>,
     mut each: impl FnMut(usize, Option<Option<&[u8]>>),
+) {
+    get_many(gets, |position, cached| match cached {
+        Cached::Known(value) => each(position, Some(value)),
+        Cached::Small(_) | Cached::Large => each(position, None),
+    });
+}
+
+/// The same, and says what has to be read.
+#[doc(hidden)]
+pub fn get_many<'a>(
+    gets: impl IntoIterator<Item = Get<'a>>,
+    mut each: impl FnMut(usize, Cached<'_>),
 ) {
     let mut position = 0;
     in_groups(gets.into_iter(), |group| {
@@ -72,14 +97,14 @@ fn in_groups<'a>(gets: impl Iterator<Item = Get<'a>>, mut each: impl FnMut(&[Get
 }
 
 /// Receives the results of a group, in order.
-type Each<'a> = dyn FnMut(Option<Option<&[u8]>>) + 'a;
+type Each<'a> = dyn FnMut(Cached<'_>) + 'a;
 type Views<'a> = [Option<Ref<'a, View>>; GROUP];
 
 fn get_group(gets: &[Get<'_>], each: &mut Each<'_>) {
     let cache: &BlockCache = &gets[0].tree.0.env.cache;
     let is_shared = gets.iter().all(|get| std::ptr::eq(&raw const *get.tree.0.env.cache, cache));
     let Some(mut rows) = cache.rows().filter(|_| is_shared) else {
-        return search(gets, &views_of(gets)).iter().for_each(|lookup| each(lookup.result()));
+        return get_without_rows(gets, each);
     };
     let mut keys = [None; GROUP];
     for (place, get) in keys.iter_mut().zip(gets) {
@@ -92,24 +117,38 @@ fn get_group(gets: &[Get<'_>], each: &mut Each<'_>) {
     let hits = values.iter().flatten().count();
     cache.count_hits(hits);
     if hits == gets.len() {
-        return values.iter().for_each(|value| each(Some(*value)));
+        return values.iter().for_each(|value| each(Cached::Known(*value)));
     }
-    let mut missed = (Vec::with_capacity(gets.len()), Vec::with_capacity(gets.len()));
-    let all = gets.iter().copied().zip(keys.iter().flatten().copied()).zip(values);
-    missed.extend(all.filter(|(_, value)| value.is_none()).map(|(missed, _)| missed));
-    let (missed_gets, missed_keys) = missed;
-    let views = views_of(&missed_gets);
-    let outcomes = search(&missed_gets, &views);
-    let mut results = outcomes.iter().map(Outcome::result);
+    let (mut missed, mut count) = ([gets[0]; GROUP], 0);
+    for place in (0..gets.len()).filter(|place| values[*place].is_none()) {
+        (missed[count], keys[count]) = (gets[place], keys[place]);
+        count += 1;
+    }
+    let missed = &missed[..count];
+    let (tree_keys, views) = (TreeKeys::of(missed), views_of(missed));
+    let mut outcomes = [const { Outcome::Absent }; GROUP];
+    search(missed, &tree_keys, &views, &mut outcomes);
+    let mut rest = outcomes.iter();
     for value in values {
-        each(if value.is_some() { Some(*value) } else { results.next().flatten() });
+        match value {
+            Some(_) => each(Cached::Known(*value)),
+            None => rest.next().expect("each miss has an outcome").show(each),
+        }
     }
-    for ((key, get), outcome) in missed_keys.into_iter().zip(&missed_gets).zip(&outcomes) {
-        if let Some(Some(value)) = outcome.result() {
+    for ((key, get), outcome) in keys.into_iter().flatten().zip(missed).zip(&outcomes) {
+        if let Some(value) = outcome.value() {
             get.tree.note_read(get.family);
             cache.insert_row(&mut rows, key, value);
         }
     }
+}
+
+#[cold]
+fn get_without_rows(gets: &[Get<'_>], each: &mut Each<'_>) {
+    let (tree_keys, views) = (TreeKeys::of(gets), views_of(gets));
+    let mut outcomes = [const { Outcome::Absent }; GROUP];
+    search(gets, &tree_keys, &views, &mut outcomes);
+    outcomes[..gets.len()].iter().for_each(|outcome| outcome.show(each));
 }
 
 fn cached_values<'a>(rows: &'a Rows, keys: &[Option<RowKey<'_>>]) -> [Option<&'a [u8]>; GROUP] {
@@ -138,119 +177,5 @@ fn touch_memtables(gets: &[Get<'_>], views: &Views<'_>) {
     if gets.len() > 1 {
         let keys = gets.iter().zip(views.iter().flatten());
         Memtable::touch_many(keys.map(|(get, view)| (&*view.active, get.family, get.key)));
-    }
-}
-
-/// The result of a lookup in memtables and tables.
-enum Outcome<'a> {
-    Unknown,
-    Absent,
-    InMemtable(Ref<'a, [u8]>),
-    InTable(Value),
-}
-
-impl Outcome<'_> {
-    fn of_tables(value: Option<Value>) -> Self {
-        value.map_or(Self::Absent, Self::InTable)
-    }
-
-    #[expect(clippy::option_option, reason = "it is the result of `Tree::get_cached`")]
-    fn result(&self) -> Option<Option<&[u8]>> {
-        match self {
-            Self::Unknown => None,
-            Self::Absent => Some(None),
-            Self::InMemtable(value) => Some(Some(value)),
-            Self::InTable(value) => Some(Some(value)),
-        }
-    }
-}
-
-/// Looks up a group in its trees.
-fn search<'a>(gets: &[Get<'_>], views: &'a Views<'_>) -> Vec<Outcome<'a>> {
-    touch_memtables(gets, views);
-    let mut tree_keys = Vec::with_capacity(gets.iter().map(|get| 1 + get.key.len()).sum());
-    for get in gets {
-        tree_keys.push(get.family.as_byte());
-        tree_keys.extend_from_slice(get.key);
-    }
-    let mut tree_keys = tree_keys.as_slice();
-    let mut outcomes = Vec::with_capacity(gets.len());
-    let mut lookups = Vec::with_capacity(gets.len());
-    for (&Get { family, key, .. }, view) in gets.iter().zip(views.iter().flatten()) {
-        let key = tree_keys.split_off(..=key.len()).expect("each key was appended");
-        outcomes.push(match view.memtables().find_map(|memtable| memtable.newest(family, key)) {
-            Some(Newest::Value(value)) => Outcome::InMemtable(value),
-            Some(Newest::Deleted) => Outcome::Absent,
-            None => {
-                let (place, hash) = (outcomes.len(), hash_key(key));
-                prefetch_all(view.version.family(family));
-                lookups.push(TableLookup { place, view, family, key, hash, search: None });
-                Outcome::Unknown
-            }
-        });
-    }
-    search_tables(gets, lookups, &mut outcomes);
-    outcomes
-}
-
-/// A key that the memtables do not know.
-struct TableLookup<'a> {
-    /// Its place among the outcomes.
-    place: usize,
-    view: &'a View,
-    family: ColumnFamily,
-    key: &'a [u8],
-    hash: u64,
-    search: Option<(Search<'a>, &'a Rc<TableHandle>)>,
-}
-
-fn search_tables(
-    gets: &[Get<'_>],
-    mut lookups: Vec<TableLookup<'_>>,
-    outcomes: &mut [Outcome<'_>],
-) {
-    for lookup in &lookups {
-        lookup.view.version.family(lookup.family).touch_newest_filters(lookup.hash);
-    }
-    let mut candidates = Vec::with_capacity(4 * lookups.len());
-    for (number, lookup) in lookups.iter().enumerate() {
-        outcomes[lookup.place] = Outcome::Absent;
-        let tables = lookup.view.version.family(lookup.family).filtered(lookup.key, lookup.hash);
-        tables.for_each(|table| candidates.push((number, table)));
-    }
-    for (number, table) in &candidates {
-        table.table.touch_filter(lookups[*number].hash);
-    }
-    for (number, table) in candidates {
-        let lookup = &mut lookups[number];
-        let is_covered = || {
-            !table.tombstones.is_empty() && table.tombstones.newest_over(lookup.key, u64::MAX) > 0
-        };
-        let outcome = &mut outcomes[lookup.place];
-        if matches!(outcome, Outcome::Absent)
-            && (table.table.may_contain(lookup.hash) || is_covered())
-        {
-            *outcome = Outcome::Unknown;
-            lookup.search = (!is_covered()).then(|| (Search::new(&table.table, lookup.key), table));
-        }
-    }
-    lookups.retain(|lookup| matches!(outcomes[lookup.place], Outcome::Unknown));
-    for _ in 0..Search::STEPS {
-        for (search, _) in lookups.iter_mut().filter_map(|lookup| lookup.search.as_mut()) {
-            search.step();
-        }
-    }
-    for TableLookup { place, view, family, key, search, .. } in lookups {
-        let found = match search.map(|(search, table)| search.finish().map_err(|it| (table, it))) {
-            Some(Ok(Some(found))) => Some(visible(found, 0)),
-            Some(Err((table, missing))) => {
-                let tree = &gets[place].tree.0;
-                tree.env.misses.note(&tree.view.borrow(), key, table, missing);
-                None
-            }
-            // The plain lookup handles range tombstones and errors of a filter.
-            Some(Ok(None)) | None => view.get_in_cached_blocks(family, key, u64::MAX).ok(),
-        };
-        outcomes[place] = found.map_or(Outcome::Unknown, Outcome::of_tables);
     }
 }

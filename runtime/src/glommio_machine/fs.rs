@@ -2,6 +2,7 @@
 //! the helper thread.
 
 pub(crate) use super::helper::blocking;
+use super::read_buffers;
 use super::ring::{self, Kind};
 use crate::compiled_once;
 use crate::fs::OpenOptions;
@@ -29,7 +30,8 @@ pub(crate) fn buffer(len: usize) -> Buffer {
 
 /// The bytes that a read returned.
 pub(crate) struct ReadBuffer {
-    sectors: Buffer,
+    /// `None` once it has gone back to the pool.
+    sectors: Option<Buffer>,
     /// The bytes that were asked for and that the file has.
     wanted: Range<usize>,
 }
@@ -38,7 +40,15 @@ impl Deref for ReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.sectors.as_bytes()[self.wanted.clone()]
+        self.sectors.as_ref().map_or(&[], |sectors| &sectors.as_bytes()[self.wanted.clone()])
+    }
+}
+
+impl Drop for ReadBuffer {
+    fn drop(&mut self) {
+        if let Some(sectors) = self.sectors.take() {
+            read_buffers::give_back(sectors);
+        }
     }
 }
 
@@ -110,22 +120,25 @@ impl File {
         let start = offset - offset % self.read_alignment as u64;
         let before = usize::try_from(offset - start).map_err(io::Error::other)?;
         let aligned = (before + len).next_multiple_of(self.read_alignment);
-        let (mut sectors, mut read) = (buffer(aligned.max(1)), 0);
+        let (mut sectors, mut read) = (read_buffers::take(aligned), 0);
         // A read may be short anywhere. One that ends within a sector has met the end of the file.
         while read < aligned && read.is_multiple_of(self.read_alignment) {
             let rest = u32::try_from(aligned - read).unwrap_or(u32::MAX).min(READ_BYTES_MAX);
             let into = sectors.as_mut_ptr().wrapping_add(read);
             let entry = opcode::Read::new(self.number(), into, rest).offset(start + read as u64);
-            let count;
-            (sectors, count) =
-                // SAFETY: the operation holds the buffer, which has `aligned` bytes.
-                unsafe { ring::perform(Kind::Read, entry.build(), self.holding(sectors)) }.await?;
+            let held = (sectors, self.descriptor.clone());
+            // SAFETY: the read holds the file and the buffer, which has at least `aligned` bytes.
+            let ((filled, _), count) = unsafe { ring::read(entry.build(), held) }.await?;
+            sectors = filled;
             if count == 0 {
                 break;
             }
             read += count;
         }
-        Ok(ReadBuffer { sectors, wanted: before.min(read)..(before + len).min(read) })
+        Ok(ReadBuffer {
+            sectors: Some(sectors),
+            wanted: before.min(read)..(before + len).min(read),
+        })
     }
 
     pub(crate) async fn write_at(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {

@@ -9,5 +9,6 @@ pub(crate) mod fs;
 mod helper;
 pub(crate) mod locked_memory;
 pub(crate) mod net;
+mod read_buffers;
 mod ring;
 pub(crate) mod ticker;

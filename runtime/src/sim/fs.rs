@@ -124,7 +124,6 @@ pub(crate) async fn open(here: Here, options: OpenOptions, path: &Path) -> io::R
 }
 
 impl File {
-    #[compiled_once(?Send)]
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> io::Result<ReadBuffer> {
         if !self.can_read {
             return Err(bad_descriptor());

@@ -5,6 +5,7 @@
 //! always go on, and only some at a time. The answer is then sent as between cores: if it is large,
 //! only when the connection has room for it.
 
+use crate::core::cold_gets::ColdGets;
 use crate::core::memory::Memory;
 use crate::core::raw_cursors::RawCursors;
 use crate::core::small_reads::SmallReads;
@@ -51,6 +52,7 @@ pub(crate) struct ReadBudgets {
     in_tasks: AnswerRoom,
     cursors: RawCursors,
     pub(crate) small: SmallReads,
+    pub(crate) cold: ColdGets,
     /// Decides the size of the cache.
     pub(crate) memory: Memory,
 }
@@ -65,6 +67,7 @@ impl Default for ReadBudgets {
             in_tasks: AnswerRoom::new(SCANS_IN_TASKS_MAX),
             cursors: RawCursors::default(),
             small: SmallReads::default(),
+            cold: ColdGets::default(),
             memory: Memory::default(),
         }
     }

@@ -9,7 +9,7 @@ use pinion_capnp::server::ReadyGets;
 use pinion_engine::tree::{Get, touch_gets};
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, RegionId};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 /// Keys that are prefetched together at most. More would push each other out of the cache.
 const KEYS_MAX: usize = 64;
@@ -20,6 +20,8 @@ pub(crate) struct ExpectedKeys {
     /// Transactional keys that were announced and not prefetched yet.
     announced: RefCell<Vec<(RegionId, Key)>>,
     pub(crate) raw_gets: ReadyGets,
+    /// The memory for the stored form of the raw key that is being routed.
+    pub(crate) stored_key: Cell<Vec<u8>>,
 }
 
 impl Shard {

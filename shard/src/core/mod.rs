@@ -12,7 +12,7 @@
 //! - `survey`: facts about the peers, for periodic work;
 //! - [`admission`], [`checks`]: which calls may run;
 //! - [`forwarding`]: the way of calls whose regions other cores lead;
-//! - `disk_reads`: which calls may read from disk;
+//! - `disk_reads`: which calls may read from disk; `cold_gets`: the gets that read small blocks;
 //! - `read_rounds`: the reads that wait for a quorum together;
 //! - `raw_cursors`: the views of regions that backups read;
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
@@ -30,6 +30,7 @@ pub(crate) mod backlog;
 pub(crate) mod catch_up;
 pub mod checks;
 pub(crate) mod closes;
+pub(crate) mod cold_gets;
 pub(crate) mod connections;
 #[doc(hidden)]
 pub mod counters;

@@ -75,6 +75,15 @@ impl Waits {
         waits
     }
 
+    /// These waits of a call for `region` that came at `since`. It has spent the rest of its time
+    /// in `stage`.
+    pub(crate) fn ending_with(mut self, stage: Stage, region: RegionId, since: Instant) -> Self {
+        let before = Duration::from_nanos(self.nanos.iter().sum());
+        self.region = region;
+        self.add(stage, now().since(since + before));
+        self
+    }
+
     fn add(&mut self, stage: Stage, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let sum = &mut self.nanos[stage as usize];
@@ -173,8 +182,13 @@ impl Metrics {
     pub(crate) async fn wait<T>(&self, stage: Stage, what: impl Future<Output = T>) -> T {
         let begun = now();
         let done = what.await;
-        self.change(|waits| waits.add(stage, begun.elapsed()));
+        self.has_waited(stage, begun);
         done
+    }
+
+    /// The present call has waited since `begun`.
+    pub(crate) fn has_waited(&self, stage: Stage, begun: Instant) {
+        self.change(|waits| waits.add(stage, begun.elapsed()));
     }
 
     /// The present call has waited for a proposal.

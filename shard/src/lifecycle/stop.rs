@@ -54,7 +54,8 @@ impl Shard {
 
     /// Waits until this core accepts no more calls and has none in progress, or has failed.
     async fn until_drained(&self) {
-        let has_calls = || self.0.admission.calls() + self.0.calls_of_others.taken() > 0;
+        let others = || self.0.calls_of_others.taken() + self.0.budgets.cold.calls();
+        let has_calls = || self.0.admission.calls() + others() > 0;
         while (!self.0.shutdown.is_draining() || has_calls()) && !self.has_failed() {
             pinion_runtime::sleep(LOOK_EVERY).await;
         }

@@ -6,7 +6,7 @@
 use crate::cluster::read_rounds;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
-use crate::core::{Shard, load};
+use crate::core::{Shard, cold_gets, load};
 use crate::driver::{archive, turn};
 use crate::places::Places;
 use crate::probes;
@@ -42,6 +42,7 @@ impl Tasks<'_> {
         self.start("rounds", Phase::Stopping, turn::run_rounds(shard()));
         self.start("writes", Phase::Stopping, shard().await_writes());
         self.start("ticks", Phase::Stopping, shard().tick());
+        self.start("cold gets", Phase::Stopped, cold_gets::run(shard()));
         self.start("log failure", Phase::Stopped, watch_log(shard()));
         self.start("log bound", Phase::Stopped, shard().keep_log_in_bound());
         self.start("recovery", Phase::Stopped, shard().recover_regions());

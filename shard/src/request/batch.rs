@@ -1,7 +1,7 @@
 //! The routes use this interface for a batch of gets, puts and deletes from any sender.
 
 use crate::replica::{EndingSender, Peer};
-use pinion_capnp::raw::Each;
+use pinion_capnp::raw::{Each, EachAnswer};
 use pinion_capnp::{Context, Operation, OperationKind};
 use pinion_types::Refusal;
 use std::ops::Range;
@@ -43,11 +43,17 @@ pub(super) trait Batch {
 
 /// A list of operations that answers their callers, by the indexes in the list. Each operation
 /// gets one outcome.
-pub(super) trait Responder: 'static {
+pub(super) trait Responder: Sized + 'static {
     fn operations(&self) -> &Each;
 
     /// Bytes of the values that the list's answer may have.
     fn values_bytes_max(&self) -> usize;
+
+    /// Whether the list's gets may wait for the disk.
+    fn may_wait_for_disk(&self) -> bool;
+
+    /// Moves the gets that an answer has skipped to a list of their own, if that is worth a try.
+    fn take_skipped_gets(&self, answer: &EachAnswer) -> Option<Self>;
 
     /// Answers a get. Returns `false` if the caller has no room for the value.
     fn value(&self, index: usize, value: Option<&[u8]>) -> bool;

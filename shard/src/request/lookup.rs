@@ -1,20 +1,30 @@
-//! Raw gets of many regions from memory, without a future or an allocation for each.
+//! Raw gets of many regions in memory, without a future or an allocation for each.
 
+use super::from_disk::Missed;
 use super::route::{has_raw_key, serving_peer, serving_peer_of};
 use crate::core::Shard;
+use crate::core::cold_gets::ColdGet;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::replica::Peer;
-use pinion_capnp::raw::{Each, RegionOperations};
-use pinion_capnp::{Context, Operation, Operations, Results};
-use pinion_engine::tree::{Get, Tree, get_many_cached};
+use pinion_capnp::raw::RegionOperations;
+use pinion_capnp::{Context, Operation, Results};
+use pinion_engine::tree::{Cached, Get, Miss, Tree, get_many};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, RegionId};
+use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
 
 /// Bytes that are reserved for each key.
 pub(super) const KEY_BYTES_EXPECTED: usize = 32;
+/// A lookup leaves its memory to the next one, if it has room for at most so many gets.
+const KEPT_GETS_MAX: usize = 64;
+
+thread_local! {
+    /// The empty lists of an earlier lookup.
+    static SPARE: Cell<(Vec<u8>, Vec<ReadRegion>, Vec<Wanted>)> = Cell::default();
+}
 
 /// Gets that are looked up together. If anything waits between `add` and `run`, the caller must
 /// call [`retain_unchanged`](Self::retain_unchanged) afterwards.
@@ -40,11 +50,14 @@ struct Wanted {
     key: Range<usize>,
 }
 
+type OnMiss<'a> = dyn FnMut(usize, &Rc<Peer>, &Miss<'_>) + 'a;
+
 impl Lookup {
     /// Makes room for so many gets, unless the lookup has some.
     #[inline]
     pub(super) fn reserve_once(&mut self, count: usize) {
         if self.gets.capacity() == 0 {
+            (self.keys, self.regions, self.gets) = SPARE.take();
             self.keys.reserve_exact(count * KEY_BYTES_EXPECTED);
             self.regions.reserve_exact(count);
             self.gets.reserve_exact(count);
@@ -106,17 +119,54 @@ impl Lookup {
 
     /// Calls `found` with the index and the caller's value of each get. It leaves out those that
     /// need the disk, and damaged values.
-    pub(super) fn run(&self, mut found: impl FnMut(usize, Option<&[u8]>)) {
+    pub(super) fn run(&self, found: impl FnMut(usize, Option<&[u8]>)) {
+        self.run_with(found, &mut |_, _, _| {});
+    }
+
+    /// The same, and gives `missed` the gets that need a small block. See
+    /// [`is_single`](pinion_engine::tree::SmallRead::is_single).
+    pub(super) fn run_or_miss(
+        &self,
+        is_single: bool,
+        mut missed: impl FnMut(usize, ColdGet),
+        found: impl FnMut(usize, Option<&[u8]>),
+    ) {
+        self.run_with(found, &mut |index, peer, miss| {
+            missed(index, ColdGet::new(peer, miss.read(is_single)));
+        });
+    }
+
+    /// The same with a list for those gets.
+    pub(super) fn run_for_list(
+        &self,
+        is_single: bool,
+        missed: &mut Missed,
+        found: impl FnMut(usize, Option<&[u8]>),
+    ) {
+        let add = |index, get| {
+            if missed.is_empty() {
+                missed.reserve_exact(self.len());
+            }
+            missed.push((index, get));
+        };
+        self.run_or_miss(is_single, add, found);
+    }
+
+    fn run_with(&self, mut found: impl FnMut(usize, Option<&[u8]>), missed: &mut OnMiss<'_>) {
         if self.is_empty() {
             return;
         }
         let key_of = |wanted: &Wanted| &self.keys[wanted.key.clone()];
         let gets = self.gets.iter();
         let gets = gets.map(|it| Get::new(&self.regions[it.region].tree, it.family, key_of(it)));
-        get_many_cached(gets, |position, cached| {
+        get_many(gets, |position, cached| {
             let wanted = &self.gets[position];
             let peer = &self.regions[wanted.region].peer;
-            let Some(stored) = cached else { return };
+            let stored = match cached {
+                Cached::Known(stored) => stored,
+                Cached::Small(miss) => return missed(wanted.index, peer, miss),
+                Cached::Large => return,
+            };
             if let Ok(value) = stored.map_or(Ok(None), |stored| peer.live_value(stored)) {
                 peer.count_read(key_of(wanted));
                 found(wanted.index, value);
@@ -125,9 +175,11 @@ impl Lookup {
     }
 
     /// The gets whose regions this core may read at once. Region 0 is the region of the key.
-    fn of_readable<'a>(
+    /// With `needs_all`, it ends at the first other get.
+    pub(super) fn of_readable<'a>(
         shard: &Shard,
         gets: impl ExactSizeIterator<Item = (Operation<'a>, &'a Context)>,
+        needs_all: bool,
     ) -> Self {
         let mut lookup = Self::default();
         lookup.reserve_once(gets.len());
@@ -145,11 +197,33 @@ impl Lookup {
                 let peer = peer.filter(|peer| peer.reads_at_once() && has_key(peer));
                 last = peer.map(|peer| (context, peer));
             }
-            if let Some((_, peer)) = &last {
-                lookup.add(peer, index, get);
+            match &last {
+                Some((_, peer)) => lookup.add(peer, index, get),
+                None if needs_all => break,
+                None => {}
             }
         }
         lookup
+    }
+
+    fn leave_memory(&mut self) {
+        self.keys.clear();
+        self.keys.shrink_to(4 * KEPT_GETS_MAX * KEY_BYTES_EXPECTED);
+        self.regions.clear();
+        self.gets.clear();
+        let Self { keys, regions, gets } = self;
+        let lists = (std::mem::take(keys), std::mem::take(regions), std::mem::take(gets));
+        // A thread that is ending frees the lists.
+        let _ = SPARE.try_with(|spare| spare.set(lists));
+    }
+}
+
+impl Drop for Lookup {
+    #[inline]
+    fn drop(&mut self) {
+        if (1..=KEPT_GETS_MAX).contains(&self.gets.capacity()) {
+            self.leave_memory();
+        }
     }
 }
 
@@ -160,34 +234,12 @@ pub(crate) fn get_ready(
     mut answer: impl FnMut(usize, Option<&[u8]>) -> bool,
 ) {
     let Ok(_admitted) = shard.admit(gets.operations().size_bytes()) else { return };
-    let lookup = Lookup::of_readable(shard, gets.operations().iter().zip(gets.contexts()));
+    let lookup = Lookup::of_readable(shard, gets.operations().iter().zip(gets.contexts()), false);
     let mut count = 0;
     lookup.run(|index, value| count += usize::from(answer(index, value)));
     let waits = lookup.first_region().map(Waits::in_region).unwrap_or_default();
     let metrics = &shard.0.metrics;
     metrics.called_together(CallKind::RawGet, count, metrics.arrived(), None, waits);
-}
-
-/// The results of a list of gets without a context, if none of them needs waiting.
-pub(super) fn get_all_ready(shard: &Shard, gets: &Operations) -> Option<Results> {
-    if gets.len() > Each::COUNT_MAX {
-        return None;
-    }
-    let no_context = Context::default();
-    let lookup = Lookup::of_readable(shard, gets.iter().map(|get| (get, &no_context)));
-    if lookup.len() < gets.len() {
-        return None;
-    }
-    let mut results = Results::new(gets.len());
-    let mut count = 0;
-    lookup.run(|index, value| {
-        // After a miss the values would be copied in vain.
-        if index == count {
-            set_value(&mut results, index, value);
-            count += 1;
-        }
-    });
-    (count == gets.len()).then_some(results)
 }
 
 pub(super) fn set_value(results: &mut Results, index: usize, value: Option<&[u8]>) {

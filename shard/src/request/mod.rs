@@ -5,14 +5,17 @@
 //!
 //! | route | takes | file |
 //! | --- | --- | --- |
-//! | local | what this core leads, and can do from memory without waiting | [`local`] |
+//! | local | what this core leads, and can do from memory or with small reads | [`local`] |
 //! | remote | what another core or store leads; it leaves in a list, as a `Raw.each` | [`remote`] |
 //! | single | all others, and all other calls: each has a future | [`single`] |
 //!
 //! The first two routes are the hot path, and have no allocation, future or task for each call.
 //! They never refuse a call that they have not started. If a call would wait or fail, it *falls
-//! back* to the single route, having changed nothing. Only that route reads from disk, waits for
-//! room, and says why it refuses.
+//! back* to the single route, having changed nothing. Only that route reads large values from
+//! disk, waits for room, and says why it refuses.
+//!
+//! A local get that misses a small block goes to [`cold_gets`](crate::core::cold_gets). The gets of
+//! a list or a batch wait there together ([`from_disk`]).
 //!
 //! # Memory
 //!
@@ -37,6 +40,8 @@
 //! | the socket | the sends of other ready connections | one turn of the core | 0011 |
 
 mod batch;
+mod collected;
+mod from_disk;
 mod local;
 pub(crate) mod lookup;
 pub(crate) mod pending;

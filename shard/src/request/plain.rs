@@ -7,6 +7,7 @@ use self::writes::WriteLists;
 use super::batch::{Batch, Part, Responder};
 use super::local::Reads;
 use super::lookup::Lookup;
+use super::remote;
 use super::route::{self, forwarder};
 use super::single::ROOM_AT_FIRST;
 use crate::core::Shard;
@@ -15,7 +16,7 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::Context;
-use pinion_capnp::raw::Each;
+use pinion_capnp::raw::{Each, EachAnswer};
 use pinion_capnp::server::PlainCalls;
 use pinion_runtime::{Instant, spawn};
 use pinion_types::Refusal;
@@ -60,10 +61,12 @@ async fn answer_after_round(
     calls.hand_back_rest();
 }
 
-/// Answers and counts the gets whose values are in memory.
+/// Answers and counts the gets whose values are in memory. Those that need a small block leave the
+/// list, and are answered when it arrives.
 fn answer_gets(shard: &Shard, gets: &Lookup, calls: &PlainCalls, begun: Instant, waits: Waits) {
     let mut count = 0;
-    gets.run(|index, value| count += usize::from(calls.answer(index, value)));
+    let missed = |index, get| shard.0.budgets.cold.add_call((calls, index), get, begun, waits);
+    gets.run_or_miss(true, missed, |index, value| count += usize::from(calls.answer(index, value)));
     shard.0.metrics.called_together(CallKind::RawGet, count, begun, None, waits);
 }
 
@@ -127,6 +130,14 @@ impl Responder for PlainCalls {
 
     fn values_bytes_max(&self) -> usize {
         ROOM_AT_FIRST
+    }
+
+    fn may_wait_for_disk(&self) -> bool {
+        true
+    }
+
+    fn take_skipped_gets(&self, answer: &EachAnswer) -> Option<Self> {
+        remote::take_skipped_gets(self, answer)
     }
 
     #[inline]

@@ -5,7 +5,7 @@
 //! delivers their answers with [`deliver_plain`].
 
 use super::batch::{Access, Batch, Part, Responder, is_get, operations_of};
-use super::shared;
+use super::shared::{self, Bounds};
 use crate::core::Shard;
 use crate::core::admission::Admitted;
 use crate::core::forwarding::spawn_in_order;
@@ -39,6 +39,21 @@ pub fn deliver_plain(
     unfinished: &mut dyn FnMut(usize, Unfinished),
 ) -> usize {
     deliver(calls, answer, unfinished)
+}
+
+/// Moves the gets that an answer has skipped to a list of their own, unless it has skipped all of
+/// them or only one. A list whose other values are in memory does not wait for the disk, but the
+/// new one does. Call this before the answer is delivered.
+#[doc(hidden)]
+pub fn take_skipped_gets(calls: &PlainCalls, answer: &EachAnswer) -> Option<PlainCalls> {
+    let skipped = || (0..calls.count()).filter(|it| answer.progress[*it] == Progress::Skipped);
+    let count = skipped().count();
+    if !is_get(calls.operation(0)) || !(2..calls.count()).contains(&count) {
+        return None;
+    }
+    let mut rest = calls.sized_for_rest(calls.count() - count);
+    skipped().for_each(|index| calls.move_to(index, &mut rest, *calls.context(index)));
+    Some(rest)
 }
 
 fn deliver(
@@ -136,17 +151,32 @@ impl<R: Responder> CoreLists<R> {
 
 impl<R: Responder> CoreList<R> {
     async fn run(self, shard: Shard) {
-        let Self { core, is_write, calls, mut admitted } = self;
+        let mut list = self;
+        for may_repeat in [true, false] {
+            let Some(skipped) = list.send(&shard, may_repeat).await else { return };
+            list.calls = skipped;
+        }
+    }
+
+    /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
+    async fn send(&mut self, shard: &Shard, may_repeat: bool) -> Option<R> {
+        let Self { core, is_write, calls, admitted } = self;
         let call = calls.operations();
         let count = call.operations.len();
-        let mut reply = match ask(&shard, core, call.clone(), calls.values_bytes_max()).await {
+        let bounds = Bounds {
+            values_bytes_max: calls.values_bytes_max(),
+            may_wait_for_disk: calls.may_wait_for_disk(),
+        };
+        let mut reply = match ask(shard, *core, call.clone(), bounds).await {
             Ok(reply) => reply,
-            Err(NoAnswer::Lost) if is_write => {
-                return (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
+            Err(NoAnswer::Lost) if *is_write => {
+                (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
+                return None;
             }
             Err(_) => Reply::skipped(count),
         };
-        deliver(&calls, &reply.answer, &mut |index, unfinished| match unfinished {
+        let skipped = may_repeat.then(|| calls.take_skipped_gets(&reply.answer)).flatten();
+        deliver(calls, &reply.answer, &mut |index, unfinished| match unfinished {
             Unfinished::Skipped => calls.fall_back(index),
             Unfinished::Refused(refusal) => calls.refuse(index, refusal),
             Unfinished::Pending(ticket) => {
@@ -164,6 +194,7 @@ impl<R: Responder> CoreList<R> {
                 });
             }
         });
+        skipped
     }
 }
 
@@ -181,20 +212,20 @@ impl Reply {
 }
 
 #[compiled_once(?Send)]
-async fn ask(shard: &Shard, core: CoreId, call: Each, bytes_max: usize) -> Result<Reply, NoAnswer> {
+async fn ask(shard: &Shard, core: CoreId, call: Each, bounds: Bounds) -> Result<Reply, NoAnswer> {
     let run = async move |shard: Shard| {
         if !call.is_batch && call.is_write() && SlowedWrite::of(&shard).is_some() {
             return start_single_writes(&shard, &call);
         }
-        run_list(&shard, &call, bytes_max).await
+        run_list(&shard, &call, bounds).await
     };
     shard.call(core, run).await
 }
 
 /// Runs a list that another core has sent.
-async fn run_list(shard: &Shard, call: &Each, bytes_max: usize) -> Reply {
-    let room = AnswerRoom::new(bytes_max);
-    let Ok(answer) = shared::run(shard, call, &room, now(), bytes_max).await else {
+async fn run_list(shard: &Shard, call: &Each, bounds: Bounds) -> Reply {
+    let room = AnswerRoom::new(bounds.values_bytes_max);
+    let Ok(answer) = shared::run(shard, call, &room, now(), bounds).await else {
         return Reply::skipped(call.operations.len());
     };
     let mut pending = BTreeMap::new();

@@ -40,7 +40,8 @@ enum Target<'a> {
 /// cores are sent. The caller must answer the local gets, which this returns.
 pub(super) fn divide<B: Batch>(shard: &Shard, call: &Each, batch: &mut B) -> Reads {
     let cores = HashMap::default();
-    let mut finder = Finder { shard, call, last: None, cores, stored_key: Vec::new() };
+    let spare_key = &shard.0.expected_keys.stored_key;
+    let mut finder = Finder { shard, call, last: None, cores, stored_key: spare_key.take() };
     let mut local = Local::new(shard, call);
     let mut lists = CoreLists::default();
     let mut part = 0..0;
@@ -61,6 +62,7 @@ pub(super) fn divide<B: Batch>(shard: &Shard, call: &Each, batch: &mut B) -> Rea
             batch.fall_back(part.clone());
         }
     }
+    spare_key.set(finder.stored_key);
     lists.send(shard);
     local.into_reads()
 }

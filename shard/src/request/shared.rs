@@ -5,12 +5,15 @@
 //!    as a call of its own.
 //! 3. The local gets are looked up, once their leaders are confirmed. Then the parts that have
 //!    gets and writes are proposed.
-//! 4. The call waits for its writes and for the other cores, with [patience](super::pending).
+//! 4. The call waits for its writes, for the other cores and for the disk, with
+//!    [patience](super::pending).
 
 mod list;
 
-use self::list::{Collected, SharedList};
+use self::list::SharedList;
 use super::batch::{Batch, Part, is_get, operations_of, part_at};
+use super::collected::Collected;
+use super::from_disk::{FromDisk, Missed};
 use super::local::{Reads, Writer};
 use super::pending::{SlowWrite, wait_with_patience};
 use super::route::{self, serving_peer};
@@ -19,23 +22,40 @@ use crate::core::Shard;
 use crate::core::admission::Admitted;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::metrics::CallKind;
-use crate::core::waits::Waits;
+use crate::core::waits::{Stage, Waits};
 use crate::core::writers::SlowedWrite;
 use crate::replica::{Ending, EndingSender, Endings, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
-use pinion_runtime::{Instant, compiled_once};
+use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};
-use std::cell::{Cell, LazyCell, RefCell};
+use std::cell::LazyCell;
 use std::pin::pin;
 use std::rc::Rc;
 
 /// Bytes of the values in an answer that is sent at once. The gets of further values are skipped.
-pub(crate) const VALUES_BYTES_MAX: usize = 1 << 20;
+pub(super) const VALUES_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes that an operation holds besides those in its message.
 const OPERATION_BYTES: usize = 192;
+
+/// Single gets wait for the disk together only if at least this percentage of their list needs it.
+/// Too small: the callers of cached values wait for the disk. Too large: more gets are sent twice.
+const COLD_PERCENT_MIN: usize = 75;
+
+/// What the sender of a list allows it.
+#[derive(Clone, Copy)]
+pub(crate) struct Bounds {
+    pub(super) values_bytes_max: usize,
+    pub(super) may_wait_for_disk: bool,
+}
+
+impl Bounds {
+    /// Those of a list that a connection has received.
+    pub(crate) const OF_A_CALLER: Self =
+        Self { values_bytes_max: VALUES_BYTES_MAX, may_wait_for_disk: true };
+}
 
 /// Runs the call and counts it.
 #[compiled_once(?Send)]
@@ -44,13 +64,11 @@ pub(crate) async fn run(
     call: &Each,
     room: &AnswerRoom,
     begun: Instant,
-    values_bytes_max: usize,
+    bounds: Bounds,
 ) -> Result<EachAnswer, Refusal> {
-    let collected = Rc::new(Collected {
-        answer: RefCell::new(EachAnswer::skipped(call.operations.len())),
-        bytes_max: Cell::new(values_bytes_max),
-        value_bytes_max: room.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX),
-    });
+    let value_bytes_max = room.answer_limit().filter(|_| !call.is_batch).unwrap_or(usize::MAX);
+    let collected =
+        Rc::new(Collected::new(call.operations.len(), bounds.values_bytes_max, value_bytes_max));
     let mut running = SharedCall {
         shard,
         call,
@@ -61,10 +79,12 @@ pub(crate) async fn run(
         started: Vec::new(),
         slowed: Vec::new(),
         waiting_room: None,
+        may_wait_for_disk: bounds.may_wait_for_disk,
+        from_disk: None,
         counts: Counts::default(),
     };
     let (outcome, waits) = shard.0.metrics.watch(begun, pin!(running.execute())).await;
-    let answer = running.collected.answer.replace(EachAnswer::skipped(0));
+    let answer = running.collected.take();
     running.count(&answer, outcome.as_ref().err(), waits);
     outcome?;
     if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
@@ -86,10 +106,12 @@ struct SharedCall<'a> {
     slowed: Vec<RegionId>,
     /// The room of the values while the call waits.
     waiting_room: Option<TakenRoom>,
+    may_wait_for_disk: bool,
+    from_disk: Option<Rc<FromDisk>>,
     counts: Counts,
 }
 
-/// What the call waits for: the writes of a part, or the gets of another core.
+/// What the call waits for: the writes of a part, the gets of another core, or a get from disk.
 struct Started {
     /// It is empty for gets.
     part: Part,
@@ -105,6 +127,8 @@ struct Counts {
     refused: Vec<Refusal>,
     /// Operations that were sent to other cores, which count them.
     remote: usize,
+    /// Gets that have gone to the disk.
+    cold: usize,
 }
 
 impl SharedCall<'_> {
@@ -165,10 +189,15 @@ impl SharedCall<'_> {
         if has_gets && (self.endings.is_some() || !reads.mixed.is_empty()) {
             self.limit_waiting_values();
         }
+        let mut missed = Missed::new();
         for gets in [&reads.ready, &reads.held] {
-            gets.run(|index, value| {
+            gets.run_for_list(!self.call.is_batch, &mut missed, |index, value| {
                 self.counts.gets += usize::from(self.collected.add(index, value));
             });
+        }
+        // The writes of a part cannot wait for its gets, or later writes would overtake them.
+        if !missed.is_empty() && reads.mixed.is_empty() {
+            self.read_from_disk(missed);
         }
         let mut writer = Writer::new(self.shard, self.call);
         for (part, peer) in reads.mixed {
@@ -176,6 +205,21 @@ impl SharedCall<'_> {
                 writer.propose(self, part, &peer);
             }
         }
+    }
+
+    /// Starts the reads of the missed gets, unless the other callers should not wait for them.
+    fn read_from_disk(&mut self, missed: Missed) {
+        let Self { shard, call, room, .. } = *self;
+        let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * call.operations.len();
+        if !(self.may_wait_for_disk && (call.is_batch || is_cold)) {
+            return;
+        }
+        let (collected, count) = (self.collected.clone(), missed.len());
+        self.started.reserve(count);
+        self.endings.get_or_insert_with(|| Endings::with_capacity(count));
+        let ending = || self.start(0..0, None);
+        self.from_disk = FromDisk::start(shard, (&collected, room), missed, ending);
+        self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
     }
 
     fn has_all_values(&self, part: Part) -> bool {
@@ -198,10 +242,16 @@ impl SharedCall<'_> {
     /// Waits for all that has started, or until a finished or skipped part has waited long enough.
     async fn wait_for(&mut self, endings: &Endings) {
         let local = self.started.iter().filter(|started| started.local.is_some());
-        let waiting = self.counts.remote + local.map(|started| started.part.len()).sum::<usize>();
+        let waiting = self.counts.remote
+            + self.counts.cold
+            + local.map(|started| started.part.len()).sum::<usize>();
         let count = self.started.len() + usize::from(waiting < self.call.operations.len());
         let wait = async |open_max| endings.wait(open_max).await;
+        let begun = (self.counts.cold > 0 && !self.call.is_write()).then(now);
         let has_ended = wait_with_patience(self.shard, count, self.call.patience, None, wait).await;
+        if let Some(begun) = begun {
+            self.shard.0.metrics.has_waited(Stage::Read, begun);
+        }
         // A store that stops waits for pending parts, and then for their callers to ask.
         if !has_ended && !self.room.tickets().make_room(endings.open()) {
             endings.wait(0).await;
@@ -279,6 +329,7 @@ impl SharedCall<'_> {
             }
             return;
         }
+        gets += self.from_disk.as_ref().map_or(0, |gets| gets.answered());
         if refused.is_some() {
             gets = self.call.operations.operations().iter().filter(|it| is_get(*it)).count();
             writes = self.call.operations.len() - gets;

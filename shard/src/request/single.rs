@@ -13,6 +13,7 @@ mod task;
 
 pub(crate) use task::ROOM_AT_FIRST;
 
+use super::from_disk::get_all;
 use super::route::{
     self, RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, has_moved,
     has_raw_key, serving_peer_of,
@@ -101,6 +102,12 @@ async fn in_region(
 ) -> RawAnswer {
     for _ in 0..ROUTE_ATTEMPTS_MAX {
         let (region, core) = locate(shard, request)?;
+        if (answer, core) == (Answer::Sent, shard.core())
+            && let Some(gets) = batch::gets_for_leader(request)
+            && let Some(results) = get_all(shard, gets, request.context.as_deref(), room).await
+        {
+            return check_limit(request, Ok(RawReply::Results(results)), room);
+        }
         let execution = Execution::in_connection(answer, room.answer_limit());
         let mut outcome = None;
         if core == shard.core() {

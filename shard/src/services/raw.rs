@@ -27,7 +27,7 @@ impl RawService for Shard {
     }
 
     async fn run_each(&self, call: Each, room: &AnswerRoom) -> Result<EachAnswer, Refusal> {
-        shared::run(self, &call, room, self.0.metrics.arrived(), shared::VALUES_BYTES_MAX).await
+        shared::run(self, &call, room, self.0.metrics.arrived(), shared::Bounds::OF_A_CALLER).await
     }
 
     fn forwards(&self) -> bool {

@@ -47,6 +47,7 @@ mod batching;
 pub(crate) mod campaign;
 mod catch_up;
 mod clients;
+mod cold_gets;
 mod computed;
 mod contention;
 mod convergence;

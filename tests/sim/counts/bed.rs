@@ -153,6 +153,16 @@ impl Bed {
         sleep(Duration::from_secs(1)).await;
     }
 
+    /// Gives each core the smallest cache.
+    pub(super) fn shrink_caches(&self) {
+        self.shards.iter().for_each(|shard| shard.engine().cache().set_budget(0));
+    }
+
+    /// The blocks that all cores have read from disk.
+    pub(super) fn cache_misses(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.engine().cache().stats().misses).sum()
+    }
+
     /// Runs `operation` with a connection's index and each number below `count`. The
     /// connections have `callers` operations in flight together.
     pub(super) async fn load(

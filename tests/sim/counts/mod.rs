@@ -4,6 +4,7 @@
 //! adds the functions that allocate.
 
 mod bed;
+mod cold;
 mod cores;
 mod frames;
 mod rare_reads;

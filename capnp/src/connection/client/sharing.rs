@@ -126,7 +126,12 @@ impl Client {
         };
         check_count(count, answer.progress.len())?;
         let taken = answer.progress.iter().filter(|progress| **progress != Progress::Skipped);
-        shared.note_outcome(kind, count, taken.count());
+        // The gateway sends the skipped gets of a list as another list, unless all were skipped.
+        let taken = match taken.count() {
+            1.. if kind == Kind::Gets && !call.is_batch => count,
+            taken => taken,
+        };
+        shared.note_outcome(kind, count, taken);
         Ok(answer)
     }
 

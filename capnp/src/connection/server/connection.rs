@@ -495,6 +495,7 @@ where
         self.plain.run();
         let mut inbox = self.plain.inbox.borrow_mut();
         self.cork.forwarded = inbox.forwarded;
+        self.cork.on_disk = inbox.on_disk;
         if !inbox.has_outcomes() {
             return;
         }

@@ -23,13 +23,42 @@ const FORWARDED_MIN: usize = 8;
 /// Decides whether a connection's answers wait for those of its other gets.
 #[derive(Default)]
 pub(super) struct Cork {
-    /// Whether the last call that was started is a raw get.
+    /// Whether the last ordinary call that was started is a raw get.
     pub(super) is_reading: bool,
     /// Answers since the last send.
     pub(super) answers: usize,
     /// Calls that other stores have yet to answer.
     pub(super) forwarded: usize,
-    timer: Option<Pin<Box<dyn Future<Output = ()>>>>,
+    /// Gets of the queue that wait for the disk.
+    pub(super) on_disk: usize,
+    /// `None` until the first wait.
+    timer: Option<Box<dyn Timer>>,
+}
+
+/// A timer that keeps its memory for the next wait.
+trait Timer {
+    /// Starts to wait, unless it does already. Returns whether the wait goes on.
+    fn is_running(&mut self, wait: Duration, context: &mut Context<'_>) -> bool;
+
+    fn stop(&mut self);
+}
+
+struct Sleeper<F> {
+    start: fn(Duration) -> F,
+    running: Pin<Box<Option<F>>>,
+}
+
+impl<F: Future> Timer for Sleeper<F> {
+    fn is_running(&mut self, wait: Duration, context: &mut Context<'_>) -> bool {
+        if self.running.is_none() {
+            self.running.set(Some((self.start)(wait)));
+        }
+        self.running.as_mut().as_pin_mut().is_some_and(|timer| timer.poll(context).is_pending())
+    }
+
+    fn stop(&mut self) {
+        self.running.set(None);
+    }
 }
 
 impl Cork {
@@ -37,16 +66,19 @@ impl Cork {
     pub(super) fn holds(&mut self, context: &mut Context<'_>, under_way: usize) -> bool {
         let (awaited, wait) = match self.forwarded {
             FORWARDED_MIN.. => (self.forwarded, FORWARDED_WAIT_MAX),
-            _ if self.is_reading => (under_way, NEXT_LOOK),
-            _ => (0, NEXT_LOOK),
+            _ if self.is_reading => (under_way + self.on_disk, NEXT_LOOK),
+            _ => (self.on_disk, NEXT_LOOK),
         };
         if (1..=awaited).contains(&self.answers) {
-            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(wait)));
-            if timer.as_mut().poll(context).is_pending() {
+            let new = || Box::new(Sleeper { start: sleep, running: Box::pin(None) }) as _;
+            if self.timer.get_or_insert_with(new).is_running(wait, context) {
                 return true;
             }
         }
-        (self.answers, self.timer) = (0, None);
+        self.answers = 0;
+        if let Some(timer) = &mut self.timer {
+            timer.stop();
+        }
         false
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Inbox {
     pub(super) room_bytes: usize,
     /// Calls that other stores have yet to answer.
     pub(super) forwarded: usize,
+    /// Gets that wait for the disk.
+    pub(super) on_disk: usize,
     /// The connection's room.
     pub(super) room: Option<AnswerRoom>,
     /// These calls are in flight until the connection takes them.
@@ -133,8 +135,14 @@ impl Inbox {
         }
     }
 
+    /// Whether the call is still in flight.
+    #[inline]
+    pub(super) fn awaits(&self, id: CallId) -> bool {
+        self.in_flight.get(&id.question).is_some_and(|call| call.serial == id.serial)
+    }
+
     pub(super) fn take_back(&mut self, id: CallId, outcome: Returned) {
-        if self.in_flight.get(&id.question).is_some_and(|call| call.serial == id.serial) {
+        if self.awaits(id) {
             self.has_returned_write |= matches!(&outcome, Returned::Call(it) if it.call.is_write());
             self.returned.push((id, outcome));
             self.wake();
@@ -221,8 +229,8 @@ impl Inbox {
 
     /// Forgets all calls, and gives the memory back.
     pub(super) fn reset(&mut self) {
-        let Self { last_serial, forwarded, .. } = *self;
-        *self = Self { last_serial, forwarded, room: self.room.take(), ..Self::default() };
+        let Self { last_serial, forwarded, on_disk, .. } = *self;
+        *self = Self { last_serial, forwarded, on_disk, room: self.room.take(), ..Self::default() };
     }
 }
 

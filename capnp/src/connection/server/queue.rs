@@ -7,9 +7,9 @@
 use super::AnswerRoom;
 use super::inbox::{CallId, Inbox, Returned};
 use crate::calls::raw::{Each, RegionOperations};
-use crate::{Context, Operation, OperationKind, RawRequest, RawService, Refusal};
+use crate::{Context, Operation, OperationKind, RawCall, RawRequest, RawService, Refusal};
 use pinion_runtime::Instant;
-use pinion_types::RegionId;
+use pinion_types::{ColumnFamily, RegionId};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -46,6 +46,13 @@ struct Queue {
 pub struct PlainCalls {
     each: Each,
     callers: Vec<Caller>,
+}
+
+/// A get that has left its list, and waits for the disk. Its owner must answer it or hand it back.
+#[doc(hidden)]
+pub struct PlainGet {
+    caller: Caller,
+    context: Context,
 }
 
 #[derive(Clone)]
@@ -132,10 +139,7 @@ impl PlainCalls {
     /// Answers a get. If the connection has no room, returns `false` and leaves the call open.
     #[inline]
     pub fn answer(&self, index: usize, value: Option<&[u8]>) -> bool {
-        let caller = &self.callers[index];
-        let fits =
-            caller.inbox.borrow().has_room() && value.is_none_or(|it| it.len() <= VALUE_BYTES_MAX);
-        fits && caller.close(|inbox| inbox.answer(caller.id, value))
+        self.callers[index].answer(value)
     }
 
     /// Answers that a write is durable.
@@ -187,6 +191,15 @@ impl PlainCalls {
         alone
     }
 
+    /// Takes an open get out of the list.
+    #[inline]
+    pub fn take_get(&self, index: usize) -> PlainGet {
+        let caller = self.callers[index].clone();
+        assert!(self.callers[index].is_open.take(), "a call is in one list at a time");
+        caller.inbox.borrow_mut().on_disk += 1;
+        PlainGet { caller, context: *self.context(index) }
+    }
+
     /// Keeps `state` until the call has its answer, its deadline passes, or its connection ends.
     #[inline]
     pub fn keep_with(&self, index: usize, state: Rc<dyn Any>) {
@@ -206,7 +219,43 @@ impl PlainCalls {
     }
 }
 
+impl PlainGet {
+    /// Whether the connection still waits for the answer.
+    #[inline]
+    pub fn is_awaited(&self) -> bool {
+        self.caller.inbox.borrow().awaits(self.caller.id)
+    }
+
+    /// See [`PlainCalls::answer`].
+    #[inline]
+    pub fn answer(&self, value: Option<&[u8]>) -> bool {
+        self.caller.answer(value)
+    }
+
+    /// Lets the connection start an ordinary call for the get, which has this key.
+    pub fn hand_back(&self, family: ColumnFamily, key: &[u8]) {
+        let Self { caller, context } = self;
+        let context = caller.has_context.then(|| Box::new(*context));
+        let call = RawCall::Get { family, key: key.to_vec() };
+        let request = RawRequest { context, deadline: caller.deadline, call };
+        caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(request)));
+    }
+}
+
+impl Drop for PlainGet {
+    fn drop(&mut self) {
+        self.caller.inbox.borrow_mut().on_disk -= 1;
+    }
+}
+
 impl Caller {
+    #[inline]
+    fn answer(&self, value: Option<&[u8]>) -> bool {
+        let fits =
+            self.inbox.borrow().has_room() && value.is_none_or(|it| it.len() <= VALUE_BYTES_MAX);
+        fits && self.close(|inbox| inbox.answer(self.id, value))
+    }
+
     /// Ends the call with `end`, if it is open. Returns whether it was.
     #[inline]
     fn close(&self, end: impl FnOnce(&mut Inbox)) -> bool {

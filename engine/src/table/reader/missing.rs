@@ -1,14 +1,18 @@
 //! The read of the one block that a lookup lacks.
 //!
-//! Its size is known before it begins, and no other reader waits for it. So its owner may stop
-//! polling it for any time, and needs no task for it.
+//! Its size is known before it begins. Unless it is [shared](SharedReads), no other reader waits
+//! for it, so its owner may stop polling it for any time, and needs no task for it.
 
-use super::Table;
+use super::shared_reads::{Reading, SharedReads};
+use super::{Partition, Table};
 use crate::cache::{BlockKey, Home};
-use crate::table::block::Target;
+use crate::table::block::{Layout, Target};
 use crate::table::footer::Section;
 use crate::table::frame::claimed_len;
-use crate::table::{Block, Found};
+use crate::table::{Block, EntryKind, index};
+use pinion_runtime::fs::ReadBuffer;
+use pinion_runtime::{compiled_once, shared_copy};
+use std::borrow::Cow;
 
 /// Bytes of a small block: one of 16 KiB with its last entry.
 const SMALL_BYTES_MAX: usize = 20 << 10;
@@ -20,6 +24,32 @@ pub(crate) struct Missing {
     /// The block's place in the partition; `None` for the partition itself.
     pub(super) index: Option<usize>,
     pub(super) section: Section,
+}
+
+/// The lookup of a key's newest entry in a missing block.
+pub(crate) struct Wanted<'a> {
+    pub(crate) key: &'a [u8],
+    /// Whether a full cache takes the block only at its second miss.
+    pub(crate) is_single: bool,
+    /// `None` if the owner may stop polling the lookup.
+    pub(crate) shared: Option<&'a SharedReads>,
+    pub(crate) take: &'a mut TakeEntry<'a>,
+}
+
+/// Gets the sequence of an entry and its value, unless it is a tombstone. Returns whether it could
+/// use them.
+pub(crate) type TakeEntry<'a> = dyn FnMut(u64, Option<&[u8]>) -> bool + 'a;
+
+/// What a missing block says of a key.
+pub(crate) enum Shown {
+    /// It has an entry, which was taken.
+    Taken,
+    /// The table has no entry.
+    Absent,
+    /// It is a partition, and points to this block.
+    Next(Missing),
+    /// Only [`Table::get`] can go on: the value is large or was not taken, or there was an error.
+    Unknown,
 }
 
 impl Missing {
@@ -40,34 +70,115 @@ impl Missing {
     /// Reads the block and caches it. `None` if it is small only by compression, and after an
     /// error, which [`Table::get`] will report.
     pub(crate) async fn read(self, table: &Table) -> Option<Block> {
-        self.read_uncached(table).await.inspect(|block| self.cache(table, block))
+        let frame = self.read_frame(table).await?;
+        Some(self.cache(table, &self.open(table, &frame)?))
     }
 
-    /// The same without the cache.
-    pub(crate) async fn read_uncached(self, table: &Table) -> Option<Block> {
+    /// Reads the block, and searches it where the disk has put it. It is copied only for the cache.
+    pub(crate) async fn look_up(self, table: &Table, mut wanted: Wanted<'_>) -> Shown {
+        let (cache, name) = (table.cache(), self.key(table));
+        if let Some(block) = cache.get(name, None) {
+            return self.search_block(table, Some(block), &mut wanted);
+        }
+        if self.index.is_some() && cache.is_filling() {
+            // Other readers may wait for that read.
+            if wanted.shared.is_none() {
+                return Shown::Unknown;
+            }
+            let block = self.read_with_neighbours(table).await;
+            return self.search_block(table, block, &mut wanted);
+        }
+        let reading = match wanted.shared.map(|shared| shared.join(name)).transpose() {
+            Ok(reading) => reading,
+            Err(other) => return self.search_block(table, other.await.ok(), &mut wanted),
+        };
+        let Some(frame) = self.read_frame(table).await else { return Shown::Unknown };
+        let Some(part) = self.open(table, &frame) else { return Shown::Unknown };
+        let waiters = reading.map(Reading::into_waiters).unwrap_or_default();
+        if self.index.is_none() || !wanted.is_single || !waiters.is_empty() {
+            let block = self.cache(table, &part);
+            for waiter in waiters {
+                // The waiter may have gone; ignore the error.
+                let _ = waiter.send(block.clone());
+            }
+            return self.search_block(table, Some(block), &mut wanted);
+        }
+        let shown = search_data(table, &part, &mut wanted);
+        // A get without an answer comes back at once.
+        if matches!(shown, Shown::Unknown) || cache.admits(name, part.len()) {
+            self.cache(table, &part);
+        }
+        shown
+    }
+
+    async fn read_frame(self, table: &Table) -> Option<ReadBuffer> {
         table.note_cold_get();
         table.cache().count_miss();
-        if self.index.is_none() {
-            return table.read_partition(self.section).await.ok().map(|(block, _)| block);
-        }
         let frame = table.read(self.section).await.ok()?;
         pinion_runtime::prefetch_all(&*frame);
-        let frame = Some(frame).filter(|frame| claimed_len(frame) <= SMALL_BYTES_MAX)?;
-        table.unseal_block(&frame, self.section.offset).ok()
+        Some(frame).filter(|frame| claimed_len(frame) <= SMALL_BYTES_MAX)
     }
 
-    /// Offers the block to the cache.
-    pub(crate) fn cache(self, table: &Table, block: &Block) {
-        let frames = table.frames(self.child);
+    #[compiled_once(?Send)]
+    async fn read_with_neighbours(self, table: &Table) -> Option<Block> {
+        let index = self.index?;
+        let partition = table.partition(self.child).await.ok()?;
+        let read = || table.read_around(&partition, index, self.section);
+        table.cache().get_or_read(self.key(table), partition.home(index), read).await.ok()
+    }
+
+    /// The checked content of the block's frame.
+    fn open<'a>(self, table: &Table, frame: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        let offset = self.section.offset;
+        let part = table.unseal(frame, offset).ok()?;
+        let checked = match self.index {
+            Some(_) => Layout::of(&part),
+            None => index::check(&part, &table.0.data()),
+        };
+        checked.map_err(|what| table.corrupt(offset, what)).ok()?;
+        Some(part)
+    }
+
+    /// Offers a copy of the block's checked content to the cache.
+    fn cache(self, table: &Table, part: &[u8]) -> Block {
+        let (block, frames) = (Block::new(shared_copy(part)), table.frames(self.child));
         let home = match self.index {
             Some(index) => Home::of(frames.as_ref(), index),
             None => table.0.top.as_ref().map(|top| top.home(self.child)),
         };
-        table.cache().insert(self.key(table), block, home);
+        table.cache().insert(self.key(table), &block, home);
+        block
     }
 
-    /// The newest entry of a key in the block that was read, unless its value needs another read.
-    pub(crate) fn find(self, table: &Table, block: Block, key: &[u8]) -> Option<Found> {
-        self.index.and_then(|_| table.find(block, Target { key, sequence: u64::MAX }).ok()?)
+    fn search_block(self, table: &Table, block: Option<Block>, wanted: &mut Wanted<'_>) -> Shown {
+        let Some(block) = block else { return Shown::Unknown };
+        if self.index.is_some() {
+            return search_data(table, block.bytes(), wanted);
+        }
+        let layout = Layout::read(block.bytes()).unwrap_or_default();
+        let partition = Partition::Read(block, layout);
+        let index = partition.search(Target { key: wanted.key, sequence: u64::MAX });
+        match index.and_then(|index| partition.section(index)) {
+            Some(section) => Shown::Next(Self { child: self.child, index, section }),
+            None => Shown::Absent,
+        }
     }
+}
+
+/// Searches the checked bytes of a data block.
+fn search_data(table: &Table, bytes: &[u8], wanted: &mut Wanted<'_>) -> Shown {
+    let Some(layout) = Layout::read(bytes) else { return Shown::Absent };
+    let (index, same_key) = layout.search(bytes, Target { key: wanted.key, sequence: u64::MAX });
+    if !same_key {
+        return Shown::Absent;
+    }
+    let record = layout.record(bytes, index);
+    let (sequence, take) = (layout.sequence(&record), &mut *wanted.take);
+    let is_taken = if record.kind() == EntryKind::Put {
+        take(sequence, Some(record.value))
+    } else {
+        let found = table.tombstone_or_framed(sequence, table.reference(&record));
+        found.is_ok_and(|it| take(sequence, (it.kind == EntryKind::Put).then_some(&it.value)))
+    };
+    if is_taken { Shown::Taken } else { Shown::Unknown }
 }

@@ -5,8 +5,9 @@ use super::Fixture;
 use crate::batch::WriteBatch;
 use crate::cache::BlockCache;
 use crate::manifest::TreeState;
-use crate::table::{Compression, hash_key};
-use crate::tree::{Get, Probe, TreeEnv, TreeOptions, get_many_cached};
+use crate::table::{Compression, SharedReads, hash_key};
+use crate::tree::{Cached, Get, Probe, SmallRead, TreeEnv, TreeOptions, get_many};
+use futures_util::future::join_all;
 use pinion_runtime::sim::{self, Host};
 use pinion_runtime::{fs, now, sleep};
 use pinion_types::ColumnFamily::Default as Values;
@@ -181,37 +182,60 @@ fn a_full_cache_takes_the_block_of_a_single_get_at_its_second_miss() {
     });
 }
 
-#[test]
-fn a_probe_takes_the_block_that_a_lookup_has_missed_unless_the_tree_has_changed() {
-    on_host(async |_| {
-        let mut fixture = open(1 << 20, TreeState::default()).await;
-        let (tree, env) = (fixture.tree.clone(), fixture.env.clone());
-        let _others = env.cache.reserve(crate::cache::Purpose::Index, 800 << 10);
-        add_run(&mut fixture, 0..2000).await;
-        let miss = |number| {
-            get_many_cached([Get::new(&tree, Values, &key(number))], |_, it| assert!(it.is_none()));
-        };
-        miss(1);
-        miss(4);
-        let Probe::Small(read) = tree.probe(Values, &key(1)) else { panic!("it is not cached") };
-        // A probe that searches would have dropped the newest note.
-        let other = [&[Values.as_byte()], &key(4)[..]].concat();
-        assert!(env.misses.take(&tree.view(), &other).is_some() && env.misses.is_empty());
-        miss(1);
-        assert!(matches!(read.get().await, Some(Some(_))));
-        assert!(matches!(tree.probe(Values, &key(1)), Probe::Known(Some(_))));
-        for flushes in [false, true] {
-            let number = 2 + usize::from(flushes);
-            miss(number);
-            fixture.put(&key(number), b"later");
-            if flushes {
-                fixture.flush().await;
-                fixture.get(&key(number)).await;
-            }
-            let probe = tree.probe(Values, &key(number));
-            assert!(matches!(probe, Probe::Known(Some(value)) if *value == *b"later"));
-            assert!(env.misses.is_empty());
+/// The reads that a lookup of these keys has left open.
+fn misses(fixture: &Fixture, keys: &[Vec<u8>]) -> Vec<(usize, SmallRead)> {
+    let mut reads = Vec::new();
+    get_many(keys.iter().map(|key| Get::new(&fixture.tree, Values, key)), |place, cached| {
+        if let Cached::Small(miss) = cached {
+            reads.push((place, miss.read(true)));
         }
+    });
+    reads
+}
+
+async fn is_present(read: &SmallRead, shared: &SharedReads) -> bool {
+    let mut found = false;
+    let mut take = |value: Option<&[u8]>| {
+        found = value.is_some_and(<[u8]>::is_empty);
+        true
+    };
+    assert!(read.answer(Some(shared), &mut take).await);
+    found
+}
+
+#[test]
+fn a_small_read_goes_through_all_runs_of_its_lookup_without_filters_and_indexes() {
+    on_host(async |host| {
+        let mut fixture = open(1 << 20, TreeState::default()).await;
+        let _others = fixture.env.cache.reserve(crate::cache::Purpose::Index, 1 << 20);
+        for run in 0..4 {
+            add_run(&mut fixture, run * 500..(run + 1) * 500).await;
+        }
+        let keys: Vec<_> = (0..2500).step_by(50).map(key).collect();
+        let reads = misses(&fixture, &keys);
+        assert_eq!(reads.len(), keys.len());
+        for key in &keys {
+            fixture.put(key, b"later");
+        }
+        fixture.flush().await;
+        let (shared, before) = (SharedReads::default(), host.io_counts().reads);
+        for (place, read) in &reads {
+            assert_eq!(is_present(read, &shared).await, place * 50 < 2000, "{place}");
+        }
+        assert!(host.io_counts().reads - before > 3 * keys.len() as u64);
+    });
+}
+
+#[test]
+fn small_reads_of_one_block_share_it() {
+    on_host(async |host| {
+        let mut fixture = open(1 << 20, TreeState::default()).await;
+        add_run(&mut fixture, 0..2000).await;
+        let _others = fixture.env.cache.reserve(crate::cache::Purpose::Index, 790 << 10);
+        let reads = misses(&fixture, &vec![key(7); 40]);
+        let (shared, before) = (SharedReads::default(), host.io_counts().reads);
+        let found = join_all(reads.iter().map(|(_, read)| is_present(read, &shared))).await;
+        assert_eq!((found, host.io_counts().reads - before), (vec![true; 40], 1));
     });
 }
 

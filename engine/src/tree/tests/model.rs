@@ -3,8 +3,8 @@
 use super::*;
 use crate::compaction::CompactionStep;
 use crate::formats::Format;
-use crate::table::{Compression, FRAMED_LEN_MIN};
-use crate::tree::TreeSnapshot;
+use crate::table::{Compression, FRAMED_LEN_MIN, SharedReads};
+use crate::tree::{Probe, TreeSnapshot};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -205,6 +205,13 @@ impl Run {
         for _ in 0..5 {
             let (family, key) = (self.numbers.family(), key(self.numbers.below(self.keys)));
             let expected = self.model.get(&(family, key.clone()));
+            if let Probe::Small(read) = self.fixture.tree.probe(family, &key) {
+                let mut check = |got: Option<&[u8]>| {
+                    assert_eq!(got, expected.map(Vec::as_slice), "seed {} key {key:?}", self.seed);
+                    true
+                };
+                read.answer(Some(&SharedReads::default()), &mut check).await;
+            }
             let got = self.fixture.tree.get(family, &key).await.unwrap();
             assert_eq!(
                 got.as_deref(),

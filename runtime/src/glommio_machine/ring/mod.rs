@@ -4,6 +4,7 @@
 
 mod core_ring;
 mod operations;
+mod read;
 mod sockets;
 mod stream;
 
@@ -11,6 +12,7 @@ use crate::lanes::Next;
 use core_ring::CoreRing;
 pub(super) use core_ring::{Features, open_kernel_ring};
 pub(super) use operations::{Kind, close, perform, ready};
+pub(super) use read::read;
 use std::cell::RefCell;
 use std::io;
 use std::task::Waker;

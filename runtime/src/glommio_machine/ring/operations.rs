@@ -14,12 +14,22 @@ use slab::Slab;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, IntoRawFd, OwnedFd};
+use std::task::{Poll, Waker};
 
 /// The highest byte of `user_data`, for all operations here. The low half is the operation's key.
 pub(super) const TAG: u64 = 0xfd << 56;
 
 /// Owns what an operation refers to, and takes its result.
 type Callback = Box<dyn FnOnce(i32)>;
+
+/// Who takes the result of an operation.
+enum Taker {
+    Callback(Callback),
+    /// A [`Read`](super::read::Read), with its task once it has been polled.
+    Reader(Option<Waker>),
+    /// The read has ended, and its future has yet to take this result.
+    Ended(i32),
+}
 
 /// When an operation is submitted, and whether it may be cancelled.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,7 +56,7 @@ pub(crate) unsafe fn perform<T: 'static>(
         // The caller may have stopped waiting; ignore the error.
         let _ = answer.send(result.map(finish));
     });
-    let id = with_ring(|ring| ring.operations.begin(kind, entry, callback));
+    let id = with_ring(|ring| ring.operations.begin(kind, entry, Taker::Callback(callback)));
     let cancel = id.filter(|_| kind == Kind::Poll).map(Cancel);
     answered.map(move |answer| {
         drop(cancel);
@@ -65,13 +75,13 @@ pub(crate) async fn ready(socket: BorrowedFd<'_>, events: libc::c_short) -> io::
 pub(crate) fn close(file: OwnedFd) {
     with_ring(|ring| {
         let close = opcode::Close::new(types::Fd(file.into_raw_fd()));
-        ring.operations.begin(Kind::Other, close.build(), Box::new(drop));
+        ring.operations.begin(Kind::Other, close.build(), Taker::Callback(Box::new(drop)));
     });
 }
 
 /// Names an operation. A later one may get the same key, but not the same number.
 #[derive(Clone, Copy)]
-struct Id {
+pub(super) struct Id {
     key: usize,
     number: u64,
 }
@@ -88,8 +98,8 @@ impl Drop for Cancel {
 /// The operations of one ring.
 #[derive(Default)]
 pub(super) struct Operations {
-    /// Those without a completion, with their numbers.
-    open: Slab<(Kind, u64, Callback)>,
+    /// Those whose results were not handed out, with their numbers.
+    open: Slab<(Kind, u64, Taker)>,
     begun: u64,
     open_reads: usize,
     /// Submissions that are not in the kernel's ring yet, in order.
@@ -100,7 +110,7 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    fn begin(&mut self, kind: Kind, entry: squeue::Entry, callback: Callback) -> Id {
+    fn begin(&mut self, kind: Kind, entry: squeue::Entry, taker: Taker) -> Id {
         if self.queued.is_empty() {
             self.queued_reads = 0;
         }
@@ -109,15 +119,50 @@ impl Operations {
             self.queued_reads += 1;
         }
         self.begun += 1;
-        let key = self.open.insert((kind, self.begun, callback));
+        let key = self.open.insert((kind, self.begun, taker));
         self.queued.push_back(entry.user_data(TAG | key as u64));
         Id { key, number: self.begun }
+    }
+
+    pub(super) fn begin_read(&mut self, entry: squeue::Entry) -> Id {
+        self.begin(Kind::Read, entry, Taker::Reader(None))
+    }
+
+    /// Takes the result of a read. `None` if this ring does not know the read.
+    pub(super) fn poll_read(&mut self, id: Id, task: &Waker) -> Option<Poll<i32>> {
+        match self.taker(id)? {
+            Taker::Callback(_) => return None,
+            Taker::Reader(Some(known)) => known.clone_from(task),
+            Taker::Reader(unknown) => *unknown = Some(task.clone()),
+            &mut Taker::Ended(result) => {
+                self.open.remove(id.key);
+                return Some(Poll::Ready(result));
+            }
+        }
+        Some(Poll::Pending)
+    }
+
+    /// Takes `callback` in place of a read's future, if this ring knows the read.
+    pub(super) fn abandon_read(&mut self, id: Id, callback: &mut Option<Callback>) {
+        let Some(taker) = self.taker(id) else { return };
+        let Some(callback) = callback.take() else { return };
+        if let Taker::Ended(result) = *taker {
+            self.open.remove(id.key);
+            self.ended.push_back((callback, result));
+        } else {
+            *taker = Taker::Callback(callback);
+        }
+    }
+
+    fn taker(&mut self, id: Id) -> Option<&mut Taker> {
+        let (_, number, taker) = self.open.get_mut(id.key)?;
+        (*number == id.number).then_some(taker)
     }
 
     fn cancel_poll(&mut self, id: Id) {
         if matches!(self.open.get(id.key), Some((Kind::Poll, number, _)) if *number == id.number) {
             let cancel = opcode::AsyncCancel::new(TAG | id.key as u64);
-            self.begin(Kind::Other, cancel.build(), Box::new(drop));
+            self.begin(Kind::Other, cancel.build(), Taker::Callback(Box::new(drop)));
         }
     }
 
@@ -137,13 +182,20 @@ impl Operations {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.open.is_empty()
+        self.open.iter().all(|(_, (_, _, taker))| matches!(taker, Taker::Ended(_)))
     }
 
     pub(super) fn complete(&mut self, key: u32, result: i32) {
-        let (kind, _, callback) = self.open.remove(key as usize);
-        self.open_reads -= usize::from(kind == Kind::Read);
-        self.ended.push_back((callback, result));
+        let (kind, _, taker) = &mut self.open[key as usize];
+        self.open_reads -= usize::from(*kind == Kind::Read);
+        match std::mem::replace(taker, Taker::Ended(result)) {
+            Taker::Callback(callback) => {
+                self.open.remove(key as usize);
+                self.ended.push_back((callback, result));
+            }
+            Taker::Reader(Some(task)) => task.wake(),
+            Taker::Reader(None) | Taker::Ended(_) => {}
+        }
     }
 }
 

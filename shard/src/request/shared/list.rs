@@ -2,40 +2,16 @@
 
 use crate::replica::{Ending, EndingSender};
 use crate::request::batch::Responder;
-use crate::request::lookup::set_value;
+use crate::request::collected::Collected;
 use crate::request::route::RETRY_AFTER;
-use pinion_capnp::raw::{Each, EachAnswer, Progress};
+use pinion_capnp::raw::{Each, EachAnswer};
 use pinion_capnp::{Context, Operation};
 use pinion_types::{Outcome, Refusal};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 
 /// The outcome of a write that another core has skipped. `Raw.outcome` says it in the same way.
 const SKIPPED: Refusal = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-
-/// The answer of a call, while its parts fill it.
-pub(super) struct Collected {
-    /// It is empty once the call has answered.
-    pub(super) answer: RefCell<EachAnswer>,
-    /// Bytes of all values at most, and of each one.
-    pub(super) bytes_max: Cell<usize>,
-    pub(super) value_bytes_max: usize,
-}
-
-impl Collected {
-    /// Sets the result of a get, if the answer has room for it.
-    #[inline]
-    pub(super) fn add(&self, index: usize, value: Option<&[u8]>) -> bool {
-        let EachAnswer { progress, results, .. } = &mut *self.answer.borrow_mut();
-        let bytes = value.map_or(0, <[u8]>::len);
-        let fits =
-            bytes <= self.value_bytes_max && results.size_bytes() + bytes <= self.bytes_max.get();
-        let Some(progress) = progress.get_mut(index).filter(|_| fits) else { return false };
-        *progress = Progress::Finished;
-        set_value(results, index, value);
-        true
-    }
-}
 
 /// Some parts of a call. The call waits for one ending for each part that writes, or for one that
 /// stands for all gets.
@@ -97,6 +73,15 @@ impl Responder for SharedList {
 
     fn values_bytes_max(&self) -> usize {
         self.bytes_each * self.call.operations.len()
+    }
+
+    // Otherwise one cold get would hold up the callers of all other cores.
+    fn may_wait_for_disk(&self) -> bool {
+        self.call.is_batch
+    }
+
+    fn take_skipped_gets(&self, _: &EachAnswer) -> Option<Self> {
+        None
     }
 
     #[inline]

@@ -7,14 +7,15 @@ use crate::core::small_reads::KEYS_TOGETHER;
 use crate::core::{Shard, checks};
 use crate::error::ShardError;
 use crate::replica::{Basis, Peer, ReadValue};
+use crate::request::from_disk::get_all;
 use crate::request::local::{command_for, encode};
-use crate::request::lookup::{Lookup, get_all_ready, set_value};
+use crate::request::lookup::{Lookup, set_value};
 use crate::request::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_raw_key};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{
     Atomicity, Operation, OperationKind, OperationResult, Operations, RawAnswer, RawCall, RawReply,
-    RawRequest, Results,
+    RawRequest, ReadFrom, Results,
 };
 use pinion_engine::batch::WriteBatch;
 use pinion_types::key::Zone;
@@ -60,7 +61,7 @@ impl Shard {
         room: &AnswerRoom,
     ) -> RawAnswer {
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
-        if !writes && let Some(results) = get_all_ready(self, operations) {
+        if !writes && let Some(results) = get_all(self, operations, None, room).await {
             return Ok(RawReply::Results(results));
         }
         let mut results = Results::new(operations.len());
@@ -177,6 +178,13 @@ impl Shard {
         }
         Ok(RawReply::Results(results))
     }
+}
+
+/// The gets of a batch that its leader can read together.
+pub(super) fn gets_for_leader(request: &RawRequest) -> Option<&Operations> {
+    let RawCall::Batch { operations, .. } = &request.call else { return None };
+    let is_for_leader = request.context.as_ref().is_none_or(|it| it.read_from == ReadFrom::Leader);
+    (is_for_leader && !request.call.is_write()).then_some(operations)
 }
 
 /// Keeps splits by load from dividing a batch that needs its keys in one region.

@@ -1,0 +1,149 @@
+//! The gets of one call that wait for the disk: those of a `Raw.each`, or of a batch that only
+//! reads. The core's [`ColdGets`](crate::core::cold_gets::ColdGets) reads their blocks.
+
+use super::collected::Collected;
+use super::lookup::Lookup;
+use super::shared::VALUES_BYTES_MAX;
+use super::single::ROOM_AT_FIRST;
+use crate::core::Shard;
+use crate::core::cold_gets::{ColdGet, ColdList};
+use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
+use crate::core::waits::Stage;
+use crate::replica::{Ending, EndingSender, Endings};
+use pinion_capnp::raw::Each;
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::{Context, Operations, Results};
+use pinion_runtime::compiled_once;
+use pinion_types::{Outcome, RegionId};
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+
+/// The gets that a lookup has missed, each with its index in the call.
+pub(super) type Missed = Vec<(usize, ColdGet)>;
+
+/// The call owns this. When it is dropped, no further get starts.
+pub(super) struct FromDisk {
+    collected: Rc<Collected>,
+    /// The gets that have yet to start, with their numbers.
+    unstarted: RefCell<std::iter::Enumerate<std::vec::IntoIter<(usize, ColdGet)>>>,
+    /// The index and the ending of each get, by its number.
+    gets: RefCell<Vec<(usize, EndingSender)>>,
+    answered: Cell<usize>,
+    /// Charges the connection for the list itself.
+    charge: TakenRoom,
+    /// The room of the values beyond those of a small answer, in steps of [`ROOM_AT_FIRST`].
+    steps: RefCell<Vec<TakenRoom>>,
+}
+
+impl FromDisk {
+    /// Starts the gets, each with an ending of `ending`. `None` if the values that the call has
+    /// already may not wait in memory.
+    pub(super) fn start(
+        shard: &Shard,
+        (collected, room): (&Rc<Collected>, &AnswerRoom),
+        missed: Missed,
+        mut ending: impl FnMut() -> EndingSender,
+    ) -> Option<Rc<Self>> {
+        let mut list = Self {
+            collected: collected.clone(),
+            unstarted: RefCell::default(),
+            gets: RefCell::default(),
+            answered: Cell::new(0),
+            charge: room.charge(size_of_val(missed.as_slice())),
+            steps: RefCell::default(),
+        };
+        if !list.take_room(0) {
+            return None;
+        }
+        *list.gets.get_mut() = missed.iter().map(|(index, _)| (*index, ending())).collect();
+        *list.unstarted.get_mut() = missed.into_iter().enumerate();
+        let list = Rc::new(list);
+        let weak: Weak<Self> = Rc::downgrade(&list);
+        if !shard.0.budgets.cold.add_list(weak) {
+            list.skip_unstarted();
+        }
+        Some(list)
+    }
+
+    /// The number of gets that have their results.
+    pub(super) fn answered(&self) -> usize {
+        self.answered.get()
+    }
+
+    /// Takes spare room for the call's values and `bytes` more.
+    fn take_room(&self, bytes: usize) -> bool {
+        let needed = self.collected.answer.borrow().results.size_bytes() + bytes;
+        let mut steps = self.steps.borrow_mut();
+        while SMALL_ANSWER_BYTES_MAX + steps.len() * ROOM_AT_FIRST < needed {
+            let Some(step) = self.charge.room().try_take_spare(ROOM_AT_FIRST) else { return false };
+            steps.push(step);
+        }
+        true
+    }
+
+    fn skip_unstarted(&self) {
+        while let Some((number, _)) = self.next() {
+            self.end(number, false);
+        }
+    }
+}
+
+impl ColdList for FromDisk {
+    fn next(&self) -> Option<(usize, ColdGet)> {
+        self.unstarted.borrow_mut().next().map(|(number, (_, get))| (number, get))
+    }
+
+    fn answer(&self, number: usize, value: Option<&[u8]>) -> bool {
+        let index = self.gets.borrow()[number].0;
+        let bytes = value.map_or(0, <[u8]>::len);
+        let is_added = self.take_room(bytes) && self.collected.add(index, value);
+        // Further values would probably be read in vain too.
+        if !is_added {
+            self.skip_unstarted();
+        }
+        is_added
+    }
+
+    fn end(&self, number: usize, is_answered: bool) {
+        self.answered.update(|answered| answered + usize::from(is_answered));
+        self.gets.borrow_mut()[number].1.send(Ending { outcome: Outcome::Done, times: None });
+    }
+}
+
+/// The results of a batch of gets, if this core may read all their regions at once, and no value
+/// needs a large read or waits for room.
+#[compiled_once(?Send)]
+pub(super) async fn get_all(
+    shard: &Shard,
+    gets: &Operations,
+    context: Option<&Context>,
+    room: &AnswerRoom,
+) -> Option<Results> {
+    // With a context, region 0 is no region.
+    if gets.len() > Each::COUNT_MAX || context.is_some_and(|it| it.region == RegionId(0)) {
+        return None;
+    }
+    let context = context.copied().unwrap_or_default();
+    let lookup = Lookup::of_readable(shard, gets.iter().map(|get| (get, &context)), true);
+    if lookup.len() < gets.len() {
+        return None;
+    }
+    shard.0.metrics.is_for(lookup.first_region()?);
+    let mut collected = Collected::new(gets.len(), usize::MAX, usize::MAX);
+    let (mut found, mut missed) = (0, Missed::new());
+    lookup.run_for_list(false, &mut missed, |index, value| {
+        found += usize::from(collected.add(index, value));
+    });
+    drop(lookup);
+    if found + missed.len() < gets.len() {
+        return None;
+    }
+    if missed.is_empty() {
+        return Some(collected.take().results);
+    }
+    *collected.bytes_max.get_mut() = room.answer_limit().unwrap_or(VALUES_BYTES_MAX);
+    let (collected, endings) = (Rc::new(collected), Endings::with_capacity(missed.len()));
+    let list = FromDisk::start(shard, (&collected, room), missed, || endings.sender())?;
+    shard.0.metrics.wait(Stage::Read, endings.wait(0)).await;
+    (found + list.answered() == gets.len()).then(|| collected.take().results)
+}
