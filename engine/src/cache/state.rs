@@ -1,5 +1,8 @@
 //! The cache's slots and queues.
 
+#[cfg(test)]
+mod tests;
+
 use super::frame::{Frames, Home};
 use super::ghost::Ghost;
 use super::list::{Links, List};

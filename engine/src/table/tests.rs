@@ -73,6 +73,11 @@ async fn write_new(path: &Path, options: TableOptions, entries: &[Entry]) -> Tab
     writer.finish().await.unwrap()
 }
 
+/// A block for the tests of the cache.
+pub(crate) fn block_of(len: usize) -> super::Block {
+    super::Block::new(vec![0; len].into())
+}
+
 /// Bytes that do not compress. A fixture depends on them.
 pub(crate) fn noise(seed: u64, len: usize) -> Vec<u8> {
     let (mut bytes, mut state) = (Vec::new(), (seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));

@@ -235,3 +235,42 @@ fn the_blocks_of_a_flush_that_fails_leave() {
         assert_eq!(core.reads(&fixture, core.keys(50)).await, 0);
     });
 }
+
+#[test]
+fn the_blocks_of_an_input_leave_although_the_other_part_of_a_split_keeps_it_open() {
+    on_host(async |host| {
+        let core = Core::new(host, 1000);
+        let (mut whole, keys) = (core.tree("a").await, core.keys(40));
+        core.load(&mut whole, keys.clone()).await;
+        core.reads(&whole, keys.clone()).await;
+        let table = whole.tree.version().tables().next().unwrap().table.clone();
+        let (before, middle) = (core.env.cache.block_bytes(), keys.end / 2);
+        let state = whole.tree.state().bounded(&key(middle), b"");
+        *whole.sink.state.borrow_mut() = state.clone();
+        whole.tree.install(state).await.unwrap();
+        core.load(&mut whole, middle..keys.end).await;
+        whole.tree.settle().await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let is_cached = |number| {
+            let tree_key = [&[Values.as_byte()], &key(number)[..]].concat();
+            table.search_cached(&tree_key, u64::MAX).is_ok()
+        };
+        assert!((0..middle).all(is_cached) && !(middle + 10..keys.end).any(is_cached));
+        assert!(core.env.cache.block_bytes() < before / 4 * 5);
+    });
+}
+
+#[test]
+fn values_that_are_too_large_for_the_cache_leave_the_others_in_it() {
+    on_host(async |host| {
+        let core = Core::new(host, 1000);
+        let (mut fixture, keys) = (core.tree("a").await, core.keys(50));
+        core.put(&mut fixture, keys.clone());
+        core.reads(&fixture, 0..1).await;
+        fixture.put(b"large", &noise(0, BUDGET / 4));
+        fixture.flush().await;
+        core.rewrite(&mut fixture).await;
+        assert_eq!(core.reads(&fixture, keys).await, 0);
+        assert!(fixture.tree.get_cached(Values, b"large").is_none());
+    });
+}
