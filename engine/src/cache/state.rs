@@ -319,9 +319,7 @@ impl State {
             }
             return self.evict(index);
         }
-        if queue != Queue::Small {
-            slot.replace_uses(uses.saturating_sub(1));
-        }
+        slot.replace_uses(uses.saturating_sub(1));
         self.dequeue(index);
         // The first use of a written block counts as the miss that it has saved.
         self.enqueue(index, if queue == Queue::Written { Queue::Small } else { Queue::Main });
