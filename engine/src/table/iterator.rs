@@ -132,7 +132,8 @@ impl TableCursor {
         self.valid
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
     pub(crate) fn entry(&self) -> EntryRef<'_> {
         assert!(self.valid, "the iterator stands at an entry");
         EntryRef { key: &self.key, sequence: self.sequence, kind: self.kind, value: self.value() }
@@ -150,6 +151,7 @@ impl TableCursor {
         Some(FramedValue { reader: reader.clone(), reference, block: block.clone(), entry })
     }
 
+    #[inline]
     fn value(&self) -> &[u8] {
         let bytes = self.block.as_ref().map_or(&[][..], Block::bytes);
         bytes.get(self.value.clone()).unwrap_or_default()
@@ -282,6 +284,7 @@ impl TableCursor {
         let At { child, index } = self.at;
         if index + 1 < self.blocks_in(child)? {
             self.load(At { child, index: index + 1 })?;
+            self.prefetch(index + 2);
             self.stand_at(0);
             return Ok(());
         }
@@ -296,6 +299,7 @@ impl TableCursor {
         let At { child, index } = self.at;
         if index > 0 {
             self.load(At { child, index: index - 1 })?;
+            self.prefetch(index.wrapping_sub(2));
             self.stand_at(self.layout.len() - 1);
             return Ok(());
         }
@@ -387,6 +391,13 @@ impl TableCursor {
         Ok(())
     }
 
+    /// Prefetches the start of a block of the current partition, if it is cached.
+    fn prefetch(&self, index: usize) {
+        if let Some(home) = Home::of(self.table.frames(self.at.child).as_ref(), index) {
+            home.touch_block();
+        }
+    }
+
     /// A block from what was read ahead, or from the cache.
     fn cached(&mut self, at: At, section: Section) -> Option<Block> {
         // A damaged block is read again by itself, and that read tells.
@@ -424,11 +435,10 @@ impl TableCursor {
     #[inline]
     fn stand_at(&mut self, entry: usize) {
         let bytes = self.block.as_ref().map_or(&[][..], Block::bytes);
-        let record = self.layout.record(bytes, entry);
-        self.layout.key_into(bytes, entry, &record, self.key_within, &mut self.key);
+        let (record, value) = self.layout.entry_into(bytes, entry, self.key_within, &mut self.key);
         self.sequence = self.layout.sequence(&record);
         self.kind = record.kind();
-        self.value = self.layout.value_range(bytes, entry, &record);
+        self.value = value;
         self.key_within = true;
         self.entry = entry;
         self.valid = true;

@@ -46,7 +46,8 @@ impl Merging {
     }
 
     /// The entry that is next in order; `None` at the end.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
     pub(crate) fn entry(&self) -> Option<EntryRef<'_>> {
         let source = &self.sources[self.losers.first()?.source];
         source.is_valid().then(|| source.entry())
@@ -126,7 +127,8 @@ impl Merging {
         Ok(())
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
     fn player(&self, source: usize) -> Player {
         let prefix = self.sources[source].key().map(|key| prefix_at(key, self.skip));
         let prefix = prefix.map_or(u64::MAX, |prefix| match self.direction {
@@ -150,7 +152,8 @@ impl Merging {
     }
 
     /// Plays the matches of the source that has stepped.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
     fn replay(&mut self, stepped: usize) {
         if self.sources.len() == 1 {
             return;

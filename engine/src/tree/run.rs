@@ -44,7 +44,8 @@ impl TablesSource {
         self.valid
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
     pub(super) fn entry(&self) -> EntryRef<'_> {
         self.iterator.as_ref().expect("a valid source has an iterator").entry()
     }

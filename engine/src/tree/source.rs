@@ -56,7 +56,8 @@ impl Source {
     }
 
     /// The current entry.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
     pub(crate) fn entry(&self) -> EntryRef<'_> {
         match self {
             Self::Memtable(source) => source.entry(),

@@ -11,6 +11,8 @@ use std::ops::Range;
 
 /// Up to so many heads are compared without a branch, all of them.
 const LINEAR_MAX: usize = 64;
+/// Up to so many bytes of a key's end are copied with the bytes that follow them.
+const SHORT_TAIL_MAX: usize = 16;
 
 /// A place among a table's entries: key ascending, then sequence descending.
 #[derive(Clone, Copy)]
@@ -155,7 +157,12 @@ impl Layout {
 
     #[inline]
     fn try_record<'a>(&self, bytes: &'a [u8], index: usize) -> Option<Record<'a>> {
-        let record = bytes.get(self.record_range(bytes, index))?;
+        self.take_apart(bytes.get(self.record_range(bytes, index))?)
+    }
+
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
+    fn take_apart<'a>(&self, record: &'a [u8]) -> Option<Record<'a>> {
         let (lens, rest) = varint::read(record)?;
         let (shared, rest) = if lens & 1 == 0 { (0, rest) } else { varint::read(rest)? };
         let suffix_len = lens >> 1;
@@ -192,9 +199,51 @@ impl Layout {
         end - record.value.len()..end
     }
 
+    /// The record at `index`, and where its value is in the block. Makes `key` its key; `within`
+    /// says that `key` holds another key of this block.
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
+    pub(in crate::table) fn entry_into<'a>(
+        &self,
+        bytes: &'a [u8],
+        index: usize,
+        within: bool,
+        key: &mut Vec<u8>,
+    ) -> (Record<'a>, Range<usize>) {
+        let range = self.record_range(bytes, index);
+        let record =
+            bytes.get(range.clone()).and_then(|it| self.take_apart(it)).unwrap_or_default();
+        let value = range.end - record.value.len()..range.end;
+        self.key_start_into(bytes, index, &record, within, key);
+        // A copy of a fixed length needs no call.
+        let from_tail = bytes.get(value.start - record.tail.len()..).unwrap_or_default();
+        match from_tail.first_chunk::<SHORT_TAIL_MAX>() {
+            Some(chunk) if record.tail.len() <= SHORT_TAIL_MAX => key.extend_from_slice(chunk),
+            _ => key.extend_from_slice(record.tail),
+        }
+        key.truncate(self.prefix_len() + record.suffix_len);
+        (record, value)
+    }
+
     /// Makes `key` the key at `index`. `within` says that `key` holds another key of this block.
     #[inline]
     pub(in crate::table) fn key_into(
+        &self,
+        bytes: &[u8],
+        index: usize,
+        record: &Record<'_>,
+        within: bool,
+        key: &mut Vec<u8>,
+    ) {
+        self.key_start_into(bytes, index, record, within, key);
+        key.extend_from_slice(record.tail);
+        key.truncate(self.prefix_len() + record.suffix_len);
+    }
+
+    /// The same without the record's tail. A short key is filled with zeros to the head's end.
+    #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
+    #[inline(always)]
+    fn key_start_into(
         &self,
         bytes: &[u8],
         index: usize,
@@ -206,18 +255,14 @@ impl Layout {
             key.truncate(self.prefix_len());
         } else {
             key.clear();
+            key.reserve(self.prefix_len() + record.suffix_len.max(HEAD_LEN) + SHORT_TAIL_MAX);
             key.extend_from_slice(self.prefix(bytes));
         }
         key.extend_from_slice(&self.head(bytes, index).to_be_bytes());
-        if record.suffix_len <= HEAD_LEN {
-            key.truncate(self.prefix_len() + record.suffix_len);
-            return;
-        }
         if record.shared > 0 {
             let restart = self.record(bytes, restart_of(index));
             key.extend_from_slice(restart.tail.get(..record.shared).unwrap_or_default());
         }
-        key.extend_from_slice(record.tail);
     }
 
     /// The index of the first entry at or after `target`; `len()` when all stand before it. `true`
