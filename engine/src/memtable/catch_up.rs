@@ -23,6 +23,7 @@ impl Memtable {
     /// Completes the index of a family that is not written any more.
     pub(super) async fn index_in_slices(&self, family: ColumnFamily) {
         self.index_while(family, |family| family.tail_work() > 0).await;
+        assert_eq!(self.family(family).borrow().tail_work(), 0, "no lookup holds the family");
     }
 
     /// Counts the [cost] of a scan's search, and does its share of the indexing.

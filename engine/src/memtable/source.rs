@@ -4,7 +4,7 @@
 //! [windows](super::window) of growing length, until the index is there.
 
 use super::iterator::MemtableIterator;
-use super::window::Window;
+use super::window::{self, Window};
 use super::{Memtable, count_search};
 use crate::table::EntryRef;
 use crate::tree::Direction;
@@ -12,10 +12,7 @@ use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
 
-/// Keys of a scan's first window. Each window costs a pass over the tail's ranks.
-const WINDOW_KEYS_MIN: usize = 16;
-/// Keys of its longest window. An insert into a window moves half of them.
-const WINDOW_KEYS_MAX: usize = 1024;
+/// Each window of a scan has so many times the keys of the one before.
 const WINDOW_GROWTH: usize = 8;
 /// Later entries in a row after which a search passes the other later versions of the key.
 const LATER_STEPS_MAX: usize = 16;
@@ -39,7 +36,7 @@ impl MemtableSource {
     pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily, at: u64) -> Self {
         let at = at.min(memtable.last_sequence());
         let iterator = MemtableIterator::new(memtable, family);
-        Self { iterator, at, window: None, slot: 0, window_keys: WINDOW_KEYS_MIN }
+        Self { iterator, at, window: None, slot: 0, window_keys: window::KEYS_MIN }
     }
 
     /// The highest sequence that the source may hold.
@@ -129,7 +126,7 @@ impl MemtableSource {
     #[compiled_once(?Send)]
     async fn leave_window(&mut self, direction: Direction) {
         let Some(target) = self.next_target() else { return self.iterator.show(None) };
-        self.window_keys = (self.window_keys * WINDOW_GROWTH).min(WINDOW_KEYS_MAX);
+        self.window_keys = (self.window_keys * WINDOW_GROWTH).min(window::KEYS_MAX);
         if !self.try_index(&target, u64::MAX, direction) {
             self.seek_in_windows(target, direction).await;
         }

@@ -47,6 +47,8 @@ pub(super) struct Segment {
 struct Table {
     len: usize,
     end: WritePosition,
+    /// The lowest and the highest of its ranks.
+    span: (u32, u32),
     base: Base,
     filter: [u64; FILTER_WORDS],
     ranks: [u32; SEGMENT_ENTRIES],
@@ -148,10 +150,11 @@ impl Segment {
     ) -> impl DoubleEndedIterator<Item = Position> {
         let (low, width) = (*ranks.start(), ranks.end() - ranks.start());
         let is_wanted = move |rank: &u32| rank.wrapping_sub(low) <= width;
-        let Table { len, ranks, positions, .. } = &*self.table;
+        let Table { len, span, ranks, positions, .. } = &*self.table;
+        let len = if low <= span.1 && span.0 <= low + width { *len } else { 0 };
         let groups = ranks.as_chunks::<RANKS_TOGETHER>().0.iter();
         groups
-            .zip(positions[..*len].chunks(RANKS_TOGETHER))
+            .zip(positions[..len].chunks(RANKS_TOGETHER))
             .filter(move |(ranks, _)| ranks.iter().fold(false, |any, rank| any | is_wanted(rank)))
             .flat_map(|(ranks, positions)| ranks.iter().zip(positions))
             .filter_map(move |(rank, position)| is_wanted(rank).then_some(*position))
@@ -164,6 +167,7 @@ impl Table {
         Box::new(Self {
             len: 0,
             end: start,
+            span: (u32::MAX, 0),
             base: Base::new(key),
             filter: [0; FILTER_WORDS],
             ranks: [0; SEGMENT_ENTRIES],
@@ -185,6 +189,8 @@ impl Table {
             len += 1;
         }
         drop(entries);
+        let widen = |(low, high): (u32, u32), rank: &u32| (low.min(*rank), high.max(*rank));
+        self.span = self.ranks[self.len..len].iter().fold(self.span, widen);
         (self.len, self.end) = (len, end);
     }
 }

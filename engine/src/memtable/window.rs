@@ -11,10 +11,14 @@ use super::sort::AHEAD;
 use super::summary::{Segment, hash};
 use super::work_of;
 use crate::tree::Direction;
-use pinion_runtime::{compiled_once, should_yield, yield_now};
+use pinion_runtime::{compiled_once, is_overdue, should_yield, yield_now};
 use pinion_types::ColumnFamily;
 use std::cmp::Ordering;
 
+/// Keys of a scan's first window. Each window costs a pass over the tail's ranks.
+pub(super) const KEYS_MIN: usize = 16;
+/// Keys of its longest window. An insert into a window moves half of them.
+pub(super) const KEYS_MAX: usize = 1024;
 /// Slots of [`Search::taken`] for a key of the window. Too few: hot keys displace each other.
 const TAKEN_PER_KEY: usize = 8;
 
@@ -60,8 +64,10 @@ impl Window {
         let mut search = Search::new(&cell.borrow(), (target, direction), at, keys_max);
         search.take_unsummarized(&cell.borrow());
         let numbers = cell.borrow().summary.numbers();
+        // A turn of a busy core may take longer than the whole search for a short scan.
+        let must_yield = if keys_max == KEYS_MIN { is_overdue } else { should_yield };
         for offset in scattered(numbers.len()) {
-            if should_yield() {
+            if must_yield() {
                 yield_now().await;
             }
             let Family { arena, summary, .. } = &*cell.borrow();

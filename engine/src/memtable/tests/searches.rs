@@ -104,6 +104,22 @@ fn the_first_reads_of_a_long_tail_look_at_few_of_its_entries() {
 }
 
 #[test]
+fn the_search_for_a_short_scan_yields_when_its_task_is_overdue() {
+    pinion_runtime::machine::block_on(async {
+        let memtable = memtable();
+        (0..2000u32).for_each(|number| append(&memtable, &number.to_be_bytes(), b""));
+        let mut source = MemtableSource::new(memtable, Default, 2000);
+        while !pinion_runtime::is_overdue() {
+            std::hint::spin_loop();
+        }
+        assert!(source.seek(b"", u64::MAX).now_or_never().is_none());
+        source.seek(b"", u64::MAX).await;
+        assert_eq!(source.entry().sequence, 1);
+    })
+    .unwrap();
+}
+
+#[test]
 fn gets_beside_a_hot_key_do_not_read_its_versions() {
     let memtable = memtable();
     (0..20_000).for_each(|_| append(&memtable, b"hot", b""));
