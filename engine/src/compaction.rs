@@ -36,7 +36,7 @@ use crate::memtable::{FlushCursor, Memtable};
 use crate::table::{ReadOptions, ZstdUse};
 use crate::tombstones::{Layer, Span, TombstoneSet};
 use crate::tree::{
-    LAST_LEVEL, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
+    LAST_LEVEL, Levels, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
 };
 use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
@@ -356,6 +356,7 @@ impl Tree {
             }
         }
         let zstd = density::for_flush(levels, bytes, &self.0.env.options);
+        let predecessors = self.is_read(family).then(|| handover::older(levels));
         drop(version);
         let (smallest, largest) = range.unwrap_or_default();
         // A table that overlaps nothing will move to the last level as it is.
@@ -371,7 +372,7 @@ impl Tree {
             is_last,
         )
         .with_zstd(if is_last { ZstdUse::Always } else { zstd })
-        .with_warming(self.is_read(family).then(Rc::default));
+        .with_warming(predecessors);
         let mut merge = Merge::new(Merging::new(sources, &smallest, &largest), survivors, output);
         merge.run(u64::MAX).await?;
         let tables = merge.finish().await?;
@@ -386,6 +387,13 @@ impl FlushedFiles {
     /// The files are the tree's now.
     pub(crate) fn keep(&mut self) {
         self.0.keep();
+    }
+
+    /// Lets the tables take the cached room of what they hide, now that they are among `levels`.
+    pub(crate) fn hand_over(&mut self, levels: &Levels) {
+        for refill in self.0.take_refills() {
+            handover::start_after_flush(levels, refill);
+        }
     }
 }
 

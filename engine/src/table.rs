@@ -55,7 +55,8 @@ pub(crate) use self::codec::ZstdUse;
 pub(crate) use self::framed::{FRAMED_LEN_MIN, VALUE_HEAD_LEN};
 pub(crate) use self::iterator::{Demand, Route, TableCursor};
 pub(crate) use self::reader::{
-    FileCheck, FramedValue, Missing, OpenTables, Refill, Sampler, Search, Shown, Wanted, Warming,
+    FileCheck, FramedValue, HiddenSearch, Missing, OpenTables, Predecessors, Refill, Sampler,
+    Search, Shown, Wanted, Warming,
 };
 pub(crate) use self::writer::Encoding;
 

@@ -59,6 +59,14 @@ impl BlockCache {
         self.state_with_room(block.byte_len()).insert_written(key, block, heat);
     }
 
+    /// Evicts a block, unless a reader holds it. Returns its length if it has left.
+    pub(crate) fn evict(&self, key: BlockKey) -> Option<usize> {
+        let mut state = self.state.borrow_mut();
+        let len = state.peek(key)?.bytes().len();
+        state.evict_within(key, &(0..u64::MAX), 1);
+        state.peek(key).is_none().then_some(len)
+    }
+
     /// Evicts a table's blocks at these offsets, unless a reader holds them.
     pub(crate) async fn evict_within(&self, table: u64, offsets: Range<u64>) {
         let mut next = self.state.borrow().first_of(table);

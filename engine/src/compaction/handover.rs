@@ -1,16 +1,34 @@
-//! A finished compaction hands the cache's room over from its inputs to its outputs (decision
-//! 0087).
+//! A finished flush or compaction hands the cache's room over from the data that it has replaced to
+//! its own tables (decision 0087).
 
 use crate::cache::BlockCache;
-use crate::table::{Refill, Table};
-use crate::tree::TableHandle;
+use crate::table::{HiddenSearch, Predecessors, Refill};
+use crate::tree::{Levels, TableHandle};
 use pinion_runtime::{Lane, spawn_in};
 use std::rc::Rc;
 
-/// The tables from which the outputs inherit their heat; none if they have no cached block.
-pub(super) fn predecessors(inputs: &[Rc<TableHandle>]) -> Rc<[Table]> {
+/// The tables whose cached data a flush may overwrite.
+pub(super) fn older(levels: &Levels) -> Predecessors {
+    let tables = levels.tables().map(|it| &it.table);
+    Predecessors::Older(tables.filter(|table| table.has_cached_blocks()).cloned().collect())
+}
+
+/// Evicts what the family's newer tables hide, and runs a flush's refill in that room.
+pub(super) fn start_after_flush(levels: &Levels, mut refill: Refill) {
+    let tables: Vec<_> = levels.tables().map(|it| it.table.clone()).collect();
+    spawn_in(Lane::Throughput, async move {
+        let freed = HiddenSearch::run(&tables, refill.first_key(), refill.bytes()).await;
+        drop(tables);
+        refill.truncate(freed);
+        Refill::run_all(vec![refill]).await;
+    });
+}
+
+/// The tables from which a compaction's outputs inherit their heat.
+pub(super) fn predecessors(inputs: &[Rc<TableHandle>]) -> Predecessors {
     let is_cached = inputs.iter().any(|input| input.table.has_cached_blocks());
-    inputs.iter().filter(|_| is_cached).map(|input| input.table.clone()).collect()
+    let tables = inputs.iter().filter(|_| is_cached).map(|input| input.table.clone());
+    Predecessors::Inputs(tables.collect())
 }
 
 /// Evicts the inputs' blocks, and then runs the refills. An input stays open while the other region

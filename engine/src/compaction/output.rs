@@ -8,8 +8,8 @@ use crate::Error;
 use crate::formats::Format;
 use crate::manifest::TableRef;
 use crate::table::{
-    Encoding, EntryKind, EntryRef, FramedValue, RangeTombstone, Refill, Table, TableId,
-    TableOptions, TableWriter, Warming, ZstdUse,
+    Encoding, EntryKind, EntryRef, FramedValue, Predecessors, RangeTombstone, Refill, Table,
+    TableId, TableOptions, TableWriter, Warming, ZstdUse,
 };
 use crate::tombstones::{Pending, Span};
 use crate::tree::{TableHandle, Tables, Tree};
@@ -40,7 +40,7 @@ pub(super) struct Output {
     files: Vec<u64>,
     done: Vec<TableRef>,
     /// The tables that it replaces, if its blocks should enter the cache.
-    predecessors: Option<Rc<[Table]>>,
+    predecessors: Option<Predecessors>,
     /// In that case, one for each file.
     warmings: Vec<Rc<Warming>>,
     pub(super) refills: Vec<Refill>,
@@ -84,7 +84,7 @@ impl Output {
     }
 
     /// With `Some`, the blocks enter the cache in place of those of these tables.
-    pub(super) fn with_warming(mut self, predecessors: Option<Rc<[Table]>>) -> Self {
+    pub(super) fn with_warming(mut self, predecessors: Option<Predecessors>) -> Self {
         self.predecessors = predecessors;
         self
     }
@@ -218,7 +218,7 @@ impl Output {
         self.files.push(file);
         let writer = TableWriter::create(self.tree.0.files.path(file), self.options).await?;
         let env = &self.tree.0.env;
-        let warming = self.predecessors.as_ref().map(|tables| Warming::new(&env.cache, tables));
+        let warming = self.predecessors.as_ref().map(|it| Warming::new(&env.cache, it));
         self.warmings.extend(warming.clone());
         self.writer = Some(writer.with_warming(warming).with_encoding(&Encoding {
             formats: env.formats.clone(),

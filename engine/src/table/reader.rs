@@ -3,6 +3,7 @@
 
 mod around;
 mod balance;
+mod hidden;
 mod missing;
 mod open;
 mod refill;
@@ -15,6 +16,7 @@ mod verify;
 mod warming;
 
 pub(crate) use self::balance::OpenTables;
+pub(crate) use self::hidden::HiddenSearch;
 pub(crate) use self::missing::{Missing, Shown, Wanted};
 pub(crate) use self::refill::Refill;
 pub(crate) use self::sample::Sampler;
@@ -24,7 +26,7 @@ pub(crate) use self::values::FramedValue;
 pub(super) use self::values::ValueReader;
 pub(crate) use self::verify::FileCheck;
 pub use self::verify::Verified;
-pub(crate) use self::warming::Warming;
+pub(crate) use self::warming::{Predecessors, Warming};
 
 use self::balance::Sizes;
 use self::resident::Resident;

@@ -77,7 +77,12 @@ impl Tree {
         if committed.is_ok() || self.is_uncertain() {
             files.iter_mut().for_each(FlushedFiles::keep);
         }
-        committed.inspect(|()| self.note_flushed(&added))
+        committed?;
+        self.note_flushed(&added);
+        for (family, written) in ColumnFamily::ALL.into_iter().zip(&mut files) {
+            written.hand_over(self.version().family(family));
+        }
+        Ok(())
     }
 
     /// Whether it is unknown what the manifest says.

@@ -1,5 +1,5 @@
-//! Reads the parts of a new table that had no room in the cache while the compaction's inputs were
-//! still there (decision 0087).
+//! Reads the parts of a new table that had no room in the cache while the data that they replace
+//! was still there (decision 0087).
 //!
 //! It is an attempt, which ends at the first error. Cost: a read for every 256 KiB of parts that
 //! lie together. A lone block is left to its next reader, who needs the same one read, unless it is
@@ -12,7 +12,7 @@ use crate::table::Block;
 use crate::table::footer::Section;
 use crate::table::framed::{Pieces, Reference};
 use crate::table::iterator::Window;
-use pinion_runtime::{SharedCopy, should_yield, yield_now};
+use pinion_runtime::{SharedCopy, compiled_once, should_yield, yield_now};
 use std::rc::Rc;
 
 /// Parts lie together if at most so many bytes are between them.
@@ -49,8 +49,28 @@ impl Refill {
         (!parts.is_empty()).then(|| Self { table: table.clone(), parts })
     }
 
+    /// The room that all its parts need.
+    pub(crate) fn bytes(&self) -> usize {
+        self.parts.iter().map(|part| BlockCache::charge(part.len)).sum()
+    }
+
+    /// The table's first key.
+    pub(crate) fn first_key(&self) -> &[u8] {
+        &self.table.meta().smallest
+    }
+
+    /// Keeps only the first parts, which need about so much room.
+    pub(crate) fn truncate(&mut self, mut bytes: usize) {
+        self.parts.retain(|part| {
+            let has_room = bytes > 0;
+            bytes = bytes.saturating_sub(BlockCache::charge(part.len));
+            has_room
+        });
+    }
+
     /// Reads the parts of all tables, as far as they fit. Those that readers have used get their
     /// room first.
+    #[compiled_once(?Send)]
     pub(crate) async fn run_all(all: Vec<Self>) {
         let is_kept = |part: &&Skipped| part.heat >= Heat::Kept;
         let kept = all.iter().flat_map(|refill| &refill.parts).filter(is_kept);

@@ -1,7 +1,7 @@
 //! Puts the blocks and framed values of a table into the cache while it is written (decision 0087).
 //!
-//! A part enters if the cache has free room. Otherwise it is noted, if it replaces a cached part of
-//! the compaction's inputs. A [`Refill`] reads it when the inputs have given up their room.
+//! A part enters if the cache has free room. Otherwise it is noted, if it replaces cached data. A
+//! [`Refill`] reads it when that data has given up its room.
 
 use super::refill::{Refill, Skipped};
 use super::{Table, open};
@@ -17,25 +17,33 @@ use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 
+/// The tables whose data a new table replaces.
+#[derive(Clone)]
+pub(crate) enum Predecessors {
+    /// A compaction's inputs, the newest first; none if they have no cached block.
+    Inputs(Rc<[Table]>),
+    /// For a flush, the family's tables that have cached blocks.
+    Older(Rc<[Table]>),
+}
+
 /// The cached parts of one table that is not open yet. They leave unless it is opened.
 pub(crate) struct Warming {
     cache: Rc<BlockCache>,
     cache_id: u64,
-    /// The compaction's inputs, the newest first; none if they have no cached block.
-    inputs: Rc<[Table]>,
+    predecessors: Predecessors,
     /// Whether the last key of the previous block was in a hot one, which may reach into the next.
     follows_hot: Cell<bool>,
-    /// In the order of the file. They are about as many as the inputs' cached parts.
+    /// In the order of the file.
     skipped: RefCell<Vec<Skipped>>,
     is_open: Cell<bool>,
 }
 
 impl Warming {
-    pub(crate) fn new(cache: &Rc<BlockCache>, inputs: &Rc<[Table]>) -> Rc<Self> {
+    pub(crate) fn new(cache: &Rc<BlockCache>, predecessors: &Predecessors) -> Rc<Self> {
         Rc::new(Self {
             cache: cache.clone(),
             cache_id: cache.add_table(),
-            inputs: inputs.clone(),
+            predecessors: predecessors.clone(),
             follows_hot: Cell::new(false),
             skipped: RefCell::default(),
             is_open: Cell::new(false),
@@ -80,12 +88,15 @@ impl Warming {
     }
 
     /// The heat of the inputs' blocks that have a key. The oldest input also counts for a key that
-    /// it lacks: its blocks are the narrowest, and tell where scans go.
+    /// it lacks: its blocks are the narrowest, and tell where scans go. A flush inherits no heat,
+    /// and only asks whether it overwrites the key.
     pub(in crate::table) fn heat_of(&self, key: &[u8]) -> Heat {
-        let spans = |table: &&Table| {
-            table.meta().smallest.as_slice() <= key && key <= table.meta().largest.as_slice()
+        let inputs = match &self.predecessors {
+            Predecessors::Inputs(inputs) => inputs,
+            Predecessors::Older(older) if Table::any_has(older, key) => return Heat::Cached,
+            Predecessors::Older(_) => return Heat::Absent,
         };
-        let mut inputs = self.inputs.iter().rev().filter(spans);
+        let mut inputs = inputs.iter().rev().filter(|table| table.spans(key));
         let Some(oldest) = inputs.next() else { return Heat::Absent };
         let hash = hash_key(key);
         let newer = inputs.filter(|table| table.may_contain(hash));

@@ -274,3 +274,27 @@ fn values_that_are_too_large_for_the_cache_leave_the_others_in_it() {
         assert!(fixture.tree.get_cached(Values, b"large").is_none());
     });
 }
+
+#[test]
+fn overwritten_data_gives_its_room_to_a_flush_and_other_data_does_not() {
+    for (len, step) in [(200, 1), (1000, 7919), (100_000, 7919)] {
+        on_host(async move |host| {
+            let core = Core::new(host, len);
+            let (mut fixture, all) = (core.tree("a").await, core.keys(55));
+            let changed = all.end / 5 * 4;
+            core.load(&mut fixture, all.clone()).await;
+            core.reads(&fixture, all.clone()).await;
+            for third in 0..6 {
+                let places = third * changed / 3..(third + 1) * changed / 3;
+                core.put(&mut fixture, places.map(|place| place * step % changed));
+                fixture.flush().await;
+                sleep(Duration::from_secs(1)).await;
+                core.assert_bound();
+            }
+            let is_cold = |number: &u64| fixture.tree.get_cached(Values, &key(*number)).is_none();
+            let cold = (0..changed).filter(is_cold).count() as u64;
+            assert!(cold <= changed / 10, "{cold} of {changed} values of {len} bytes");
+            assert_eq!(core.reads(&fixture, changed + all.end / 50..all.end).await, 0);
+        });
+    }
+}
