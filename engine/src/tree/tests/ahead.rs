@@ -4,7 +4,7 @@ use super::cold::on_host;
 use super::large::ALL;
 use super::*;
 use crate::table::tests::noise;
-use crate::table::{ReadOptions, hash_key};
+use crate::table::{Compression, ReadOptions, hash_key};
 use pinion_runtime::sim::{DiskError, Failing, Host};
 use pinion_runtime::{now, sleep};
 use std::time::Duration;
@@ -15,6 +15,10 @@ const BUDGET: usize = 64 << 20;
 /// A tree with an empty cache.
 async fn open(state: &TreeState, budget: usize) -> Fixture {
     let options = TreeOptions { table_bytes: 1 << 20, level0_tables: 2, ..TreeOptions::default() };
+    open_with(state, budget, options).await
+}
+
+async fn open_with(state: &TreeState, budget: usize, options: TreeOptions) -> Fixture {
     let env = TreeEnv::new(options, BlockCache::new(budget));
     for format in ALL {
         env.formats.allow(*format);
@@ -192,6 +196,36 @@ fn a_long_scan_of_large_values_keeps_a_window_in_flight() {
         on_host(async move |host| {
             let state = load(&host, keys.into(), value_len as usize, 1).await.tree.state();
             assert!(waits(&host, &state, value_len, keys * 9 / 10, true).await <= 0.2);
+        });
+    }
+}
+
+/// With compression, a part of a value ends within a piece.
+#[test]
+fn the_parts_of_the_largest_values_are_read_once() {
+    for compression in [Compression::None, Compression::Lz4] {
+        on_host(async move |host| {
+            let options =
+                TreeOptions { compression, compression_bottom: compression, ..Default::default() };
+            let mut fixture = open_with(&TreeState::default(), BUDGET, options.clone()).await;
+            let values = [0, 1, 2].map(|number| {
+                let mut value = noise(number, 8 << 20);
+                value.chunks_mut(4096).for_each(|page| page[3000..].fill(0));
+                value
+            });
+            (0..).zip(&values).for_each(|(number, value)| fixture.put(&key(number), value));
+            fixture.flush().await;
+            let stored = fixture.tree.approximate_size(b"", b"");
+            let tree = open_with(&fixture.tree.state(), BUDGET, options).await.tree;
+            let scan = cost(&host, async {
+                let mut scan = Scan::begin(&tree, 3, false).await;
+                for (number, value) in values.iter().enumerate() {
+                    assert!(scan.iterator.value() == value);
+                    assert_eq!(scan.step().await.unwrap(), number < 2);
+                }
+            });
+            let Cost { bytes, .. } = scan.await;
+            assert!(bytes <= stored * 11 / 10, "{bytes} for {stored}");
         });
     }
 }
