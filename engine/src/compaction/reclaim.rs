@@ -1,8 +1,8 @@
 //! Compactions that only free room: of deleted keys, of replaced values, of the parts of shared
 //! files that lie outside a tree's bounds, and of many tiny files.
 //!
-//! Each is chosen only if it frees one byte for every [`COST_OF_FREEING_MAX`] that it reads. A quiet
-//! core spends more on value records and on replaced values.
+//! Each is chosen only if it frees one byte for every [`COST_OF_FREEING_MAX`] that it reads. A
+//! quiet core spends more on value records and on replaced values.
 
 use super::CompactionStep;
 use super::pick::{COST_OF_FREEING_MAX, Plan, plan_anew, plan_level0, plan_table};

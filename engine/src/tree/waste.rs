@@ -1,8 +1,8 @@
-//! How many of a tree's bytes belong to deleted keys or to replaced values, estimated from a sample.
+//! How many of a tree's bytes are deleted keys or replaced values, estimated from a sample.
 //!
-//! Counts do not tell: a tombstone or a small value may hide a megabyte or nothing, and the deletion
-//! of a versioned key is a put. So entries are drawn in proportion to their bytes, and their keys
-//! are looked up.
+//! Counts do not tell: a tombstone or a small value may hide a megabyte or nothing, and the
+//! deletion of a versioned key is a put. So entries are drawn in proportion to their bytes, and
+//! their keys are looked up.
 //!
 //! Cost: 16 or 64 lookups for the memtables, and as many for each family's tables. A family takes
 //! 256 if its replaced values are about enough for a compaction.
