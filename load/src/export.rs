@@ -154,15 +154,15 @@ impl Plan {
             let mut page =
                 client.scan(Scan { family, start, end, limit, ..Scan::default() }).await?;
             rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
-            Ok(Some(page))
-        };
-        let write = async |page: Page| {
-            let pairs = page.pairs.iter().map(|(key, value)| Record::new(key.into(), value.into()));
-            let records = match with_ttl {
-                true => add_ttls(client, family, pairs).await?,
-                false => pairs.collect(),
+            // A page may wait long for the writer, and its keys may get other values meanwhile.
+            let timed = match with_ttl {
+                true => Some(add_ttls(client, family, records(&page)).await?),
+                false => None,
             };
-            writer.write(records).await?;
+            Ok(Some((page, timed)))
+        };
+        let write = async |(page, timed): (Page, Option<Vec<Record>>)| {
+            writer.write(timed.unwrap_or_else(|| records(&page).collect())).await?;
             if !with_ttl {
                 expiry = expiry.after(client, family, page.pairs.iter().map(|it| it.0)).await?;
             }
@@ -187,6 +187,10 @@ impl Plan {
         pipeline(read, write).await?;
         writer.finish().await
     }
+}
+
+fn records(page: &Page) -> impl Iterator<Item = Record> {
+    page.pairs.iter().map(|(key, value)| Record::new(key.into(), value.into()))
 }
 
 /// Reads each key's time to live. A key that has gone since the scan is left out.
