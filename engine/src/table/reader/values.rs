@@ -35,6 +35,8 @@ pub(in crate::table) struct ValueReader {
     options: ReadOptions,
     window: Cell<Window>,
     early: Cell<Option<WindowRead>>,
+    /// The latest window that could not be read. Its values are read one by one.
+    failed: Cell<Section>,
     /// The latest values that were read without leaving one out.
     run: Cell<Option<Section>>,
     /// How full the page was before the first of them.
@@ -175,6 +177,7 @@ impl ValueReader {
             options,
             window: Cell::default(),
             early: Cell::default(),
+            failed: Cell::default(),
             run: Cell::new(None),
             filled: Cell::new(0),
         })
@@ -197,20 +200,23 @@ impl PieceReader<'_> {
     /// Gets a window that has the bytes that are `wanted`, and begins to read the next one.
     #[compiled_once(?Send)]
     async fn fill(&mut self, wanted: Section) -> Result<()> {
-        let ValueReader { table, options, early, run, .. } = &*self.value.reader;
+        let ValueReader { table, options, early, failed, .. } = &*self.value.reader;
         self.window = Window::default();
-        let read = early.take().filter(|read| read.has(table, wanted));
-        let read = read.unwrap_or_else(|| WindowRead::begin(table, self.span(wanted), *options));
-        let part = read.part();
-        self.read_early(self.neighbours_after(part)).await;
-        self.window = match read.finish().await {
-            // A neighbour's damage must not fail this value.
-            Err(_) if part != wanted => {
-                run.set(None);
-                WindowRead::begin(table, wanted, *options).finish().await?
+        let early = early.take().filter(|read| read.has(table, wanted));
+        if !failed.get().contains(wanted) {
+            let read =
+                early.unwrap_or_else(|| WindowRead::begin(table, self.span(wanted), *options));
+            let part = read.part();
+            self.read_early(self.neighbours_after(part)).await;
+            match read.finish().await {
+                // A neighbour's damage must not fail this value.
+                Err(_) if part != wanted => failed.set(part),
+                window => self.window = window?,
             }
-            window => window?,
-        };
+        }
+        if self.window.get(wanted).is_none() {
+            self.window = WindowRead::begin(table, wanted, *options).finish().await?;
+        }
         self.read_early(self.pieces.lacks_later(&self.window)).await;
         Ok(())
     }

@@ -328,6 +328,20 @@ fn a_scan_outlives_the_failure_of_a_window() {
 }
 
 #[test]
+fn the_values_of_a_failed_window_are_read_one_by_one() {
+    on_host(async |host| {
+        let tree = open(&load(&host, 3, 17_000, 1).await.tree.state(), BUDGET).await.tree;
+        let options = IterOptions { read: ReadOptions::Bulk, ..IterOptions::default() };
+        // The first read is that of the block.
+        host.fail_io(Failing::Once(host.io_count() + 1), DiskError::Io);
+        let pass = cost(&host, async {
+            assert_eq!(collect(tree.iter(Values, b"", b"", options)).await.len(), 3);
+        });
+        assert_eq!(pass.await.reads, 2 + 3);
+    });
+}
+
+#[test]
 fn damage_in_a_window_fails_only_the_scan_that_comes_to_it() {
     on_host(async |host| {
         let fixture = load(&host, 400, 2000, 1).await;
