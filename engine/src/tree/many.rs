@@ -136,8 +136,10 @@ fn get_group(gets: &[Get<'_>], each: &mut Each<'_>) {
         }
     }
     for ((key, get), outcome) in keys.into_iter().flatten().zip(missed).zip(&outcomes) {
-        if let Some(value) = outcome.value() {
+        if !matches!(outcome, Outcome::Absent) {
             get.tree.note_read(get.family);
+        }
+        if let Some(value) = outcome.value() {
             cache.insert_row(&mut rows, key, value);
         }
     }

@@ -1,9 +1,10 @@
 //! Which families of a tree count as read, so that their new tables enter the cache (decision
 //! 0087).
 //!
-//! A get that finds a value and a scan over any data make a family count as read until its next
-//! flush. After that it counts as long as it has cached blocks or rows. The store's own searches
-//! and samples do not count, because they also happen during a load that nobody reads.
+//! A get that finds a value, a raw get that needs a block, and a scan over any data make a family
+//! count as read until its next flush. After that it counts as long as it has cached blocks or
+//! rows. The store's own searches and samples do not count, because they also happen during a load
+//! that nobody reads.
 
 use super::{IterOptions, TableHandle, Tree, TreeIterator};
 use crate::table::ReadOptions;

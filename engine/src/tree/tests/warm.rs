@@ -298,3 +298,15 @@ fn overwritten_data_gives_its_room_to_a_flush_and_other_data_does_not() {
         });
     }
 }
+
+#[test]
+fn one_get_from_disk_is_enough_to_count_as_read() {
+    on_host(async |host| {
+        let core = Core::new(host, 1000);
+        let mut fixture = core.tree("a").await;
+        core.load(&mut fixture, 0..100).await;
+        get_many_cached([Get::new(&fixture.tree, Values, &key(0))], |_, it| assert!(it.is_none()));
+        core.load(&mut fixture, 0..100).await;
+        assert_eq!(core.reads(&fixture, 0..100).await, 0);
+    });
+}
