@@ -5,7 +5,7 @@
 
 mod sample;
 
-use self::sample::has_few_bytes;
+use self::sample::{has_few_bytes, is_mostly_ascii};
 use super::Compression;
 use super::frame::FRAME_LEN_MAX;
 use crate::formats::{Format, Formats};
@@ -108,7 +108,7 @@ pub(crate) enum ZstdUse {
 ///
 /// Values that are random, encrypted or compressed already would cost the time and save nothing. So
 /// it pauses after a part that shrank too little. It uses zstd only after LZ4 has succeeded, or if
-/// a [sample] of the part promises a saving. Such a sample also ends a pause.
+/// a [sample] of the part promises a saving. Such a sample of text also ends a pause.
 #[derive(Default)]
 pub(super) struct Compressor {
     compression: Compression,
@@ -172,7 +172,8 @@ impl Compressor {
 
     /// The form in which the next part is stored.
     pub(super) fn compress<'a>(&'a mut self, part: &'a [u8]) -> Stored<'a> {
-        let is_paused = self.left > 0 && (self.was_misled || !self.suits_zstd(part));
+        let ends_pause = || !self.was_misled && is_mostly_ascii(part) && self.suits_zstd(part);
+        let is_paused = self.left > 0 && !ends_pause();
         if self.compression == Compression::None || is_paused {
             self.left = self.left.saturating_sub(1);
             return Stored::plain(part);
@@ -332,7 +333,7 @@ mod tests {
     #[test]
     fn samples_that_mislead_do_not_end_the_pause() {
         // zstd's code tables take more than it saves in such short parts.
-        let parts = (0..).map(|seed| random_text(seed, 256, 128).iter().map(|it| it * 2).collect());
+        let parts = (0..).map(|seed| random_text(seed, 256, 128));
         let parts = parts.filter(|part: &Vec<u8>| has_few_bytes(part));
         let (mut compressor, mut tried) = (with_zstd(ZstdUse::Always), 0);
         for part in parts.take(64) {

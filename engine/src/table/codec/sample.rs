@@ -16,23 +16,36 @@
 
 const SAMPLE_LEN: u64 = 128;
 const DIFFERENT_MAX: u8 = 74;
+/// The test for text looks at so many bytes, of which so many need not be ASCII.
+const GLANCE_LEN: u64 = 24;
+const OTHERS_MAX: usize = 4;
 /// The golden ratio in parts of 2^32. Its multiples spread evenly over the part, and unlike a fixed
 /// step they do not follow the length of its records.
 const GOLDEN: u64 = 0x9e37_79b9;
 
 /// Whether a sample of the part has few different bytes. A short part is never worth zstd's tables.
 pub(super) fn has_few_bytes(part: &[u8]) -> bool {
-    let len = part.len() as u64;
-    if len < 2 * SAMPLE_LEN {
+    if (part.len() as u64) < 2 * SAMPLE_LEN {
         return false;
     }
     let mut seen = [0_u8; 256];
     for number in 0..SAMPLE_LEN {
-        let fraction = (number * GOLDEN) & u64::from(u32::MAX);
-        let place = usize::try_from((fraction * len) >> u32::BITS).unwrap_or(0);
-        if let Some(seen) = part.get(place).and_then(|byte| seen.get_mut(usize::from(*byte))) {
+        let byte = part.get(place(number, part));
+        if let Some(seen) = byte.and_then(|byte| seen.get_mut(usize::from(*byte))) {
             *seen = 1;
         }
     }
     seen.into_iter().fold(0, u8::wrapping_add) <= DIFFERENT_MAX
+}
+
+/// Whether the part looks like text. This test is cheap enough for each part of a pause.
+pub(super) fn is_mostly_ascii(part: &[u8]) -> bool {
+    let bytes = (0..GLANCE_LEN).filter_map(|number| part.get(place(number, part)));
+    bytes.filter(|byte| !byte.is_ascii()).count() <= OTHERS_MAX
+}
+
+/// Where a sample's byte is.
+fn place(number: u64, part: &[u8]) -> usize {
+    let fraction = (number * GOLDEN) & u64::from(u32::MAX);
+    usize::try_from((fraction * part.len() as u64) >> u32::BITS).unwrap_or(0)
 }
