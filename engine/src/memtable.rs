@@ -179,7 +179,8 @@ impl Memtable {
         None
     }
 
-    /// As [`get`](Self::get), with at most so many bytes of the value.
+    /// As [`get`](Self::get), with at most so many bytes of the value. It is for samples,
+    /// and does not count as a search.
     pub(crate) fn get_head(
         &self,
         family: ColumnFamily,
@@ -188,7 +189,7 @@ impl Memtable {
         len_max: usize,
     ) -> (Option<Found>, u64) {
         let family = self.family(family).borrow();
-        let (entry, covered) = family.get(key, at);
+        let (entry, covered) = family.peek(key, at);
         let found = entry.map(|EntryRef { sequence, kind, value, .. }| Found {
             sequence,
             kind,
@@ -253,6 +254,11 @@ impl Memtable {
         let Family { arena, index, .. } = &*self.family(family).borrow();
         let key_at = |place| arena.key(index.entry(place)).0.to_vec();
         Some((key_at(index.first()?), key_at(index.last()?)))
+    }
+
+    /// Whether a family's index has all entries up to the sequence `at`.
+    pub(crate) fn is_indexed(&self, family: ColumnFamily, at: u64) -> bool {
+        self.family(family).borrow().is_indexed(at)
     }
 
     /// The range tombstones of a family, if it has any.

@@ -352,8 +352,8 @@ impl Tree {
         end: &[u8],
         options: IterOptions,
     ) -> TreeIterator {
-        let iterator = self.iter_unnoted(family, start, end, options);
-        self.note_scan(family, &iterator, options);
+        let mut iterator = self.iter_unnoted(family, start, end, options);
+        self.note_scan(family, &mut iterator, options);
         iterator
     }
 

@@ -111,9 +111,7 @@ impl Arena {
         let position = position(from.chunk, from.offset);
         let (bytes, _, key_len, value_len) = self.parts(position);
         let len = Self::entry_len(key_len, value_len);
-        for ahead in [WALKED_AHEAD * len - HEADER_LEN, WALKED_AHEAD * len + key_len] {
-            bytes.get(ahead).into_iter().for_each(pinion_runtime::prefetch);
-        }
+        touch_later_key(bytes, len, key_len);
         from.offset += len;
         Some(position)
     }
@@ -133,7 +131,7 @@ impl Arena {
             let (header, rest) = chunk.get(from.offset..)?.split_first_chunk()?;
             let (_, key_len, value_len) = read_header(header);
             let len = Self::entry_len(key_len, value_len);
-            rest.get(WALKED_AHEAD * len).into_iter().for_each(pinion_runtime::prefetch);
+            touch_later_key(rest, len, key_len);
             let units = u32::try_from(from.offset / UNIT).ok()?;
             from.offset += len;
             Some((Position(first.0 | units), &rest[..key_len]))
@@ -223,6 +221,15 @@ impl Arena {
             bytes.split_first_chunk::<HEADER_LEN>().expect("positions are of entries");
         let (tag, key_len, value_len) = read_header(header);
         (rest, tag, key_len, value_len)
+    }
+}
+
+/// Prefetches for a walk, which is at the key of an entry of `len` bytes. A header and its key
+/// often lie in two cache lines.
+#[inline]
+fn touch_later_key(bytes: &[u8], len: usize, key_len: usize) {
+    for ahead in [WALKED_AHEAD * len - HEADER_LEN, WALKED_AHEAD * len + key_len] {
+        bytes.get(ahead).into_iter().for_each(pinion_runtime::prefetch);
     }
 }
 

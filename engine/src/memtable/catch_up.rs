@@ -2,7 +2,8 @@
 //!
 //! A reader indexes a short tail at once. It searches a long one, which is much cheaper than to
 //! index it. When the searches have added up, each further one also indexes a part of the tail, in
-//! proportion to its own cost. So no reader waits for the index, and many readers cannot starve it.
+//! proportion to its own cost. So a short read never waits for the index, and many readers cannot
+//! starve it. One long scan may build all of it, since its windows would cost more.
 
 use super::family::{Family, OWED_STEPS_MAX, SHORT_TAIL_MAX, cost};
 use super::{GROUP, Memtable};

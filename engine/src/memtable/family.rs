@@ -21,6 +21,8 @@ pub(super) mod cost {
     pub(in crate::memtable) const RANKS: usize = 32;
     /// A search for the place of a key.
     pub(in crate::memtable) const INSERT: usize = 32;
+    /// A step to the next entry of the index.
+    pub(in crate::memtable) const STEP: usize = 4;
     /// [One step](super::Family::index_step) of indexing.
     pub(in crate::memtable) const INDEX_STEP: usize = 1024;
     /// Readers begin to index when their searches have cost so much for each unit of the tail's
@@ -164,8 +166,18 @@ impl Family {
     /// See [`Memtable::get`](super::Memtable::get).
     #[inline]
     pub(super) fn get(&self, key: &[u8], at: u64) -> (Option<EntryRef<'_>>, u64) {
+        self.look_up(key, at, true)
+    }
+
+    /// The same for the store's own samples, which are no reason for an index.
+    pub(super) fn peek(&self, key: &[u8], at: u64) -> (Option<EntryRef<'_>>, u64) {
+        self.look_up(key, at, false)
+    }
+
+    #[inline]
+    fn look_up(&self, key: &[u8], at: u64, is_reader: bool) -> (Option<EntryRef<'_>>, u64) {
         let covered = self.tombstones.as_ref().map_or(0, |history| history.span(key, at).sequence);
-        let in_tail = if self.is_indexed(at) { None } else { self.search_tail(key, at) };
+        let in_tail = if self.is_indexed(at) { None } else { self.search_tail(key, at, is_reader) };
         let position = in_tail.or_else(|| self.indexed_version(key, at));
         (position.map(|position| self.arena.entry(position)), covered)
     }
@@ -180,7 +192,7 @@ impl Family {
 
     /// The newest version of a tree key at `at`, if that is in the tail.
     #[inline(never)]
-    fn search_tail(&self, key: &[u8], at: u64) -> Option<Position> {
+    fn search_tail(&self, key: &[u8], at: u64, is_reader: bool) -> Option<Position> {
         let Self { arena, summary, .. } = self;
         let cost = Cell::new(cost::GET + summary.numbers().len());
         let is_version = |position: &Position| {
@@ -197,12 +209,18 @@ impl Family {
                 segment.select(rank..=rank).rfind(is_version)
             })
         });
+        if is_reader {
+            self.note_get(cost.get());
+        }
+        found
+    }
+
+    fn note_get(&self, cost: usize) {
         if self.wants_index() {
-            let steps = 1 + cost.get() / cost::INDEX_STEP;
+            let steps = 1 + cost / cost::INDEX_STEP;
             self.owed_steps.update(|owed| (owed + steps).min(OWED_STEPS_MAX));
         }
-        self.note_search(cost.get());
-        found
+        self.note_search(cost);
     }
 
     /// Does a bounded part of the work of indexing the tail.

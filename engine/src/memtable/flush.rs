@@ -8,6 +8,7 @@ use super::arena::WritePosition;
 use super::index::Place;
 use super::sort::{AHEAD, Sort};
 use crate::table::{EntryKind, EntryRef};
+use crate::tree::Direction;
 use pinion_runtime::{should_yield, yield_now};
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
@@ -93,7 +94,8 @@ impl FlushCursor {
         let (arena, index) = (&family.arena, &family.index);
         let position = match &mut self.order {
             Order::Indexed(next) => next.take().map(|place| {
-                *next = index.next(place).inspect(|next| index.touch_run(arena, *next));
+                index.touch_ahead(arena, place, Direction::Forward);
+                *next = index.next(place);
                 index.entry(place)
             }),
             Order::Sorted(sort, next) => {

@@ -22,6 +22,8 @@ pub(super) use self::descent::Descent;
 use super::arena::{Arena, Position};
 use super::node::{Access, FANOUT, Node, compare, prefix_of, skip_of};
 use crate::table::common_len;
+use crate::tree::Direction;
+use pinion_runtime::prefetch_all;
 use std::cmp::Ordering;
 
 /// Levels of a tree at most: even half full nodes hold all positions that there are in six.
@@ -31,8 +33,9 @@ const NODES_PER_CHUNK_BITS: u32 = 4;
 /// Keys whose way down is looked for together. Too few: the processor waits for the first of their
 /// cache lines.
 const TOUCHED_TOGETHER: usize = 32;
-/// Entries that are prefetched together for an iterator.
-const TOUCHED_RUN: usize = 16;
+/// A walk prefetches so many entries ahead. Too few: it waits for them. Too many: a short scan
+/// loads entries that it never reads.
+const TOUCHED_AHEAD: usize = 8;
 /// No leaf.
 const NONE: u32 = u32::MAX;
 
@@ -143,6 +146,7 @@ pub(super) struct Index {
     last_leaf: u32,
     /// The last entry in order.
     last: Option<Position>,
+    newest_sequence: u64,
 }
 
 impl Index {
@@ -154,9 +158,15 @@ impl Index {
         self.leaves.count + self.inners.count
     }
 
+    /// The highest sequence of its entries; 0 for none.
+    pub(super) fn newest_sequence(&self) -> u64 {
+        self.newest_sequence
+    }
+
     /// Takes in an entry of the arena.
     pub(super) fn insert(&mut self, arena: &Arena, entry: Position) {
         let (key, sequence) = arena.key(entry);
+        self.newest_sequence = self.newest_sequence.max(sequence);
         let Some(last) = self.last else {
             return self.insert_first(key, entry);
         };
@@ -447,16 +457,39 @@ impl Index {
         self.leaves.get(place.leaf).node.entries[place.slot as usize]
     }
 
-    /// At the first of each run of entries, asks the memory for all of the run. Entries that follow
-    /// each other are anywhere in the arena, and an iterator would wait for each.
+    /// Prefetches for a walk that has stepped to a current place. Entries that follow each other
+    /// are anywhere in the arena, and the walk would wait for each.
     #[inline]
-    pub(super) fn touch_run(&self, arena: &Arena, place: Place) {
-        let slot = place.slot as usize;
-        if slot.is_multiple_of(TOUCHED_RUN) {
-            let node = &self.leaves.get(place.leaf).node;
-            for entry in node.entries[slot..node.len()].iter().take(TOUCHED_RUN) {
-                arena.touch(*entry);
-            }
+    pub(super) fn touch_ahead(&self, arena: &Arena, place: Place, direction: Direction) {
+        self.touch_at(arena, place, direction, TOUCHED_AHEAD);
+    }
+
+    /// Prefetches what lies before the reach of [`Self::touch_ahead`], when a walk begins.
+    pub(super) fn touch_start(&self, arena: &Arena, place: Place, direction: Direction) {
+        (1..=TOUCHED_AHEAD).for_each(|steps| self.touch_at(arena, place, direction, steps));
+    }
+
+    /// Prefetches the entry so many steps away, and the next leaf shortly before that is needed.
+    #[inline]
+    fn touch_at(&self, arena: &Arena, place: Place, direction: Direction, steps: usize) {
+        let (leaf, slot) = (self.leaves.get(place.leaf), place.slot as usize);
+        let (left, neighbour) = match direction {
+            Direction::Forward => (leaf.node.len() - 1 - slot, leaf.next),
+            Direction::Backward => (slot, leaf.previous),
+        };
+        let neighbour = || (neighbour != NONE).then(|| &self.leaves.get(neighbour).node);
+        if left == steps + TOUCHED_AHEAD {
+            neighbour().into_iter().for_each(prefetch_all);
+        }
+        let entries = || neighbour().map_or(&[][..], |node| &node.entries[..node.len()]).iter();
+        let entry = match (direction, steps.checked_sub(left + 1)) {
+            (Direction::Forward, None) => leaf.node.entries.get(slot + steps),
+            (Direction::Backward, None) => leaf.node.entries.get(slot - steps),
+            (Direction::Forward, Some(beyond)) => entries().nth(beyond),
+            (Direction::Backward, Some(beyond)) => entries().nth_back(beyond),
+        };
+        if let Some(entry) = entry {
+            arena.touch(*entry);
         }
     }
 

@@ -4,6 +4,7 @@ use super::Memtable;
 use super::arena::Position;
 use super::index::Place;
 use crate::table::{EntryKind, EntryRef};
+use crate::tree::Direction;
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
 
@@ -14,6 +15,8 @@ pub(super) struct MemtableIterator {
     family: ColumnFamily,
     place: Option<Place>,
     is_valid: bool,
+    /// Whether it has stepped since the last seek.
+    is_walking: bool,
     key: Vec<u8>,
     value: Vec<u8>,
     sequence: u64,
@@ -27,6 +30,7 @@ impl MemtableIterator {
             family,
             place: None,
             is_valid: false,
+            is_walking: false,
             key: Vec::new(),
             value: Vec::new(),
             sequence: 0,
@@ -52,6 +56,7 @@ impl MemtableIterator {
 
     /// Goes to the first entry that does not come before (`key`, `sequence`).
     pub(super) fn seek(&mut self, key: &[u8], sequence: u64) {
+        self.is_walking = false;
         self.place = {
             let content = self.memtable.family(self.family).borrow();
             content.index.seek(&content.arena, key, sequence)
@@ -61,6 +66,7 @@ impl MemtableIterator {
 
     /// Goes to the last entry that comes before (`key`, `sequence`).
     pub(super) fn seek_before(&mut self, key: &[u8], sequence: u64) {
+        self.is_walking = false;
         self.place = {
             let content = self.memtable.family(self.family).borrow();
             content.index.seek_before(&content.arena, key, sequence)
@@ -75,13 +81,13 @@ impl MemtableIterator {
             let content = self.memtable.family(self.family).borrow();
             let index = &content.index;
             self.place.and_then(|place| match index.is_current(place) {
-                true => index.next(place).inspect(|next| index.touch_run(&content.arena, *next)),
+                true => index.next(place),
                 false => index
                     .seek(&content.arena, &self.key, self.sequence)
                     .and_then(|place| index.next(place)),
             })
         };
-        self.load();
+        self.load_step(Direction::Forward);
     }
 
     /// Goes to the first entry of the next key, without reading the current key's older versions.
@@ -94,14 +100,13 @@ impl MemtableIterator {
                 let next = index.next(index.last_version(arena, place, &self.key))?;
                 // The versions may go on in the next leaf.
                 if !next.begins_leaf() || arena.key(index.entry(next)).0 != self.key {
-                    index.touch_run(arena, next);
                     return Some(next);
                 }
             }
             // No entry has the sequence 0.
             index.seek(arena, &self.key, 0)
         });
-        self.load();
+        self.load_step(Direction::Forward);
     }
 
     /// Goes to the entry before the current one.
@@ -115,13 +120,26 @@ impl MemtableIterator {
                 false => index.seek_before(&content.arena, &self.key, self.sequence),
             })
         };
-        self.load();
+        self.load_step(Direction::Backward);
     }
 
     /// Makes any entry the current one, or none. Only a seek leads back to the index.
     pub(super) fn show(&mut self, position: Option<Position>) {
         self.place = None;
         self.copy(position);
+    }
+
+    /// Loads the entry that a step has led to, and prefetches for the next steps.
+    #[inline]
+    fn load_step(&mut self, direction: Direction) {
+        if let Some(place) = self.place {
+            let content = self.memtable.family(self.family).borrow();
+            match std::mem::replace(&mut self.is_walking, true) {
+                true => content.index.touch_ahead(&content.arena, place, direction),
+                false => content.index.touch_start(&content.arena, place, direction),
+            }
+        }
+        self.load();
     }
 
     #[inline]

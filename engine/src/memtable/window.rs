@@ -2,11 +2,13 @@
 //!
 //! One pass over the tail's [summary](super::summary) finds the first few keys from a target on.
 //! As the window fills, its bound comes closer, and fewer ranks pass. The pass leaves other tasks
-//! their turns. They may write and index meanwhile, so it ends with a look at the index.
+//! their turns. They may write and index meanwhile, so it ends with a walk in the index,
+//! which by then has every entry that the pass has missed.
 
 use super::Memtable;
 use super::arena::{Arena, Position};
 use super::family::{Family, cost};
+use super::index::Place;
 use super::sort::AHEAD;
 use super::summary::{Segment, hash};
 use super::work_of;
@@ -19,6 +21,8 @@ use std::cmp::Ordering;
 pub(super) const KEYS_MIN: usize = 16;
 /// Keys of its longest window. An insert into a window moves half of them.
 pub(super) const KEYS_MAX: usize = 1024;
+/// The [cost] of a walk in the index after which it looks whether other tasks wait.
+const WALK_COST_MAX: usize = 1024;
 /// Slots of [`Search::taken`] for a key of the window. Too few: hot keys displace each other.
 const TAKEN_PER_KEY: usize = 8;
 
@@ -30,13 +34,15 @@ pub(super) struct Window {
     target: Vec<u8>,
     /// In the order of the scan.
     entries: Vec<Position>,
-    /// An entry with the last key that the window covers; `None` if it covers all keys.
+    /// An entry with the last key that the window covers; `None` if it covers the scan's rest.
     bound: Option<Position>,
 }
 
 /// A window that is being filled.
-struct Search {
+struct Search<'a> {
     window: Window,
+    /// The target of the first key behind the scan's end.
+    end: Option<&'a [u8]>,
     at: u64,
     keys_max: usize,
     /// If a range tombstone covers the target: the target behind its range, and its sequence.
@@ -52,16 +58,18 @@ struct Search {
 }
 
 impl Window {
-    /// Finds up to `keys_max` keys for a reader at the sequence `at`.
+    /// Finds up to `keys_max` keys for a reader at the sequence `at`, and none from the target
+    /// `end` on. The window is empty only if it is the last.
     #[compiled_once(?Send)]
     pub(super) async fn find(
         (memtable, family): (&Memtable, ColumnFamily),
         (target, direction): (Vec<u8>, Direction),
+        end: Option<&[u8]>,
         at: u64,
         keys_max: usize,
     ) -> Self {
         let cell = memtable.family(family);
-        let mut search = Search::new(&cell.borrow(), (target, direction), at, keys_max);
+        let mut search = Search::new(&cell.borrow(), (target, direction), end, at, keys_max);
         search.take_unsummarized(&cell.borrow());
         let numbers = cell.borrow().summary.numbers();
         // A turn of a busy core may take longer than the whole search for a short scan.
@@ -75,7 +83,15 @@ impl Window {
                 search.take_segment(arena, segment);
             }
         }
-        search.take_indexed(&cell.borrow());
+        // The walk may cost as much as the pass, which the next window would repeat.
+        let cost_max = 2 * search.cost + 2 * cost::INSERT * keys_max;
+        let mut from = Some(search.target_of(|| cell.borrow().index.newest_sequence()).to_vec());
+        while let Some(target) = from {
+            from = search.take_indexed(&cell.borrow(), &target, cost_max);
+            if from.is_some() && must_yield() {
+                yield_now().await;
+            }
+        }
         memtable.pay_for_scan(family, search.cost).await;
         search.window
     }
@@ -105,11 +121,14 @@ impl Window {
 
     /// The target of the next window; `None` if no key is left.
     pub(super) fn next_target(&self, arena: &Arena) -> Option<Vec<u8>> {
-        let key = arena.key(self.bound?).0;
-        Some(match self.direction {
+        Some(self.target_behind(arena.key(self.bound?).0))
+    }
+
+    fn target_behind(&self, key: &[u8]) -> Vec<u8> {
+        match self.direction {
             Direction::Forward => [key, &[0]].concat(),
             Direction::Backward => key.to_vec(),
-        })
+        }
     }
 
     /// Adds an entry within the bound. Returns the newest version of its key so far.
@@ -129,13 +148,16 @@ impl Window {
         position
     }
 
-    /// Makes the key of an entry the bound.
-    fn end_at(&mut self, arena: &Arena, bound: Position) {
+    /// Makes the key of an entry the bound, unless that leaves the window empty.
+    fn try_end_at(&mut self, arena: &Arena, bound: Position) -> bool {
         let is_kept =
             |entry: &Position| self.order(arena.key(*entry).0, arena.key(bound).0).is_le();
-        let kept = self.entries.partition_point(is_kept);
-        self.entries.truncate(kept);
+        if !self.entries.first().is_some_and(is_kept) {
+            return false;
+        }
+        self.entries.truncate(self.entries.partition_point(is_kept));
         self.bound = Some(bound);
+        true
     }
 
     #[inline]
@@ -159,10 +181,11 @@ impl Window {
     }
 }
 
-impl Search {
+impl<'a> Search<'a> {
     fn new(
         family: &Family,
         (target, direction): (Vec<u8>, Direction),
+        end: Option<&'a [u8]>,
         at: u64,
         keys_max: usize,
     ) -> Self {
@@ -174,7 +197,7 @@ impl Search {
         let entries = Vec::with_capacity(keys_max + 1);
         let window = Window { direction, target, entries, bound: None };
         let taken = vec![None; (TAKEN_PER_KEY * keys_max).next_power_of_two()];
-        Self { window, at, keys_max, deleted, taken, hot: None, selected: Vec::new(), cost: 0 }
+        Self { window, end, at, keys_max, deleted, taken, hot: None, selected: Vec::new(), cost: 0 }
     }
 
     fn take_unsummarized(&mut self, Family { arena, summary, .. }: &Family) {
@@ -189,7 +212,8 @@ impl Search {
             return;
         }
         let start = segment.rank(self.target_of(|| arena.key(segment.last()).1));
-        let bound = self.window.bound.map(|bound| segment.rank(arena.key(bound).0));
+        let bound = self.window.bound.map(|bound| arena.key(bound).0).or(self.end);
+        let bound = bound.map(|key| segment.rank(key));
         let ranks = match self.window.direction {
             Direction::Forward => start..=bound.unwrap_or(u32::MAX),
             Direction::Backward => bound.unwrap_or(0)..=start,
@@ -217,31 +241,63 @@ impl Search {
         self.selected = selected;
     }
 
-    fn take_indexed(&mut self, family: &Family) {
+    /// Walks a part of the index from a target on. Returns the target of the rest, if the window
+    /// needs it. From `cost_max` on, one key is enough for the window.
+    fn take_indexed(&mut self, family: &Family, from: &[u8], cost_max: usize) -> Option<Vec<u8>> {
         let Family { arena, index, .. } = family;
+        let pause = self.cost + WALK_COST_MAX;
         let mut place = match self.window.direction {
-            Direction::Forward => index.seek(arena, &self.window.target, u64::MAX),
-            Direction::Backward => index.seek_before(arena, &self.window.target, u64::MAX),
+            Direction::Forward => index.seek(arena, from, u64::MAX),
+            Direction::Backward => index.seek_before(arena, from, u64::MAX),
+        }?;
+        loop {
+            let position = index.entry(place);
+            let key = Some(arena.key(position).0).filter(|key| self.is_wanted(arena, key))?;
+            place = self.take_versions(family, place)?;
+            if self.cost >= cost_max
+                && self.window.is_within_bound(arena, key)
+                && self.window.try_end_at(arena, position)
+            {
+                return None;
+            }
+            if self.cost >= pause {
+                return Some(self.window.target_behind(key));
+            }
+        }
+    }
+
+    /// Takes the visible version of the key that begins at a place. Returns that of the next key.
+    fn take_versions(&mut self, family: &Family, place: Place) -> Option<Place> {
+        let (Family { arena, index, .. }, direction) = (family, self.window.direction);
+        let key_at = |place| arena.key(index.entry(place)).0;
+        index.touch_ahead(arena, place, direction);
+        let next = match direction {
+            Direction::Forward => index.next(place),
+            Direction::Backward => index.previous(place),
         };
-        let mut keys = 0;
-        while let Some(position) = place.map(|place| index.entry(place))
-            && let (key, _) = arena.key(position)
-            && self.window.is_within_bound(arena, key)
-        {
-            if let Some(version) = family.indexed_version(key, self.at) {
-                self.take(arena, version);
-            }
-            self.cost += cost::INSERT;
-            keys += 1;
-            // The index may have many keys that the reader does not see.
-            if keys == self.keys_max && self.window.is_within_bound(arena, key) {
-                self.window.end_at(arena, position);
-            }
-            place = match self.window.direction {
-                // No entry has the sequence 0.
-                Direction::Forward => index.seek(arena, key, 0),
-                Direction::Backward => index.seek_before(arena, key, u64::MAX),
-            };
+        let key = key_at(place);
+        if next.is_none_or(|next| key_at(next) != key) {
+            self.cost += cost::STEP;
+            self.take(arena, index.entry(place));
+            return next;
+        }
+        self.cost += cost::INSERT;
+        if let Some(version) = family.indexed_version(key, self.at) {
+            self.take(arena, version);
+        }
+        match direction {
+            // No entry has the sequence 0.
+            Direction::Forward => index.seek(arena, key, 0),
+            Direction::Backward => index.seek_before(arena, key, u64::MAX),
+        }
+    }
+
+    /// Whether a key is within the window's bound and before the scan's end.
+    #[inline]
+    fn is_wanted(&self, arena: &Arena, key: &[u8]) -> bool {
+        match self.window.bound {
+            Some(_) => self.window.is_within_bound(arena, key),
+            None => self.end.is_none_or(|end| !self.window.is_reached(key, end)),
         }
     }
 
@@ -262,7 +318,7 @@ impl Search {
         self.hot = self.hot.filter(hides);
         if self.hot.is_some()
             || sequence > self.at
-            || !self.window.is_within_bound(arena, key)
+            || !self.is_wanted(arena, key)
             || !self.window.is_reached(key, self.target_of(|| sequence))
         {
             return;

@@ -18,6 +18,7 @@ use self::page::{Large, Page};
 use super::View;
 use super::gaps::{Finder, Gap};
 use super::merging::Merging;
+use super::reads::PendingRead;
 use super::source::{Direction, MemtableSource, Source, TablesSource};
 use crate::Error;
 use crate::table::{EntryKind, ReadOptions};
@@ -50,8 +51,10 @@ pub struct TreeIterator {
     #[expect(dead_code, reason = "held for what it pins")]
     view: Rc<View>,
     at: u64,
-    /// Whether a memtable or a table may have keys within the bounds.
+    /// Whether the sources' first and last keys are known, and reach into the bounds.
     pub(super) has_data: bool,
+    /// Is noted when the first key is found.
+    pub(super) pending_read: Option<PendingRead>,
     /// Tree keys: the bounds `[lower, upper)`.
     lower: Vec<u8>,
     upper: Vec<u8>,
@@ -131,11 +134,12 @@ impl TreeIterator {
         for memtable in view.memtables() {
             layers.extend(Layer::of_memtable(memtable, family));
             if let Some((first, last)) = memtable.key_range(family, at) {
-                parts.add(
-                    Source::Memtable(MemtableSource::new(memtable.clone(), family, at)),
-                    &first,
-                    &last,
-                );
+                let mut source = MemtableSource::new(memtable.clone(), family, at);
+                if !memtable.is_indexed(family, at) {
+                    source.keep_within(lower.clone()..upper.clone());
+                    parts.has_tail = true;
+                }
+                parts.add(Source::Memtable(source), &first, &last);
             }
         }
         for (level, tables) in view.version.family(family).iter().enumerate() {
@@ -164,7 +168,8 @@ impl TreeIterator {
             }
         }
         Self {
-            has_data: !parts.sources.is_empty() && parts.smallest < upper && lower <= parts.largest,
+            has_data: parts.reach_into(&lower, &upper),
+            pending_read: None,
             merging: Merging::new(parts.sources, &parts.smallest, &parts.largest),
             view,
             at,
@@ -366,7 +371,7 @@ impl TreeIterator {
     async fn finish(&mut self) -> Result<bool, Error> {
         loop {
             if let Some(found) = self.try_finish() {
-                return Ok(found);
+                return Ok(self.note_found(found));
             }
             // There may be millions of deleted keys in a row, all of them in memory.
             if should_yield() {
@@ -388,9 +393,16 @@ impl TreeIterator {
             done.inspect_err(|_| self.state = State::Nowhere)?;
             if std::mem::replace(&mut self.todo, Todo::Nothing) == Todo::ReadValue {
                 self.state = State::At(self.merging.direction());
-                return Ok(true);
+                return Ok(self.note_found(true));
             }
         }
+    }
+
+    fn note_found(&mut self, found: bool) -> bool {
+        if let Some(read) = self.pending_read.take_if(|_| found) {
+            read.note();
+        }
+        found
     }
 
     async fn pass_deleted(&mut self, sequence: u64) -> Result<(), Error> {
@@ -588,9 +600,16 @@ struct Parts {
     sources: Vec<Source>,
     smallest: Vec<u8>,
     largest: Vec<u8>,
+    /// Whether a memtable has entries outside its index, whose keys may lie anywhere.
+    has_tail: bool,
 }
 
 impl Parts {
+    fn reach_into(&self, lower: &[u8], upper: &[u8]) -> bool {
+        let is_known = !self.sources.is_empty() && !self.has_tail;
+        is_known && *self.smallest < *upper && *lower <= *self.largest
+    }
+
     fn add(&mut self, source: Source, smallest: &[u8], largest: &[u8]) {
         if self.sources.is_empty() || smallest < self.smallest.as_slice() {
             self.smallest = smallest.to_vec();

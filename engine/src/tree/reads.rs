@@ -6,11 +6,11 @@
 //! rows. The store's own searches and samples do not count, because they also happen during a load
 //! that nobody reads.
 
-use super::{IterOptions, TableHandle, Tree, TreeIterator};
+use super::{Inner, IterOptions, TableHandle, Tree, TreeIterator};
 use crate::table::ReadOptions;
 use pinion_types::ColumnFamily;
 use std::cell::Cell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// What is known of the readers of a tree's families.
 #[derive(Default)]
@@ -22,6 +22,18 @@ struct FamilyReads {
     is_recent: Cell<bool>,
     /// If it was read before that, a mark in the row cache that none of its rows is behind.
     rows_end: Cell<Option<u64>>,
+}
+
+/// The read of a scan that does not know yet whether its range has data.
+pub(super) struct PendingRead(Weak<Inner>, ColumnFamily);
+
+impl PendingRead {
+    /// Notes that the scan has found a key.
+    pub(super) fn note(self) {
+        if let Some(tree) = self.0.upgrade() {
+            Tree(tree).note_read(self.1);
+        }
+    }
 }
 
 impl Tree {
@@ -41,11 +53,15 @@ impl Tree {
     pub(super) fn note_scan(
         &self,
         family: ColumnFamily,
-        scan: &TreeIterator,
+        scan: &mut TreeIterator,
         options: IterOptions,
     ) {
-        if options.read == ReadOptions::Scan && scan.has_data {
-            self.note_read(family);
+        if options.read != ReadOptions::Scan {
+            return;
+        }
+        match scan.has_data {
+            true => self.note_read(family),
+            false => scan.pending_read = Some(PendingRead(Rc::downgrade(&self.0), family)),
         }
     }
 

@@ -48,9 +48,9 @@ impl TreeSnapshot {
         options: IterOptions,
     ) -> TreeIterator {
         let finder = Finder::disabled(family);
-        let iterator =
+        let mut iterator =
             TreeIterator::new(self.tree.view(), family, start..end, self.at, options, finder);
-        self.tree.note_scan(family, &iterator, options);
+        self.tree.note_scan(family, &mut iterator, options);
         iterator
     }
 }

@@ -171,3 +171,46 @@ fn a_summary_fits_in_the_reserved_bytes_and_goes_with_the_tail() {
     }
     assert!(family.summary.numbers().is_empty());
 }
+
+#[test]
+fn a_scan_yields_among_later_keys() {
+    pinion_runtime::machine::block_on(async {
+        let memtable = memtable();
+        for key in [b"a", b"c"] {
+            put(&memtable, key, b"");
+        }
+        (0..2000).for_each(|number| append(&memtable, format!("b{number}").as_bytes(), b""));
+        while memtable.family(Default).borrow().tail_work() > 0 {
+            memtable.family(Default).borrow_mut().index_step();
+        }
+        for (direction, sequence) in [(Forward, 2), (Backward, 1)] {
+            let mut source = MemtableSource::new(memtable.clone(), Default, 2);
+            match direction {
+                Forward => source.seek(b"", u64::MAX).await,
+                Backward => source.seek_before(b"\x01").await,
+            }
+            while !pinion_runtime::is_overdue() {
+                std::hint::spin_loop();
+            }
+            assert!(!source.try_step(direction));
+            assert!(!source.try_step(direction));
+            source.step(direction).await;
+            assert_eq!(source.entry().sequence, sequence);
+        }
+    })
+    .unwrap();
+}
+
+#[test]
+fn one_pass_finds_the_keys_behind_the_later_keys_of_a_half_inserted_tail() {
+    let memtable = memtable();
+    append(&memtable, b"z", b"");
+    (0..10_000u32).for_each(|number| append(&memtable, &number.to_be_bytes(), b""));
+    let start = index_inserts();
+    while index_inserts() - start < 2000 {
+        memtable.family(Default).borrow_mut().index_step();
+    }
+    let before = index_inserts();
+    assert_eq!(scan(&memtable, 1, (b"", Forward), 1), [(b"\0z".to_vec(), 1)]);
+    assert_eq!(index_inserts(), before);
+}

@@ -1,4 +1,6 @@
 //! Random operations on a tree of tiny sizes, compared with a map.
+//!
+//! `PINION_ENGINE_SEEDS=1000` plays so many seeds, once with bursts of writes and once without.
 
 use super::*;
 use crate::compaction::CompactionStep;
@@ -8,8 +10,18 @@ use crate::tree::{Probe, TreeSnapshot};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Runs from this seed on have large values, and are allowed the new formats on their way.
+/// Every other block of so many seeds has large values, and is allowed the new formats on its way.
 const LARGE_SEEDS: u64 = 100;
+
+fn has_large_values(seed: u64) -> bool {
+    seed / LARGE_SEEDS % 2 == 1
+}
+
+/// The seeds that `PINION_ENGINE_SEEDS` asks for, and at least `least`.
+fn seeds(least: u64) -> std::ops::Range<u64> {
+    let asked = std::env::var("PINION_ENGINE_SEEDS").ok();
+    0..asked.map_or(0, |it| it.parse().expect("PINION_ENGINE_SEEDS is a number")).max(least)
+}
 
 type Model = BTreeMap<(ColumnFamily, Vec<u8>), Vec<u8>>;
 
@@ -158,7 +170,7 @@ impl Run {
                 }
                 _ => {
                     let len = usize::try_from(self.numbers.below(60)).unwrap();
-                    let is_large = self.seed >= LARGE_SEEDS && len < 10;
+                    let is_large = has_large_values(self.seed) && len < 10;
                     let len = if is_large { FRAMED_LEN_MIN + len.pow(5) - 9 } else { len };
                     let value = [&self.fixture.index.to_le_bytes()[..], &vec![7; len]].concat();
                     batch.put(family, &key, &value);
@@ -389,7 +401,7 @@ impl Run {
 
 async fn run(directory: PathBuf, seed: u64, steps: u64, has_bursts: bool) -> Seen {
     let mut options = if seed.is_multiple_of(2) { tiny() } else { deep() };
-    if seed >= LARGE_SEEDS {
+    if has_large_values(seed) {
         (options.compression, options.compression_bottom) = (Compression::Lz4, Compression::Lz4);
     }
     let fixture = Fixture::new(directory, options).await;
@@ -407,7 +419,7 @@ async fn run(directory: PathBuf, seed: u64, steps: u64, has_bursts: bool) -> See
     };
     for step in 0..steps {
         for (format, from) in [(Format::ValueFrames, steps / 8), (Format::Zstd, steps / 2)] {
-            if seed >= LARGE_SEEDS && step == from {
+            if has_large_values(seed) && step == from {
                 run.fixture.env.formats.allow(format);
             }
         }
@@ -431,7 +443,7 @@ async fn run(directory: PathBuf, seed: u64, steps: u64, has_bursts: bool) -> See
 #[test]
 fn a_tree_is_what_a_map_is() {
     let mut seen = Seen::default();
-    for seed in 0..24 {
+    for seed in seeds(24) {
         let one = simulated(seed, |directory| run(directory, seed, 600, false));
         seen.flushes += one.flushes;
         seen.compactions += one.compactions;
@@ -459,5 +471,5 @@ fn a_tree_is_what_a_map_is_with_framed_values_and_zstd() {
 #[test]
 fn a_tree_is_what_a_map_is_after_bursts_of_writes() {
     let bursts = |seed| simulated(seed, |directory| run(directory, seed, 300, true)).bursts;
-    assert!((0..8).map(bursts).sum::<u64>() > 30);
+    assert!(seeds(8).map(bursts).sum::<u64>() > 30);
 }

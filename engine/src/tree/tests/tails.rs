@@ -212,3 +212,73 @@ fn a_lookup_within_another_may_index_another_family() {
         assert_eq!(&*inner.unwrap().unwrap(), b"lock");
     });
 }
+
+/// Reads until the index has all entries.
+fn index_all(fixture: &Fixture) {
+    let (tree, at) = (&fixture.tree, u64::MAX);
+    while !tree.view().memtables().all(|memtable| memtable.is_indexed(Values, at)) {
+        tree.get_cached(Values, &key(1));
+    }
+}
+
+#[test]
+fn a_short_scan_in_an_indexed_deleted_range_indexes_nothing() {
+    // If the index has a later entry, its deleted keys must be walked, up to the scan's end.
+    for (has_later_entry, is_forward) in
+        [false, true].into_iter().flat_map(|it| [(it, true), (it, false)])
+    {
+        simulated(1, |directory| async move {
+            let mut fixture = filled(directory).await;
+            index_all(&fixture);
+            fixture.delete_range(&key(1), &key(KEYS));
+            let (mut start, mut end) = (key(1), key(KEYS - 1));
+            let mut expected = [Some(key(KEYS)), Some(key(0))];
+            if has_later_entry {
+                fixture.put(&key(2100), b"later");
+                index_all(&fixture);
+                (start, end, expected) = (key(1000), key(2000), [None, None]);
+            }
+            (KEYS..3 * KEYS).for_each(|number| fixture.put(&key(number), b"new"));
+            let before = (index_inserts(), search_cost());
+            let mut scan = match has_later_entry {
+                true => fixture.tree.iter(Values, &start, &end, IterOptions::default()),
+                false => fixture.tree.iter(Values, b"", b"", IterOptions::default()),
+            };
+            let found = match is_forward {
+                true => scan.seek(&start).await.unwrap(),
+                false => scan.seek_for_prev(&end).await.unwrap(),
+            };
+            assert_eq!(found.then(|| scan.key().to_vec()), expected[usize::from(!is_forward)]);
+            assert_eq!(index_inserts(), before.0);
+            assert!(search_cost() - before.1 < 3 * KEYS, "{}", search_cost() - before.1);
+        });
+    }
+}
+
+#[test]
+fn samples_bring_no_reader_to_index() {
+    simulated(1, |directory| async {
+        let fixture = filled(directory).await;
+        let (view, before) = (fixture.tree.view(), index_inserts());
+        for memtable in view.memtables() {
+            for number in 0..130 {
+                let key = [vec![Values.as_byte()], key(number)].concat();
+                assert!(memtable.get_head(Values, &key, u64::MAX, 1).0.is_some());
+            }
+        }
+        assert!(fixture.tree.get_cached(Values, &key(1)).is_some());
+        assert_eq!(index_inserts(), before);
+    });
+}
+
+#[test]
+fn a_scan_of_a_tail_counts_as_a_read_only_if_it_finds_a_key() {
+    simulated(1, |directory| async {
+        let tree = filled(directory).await.tree;
+        assert_eq!(collect(tree.iter(Values, b"x", b"y", IterOptions::default())).await, []);
+        assert!(!tree.is_read(Values));
+        let scan = tree.iter(Values, &key(1), &key(2), IterOptions::default());
+        assert_eq!(collect(scan).await.len(), 1);
+        assert!(tree.is_read(Values));
+    });
+}
