@@ -3,13 +3,16 @@
 
 use super::state::OVERHEAD;
 use super::{BlockCache, BlockKey, allocated};
-use crate::table::Block;
+use crate::table::{Block, FRAMED_LEN_MIN};
 use pinion_runtime::{should_yield, yield_now};
 use std::ops::Range;
 
 /// While a table is written, one part in so many of the budget stays free. The table's filter and
 /// index, and the blocks that readers miss meanwhile, then evict nothing.
 const MARGIN_SHARE: usize = 16;
+/// The same for framed values. They leave large gaps in the allocator's pages, while a load also
+/// fills the core's other shares.
+const VALUE_MARGIN_SHARE: usize = 4;
 /// Blocks that are visited between two looks at the clock.
 const BLOCKS_PER_LOOK: usize = 64;
 
@@ -49,8 +52,9 @@ impl BlockCache {
 
     /// Whether a block of this length fits while its table is written.
     pub(crate) fn has_room_for_written(&self, len: usize) -> bool {
+        let share = if len >= FRAMED_LEN_MIN { VALUE_MARGIN_SHARE } else { MARGIN_SHARE };
         let mut state = self.state.borrow_mut();
-        state.free_bytes() >= Self::charge(len) + state.stats().budget_bytes / MARGIN_SHARE
+        state.free_bytes() >= Self::charge(len) + state.stats().budget_bytes / share
     }
 
     /// Takes a block that nobody has asked for, if that evicts no other. `heat` is that of the
