@@ -425,7 +425,7 @@ impl Shard {
                 value: metrics.stages[stage as usize].measured(),
             });
         }
-        let in_progress = self.0.admission.calls();
+        let in_progress = self.0.admission.calls() + self.0.budgets.cold.calls();
         samples.level("calls_in_progress", "Calls without an answer yet", in_progress);
         let forwarded = self.0.forwarding.forwarded();
         samples.count("calls_forwarded_total", "Calls passed on to their leaders", forwarded);

@@ -1,6 +1,7 @@
 //! Raw gets whose blocks are on disk.
 
 use super::bed::{Bed, Counts, key, key_at};
+use futures_util::future::join;
 use pinion_client::{OperationResult, Operations, Zone};
 use pinion_runtime::{random_u64, sleep};
 use pinion_types::ColumnFamily;
@@ -52,31 +53,49 @@ async fn stock_get(bed: &Bed, at: usize) {
 fn cold_gets_on_one_store() {
     Bed::run(1, Zone::Raw, REGIONS, async |bed| {
         fill(bed).await;
-        count(bed, "a stock get", 1, [3.0, 0.01], async |at| stock_get(bed, at).await).await;
+        count(bed, "a stock get", 1, [1.0, 0.01], async |at| stock_get(bed, at).await).await;
         let get = async |_| {
             assert_eq!(bed.ours[0].get(FAMILY, &any_key()).await.unwrap().unwrap(), VALUE);
         };
-        count(bed, "a get in a list", 1, [3.0, 0.01], get).await;
+        count(bed, "a get in a list", 1, [1.5, 0.01], get).await;
         let batch = async |at: usize| {
             let values = bed.ours[at].batch_get(FAMILY, &[(); 50].map(|()| any_key())).await;
             assert!(values.unwrap().iter().all(|it| it == OperationResult::Value(VALUE)));
         };
-        count(bed, "a batch of 50", 50, [3.0, 0.01], batch).await;
+        count(bed, "a batch of 50", 50, [2.0, 0.01], batch).await;
         let batch = async |at: usize| {
             let values = bed.stock[at].batch_get(FAMILY, &[(); 50].map(|()| any_key())).await;
             assert!(values.unwrap().iter().all(|it| it == OperationResult::Value(VALUE)));
         };
-        count(bed, "a stock batch of 50", 50, [3.0, 0.01], batch).await;
+        count(bed, "a stock batch of 50", 50, [2.0, 0.01], batch).await;
     });
 }
 
 #[test]
 fn cold_gets_through_another_core_and_store() {
-    for (stores, cores) in [(1, 2), (3, 1)] {
+    for (stores, cores, bounds) in [(1, 2, [9.0, 0.6]), (3, 1, [6.0, 0.1])] {
         Bed::run_with_cores((stores, cores), Zone::Raw, REGIONS, async |bed| {
             fill(bed).await;
             let name = format!("{stores} stores of {cores} cores, a stock get");
-            count(bed, &name, 1, [100.0, 10.0], async |_| stock_get(bed, 0).await).await;
+            count(bed, &name, 1, bounds, async |_| stock_get(bed, 0).await).await;
+            let hot = |number: u64| key(RECORDS + number % 64);
+            for number in 0..64 {
+                bed.ours[0].put(FAMILY, &hot(number), VALUE, None).await.unwrap();
+            }
+            // The cold gets of a mixed list are sent again as a list, and not one by one.
+            let both = async |_| {
+                let hot = hot(random_u64());
+                let (value, ()) = join(bed.stock[0].get(FAMILY, &hot), stock_get(bed, 0)).await;
+                assert_eq!(value.unwrap().unwrap(), VALUE);
+            };
+            count(
+                bed,
+                &format!("{name} and a cached one"),
+                1,
+                bounds.map(|bound| 2.0 * bound),
+                both,
+            )
+            .await;
         });
     }
 }
