@@ -191,18 +191,20 @@ impl TimeSlice {
 /// The steps of a loop that are too short for a look at the clock in each.
 #[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct ShortSteps(u8);
+pub struct ShortSteps {
+    until_look: u64,
+}
 
 impl ShortSteps {
     /// Steps between two looks at the clock.
-    const LOOK_EVERY: u8 = 32;
+    const LOOK_EVERY: u64 = 32;
 
-    /// Counts a step, and says whether the task should yield before it. A simulated task may yield
-    /// before any step.
+    /// Counts steps, and says whether the task should yield now. The first call looks at the
+    /// clock. A simulated task may yield at any call.
     #[inline]
-    pub fn should_yield(&mut self) -> bool {
-        let is_due = self.0.is_multiple_of(Self::LOOK_EVERY);
-        self.0 = self.0.wrapping_add(1);
+    pub fn should_yield(&mut self, steps: u64) -> bool {
+        let is_due = steps >= self.until_look;
+        self.until_look = if is_due { Self::LOOK_EVERY } else { self.until_look - steps };
         dispatch! {
             real => is_due && crate::lanes::task::should_yield(),
             simulated(here) => here.should_yield(),

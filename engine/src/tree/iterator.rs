@@ -14,7 +14,7 @@
 
 mod page;
 
-use self::page::{Large, Page};
+use self::page::{Large, Pace, Page};
 use super::View;
 use super::gaps::{Finder, Gap};
 use super::merging::Merging;
@@ -72,6 +72,7 @@ pub struct TreeIterator {
     large: Option<Box<Large>>,
     defers_large: bool,
     page: Page,
+    pace: Pace,
     /// Whether `key` is what is said of it.
     key_is_known: bool,
     /// Backward: the newest visible version of `key` so far.
@@ -184,6 +185,7 @@ impl TreeIterator {
             large: None,
             defers_large: false,
             page: Page::default(),
+            pace: Pace::default(),
             key_is_known: false,
             newest: None,
             hidden: 0,

@@ -6,7 +6,7 @@ use crate::records::value;
 use pinion_capnp::raw::PageBounds;
 use pinion_capnp::{Page, Pairs};
 use pinion_engine::tree::{IterOptions, TreeIterator};
-use pinion_runtime::{ShortSteps, yield_now};
+use pinion_runtime::yield_now;
 use pinion_types::ColumnFamily;
 
 /// The limits of a scan.
@@ -42,8 +42,7 @@ impl Peer {
         iterator.defer_large_values();
         // One more pair shows whether the scan goes on.
         iterator.expect_page(limits.pairs.saturating_add(1), limits.bytes);
-        let mut scanner =
-            Scanner { limits, stamp_ms, pairs: Pairs::default(), steps: ShortSteps::default() };
+        let mut scanner = Scanner { limits, stamp_ms, pairs: Pairs::default() };
         match limits.reverse {
             true => iterator.seek_to_last().await?,
             false => iterator.seek_to_first().await?,
@@ -66,7 +65,6 @@ struct Scanner {
     limits: ScanLimits,
     stamp_ms: u64,
     pairs: Pairs,
-    steps: ShortSteps,
 }
 
 /// Why a scanner has stopped taking pairs.
@@ -90,6 +88,7 @@ impl Scanner {
         let bounds = PageBounds { pairs: self.limits.pairs, bytes: self.limits.bytes };
         while iterator.is_valid() {
             let (key, stored) = iterator.pair();
+            let stored_bytes = key.len() + stored.len();
             let opened = value::open(stored).ok_or_else(|| ShardError::MalformedValue)?;
             if !opened.is_expired(self.stamp_ms) {
                 let value = if keys_only { &[] } else { &stored[opened.value_offset..] };
@@ -110,7 +109,7 @@ impl Scanner {
                 return Ok(Stop::Step);
             }
             // There may be millions of expired pairs in a row, all of them in memory.
-            if self.steps.should_yield() {
+            if iterator.should_yield(stored_bytes) {
                 return Ok(Stop::Yield);
             }
         }

@@ -3,6 +3,18 @@
 use super::{Direction, State, TreeIterator};
 use crate::Error;
 use crate::table::{Block, Demand, FramedValue};
+use pinion_runtime::ShortSteps;
+
+/// Bytes of a pair that take about as long as a step.
+const STEP_BYTES: usize = 256;
+
+/// The work of an iterator since it has last looked at the clock.
+#[derive(Default)]
+pub(super) struct Pace {
+    steps: ShortSteps,
+    /// The iterator's `entries_left` when it was last asked.
+    entries_left: u64,
+}
 
 /// The limits of a scan's page, and how much it has. Limits of 0 are unknown.
 #[derive(Default)]
@@ -70,6 +82,16 @@ impl TreeIterator {
     pub fn count_pair(&mut self, bytes: usize) {
         self.page.pairs += 1;
         self.page.bytes += bytes;
+    }
+
+    /// Whether a loop over `try_next` or `try_prev` should yield. The loop asks for each pair, and
+    /// gives its bytes. The hidden entries before the pair count too.
+    #[doc(hidden)]
+    #[inline]
+    pub fn should_yield(&mut self, pair_bytes: usize) -> bool {
+        let before = std::mem::replace(&mut self.pace.entries_left, self.entries_left);
+        let entries = before.saturating_sub(self.entries_left);
+        self.pace.steps.should_yield(entries + (pair_bytes / STEP_BYTES) as u64)
     }
 
     /// [`Self::key`] and [`Self::value`] together.

@@ -8,7 +8,7 @@ use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::formats::{Format, Formats};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
-use pinion_runtime::{ShortSteps, yield_now};
+use pinion_runtime::yield_now;
 use pinion_txn::reader::Entry;
 use pinion_txn::{Cursor, DamagedRecord, Key, LockTable, Reader, WriteSink};
 use pinion_types::{ColumnFamily, Timestamp};
@@ -64,7 +64,7 @@ impl Reader for PeerReader<'_> {
     fn scan(&self, family: ColumnFamily, range: Range<&[u8]>, is_reverse: bool) -> TreeCursor {
         let tree = self.0.tree();
         let iterator = tree.iter(family, range.start, range.end, IterOptions::default());
-        TreeCursor { iterator, is_reverse, has_begun: false, steps: ShortSteps::default() }
+        TreeCursor { iterator, is_reverse, has_begun: false }
     }
 }
 
@@ -142,7 +142,6 @@ pub(super) struct TreeCursor {
     pub(super) iterator: TreeIterator,
     is_reverse: bool,
     has_begun: bool,
-    steps: ShortSteps,
 }
 
 impl Cursor for TreeCursor {
@@ -151,7 +150,8 @@ impl Cursor for TreeCursor {
     async fn advance(&mut self) -> Result<bool, ShardError> {
         // What is cached is read without waiting for anything, however much it is. The iterator
         // has its view of the tree by now.
-        if self.steps.should_yield() {
+        let value_bytes = if self.iterator.is_valid() { self.iterator.pair().1.len() } else { 0 };
+        if self.iterator.should_yield(value_bytes) {
             yield_now().await;
         }
         let has_begun = std::mem::replace(&mut self.has_begun, true);

@@ -18,17 +18,15 @@ use pinion_capnp::txn::{
 use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
-/// By how much the room of a scan grows with each attempt. Too small: more is read twice. Too
-/// large: connections are charged for memory that they do not use.
-const SCAN_ROOM_FACTOR: usize = 8;
-/// The same for a get of several keys.
+/// By how much the room of a scan grows with each attempt at least, because its later pairs may be
+/// larger than the first.
+const SCAN_ROOM_FACTOR: usize = 2;
+/// By how much the room of a get of several keys grows with each attempt. Too small: more is read
+/// twice. Too large: connections are charged for memory that they do not use.
 const GET_ROOM_FACTOR: usize = 4;
 /// Bytes of the largest key and a small value. A page ends with the pair that passes its limit, and
 /// is read once more if that pair is larger.
 const PAIR_BYTES_MAX: usize = 80 << 10;
-/// The spare room that a scan takes for each pair of its limit. Too small: the start of a long page
-/// is read twice. Too large: the connection's other reads find no spare room.
-const PAIR_BYTES_EXPECTED: usize = 256;
 
 /// A read that does not know the size of its answer in advance.
 pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
@@ -54,8 +52,8 @@ pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
     /// Bytes of an answer, roughly.
     fn answer_bytes(answer: &Self::Answer) -> usize;
 
-    /// Bytes that the answer is likely to have at most, if the call tells that.
-    fn bytes_expected(&self) -> usize {
+    /// Bytes that the answer has at most, or 0 if the call does not tell that.
+    fn bytes_bound(&self) -> usize {
         0
     }
 
@@ -64,8 +62,8 @@ pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
         None
     }
 
-    /// The room for the next attempt, after an answer of `bytes` bytes had none.
-    fn room_after(&self, bytes: usize) -> usize {
+    /// The room for the next attempt, after this answer of `bytes` bytes had none.
+    fn room_after(&self, _: &Self::Answer, bytes: usize) -> usize {
         // With some more room, an answer that grows all the time is not read for ever.
         bytes + bytes / 8
     }
@@ -88,7 +86,8 @@ impl Shard {
         let home = self.0.core;
         let deadline = call.header.timeout.map(|timeout| self.0.metrics.arrived() + timeout);
         let limit = room.answer_limit().unwrap_or(usize::MAX);
-        let (mut taken, room_bytes) = first_room(room, call.command.bytes_expected().min(limit));
+        let (mut taken, room_bytes) = first_room(room, call.command.bytes_bound());
+        let mut charged = (room_bytes > ROOM_AT_FIRST).then(|| room.charge(room_bytes));
         let mut bytes_max = room_bytes.min(limit);
         loop {
             let sent =
@@ -120,7 +119,7 @@ impl Shard {
                         room.check_answer(bytes)?;
                     }
                     let bytes = bytes.min(limit);
-                    drop(taken.take());
+                    drop((taken.take(), charged.take()));
                     let waited = match deadline {
                         Some(deadline) => self.0.watch.until(deadline, room.take(bytes)).await,
                         None => Some(room.take(bytes).await),
@@ -142,7 +141,7 @@ impl Shard {
     ) -> Result<Sent<C>, TxnRefusal> {
         let room = match command.run(self, header, bytes_max).await {
             Ok(answer) => match C::answer_bytes(&answer) {
-                bytes if bytes > bytes_max => command.room_after(bytes),
+                bytes if bytes > bytes_max => command.room_after(&answer, bytes),
                 _ => return Ok(Sent::Answer(answer)),
             },
             Err(refusal) => command.room_wanted(&refusal).ok_or(refusal)?,
@@ -152,8 +151,11 @@ impl Shard {
     }
 }
 
-/// Takes spare room for a first attempt. Also returns how large its answer may be.
-fn first_room(room: &AnswerRoom, bytes_expected: usize) -> (Option<TakenRoom>, usize) {
+/// Takes spare room for a first attempt. Also returns how large its answer may be. A forwarder
+/// raises its limit on answers only when it expects a large one, which is then read only once.
+fn first_room(room: &AnswerRoom, bytes_bound: usize) -> (Option<TakenRoom>, usize) {
+    let limit = room.answer_limit().filter(|_| !room.presence().is_memory_short());
+    let bytes_expected = limit.unwrap_or(0).min(bytes_bound);
     let take = |bytes: usize| Some((Some(room.try_take_spare(bytes)?), bytes));
     let taken = take(bytes_expected.max(ROOM_AT_FIRST)).or_else(|| take(ROOM_AT_FIRST));
     taken.unwrap_or((None, SMALL_ANSWER_BYTES_MAX))
@@ -232,12 +234,14 @@ impl Read for FlatScan {
         answer.pairs().size_bytes()
     }
 
-    fn bytes_expected(&self) -> usize {
-        self.0.limit.saturating_mul(PAIR_BYTES_EXPECTED).min(self.0.bytes_max + PAIR_BYTES_MAX)
+    fn bytes_bound(&self) -> usize {
+        self.0.bytes_max + PAIR_BYTES_MAX
     }
 
-    fn room_after(&self, bytes: usize) -> usize {
-        (bytes * SCAN_ROOM_FACTOR).min(self.0.bytes_max + PAIR_BYTES_MAX).max(bytes)
+    fn room_after(&self, page: &FlatPage, bytes: usize) -> usize {
+        let pair_bytes = bytes.div_ceil(page.pairs().len().max(1));
+        let full_bytes = self.0.limit.saturating_mul(pair_bytes + pair_bytes / 8);
+        full_bytes.max(bytes * SCAN_ROOM_FACTOR).min(self.bytes_bound()).max(bytes)
     }
 }
 
