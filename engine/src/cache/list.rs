@@ -39,7 +39,7 @@ impl Links {
         self.0[slot as usize] = Link { previous: list.last, next: NONE };
         match list.last {
             NONE => list.first = slot,
-            last => self.0[last as usize].next = slot,
+            previous => self.0[previous as usize].next = slot,
         }
         list.last = slot;
     }

@@ -13,16 +13,18 @@
 //! A framed value is read only if its key is given.
 
 mod page;
+mod parts;
 
 use self::page::{Large, Pace, Page};
+use self::parts::Parts;
 use super::View;
 use super::gaps::{Finder, Gap};
 use super::merging::Merging;
 use super::reads::PendingRead;
-use super::source::{Direction, MemtableSource, Source, TablesSource};
+use super::source::Direction;
 use crate::Error;
 use crate::table::{EntryKind, ReadOptions};
-use crate::tombstones::{Cover, Layer};
+use crate::tombstones::Cover;
 use pinion_runtime::{should_yield, yield_now};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
@@ -130,44 +132,7 @@ impl TreeIterator {
         let byte = family.as_byte();
         let lower = [&[byte], start].concat();
         let upper = if end.is_empty() { vec![byte + 1] } else { [&[byte], end].concat() };
-        let mut layers = Vec::new();
-        let mut parts = Parts::default();
-        for memtable in view.memtables() {
-            layers.extend(Layer::of_memtable(memtable, family));
-            if let Some((first, last)) = memtable.key_range(family, at) {
-                let mut source = MemtableSource::new(memtable.clone(), family, at);
-                if !memtable.is_indexed(family, at) {
-                    source.keep_within(lower.clone()..upper.clone());
-                    parts.has_tail = true;
-                }
-                parts.add(Source::Memtable(source), &first, &last);
-            }
-        }
-        for (level, tables) in view.version.family(family).iter().enumerate() {
-            let overlapping = match level {
-                0 => 0..tables.len(),
-                _ => {
-                    let start =
-                        tables.partition_point(|table| table.end.as_slice() <= lower.as_slice());
-                    let end =
-                        tables.partition_point(|table| table.first.as_slice() < upper.as_slice());
-                    start..end.max(start)
-                }
-            };
-            let sources: Vec<_> = match level {
-                0 => overlapping
-                    .filter(|index| tables[*index].overlaps(&lower, &upper))
-                    .map(|index| index..index + 1)
-                    .collect(),
-                _ => vec![overlapping],
-            };
-            for range in sources.into_iter().filter(|range| !range.is_empty()) {
-                layers.extend(Layer::of_run(tables, range.clone()));
-                let (first, last) = (&tables[range.start].first, &tables[range.end - 1].end);
-                let source = TablesSource::new(tables.clone(), range.clone(), options.read);
-                parts.add(Source::Tables(Box::new(source)), first, last);
-            }
-        }
+        let parts = Parts::of(&view, family, (&lower, &upper), at, options.read);
         Self {
             has_data: parts.reach_into(&lower, &upper),
             pending_read: None,
@@ -176,7 +141,7 @@ impl TreeIterator {
             at,
             lower,
             upper,
-            tombstones: Cover::new(&layers, at),
+            tombstones: Cover::new(&parts.layers, at),
             finder,
             gap: None,
             state: State::Nowhere,
@@ -594,31 +559,4 @@ fn hide(hidden: &mut u32, search: Todo) -> Todo {
     }
     *hidden = 0;
     search
-}
-
-/// The sources of an iterator, and between which keys they lie.
-#[derive(Default)]
-struct Parts {
-    sources: Vec<Source>,
-    smallest: Vec<u8>,
-    largest: Vec<u8>,
-    /// Whether a memtable has entries outside its index, whose keys may lie anywhere.
-    has_tail: bool,
-}
-
-impl Parts {
-    fn reach_into(&self, lower: &[u8], upper: &[u8]) -> bool {
-        let is_known = !self.sources.is_empty() && !self.has_tail;
-        is_known && *self.smallest < *upper && *lower <= *self.largest
-    }
-
-    fn add(&mut self, source: Source, smallest: &[u8], largest: &[u8]) {
-        if self.sources.is_empty() || smallest < self.smallest.as_slice() {
-            self.smallest = smallest.to_vec();
-        }
-        if self.sources.is_empty() || largest > self.largest.as_slice() {
-            self.largest = largest.to_vec();
-        }
-        self.sources.push(source);
-    }
 }

@@ -87,7 +87,9 @@ impl Tree {
 
     /// Lets a part of a split count as read where the whole did.
     pub(crate) fn inherit_reads(&self, families: &[ColumnFamily]) {
-        families.iter().for_each(|family| self.note_read(*family));
+        for family in families {
+            self.note_read(*family);
+        }
     }
 
     /// The families that count as read.

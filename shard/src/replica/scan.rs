@@ -89,7 +89,7 @@ impl Scanner {
         while iterator.is_valid() {
             let (key, stored) = iterator.pair();
             let stored_bytes = key.len() + stored.len();
-            let opened = value::open(stored).ok_or_else(|| ShardError::MalformedValue)?;
+            let Some(opened) = value::open(stored) else { return Err(ShardError::MalformedValue) };
             if !opened.is_expired(self.stamp_ms) {
                 let value = if keys_only { &[] } else { &stored[opened.value_offset..] };
                 let deferred = if keys_only { 0 } else { iterator.deferred_len() };

@@ -116,7 +116,7 @@ impl Stores {
         let operations = figure(&printed, "/operations")?;
         let usage = counters()?.for_each_of(&before, operations);
         let read_bytes = (self.io_bytes("read_bytes:")? - read_before) / operations;
-        Ok(Cost { usage, read_bytes, ..Cost::parse(&printed)? })
+        Ok(Cost { read_bytes, usage, ..Cost::parse(&printed)? })
     }
 
     /// A store that waits for its disk takes no processor time, so it must not write either.

@@ -89,13 +89,13 @@ impl Schedule {
     ) -> Option<u32> {
         let (has_deletions, is_resting) =
             (tree.may_have_deletions(), activity == Activity::Resting);
-        let had_deletions = std::mem::replace(&mut self.had_deletions, has_deletions);
+        let was_without = !std::mem::replace(&mut self.had_deletions, has_deletions);
         let is_prompt = has_deletions || (is_resting && tree.version().bytes >= PROMPT_BYTES_MIN);
         let is_awaited = self.waits_for.take_if(|awaited| *awaited <= activity).is_some();
         if tree.0.estimated.is_far_off.take()
             || is_awaited
             || (is_prompt && !are_writes_few(tree, self.examined))
-            || (has_deletions && !had_deletions)
+            || (has_deletions && was_without)
             || tree.last_range_deletion() > self.examined
             // Such an examination reads nothing.
             || !(has_deletions || tree.may_have_replaced_values())

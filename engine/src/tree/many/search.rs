@@ -139,7 +139,7 @@ fn search_tables<'a>(lookups: &mut TableLookups<'a>, outcomes: &mut [Outcome<'a>
 }
 
 /// Begins each search in the first table whose filter lets the key pass.
-fn find_first_tables<'a>(lookups: &mut TableLookups<'a>) {
+fn find_first_tables(lookups: &mut TableLookups<'_>) {
     let (mut candidates, mut count) = ([None; FILTERS_MAX], 0);
     for number in 0..lookups.len() {
         let Some(TableLookup { view, family, key, hash, .. }) = lookups[number] else { continue };

@@ -104,7 +104,12 @@ fn scans_see_their_moment_while_others_write_and_index() {
             let mut fixture = filled(directory).await;
             let (tree, scans) = (fixture.tree.clone(), Cell::new(0));
             let scan = async |from: u64| {
-                let iterator = tree.iter(Values, &key(from), &key(from + 300), Default::default());
+                let iterator = tree.iter(
+                    Values,
+                    &key(from),
+                    &key(from + 300),
+                    crate::tree::IterOptions::default(),
+                );
                 scans.update(|scans| scans + 1);
                 let expected: Vec<_> =
                     (from..from + 300).map(|it| (key(it), b"old".to_vec())).collect();

@@ -28,7 +28,9 @@ impl Core {
             ..TreeOptions::default()
         };
         let env = Rc::new(TreeEnv::new(options, BlockCache::new(BUDGET)));
-        Format::ALL.into_iter().for_each(|format| env.formats.allow(format));
+        for format in Format::ALL {
+            env.formats.allow(format);
+        }
         Self { host, env, len }
     }
 
