@@ -330,6 +330,11 @@ impl BlockCache {
         Ok(block)
     }
 
+    /// Whether [`Self::get_or_read`] of the block would wait for another reader.
+    pub(crate) fn is_reading(&self, key: BlockKey) -> bool {
+        self.reading.borrow().contains_key(&key)
+    }
+
     /// Waits for another reader of the block, or makes the caller the reader.
     fn join_reader(&self, key: BlockKey) -> Option<oneshot::Receiver<Block>> {
         let mut reading = self.reading.borrow_mut();

@@ -141,6 +141,8 @@ fn get_group(gets: &[Get<'_>], each: &mut Each<'_>) {
         }
         if let Some(value) = outcome.value() {
             cache.insert_row(&mut rows, key, value);
+        } else if matches!(outcome, Outcome::Small(_)) {
+            get.tree.note_read(get.family);
         }
     }
 }

@@ -208,7 +208,7 @@ pub(crate) async fn run(shard: Shard) {
 /// Does one get.
 async fn serve(shard: &Shard, shared: &SharedReads, asker: Asker, get: ColdGet) {
     let take = |value: Option<&[u8]>| match &asker {
-        Asker::Call(call) => call.caller.answer(value),
+        Asker::Call(call) => call.caller.is_awaited() && call.caller.answer(value),
         Asker::List(list, number) => list.upgrade().is_some_and(|it| it.answer(*number, value)),
     };
     let is_answered = get.run(shared, &take).await;

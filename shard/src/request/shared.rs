@@ -10,7 +10,7 @@
 
 mod list;
 
-use self::list::SharedList;
+use self::list::{SharedList, may_wait_as_part};
 use super::batch::{Batch, Part, is_get, operations_of, part_at};
 use super::collected::Collected;
 use super::from_disk::{FromDisk, Missed};
@@ -210,7 +210,9 @@ impl SharedCall<'_> {
     /// Starts the reads of the missed gets, unless the other callers should not wait for them.
     fn read_from_disk(&mut self, missed: Missed) {
         let Self { shard, call, room, .. } = *self;
-        let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * call.operations.len();
+        let is_part = may_wait_as_part(self.is_forwarded(), missed.len());
+        let all = call.operations.len() - if is_part { self.counts.remote } else { 0 };
+        let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * all;
         if !(self.may_wait_for_disk && (call.is_batch || is_cold)) {
             return;
         }
@@ -220,6 +222,11 @@ impl SharedCall<'_> {
         let ending = || self.start(0..0, None);
         self.from_disk = FromDisk::start(shard, (&collected, room), missed, ending);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
+    }
+
+    /// Only a store that forwards limits the answers to its lists.
+    fn is_forwarded(&self) -> bool {
+        self.room.answer_limit().is_some()
     }
 
     fn has_all_values(&self, part: Part) -> bool {
@@ -373,7 +380,7 @@ impl Batch for SharedCall<'_> {
             self.limit_waiting_values();
         }
         let bytes_each = self.collected.bytes_max.get() / self.call.operations.len();
-        Some(SharedList::new(self.call, self.collected.clone(), bytes_each))
+        Some(SharedList::new(self.call, self.collected.clone(), bytes_each, self.is_forwarded()))
     }
 
     fn move_to(&mut self, part: Part, list: &mut SharedList, context: Context) {

@@ -140,7 +140,8 @@ impl Bed {
         let lacks_voters = |peer: &testing::PeerState| {
             peer.region.peers.iter().filter(|it| it.role == PeerRole::Voter).count() < stores
         };
-        while testing::peers(&self.shards[0]).iter().any(lacks_voters) {
+        let first_store = &self.shards[..self.shards.len() / stores];
+        while first_store.iter().flat_map(testing::peers).any(|peer| lacks_voters(&peer)) {
             sleep(Duration::from_millis(100)).await;
         }
         let borders: Vec<_> = (0..regions).map(|it| key_at(u64::MAX / regions * it)).collect();

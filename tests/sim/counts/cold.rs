@@ -73,7 +73,7 @@ fn cold_gets_on_one_store() {
 
 #[test]
 fn cold_gets_through_another_core_and_store() {
-    for (stores, cores, bounds) in [(1, 2, [9.0, 0.6]), (3, 1, [6.0, 0.1])] {
+    for (stores, cores, bounds) in [(1, 2, [9.0, 0.6]), (3, 2, [16.0, 0.55])] {
         Bed::run_with_cores((stores, cores), Zone::Raw, REGIONS, async |bed| {
             fill(bed).await;
             let name = format!("{stores} stores of {cores} cores, a stock get");

@@ -10,6 +10,7 @@ use crate::table::block::{Layout, Target};
 use crate::table::footer::Section;
 use crate::table::frame::claimed_len;
 use crate::table::{Block, EntryKind, index};
+use futures_channel::oneshot;
 use pinion_runtime::fs::ReadBuffer;
 use pinion_runtime::{compiled_once, shared_copy};
 use std::borrow::Cow;
@@ -80,27 +81,27 @@ impl Missing {
         if let Some(block) = cache.get(name, None) {
             return self.search_block(table, Some(block), &mut wanted);
         }
-        if self.index.is_some() && cache.is_filling() {
-            // Other readers may wait for that read.
-            if wanted.shared.is_none() {
-                return Shown::Unknown;
-            }
-            let block = self.read_with_neighbours(table).await;
-            return self.search_block(table, block, &mut wanted);
+        let is_filling = self.index.is_some() && cache.is_filling();
+        // Other readers may wait for a read with neighbours.
+        if is_filling && wanted.shared.is_none() {
+            return Shown::Unknown;
         }
         let reading = match wanted.shared.map(|shared| shared.join(name)).transpose() {
             Ok(reading) => reading,
             Err(other) => return self.search_block(table, other.await.ok(), &mut wanted),
         };
+        // The cache's reader of a block may be a call that its connection has paused.
+        if is_filling && !cache.is_reading(name) && table.cached_partition(self.child).is_some() {
+            let Some(block) = self.read_with_neighbours(table).await else { return Shown::Unknown };
+            send(&block, reading.map(Reading::into_waiters).unwrap_or_default());
+            return self.search_block(table, Some(block), &mut wanted);
+        }
         let Some(frame) = self.read_frame(table).await else { return Shown::Unknown };
         let Some(part) = self.open(table, &frame) else { return Shown::Unknown };
         let waiters = reading.map(Reading::into_waiters).unwrap_or_default();
         if self.index.is_none() || !wanted.is_single || !waiters.is_empty() {
             let block = self.cache(table, &part);
-            for waiter in waiters {
-                // The waiter may have gone; ignore the error.
-                let _ = waiter.send(block.clone());
-            }
+            send(&block, waiters);
             return self.search_block(table, Some(block), &mut wanted);
         }
         let shown = search_data(table, &part, &mut wanted);
@@ -122,7 +123,7 @@ impl Missing {
     #[compiled_once(?Send)]
     async fn read_with_neighbours(self, table: &Table) -> Option<Block> {
         let index = self.index?;
-        let partition = table.partition(self.child).await.ok()?;
+        let partition = table.cached_partition(self.child)?;
         let read = || table.read_around(&partition, index, self.section);
         table.cache().get_or_read(self.key(table), partition.home(index), read).await.ok()
     }
@@ -162,6 +163,13 @@ impl Missing {
             Some(section) => Shown::Next(Self { child: self.child, index, section }),
             None => Shown::Absent,
         }
+    }
+}
+
+fn send(block: &Block, waiters: Vec<oneshot::Sender<Block>>) {
+    for waiter in waiters {
+        // The waiter may have gone; ignore the error.
+        let _ = waiter.send(block.clone());
     }
 }
 

@@ -13,6 +13,13 @@ use std::rc::Rc;
 /// The outcome of a write that another core has skipped. `Raw.outcome` says it in the same way.
 const SKIPPED: Refusal = Refusal::ServerBusy { retry_after: RETRY_AFTER };
 
+/// Whether one core's part of a list of single gets may wait for the disk, although the other parts
+/// then wait too. A client sends skipped gets to their own cores, but a forwarding store cannot. A
+/// part of one get says too little about the rest of the list.
+pub(super) fn may_wait_as_part(is_forwarded: bool, gets: usize) -> bool {
+    is_forwarded && gets > 1
+}
+
 /// Some parts of a call. The call waits for one ending for each part that writes, or for one that
 /// stands for all gets.
 pub(in crate::request) struct SharedList {
@@ -25,14 +32,27 @@ pub(in crate::request) struct SharedList {
     collected: Rc<Collected>,
     /// The list's share of the answer's bytes, for each operation.
     bytes_each: usize,
+    is_forwarded: bool,
 }
 
 impl SharedList {
-    pub(super) fn new(whole: &Each, collected: Rc<Collected>, bytes_each: usize) -> Self {
+    pub(super) fn new(
+        whole: &Each,
+        collected: Rc<Collected>,
+        bytes_each: usize,
+        is_forwarded: bool,
+    ) -> Self {
         let mut call = Each::default();
         call.is_batch = whole.is_batch;
         call.patience = whole.patience;
-        Self { call, indexes: Vec::new(), endings: RefCell::default(), collected, bytes_each }
+        Self {
+            call,
+            indexes: Vec::new(),
+            endings: RefCell::default(),
+            collected,
+            bytes_each,
+            is_forwarded,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -75,9 +95,8 @@ impl Responder for SharedList {
         self.bytes_each * self.call.operations.len()
     }
 
-    // Otherwise one cold get would hold up the callers of all other cores.
     fn may_wait_for_disk(&self) -> bool {
-        self.call.is_batch
+        self.call.is_batch || may_wait_as_part(self.is_forwarded, self.call.operations.len())
     }
 
     fn take_skipped_gets(&self, _: &EachAnswer) -> Option<Self> {
@@ -104,7 +123,7 @@ impl Responder for SharedList {
     }
 
     fn split_off(&self, index: usize) -> Self {
-        let mut alone = Self::new(&self.call, self.collected.clone(), 0);
+        let mut alone = Self::new(&self.call, self.collected.clone(), 0, false);
         alone.endings.get_mut().push(self.take_ending(index));
         alone
     }
