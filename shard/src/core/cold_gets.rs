@@ -92,14 +92,14 @@ impl ColdGet {
     }
 
     /// Gives `take` the caller's value. Returns `false` if there is none yet, or if `take` does.
-    async fn run(&self, shared: &SharedReads, take: &dyn Fn(Option<&[u8]>) -> bool) -> bool {
+    async fn run(&self, reads: &SharedReads, take: &dyn Fn(Option<&[u8]>) -> bool) -> bool {
         let mut take_stored = |stored: Option<&[u8]>| {
             let Some(stored) = stored else { return take(None) };
             value::open(stored).is_some_and(|opened| {
                 take((!opened.is_expired(self.stamp_ms)).then(|| &stored[opened.value_offset..]))
             })
         };
-        let is_answered = self.read.answer(Some(shared), &mut take_stored).await;
+        let is_answered = self.read.answer(Some(reads), &mut take_stored).await;
         if is_answered {
             self.peer.count_read(self.read.key());
         }
@@ -179,7 +179,7 @@ impl ColdGets {
 
 /// The task that does the reads.
 pub(crate) async fn run(shard: Shard) {
-    let (gets, shared) = (&shard.0.budgets.cold, SharedReads::default());
+    let (gets, reads) = (&shard.0.budgets.cold, SharedReads::default());
     let mut slots = Slots::default();
     poll_fn(|context| {
         gets.task.set(Some(context.waker().clone()));
@@ -193,7 +193,7 @@ pub(crate) async fn run(shard: Shard) {
         while slots.has_room()
             && let Some((asker, get)) = gets.next()
         {
-            slots.start(serve(&shard, &shared, asker, get));
+            slots.start(serve(&shard, &reads, asker, get));
             // A get whose block has arrived meanwhile frees its slot at once.
             if slots.has_started_many() {
                 context.waker().wake_by_ref();
@@ -206,12 +206,12 @@ pub(crate) async fn run(shard: Shard) {
 }
 
 /// Does one get.
-async fn serve(shard: &Shard, shared: &SharedReads, asker: Asker, get: ColdGet) {
+async fn serve(shard: &Shard, reads: &SharedReads, asker: Asker, get: ColdGet) {
     let take = |value: Option<&[u8]>| match &asker {
         Asker::Call(call) => call.caller.is_awaited() && call.caller.answer(value),
         Asker::List(list, number) => list.upgrade().is_some_and(|it| it.answer(*number, value)),
     };
-    let is_answered = get.run(shared, &take).await;
+    let is_answered = get.run(reads, &take).await;
     match &asker {
         Asker::Call(call) => call.end(shard, &get, is_answered),
         Asker::List(list, number) => {
