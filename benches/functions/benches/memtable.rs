@@ -106,7 +106,10 @@ fn lookups(criterion: &mut Criterion<ProcessorTime>) {
                         break;
                     }
                     bytes += iterator.value().len();
-                    there = iterator.try_next().unwrap();
+                    // Until the scans have indexed the memtable, a step may need a search.
+                    there = iterator.try_next().unwrap_or_else(|| {
+                        futures_util::FutureExt::now_or_never(iterator.next()).unwrap().unwrap()
+                    });
                 }
                 black_box(bytes)
             });
