@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Slices of keys, which is how many writers there are, and acknowledged writes of the whole load.
 const WRITERS: usize = 2;
-const WRITES: u64 = 2200;
+const WRITES: u64 = 2400;
 /// The load has at least so many operations.
 const IOS_MIN: u64 = 2000;
 /// As a plain test, every so many-th operation fails.

@@ -2,10 +2,12 @@
 
 use super::members::{SLOW_DISK, USUAL_DISK};
 use super::stores::{Cluster, Store};
-use super::stories::{FAMILY, LOOK_EVERY, Story, tell_of};
+use super::stories::{FAMILY, LOOK_EVERY, Story, tell_of, tell_prepared};
+use crate::store::{AMPLE_RETENTION, RETENTION, limits};
 use futures_util::future::{join_all, select};
 use pinion_capnp::{Atomicity, Operation, OperationKind, Operations, RawCall, RawRequest, admin};
 use pinion_runtime::sim::{Config, run};
+use pinion_shard::ShardLimits;
 use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
@@ -156,7 +158,9 @@ fn batches_whose_callers_have_gone_hold_few_large_answers_while_they_write() {
 
 #[test]
 fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
-    tell_of(SEEDS, 0, async |story| {
+    // Otherwise the follower could get only snapshots, and never fill its memtables.
+    let keep_entries = || RETENTION.set(Some(AMPLE_RETENTION));
+    tell_prepared(SEEDS, ShardLimits { replicas: 0, ..limits() }, keep_entries, async |story| {
         let (slow, spare) = (2, 4);
         story.lead_from(0).await;
         // Four voters are left, of which three are fast.

@@ -50,9 +50,20 @@ pub(super) fn tell_with(
     limits: ShardLimits,
     story: impl AsyncFn(Story<'_>) + Send + Sync,
 ) {
+    tell_prepared(seeds, limits, || (), story);
+}
+
+/// The same, with a function that runs on each seed's thread before the stores start.
+pub(super) fn tell_prepared(
+    seeds: std::ops::Range<u64>,
+    limits: ShardLimits,
+    prepare: fn(),
+    story: impl AsyncFn(Story<'_>) + Send + Sync,
+) {
     seeds::log_if_asked();
     for seed in seeds {
         run(Config::new(seed), |simulation| {
+            prepare();
             let cluster = Cluster::start_with(simulation, &[1; STORES], limits);
             cluster.wait_for_voters(limits.replicas.max(1));
             simulation.block_on(async {

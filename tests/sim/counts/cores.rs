@@ -3,8 +3,9 @@
 use super::bed::{Bed, Counts, key};
 use futures_util::future::join_all;
 use pinion_client::Zone;
-use pinion_runtime::random_u64;
+use pinion_runtime::{random_u64, sleep};
 use pinion_types::ColumnFamily;
+use std::time::Duration;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 const RECORDS: u64 = 1000;
@@ -57,6 +58,8 @@ fn a_few_calls_for_each_core_share_packets() {
 fn other_calls_go_to_their_own_cores() {
     Bed::run_with_cores((1, 32), Zone::Raw, 64, async |bed| {
         fill(bed, 100).await;
+        // Each core's log writes a marker when it falls idle, in a task.
+        sleep(Duration::from_millis(200)).await;
         for load in [(500, 1), (2000, 32), (16_000, 4000)] {
             let get = gets(bed, load, 100).await;
             assert!(get.tasks <= 0.02, "{get:?}");
