@@ -4,8 +4,8 @@
 //! list as a `Raw.each`. Gets and writes have separate lists, because only a get may be sent twice.
 //!
 //! A leader skips the gets that need its disk, if many others do not. They are sent once more as a
-//! list of their own. A get that is still open then falls back to the single route. A write that has
-//! surely changed nothing is sent again at once, ahead of later writes.
+//! list of their own. A get that is still open then falls back to the single route. A write that
+//! has surely changed nothing is sent again at once, ahead of later writes.
 
 use crate::client::TIMEOUT;
 use crate::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};

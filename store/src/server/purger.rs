@@ -22,10 +22,14 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(2);
 /// After so long, a core purges what the thread has not.
 const FALLBACK_DELAY_MS: c_long = 5000;
-/// The time between two looks at the resident memory, once that is half of the budget.
+/// The time between two looks at the resident memory, if that could reach the budget soon.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// What a busy core can free between two looks.
 const MARGIN_BYTES_MIN: u64 = 32 << 20;
+/// What a load can add to the resident memory between two purges.
+const GROWTH_BYTES_MAX: u64 = 512 << 20;
+/// A store with less resident memory holds almost no data, and is left asleep.
+const IDLE_BYTES_MAX: u64 = 32 << 20;
 
 /// `mi_option_purge_delay` of mimalloc.h.
 const PURGE_DELAY: c_int = 15;
@@ -86,7 +90,7 @@ impl Purger {
                     }
                     since_purge = Duration::ZERO;
                 }
-                period = if resident > budget / 2 { WATCH_PERIOD } else { PERIOD };
+                period = next_look(resident, budget);
             }
         })?;
         Ok(Self { _running: running })
@@ -99,6 +103,12 @@ impl Purger {
             mi_option_set(PURGE_DELAY, delay_ms);
         }
     }
+}
+
+/// The time until the next look at the resident memory.
+fn next_look(resident: u64, budget: u64) -> Duration {
+    let is_near = resident > IDLE_BYTES_MAX && resident + GROWTH_BYTES_MAX > budget;
+    if is_near || resident > budget / 2 { WATCH_PERIOD } else { PERIOD }
 }
 
 /// Whether mimalloc was built without the flag of .cargo/config.toml. Only then does it round a
@@ -120,6 +130,15 @@ mod tests {
     #[test]
     fn a_build_in_the_checkout_has_no_large_pages() {
         assert!(!super::has_large_pages());
+    }
+
+    #[test]
+    fn a_store_is_watched_if_a_load_could_fill_its_budget_before_the_next_purge() {
+        let is_watched = |resident: u64, budget: u64| {
+            super::next_look(resident << 20, budget << 20) == super::WATCH_PERIOD
+        };
+        assert!(is_watched(120, 256) && is_watched(60, 256) && is_watched(3000, 4096));
+        assert!(!is_watched(22, 64) && !is_watched(22, 256) && !is_watched(1000, 4096));
     }
 
     #[test]
