@@ -6,13 +6,15 @@ use super::{PAIR_BYTES, Run};
 use crate::bounds::Bound;
 use anyhow::{Context, Result};
 use pinion_harness::figures::median;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const KEYS: u32 = 4_000_000;
 /// Pages are read in stretches, whose median counts: now and then a store reads by itself.
 const STRETCHES: usize = 5;
 const PAGES: u32 = 40;
 const PAGE_PAIRS: u32 = 1024;
+/// Within this time after its start, a store begins to copy the tables that splits have shared.
+const FIRST_EXAMINATION: Duration = Duration::from_secs(5);
 const READ_BY_PAGES: Bound = Bound::new(1.3, 1.1).exact();
 const WRITTEN_BY_RESTORE: Bound = Bound::new(2.2, 2.0).exact();
 
@@ -21,6 +23,8 @@ pub(super) fn measure(run: &Run) -> Result<()> {
     let mut source = start()?;
     source.until_idle(|| source.bench(&format!("load {FULL_SPEED}")))?;
     source.restart()?;
+    std::thread::sleep(FIRST_EXAMINATION);
+    source.wait_until_idle()?;
     scan_pages(&source, "pages forward", "--start")?;
     scan_pages(&source, "pages in reverse", "--reverse --end")?;
     source.pinion("backup create backup")?;
