@@ -71,7 +71,7 @@ struct Arguments {
     /// bounded
     #[arg(long)]
     filters_in_cache: bool,
-    /// What RocksDB's iterators read ahead. With 0 they double their reads up to 256 KiB
+    /// KiB that RocksDB's iterators read ahead. With 0 they double their reads up to 256 KiB
     #[arg(long, default_value_t = 0)]
     read_ahead_kib: usize,
     #[arg(long, default_value_t = 64)]

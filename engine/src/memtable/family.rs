@@ -60,7 +60,7 @@ pub(super) struct Family {
     pub(super) tombstones: Option<Box<TombstoneHistory>>,
     sorted_tail: Option<Box<SortedTail>>,
     pub(super) summary: Summary,
-    /// What searches of the tail have [cost], less the share of the entries that were indexed.
+    /// The [cost] of the tail's searches, less the share of the entries that were indexed.
     searched: Cell<usize>,
     /// Steps of indexing that gets have left to the next reader.
     owed_steps: Cell<usize>,

@@ -128,8 +128,8 @@ impl TablesSource {
         let tables = &self.tables[self.range.clone()];
         let (index, is_within) = match seek {
             Seek::From(key, _) => {
-                // Where a range tombstone was cut, the end of one table and the first key of the
-                // next are the same: the next counts.
+                // A range tombstone that was cut makes one table end at the first key of the
+                // next. That key belongs to the next table.
                 let before = tables.partition_point(|table| table.first.as_slice() <= key);
                 let within = before.checked_sub(1).filter(|at| key < tables[*at].end.as_slice());
                 (within.unwrap_or(before), within.is_some())

@@ -21,7 +21,7 @@ const SECOND_LOOK_SHARE: usize = 8;
 /// A smaller window is used up before a read could end.
 const SECOND_LOOK_MIN: usize = 32 << 10;
 
-/// Where a scan is going.
+/// A scan's direction, its demand, and the table that it reads next.
 pub(crate) struct Route<'a> {
     pub(crate) is_backward: bool,
     pub(crate) demand: Demand<'a>,

@@ -22,7 +22,7 @@ pub(super) const TAG: u64 = 0xfd << 56;
 /// Owns what an operation refers to, and takes its result.
 type Callback = Box<dyn FnOnce(i32)>;
 
-/// Who takes the result of an operation.
+/// The receiver of an operation's result.
 enum Taker {
     Callback(Callback),
     /// A [`Read`](super::read::Read), with its task once it has been polled.
