@@ -86,6 +86,7 @@ mod pushed;
 mod quiet;
 mod quorum_reads;
 mod reads;
+mod removals;
 mod reshaper;
 mod retention;
 mod rolling;
