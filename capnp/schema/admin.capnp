@@ -922,6 +922,10 @@ struct MaintenanceAnswer {
 
       ioBackend @7 :Text;
       # What the store's cores run on: "io_uring" or "portable". Empty before version 0.3.0.
+
+      filesLost @8 :List(Text);
+      # The last loss of files that each core has noticed since the start, for people. At most 8
+      # texts.
     }
     error @6 :Common.Error;
   }

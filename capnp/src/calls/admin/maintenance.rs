@@ -32,6 +32,9 @@ pub struct MaintenanceState {
     /// What its cores run on: `io_uring` or `portable`. A store before version 0.3.0 does not say.
     #[doc(hidden)]
     pub io_backend: Option<String>,
+    /// The last loss of files that each core has noticed since the start, in words for people.
+    #[doc(hidden)]
+    pub files_lost: Vec<String>,
 }
 
 /// The state of the scrub, which checks all tables of a store.
@@ -85,6 +88,8 @@ impl Answer for MaintenanceState {
         if let Some(backend) = &self.io_backend {
             state.set_io_backend(backend.as_str());
         }
+        let lost = &self.files_lost;
+        write_shortages(state.reborrow().init_files_lost(shortages_length(lost)), lost);
         write_shortages(state.init_writers_slowed(shortages_length(slowed)), slowed);
     }
 
@@ -107,6 +112,7 @@ impl Answer for MaintenanceState {
         };
         let writers_slowed = read_shortages(state.get_writers_slowed()?)?;
         let io_backend = Some(text(state.get_io_backend()?)).filter(|name| !name.is_empty());
-        Ok(Ok(Self { scrub, writers_slowed, io_backend }))
+        let files_lost = read_shortages(state.get_files_lost()?)?;
+        Ok(Ok(Self { scrub, writers_slowed, io_backend, files_lost }))
     }
 }
