@@ -6,11 +6,13 @@ use futures_util::future::join_all;
 use futures_util::{AsyncReadExt, AsyncWriteExt};
 use pinion_runtime::fs::{ALIGNMENT, Buffer, File, OpenOptions};
 use pinion_runtime::machine;
+use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use std::cell::Cell;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::mpsc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -124,6 +126,46 @@ fn a_timer_beside_a_new_connection_fires_once_its_time_is_over() {
     })
     .unwrap();
     assert!(took < Duration::from_millis(800), "{took:?} for five times 100 ms");
+}
+
+/// The kernel counts for the whole machine, so this waits for a moment with few other waiters.
+#[test]
+#[ignore = "needs io_uring"]
+fn idle_cores_do_not_count_as_waiting_for_the_disk() {
+    const CORES: usize = 16;
+    if !io_uring::IoUring::new(1).unwrap().params().is_feature_no_iowait() {
+        return eprintln!("left out: this kernel counts every sleep on a ring");
+    }
+    let waiting_threads = || {
+        let stat = std::fs::read_to_string("/proc/stat").unwrap();
+        let count = stat.lines().find_map(|line| line.strip_prefix("procs_blocked "));
+        count.unwrap().parse::<usize>().unwrap()
+    };
+    let start = |_| {
+        let ((stop, stopped), (tell, started)) = (oneshot::channel::<()>(), mpsc::channel());
+        let core = || async move {
+            // A core that has used the disk becomes idle again.
+            drop(OpenOptions::read().open(Path::new("/none")).await);
+            tell.send(rustix::thread::gettid().as_raw_pid()).unwrap();
+            let _ = stopped.await;
+        };
+        let thread = std::thread::spawn(|| machine::Io::Uring.block_on(core()).unwrap());
+        (started.recv().unwrap(), stop, thread)
+    };
+    let cores: Vec<_> = (0..CORES).map(start).collect();
+    let sleeps = |id| {
+        let stat = std::fs::read_to_string(format!("/proc/self/task/{id}/stat")).unwrap();
+        stat.contains(") S ")
+    };
+    let are_not_counted = (0..3000).any(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        cores.iter().all(|(id, ..)| sleeps(*id)) && waiting_threads() < CORES / 2
+    });
+    assert!(are_not_counted, "{} threads wait for the disk", waiting_threads());
+    for (_, stop, thread) in cores {
+        drop(stop);
+        thread.join().unwrap();
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::sockets::{self, Sockets};
 use crate::lanes::Next;
 use crate::{Instant, now};
 use io_uring::types::{Fd, SubmitArgs, TimeoutFlags, Timespec};
-use io_uring::{IoUring, cqueue, opcode, squeue};
+use io_uring::{EnterFlags, IoUring, cqueue, opcode, squeue};
 use rustix::event::{EventfdFlags, eventfd};
 use std::collections::VecDeque;
 use std::io;
@@ -225,13 +225,28 @@ impl CoreRing {
         }
         let timeout = deadline.and_then(|next| self.set_alarm(next));
         self.fill_kernel_ring()?;
-        match timeout.map(Timespec::from) {
-            Some(left) => {
-                self.kernel.submitter().submit_with_args(1, &SubmitArgs::new().timespec(&left))?
-            }
-            None => self.kernel.submit_and_wait(1)?,
+        let submitter = self.kernel.submitter();
+        match (timeout.map(Timespec::from), self.wait_flags()) {
+            (Some(left), flags) => submitter.submit_with_args_and_flags(
+                1,
+                &SubmitArgs::new().timespec(&left),
+                flags,
+            )?,
+            // Linux 5.8 takes no arguments.
+            (None, flags) if flags.is_empty() => submitter.submit_and_wait(1)?,
+            (None, flags) => submitter.submit_with_args_and_flags(1, &SubmitArgs::new(), flags)?,
         };
         self.take_completions()
+    }
+
+    /// The kernel counts a sleep on a ring as a wait for the disk, even if only polls and alarms
+    /// are open. From Linux 6.15 on, a flag prevents that. A real wait for the disk still counts:
+    /// operators look for it, and the kernel then keeps the processor fast.
+    fn wait_flags(&self) -> EnterFlags {
+        match self.kernel.params().is_feature_no_iowait() && !self.operations.waits_for_files() {
+            true => EnterFlags::NO_IOWAIT,
+            false => EnterFlags::empty(),
+        }
     }
 
     /// Sets an alarm for the next timer, unless one is set. Returns the wait's own timeout, if the

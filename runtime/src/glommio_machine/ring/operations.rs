@@ -102,6 +102,8 @@ pub(super) struct Operations {
     open: Slab<(Kind, u64, Taker)>,
     begun: u64,
     open_reads: usize,
+    /// Those of [`Kind::Other`] that the kernel has not completed.
+    open_others: usize,
     /// Submissions that are not in the kernel's ring yet, in order.
     pub(super) queued: VecDeque<squeue::Entry>,
     queued_reads: usize,
@@ -118,6 +120,7 @@ impl Operations {
             self.open_reads += 1;
             self.queued_reads += 1;
         }
+        self.open_others += usize::from(kind == Kind::Other);
         self.begun += 1;
         let key = self.open.insert((kind, self.begun, taker));
         self.queued.push_back(entry.user_data(TAG | key as u64));
@@ -181,6 +184,11 @@ impl Operations {
         queued > 0 && (queued != self.queued_reads || 2 * queued >= self.open_reads)
     }
 
+    /// Whether an operation other than a poll is in progress.
+    pub(super) fn waits_for_files(&self) -> bool {
+        self.open_reads + self.open_others > 0
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.open.iter().all(|(_, (_, _, taker))| matches!(taker, Taker::Ended(_)))
     }
@@ -188,6 +196,7 @@ impl Operations {
     pub(super) fn complete(&mut self, key: u32, result: i32) {
         let (kind, _, taker) = &mut self.open[key as usize];
         self.open_reads -= usize::from(*kind == Kind::Read);
+        self.open_others -= usize::from(*kind == Kind::Other);
         match std::mem::replace(taker, Taker::Ended(result)) {
             Taker::Callback(callback) => {
                 self.open.remove(key as usize);
