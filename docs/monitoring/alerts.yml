@@ -162,6 +162,16 @@ groups:
           summary: "{{ $labels.instance }} delays writes: flushes and compactions are behind"
           description: >-
             The disk is slower than the writes need. Above 2 writes are refused as busy.
+      - alert: PinionCpuThrottled
+        expr: max by (instance) (rate(pinion_cpu_throttled_seconds_total[5m])) > 0.1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "a CPU quota keeps stopping {{ $labels.instance }}"
+          description: >-
+            Its requests wait meanwhile. Raise or remove the CPU limit of its container or unit, or
+            give the store fewer cores than the limit has CPUs.
       - alert: PinionSlowLogWrites
         expr: >-
           histogram_quantile(0.9, sum by (instance, le)

@@ -13,6 +13,7 @@ use crate::os::{memory, process};
 use pinion_types::CoreId;
 use std::future::Future;
 use std::io;
+use std::time::Duration;
 
 /// Settings of the executors.
 #[derive(Clone, Debug)]
@@ -161,6 +162,23 @@ pub fn memory_bytes() -> u64 {
 /// down; `None` without a quota.
 pub fn processor_quota() -> Option<usize> {
     Cgroups::own().processor_quota()
+}
+
+/// How much the quotas of this process's control groups have held it back.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Throttling {
+    /// The periods in which a quota was used up.
+    pub periods: u64,
+    /// How long threads have waited for the next period, added up over the processors.
+    pub time: Duration,
+}
+
+/// Reads those figures from the kernel's files, so no core may call it.
+#[doc(hidden)]
+pub fn throttling() -> Throttling {
+    Cgroups::own().throttling()
 }
 
 /// Returns the free memory of the C library's allocator to the operating system. Takes some

@@ -194,6 +194,21 @@ tests:
             value: 1
   - interval: 1m
     input_series:
+      - series: pinion_cpu_throttled_seconds_total{job="pinion", instance="a"}
+        values: 0x9 60+60x30
+      - series: pinion_cpu_throttled_seconds_total{job="pinion", instance="b"}
+        values: 0+1x40
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 24m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="PinionCpuThrottled", instance="a"}'
+            value: 1
+  - interval: 1m
+    input_series:
       - series: pinion_stage_seconds_bucket{instance="a", stage="log_write", le="0.05"}
         values: 0+50x20
       - series: pinion_stage_seconds_bucket{instance="a", stage="log_write", le="0.5"}

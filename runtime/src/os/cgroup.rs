@@ -2,6 +2,8 @@
 //!
 //! Both versions are read. A limit of an ancestor binds its descendants, so the lowest one counts.
 
+mod throttling;
+
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 

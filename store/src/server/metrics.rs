@@ -8,6 +8,7 @@ use pinion_shard::core::metrics::{Measured, Sample, bucket_ends};
 use pinion_types::{CoreId, StoreId};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// All names begin so.
@@ -28,7 +29,7 @@ struct Family {
     lines: String,
 }
 
-/// The samples of a store as a whole, and those of its cores.
+/// The samples of a store as a whole and of its cores, and the counters of its process.
 pub(super) fn text<'a>(
     store: StoreId,
     of_store: &'a [Sample],
@@ -44,6 +45,9 @@ pub(super) fn text<'a>(
     let version = env!("CARGO_PKG_VERSION");
     let info = format!("{PREFIX}store_info{{store=\"{store}\",version=\"{version}\"}} 1\n");
     add("store_info", "The store's id and the program's version", "gauge", &info);
+    for (name, help, value) in throttling() {
+        add(name, help, "counter", &format!("{PREFIX}{name} {value}\n"));
+    }
     let mut groups = vec![(None, of_store)];
     for CoreSamples { core, is_up, samples } in cores {
         let up = format!("{PREFIX}core_up{{core=\"{core}\"}} {}\n", u8::from(is_up));
@@ -80,6 +84,28 @@ pub(super) fn text<'a>(
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{lines}");
     }
     text
+}
+
+/// The name, explanation and value of each counter of the CPU quota. Without a quota they are 0.
+fn throttling() -> [(&'static str, &'static str, String); 2] {
+    static PERIODS: AtomicU64 = AtomicU64::new(0);
+    static MICROS: AtomicU64 = AtomicU64::new(0);
+    // A counter must not fall if its file cannot be opened for a moment.
+    let highest = |seen: &AtomicU64, now| seen.fetch_max(now, Ordering::Relaxed).max(now);
+    let now = pinion_runtime::machine::throttling();
+    let micros = highest(&MICROS, now.time.as_micros().try_into().unwrap_or(u64::MAX));
+    [
+        (
+            "cpu_throttled_periods_total",
+            "Periods in which the store's control groups have used up a CPU quota",
+            highest(&PERIODS, now.periods).to_string(),
+        ),
+        (
+            "cpu_throttled_seconds_total",
+            "Time for which a CPU quota has stopped those groups, added up over the CPUs",
+            Duration::from_micros(micros).as_secs_f64().to_string(),
+        ),
+    ]
 }
 
 /// The labels of a series in their braces, if it has any.
