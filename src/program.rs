@@ -3,19 +3,50 @@
 use crate::cli::{self, Cli, Mode};
 use crate::commands;
 use clap::{CommandFactory as _, FromArgMatches as _};
-use pinion_common::failure;
+use pinion_common::deadline::{self, Deadline, Ending, LAST_OUTPUT_MAX};
+use pinion_common::{exit, failure, signals};
 use std::process::ExitCode;
+use std::time::Duration;
+
+/// How long the report of a panic may take. A backtrace takes seconds on a busy machine.
+const PANIC_REPORT_MAX: Duration = Duration::from_secs(10);
+/// The status of a Rust program that has panicked.
+const PANICKED: u8 = 101;
 
 /// Does what the process's arguments say. Only the binary calls this.
 pub fn run_program() -> ExitCode {
-    if let Some(ended) = commands::lock::helper::run_if_asked() {
-        return ended.unwrap_or_else(|error| failure::report(&error));
-    }
-    let matches = cli::spelling::lenient(Cli::command()).get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let ended = run(cli.mode);
+    signals::emulate_defaults_in_first_process();
+    limit_panic_reports();
+    let ended = commands::lock::helper::run_if_asked().unwrap_or_else(|| run(parse().mode));
+    let _deadline = ended.as_ref().err().map(|error| {
+        let ending = Ending::Status(failure::status(error));
+        deadline::decide(ending);
+        Deadline::after(LAST_OUTPUT_MAX, ending)
+    });
     log::logger().flush();
+    failure::flush_warnings(LAST_OUTPUT_MAX);
     ended.unwrap_or_else(|error| failure::report(&error))
+}
+
+/// Ends the process if nobody reads the report of a panic.
+fn limit_panic_reports() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        let _deadline = Deadline::after(PANIC_REPORT_MAX, Ending::Status(PANICKED));
+        report(panic);
+    }));
+}
+
+/// Parses the arguments. It ends the process after the help, the version or a mistake.
+fn parse() -> Cli {
+    let matches = cli::spelling::lenient(Cli::command()).try_get_matches();
+    matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
+        // The help has no deadline: a pager takes its time.
+        if error.use_stderr() {
+            Deadline::after(LAST_OUTPUT_MAX, Ending::Status(exit::USAGE)).keep();
+        }
+        error.exit()
+    })
 }
 
 fn run(mode: Mode) -> anyhow::Result<ExitCode> {

@@ -8,6 +8,8 @@ pub mod assets;
 #[doc(hidden)]
 pub mod connection;
 #[doc(hidden)]
+pub mod deadline;
+#[doc(hidden)]
 pub mod exit;
 #[doc(hidden)]
 pub mod failure;
@@ -17,6 +19,8 @@ pub mod host;
 pub mod keys;
 #[doc(hidden)]
 pub mod lines;
+#[doc(hidden)]
+pub mod outlet;
 #[doc(hidden)]
 pub mod printer;
 #[doc(hidden)]

@@ -20,10 +20,11 @@ use indicatif::ProgressBar;
 use omissions::Expiry;
 use pinion_client::{Cluster, Page, Remaining, Scan, Snapshot, TxnPage, TxnRange};
 use pinion_common::connection::{ConnectArguments, block_on};
+use pinion_common::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
 use pinion_common::printer::{Output, json_line, line};
-use pinion_common::signals::Signals;
+use pinion_common::signals::{Signals, die_of};
 use pinion_common::text::Notation;
 use pinion_runtime::pipeline;
 use pinion_types::ColumnFamily;
@@ -31,11 +32,14 @@ use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Pairs of a raw page at most.
 const PAGE_PAIRS_MAX: usize = 4096;
 /// Calls for times to live that are in flight at most.
 const TTL_CALLS_MAX: usize = 128;
+/// How long it may take after a signal to release the GC barrier and remove the partial file.
+const STOP_MAX: Duration = Duration::from_secs(20);
 
 /// Gives the error of a transaction its exit status, and its advice.
 pub type Explain = fn(anyhow::Error, &ConnectArguments, Notation) -> anyhow::Error;
@@ -96,7 +100,7 @@ impl Plan {
         output: Output,
     ) -> anyhow::Result<ExitCode> {
         let (destination, file) = Destination::open(&options.file, options.force)?;
-        let signals = Signals::catch(&[SIGINT, SIGTERM])?;
+        let signals = Signals::catch_for(&[SIGINT, SIGTERM], STOP_MAX)?;
         let head = self.encoder.head(options.bom, !options.no_header);
         let mut writer = Writer::start(file, &destination, head, self.encoder)?;
         let ended = match source {
@@ -125,11 +129,10 @@ impl Plan {
         match ended {
             Ok(copied) => copied.with_context(|| remains)?,
             Err(signal) => {
-                warn(format_args!("interrupted; {remains}"));
                 drop(destination);
-                // A shell stops a loop only if its child dies of the signal.
-                signal_hook::low_level::emulate_default_handler(signal)?;
-                return Ok(ExitCode::from(exit::ERROR));
+                let _deadline = Deadline::after(LAST_OUTPUT_MAX, Ending::Signal(signal));
+                warn(format_args!("interrupted; {remains}"));
+                die_of(signal);
             }
         }
         if destination.is_file() {

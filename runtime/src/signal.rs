@@ -8,6 +8,13 @@ use std::future::Future;
 /// waits for them. A thread that is there before may get the signal, which then ends the process.
 pub fn stop_requested() -> impl Future<Output = &'static str> + Send {
     let (sender, receiver) = oneshot::channel();
+    on_stop(Box::new(|signal| _ = sender.send(signal)));
+    async { receiver.await.unwrap_or("lost signal thread") }
+}
+
+/// Like [`stop_requested`], but the thread that takes the signal calls `then` with its name.
+#[doc(hidden)]
+pub fn on_stop(then: Box<dyn FnOnce(&'static str) + Send>) {
     // SAFETY: the set is initialised by sigemptyset before use, and both calls get valid pointers.
     let set = unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
@@ -21,7 +28,6 @@ pub fn stop_requested() -> impl Future<Output = &'static str> + Send {
         let mut signal = 0;
         // SAFETY: both pointers are valid through the call.
         unsafe { libc::sigwait(&raw const set, &raw mut signal) };
-        let _ = sender.send(if signal == libc::SIGINT { "SIGINT" } else { "SIGTERM" });
+        then(if signal == libc::SIGINT { "SIGINT" } else { "SIGTERM" });
     });
-    async { receiver.await.unwrap_or("lost signal thread") }
 }

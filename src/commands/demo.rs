@@ -4,10 +4,15 @@
 mod load;
 mod secure;
 
+use super::server::say;
+use super::server::signals::{log_arrivals, stop_requested};
 use crate::cli::server::DemoArguments;
 use anyhow::{Context as _, ensure};
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
+use pinion_common::deadline::{Deadline, Ending};
+use pinion_common::failure::Failure;
+use pinion_common::outlet::Outlet;
 use pinion_common::signals::Signals;
 use pinion_common::size::Size;
 use pinion_common::{exit, signals};
@@ -19,7 +24,6 @@ use pinion_store::config::{Config, LogFormat, LogLevel};
 use pinion_store::logging;
 use pinion_store::server::{Process, TemporaryStore};
 use signal_hook::consts::SIGHUP;
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -29,23 +33,18 @@ const STORES_MAX: u16 = 5;
 
 /// How often it is looked whether a store has ended by itself.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How long a stop may take. Unlike a server, the demo must also remove its data.
+const STOP_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
-    if !(1..=STORES_MAX).contains(&arguments.stores) {
-        eprintln!("pinion: --stores {}: a demo has 1 to {STORES_MAX} stores", arguments.stores);
-        return Ok(ExitCode::from(exit::USAGE));
-    }
-    if let Err(error) = check(arguments) {
-        eprintln!("pinion: {error:#}");
-        return Ok(ExitCode::from(exit::USAGE));
-    }
+    check(arguments).map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     if arguments.end_with_parent {
         let signal = Some(rustix::process::Signal::TERM);
         rustix::process::set_parent_process_death_signal(signal)?;
     }
     // Before any thread starts: a signal goes to whichever thread has not blocked it.
-    let signal = pinion_runtime::signal::stop_requested();
+    let signal = stop_requested(STOP_MAX, |_| ());
     // Whoever started it for a while of its own wants to hear of trouble alone.
     let level = match arguments.end_with_parent {
         true => LogLevel::Warn,
@@ -54,7 +53,8 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
     logging::start(level, LogFormat::Text);
     // Unlike a server, the demo ends with its terminal.
     let hangup = Signals::catch(if signals::is_ignored(SIGHUP) { &[] } else { &[SIGHUP] })?;
-    super::server::signals::log_arrivals()?;
+    log_arrivals()?;
+    let output = Outlet::start();
     let (cancel, cancelled) = oneshot::channel();
     let cancelled = cancelled.map(|why| why.unwrap_or("the demo has failed"));
     let stop = select(Box::pin(signal), Box::pin(cancelled)).map(|first| first.factor_first().0);
@@ -73,13 +73,13 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
         stores.push(store);
         // A store that ends instead was stopped, or says at its end what is wrong.
         let Some(ready) = ready else { break };
-        say(&ready.line);
+        say(&output, &ready.line);
         addresses.push(ready.address);
         page = page.or(ready.status);
     }
     let mut why = "another store of the demo has ended";
     if addresses.len() == stores.len() {
-        announce(&addresses, page, certs.as_ref());
+        say(&output, announcement(&addresses, page, certs.as_ref()));
         if arguments.load {
             let credentials = certs.as_ref().map(|certs| certs.credentials.clone());
             start_load(addresses, credentials.unwrap_or_default(), stop.clone());
@@ -94,6 +94,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
         }
     }
     let _ = cancel.send(why);
+    Deadline::after(STOP_MAX, Ending::Status(0)).keep();
     TemporaryStore::end_all(stores).context("a store of the demo")?;
     Ok(ExitCode::SUCCESS)
 }
@@ -122,6 +123,9 @@ fn start_load(
 
 /// Checks the settings, and that the ports which `--port` asks for exist and are free.
 fn check(arguments: &DemoArguments) -> anyhow::Result<()> {
+    let stores = arguments.stores;
+    let bounds = format!("--stores {stores}: a demo has 1 to {STORES_MAX} stores");
+    ensure!((1..=STORES_MAX).contains(&stores), bounds);
     let config = config(arguments, 0, None).checked()?;
     if let Some(port @ 1..) = arguments.port {
         let count = config.core_count() * usize::from(arguments.stores);
@@ -160,33 +164,32 @@ fn config(arguments: &DemoArguments, number: u16, join: Option<SocketAddr>) -> C
     config
 }
 
-/// Prints a line. The stores go on if nobody reads it.
-fn say(line: &dyn std::fmt::Display) {
-    let _ = writeln!(std::io::stdout().lock(), "{line}");
-}
-
-fn announce(addresses: &[SocketAddr], page: Option<SocketAddr>, certs: Option<&secure::Certs>) {
-    say(&"try, in another terminal:");
+/// What the user can try now.
+fn announcement(
+    addresses: &[SocketAddr],
+    page: Option<SocketAddr>,
+    certs: Option<&secure::Certs>,
+) -> String {
+    let mut lines = vec!["try, in another terminal:".to_owned()];
     if let Some(certs) = certs {
-        say(&format_args!("  export PINION_CERTS={}", certs.admin().display()));
+        lines.push(format!("  export PINION_CERTS={}", certs.admin().display()));
     }
-    for command in commands(&program(), addresses) {
-        say(&format_args!("  {command}"));
-    }
+    lines.extend(commands(&program(), addresses).iter().map(|command| format!("  {command}")));
     match (page, certs.map(|certs| certs.viewer_token(addresses))) {
-        (Some(page), None) => say(&format_args!("watch it in a browser:  http://{page}/")),
+        (Some(page), None) => lines.push(format!("watch it in a browser:  http://{page}/")),
         (Some(page), Some(Ok(token))) => {
-            say(&format_args!("watch it in a browser:  https://{page}/"));
-            say(&format_args!("  as user viewer, with the password {}", token.reveal()));
+            lines.push(format!("watch it in a browser:  https://{page}/"));
+            lines.push(format!("  as user viewer, with the password {}", token.reveal()));
         }
         (_, Some(Err(error))) => log::warn!("there is no user for the page: {error:#}"),
         (None, _) => {}
     }
-    say(&format_args!("watch it in a terminal: {} top --connect {}", program(), addresses[0]));
-    match addresses {
-        [_] => say(&"Ctrl-C stops the store and removes its data"),
-        _ => say(&"Ctrl-C stops the stores and removes their data"),
-    }
+    lines.push(format!("watch it in a terminal: {} top --connect {}", program(), addresses[0]));
+    lines.push(match addresses {
+        [_] => "Ctrl-C stops the store and removes its data".to_owned(),
+        _ => "Ctrl-C stops the stores and removes their data".to_owned(),
+    });
+    lines.join("\n")
 }
 
 /// Commands to paste.

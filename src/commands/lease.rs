@@ -5,7 +5,7 @@ use crate::cli::lease::{LeaseArguments, LeaseCommand};
 use pinion_client::{Error, Leader, LeaseId, LeaseInfo};
 use pinion_common::connection::block_on;
 use pinion_common::exit;
-use pinion_common::failure::{Failure, warn};
+use pinion_common::failure::{Failure, warn_promptly};
 use pinion_common::printer::{Output, Printer, json_line, line};
 use pinion_common::text::{Notation, excerpt, name};
 use pinion_runtime::{now, sleep};
@@ -114,7 +114,7 @@ async fn keep_alive(call: &Call, ids: &[LeaseId], once: bool) -> anyhow::Result<
                 | Error::Unreachable { .. }
                 | Error::Undetermined(_)),
             ) => {
-                warn(format_args!("still trying to prolong: {error}"));
+                warn_promptly(format_args!("still trying to prolong: {error}"));
                 AFTER_FAILURE
             }
             Err(error) => return Err(error.into()),

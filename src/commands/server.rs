@@ -4,37 +4,39 @@ mod notify;
 pub(super) mod signals;
 
 use crate::cli::server::ServerArguments;
-use futures_util::FutureExt as _;
 use notify::notify;
+use pinion_common::deadline::{self, Ending};
 use pinion_common::exit;
+use pinion_common::failure::Failure;
+use pinion_common::outlet::Outlet;
+use pinion_common::signals::die_of;
 use pinion_store::config::Config;
 use pinion_store::{logging, server};
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::time::Duration;
+
+/// How long a stop may take. With the last log line and the exit, that is under five seconds.
+const STOP_MAX: Duration = Duration::from_millis(4700);
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
-    let config = match arguments.settings().and_then(Config::checked_for_start) {
-        Ok(config) if !config.data_dir.as_os_str().is_empty() => config,
-        Ok(_) => {
-            eprintln!(
-                "pinion: a server needs a data directory: --data-dir DIR, PINION_DATA_DIR, or \
-                 data_dir in the file"
-            );
-            return Ok(ExitCode::from(exit::USAGE));
-        }
-        Err(error) => {
-            eprintln!("pinion: {error:#}");
-            return Ok(ExitCode::from(exit::USAGE));
-        }
-    };
+    let config = arguments.settings().and_then(Config::checked_for_start);
+    let config = config.map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
+    if config.data_dir.as_os_str().is_empty() {
+        let message = "a server needs a data directory: --data-dir DIR, PINION_DATA_DIR, or \
+                       data_dir in the file";
+        return Err(Failure::new(exit::USAGE, message).into());
+    }
     // Before any thread starts: a signal goes to whichever thread has not blocked it.
-    let stop = pinion_runtime::signal::stop_requested()
-        .inspect(|signal| notify(&format!("STOPPING=1\nSTATUS=stopping: {signal}")));
+    let stop = signals::stop_requested(STOP_MAX, |signal| {
+        notify(format!("STOPPING=1\nSTATUS=stopping: {signal}"));
+    });
     logging::start(config.log_level, config.log_format);
     end_with_a_panic();
     signals::log_arrivals()?;
-    notify("STATUS=reading its data, or waiting to join its cluster");
+    signals::reap_orphans();
+    notify("STATUS=reading its data, or waiting to join its cluster".to_owned());
     let on_ready = Box::new(|ready: &str, _: &[_], _| announce(ready));
     server::run(&config, server::Process::Own, Box::pin(stop), on_ready)?;
     Ok(ExitCode::SUCCESS)
@@ -42,9 +44,15 @@ pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
 
 /// Says that the store serves. It may have no quorum: the other stores may be started after it.
 fn announce(ready: &str) {
+    say(&Outlet::start(), ready);
+    notify("READY=1\nSTATUS=serving".to_owned());
+}
+
+/// Prints a line to standard output. A store goes on if nobody reads it.
+pub(super) fn say(outlet: &Outlet, line: impl std::fmt::Display) {
+    let line = line.to_string();
     // The terminal may have closed; ignore the error.
-    let _ = writeln!(std::io::stdout(), "{ready}");
-    notify("READY=1\nSTATUS=serving");
+    outlet.write(move || _ = writeln!(std::io::stdout(), "{line}"));
 }
 
 /// Lets a panic end the whole process. It would end its own core alone, and the other cores would
@@ -52,7 +60,8 @@ fn announce(ready: &str) {
 fn end_with_a_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        deadline::decide(Ending::Signal(libc::SIGABRT));
         report(panic);
-        std::process::abort();
+        die_of(libc::SIGABRT);
     }));
 }

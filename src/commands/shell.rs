@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &ShellArguments) -> anyhow::Result<ExitCode> {
         session.close().await;
         match signals.take().map_or(ended, Err) {
             Ok(ended) => ended.map(|()| ExitCode::SUCCESS),
-            Err(signal) => Ok(die_of(signal)),
+            Err(signal) => die_of(signal),
         }
     })
 }

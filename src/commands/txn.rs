@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
             let signals = Signals::delay(&[SIGINT, SIGTERM, SIGHUP])?;
             let ended = signals.cancel(work).await;
             call.finish_cleanups().await;
-            signals.take().map_or(ended, Err).unwrap_or_else(|signal| Ok(die_of(signal)))
+            signals.take().map_or(ended, Err).unwrap_or_else(|signal| die_of(signal))
         } else {
             work.await
         };

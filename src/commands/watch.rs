@@ -9,7 +9,7 @@ use pinion_client::{
 };
 use pinion_common::connection::block_on;
 use pinion_common::exit;
-use pinion_common::failure::{Failure, warn};
+use pinion_common::failure::{Failure, warn_promptly};
 use pinion_common::printer::{Printer, print};
 use pinion_common::text::Notation;
 use pinion_load::watch_lines;
@@ -68,7 +68,7 @@ async fn watch(
     let mut save =
         |watcher: &Watcher| file.as_mut().map_or(Ok(()), |it| it.save(cluster.id(), watcher));
     save(&watcher)?;
-    warn("watching");
+    warn_promptly("watching");
     let printer =
         Printer { notation: Notation::new(arguments.hex), output: arguments.connection.output };
     let (mut commits, mut count) = (Commits::default(), 0);
@@ -76,11 +76,13 @@ async fn watch(
         let before = watcher.mark();
         let batch = match watcher.poll(Duration::MAX).await {
             Err(error @ Error::TimedOut { .. }) => {
-                warn(format_args!("still watching, but a region is not reached: {error}"));
+                warn_promptly(format_args!("still watching, but a region is not reached: {error}"));
                 continue;
             }
             Err(Error::OtherCluster { address, .. }) => {
-                warn(format_args!("the store at {address} now belongs to another cluster"));
+                warn_promptly(format_args!(
+                    "the store at {address} now belongs to another cluster"
+                ));
                 return Err(Error::WatchLost.into());
             }
             batch => batch?,

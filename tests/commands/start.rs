@@ -2,6 +2,7 @@
 //! not end by itself.
 
 pub(crate) mod disks;
+mod endings;
 mod limits;
 pub(crate) mod portable;
 mod service;

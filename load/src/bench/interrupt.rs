@@ -3,10 +3,11 @@
 
 use super::say;
 use futures_util::future::{Either, select};
+use pinion_common::outlet::Outlet;
+use pinion_common::signals::die_of;
 use pinion_runtime::{now, sleep};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use signal_hook::low_level::emulate_default_handler;
 use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -25,10 +26,13 @@ pub(super) fn listen() -> std::io::Result<()> {
         let mut signals = signals.forever();
         let Some(first) = signals.next() else { return };
         let received = now();
-        say("\npinion: stopping; a second Ctrl-C ends at once");
+        // Nobody may be reading standard error.
+        let output = Outlet::start();
+        output.write(|| say("\npinion: stopping; a second Ctrl-C ends at once"));
         FIRST_SIGNAL.get_or_init(|| first);
         if signals.any(|_| received.elapsed() > REPEAT_WITHIN) {
-            say("\npinion: ended at once; records of this run may stay in the cluster");
+            let message = "\npinion: ended at once; records of this run may stay in the cluster";
+            output.write(move || say(message));
             end_process();
         }
     };
@@ -56,10 +60,7 @@ pub(super) async fn or_signal<T>(future: impl Future<Output = T>) -> Option<T> {
 /// Ends the process by the signal that has arrived, if any. A shell stops a loop of benchmarks only
 /// when its child dies of the signal.
 pub(super) fn end_process() {
-    let Some(&signal) = FIRST_SIGNAL.get() else { return };
-    // The first process of a container cannot die of its own signal.
-    if std::process::id() != 1 {
-        let _ = emulate_default_handler(signal);
+    if let Some(&signal) = FIRST_SIGNAL.get() {
+        die_of(signal);
     }
-    std::process::exit(128 + signal);
 }

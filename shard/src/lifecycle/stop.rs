@@ -13,9 +13,9 @@ use pinion_runtime::time::timeout;
 use std::time::Duration;
 
 /// The drain ends this long after the stop began, at the latest. Some calls may wait for a quorum
-/// that does not exist. With [`LINGER`] and the closing of connections, a stop takes five seconds
-/// at most.
-const DRAIN_MAX: Duration = Duration::from_millis(4400);
+/// that does not exist. [`LINGER`] and the closing of connections and of the log must fit into the
+/// rest of the five seconds after which the program ends.
+const DRAIN_MAX: Duration = Duration::from_secs(4);
 /// How long to answer calls after the drain. They were sent before their callers knew of the stop,
 /// and without an answer a caller cannot know what has become of its write.
 const LINGER: Duration = Duration::from_millis(400);

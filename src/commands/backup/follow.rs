@@ -4,12 +4,17 @@ use super::{check_versions, destination, failure};
 use crate::cli::backup::FollowArguments;
 use pinion_backup::{Error, Event, FollowOptions, time_of};
 use pinion_common::connection::ConnectArguments;
-use pinion_common::failure::warn;
+use pinion_common::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
+use pinion_common::failure::warn_promptly;
 use pinion_common::printer::{Output, json_line, line};
 use pinion_common::signals::Signals;
 use pinion_common::text::printable;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
+use std::time::Duration;
+
+/// When a signal ends a follower that is stuck. One that only waits gives up earlier by itself.
+const STOP_MAX: Duration = Duration::from_secs(40);
 
 pub(super) async fn run(
     connection: &ConnectArguments,
@@ -18,11 +23,11 @@ pub(super) async fn run(
     let destination = destination::for_following(&arguments.destination)?;
     let cluster = connection.open().await?;
     let options = FollowOptions::default().every(arguments.every).hold(arguments.hold);
-    let signals = Signals::catch(&[SIGINT, SIGTERM])?;
+    let signals = Signals::catch_for(&[SIGINT, SIGTERM], STOP_MAX)?;
     let stop = async { signals.cancel(std::future::pending::<()>()).await.unwrap_or_default() };
     let show = |event| {
         if let Event::Notice(text) = event {
-            warn(printable(text.as_bytes()));
+            warn_promptly(printable(text.as_bytes()));
         }
     };
     let kept = pinion_backup::follow(&cluster, &destination, options, &show, stop).await;
@@ -36,6 +41,7 @@ pub(super) async fn run(
         }
         _ => failure(&error, ""),
     })?;
+    let _deadline = Deadline::after(LAST_OUTPUT_MAX, Ending::Status(0));
     match connection.output {
         Output::Json => json_line(&json!({"ts": kept.0, "ts_string": kept.to_string()})),
         Output::Plain => line(format!("kept the changes until {}", time_of(kept)).as_bytes()),

@@ -1,7 +1,11 @@
-//! The signals of a store other than SIGTERM and SIGINT. By default each would end it in silence.
+//! The signals of a store. SIGTERM and SIGINT stop it. By default, the others would end it in
+//! silence.
 
 use anyhow::Context as _;
-use pinion_common::signals::{die_of, has_default_action};
+use futures_util::FutureExt as _;
+use pinion_common::deadline::{Ending, end_now};
+use pinion_common::signals::{die_of, has_default_action, is_first_process};
+use pinion_runtime::mailbox::oneshot;
 use rustix::process::Signal;
 use signal_hook::consts::{
     SIGABRT, SIGALRM, SIGHUP, SIGIO, SIGPROF, SIGQUIT, SIGSYS, SIGTRAP, SIGUSR1, SIGUSR2,
@@ -9,6 +13,7 @@ use signal_hook::consts::{
 };
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::signal_name;
+use std::time::Duration;
 
 const SIGPWR: i32 = Signal::POWER.as_raw();
 /// Notices, as from a terminal that closes or from a tool that rotates logs.
@@ -16,9 +21,41 @@ const HARMLESS: [i32; 5] = [SIGHUP, SIGUSR1, SIGUSR2, SIGIO, SIGPWR];
 /// These end the process at once, with a core dump where that is their default.
 const FATAL: [i32; 9] =
     [SIGQUIT, SIGABRT, SIGALRM, SIGVTALRM, SIGPROF, SIGXCPU, SIGXFSZ, SIGSYS, SIGTRAP];
+/// The time that the log gets for the last line of a stop that is cut short.
+const LAST_LINE_WAIT: Duration = Duration::from_millis(50);
 
-/// Logs these signals from now on. It leaves out those that are ignored or have a handler, such as
-/// a profiler's.
+/// Resolves when SIGTERM or SIGINT arrives, and after `on_arrival`. If the process still runs
+/// `limit` after the signal, it ends without waiting for anything. No other thread may exist yet.
+#[expect(clippy::disallowed_methods, reason = "the thread that sleeps is no core")]
+pub(in crate::commands) fn stop_requested(
+    limit: Duration,
+    on_arrival: fn(&str),
+) -> impl Future<Output = &'static str> + Send {
+    let (tell, told) = oneshot::channel();
+    pinion_runtime::signal::on_stop(Box::new(move |signal| {
+        let arrived = pinion_runtime::now();
+        on_arrival(signal);
+        // The store may have ended; ignore the error.
+        let _ = tell.send(signal);
+        std::thread::sleep(limit.saturating_sub(arrived.elapsed()));
+        log::warn!("ending at once: the stop is not complete {limit:?} after {signal}");
+        std::thread::sleep(LAST_LINE_WAIT);
+        end_now(Ending::Status(0));
+    }));
+    told.map(|signal| signal.unwrap_or("lost signal thread"))
+}
+
+/// Lets the kernel reap the orphans that the first process of a container inherits, such as those
+/// of a health check. A store starts no process itself.
+pub(super) fn reap_orphans() {
+    if is_first_process() {
+        // SAFETY: no handler is installed.
+        unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
+    }
+}
+
+/// Logs the other signals from now on. It leaves out those that are ignored or have a handler, such
+/// as a profiler's.
 pub(in crate::commands) fn log_arrivals() -> anyhow::Result<()> {
     let signals = HARMLESS.into_iter().chain(FATAL).filter(|signal| has_default_action(*signal));
     let mut arrivals = Signals::new(signals).context("cannot receive signals")?;

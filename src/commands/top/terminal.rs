@@ -4,6 +4,7 @@
 use super::screen::Screen;
 use anyhow::{Context as _, Result};
 use pinion_common::connection::{ConnectArguments, block_on};
+use pinion_common::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
 use pinion_store::view::model::View;
 use pinion_store::view::{History, Keys, Observer};
 use ratatui::Terminal;
@@ -40,8 +41,16 @@ pub(super) fn run(connection: ConnectArguments) -> Result<()> {
 
     let mut signals = Signals::new([SIGWINCH, SIGINT, SIGTERM, SIGHUP, SIGQUIT])?;
     start("signals", &sender, move |sender| {
-        let event = |signal| if signal == SIGWINCH { Event::Resize } else { Event::Quit };
-        forward(signals.forever().map(event), sender);
+        for signal in signals.forever() {
+            if signal == SIGWINCH {
+                // If the queue is full, its event causes a new picture too.
+                drop(sender.try_send(Event::Resize));
+            } else {
+                // The terminal may take no output.
+                Deadline::after(LAST_OUTPUT_MAX, Ending::Status(0)).keep();
+                return drop(sender.send(Event::Quit));
+            }
+        }
     })?;
     // Dropping these restores the cursor, the screen and the mode, also after a panic.
     let output = io::stdout().into_raw_mode()?.into_alternate_screen()?;

@@ -10,6 +10,7 @@ use super::{data_dir, labels, plan};
 use crate::config::{Config, Reads};
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select, try_join};
+use pinion_common::deadline::{self, Deadline, Ending, Unfinished};
 use pinion_common::exit;
 use pinion_gateway::Gateway;
 use pinion_runtime::fs::DirLock;
@@ -153,10 +154,12 @@ pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announ
             let kit = kit.ok_or_else(|| anyhow!("core {core} has no kit"))?;
             run_core(config, core, kit).await
         }
-    })?;
-    drop((status, keeper, lock));
+    });
     // The first core's own error says more than those of the cores that stopped because of it.
-    ended.into_iter().collect()
+    let ended = ended.map_err(Into::into).and_then(|ended| ended.into_iter().collect());
+    limit_failure(process, &ended);
+    drop((status, keeper, lock));
+    ended
 }
 
 /// Decides the defaults that depend on the machine once, since its limits may change at any time.
@@ -232,6 +235,7 @@ async fn run_first_core(
         Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
+    limit_failure(process, &ended);
     tell_to_stop(&sender);
     ended
 }
@@ -244,11 +248,12 @@ async fn serve(
     sender: &Sender<Control>,
     receiver: &mut Receiver<Control>,
 ) -> Result<()> {
+    let _unfinished = Unfinished::begin();
     let told = until_told(shard, stop, receiver).await;
     match &told {
         Ok(signal) => log::info!("stopping: {signal}"),
         Err(error) if process == Process::Foreign => log::error!("{error:#}"),
-        Err(error) => end_within(END_MAX, format!("{error:#}")),
+        Err(_) => limit_failure(process, &told),
     }
     // All at once: one that is still taking calls would send them to one that does not any more.
     tell_to_stop(sender);
@@ -282,13 +287,15 @@ async fn until_told(
     }
 }
 
-/// Ends the process if the store has not stopped by then: a disk that fails may never answer.
-fn end_within(time: Duration, why: String) {
-    spawn(async move {
-        pinion_runtime::sleep(time).await;
-        eprintln!("pinion: {why}; it could not stop in an orderly way within {time:?}");
-        std::process::exit(i32::from(exit::ERROR));
-    });
+/// After an error, ends the process if the store has not stopped within [`END_MAX`]: a disk that
+/// fails may never answer.
+fn limit_failure<T>(process: Process, result: &Result<T>) {
+    let Err(error) = result else { return };
+    let ending = Ending::Status(exit::ERROR);
+    if process == Process::Own && deadline::decide(ending) {
+        let message = format!("{error:#}; it could not stop in an orderly way within {END_MAX:?}");
+        Deadline::with_message(END_MAX, ending, Some(message)).keep();
+    }
 }
 
 /// Tells the other cores to stop; those that do already do not mind.
@@ -366,6 +373,7 @@ async fn run_other_core(config: Config, core: CoreId, kit: CoreKit) -> Result<()
     };
     let _ = sender.try_send(CoreId(0), Control::Started(core, report));
     let Ok(shard) = started else { return Ok(()) };
+    let _unfinished = Unfinished::begin();
     if matches!(receiver.recv().await, Control::Serve) {
         accept(&config, &shard, listener, &addresses, access);
         let stop =
