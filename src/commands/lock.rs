@@ -18,6 +18,7 @@ mod guard;
 pub(crate) mod helper;
 pub(crate) mod inherited;
 mod job;
+mod procfs;
 mod signals;
 mod standby;
 
@@ -32,7 +33,7 @@ use pinion_client::{
 };
 use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_common::exit;
-use pinion_common::failure::{Failure, warn};
+use pinion_common::failure::{Failure, warn_promptly};
 use pinion_common::text::{Notation, excerpt};
 use pinion_runtime::sleep;
 use pinion_runtime::time::timeout;
@@ -146,7 +147,7 @@ async fn hold(
         Ok(end) => end,
         Err(why) => {
             job.stop();
-            warn(format_args!("the lock {shown} is lost: {why}; stopping the command"));
+            warn_promptly(format_args!("the lock {shown} is lost: {why}; stopping the command"));
             job.end().await;
             return Ok(End::Lost);
         }
@@ -154,10 +155,12 @@ async fn hold(
     match lock.release().await {
         Ok(()) => {}
         Err(Error::Lease(_)) => {
-            warn(format_args!("the lock {shown} is lost: {ENDED_OR_TAKEN}"));
+            warn_promptly(format_args!("the lock {shown} is lost: {ENDED_OR_TAKEN}"));
             return Ok(End::Lost);
         }
-        Err(error) => warn(format_args!("the lock {shown} may stay for its time to live: {error}")),
+        Err(error) => {
+            warn_promptly(format_args!("the lock {shown} may stay for its time to live: {error}"))
+        }
     }
     Ok(end)
 }

@@ -15,6 +15,7 @@ mod calls;
 mod client;
 mod closed_connections;
 mod cluster;
+mod containers;
 mod copies;
 mod damage;
 mod damaged_log;

@@ -1,44 +1,84 @@
 //! Finds, signals and reaps the processes below this one.
+//!
+//! `/proc` may [hide](super::procfs) some of them. But the kernel always says whether an id is that
+//! of a child, and a hidden process becomes a child when its ancestors have ended.
 
 #![expect(clippy::disallowed_methods, reason = "no core calls this")]
 
+use super::procfs;
 use pinion_common::exit;
 use rustix::process::{WaitOptions, WaitStatus, wait};
-use std::fs;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const KILL_EVERY: Duration = Duration::from_millis(2);
+/// The search for hidden children tries so many ids before it reports any. That takes a few
+/// milliseconds, and all ids may take a second.
+const SEARCH_IDS: u16 = 16_384;
 
-/// A process as `/proc` shows it.
+/// A process that was found.
 pub(super) struct Process {
     pub(super) id: u32,
     pub(super) group: u32,
-    parent: u32,
-    state: char,
+    pub(super) parent: u32,
+    /// The letter of proc(5).
+    pub(super) state: char,
 }
 
 impl Process {
-    pub(super) fn read(id: u32) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-        // The fields follow the name, which is in brackets and may have any bytes.
-        let fields = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
-        let mut fields = fields.split_whitespace();
-        let (state, parent) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-        Some(Self { id, group: fields.next()?.parse().ok()?, parent, state })
+    /// The child with this id, even if `/proc` hides it. Unless it has ended, it counts as asleep.
+    pub(super) fn child(id: u32) -> Option<Self> {
+        let state = if has_ended(libc::P_PID, id)? { 'Z' } else { 'S' };
+        // SAFETY: the call takes no pointer.
+        let group = unsafe { libc::getpgid(id.cast_signed()) }.cast_unsigned();
+        Some(Self { id, group, parent: std::process::id(), state })
     }
 
-    /// Whether it runs, or waits for a processor or a disk.
-    pub(super) fn is_busy(&self) -> bool {
-        matches!(self.state, 'R' | 'D')
+    fn can_be_killed(&self) -> bool {
+        self.state != 'Z' && send(self.id, 0)
     }
 }
 
-/// The descendants, parents first, without `spared` and their descendants.
-pub(super) fn list(spared: &[u32]) -> Vec<Process> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let mut others: Vec<_> =
-        ids.filter(|id| !spared.contains(id)).filter_map(Process::read).collect();
+/// Whether one of the children that waitid(2) selects has ended. `None` if there is no such child.
+fn has_ended(kind: libc::idtype_t, id: u32) -> Option<bool> {
+    let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
+    // SAFETY: zeroes are a valid `siginfo_t`, and the call sets its `si_pid`.
+    unsafe {
+        let mut info: libc::siginfo_t = std::mem::zeroed();
+        (libc::waitid(kind, id, &raw mut info, options) == 0).then(|| info.si_pid() != 0)
+    }
+}
+
+/// The descendants, parents first, without `spared` and their descendants. It has `child` even if
+/// that is hidden. It searches for other hidden children only if it would have nothing to kill.
+pub(super) fn list(child: Option<u32>, spared: &[u32]) -> Vec<Process> {
+    let mut found = list_known(child, spared);
+    let has_children = has_ended(libc::P_ALL, 0).is_some();
+    if has_children && !found.iter().any(Process::can_be_killed) && procfs::may_hide() {
+        let is_wanted = |child: &Process| !spared.contains(&child.id) && child.can_be_killed();
+        let mut steps = search().map(|step| step.filter(is_wanted).collect::<Vec<_>>());
+        found.extend(steps.find(|children| !children.is_empty()).unwrap_or_default());
+    }
+    found
+}
+
+/// The ids of the descendants, with all hidden children.
+pub(super) fn all_ids() -> Vec<u32> {
+    let mut found = list_known(None, &[]);
+    if procfs::may_hide() {
+        found.extend(search().flatten());
+    }
+    found.iter().map(|process| process.id).collect()
+}
+
+fn list_known(child: Option<u32>, spared: &[u32]) -> Vec<Process> {
+    let mut others = procfs::processes();
+    let mut hidden: BTreeSet<_> = others.iter().map(|other| other.parent).chain(child).collect();
+    for other in &others {
+        hidden.remove(&other.id);
+    }
+    others.extend(hidden.into_iter().filter_map(Process::child));
+    others.retain(|other| !spared.contains(&other.id));
     let (mut parents, mut found) = (vec![std::process::id()], Vec::new());
     while let Some(next) = parents.pop() {
         for child in others.extract_if(.., |other| other.parent == next) {
@@ -49,6 +89,13 @@ pub(super) fn list(spared: &[u32]) -> Vec<Process> {
     found
 }
 
+/// Tries every id, in steps. It begins with its own, because the kernel gives out ids in a cycle.
+fn search() -> impl Iterator<Item = impl Iterator<Item = Process>> {
+    let (own, end) = (std::process::id(), procfs::ids_end());
+    let firsts = (own..end).step_by(SEARCH_IDS.into()).chain((1..own).step_by(SEARCH_IDS.into()));
+    firsts.map(|first| (first..first + u32::from(SEARCH_IDS)).filter_map(Process::child))
+}
+
 /// Returns whether the process has got the signal. It may have ended, or run as another user.
 pub(super) fn send(id: u32, signal: i32) -> bool {
     // SAFETY: the call takes no pointer.
@@ -56,10 +103,10 @@ pub(super) fn send(id: u32, signal: i32) -> bool {
 }
 
 /// Kills the descendants that this process may kill, and waits for their end.
-pub(super) fn kill_all(spared: &[u32]) {
+pub(super) fn kill_all(child: Option<u32>, spared: &[u32]) {
     loop {
         let mut was_any_alive = false;
-        for process in list(spared) {
+        for process in list(child, spared) {
             was_any_alive |= send(process.id, libc::SIGKILL) && process.state != 'Z';
         }
         // A child that has just ended may have left a child that the list lacks.

@@ -10,7 +10,7 @@ use super::helper::Helper;
 use super::inherited;
 use super::signals::{self, ENDING, Pending, STOPPING};
 use libc::{SIGCONT, SIGHUP, SIGKILL, SIGTERM};
-use pinion_common::failure::warn;
+use pinion_common::failure::warn_promptly;
 use pinion_common::signals::is_ignored;
 use pinion_common::text::printable;
 use rustix::event::PollFlags;
@@ -79,7 +79,7 @@ pub(super) fn run(helper: &Helper) -> io::Result<()> {
         let next = guard.deadline.map(|it| it.terminate_at).into_iter().chain(guard.kill_at).min();
         helper.wait(&pending, PollFlags::IN, next.map(|at| at.saturating_sub(now).min(WAIT_MAX)));
     }
-    descendants::kill_all(&[]);
+    descendants::kill_all(guard.command, &[]);
     Ok(())
 }
 
@@ -125,7 +125,8 @@ impl<'a> Guard<'a> {
                 self.command = Some(id);
             }
             Err(error) => {
-                warn(format_args!("cannot run {}: {error}", printable(program.as_encoded_bytes())));
+                let program = printable(program.as_encoded_bytes());
+                warn_promptly(format_args!("cannot run {program}: {error}"));
                 let status =
                     if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
                 self.helper.channel.send(&Report::Ended(status));
@@ -139,10 +140,10 @@ impl<'a> Guard<'a> {
     fn forward(&mut self, signal: i32, reached: Reached) {
         let is_ending = ENDING.contains(&signal);
         self.is_signalled |= is_ending && !(signal == SIGHUP && is_ignored(SIGHUP));
-        let command = self.command.and_then(Process::read);
+        let command = self.command.and_then(Process::child);
         let has_left_group = command.as_ref().is_some_and(|it| it.group != self.group);
         let mut targets = match is_ending || STOPPING.contains(&signal) || signal == SIGCONT {
-            true => descendants::list(&[]),
+            true => descendants::list(self.command, &[]),
             false => command.into_iter().collect(),
         };
         targets.retain(|target| match reached {
@@ -184,7 +185,7 @@ impl<'a> Guard<'a> {
             return;
         }
         (self.kill_at, self.is_signalled) = (Some(uptime() + GRACE_MAX), true);
-        for process in descendants::list(&[]) {
+        for process in descendants::list(self.command, &[]) {
             if self.command.is_some() || !self.terminated.contains(&process.id) {
                 descendants::send(process.id, SIGTERM);
             }

@@ -6,7 +6,7 @@
 use super::channel::{self, Channel, Report};
 use super::copies::{Recipient, WAITING_MAX};
 use super::signals::Pending;
-use super::{descendants, guard, inherited};
+use super::{descendants, guard, inherited, procfs};
 use anyhow::Context as _;
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::{FdFlags, fcntl_setfd};
@@ -57,7 +57,7 @@ fn witness(helper: &Helper) -> io::Result<u8> {
             None => helper.wait(&pending, PollFlags::empty(), None),
             Some(0) => return Ok(0),
             Some(status) => {
-                descendants::kill_all(&[]);
+                descendants::kill_all(None, &[]);
                 return Ok(status);
             }
         }
@@ -69,7 +69,7 @@ impl Helper {
     pub(super) fn start(&self, name: &str) -> io::Result<u32> {
         set_child_subreaper(Some(getpid()))?;
         fcntl_setfd(&self.channel.0, FdFlags::empty())?;
-        let mut helper = Command::new("/proc/self/exe");
+        let mut helper = Command::new(procfs::own_program());
         helper.arg0(name).args([self.channel.0.as_raw_fd().to_string(), self.mask.to_string()]);
         inherited::pass_on(helper.args(&self.command));
         helper.spawn().map(|child| child.id())

@@ -1,12 +1,11 @@
 //! The holder's side of the command: a thread that takes the process's signals and the helpers'
 //! reports, and its handle.
 
-use super::GIVE_UP_MAX;
 use super::channel::{Channel, Deadline, Order, Report, uptime};
 use super::copies::{Copies, GATHER_FOR, Recipient, WAITING_MAX};
-use super::descendants::{self, Process};
 use super::helper::{Helper, WITNESS};
 use super::signals::{self, Pending, STOPPING};
+use super::{GIVE_UP_MAX, descendants, procfs};
 use flume::{Receiver, Sender};
 use libc::{SIGCHLD, SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGURG, SIGWINCH};
 use pinion_common::exit;
@@ -51,7 +50,7 @@ impl Job {
     pub(super) fn prepare(command: Vec<OsString>) -> io::Result<Self> {
         let (mask, pending) = (signals::block_all(), Pending::open()?);
         let has_children = descendants::reap(WaitOptions::empty(), |_, _| {});
-        let others = if has_children { descendants::list(&[]) } else { Vec::new() };
+        let spared = if has_children { descendants::all_ids() } else { Vec::new() };
         let (channel, far) = Channel::pair()?;
         let witness = Helper { channel: Arc::new(far), mask, command }.start(WITNESS)?;
         let shared = Arc::new(Shared { channel, is_waiting: AtomicBool::new(true) });
@@ -61,7 +60,7 @@ impl Job {
             pending,
             mask,
             witness,
-            spared: others.iter().map(|process| process.id).collect(),
+            spared,
             expires,
             copies: Copies::default(),
             stage: Stage::Prepared,
@@ -149,7 +148,7 @@ impl Supervisor {
     fn run(mut self, ended: Sender<End>) {
         let status = self.supervise();
         if status != 0 {
-            descendants::kill_all(&self.spared);
+            descendants::kill_all(None, &self.spared);
         }
         self.receive();
         let _ = ended.send(match self.stage {
@@ -171,7 +170,7 @@ impl Supervisor {
         loop {
             // A witness that sleeps now has reported all signals that were sent until now.
             let now = uptime();
-            let is_late = Process::read(self.witness).is_some_and(|it| it.is_busy());
+            let is_late = procfs::is_busy(self.witness);
             let is_open = self.receive();
             if let Some(status) = descendants::check_helper(self.witness) {
                 return status;
