@@ -126,6 +126,16 @@ groups:
           description: >-
             The other stores have not replaced them. The store's log names the regions and files.
             Check the disk, and start every store that has a voter of these regions.
+      - alert: PinionFilesSetAside
+        expr: max without (core) (pinion_set_aside_files) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has set aside files that its start could not explain"
+          description: >-
+            A log of the store has lost its end, and these tables may be the only copy of some keys.
+            If no keys are missing, remove the folder set-aside from its data directory.
       - alert: PinionShortage
         expr: pinion_shortages > 0
         for: 5m

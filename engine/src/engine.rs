@@ -8,7 +8,9 @@
 //! - [`reclaimer`]: frees the room of deleted keys and replaced values where no writes do;
 //! - [`examine()`]: a stopped store as a start would find it;
 //! - [`region`]: a region that is open, and who has it;
-//! - [`removal`]: removing regions, and what nobody owns;
+//! - [`removal`]: removing regions;
+//! - [`survey`]: the tables that a start does not know; [`leftovers`]: which of them a crash has
+//!   left; [`set_aside`]: where the others go;
 //! - [`scrub`]: the check of one table in the background;
 //! - [`snapshot`]: region snapshots, made to be sent; [`incoming`]: on their way in; [`install`]:
 //!   in place of a region's tree;
@@ -20,8 +22,8 @@
 //! its manifest file.
 //!
 //! Invariants: a tree flushes only what the log holds durably. A structural step has one commit
-//! point, one group of the log. What a start finds without a record is removed; what it finds with
-//! a record is kept.
+//! point, one group of the log. A start removes a table only if the remaining files prove that a
+//! crash has left it.
 
 mod check;
 mod compactions;
@@ -29,6 +31,7 @@ mod edits;
 mod examine;
 mod incoming;
 mod install;
+mod leftovers;
 mod log_bound;
 mod maintenance;
 mod manifest_file;
@@ -41,22 +44,28 @@ mod reclaimer;
 mod region;
 mod removal;
 mod scrub;
+mod set_aside;
 mod snapshot;
 mod statistics;
 mod structure;
+mod survey;
 mod throttle;
 
 pub use examine::{ExaminedRegion, ExaminedStore, examine};
 pub use incoming::IncomingSnapshot;
+pub use leftovers::{Evidence, Leftovers};
 pub use merge::StagedMerge;
 pub(crate) use open::flushed_by_edits;
 pub use open::{Opening, RecoveredRegion};
 pub use options::{EngineOptions, core_directory, cores_directory, regions_directory};
+pub(crate) use removal::entries;
 pub use removal::remove_strays;
 pub use scrub::{Scrubbed, TableScrub};
+pub use set_aside::{SetAside, Unexplained};
 pub use snapshot::{RegionSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotDescription, SnapshotFile};
 pub use statistics::Statistics;
 pub use structure::{NewTree, PackedRegion};
+pub use survey::{ReadEntry, RegionSurvey, Unflushed};
 pub use throttle::{Slowed, WriterPlace};
 
 use crate::Error;

@@ -25,6 +25,8 @@ pub use engine::{
     regions_directory, remove_strays,
 };
 #[doc(hidden)]
+pub use engine::{Evidence, Leftovers, ReadEntry, RegionSurvey, SetAside, Unexplained, Unflushed};
+#[doc(hidden)]
 pub use engine::{Scrubbed, Slowed, TableScrub, WriterPlace};
 pub use error::{Error, Result};
 #[doc(hidden)]

@@ -52,6 +52,8 @@ pub use core::transfer_limits::{NetworkMemory, SharedRate, TransferLimits};
 pub use error::ShardError;
 pub use lifecycle::found::found;
 pub use lifecycle::join::Join;
+#[doc(hidden)]
+pub use lifecycle::survey::foresee_start;
 pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, ShardLimits};
 pub use places::Places;
 #[doc(hidden)]

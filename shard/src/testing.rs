@@ -158,6 +158,12 @@ pub fn went_back(shard: &Shard) -> bool {
     shard.0.repair.positions().get().lives.first > 0
 }
 
+/// The files that the store of these cores has set aside.
+#[doc(hidden)]
+pub fn files_set_aside(shards: &[Shard]) -> u64 {
+    shards.iter().map(|shard| shard.0.repair.set_aside().get().files).sum()
+}
+
 /// Whether the core's peer of a region is quiet: it gets no ticks.
 pub fn is_asleep(shard: &Shard, region: RegionId) -> bool {
     shard.peer(region).is_some_and(|peer| peer.is_asleep())

@@ -140,6 +140,19 @@ tests:
             value: 1
   - interval: 1m
     input_series:
+      - series: pinion_set_aside_files{job="pinion", instance="a", core="0"}
+        values: 0x4 3x9
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - labels: '{alertname="PinionFilesSetAside", instance="a", job="pinion"}'
+            value: 1
+  - interval: 1m
+    input_series:
       - series: pinion_shortages{job="pinion", instance="a"}
         values: 0x4 2x90
     promql_expr_test:

@@ -7,9 +7,13 @@ use crate::seeds;
 use crate::store::{Life, addresses};
 use pinion_capnp::admin;
 use pinion_capnp::client::Client;
+use pinion_engine::manifest::table_file_number;
+use pinion_runtime::fs;
 use pinion_runtime::sim::{Config, Host, Simulation, run};
+use pinion_types::{CoreId, RegionId};
 use pinion_workload::{Connection, Model, Random, Session, session};
 use std::ops::Range;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,6 +34,10 @@ const CUT_WITHIN_IOS: u64 = 60;
 /// How long after enough writes the power goes.
 const CUT_WITHIN_US: u64 = 3000;
 const LOOK_EVERY: Duration = Duration::from_micros(100);
+/// The core that looks for leftovers, how long it waits before each look, and how often it looks.
+const CHECKER: u16 = 100;
+const REST: Duration = Duration::from_millis(200);
+const RESTS_MAX: usize = 20;
 /// The disk of half of the seeds. It takes longer than an answer on its way to the client, which
 /// would then be there before a write that it should have waited for.
 const SLOW_DISK: Range<Duration> = Duration::from_micros(300)..Duration::from_millis(3);
@@ -167,10 +175,41 @@ impl Play<'_> {
                 session::verify(&session, &connection, &mut self.random).await.unwrap();
             });
             self.model = session.model.into_inner();
+            let checked = self.host.spawn_core(CoreId(CHECKER), demand_no_leftovers());
+            self.simulation.block_on(checked).unwrap();
             self.end(&life);
             self.host.crash();
         }
     }
+}
+
+/// Waits until the directory has only the tables and regions that the logs list.
+async fn demand_no_leftovers() {
+    let data_dir = Path::new("/store");
+    assert!(!fs::exists(data_dir.join("set-aside")).await.unwrap(), "files were set aside");
+    let mut left = Vec::new();
+    for _ in 0..RESTS_MAX {
+        pinion_runtime::sleep(REST).await;
+        // The store may change its files meanwhile.
+        let Ok(store) = pinion_engine::examine(data_dir).await else { continue };
+        left.clear();
+        for folder in fs::read_dir(data_dir.join("regions")).await.unwrap() {
+            let region = folder.name.parse().ok().and_then(|id| store.regions.get(&RegionId(id)));
+            let Some(Ok(region)) = region else {
+                left.push(folder.name);
+                continue;
+            };
+            let is_listed =
+                |name: &str| region.state.tables.iter().any(|it| it.file_name() == name);
+            let names =
+                fs::read_dir(&region.directory).await.unwrap().into_iter().map(|it| it.name);
+            left.extend(names.filter(|name| table_file_number(name).is_some() && !is_listed(name)));
+        }
+        if left.is_empty() {
+            return;
+        }
+    }
+    panic!("leftovers stay: {left:?}");
 }
 
 /// Starts the writers and the readers.

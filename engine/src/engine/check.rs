@@ -60,7 +60,7 @@ pub(super) async fn check_region(
     };
     let flushed = state.applied().0;
     let damaged = log.damaged_entries(region, state.applied()).await?;
-    // The tree would remove the tables that it does not know, and they may be the last copy.
+    // Tables that the manifest does not know then show that the gap held an edit.
     let lacks_entries =
         damaged.indexes().any(|index| index > flushed) || log.lacks(region, flushed.next());
     if gap.is_some() || (!has_file && lacks_entries) {
@@ -69,6 +69,13 @@ pub(super) async fn check_region(
         if has_unknown && (lacks_tables || (lacks_entries && is_unexplained)) {
             return refuse("its last changes of tables are lost");
         }
+    }
+    if log.ends_before(region, flushed) {
+        let cause = "the log ends before the entries that its tables have";
+        return Err(refusal(log.directory(), cause.into()));
+    }
+    if !log.may_have_holes() && log.lacks(region, flushed.next()) {
+        return refuse("it is older than the log, which no longer has the entries after it");
     }
     let mut findings = damaged.describe(region, flushed);
     let is_mended = mended.is_some();

@@ -226,7 +226,7 @@ impl Engine {
     }
 }
 
-async fn read_description(directory: &Path) -> Result<Option<Vec<u8>>, Error> {
+pub(super) async fn read_description(directory: &Path) -> Result<Option<Vec<u8>>, Error> {
     let path = directory.join(DESCRIPTION);
     let failed = |source| Error::io(&path, source);
     if !fs::exists(&path).await.map_err(failed)? {

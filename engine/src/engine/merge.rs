@@ -53,7 +53,7 @@ impl StagedMerge {
         removal::remove_directory(&data_dir.join(self.path())).await
     }
 
-    fn path(self) -> PathBuf {
+    pub(super) fn path(self) -> PathBuf {
         let Epoch { version, conf_ver } = self.epoch;
         Path::new(DIRECTORY).join(format!("{}-{version}-{conf_ver}", self.target))
     }

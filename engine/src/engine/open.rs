@@ -1,18 +1,23 @@
 //! What the log and the manifests say after a start.
 //!
-//! Two phases, because of a region that two cores' logs hold the higher generation counts:
-//! [`Opening::open`] recovers the core's log and tells what it holds; when all cores have told each
-//! other, [`Opening::finish`] opens the trees of the regions that are this core's.
+//! A store's start has these steps, and its cores agree after each of the first two:
+//! 1. [`Opening::read`] reads the core's log. If two logs hold a region, the higher generation
+//!    counts.
+//! 2. [`Opening::survey`] checks the regions that are this core's.
+//! 3. [`Opening::begin`] makes the log ready for appends. No file is changed before this step, so
+//!    an operator can mend a refused start by putting files back.
+//! 4. [`Opening::finish`] opens the trees.
 
 use super::check::{Checked, check_region};
 use super::edits::{KIND_EDIT, KIND_META, KIND_STATE};
 use super::maintenance::Maintenance;
 use super::manifest_file::ManifestFile;
 use super::statistics::{Counters, count};
+use super::survey::{ReadEntry, RegionSurvey};
 use super::{Engine, EngineOptions, Inner};
 use crate::Error;
 use crate::cache::BlockCache;
-use crate::log::{AtGap, Durability, Log, Record, Recovered, RecoveredStream};
+use crate::log::{AtGap, Durability, Log, Record, Recovered, RecoveredStream, Unbegun};
 use crate::manifest::{ManifestEdit, TreeState};
 use crate::patience::Patience;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
@@ -22,6 +27,8 @@ use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use pinion_types::{LogIndex, RegionId, Term};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 /// Regions that a start opens at the same time. Each opens several tables at a time.
@@ -49,21 +56,91 @@ pub struct Opening {
     filter: Option<Rc<dyn CompactionFilter>>,
     log: Log,
     recovered: Recovered,
+    /// `None` once the log takes appends.
+    unbegun: Option<Unbegun>,
+    /// The regions that were surveyed.
+    checked: BTreeMap<RegionId, Checked>,
 }
 
 impl Opening {
     /// Opens the core's log, or makes it.
     pub async fn open(options: EngineOptions) -> Result<Self, Error> {
-        let directory = options.log_directory();
-        let within =
-            directory.strip_prefix(&options.data_dir).expect("a log is within the data directory");
-        let made = fs::create_dir_durably(&options.data_dir, within).await;
-        made.map_err(|source| Error::io(&directory, source))?;
-        let (log, recovered) =
-            crate::log::open(&directory, options.log.clone(), AtGap::Skip).await?;
+        let mut opening = Self::read(options).await?;
+        opening.begin().await?;
+        Ok(opening)
+    }
+
+    /// Reads the core's log, and changes nothing.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn read(options: EngineOptions) -> Result<Self, Error> {
+        let (log, recovered, unbegun) =
+            crate::log::read(&options.log_directory(), options.log.clone(), AtGap::Skip).await?;
         log.set_bounds(options.replay_bytes_max, options.log_index_bytes_max() as u64);
         log.pause_reclaiming(true);
-        Ok(Self { options, filter: None, log, recovered })
+        let (unbegun, checked) = (Some(unbegun), BTreeMap::new());
+        Ok(Self { options, filter: None, log, recovered, unbegun, checked })
+    }
+
+    /// Checks the regions that this core owns, and changes nothing. `has_unowned` says that a
+    /// region's directory is in no log, so that a split may have to explain it.
+    ///
+    /// # Errors
+    /// When a region cannot be opened.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn survey(
+        &mut self,
+        owns: &dyn Fn(RegionId) -> bool,
+        read_entry: ReadEntry,
+        has_unowned: bool,
+    ) -> Result<Vec<RegionSurvey>, Error> {
+        let Self { options, log, recovered, checked, .. } = self;
+        let owned = recovered.streams.iter().filter(|(id, _)| owns(**id));
+        let survey = async |(&id, stream)| {
+            let directory = options.region_directory(id);
+            let checked = check_region(&directory, id, stream, &log.checker()).await?;
+            Ok((RegionSurvey::of(&directory, id, options.core, &checked).await?, checked))
+        };
+        let found: Vec<Result<_, Error>> =
+            stream::iter(owned).map(survey).buffered(OPENING_MAX).collect().await;
+        let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
+        // A split also links tables into the directory of a peer that has nothing yet.
+        let may_have_split = has_unowned
+            || found.iter().any(|(region, it)| region.has_unknown() && it.state.applied_index == 0);
+        let mut regions = Vec::new();
+        for (mut region, whole) in found {
+            if may_have_split || region.has_unknown() {
+                region.read_unflushed(log, &whole, read_entry).await?;
+            }
+            checked.insert(region.id, whole);
+            regions.push(region);
+        }
+        Ok(regions)
+    }
+
+    /// Makes the log ready for appends, or makes it.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn begin(&mut self) -> Result<(), Error> {
+        let Some(unbegun) = self.unbegun.take() else { return Ok(()) };
+        let (data_dir, directory) = (&self.options.data_dir, self.options.log_directory());
+        let within = directory.strip_prefix(data_dir).expect("a log is within the data directory");
+        let made = fs::create_dir_durably(data_dir, within).await;
+        made.map_err(|source| Error::io(&directory, source))?;
+        unbegun.begin(&self.log).await
+    }
+
+    /// The core's settings.
+    #[doc(hidden)]
+    pub fn options(&self) -> &EngineOptions {
+        &self.options
+    }
+
+    /// A file of the log with a gap that no start has got past yet.
+    #[doc(hidden)]
+    pub fn new_gap(&self) -> Option<PathBuf> {
+        self.log.checker().new_gap()
     }
 
     /// Keeps a record of the store's own for ever. Durable when this returns.
@@ -99,12 +176,14 @@ impl Opening {
         &self.recovered.structures
     }
 
-    /// Opens the trees of the regions that this core owns; forgets the others.
+    /// Opens the trees of the regions that this core owns; forgets the others. A tree removes the
+    /// tables that it does not know, so a store first sets aside those that it cannot explain.
     pub async fn finish(
         self,
         owns: impl Fn(RegionId) -> bool,
     ) -> Result<(Engine, Vec<RecoveredRegion>), Error> {
-        let Self { options, filter, log, recovered } = self;
+        let Self { options, filter, log, recovered, unbegun, mut checked } = self;
+        assert!(unbegun.is_none(), "the log has begun");
         let cache = BlockCache::new(options.cache_bytes);
         let tree_env = TreeEnv {
             filter,
@@ -130,13 +209,14 @@ impl Opening {
         let mut owned = Vec::new();
         for (id, stream) in recovered.streams {
             if owns(id) {
-                owned.push((id, stream));
+                owned.push((id, stream, checked.remove(&id)));
             } else {
                 engine.0.log.remove_stream(id);
             }
         }
         engine.0.cache.set_starting(true);
-        let opening = stream::iter(owned).map(|(id, stream)| engine.recover_region(id, stream));
+        let opening = stream::iter(owned)
+            .map(|(id, stream, checked)| engine.recover_region(id, stream, checked));
         // A region may write its manifest, so none is dropped when another one fails.
         let found: Vec<_> = opening.buffered(OPENING_MAX).collect().await;
         let found = found.into_iter().collect::<Result<_, _>>()?;
@@ -155,10 +235,13 @@ impl Engine {
         &self,
         id: RegionId,
         stream: RecoveredStream,
+        checked: Option<Checked>,
     ) -> Result<RecoveredRegion, Error> {
         let directory = self.region_directory(id);
-        let Checked { file, is_mended, state, meta, damaged, findings } =
-            check_region(&directory, id, &stream, &self.0.log.checker()).await?;
+        let Checked { file, is_mended, state, meta, damaged, findings } = match checked {
+            Some(checked) => checked,
+            None => check_region(&directory, id, &stream, &self.0.log.checker()).await?,
+        };
         for (path, what) in findings {
             log::error!("{}: {what}", path.display());
         }

@@ -1,15 +1,13 @@
-//! Removing regions, and what nobody owns.
+//! Removing regions.
 //!
 //! A region's stream goes from the log, and its owner's tombstone into it, in one append. Then its
 //! directory gets a name that no region has, so that one of the same id may be made at once; and
 //! what is in it goes in the background, each table when nobody reads it any more. What a crash
 //! leaves of it is in a directory without a record, or under that other name: a start removes both.
 
-use super::incoming::incoming_directory;
 use super::region::OpenRegion;
-use super::snapshot::snapshots_directory;
 use super::statistics::count;
-use super::{Engine, regions_directory};
+use super::{Engine, Evidence, Leftovers};
 use crate::Error;
 use crate::log::{Durability, Record};
 use crate::tree::Files;
@@ -22,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// What follows the id in the name of a directory whose region is gone.
-const REMOVED: &str = ".removed";
+pub(super) const REMOVED: &str = ".removed";
 /// How often it is looked whether the last reader of what is to be removed is gone.
 const READERS_LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -51,12 +49,12 @@ impl Engine {
         }
         count(&self.0.counters.regions_removed);
         self.0.log.reclaim();
-        self.set_aside(&region).await;
+        self.release_files(&region).await;
         Ok(())
     }
 
     /// Lets the files of a region that is no more go.
-    async fn set_aside(&self, region: &Rc<OpenRegion>) {
+    async fn release_files(&self, region: &Rc<OpenRegion>) {
         let files = region.tree.retire().await;
         self.remove_incoming(region.id).await;
         match self.rename_removed(region.id).await {
@@ -150,9 +148,11 @@ pub(crate) async fn remove_directory(directory: &Path) -> Result<(), Error> {
     fs::remove_dir_all(directory).await.map_err(failed)
 }
 
-/// Removes directories below `data_dir` that belong to no region that a log holds: left by steps
-/// that a crash cut short, and by removals. To be called at a start, when all logs are open and
-/// before any region is made.
+/// Removes the directories below `data_dir` that belong to no region that a log holds. To be called
+/// when all logs are open and before any region is made.
+///
+/// The caller vouches that the other regions were removed, or never made. A store cannot, and
+/// therefore asks [`Leftovers`].
 ///
 /// # Errors
 /// When a directory cannot be read or removed.
@@ -160,40 +160,30 @@ pub async fn remove_strays(
     data_dir: &Path,
     is_owned: impl Fn(RegionId) -> bool,
 ) -> Result<(), Error> {
-    super::check::check_unowned(data_dir, None, &is_owned).await?;
-    let directory = regions_directory(data_dir);
-    for name in names(&directory).await? {
-        let path = directory.join(&name);
-        let is_removed = name
-            .split_once('.')
-            .is_some_and(|(id, rest)| id.parse::<u64>().is_ok() && rest.starts_with(&REMOVED[1..]));
-        match name.parse::<u64>() {
-            Ok(id) if is_owned(RegionId(id)) => {}
-            Err(_) if !is_removed => {
-                log::warn!("{} is not a region's directory, and is left alone", path.display());
-            }
-            _ => remove_directory(&path).await?,
-        }
-    }
-    // Whoever was sent them has to be sent others.
-    let directory = snapshots_directory(data_dir);
-    for name in names(&directory).await? {
-        remove_directory(&directory.join(name)).await?;
-    }
-    let directory = incoming_directory(data_dir);
-    for name in names(&directory).await? {
-        if !name.parse().is_ok_and(|id| is_owned(RegionId(id))) {
-            remove_directory(&directory.join(name)).await?;
-        }
-    }
-    Ok(())
+    let evidence = Evidence {
+        data_dir,
+        regions: &[],
+        is_owned: &is_owned,
+        removed_in: &|_| Some(u64::MAX),
+        end_of: |_| Vec::new(),
+        gap: None,
+        may_be_behind: false,
+        has_merged: false,
+        is_alone: false,
+    };
+    Leftovers::find(&evidence).await?.clear(data_dir).await
 }
 
-/// The names in a directory; none when it is not there.
-pub(super) async fn names(directory: &Path) -> Result<Vec<String>, Error> {
+/// The entries of a directory; none when it is not there.
+#[compiled_once(?Send)]
+pub(crate) async fn entries(directory: &Path) -> Result<Vec<fs::DirEntry>, Error> {
     match fs::read_dir(directory).await {
         Err(error) if error.kind() == NotFound => Ok(Vec::new()),
-        Ok(entries) => Ok(entries.into_iter().map(|entry| entry.name).collect()),
-        Err(error) => Err(Error::io(directory, error)),
+        read => read.map_err(|error| Error::io(directory, error)),
     }
+}
+
+/// The names of these entries.
+pub(super) async fn names(directory: &Path) -> Result<Vec<String>, Error> {
+    Ok(entries(directory).await?.into_iter().map(|entry| entry.name).collect())
 }

@@ -204,6 +204,8 @@ impl Engine {
         }
         let mut kept = whole.bounded(&parent.start, &parent.end);
         kept.edit += 1;
+        // A start then knows the tables of a compaction that the split ends as obsolete.
+        kept.next_file = region.tree.next_file();
         (kept.applied_index, kept.applied_term) = (position.0.0, position.1.0);
         let kept_state = payload(KIND_STATE, &kept.to_bytes());
         let kept_meta = payload(KIND_META, &parent.meta);

@@ -73,6 +73,10 @@ pub(crate) struct Checker<'a> {
 }
 
 impl Checker<'_> {
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory
+    }
+
     /// Whether entries can be missing: the log has gaps, or has had an archive.
     pub(crate) fn may_have_holes(&self) -> bool {
         let state = self.state.borrow();
@@ -93,6 +97,11 @@ impl Checker<'_> {
     /// Whether a stream's log begins after an entry.
     pub(crate) fn lacks(&self, id: RegionId, index: LogIndex) -> bool {
         self.state.borrow().streams[&id].first_stored() > index
+    }
+
+    /// Whether a stream's log ends before an entry.
+    pub(crate) fn ends_before(&self, id: RegionId, index: LogIndex) -> bool {
+        self.state.borrow().streams[&id].last_index() < index
     }
 
     /// Finds the damaged entries of a stream whose tables have all through `flushed`.

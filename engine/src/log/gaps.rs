@@ -48,12 +48,9 @@ impl Gaps {
         self.new.first().map(|(_, file)| &**file)
     }
 
-    /// Writes the notes of the new gaps. This must come before any other change of the log.
-    pub(super) async fn write_notes(&self) -> Result<(), Error> {
-        for (note, _) in &self.new {
-            fs::write_atomically(note, &[]).await.map_err(|source| Error::io(note, source))?;
-        }
-        Ok(())
+    /// The notes of the new gaps.
+    pub(super) fn new_notes(&self) -> Vec<PathBuf> {
+        self.new.iter().map(|(note, _)| note.clone()).collect()
     }
 
     /// Compares the gaps with the notes of earlier starts. Outdated notes become useless files.

@@ -54,7 +54,7 @@ pub(crate) use gaps::{AtGap, is_new_gap};
 pub use inspect::{GroupSummary, SegmentSummary, inspect};
 pub(crate) use mend::damaged_bytes;
 pub use recover::{Examined, Recovered, RecoveredStream, examine};
-pub(crate) use recover::{ReadOnly, open};
+pub(crate) use recover::{ReadOnly, Unbegun, open, read};
 pub use writer::Ticket;
 
 use crate::Error;

@@ -92,10 +92,9 @@ pub(super) async fn scan(
     core: CoreId,
     segment_bytes: Option<u64>,
 ) -> Result<Scanned, Error> {
-    let failed = |source| Error::io(directory, source);
     let mut found: Vec<Found> = Vec::new();
     let (mut free, mut useless, mut notes) = (Vec::new(), Vec::new(), Vec::new());
-    for entry in fs::read_dir(directory).await.map_err(failed)? {
+    for entry in crate::engine::entries(directory).await? {
         let path = directory.join(&entry.name);
         if entry.name == PROVISIONAL || entry.name == super::archive::PROVISIONAL {
             useless.push(path);

@@ -10,12 +10,14 @@
 //! 4. Records are taken in by stream and sequence, and then the runs of the archive.
 //! 5. A new segment with a higher epoch is begun before anything is appended; the last one, if no
 //!    group that counts is in it.
+//!
+//! Only the last step changes files, so a start can take it when it knows that it will go on.
 
 use super::archive::{self, MARKER};
 use super::damage::Checker;
 use super::format::{BLOCK, GROUP_HEADER, ReadBody, SegmentHeader};
 use super::gaps::{self, AtGap};
-use super::reading::{FoundGroup, Reading, Scanned};
+use super::reading::{FoundGroup, Scanned};
 use super::segments::{Segment, Segments, Spare};
 use super::writer::Writer;
 use super::{Inner, Log, LogConfig, LogEntry, State};
@@ -130,24 +132,45 @@ impl ReadOnly {
 }
 
 /// Opens the log in `directory`.
-#[compiled_once(?Send)]
 pub(crate) async fn open(
     directory: &Path,
     config: LogConfig,
     at_gap: AtGap,
 ) -> Result<(Log, Recovered), Error> {
+    let (log, recovered, unbegun) = read(directory, config, at_gap).await?;
+    unbegun.begin(&log).await?;
+    Ok((log, recovered))
+}
+
+/// What is to be done to the files of a log before anything is appended.
+pub(crate) struct Unbegun {
+    useless: Vec<PathBuf>,
+    /// Whether the file after the live segments is ready.
+    is_spare_ready: bool,
+    /// Blocks in which a byte was corrected: the segment's position, the offset, the content.
+    corrected: Vec<(usize, u64, Vec<u8>)>,
+    /// For each live segment, whether it may have groups that are not durable.
+    needs_sync: Vec<bool>,
+    next_group: u64,
+}
+
+/// Reads the log in `directory`, and changes nothing. Until [`Unbegun::begin`], entries can be read
+/// but not appended. A directory that is missing counts as empty.
+#[compiled_once(?Send)]
+pub(crate) async fn read(
+    directory: &Path,
+    config: LogConfig,
+    at_gap: AtGap,
+) -> Result<(Log, Recovered, Unbegun), Error> {
     let (core, bytes) = (config.core, Some(config.segment_bytes));
     let (Scanned { live, ready, useless, .. }, reading, gaps) =
         gaps::read(directory, core, bytes, at_gap, &mut |_, _| {}).await?;
-    gaps.write_notes().await?;
-    remove_in_order(directory, &useless).await.map_err(|source| Error::io(directory, source))?;
     let epoch = live.iter().map(|segment| segment.header.epoch).max().unwrap_or(0) + 1;
     let mut segments = Segments::new(directory, &config, reading.first);
+    let mut needs_sync = Vec::new();
     for (position, segment) in live.iter().enumerate() {
-        let file = reopen(&segment.path, config.data_sync).await?;
-        correct(&file, position, &reading)
-            .await
-            .map_err(|source| Error::io(&segment.path, source))?;
+        let file = OpenOptions::read().open(&segment.path).await;
+        let file = file.map_err(|source| Error::io(&segment.path, source))?;
         let SegmentHeader { number, first_group, size, .. } = segment.header;
         let mut end = BLOCK as u64;
         for (_, group) in reading.groups.iter().filter(|(at, _)| *at == position) {
@@ -156,11 +179,9 @@ pub(crate) async fn open(
         }
         let is_last = position + 1 == live.len();
         let mut groups = reading.groups.iter();
-        if is_last || groups.any(|(at, group)| *at == position && group.number > reading.durable) {
-            // What a process that was killed had written and not synced is found like anything
-            // else, and is built upon from here on.
-            file.sync_data().await.map_err(|source| Error::io(&segment.path, source))?;
-        }
+        needs_sync.push(
+            is_last || groups.any(|(at, group)| *at == position && group.number > reading.durable),
+        );
         segments.live.push_back(Segment {
             number,
             file,
@@ -170,13 +191,8 @@ pub(crate) async fn open(
         });
     }
     segments.last_number = live.last().map_or(0, |last| last.header.number);
-    if ready {
-        segments.last_number += 1;
-        let number = segments.last_number;
-        let file = reopen(&segments.path_of(number), config.data_sync).await?;
-        segments.spare = Some(Spare { number, file, size: config.segment_bytes });
-    }
-    let next_group = reading.next;
+    let (next_group, corrected) = (reading.next, reading.corrected);
+    let unbegun = Unbegun { useless, is_spare_ready: ready, corrected, needs_sync, next_group };
     let mut state = reading.replay.finish(gaps);
     let (archive, _) = archive::load(directory, &mut state).await?;
     let recovered = state.recovered(reading.cut);
@@ -203,8 +219,44 @@ pub(crate) async fn open(
         records_rewritten: Cell::new(0),
         config,
     }));
-    log.begin_epoch(next_group).await?;
-    Ok((log, recovered))
+    Ok((log, recovered, unbegun))
+}
+
+impl Unbegun {
+    /// Makes the log ready for appends.
+    #[compiled_once(?Send)]
+    pub(crate) async fn begin(self, log: &Log) -> Result<(), Error> {
+        let Inner { directory, config, state, segments, .. } = &*log.0;
+        let notes = state.borrow().damage.gaps.new_notes();
+        // The notes must come before any other change of the log.
+        for note in notes {
+            fs::write_atomically(&note, &[]).await.map_err(|source| Error::io(&note, source))?;
+        }
+        let removed = remove_in_order(directory, &self.useless).await;
+        removed.map_err(|source| Error::io(directory, source))?;
+        for (position, needs_sync) in self.needs_sync.into_iter().enumerate() {
+            let number = segments.borrow().live[position].number;
+            let path = segments.borrow().path_of(number);
+            let failed = |source| Error::io(&path, source);
+            let file = reopen(&path, config.data_sync).await?;
+            correct(&file, position, &self.corrected).await.map_err(failed)?;
+            if needs_sync {
+                // What a process that was killed had written and not synced is found like anything
+                // else, and is built upon from here on.
+                file.sync_data().await.map_err(failed)?;
+            }
+            segments.borrow_mut().live[position].file = file;
+        }
+        if self.is_spare_ready {
+            let number = segments.borrow().last_number + 1;
+            let path = segments.borrow().path_of(number);
+            let file = reopen(&path, config.data_sync).await?;
+            let mut segments = segments.borrow_mut();
+            segments.last_number = number;
+            segments.spare = Some(Spare { number, file, size: config.segment_bytes });
+        }
+        log.begin_epoch(self.next_group).await
+    }
 }
 
 impl Log {
@@ -239,8 +291,12 @@ async fn remove_in_order(directory: &Path, files: &[PathBuf]) -> std::io::Result
 }
 
 /// Writes the blocks of a segment in which a damaged byte was corrected.
-async fn correct(file: &File, position: usize, reading: &Reading) -> std::io::Result<()> {
-    for (_, offset, block) in reading.corrected.iter().filter(|(at, ..)| *at == position) {
+async fn correct(
+    file: &File,
+    position: usize,
+    blocks: &[(usize, u64, Vec<u8>)],
+) -> std::io::Result<()> {
+    for (_, offset, block) in blocks.iter().filter(|(at, ..)| *at == position) {
         let mut buffer = fs::Buffer::new(BLOCK);
         buffer.copy_from_slice(block);
         file.write_at(buffer, *offset).await?;

@@ -170,6 +170,11 @@ impl Table {
         open::open(path.as_ref(), id, cache, cache.add_table()).await
     }
 
+    /// Reads only the footer and the properties of the table at `path`.
+    pub(crate) async fn read_meta(path: &Path) -> Result<TableMeta> {
+        open::read_meta(path).await
+    }
+
     /// Stands for a table that is damaged or missing. Every read of a key in its range is an error:
     /// what it held may be newer than what other tables hold.
     pub(crate) fn lost(path: &Path, id: TableId, meta: TableMeta, cache: &Rc<BlockCache>) -> Self {

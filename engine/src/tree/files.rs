@@ -3,7 +3,7 @@
 use super::Tree;
 use super::watch::Watch;
 use crate::Error;
-use crate::manifest::{TreeState, table_file_name, table_file_number};
+use crate::manifest::{TableRef, TreeState, table_file_name, table_file_number};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use std::cell::{Cell, RefCell};
@@ -118,16 +118,21 @@ impl Files {
         let directory = self.directory();
         let entries =
             fs::read_dir(&directory).await.map_err(|error| Error::io(&directory, error))?;
-        for entry in entries {
+        let mut has_removed = false;
+        for entry in &entries {
             let stray = table_file_number(&entry.name).is_some_and(|file| {
                 !entry.is_dir && state.tables.iter().all(|table| table.file != file)
             });
-            if stray {
+            // A copy of a table that was deleted may be its last one.
+            let is_there = |table: &TableRef| entries.iter().any(|it| it.name == table.file_name());
+            if stray || (entry.name == "restored.tmp" && state.tables.iter().all(is_there)) {
                 let path = directory.join(&entry.name);
                 fs::remove_file(&path).await.map_err(|error| Error::io(&path, error))?;
+                has_removed = true;
             }
         }
-        Ok(())
+        // If one came back after a power cut, a start might no longer be able to explain it.
+        if has_removed { self.sync().await } else { Ok(()) }
     }
 
     /// Makes the names of new files durable.

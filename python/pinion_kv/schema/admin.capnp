@@ -926,6 +926,10 @@ struct MaintenanceAnswer {
       filesLost @8 :List(Text);
       # The last loss of files that each core has noticed since the start, for people. At most 8
       # texts.
+
+      setAsideFiles @9 :UInt64;
+      setAsideBytes @10 :UInt64;
+      # The files that a start could not explain, and that wait for the operator.
     }
     error @6 :Common.Error;
   }

@@ -43,6 +43,8 @@ pub(crate) trait SystemRegion: 'static {
     fn limits(&self) -> &ShardLimits;
     /// The lowest id to give out. It is 0 unless the cluster has gone on without a majority.
     fn id_floor(&self) -> u64;
+    /// The same, but also above the regions that this store had at its start.
+    fn first_unused_id(&self) -> u64;
     /// Whether this core has got a timestamp since its start, from any oracle.
     fn has_had_timestamp(&self) -> bool;
     /// Whether the disk has room beyond its reserve.

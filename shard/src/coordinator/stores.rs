@@ -172,7 +172,7 @@ impl<R: SystemRegion> Coordinator<R> {
                 // The first ids were given out when the cluster was founded.
                 None => metadata::FIRST_IDS_END + 1,
             };
-            let first = first.max(self.region.id_floor());
+            let first = first.max(self.region.first_unused_id());
             let next = first
                 .checked_add(count)
                 .ok_or_else(|| Refusal::invalid("there are no such ids"))?;

@@ -13,12 +13,14 @@ use crate::records::formats::FormatSet;
 use crate::records::log_positions::Doubts;
 use crate::records::structures::Tombstone;
 use bytes::Bytes;
+use pinion_engine::RegionSurvey;
 use pinion_runtime::mailbox::{self, SendError, oneshot};
 use pinion_runtime::now;
 use pinion_security::Gate;
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -49,15 +51,22 @@ pub(crate) enum Message {
 }
 
 /// What the cores tell each other before they serve.
+#[derive(Clone)]
 pub(crate) enum StartMessage {
-    /// What a core has opened.
+    /// What a core has read in its logs.
     Opened(Opened),
+    /// To core 0: a core's regions can be opened.
+    Surveyed(Vec<RegionSurvey>),
+    /// From core 0: the store starts, and the logs may be changed.
+    Agreed,
+    /// To core 0: a core's log exists, and all that was read in it is durable.
+    Begun,
     /// The store's identity, from core 0, and the peers that may have forgotten what they promised.
     Identity(Bytes, Doubts),
 }
 
-/// What a core has opened.
-#[derive(Clone, Debug)]
+/// What a core has read in its logs.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Opened {
     /// The core.
     pub(crate) core: CoreId,
@@ -69,6 +78,10 @@ pub(crate) struct Opened {
     pub(crate) tombstones: Vec<Tombstone>,
     /// The formats that its log has recorded.
     pub(crate) formats: FormatSet,
+    /// A file of these logs with a gap that no start has got past yet.
+    pub(crate) gap: Option<PathBuf>,
+    /// From core 0: the regions that have a directory.
+    pub(crate) directories: Vec<RegionId>,
 }
 
 /// The ends of the mailboxes between a store's cores, to be handed to [`Shard::start`], each on its

@@ -381,6 +381,9 @@ impl Shard {
         self.add_cluster(&mut samples);
         if self.0.core == CoreId(0) {
             self.add_scrub(&mut samples);
+            let files = usize::try_from(self.0.repair.set_aside().get().files);
+            let help = "Files that a start could not explain, and has set aside";
+            samples.level("set_aside_files", help, files.unwrap_or(usize::MAX));
         }
         self.add_storage(&mut samples);
         super::memory::add_shares(self, &mut samples);

@@ -5,6 +5,7 @@
 //! of a member of theirs.
 
 use crate::error::ShardError;
+use crate::lifecycle::survey::AllLogs;
 use crate::records::identity::Identity;
 use crate::records::meta::Meta;
 use crate::records::structures::Structures;
@@ -33,15 +34,10 @@ async fn found_in(options: EngineOptions) -> Result<u64, ShardError> {
     let data_dir = options.data_dir.clone();
     let examined = pinion_engine::examine(&data_dir).await?;
     for log in examined.cores.into_values() {
-        match log {
-            Ok(log) => refuse_used(&Structures::decode(&log.recovered.structures)?)?,
-            // An earlier attempt was interrupted before it had made the log.
-            Err(pinion_engine::Error::Io { source, .. }) if source.kind() == NotFound => {}
-            Err(error) => return Err(error.into()),
-        }
+        refuse_used(&Structures::decode(&log?.recovered.structures)?)?;
     }
     refuse_remains(&data_dir, examined.regions.len()).await?;
-    pinion_engine::remove_strays(&data_dir, |_| false).await?;
+    AllLogs::default().judge(&data_dir, None, &[]).await?.clear(&data_dir).await?;
     let (engine, _) = Opening::open(options).await?.finish(|_| false).await?;
     let (cluster, token) = (pinion_runtime::random_u64().max(1), pinion_runtime::random_u64());
     let identity = Identity { cluster, store: StoreId(1), token };
@@ -72,11 +68,15 @@ pub(super) async fn refuse_remains(data_dir: &Path, regions: usize) -> Result<()
     if regions == 0 && !has_tables(data_dir).await? {
         return Ok(());
     }
-    Err(ShardError::Identity(format!(
+    Err(without_identity(data_dir))
+}
+
+pub(super) fn without_identity(data_dir: &Path) -> ShardError {
+    ShardError::Identity(format!(
         "{} holds data, but the log of core 0, which says whose data it is, is missing: restore \
          it, or give the store an empty directory",
         data_dir.display()
-    )))
+    ))
 }
 
 async fn has_tables(data_dir: &Path) -> Result<bool, ShardError> {
@@ -91,7 +91,7 @@ async fn has_tables(data_dir: &Path) -> Result<bool, ShardError> {
 }
 
 /// The names in a directory; none where there is no such directory.
-async fn entries(directory: &Path) -> Result<Vec<String>, ShardError> {
+pub(super) async fn entries(directory: &Path) -> Result<Vec<String>, ShardError> {
     match fs::read_dir(directory).await {
         Ok(entries) => Ok(entries.into_iter().map(|entry| entry.name).collect()),
         Err(error) if error.kind() == NotFound => Ok(Vec::new()),

@@ -6,4 +6,5 @@ pub mod join;
 mod orphans;
 pub mod start;
 pub(crate) mod stop;
+pub(crate) mod survey;
 mod tasks;

@@ -1,25 +1,24 @@
-//! Logs and directories that no core owns at a start.
+//! Logs that no core owns at a start.
 //!
 //! If a store starts with fewer cores than before, there are logs whose cores no longer exist. Core
 //! 0 opens each of them, applies what was committed, and moves the regions to the existing cores,
 //! as [`crate::region_changes::relocate`] does: the log of the new owner decides. An empty log's
 //! directory is first renamed and then deleted. So a crash leaves nothing that looks like a log.
-//!
-//! A region directory that no log mentions comes from a step that a crash has interrupted. The
-//! engine deletes it.
 
 use crate::core::regions::Regions;
 use crate::core::security::Security;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
+use crate::lifecycle::found::entries;
+use crate::lifecycle::survey::Logs;
 use crate::records::meta::Meta;
 use crate::records::structures::Structures;
 use crate::repair::log_positions::check_logs_exist;
 use crate::repair::state::Repair;
 use crate::replica::Past;
 use pinion_engine::log::{Durability, Record};
-use pinion_engine::{EngineOptions, Opening, RecoveredRegion, core_directory, cores_directory};
-use pinion_runtime::fs;
+use pinion_engine::{EngineOptions, Opening, RegionSurvey, core_directory, cores_directory};
+use pinion_runtime::{compiled_once, fs};
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, RegionId};
@@ -28,72 +27,60 @@ use std::path::Path;
 /// The suffix of a directory that is being deleted.
 const REMOVED: &str = ".removed";
 
-/// The log of a core that no longer exists.
-pub(crate) struct Orphan {
-    pub(crate) core: CoreId,
-    pub(crate) opening: Opening,
-}
-
-/// Opens the log of one of so many cores. Core 0 also opens those of the cores that are gone.
-pub(crate) async fn open_logs(
-    options: EngineOptions,
-    core: CoreId,
-    cores: usize,
-) -> Result<(Opening, Vec<Orphan>), ShardError> {
+/// Reads the log of one of so many cores. Core 0 also reads those of the cores that are gone.
+#[compiled_once(?Send)]
+pub(crate) async fn read_logs(options: EngineOptions, cores: usize) -> Result<Logs, ShardError> {
+    let (core, directory) = (options.core, cores_directory(&options.data_dir));
     let is_first = core == CoreId(0);
-    let opens = |log: CoreId| log == core || (is_first && usize::from(log.0) >= cores);
-    check_logs_exist(&options.data_dir, &opens).await?;
-    let orphans = if is_first { open_orphans(&options, cores).await? } else { Vec::new() };
-    Ok((Opening::open(options).await?, orphans))
-}
-
-/// Opens the logs of all cores from number `cores` on.
-async fn open_orphans(options: &EngineOptions, cores: usize) -> Result<Vec<Orphan>, ShardError> {
-    let directory = cores_directory(&options.data_dir);
+    let reads = |log: CoreId| log == core || (is_first && usize::from(log.0) >= cores);
+    check_logs_exist(&options.data_dir, &reads).await?;
     let mut orphans = Vec::new();
-    for name in names(&directory).await? {
-        if name.ends_with(REMOVED) {
-            remove(&directory.join(&name)).await?;
-            continue;
-        }
-        let Ok(number) = name.parse::<u16>() else {
-            log::warn!(
-                "{} is not a core's directory, and is left alone",
-                directory.join(&name).display()
-            );
-            continue;
-        };
-        if usize::from(number) >= cores {
-            let core = CoreId(number);
-            let mut options = EngineOptions { core, ..options.clone() };
-            options.log.core = core;
-            orphans.push(Orphan { core, opening: Opening::open(options).await? });
+    for name in if is_first { entries(&directory).await? } else { Vec::new() } {
+        match name.parse().map(CoreId) {
+            Ok(core) if usize::from(core.0) >= cores => {
+                let mut options = EngineOptions { core, ..options.clone() };
+                options.log.core = core;
+                orphans.push(Opening::read(options).await?);
+            }
+            Err(_) if !is_removed(&name) => {
+                let path = directory.join(&name);
+                log::warn!("{} is not a core's directory, and is left alone", path.display());
+            }
+            _ => {}
         }
     }
-    orphans.cold_sort_by_key(|orphan| orphan.core);
-    Ok(orphans)
+    orphans.cold_sort_by_key(|orphan| orphan.options().core);
+    Ok(Logs { own: Opening::read(options).await?, orphans })
 }
 
-/// A move would make damaged entries empty ones, which the other replicas could then be sent.
-fn refuse_damaged(core: CoreId, regions: &[RecoveredRegion]) -> Result<(), ShardError> {
-    let needs_repair = |region: &&RecoveredRegion| {
-        !region.damaged.is_empty()
+/// A log gets such a name only when the other logs have all its regions.
+fn is_removed(name: &str) -> bool {
+    name.strip_suffix(REMOVED).is_some_and(|core| core.parse::<u16>().is_ok())
+}
+
+/// Deletes the logs whose removal a crash has interrupted.
+pub(crate) async fn finish_removals(data_dir: &Path) -> Result<(), ShardError> {
+    let directory = cores_directory(data_dir);
+    for name in entries(&directory).await?.iter().filter(|name| is_removed(name)) {
+        remove(&directory.join(name)).await?;
+    }
+    Ok(())
+}
+
+/// Refuses to move a region with damaged entries to one of so many cores. The move would make these
+/// entries empty ones, which the other replicas could then be sent.
+pub(crate) fn refuse_damaged(regions: &[RegionSurvey], cores: usize) -> Result<(), ShardError> {
+    let needs_repair = |region: &&RegionSurvey| {
+        usize::from(region.core.0) >= cores
+            && region.has_damaged_entries
             && Meta::decode(region.meta.clone()).is_ok_and(|meta| meta.region.peers.len() > 1)
     };
     let Some(region) = regions.iter().find(needs_repair) else { return Ok(()) };
     Err(ShardError::Identity(format!(
-        "cores/{core}/log has damaged entries of region {}, which cannot move to another core: \
+        "cores/{}/log has damaged entries of region {}, which cannot move to another core: \
          start the store with as many cores as before until it is repaired",
-        region.id
+        region.core, region.id
     )))
-}
-
-async fn names(directory: &Path) -> Result<Vec<String>, ShardError> {
-    let failed = |error| pinion_engine::Error::io(directory, error);
-    if !fs::exists(directory).await.map_err(failed)? {
-        return Ok(Vec::new());
-    }
-    Ok(fs::read_dir(directory).await.map_err(failed)?.into_iter().map(|entry| entry.name).collect())
 }
 
 async fn remove(directory: &Path) -> Result<(), ShardError> {
@@ -105,11 +92,12 @@ impl Shard {
     /// Moves the regions of these logs to the store's cores, and deletes the logs.
     pub(crate) async fn adopt(
         &self,
-        orphans: Vec<Orphan>,
+        orphans: Vec<Opening>,
         owners: &HashMap<RegionId, CoreId>,
     ) -> Result<(), ShardError> {
         let mut next = 0;
-        for Orphan { core, opening } in orphans {
+        for opening in orphans {
+            let core = opening.options().core;
             // The tombstones move to this core's log before the old log is deleted.
             for tombstone in Structures::decode(opening.structures())?.tombstones {
                 let payload = tombstone.encode();
@@ -118,7 +106,6 @@ impl Shard {
             }
             let (engine, recovered) =
                 opening.finish(|region| owners.get(&region) == Some(&core)).await?;
-            refuse_damaged(core, &recovered)?;
             log::info!("core {core} is gone; its {} regions move to the others", recovered.len());
             let orphan = Self::new(Parts {
                 core,

@@ -1,26 +1,26 @@
 //! Starting a core: its log, who owns which region, the trees, the peers.
 //!
-//! All cores start together. Each opens its log and tells the others what it holds. If two logs
-//! hold the same region, the one with the higher generation owns it. Core 0's log holds the store's
-//! identity; a store without one joins a cluster first.
+//! All cores start together. Each reads its log and tells the others what it holds, and then checks
+//! its regions: see [`survey`](super::survey). No core changes a file until core 0 has heard from
+//! all. Core 0's log holds the store's identity; a store without one joins a cluster first.
 
 use crate::cluster::formats::StoreFormats;
 use crate::cluster::known_addresses;
-use crate::core::mailbox::{CorePort, Message, Opened, StartMessage};
+use crate::core::mailbox::{CorePort, Message, StartMessage};
 use crate::core::regions::Regions;
 use crate::core::security::Security;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
 use crate::lifecycle::found;
 use crate::lifecycle::join::Join;
-use crate::lifecycle::orphans::{self, Orphan};
+use crate::lifecycle::orphans;
+use crate::lifecycle::survey::{AllLogs, Logs};
 use crate::lifecycle::tasks::Tasks;
 use crate::options::{AcceptLimits, ShardLimits};
-use crate::records::formats::FormatSet;
 use crate::records::garbage::GarbageFilter;
 use crate::records::identity::Identity;
 use crate::records::log_positions::{Doubts, LogPositions};
-use crate::records::structures::{Structures, Tombstone};
+use crate::records::structures::Structures;
 use crate::repair::log_positions;
 use crate::repair::state::Repair;
 use crate::replica::{Past, Peer};
@@ -29,12 +29,11 @@ use crate::services::server::CoreServer;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::StoreRecord;
 use pinion_engine::{EngineOptions, Opening, RecoveredRegion, StagedMerge};
-use pinion_runtime::mailbox;
 use pinion_runtime::net::TcpListener;
+use pinion_runtime::{compiled_once, mailbox};
 use pinion_security::{Credentials, Gate};
+use pinion_types::CoreId;
 use pinion_types::cold_sort::ColdSort as _;
-use pinion_types::map::HashMap;
-use pinion_types::{CoreId, RegionId};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::rc::Rc;
@@ -68,29 +67,20 @@ impl Shard {
         let CorePort { sender, receiver, gate, retention, waits, has_quorum_reads, formats } = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
-        let (opening, orphans) = orphans::open_logs(options, core, sender.cores()).await?;
+        let mut logs = orphans::read_logs(options, sender.cores()).await?;
+        let mut early = Early::new(receiver);
+        let kept = Structures::decode(logs.own.structures())?.identity;
+        let all = early.agree_to_start(&sender, &mut logs, kept, join).await?;
+        let first_unused_id = all.first_unused_id();
+        let AllLogs { owners, tombstones, formats: recorded, positions, .. } = all;
+        let Logs { own: opening, orphans } = logs;
         if retention.is_some_and(|limits| limits.bytes_max > 0) {
             opening.begin_retaining();
         }
-        let mut early = Early::new(receiver);
-        let structures = Structures::decode(opening.structures())?;
-        let (owners, tombstones) =
-            early.agree_on_owners(&sender, &opening, &structures.tombstones, &orphans).await?;
-        let mut staged = Vec::new();
-        if core == CoreId(0) {
-            if structures.identity.is_none() {
-                found::refuse_remains(&data_dir, owners.len()).await?;
-            }
-            // The other cores wait for the identity, so nothing is created meanwhile.
-            pinion_engine::remove_strays(&data_dir, |region| owners.contains_key(&region)).await?;
-            staged = StagedMerge::list(&data_dir).await?;
-            early.stores = known_addresses::read(&data_dir).await?;
-        }
+        early.found = positions;
         early.waits_for_cluster = waits;
         early.credentials = gate.as_ref().map(Gate::credentials).cloned().unwrap_or_default();
-        let identity = early
-            .agree_on_identity(&sender, &opening, structures.identity, join, &data_dir)
-            .await?;
+        let identity = early.agree_on_identity(&sender, &opening, kept, join, &data_dir).await?;
         let bound = early.credentials.bind(identity.store);
         bound.map_err(|it| ShardError::Identity(it.to_string()))?;
         let opening = opening.with_filter(Rc::new(GarbageFilter));
@@ -107,13 +97,17 @@ impl Shard {
             repair: Repair::new(early.doubts, early.positions),
             security: Security::new(gate),
         });
-        StoreFormats(&shard).start(formats.unwrap_or_default(), early.formats);
+        StoreFormats(&shard).start(formats.unwrap_or_default(), recorded);
+        shard.0.ids.skip_to(first_unused_id);
         if early.stores.is_empty() && core == CoreId(0) && found::is_first_start(&recovered) {
             StoreFormats(&shard).found().await?;
         }
         shard.0.catch_up.limits.set(retention);
         shard.0.regions.roster().set_quorum_reads(has_quorum_reads);
-        shard.0.regions.merges.staged.replace(staged);
+        if core == CoreId(0) {
+            shard.0.regions.merges.staged.replace(early.staged);
+            shard.0.repair.set_aside().find(&data_dir).await;
+        }
         for message in early.set_aside {
             shard.take(message);
         }
@@ -212,8 +206,8 @@ struct Early {
     positions: LogPositions,
     /// Peers that may have forgotten what they promised.
     doubts: Doubts,
-    /// The formats that the store has recorded.
-    formats: FormatSet,
+    /// The folders in `merges/`. Used on core 0 only.
+    staged: Vec<StagedMerge>,
     /// What the store joins with.
     credentials: Credentials,
     waits_for_cluster: bool,
@@ -228,95 +222,82 @@ impl Early {
             found: Vec::new(),
             positions: LogPositions::default(),
             doubts: Doubts::default(),
-            formats: FormatSet::NONE,
+            staged: Vec::new(),
             credentials: Credentials::default(),
             waits_for_cluster: false,
         }
     }
 
-    /// Returns the next message that `wanted` accepts. Keeps the others.
-    async fn next<T>(&mut self, wanted: impl Fn(&StartMessage) -> Option<T>) -> T {
-        let wanted = |message: &Message| match message {
-            Message::Start(message) => wanted(message),
-            _ => None,
-        };
-        for position in 0..self.set_aside.len() {
-            if let Some(found) = wanted(&self.set_aside[position]) {
-                self.set_aside.remove(position);
-                return found;
-            }
+    /// Returns the next message that `is_wanted` accepts. Keeps the others.
+    async fn next(&mut self, is_wanted: fn(&StartMessage) -> bool) -> StartMessage {
+        let is_kept = |message: &Message| matches!(message, Message::Start(it) if is_wanted(it));
+        let position = self.set_aside.iter().position(is_kept);
+        if let Some(Message::Start(kept)) = position.and_then(|it| self.set_aside.remove(it)) {
+            return *kept;
         }
         loop {
-            let message = self.receiver.recv().await;
-            match wanted(&message) {
-                Some(found) => return found,
-                None => self.set_aside.push_back(message),
+            match self.receiver.recv().await {
+                Message::Start(message) if is_wanted(&message) => return *message,
+                other => self.set_aside.push_back(other),
             }
         }
     }
 
-    /// Finds the owner of each region: the core whose log has its highest generation.
-    async fn agree_on_owners(
+    /// Returns when all cores know that the store can start, and this core's logs take appends. On
+    /// core 0, the other logs then do so too.
+    #[compiled_once(?Send)]
+    async fn agree_to_start(
         &mut self,
         sender: &mailbox::Sender<Message>,
-        opening: &Opening,
-        tombstones: &[Tombstone],
-        orphans: &[Orphan],
-    ) -> Result<(Owners, HashMap<RegionId, Tombstone>), ShardError> {
-        let core = self.receiver.core();
-        let mut own = Opened {
-            core,
-            positions: vec![(core, opening.log_position())],
-            streams: held_by(core, opening),
-            tombstones: tombstones.to_vec(),
-            formats: FormatSet::recorded(opening.structures())?,
-        };
-        for orphan in orphans {
-            own.positions.push((orphan.core, orphan.opening.log_position()));
-            own.streams.extend(held_by(orphan.core, &orphan.opening));
-            own.tombstones.extend(Structures::decode(orphan.opening.structures())?.tombstones);
-        }
-        for other in all_cores(sender).filter(|other| *other != core) {
-            // At the start a mailbox is empty, so it has room.
-            let opened = StartMessage::Opened(own.clone());
-            let _ = sender.try_send(other, Message::Start(Box::new(opened)));
-        }
-        let mut held = vec![own];
-        while held.len() < sender.cores() {
-            let opened = self.next(|message| match message {
-                StartMessage::Opened(opened) => Some(opened.clone()),
-                StartMessage::Identity(..) => None,
-            });
-            held.push(opened.await);
+        logs: &mut Logs,
+        identity: Option<Identity>,
+        join: &Join,
+    ) -> Result<AllLogs, ShardError> {
+        let (core, others) = (self.receiver.core(), sender.cores() - 1);
+        let mut held = vec![logs.describe().await?];
+        tell_others(sender, core, &StartMessage::Opened(held[0].clone()));
+        for _ in 0..others {
+            let message = self.next(|it| matches!(it, StartMessage::Opened(_))).await;
+            if let StartMessage::Opened(opened) = message {
+                held.push(opened);
+            }
         }
         held.cold_sort_by_key(|opened| opened.core);
-        let mut best: HashMap<RegionId, (u64, CoreId)> = HashMap::default();
-        let mut buried: HashMap<RegionId, Tombstone> = HashMap::default();
-        for opened in held {
-            self.formats = self.formats | opened.formats;
-            for (core, position) in opened.positions {
-                let place = usize::from(core.0);
-                self.found.resize(self.found.len().max(place + 1), 0);
-                self.found[place] = position;
-            }
-            for (region, generation, core) in opened.streams {
-                let there = best.entry(region).or_insert((generation, core));
-                if generation > there.0 {
-                    *there = (generation, core);
-                }
-            }
-            for tombstone in opened.tombstones {
-                let there: &mut Tombstone = buried.entry(tombstone.region).or_default();
-                *there = there.later(tombstone);
+        let all = AllLogs::new(held);
+        let mut regions = logs.survey(&all).await?;
+        if core != CoreId(0) {
+            tell(sender, CoreId(0), StartMessage::Surveyed(regions));
+            self.next(|it| matches!(it, StartMessage::Agreed)).await;
+            logs.begin().await?;
+            tell(sender, CoreId(0), StartMessage::Begun);
+            return Ok(all);
+        }
+        for _ in 0..others {
+            let message = self.next(|it| matches!(it, StartMessage::Surveyed(_))).await;
+            if let StartMessage::Surveyed(surveyed) = message {
+                regions.extend(surveyed);
             }
         }
-        // A move may have left a copy in an old log. If the region was removed from its new core,
-        // the copy belongs to nobody.
-        let is_buried = |region: &RegionId, generation: u64| {
-            buried.get(region).is_some_and(|there| there.generation >= generation)
-        };
-        best.retain(|region, (generation, _)| !is_buried(region, *generation));
-        Ok((best.into_iter().map(|(region, (_, core))| (region, core)).collect(), buried))
+        regions.cold_sort_by_key(|region| region.id);
+        let data_dir = &logs.own.options().data_dir;
+        self.stores = known_addresses::read(data_dir).await?;
+        orphans::refuse_damaged(&regions, sender.cores())?;
+        let leftovers = all.judge(data_dir, identity, &regions).await?;
+        match identity {
+            Some(kept) if kept.is_member() => {}
+            _ if !join.stores.is_empty() => {}
+            Some(_) => return Err(ShardError::IsJoining),
+            None => return Err(ShardError::NoCluster),
+        }
+        leftovers.clear(data_dir).await?;
+        orphans::finish_removals(data_dir).await?;
+        self.staged = StagedMerge::list(data_dir).await?;
+        tell_others(sender, core, &StartMessage::Agreed);
+        logs.begin().await?;
+        for _ in 0..others {
+            self.next(|it| matches!(it, StartMessage::Begun)).await;
+        }
+        Ok(all)
     }
 
     /// Returns the store's identity. Core 0 reads it from its log, or gets it from the cluster that
@@ -331,18 +312,15 @@ impl Early {
     ) -> Result<Identity, ShardError> {
         let own = self.receiver.core();
         if own != CoreId(0) {
-            let told = self.next(|message| match message {
-                StartMessage::Identity(bytes, doubts) => Some((bytes.clone(), doubts.clone())),
-                StartMessage::Opened(_) => None,
-            });
-            let (identity, doubts) = told.await;
+            let told = self.next(|it| matches!(it, StartMessage::Identity(..))).await;
+            let StartMessage::Identity(identity, doubts) = told else {
+                unreachable!("only this message was wanted")
+            };
             self.doubts = doubts;
             return Ok(Identity::decode(identity)?);
         }
         let identity = match kept {
             Some(kept) if kept.is_member() => kept,
-            Some(_) if join.stores.is_empty() => return Err(ShardError::IsJoining),
-            None if join.stores.is_empty() => return Err(ShardError::NoCluster),
             kept => {
                 let (credentials, waits) = (&self.credentials, self.waits_for_cluster);
                 let (identity, stores) =
@@ -354,23 +332,19 @@ impl Early {
         let found = std::mem::take(&mut self.found);
         self.positions = log_positions::begin_life(data_dir, found, sender.cores()).await?;
         self.doubts.clone_from(&self.positions.doubts);
-        for core in all_cores(sender).filter(|core| *core != own) {
-            let identity = StartMessage::Identity(identity.encode(), self.doubts.clone());
-            let _ = sender.try_send(core, Message::Start(Box::new(identity)));
-        }
+        tell_others(sender, own, &StartMessage::Identity(identity.encode(), self.doubts.clone()));
         Ok(identity)
     }
 }
 
-/// The core that owns each region.
-type Owners = HashMap<RegionId, CoreId>;
-
-/// The regions of a core's log, with their generations.
-fn held_by(core: CoreId, opening: &Opening) -> Vec<(RegionId, u64, CoreId)> {
-    opening.streams().into_iter().map(|(region, generation)| (region, generation, core)).collect()
+fn tell(sender: &mailbox::Sender<Message>, core: CoreId, message: StartMessage) {
+    // At the start a mailbox is empty, so it has room.
+    let _ = sender.try_send(core, Message::Start(Box::new(message)));
 }
 
-fn all_cores(sender: &mailbox::Sender<Message>) -> impl Iterator<Item = CoreId> + use<> {
+fn tell_others(sender: &mailbox::Sender<Message>, own: CoreId, message: &StartMessage) {
     let cores = u16::try_from(sender.cores()).expect("cores are counted in u16");
-    (0..cores).map(CoreId)
+    for core in (0..cores).map(CoreId).filter(|core| *core != own) {
+        tell(sender, core, message.clone());
+    }
 }

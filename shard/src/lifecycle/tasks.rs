@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// The pause between two rounds of the tasks that have no schedule of their own.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// The pause between two counts of the files that were set aside.
+const SET_ASIDE_PAUSE: Duration = Duration::from_secs(10);
 
 /// The background tasks of a core, in the groups in which they start.
 pub(super) struct Tasks<'a>(pub(super) &'a Shard);
@@ -82,6 +84,9 @@ impl Tasks<'_> {
             if let Some(gate) = self.0.0.security.gate.clone() {
                 self.start("users", Phase::Stopped, access::keep_gate_current(shard(), gate));
             }
+            if self.0.0.repair.set_aside().get().files > 0 {
+                self.start("set aside", Phase::Ending, count_set_aside(shard()));
+            }
             self.start("events", Phase::Ending, shard().log_events());
         }
     }
@@ -124,6 +129,14 @@ impl ScrubOptions {
             shard.0.repair.scrub().set_on(self.bytes_per_second > 0);
             Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone(), self));
         }
+    }
+}
+
+/// Keeps the metrics current when the operator removes files.
+async fn count_set_aside(shard: Shard) {
+    loop {
+        pause(SET_ASIDE_PAUSE).await;
+        shard.0.repair.set_aside().refresh(&shard.engine().options().data_dir).await;
     }
 }
 

@@ -54,8 +54,7 @@ pub async fn check_logs_exist(
     data_dir: &Path,
     is_checked: &dyn Fn(CoreId) -> bool,
 ) -> Result<(), pinion_engine::Error> {
-    let kept = fs::read(file(data_dir)).await.ok().and_then(|it| LogPositions::decode(&it));
-    let cores = kept.and_then(|it| it.lives.present()).map_or(0, |it| it.life.positions.len());
+    let cores = recorded(data_dir).await.map_or(0, |positions| positions.len());
     for core in (0..=u16::MAX).take(cores).skip(1).map(CoreId).filter(|core| is_checked(*core)) {
         let log = pinion_engine::core_directory(data_dir, core).join("log");
         let files = match fs::read_dir(&log).await {
@@ -67,6 +66,24 @@ pub async fn check_logs_exist(
         }
     }
     Ok(())
+}
+
+/// The positions of the logs as they were last saved. `None` if the file is missing or damaged.
+#[pinion_runtime::compiled_once(?Send)]
+async fn recorded(data_dir: &Path) -> Option<Vec<u64>> {
+    let kept = LogPositions::decode(&fs::read(file(data_dir)).await.ok()?)?;
+    Some(kept.lives.present()?.life.positions)
+}
+
+/// Whether a log ends before its saved position, or no position is saved. `found` are the positions
+/// that a start has found.
+pub(crate) async fn may_be_behind(data_dir: &Path, found: &[u64]) -> bool {
+    let Some(recorded) = recorded(data_dir).await else { return true };
+    let behind = recorded.iter().zip(found).position(|(recorded, found)| found < recorded);
+    if let Some(core) = behind {
+        log::warn!("the log of core {core} has lost writes: it was longer before this start");
+    }
+    behind.is_some()
 }
 
 /// Begins a life of a store that has so many cores. `found` are the positions of its logs, as the

@@ -20,6 +20,12 @@ pub(super) async fn state(shard: &Shard) -> Result<MaintenanceState, Refusal> {
         Some(format!("on core {core}, {}", cause.await?.ok()??))
     });
     state.writers_slowed = join_all(slowed).await.into_iter().flatten().collect();
+    let count = async |shard: Shard| {
+        shard.0.repair.set_aside().refresh(&shard.engine().options().data_dir).await
+    };
+    let set_aside = timeout(ANSWER_MAX, shard.call(CoreId(0), count)).await;
+    let set_aside = set_aside.and_then(Result::ok).unwrap_or_default();
+    (state.set_aside_files, state.set_aside_bytes) = (set_aside.files, set_aside.bytes);
     state.io_backend = Some(pinion_runtime::io_backend().to_owned());
     Ok(state)
 }

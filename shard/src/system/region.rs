@@ -118,6 +118,10 @@ impl SystemRegion for LedRegion {
         self.shard.0.ids.floor()
     }
 
+    fn first_unused_id(&self) -> u64 {
+        self.shard.0.ids.first_unused()
+    }
+
     fn has_had_timestamp(&self) -> bool {
         self.shard.0.timestamps.latest.get().is_some()
     }

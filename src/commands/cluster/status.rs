@@ -58,6 +58,7 @@ fn json(health: &Health) -> Value {
         "security": health.security.json(),
         "scrub": health.maintenance.scrub_json(),
         "writers_slowed": health.maintenance.slowed_json(),
+        "set_aside": health.maintenance.set_aside_json(),
         "unfinished_restores": restores::json(&health.restores),
         "operators": health.scheduler.as_ref().map_or(0, |state| state.operators.len()),
         "shortages": health

@@ -2,11 +2,10 @@
 //! store would start.
 
 use super::Printer;
-use pinion_engine::ExaminedStore;
 use pinion_engine::cache::BlockCache;
 use pinion_engine::table::{Table, TableId};
-use pinion_shard::records::structures::Structures;
-use pinion_types::CoreId;
+use pinion_engine::{ExaminedStore, SetAside, Unexplained};
+use pinion_store::server::security::read_shut_out;
 use std::path::Path;
 
 /// Bytes of blocks that are kept meanwhile: each is read once.
@@ -62,28 +61,53 @@ pub(super) async fn all(directory: &Path, store: &ExaminedStore, printer: &mut P
         }
     }
     super::values::verify(store, printer).await;
+    set_aside(directory, printer).await;
     let starts = would_start(directory, store, printer).await;
     let outcome = if printer.damaged { "damage was found" } else { "every checksum matches" };
     printer.line("verified", &[("outcome", outcome.into()), ("starts", starts.into())]);
 }
 
-/// Whether a start would accept the files. Prints the reasons that the engine does not know.
-async fn would_start(directory: &Path, store: &ExaminedStore, printer: &mut Printer) -> bool {
-    if let Err(error) = pinion_shard::check_logs_exist(directory, &|_| true).await {
-        printer.damage("log", &error);
-        return false;
-    }
-    if store.cores.values().any(Result::is_err) || store.regions.values().any(Result::is_err) {
-        return false;
-    }
-    let log = store.cores.get(&CoreId(0)).and_then(|log| log.as_ref().ok());
-    let regions = pinion_runtime::fs::read_dir(pinion_engine::regions_directory(directory)).await;
-    match Structures::decode(log.map_or(&[], |log| &log.recovered.structures)) {
-        Err(error) => printer.damage("identity", &error),
-        Ok(found) if found.identity.is_none() && regions.is_ok_and(|all| !all.is_empty()) => {
-            printer.damage("identity", &"cores/0/log does not say whose data this is");
+/// Prints how much earlier starts have set aside. That is no damage of the store.
+async fn set_aside(directory: &Path, printer: &mut Printer) {
+    let folder = SetAside::directory(directory).display().to_string();
+    match SetAside::count(directory).await {
+        Ok(SetAside { files: 0, .. }) => {}
+        Ok(SetAside { files, bytes, .. }) => {
+            let fields =
+                [("folder", folder.into()), ("files", files.into()), ("bytes", bytes.into())];
+            printer.line("set_aside", &fields);
         }
-        Ok(_) => return true,
+        Err(error) => printer.damage(&folder, &error),
+    }
+}
+
+/// Takes the steps of a start that change nothing, and returns whether it would go on. Prints the
+/// files that it cannot explain, and its refusal unless that was printed above.
+async fn would_start(directory: &Path, store: &ExaminedStore, printer: &mut Printer) -> bool {
+    let refusal = match pinion_shard::foresee_start(directory).await {
+        Ok(leftovers) => {
+            let what = match leftovers.refusal {
+                Some(_) => "it is unexplained, and may be the only copy of its keys",
+                None => "it is unexplained, and a start will set it aside",
+            };
+            for Unexplained { directory, tables, .. } in leftovers.unexplained {
+                if tables.is_none() {
+                    printer.damage(&format!("folder {}", directory.display()), &what);
+                }
+                for name in tables.into_iter().flatten() {
+                    printer.damage(&format!("table {}", directory.join(name).display()), &what);
+                }
+            }
+            leftovers.refusal.map(|error| error.to_string())
+        }
+        Err(error) => Some(error.to_string()),
+    };
+    let refusal = refusal.or_else(|| Some(read_shut_out(directory).err()?.to_string()));
+    let Some(refusal) = refusal else { return true };
+    let logs = store.cores.values().filter_map(|log| log.as_ref().err());
+    let mut printed = logs.chain(store.regions.values().filter_map(|region| region.as_ref().err()));
+    if !printed.any(|error| error.to_string() == refusal) {
+        printer.damage("start", &refusal);
     }
     false
 }

@@ -1,4 +1,5 @@
-//! The stores' scrubs, and why their writers are slowed. Neither makes a cluster unwell.
+//! The stores' scrubs, why their writers are slowed, and the files that they have set aside. None
+//! of that makes a cluster unwell.
 
 use super::Seen;
 use futures_util::future::join_all;
@@ -23,6 +24,11 @@ impl Maintenance {
         self.0.iter().flat_map(|(id, state)| state.writers_slowed.iter().map(|why| (*id, why)))
     }
 
+    fn set_aside(&self) -> impl Iterator<Item = (u64, u64, u64)> {
+        let stores = self.0.iter().filter(|(_, state)| state.set_aside_files > 0);
+        stores.map(|(id, state)| (*id, state.set_aside_files, state.set_aside_bytes))
+    }
+
     /// The lines for people. Neighbouring stores with the same state of the scrub share one.
     pub(super) fn lines(&self) -> Vec<String> {
         let scrubs: Vec<_> = self.0.iter().map(|(id, state)| (id, words(&state.scrub))).collect();
@@ -36,7 +42,18 @@ impl Maintenance {
         for (id, why) in self.slowed() {
             lines.push(format!("store {id} slows writers: {}", text::name(why)));
         }
+        for (id, files, bytes) in self.set_aside() {
+            lines.push(format!(
+                "warning: store {id} has set aside files that its start could not explain \
+                 ({files}, with {bytes} bytes). If no keys are missing, remove set-aside/"
+            ));
+        }
         lines
+    }
+
+    pub fn set_aside_json(&self) -> Value {
+        let store = |(id, files, bytes)| json!({ "store": id, "files": files, "bytes": bytes });
+        self.set_aside().map(store).collect()
     }
 
     pub fn scrub_json(&self) -> Value {

@@ -123,10 +123,16 @@ fn gate_of(config: &Config, folder: Folder) -> Result<Gate> {
     if mode == Mode::Plain && data_dir.read(FORMAT_FILE)? == Some(format_file(SECURE_VERSION)) {
         data_dir.write(FORMAT_FILE, format_file(VERSION))?;
     }
-    let listed = String::from_utf8_lossy(&data_dir.read(SHUT_OUT)?.unwrap_or_default()).parse();
-    let path = config.data_dir.join(SHUT_OUT);
-    gate.shut_out(&listed.map_err(|why| anyhow!("{} {why}", path.display()))?);
+    gate.shut_out(&read_shut_out(&config.data_dir)?);
     Ok(gate)
+}
+
+/// Reads the revoked keys and removed stores. A store does not start if this fails.
+#[doc(hidden)]
+pub fn read_shut_out(data_dir: &Path) -> Result<ShutOut> {
+    let listed = Folder::new(data_dir).read(SHUT_OUT)?.unwrap_or_default();
+    let path = data_dir.join(SHUT_OUT);
+    String::from_utf8_lossy(&listed).parse().map_err(|why| anyhow!("{} {why}", path.display()))
 }
 
 /// Notes that a store takes only TLS. Neither this release nor an earlier one then serves its data

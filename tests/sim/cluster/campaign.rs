@@ -246,6 +246,8 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
         cluster.stores.iter().flat_map(Store::shards).any(|shard| testing::went_back(&shard));
     assert!(!went_back, "a store takes it that it lost part of its logs, and did not");
     for place in 0..cluster.stores.len() {
+        let set_aside = testing::files_set_aside(&cluster.stores[place].shards());
+        assert_eq!(set_aside, 0, "a crash has left files that a start cannot explain");
         cluster.end_life(place);
     }
     reached.add("seeds", 1);

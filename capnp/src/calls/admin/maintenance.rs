@@ -35,6 +35,10 @@ pub struct MaintenanceState {
     /// The last loss of files that each core has noticed since the start, in words for people.
     #[doc(hidden)]
     pub files_lost: Vec<String>,
+    /// The files in its folder `set-aside`, which a start could not explain.
+    pub set_aside_files: u64,
+    /// The sum of their lengths.
+    pub set_aside_bytes: u64,
 }
 
 /// The state of the scrub, which checks all tables of a store.
@@ -85,6 +89,8 @@ impl Answer for MaintenanceState {
         state.set_scrub_read_bytes(self.scrub.read_bytes);
         state.set_scrub_last_ended_ms(time_ms(self.scrub.last_ended));
         state.set_scrub_damaged_tables(self.scrub.damaged_tables);
+        state.set_set_aside_files(self.set_aside_files);
+        state.set_set_aside_bytes(self.set_aside_bytes);
         if let Some(backend) = &self.io_backend {
             state.set_io_backend(backend.as_str());
         }
@@ -113,6 +119,15 @@ impl Answer for MaintenanceState {
         let writers_slowed = read_shortages(state.get_writers_slowed()?)?;
         let io_backend = Some(text(state.get_io_backend()?)).filter(|name| !name.is_empty());
         let files_lost = read_shortages(state.get_files_lost()?)?;
-        Ok(Ok(Self { scrub, writers_slowed, io_backend, files_lost }))
+        let set_aside_files = state.get_set_aside_files();
+        let set_aside_bytes = state.get_set_aside_bytes();
+        Ok(Ok(Self {
+            scrub,
+            writers_slowed,
+            io_backend,
+            files_lost,
+            set_aside_files,
+            set_aside_bytes,
+        }))
     }
 }

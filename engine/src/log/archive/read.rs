@@ -10,7 +10,7 @@ use crate::log::damage::DamagedEntries;
 use crate::log::{Examined, Log, LogEntry, State};
 use futures_util::stream::{self, StreamExt};
 use pinion_runtime::compiled_once;
-use pinion_runtime::fs::{self, OpenOptions, ReadBuffer};
+use pinion_runtime::fs::{OpenOptions, ReadBuffer};
 use pinion_types::{LogIndex, RegionId, Term};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub(in crate::log) async fn load(
     directory: &Path,
     state: &mut State,
 ) -> Result<(Archive, Vec<(PathBuf, String)>), Error> {
-    let names = fs::read_dir(directory).await.map_err(|source| Error::io(directory, source))?;
+    let names = crate::engine::entries(directory).await?;
     let files = names.into_iter().filter_map(|it| Some((file_number(&it.name)?, it.len)));
     let reads = files.map(async |(number, bytes)| {
         let (path, mut decoder) = (directory.join(file_name(number)), Decoder::default());

@@ -78,6 +78,13 @@ pub(super) async fn open(
     Ok(Table(inner, link))
 }
 
+#[compiled_once(?Send)]
+pub(super) async fn read_meta(path: &Path) -> Result<TableMeta> {
+    let file = OpenOptions::read().open(path).await.map_err(|source| Error::io(path, source))?;
+    let (source, footer) = read_footer(path, &file).await?;
+    Ok(source.properties(&footer).await?.meta)
+}
+
 async fn read_parts(
     source: &Source<'_>,
     footer: &Footer,

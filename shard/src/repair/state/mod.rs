@@ -4,6 +4,7 @@ mod copies;
 mod doubts;
 mod positions;
 mod scrub;
+mod set_aside;
 
 pub(super) use doubts::PEERS_UNKNOWN;
 pub(super) use scrub::ScrubProgress;
@@ -16,6 +17,7 @@ pub(crate) struct Repair {
     positions: positions::Positions,
     copies: copies::Copies,
     scrub: ScrubProgress,
+    set_aside: set_aside::SetAsideFiles,
 }
 
 impl Repair {
@@ -39,5 +41,9 @@ impl Repair {
 
     pub(crate) fn scrub(&self) -> &ScrubProgress {
         &self.scrub
+    }
+
+    pub(crate) fn set_aside(&self) -> &set_aside::SetAsideFiles {
+        &self.set_aside
     }
 }
