@@ -41,6 +41,7 @@ mod report;
 mod rolling;
 mod scheduler;
 mod security;
+mod set_aside;
 mod shell;
 mod shortages;
 mod slow_runs;

@@ -1,14 +1,16 @@
 //! Files of each kind are damaged, cut or removed: on one store and on three, with and without an
 //! absent store, on one replica or on all.
 
+mod stopped;
+
 use super::convergence;
 use super::observer::Seen;
+use super::removals::below;
 use super::stores::{Cluster, Store};
 use crate::seeds;
 use crate::store::{AMPLE_RETENTION, RETENTION, SEGMENT_BYTES, limits};
 use futures_util::future::join_all;
 use pinion_client::{Cluster as Client, Options, TxnOptions};
-use pinion_engine::ExaminedStore;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{fs, random_u64, sleep};
 use pinion_shard::{ShardLimits, testing};
@@ -116,18 +118,21 @@ impl Scene<'_> {
     /// Starts a killed store, and demands that the examination has foretold the outcome. Returns
     /// what that has found, or the refusal.
     async fn start(&self, place: usize) -> Result<Vec<String>, String> {
-        let found =
-            findings(self.on(place, pinion_engine::examine(Path::new("/store"))).await.unwrap());
+        self.try_start(place).await.inspect_err(|_| self.cluster.cut_power(place))
+    }
+
+    /// The same, but the host of a refused store stays up.
+    async fn try_start(&self, place: usize) -> Result<Vec<String>, String> {
+        let found = self.on(place, findings()).await;
         let store = &self.cluster.stores[place];
         store.is_sick.set(true);
-        self.cluster.begin(place, 1).await;
+        self.cluster.begin(place, store.cores.get()).await;
         store.is_sick.set(false);
         let refusal = store.failure();
         assert_eq!(found.is_err(), refusal.is_some(), "{found:?} {refusal:?}");
         if let Some(refusal) = refusal {
             assert!(refusal.contains("/store") && refusal.contains("empty directory"), "{refusal}");
             store.is_sick.set(true);
-            self.cluster.cut_power(place);
         }
         found
     }
@@ -138,13 +143,13 @@ impl Scene<'_> {
     }
 }
 
-fn findings(store: ExaminedStore) -> Result<Vec<String>, String> {
-    let log = store.cores.into_values().next().unwrap().map_err(|error| error.to_string())?;
-    match store.regions.into_values().find_map(Result::err) {
-        Some(error) => Err(error.to_string()),
-        None if log.recovered.structures.is_empty() => Err("no identity".to_owned()),
-        None => Ok(log.damage.into_iter().map(|(_, what)| what).collect()),
-    }
+/// The damage that `inspect verify` names, or the refusal that it foretells.
+async fn findings() -> Result<Vec<String>, String> {
+    let data_dir = Path::new("/store");
+    let leftovers = pinion_shard::foresee_start(data_dir).await.map_err(|it| it.to_string())?;
+    leftovers.refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))?;
+    let logs = pinion_engine::examine(data_dir).await.unwrap().cores.into_values();
+    Ok(logs.flat_map(|log| log.unwrap().damage).map(|(_, what)| what).collect())
 }
 
 /// The entries that a finding names, each with its region.
@@ -156,10 +161,6 @@ fn named_entries(finding: &str) -> Vec<(u64, u64)> {
         [region, first, last] => (first..=last).map(|index| (region, index)).collect(),
         _ => panic!("{finding}"),
     }
-}
-
-fn below(bound: usize) -> usize {
-    usize::try_from(random_u64()).unwrap() % bound
 }
 
 async fn files(kind: &[&str]) -> Vec<PathBuf> {
