@@ -26,6 +26,10 @@ impl<'a> History<'a> {
         Ok(Self { destination, spans })
     }
 
+    pub(crate) fn spans(&self) -> &[Span] {
+        &self.spans
+    }
+
     /// The file that reaches furthest.
     pub(crate) fn last(&self) -> Option<Span> {
         self.spans.iter().copied().max_by_key(|span| span.through)

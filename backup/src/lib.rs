@@ -33,6 +33,7 @@ mod key_check;
 mod leases;
 mod lineage;
 mod pace;
+mod plain_changes;
 mod progress;
 mod prune;
 mod range;
@@ -52,6 +53,8 @@ pub use error::Error;
 pub use follow::{FollowOptions, follow};
 pub use format::{BackupId, FormatError};
 pub use history::time_of;
+#[doc(hidden)]
+pub use plain_changes::plain_changes;
 pub use progress::Event;
 #[doc(hidden)]
 pub use prune::prune_observed;

@@ -184,6 +184,8 @@ async fn restore_boxed(
         Some(until) => Some(Replay::plan(destination, &manifest, until, &range).await?),
         None => None,
     };
+    let chain = replay.as_ref().map_or(&[][..], |replay| &replay.chain);
+    crate::plain_changes::tell(destination, chain, observer).await?;
     let changed = match &replay {
         Some(replay) if options.continues => replay.changed().await?,
         _ => Changed::default(),

@@ -47,7 +47,9 @@ async fn verify_boxed(
     let check = |segment| check_segment(reader, segment, observer);
     stream::iter(segments).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
     let history = History::of(destination).await?;
-    history.check(&history.chain(summary.timestamp), summary.cluster).await?;
+    let chain = history.chain(summary.timestamp);
+    crate::plain_changes::tell(destination, &chain, observer).await?;
+    history.check(&chain, summary.cluster).await?;
     match history.check_has_no_gap(summary.timestamp) {
         // A later backup may stand behind the gap.
         Err(gap) if backup.is_some() => observer(Event::Notice(gap.to_string())),

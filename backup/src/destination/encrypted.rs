@@ -2,6 +2,7 @@
 
 use super::{Destination, failed};
 use crate::encryption::{HEADER_BYTES_MAX, Keys, Layout};
+use crate::format::MAGIC;
 use crate::{EncryptionKey, Error, FormatError};
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -32,6 +33,12 @@ impl Destination {
         }
         let found = self.keys.examine(&self.get_stored(path, None).await?);
         Ok(found.map_err(|why| why.of_file(self.locate(path)))?.map(|(key, _)| key))
+    }
+
+    /// Whether a file can be read, and begins as plain ones do.
+    pub(crate) async fn is_plain(&self, path: &str) -> bool {
+        let start = self.get_stored(path, Some(0..MAGIC.len() as u64)).await;
+        start.is_ok_and(|start| start.starts_with(MAGIC))
     }
 
     /// Whether a file that was read before is encrypted as new files are, or is plain as they are.

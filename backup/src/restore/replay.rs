@@ -46,7 +46,7 @@ type Last<'a> = (&'a [u8], Option<&'a [u8]>);
 /// The changes between a backup and a later time.
 pub(super) struct Replay<'a> {
     history: History<'a>,
-    chain: Vec<(Timestamp, Span)>,
+    pub(super) chain: Vec<(Timestamp, Span)>,
     kept: BTreeMap<Span, Kept>,
     range: KeyRange,
     pub(super) until: Timestamp,

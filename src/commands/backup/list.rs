@@ -19,6 +19,8 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
         Table::new(&["backup", "state", "keys", "size", "stored", "base", "changes until"]);
     let mut problems = Vec::new();
     let without_key = listed.iter().filter(|it| matches!(it.state, State::NeedsKey(_))).count();
+    let expects_encryption =
+        !arguments.key_file.is_empty() || listed.iter().any(|it| it.is_encrypted);
     for Listed { id, state, until, is_encrypted, .. } in listed {
         let name = match state {
             State::Complete(_) => "complete",
@@ -53,6 +55,12 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
     }
     for problem in pinion_backup::unread(&destination).await.iter().chain(&problems) {
         warn(printable(problem.as_bytes()));
+    }
+    if expects_encryption {
+        let warning = pinion_backup::plain_changes(&destination).await;
+        if let Some(warning) = warning.map_err(|error| failure(&error, ""))? {
+            warn(printable(warning.as_bytes()));
+        }
     }
     let broken = problems.len() - without_key;
     ensure!(broken == 0, "{broken} of the backups cannot be restored");

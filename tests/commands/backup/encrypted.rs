@@ -184,6 +184,41 @@ fn the_last_files_of_a_follower_keep_no_old_key_in_use() {
     assert_refused(&attempt(home, &server, "backup create b --key-file old"), 3, &["wrong key"]);
 }
 
+/// A follower of 0.2.0 leaves such files.
+#[test]
+fn plain_changes_beside_an_encrypted_backup_get_a_warning_and_are_restored() {
+    let scratch = scratch();
+    let (home, source) = (scratch.path(), planted(scratch.path()));
+    let line = "backup follow b --every 100ms";
+    let mut follower = command(home, &source, line).spawn().unwrap();
+    wait_for(|| !files_of(&home.join("b/changes"), ".none").is_empty());
+    let backup = create(home, &source, "c --key-file old");
+    done(home, &source, "txn put followed plain");
+    wait_for(|| !files_of(&home.join("b/changes"), ".changes").is_empty());
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+    let quiet = attempt(home, &source, "backup list c --key-file old");
+    assert_eq!(text(&quiet.stderr), "");
+    fs::rename(home.join("c").join(&backup), home.join("b").join(&backup)).unwrap();
+
+    let target = Server::start(&home.join("target"), &[]);
+    for (line, status) in [
+        ("backup list b --key-file old", 0),
+        ("backup list b", 3),
+        ("backup verify b --key-file old", 0),
+        ("restore b --key-file old --only raw", 0),
+        ("restore b --key-file old --only txn --until latest", 0),
+    ] {
+        assert_refused(
+            &attempt(home, &target, line),
+            status,
+            &["warning: changes", "not encrypted"],
+        );
+    }
+    assert_eq!(done(home, &target, "txn get followed"), "plain\n");
+    assert_eq!(json(home, &source, "backup list b --key-file old")[0]["encrypted"], true);
+}
+
 #[test]
 fn a_damaged_or_cut_file_is_damage() {
     let scratch = scratch();
