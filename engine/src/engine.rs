@@ -27,6 +27,7 @@
 
 mod check;
 mod compactions;
+mod copies;
 mod edits;
 mod examine;
 mod incoming;
@@ -214,8 +215,13 @@ impl Engine {
     /// Stops flushing and compacting, and makes what was appended to the log durable. From then on
     /// the directory may be another's.
     pub async fn close(&self) -> Result<(), Error> {
+        self.0.log.stop_waiting_for_room();
         self.stop_maintenance().await;
-        self.0.log.close().await
+        match self.0.log.close().await {
+            // Nothing of that write was acknowledged.
+            Err(_) if self.0.log.has_given_up() => Ok(()),
+            closed => closed,
+        }
     }
 }
 

@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 /// EBADMSG and EUCLEAN.
 const FAILURES_OF_MEDIUM: [i32; 6] = [5, 6, 19, 30, 74, 117];
 
+/// What it says of an operation that it will never do: EBADF, EXDEV, EINVAL, EFBIG, EMLINK,
+/// ENAMETOOLONG, ENOSYS and EOPNOTSUPP.
+const UNSUPPORTED: [i32; 8] = [9, 18, 22, 27, 31, 36, 38, 95];
+
 /// What an operator can do about a store that refuses to start.
 const WAY_ON: &str = "If other stores have its regions, start this one with an empty directory and \
                       --join; if they are no majority, see `pinion cluster recover` first. \
@@ -301,23 +305,33 @@ impl Error {
     pub fn is_disk_full(&self) -> bool {
         match self {
             Self::DiskFull { .. } => true,
-            Self::Io { source, .. } => {
-                matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-            }
+            Self::Io { source, .. } => is_no_room(source),
             _ => false,
         }
     }
 
     /// Whether the same step may succeed later: something was short or missing when it was tried,
     /// and nothing is in doubt. If the medium itself has failed, a later success would say nothing
-    /// of what it holds.
+    /// of what it holds. A missing permission may pass, because an operator can grant it while the
+    /// store serves reads.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::DiskFull { .. } | Self::LogWaits { .. } => true,
-            Self::Io { source, .. } => {
+            Self::Io { source, .. } if !self.is_unsupported() => {
                 source.raw_os_error().is_none_or(|number| !FAILURES_OF_MEDIUM.contains(&number))
             }
             _ => false,
+        }
+    }
+
+    /// Whether the kernel or the file system will never do the operation.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        let Self::Io { source, .. } = self else { return false };
+        match source.raw_os_error() {
+            Some(number) => UNSUPPORTED.contains(&number),
+            None => {
+                matches!(source.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
+            }
         }
     }
 
@@ -343,6 +357,16 @@ impl Error {
             _ => None,
         }
     }
+}
+
+/// Whether the disk or the user's quota is full.
+pub(crate) fn is_no_room(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether a part of a disk cannot be read: EIO, EBADMSG or EUCLEAN.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(5 | 74 | 117))
 }
 
 /// The crate's result.

@@ -9,6 +9,7 @@ mod engine;
 pub mod error;
 #[doc(hidden)]
 pub mod formats;
+mod linker;
 pub mod log;
 pub mod manifest;
 mod memtable;

@@ -28,6 +28,17 @@ struct Waiting {
     /// For each step, by its number: why it waits, and when this note expires, if it does.
     steps: BTreeMap<u64, (String, Option<Instant>)>,
     next: u64,
+    /// The number of the last note of [`Patience::report`], for each kind of work.
+    reported: BTreeMap<&'static str, u64>,
+}
+
+impl Waiting {
+    fn add(&mut self, why: String, expires: Option<Instant>) -> u64 {
+        let number = self.next;
+        self.next += 1;
+        self.steps.insert(number, (why, expires));
+        number
+    }
 }
 
 /// A step that waits, until this is dropped.
@@ -51,11 +62,29 @@ impl Patience {
         self.insert(why, Some(pinion_runtime::now() + NAMED_FOR))
     }
 
-    fn insert(&self, why: String, expires: Option<Instant>) -> WaitingStep {
+    /// Reports a failure of `work` that something else repeats, such as another store. It is named
+    /// for 10 s, and logged unless the one before is still named.
+    pub(crate) fn report(&self, work: &'static str, cause: &dyn Display) {
+        let (now, why) = (pinion_runtime::now(), format!("{work} has to wait: {cause}"));
         let mut waiting = self.0.borrow_mut();
-        let number = waiting.next;
-        waiting.next += 1;
-        waiting.steps.insert(number, (why, expires));
+        let earlier = waiting.reported.remove(work).and_then(|it| waiting.steps.remove(&it));
+        if earlier.is_none_or(|(_, expires)| expires <= Some(now)) {
+            log::warn!("{why}");
+        }
+        let number = waiting.add(why, Some(now + NAMED_FOR));
+        waiting.reported.insert(work, number);
+    }
+
+    /// Reports the error of a file operation in this way. The engine names a full disk by itself.
+    #[doc(hidden)]
+    pub fn report_failure(&self, work: &'static str, error: &Error) {
+        if matches!(error, Error::Io { .. }) && !error.is_disk_full() {
+            self.report(work, error);
+        }
+    }
+
+    fn insert(&self, why: String, expires: Option<Instant>) -> WaitingStep {
+        let number = self.0.borrow_mut().add(why, expires);
         WaitingStep { patience: self.clone(), number }
     }
 
@@ -113,6 +142,38 @@ mod tests {
 
     fn no_descriptors() -> Error {
         Error::io(Path::new("table"), io::Error::from_raw_os_error(24))
+    }
+
+    #[test]
+    fn what_the_system_will_never_do_is_tried_once() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                // EINVAL, EFBIG, ENOSYS and EOPNOTSUPP.
+                let errors = [22, 27, 38, 95].map(io::Error::from_raw_os_error);
+                for error in errors.into_iter().chain([io::ErrorKind::InvalidInput.into()]) {
+                    let mut error = Some(Error::io(Path::new("table"), error));
+                    let step = async || Err::<(), _>(error.take().expect("one attempt"));
+                    assert!(Patience::default().wait_for("a step", || false, step).await.is_err());
+                }
+            });
+        });
+    }
+
+    #[test]
+    fn repeated_failures_of_one_work_are_named_once_and_expire() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let patience = Patience::default();
+                for _ in 0..100 {
+                    patience.report_failure("a removal", &no_descriptors());
+                    pinion_runtime::sleep(NAMED_FOR / 2).await;
+                    assert_eq!(patience.reasons().len(), 1);
+                }
+                pinion_runtime::sleep(NAMED_FOR).await;
+                assert!(patience.reasons().is_empty());
+                assert_eq!(patience.0.borrow().steps.len(), 1);
+            });
+        });
     }
 
     #[test]

@@ -4,6 +4,10 @@
 //! between, except on the portable machine where the file system has no direct I/O. Metadata work
 //! (links, listings, removals) runs on a helper thread, never on the core's own.
 
+#[doc(hidden)]
+pub use crate::os::btrfs::is_on_btrfs;
+#[doc(hidden)]
+pub use crate::os::fs::rename_unless_taken;
 pub use crate::os::pacing::Hurry;
 
 use crate::dispatch::{Machine, dispatch, per_machine};
@@ -296,6 +300,27 @@ pub async fn hard_link(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Resu
     dispatch! {
         real => os::fs::hard_link(from.as_ref().to_owned(), to.as_ref().to_owned()).await,
         simulated(here) => simulated::hard_link(here, from.as_ref(), to.as_ref()).await,
+    }
+}
+
+/// Whether [`hard_link`] has failed because there can be no such link, so that a copy has to do.
+#[doc(hidden)]
+pub fn is_link_refusal(error: &io::Error) -> bool {
+    use libc::{EACCES, EINVAL, EMLINK, ENOSYS, EOPNOTSUPP, EPERM, EXDEV};
+    // Android's policy and some SMB servers answer EACCES, and some FUSE programs EINVAL.
+    matches!(
+        error.raw_os_error(),
+        Some(EOPNOTSUPP | EPERM | ENOSYS | EMLINK | EXDEV | EACCES | EINVAL)
+    )
+}
+
+/// Asks the file system to overwrite the blocks of this file in place, so that a write needs no
+/// free space. Returns `true` if it would do so only for an empty file, and this one has content.
+#[doc(hidden)]
+pub async fn avoid_copy_on_write(path: &Path) -> bool {
+    dispatch! {
+        real => os::fs::avoid_copy_on_write(path.to_owned()).await.unwrap_or(false),
+        simulated => false,
     }
 }
 

@@ -185,7 +185,8 @@ impl Engine {
         let earlier: u64 = earlier.iter().flatten().map(|entry| blocks(entry.len)).sum();
         let base = &self.0.options.data_dir;
         let free = fs::available_bytes(base).await.map_err(|source| Error::io(base, source))?;
-        let needed = files + blocks(description_bytes as u64);
+        let install = if self.copies_tables() { files } else { 0 };
+        let needed = files + install + blocks(description_bytes as u64);
         Ok(needed.saturating_sub(free.saturating_add(earlier)))
     }
 

@@ -13,6 +13,7 @@ use super::statistics::count;
 use super::structure::Made;
 use super::{Engine, NewTree, RecoveredRegion, removal};
 use crate::Error;
+use crate::linker::Linker;
 use crate::log::Durability;
 use crate::manifest::{TreeState, table_file_name};
 use crate::tree::Tree;
@@ -134,12 +135,13 @@ impl Engine {
         new: &NewTree,
     ) -> Result<(Tree, Rc<ManifestLog>), Error> {
         let directory = self.region_directory(new.id);
+        let mut linker = Linker::new(&state.tables);
         for (table, from) in state.tables.iter().zip(froms) {
             let (from, to) = (
                 incoming.directory.join(table_file_name(*from)),
                 directory.join(table.file_name()),
             );
-            fs::hard_link(&from, &to).await.map_err(|error| Error::io(&to, error))?;
+            linker.link(table, &from, &to).await.map_err(|error| Error::io(&to, error))?;
         }
         fs::sync_dir(&directory).await.map_err(|error| Error::io(&directory, error))?;
         let manifest = Rc::new(self.manifest_log(new.id, new.meta.clone()));

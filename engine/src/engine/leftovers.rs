@@ -26,6 +26,7 @@ use super::set_aside::Unexplained;
 use super::snapshot::{SnapshotDescription, snapshots_directory};
 use super::survey::{RegionSurvey, UnknownTable};
 use crate::Error;
+use crate::linker::UNFINISHED_COPY;
 use crate::manifest::{TableRef, table_file_name, table_file_number};
 use crate::table::TableMeta;
 use pinion_runtime::{compiled_once, fs};
@@ -302,8 +303,7 @@ impl<'a> Links<'a> {
 
     /// Whether a directory has nothing but these tables.
     async fn are_all_in(&self, directory: &Path) -> Result<bool, Error> {
-        // Where a file system has no links, a copy has this name until it is complete.
-        for name in names(directory).await?.into_iter().filter(|name| name != "copy.tmp") {
+        for name in names(directory).await?.into_iter().filter(|name| name != UNFINISHED_COPY) {
             let Some(file) = table_file_number(&name) else { return Ok(false) };
             let table = UnknownTable::read(&directory.join(name), file).await?;
             if !table.meta.is_some_and(|meta| self.has(&meta)) {

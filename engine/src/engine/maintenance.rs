@@ -79,6 +79,8 @@ pub(crate) struct Maintenance {
     pub(super) log_holders: RefCell<Vec<(RegionId, LogIndex)>>,
     /// The flushing task is at work, and looks for more by itself.
     is_flushing: Cell<bool>,
+    /// The file system has no hard links: see [`Engine::expect_copies`].
+    pub(super) copies_tables: Cell<bool>,
     pub(super) reclaimer: Reclaimer,
     pub(super) throttle: Throttle,
 }
@@ -364,7 +366,7 @@ impl Engine {
                 self.0.maintenance.ring();
             }
             if let Err(error) = purged {
-                log::debug!("region {}: a file stays for now: {error}", region.id);
+                self.0.patience.report_failure("the removal of old tables", &error);
                 pinion_runtime::sleep(RETRY_WAIT).await;
             }
         }

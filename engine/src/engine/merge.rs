@@ -5,7 +5,7 @@
 //! 2. The *merge* links these tables into the target's directory, and commits the target's new
 //!    state in one append.
 //!
-//! No table is copied. Each is bounded to the range that its region had, and no bound is ever
+//! No table is changed. Each is bounded to the range that its region had, and no bound is ever
 //! widened: two regions that were split share files, and each has deleted keys that the other's
 //! file still holds. The two sets of tables have no key in common, so they keep their levels.
 
@@ -14,6 +14,7 @@ use super::manifest_file::ManifestFile;
 use super::region::OpenRegion;
 use super::{Engine, NewTree, removal};
 use crate::Error;
+use crate::linker::{Linker, file_bytes};
 use crate::log::{Durability, Record};
 use crate::manifest::{TableRef, TreeState};
 use crate::tree::TableHandle;
@@ -85,6 +86,8 @@ impl Engine {
             return Err(Error::corrupt(&self.region_directory(source), 0, what));
         }
         staged.remove(data_dir).await?;
+        // Both steps copy the tables.
+        self.check_room_for_copies("a merge", 2 * file_bytes(&region.tree.state().tables))?;
         fs::create_dir_durably(data_dir, staged.path()).await.map_err(failed)?;
         let state = region.tree.checkpoint(&directory).await?;
         let meta = region.manifest.meta();
@@ -153,9 +156,9 @@ impl Engine {
         files: &[u64],
     ) -> Result<Vec<Rc<TableHandle>>, Error> {
         let (to, own) = (self.region_directory(region.id), &region.tree.0.files);
-        let mut handles = Vec::new();
+        let (mut handles, mut linker) = (Vec::new(), Linker::new(&source.tables));
         for (table, &file) in source.tables.iter().zip(files) {
-            match fs::hard_link(from.join(table.file_name()), own.path(file)).await {
+            match linker.link(table, &from.join(table.file_name()), &own.path(file)).await {
                 // It opens as a lost table.
                 Err(error) if error.kind() == NotFound => {}
                 linked => linked.map_err(|error| Error::io(&own.path(file), error))?,

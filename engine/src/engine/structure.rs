@@ -11,6 +11,7 @@ use super::region::{Held, OpenRegion};
 use super::statistics::count;
 use super::{Engine, RecoveredRegion};
 use crate::Error;
+use crate::linker::Linker;
 use crate::log::{Durability, LogEntry, Record};
 use crate::manifest::TreeState;
 use crate::tree::Tree;
@@ -147,9 +148,9 @@ impl Engine {
     }
 
     /// Splits a region whose entry at `position` says so: it keeps what is before `parent`'s new
-    /// end, and each child gets its part. Tables are shared by hard links, each with the bound of
-    /// its new owner. `narrowed` is called when the parent's tree no longer has the children's
-    /// keys, before anything else runs: whoever reads must know by then.
+    /// end, and each child gets its part. Tables are linked or copied, each with the bound of its
+    /// new owner. `narrowed` is called when the parent's tree no longer has the children's keys,
+    /// before anything else runs: whoever reads must know by then.
     ///
     /// A child may be on this core already as a peer that has nothing: a message of its group came
     /// before the split. It gets its part and keeps its vote. The caller has stopped appending to
@@ -390,9 +391,10 @@ impl Engine {
         let target =
             if is_there { self.region_directory(to) } else { self.make_directory(to).await? };
         let is_damaged = self.region(from).is_some_and(|parent| parent.tree.is_damaged());
+        let mut linker = Linker::new(&state.tables);
         for table in &state.tables {
             let (old, new) = (source.join(table.file_name()), target.join(table.file_name()));
-            match fs::hard_link(&old, &new).await {
+            match linker.link(table, &old, &new).await {
                 // The child lacks it as its parent does.
                 Err(error) if error.kind() == NotFound && is_damaged => {}
                 linked => linked.map_err(|error| Error::io(&new, error))?,

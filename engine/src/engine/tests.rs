@@ -1,6 +1,7 @@
 //! Structural steps in the simulator: each is done whole or not at all, whatever operation of the
 //! disk the power is cut at.
 
+mod copies;
 mod course;
 mod incoming;
 mod log_bounds;
@@ -191,9 +192,21 @@ fn cut_at_every_operation(
     step: impl AsyncFn(Engine, Rc<Cell<bool>>) + Copy + Send + Sync + 'static,
     look: impl AsyncFn(Started, bool) + Copy + Send + Sync + 'static,
 ) {
+    cut_at_every_operation_with(None, CUTS, before, step, look);
+}
+
+/// The same so many times, on a disk whose hard links fail with `link_error`.
+fn cut_at_every_operation_with(
+    link_error: Option<i32>,
+    count: u64,
+    before: impl AsyncFn() -> Started + Copy + Send + Sync + 'static,
+    step: impl AsyncFn(Engine, Rc<Cell<bool>>) + Copy + Send + Sync + 'static,
+    look: impl AsyncFn(Started, bool) + Copy + Send + Sync + 'static,
+) {
     let cut_at = |at, seed| {
         sim::run(sim::Config::new(seed), |simulation| {
             let host = simulation.add_host("store");
+            host.refuse_links(link_error);
             let done = Rc::new(Cell::new(false));
             let (node, telling) = (host.clone(), done.clone());
             let stepping = host.spawn_core(CoreId(0), async move {
@@ -216,7 +229,7 @@ fn cut_at_every_operation(
     };
     let (mut at, mut undone) = (0, 0);
     loop {
-        let cuts: Vec<_> = (0..CUTS).map(|cut| cut_at(at, at * CUTS + cut)).collect();
+        let cuts: Vec<_> = (0..count).map(|cut| cut_at(at, at * count + cut)).collect();
         undone += u64::from(cuts.iter().any(|(_, was_done)| !was_done));
         if cuts.iter().all(|(was_cut, _)| !was_cut) {
             break;

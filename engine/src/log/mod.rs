@@ -16,7 +16,8 @@
 //!   before the segment is freed; replay orders by sequence. So a record that supersedes others
 //!   outlives all that it supersedes: what it supersedes is in an older segment, or was not needed
 //!   and not written again.
-//! - A failed write is final: nothing is acknowledged any more.
+//! - A failed write is final, unless it only [lacked room](overwrite): nothing is acknowledged any
+//!   more.
 //!
 //! Segments are written once with zeros and then recycled under a new number; direct, synchronous
 //! writes to such files cost half of what writes to growing or merely allocated files do. A group
@@ -33,6 +34,7 @@ mod format;
 mod gaps;
 mod inspect;
 mod mend;
+mod overwrite;
 mod reading;
 mod reclaim;
 mod recover;
@@ -185,6 +187,7 @@ struct Inner {
     small_holder: Cell<Option<RegionId>>,
     /// A task is about to give the pending group to the disk.
     writing_soon: Cell<bool>,
+    overwrites: overwrite::Overwrites,
     segments_reused: Cell<u64>,
     records_rewritten: Cell<u64>,
 }
@@ -429,6 +432,9 @@ impl Log {
     /// Why there is none.
     pub fn check_space(&self) -> Result<(), Error> {
         self.check_failure()?;
+        if self.0.overwrites.are_waiting() {
+            return Err(self.disk_full());
+        }
         if self.0.segments.borrow().has_room() {
             return Ok(());
         }
@@ -436,8 +442,11 @@ impl Log {
         Err(self.no_room())
     }
 
-    /// Why the last attempt to make a segment ready has failed, if it has.
+    /// Why a write waits, or the last attempt to make a segment ready has failed.
     pub(crate) fn shortage(&self) -> Option<Error> {
+        if self.0.overwrites.are_waiting() {
+            return Some(self.disk_full());
+        }
         let is_short = self.0.segments.borrow().shortage.is_some();
         if is_short {
             // Without writes nobody else would find out that it is over.

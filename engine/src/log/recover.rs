@@ -215,6 +215,7 @@ pub(crate) async fn read(
         reclaiming: Cell::new(false),
         small_holder: Cell::new(None),
         writing_soon: Cell::new(false),
+        overwrites: super::overwrite::Overwrites::default(),
         segments_reused: Cell::new(0),
         records_rewritten: Cell::new(0),
         config,

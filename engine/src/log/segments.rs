@@ -440,6 +440,9 @@ impl Log {
                 fs::rename(&provisional, &path).await.map_err(failed)?;
             }
         }
+        if dead.is_some() && fs::avoid_copy_on_write(&path).await {
+            self.renew(&directory, &path, bytes).await;
+        }
         fs::sync_dir(&directory).await.map_err(|source| Error::io(&directory, source))?;
         let file = options.open(&path).await.map_err(failed)?;
         let mut segments = self.0.segments.borrow_mut();
@@ -451,6 +454,14 @@ impl Log {
         segments.last_number = number;
         segments.spare = Some(Spare { number, file, size: bytes });
         Ok(())
+    }
+
+    /// Replaces a dead segment whose overwrites need free space. If that fails, it serves as it is.
+    async fn renew(&self, directory: &Path, segment: &Path, bytes: u64) {
+        let provisional = directory.join(PROVISIONAL);
+        if self.fill(&provisional, bytes).await.is_ok() {
+            drop(fs::rename(&provisional, segment).await);
+        }
     }
 
     fn pace(&self) -> Pace {
@@ -504,6 +515,7 @@ impl Log {
 
     async fn write_zeros(&self, path: &Path, bytes: u64) -> std::io::Result<()> {
         let file = OpenOptions::write().create().truncate().open(path).await?;
+        fs::avoid_copy_on_write(path).await;
         file.allocate(bytes).await?;
         let (mut offset, mut zeros) = (0, None);
         while offset < bytes {

@@ -201,7 +201,8 @@ impl Writer {
 
     pub(super) fn memory_bytes(&self) -> usize {
         let waiting = self.full.iter().chain([&self.pending]).map(|group| group.body.capacity());
-        waiting.chain(self.in_flight.iter().map(|group| group.bytes)).sum()
+        // A write keeps its bytes beside its buffer, for another attempt.
+        waiting.chain(self.in_flight.iter().map(|group| 2 * group.bytes)).sum()
     }
 
     /// Makes room in the pending group for records of so many bytes; gives the group's number.
@@ -506,13 +507,10 @@ impl Log {
         header.encode(&mut group);
         self.0.segments.borrow_mut().note_group(number, segment, offset);
         self.0.writer.borrow_mut().written_bytes += bytes as u64;
-        let mut buffer = Buffer::new(bytes);
-        buffer[..group.len()].copy_from_slice(&group);
-        buffer[group.len()..].fill(0);
         let log = self.clone();
         Some(async move {
-            match file.write_at(buffer, offset).await {
-                Ok(_) => log.written(number),
+            match log.overwrite(&file, &group, offset).await {
+                Ok(()) => log.written(number),
                 Err(source) => {
                     log.fail(&Error::io(&log.0.segments.borrow().path_of(segment), source));
                 }
@@ -528,8 +526,8 @@ impl Log {
         pinion_runtime::spawn(async move {
             let mut block = Buffer::new(BLOCK);
             header.encode(&mut block);
-            match file.write_at(block, 0).await {
-                Ok(_) => {
+            match log.overwrite(&file, &block, 0).await {
+                Ok(()) => {
                     let mut writer = log.0.writer.borrow_mut();
                     if let Some(header) =
                         writer.headers.iter_mut().find(|(group, _)| *group == first_group)

@@ -3,6 +3,7 @@
 use super::Tree;
 use super::watch::Watch;
 use crate::Error;
+use crate::linker::UNFINISHED_COPY;
 use crate::manifest::{TableRef, TreeState, table_file_name, table_file_number};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
@@ -125,7 +126,8 @@ impl Files {
             });
             // A copy of a table that was deleted may be its last one.
             let is_there = |table: &TableRef| entries.iter().any(|it| it.name == table.file_name());
-            if stray || (entry.name == "restored.tmp" && state.tables.iter().all(is_there)) {
+            let is_spent = entry.name == "restored.tmp" && state.tables.iter().all(is_there);
+            if stray || is_spent || entry.name == UNFINISHED_COPY {
                 let path = directory.join(&entry.name);
                 fs::remove_file(&path).await.map_err(|error| Error::io(&path, error))?;
                 has_removed = true;

@@ -2,6 +2,7 @@
 
 use super::{IterOptions, LAST_LEVEL, Tree};
 use crate::Error;
+use crate::linker::Linker;
 use crate::manifest::TreeState;
 use crate::memtable::prefix_at;
 use pinion_runtime::fs;
@@ -199,7 +200,7 @@ impl Tree {
     /// would be. Memtables are left out: who wants everything flushes before.
     ///
     /// # Errors
-    /// When a link fails.
+    /// When a table can be neither linked nor copied.
     pub async fn checkpoint(&self, directory: &Path) -> Result<TreeState, Error> {
         self.checkpoint_counted(directory).await.map(|(state, _)| state)
     }
@@ -212,10 +213,12 @@ impl Tree {
         // The state and the tables are of one moment, and the tables cannot go as long as the
         // version is held.
         let (state, version, from) = (self.state(), self.version(), self.0.files.directory());
+        let mut linker = Linker::new(&state.tables);
         for table in version.tables() {
             let name = table.reference.file_name();
             let (old, new) = (from.join(&name), directory.join(&name));
-            fs::hard_link(&old, &new).await.map_err(|error| Error::io(&new, error))?;
+            let linked = linker.link(&table.reference, &old, &new).await;
+            linked.map_err(|error| Error::io(&new, error))?;
         }
         fs::sync_dir(directory).await.map_err(|error| Error::io(directory, error))?;
         Ok((state, version.bytes))

@@ -206,7 +206,7 @@ impl File {
         // SAFETY: the operation refers to no memory.
         match unsafe { ring::perform(Kind::Other, allocate, self.holding(())) }.await {
             // The file system reserves no space, so a later write may find the disk full.
-            Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+            Err(error) if file::lacks_fallocate(&error) => {
                 if self.len()? < len {
                     self.set_len(len).await
                 } else {

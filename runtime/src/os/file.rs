@@ -32,3 +32,9 @@ pub(crate) fn try_direct_io(file: BorrowedFd<'_>) -> io::Result<bool> {
         Err(error) => Err(error.into()),
     }
 }
+
+/// Whether fallocate(2) has failed because the file system or a sandbox does not offer it.
+pub(crate) fn lacks_fallocate(error: &io::Error) -> bool {
+    use libc::{EINVAL, ENOSYS, EOPNOTSUPP, EPERM};
+    matches!(error.raw_os_error(), Some(EOPNOTSUPP | ENOSYS | EINVAL | EPERM))
+}

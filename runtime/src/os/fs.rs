@@ -75,6 +75,11 @@ pub(crate) async fn hard_link(from: PathBuf, to: PathBuf) -> io::Result<()> {
 }
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+pub(crate) async fn avoid_copy_on_write(path: PathBuf) -> io::Result<bool> {
+    blocking(move || super::btrfs::avoid_copy_on_write(&path)).await
+}
+
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn remove_file(path: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::remove_file(path)).await
 }
@@ -105,7 +110,13 @@ fn remove_part(
     use std::os::unix::fs::MetadataExt;
     let file = match opened {
         Some(file) => file,
-        None => std::fs::OpenOptions::new().write(true).open(path)?,
+        None => match std::fs::OpenOptions::new().write(true).open(path) {
+            // The file is read-only or another user's. Its removal needs only the directory.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return std::fs::remove_file(path).map(|()| None);
+            }
+            opened => opened?,
+        },
     };
     let (metadata, named) = (file.metadata()?, std::fs::symlink_metadata(path)?);
     if (named.dev(), named.ino()) != (metadata.dev(), metadata.ino()) {
@@ -146,7 +157,12 @@ pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
                 // A file system without a size, such as ramfs, reports no blocks at all.
                 0 if stat.f_blocks == 0 => Ok(super::memory::available_bytes()),
                 0 => Ok(stat.f_bavail.saturating_mul(stat.f_frsize)),
-                _ => Err(io::Error::last_os_error()),
+                _ => match io::Error::last_os_error() {
+                    error if error.kind() == io::ErrorKind::Unsupported => {
+                        Ok(super::memory::available_bytes())
+                    }
+                    error => Err(error),
+                },
             }
         }
     })
@@ -170,4 +186,18 @@ pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {
         }
     })
     .await
+}
+
+/// Renames a file unless `to` exists, on a file system that has neither hard links nor
+/// `RENAME_NOREPLACE`. It blocks, and is not for cores. Other callers wait for the lock on the
+/// directory, as far as the file system has such locks.
+pub fn rename_unless_taken(from: &Path, to: &Path) -> io::Result<()> {
+    let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let directory = std::fs::File::open(parent.unwrap_or(Path::new(".")))?;
+    drop(directory.lock());
+    match std::fs::symlink_metadata(to) {
+        Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => std::fs::rename(from, to),
+        Err(error) => Err(error),
+    }
 }

@@ -1,5 +1,6 @@
 //! What both real machines take from the operating system in the same way.
 
+pub(crate) mod btrfs;
 pub(crate) mod cgroup;
 pub(crate) mod cores;
 pub(crate) mod device;

@@ -8,7 +8,7 @@ use crate::fs::OpenOptions;
 use crate::os::pacing::{self, PIECE_BYTES, PIECE_PAUSE};
 use crate::os::{device, file};
 use rustix::fs::{FallocateFlags, Mode, fallocate};
-use rustix::io::{Errno, pread, pwrite, retry_on_intr};
+use rustix::io::{pread, pwrite, retry_on_intr};
 use std::io;
 use std::ops::{Deref, Range};
 use std::os::fd::AsFd as _;
@@ -118,9 +118,10 @@ impl File {
         self.with_file(Kind::Write, move |file| {
             match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
                 // The file system reserves no space, so a later write may find the disk full.
-                Err(Errno::OPNOTSUPP) if file.metadata()?.len() < len => file.set_len(len),
-                Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
-                Err(error) => Err(error.into()),
+                Err(error) if file::lacks_fallocate(&error.into()) => {
+                    if file.metadata()?.len() < len { file.set_len(len) } else { Ok(()) }
+                }
+                allocated => Ok(allocated?),
             }
         })
         .await

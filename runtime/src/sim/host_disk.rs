@@ -59,6 +59,16 @@ impl Host {
         self.node.disk.set_budget(bytes);
     }
 
+    /// Makes each hard link fail with the error of this number, as on exFAT or an SMB share.
+    pub fn refuse_links(&self, error: Option<i32>) {
+        self.node.disk.refuse_links(error);
+    }
+
+    /// Whether an overwrite fails on a full disk too, as on btrfs or ZFS.
+    pub fn set_copy_on_write(&self, copies: bool) {
+        self.node.disk.set_copy_on_write(copies);
+    }
+
     /// Bytes that its files take of the disk.
     pub fn disk_used(&self) -> u64 {
         self.node.disk.used_bytes()

@@ -98,7 +98,7 @@ impl Shard {
             .engine
             .receive_snapshot(region, &description)
             .await
-            .map_err(|e| ShardError::from(e).refusal())?;
+            .map_err(|error| refusal_of(self, error))?;
         if files.description().position() != (key.index, key.term) {
             return Err(Refusal::invalid(
                 "an offer whose files are of another position than its message",
@@ -117,7 +117,7 @@ impl Shard {
         let mut files = self.0.snapshots.take_files(key)?;
         let written = files.write(file, offset, data, crc32).await;
         self.0.snapshots.put_back(key, files, false);
-        written.map_err(|error| ShardError::from(error).refusal())
+        written.map_err(|error| refusal_of(self, error))
     }
 
     /// Puts the files in place. If the peer has been removed, nothing uses them.
@@ -167,6 +167,12 @@ impl Shard {
         self.announce(peer);
         Ok(())
     }
+}
+
+/// The sender tries again after a refusal, so this store names a failure of its own files.
+fn refusal_of(shard: &Shard, error: pinion_engine::Error) -> Refusal {
+    shard.engine().patience().report_failure("receiving a snapshot", &error);
+    ShardError::from(error).refusal()
 }
 
 /// Refuses an offer whose message does not describe its region with the receiver as a member. Once

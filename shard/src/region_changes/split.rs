@@ -110,6 +110,8 @@ impl Shard {
         for key in &keys {
             checks::key_in_region_exclusive(&peer.region(), key)?;
         }
+        let room = self.0.engine.check_room_for_split(region, &keys);
+        room.map_err(|error| ShardError::from(error).refusal())?;
         let basis = peer.basis();
         let peers = peer.region().peers.len() as u64;
         let first = self.allocate_ids((1 + peers) * keys.len() as u64).await?;

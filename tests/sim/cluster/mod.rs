@@ -58,6 +58,7 @@ mod coverage;
 mod damage;
 mod dead_locks;
 mod disks;
+mod file_systems;
 mod follower_reads;
 mod formats;
 mod founding;

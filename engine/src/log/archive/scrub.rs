@@ -25,7 +25,7 @@ impl Log {
             let Some(file) = file.filter(|_| self.may_reclaim()) else { continue };
             match self.scrub_file(&file, rate, &mut bytes).await {
                 Ok(is_damaged) => damaged += u64::from(is_damaged),
-                Err(error) if !error.may_pass() => {
+                Err(error) if !error.may_pass() && !error.is_unsupported() => {
                     log::error!("the scrub cannot read a file: {error}");
                     self.note_unreadable_file(&file);
                     damaged += 1;

@@ -105,3 +105,43 @@ fn small_groups_overlap_only_on_a_slow_disk() {
     assert!(overlaps(200, 5000));
     assert!(overlaps(1000, 100));
 }
+
+#[test]
+fn an_overwrite_without_room_waits_and_nothing_acknowledged_is_lost() {
+    for seed in 0..8 {
+        sim::run(sim::Config::new(seed), |simulation| {
+            let host = simulation.add_host("store");
+            host.set_copy_on_write(true);
+            let (directory, disk) = (std::path::Path::new("/log"), host.clone());
+            let config = || LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
+            let payload = Bytes::from(vec![7; 20 << 10]);
+            let written = payload.clone();
+            let writing = host.spawn_core(pinion_types::CoreId(0), async move {
+                pinion_runtime::fs::create_dir_durably("/", "log").await.unwrap();
+                let (log, _) = Log::open(directory, config()).await.unwrap();
+                log.settle().await;
+                // A part of the large group fits, and all of the small one behind it.
+                disk.set_disk_size(Some(disk.disk_used() + (8 << 10)));
+                let large = log.append(&[entry(1, 1, &written)], Durability::Sync);
+                pinion_runtime::sleep(Duration::from_millis(50)).await;
+                let small = log.append(&[entry(2, 1, &Bytes::from("small"))], Durability::Sync);
+                let durable = log.durable_through();
+                pinion_runtime::sleep(Duration::from_secs(30)).await;
+                assert_eq!((log.failure(), log.durable_through()), (None, durable));
+                assert!(log.check_space().unwrap_err().is_disk_full() && log.shortage().is_some());
+                disk.set_disk_size(None);
+                large.await.unwrap();
+                small.await.unwrap();
+                log.check_space().unwrap();
+            });
+            simulation.block_on(writing).unwrap();
+            host.crash();
+            host.start();
+            let reading = host.spawn_core(pinion_types::CoreId(0), async move {
+                let (log, _) = Log::open(directory, config()).await.unwrap();
+                assert_eq!((read(&log, 1).await, read(&log, 2).await), (payload, "small".into()));
+            });
+            simulation.block_on(reading).unwrap();
+        });
+    }
+}

@@ -4,7 +4,7 @@
 use super::balance::{self, Sizes};
 use super::{Inner, Link, Table};
 use crate::cache::{BlockCache, Purpose};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, is_unreadable};
 use crate::table::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section};
 use crate::table::frame::{FRAME_LEN_MAX, Salt, TRAILER_LEN, unseal};
 use crate::table::index::Node;
@@ -24,8 +24,6 @@ const TAIL_LEN: u64 = 32 << 10;
 /// the tree and the manifest. These also hold so many copies of its first and last key.
 const TABLE_BYTES: usize = 1280;
 const KEY_COPIES: usize = 4;
-/// What the system says of a part of a disk that cannot be read: EIO, EBADMSG and EUCLEAN.
-const UNREADABLE: [i32; 3] = [5, 74, 117];
 /// Bytes of partitions that are read at once.
 const SPAN_MAX: usize = 256 << 10;
 
@@ -178,7 +176,7 @@ async fn read_footer<'a>(path: &'a Path, file: &'a File) -> Result<(Source<'a>, 
 pub(super) async fn read(file: &File, path: &Path, section: Section) -> Result<ReadBuffer> {
     let Section { offset, len } = section;
     let bytes = file.read_at(offset, len as usize).await.map_err(|source| {
-        match source.raw_os_error().is_some_and(|number| UNREADABLE.contains(&number)) {
+        match is_unreadable(&source) {
             true => Error::corrupt(path, offset, "the disk cannot read it"),
             false => Error::io(path, source),
         }

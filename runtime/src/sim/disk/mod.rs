@@ -47,6 +47,10 @@ struct Contents {
     /// Files whose lock is held.
     locks: BTreeSet<u64>,
     budget_bytes: Option<u64>,
+    /// The number of the error with which each hard link fails.
+    link_error: Option<i32>,
+    /// Whether an overwrite needs free blocks too.
+    copies_on_write: bool,
 }
 
 /// An operation between its submission and the look at its answer.
@@ -68,6 +72,8 @@ impl Disk {
                 sequence: 0,
                 locks: BTreeSet::new(),
                 budget_bytes: None,
+                link_error: None,
+                copies_on_write: false,
             }),
             faults: RefCell::new(Faults::new(latency)),
             in_flight: RefCell::default(),
@@ -286,6 +292,14 @@ impl Disk {
 
     pub(super) fn set_budget(&self, bytes: Option<u64>) {
         self.contents.borrow_mut().budget_bytes = bytes;
+    }
+
+    pub(super) fn refuse_links(&self, error: Option<i32>) {
+        self.contents.borrow_mut().link_error = error;
+    }
+
+    pub(super) fn set_copy_on_write(&self, copies: bool) {
+        self.contents.borrow_mut().copies_on_write = copies;
     }
 
     pub(super) fn used_bytes(&self) -> u64 {

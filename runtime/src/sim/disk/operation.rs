@@ -231,6 +231,9 @@ impl Contents {
                 self.names.rename(sequence, from, to)?;
             }
             Operation::HardLink { from, to } => {
+                if let Some(number) = self.link_error {
+                    return Err(io::Error::from_raw_os_error(number));
+                }
                 let sequence = self.next_sequence();
                 self.names.link(sequence, from, to)?;
             }
@@ -287,7 +290,8 @@ impl Contents {
         durable: bool,
     ) -> io::Result<Answer> {
         let count = data.len() / BLOCK;
-        let wanted = self.names.file(inode)?.blocks_to_write(first, count);
+        let new = self.names.file(inode)?.blocks_to_write(first, count);
+        let wanted = if self.copies_on_write { count } else { new };
         let room = self.room(wanted);
         let sequence = self.next_sequence();
         if room < wanted {

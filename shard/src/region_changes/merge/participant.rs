@@ -137,7 +137,8 @@ impl Merger {
         if !listed.contains(&name) {
             listed.push(name);
         }
-        done.map_err(|error| ShardError::from(error).refusal())
+        done.inspect_err(|error| self.0.engine().patience().report_failure("a merge", error))
+            .map_err(|error| ShardError::from(error).refusal())
     }
 
     /// Ends the target's epoch by the merge or by a fence, if this core leads it in that epoch.

@@ -1,0 +1,96 @@
+//! Writes to a prepared segment, on a file system that needs free blocks even for those.
+//!
+//! btrfs, ZFS and thin volumes refuse an overwrite when they are full. Unlike a failed sync, that
+//! leaves nothing in doubt. The blocks hold nothing that was acknowledged, every earlier write was
+//! synchronous, and the next attempt writes all the same bytes again. So the group stays in flight
+//! until it is durable, and the log refuses new writes meanwhile.
+
+use super::Log;
+use super::format::BLOCK;
+use crate::error::is_no_room;
+use pinion_runtime::fs::{Buffer, File};
+use std::cell::Cell;
+use std::io;
+use std::time::Duration;
+
+/// The pause between two attempts. A stop waits so long at most.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The writes of a log that have found no room.
+#[derive(Default)]
+pub(super) struct Overwrites {
+    /// How many wait now.
+    waiting: Cell<usize>,
+    /// How many attempts were refused since the start.
+    refusals: Cell<u64>,
+    is_closing: Cell<bool>,
+    has_given_up: Cell<bool>,
+}
+
+impl Overwrites {
+    pub(super) fn are_waiting(&self) -> bool {
+        self.waiting.get() > 0
+    }
+}
+
+impl Log {
+    /// Writes `bytes`, padded with zeros to whole blocks. Waits for room until the log closes.
+    pub(super) async fn overwrite(&self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let (overwrites, mut waits) = (&self.0.overwrites, false);
+        let written = loop {
+            let refusals = overwrites.refusals.get();
+            match file.write_at(padded(bytes), offset).await {
+                Ok(_) if overwrites.refusals.get() == refusals => break Ok(()),
+                // The page cache reports an error only once, perhaps to the other write.
+                Ok(_) => {}
+                Err(error) if self.waits_after(&error, &mut waits) => {
+                    pinion_runtime::sleep(PAUSE).await;
+                }
+                Err(error) => break Err(error),
+            }
+        };
+        if waits {
+            overwrites.waiting.update(|count| count - 1);
+            if written.is_ok() {
+                log::warn!("the log in {} has room again", self.0.directory.display());
+            }
+        }
+        written
+    }
+
+    /// Whether a write is tried again after `error`. `waits` says whether it is counted already.
+    #[cold]
+    fn waits_after(&self, error: &io::Error, waits: &mut bool) -> bool {
+        let overwrites = &self.0.overwrites;
+        if !is_no_room(error) || self.failure().is_some() {
+            return false;
+        }
+        if overwrites.is_closing.get() {
+            overwrites.has_given_up.set(true);
+            return false;
+        }
+        overwrites.refusals.update(|count| count + 1);
+        if !std::mem::replace(waits, true) {
+            overwrites.waiting.update(|count| count + 1);
+            log::warn!("a write of the log in {} waits: {error}", self.0.directory.display());
+        }
+        true
+    }
+
+    /// From now on, a write that finds no room fails the log.
+    pub(crate) fn stop_waiting_for_room(&self) {
+        self.0.overwrites.is_closing.set(true);
+    }
+
+    /// Whether the log has failed for that reason.
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.0.overwrites.has_given_up.get()
+    }
+}
+
+fn padded(bytes: &[u8]) -> Buffer {
+    let mut buffer = Buffer::new(bytes.len().next_multiple_of(BLOCK));
+    buffer[..bytes.len()].copy_from_slice(bytes);
+    buffer[bytes.len()..].fill(0);
+    buffer
+}
