@@ -11,6 +11,7 @@ use crate::BackupId;
 use crate::format::changes::FOLDER;
 use crate::format::names::{MANIFEST, TEMPORARY_SUFFIX, has_backup_name};
 use bytes::Bytes;
+use pinion_runtime::fs::{is_link_refusal, rename_unless_taken};
 use pinion_types::cold_sort::ColdSort as _;
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -31,10 +32,20 @@ pub(super) fn open(path: &Path) -> io::Result<Destination> {
 /// Makes a directory durably, unless it exists.
 pub(super) fn create(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
-        Ok(()) => File::open(path.join(".."))?.sync_all(),
+        Ok(()) => sync_directory(&path.join("..")),
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         Err(_) if path.is_dir() => Ok(()),
         Err(_) => Err(ErrorKind::NotADirectory.into()),
+    }
+}
+
+fn sync_directory(path: &Path) -> io::Result<()> {
+    match File::open(path)?.sync_all() {
+        // Some SMB and FUSE mounts have no such call.
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
+            Ok(())
+        }
+        synced => synced,
     }
 }
 
@@ -78,8 +89,13 @@ impl Blocking for Directory {
         let mut file = tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).tempfile_in(folder)?;
         file.as_file_mut().write_all(bytes)?;
         file.as_file().sync_all()?;
-        file.persist_noclobber(&path)?;
-        File::open(folder)?.sync_all()
+        match file.persist_noclobber(&path) {
+            Err(refused) if is_link_refusal(&refused.error) => {
+                rename_unless_taken(refused.file.path(), &path)?;
+            }
+            persisted => drop(persisted?),
+        }
+        sync_directory(folder)
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {

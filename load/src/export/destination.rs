@@ -5,6 +5,7 @@
 use anyhow::{Context as _, bail};
 use pinion_common::failure::Failure;
 use pinion_common::{exit, text};
+use pinion_runtime::fs::{is_link_refusal, rename_unless_taken};
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, IsTerminal as _};
 use std::os::fd::AsFd as _;
@@ -61,10 +62,15 @@ impl Destination {
     pub(super) fn finish(mut self) -> anyhow::Result<()> {
         let Some((partial, path)) = self.partial.take() else { return Ok(()) };
         let renamed = partial.as_file().sync_all().and_then(|()| match self.may_replace {
-            true => Ok(partial.persist(&path)?),
-            false => Ok(partial.persist_noclobber(&path)?),
+            true => Ok(partial.persist(&path).map(drop)?),
+            false => match partial.persist_noclobber(&path) {
+                Err(refused) if is_link_refusal(&refused.error) => {
+                    rename_unless_taken(refused.file.path(), &path)
+                }
+                persisted => Ok(persisted.map(drop)?),
+            },
         });
-        match renamed.and_then(|_| File::open(directory(&path))?.sync_all()) {
+        match renamed.and_then(|()| File::open(directory(&path))?.sync_all()) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => bail!(self.exists()),
             done => done.with_context(|| format!("cannot write to {}", self.name)),
         }
