@@ -7,7 +7,7 @@ pub(crate) mod lock;
 pub(crate) mod raw;
 pub(crate) mod security;
 pub(crate) mod server;
-mod settings;
+pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod spelling;
 pub(crate) mod txn;

@@ -2,6 +2,7 @@
 
 use super::server::ServerArguments;
 use anyhow::{Context, Result, bail};
+use pinion_common::exit;
 use pinion_store::config::{Config, Cpus, spelling};
 use std::str::FromStr;
 
@@ -59,6 +60,11 @@ impl ServerArguments {
         }
         Ok(config)
     }
+}
+
+/// The exit status after settings were refused. A service manager takes [`exit::USAGE`] as final.
+pub(crate) fn refusal_status(error: &anyhow::Error) -> u8 {
+    if spelling::is_unresolved(error) { exit::ERROR } else { exit::USAGE }
 }
 
 #[cfg(test)]

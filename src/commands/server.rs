@@ -4,6 +4,7 @@ mod notify;
 pub(super) mod signals;
 
 use crate::cli::server::ServerArguments;
+use crate::cli::settings::refusal_status;
 use notify::notify;
 use pinion_common::deadline::{self, Ending};
 use pinion_common::exit;
@@ -22,7 +23,8 @@ const STOP_MAX: Duration = Duration::from_millis(4700);
 /// Runs the mode.
 pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     let config = arguments.settings().and_then(Config::checked_for_start);
-    let config = config.map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
+    let config =
+        config.map_err(|error| Failure::new(refusal_status(&error), format!("{error:#}")))?;
     if config.data_dir.as_os_str().is_empty() {
         let message = "a server needs a data directory: --data-dir DIR, PINION_DATA_DIR, or \
                        data_dir in the file";

@@ -6,13 +6,37 @@ use serde::de::{Deserialize as _, DeserializeOwned, Deserializer, Error as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use toml::Value;
 
+/// How the error begins for a well-formed name without an address. Only an error's text passes
+/// through the parser of the configuration file.
+const UNRESOLVED: &str = "cannot look up the name";
+
 /// The first address that `HOST:PORT` stands for.
 pub fn resolve(text: &str) -> anyhow::Result<SocketAddr> {
-    let mut addresses = text
-        .trim()
-        .to_socket_addrs()
-        .with_context(|| format!("{text:?} is not an address (127.0.0.1:20160)"))?;
-    addresses.next().with_context(|| format!("{text:?} stands for no address"))
+    let why = || match is_name_with_port(text.trim()) {
+        true => format!("{UNRESOLVED} {text:?}"),
+        false => format!("{text:?} is not an address (127.0.0.1:20160)"),
+    };
+    text.trim().to_socket_addrs().with_context(why)?.next().with_context(why)
+}
+
+/// Whether settings were refused only because a name has no address now. That may pass: the name
+/// server may be late, or may not know the name yet.
+#[inline]
+pub fn is_unresolved(error: &anyhow::Error) -> bool {
+    match error.downcast_ref::<toml::de::Error>() {
+        Some(in_file) => in_file.message().starts_with(UNRESOLVED),
+        None => error.to_string().starts_with(UNRESOLVED),
+    }
+}
+
+fn is_name_with_port(text: &str) -> bool {
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_label = |label: &str| (1..64).contains(&label.len()) && label.bytes().all(is_allowed);
+    let mut labels = host.strip_suffix('.').unwrap_or(host).split('.');
+    // With a number at the end it is a mistyped IP address.
+    let is_numeric = labels.clone().next_back().is_some_and(|last| last.parse::<u64>().is_ok());
+    port.parse::<u16>().is_ok() && !is_numeric && labels.all(is_label)
 }
 
 /// The choice of this name, in any letter case.
@@ -66,5 +90,20 @@ pub(super) fn item(value: Value) -> Result<String, String> {
         Value::String(text) => Ok(text),
         Value::Integer(_) | Value::Boolean(_) => Ok(value.to_string()),
         other => Err(format!("{other} is neither a whole number nor a text in quotes")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_well_formed_name_can_get_an_address_later() {
+        for name in ["store-1:20160", "store_1.example.:0", "10-0-0-1.pod.local:1"] {
+            assert!(is_name_with_port(name), "{name}");
+        }
+        for wrong in ["a", ":1", "a:", "a:70000", "10.0.0.300:1", "a..b:1", "a b:1", "http://a:1"] {
+            assert!(!is_name_with_port(wrong), "{wrong}");
+        }
     }
 }
