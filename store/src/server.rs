@@ -1,6 +1,7 @@
 //! A store as a process: from settings to cores that serve, and back down.
 //!
-//! - [`data_dir`]: whose directory it is;
+//! - [`data_dir`]: whose directory it is, and [`reserve`]: its room for a start on a full disk;
+//! - [`permissions`] and [`probe`]: whether the store can do there what it will need;
 //! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
 //! - [`preflight`]: whether the machine allows that, and [`listener`]: the cores' ports;
 //! - [`check`]: what a start would refuse, for `pinion config check`;
@@ -20,10 +21,13 @@ mod labels;
 mod listener;
 mod metrics;
 mod overrides;
+mod permissions;
 mod plan;
 mod preflight;
+mod probe;
 mod program_pages;
 pub(crate) mod purger;
+mod reserve;
 mod run;
 pub mod security;
 mod status;

@@ -4,6 +4,7 @@
 pub(crate) mod disks;
 mod endings;
 mod limits;
+mod needs;
 pub(crate) mod portable;
 mod service;
 mod sizes;
@@ -164,6 +165,11 @@ fn with_little_lockable_memory(store: &std::path::Path, io: &str) -> Command {
 /// Has a system call refused with EPERM to what the command runs, as containers' seccomp profiles
 /// do.
 fn refuse_system_call(command: &mut Command, number: libc::c_long) {
+    fail_system_call(command, number, libc::EPERM);
+}
+
+/// The same with any error.
+fn fail_system_call(command: &mut Command, number: libc::c_long, error: i32) {
     let number = u32::try_from(number).unwrap();
     let step = |code: u32, yes: u8, no: u8, value: u32| libc::sock_filter {
         code: u16::try_from(code).unwrap(),
@@ -175,12 +181,7 @@ fn refuse_system_call(command: &mut Command, number: libc::c_long) {
     let filter = [
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
         step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, number),
-        step(
-            libc::BPF_RET | libc::BPF_K,
-            0,
-            0,
-            libc::SECCOMP_RET_ERRNO | libc::EPERM.unsigned_abs(),
-        ),
+        step(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ERRNO | error.unsigned_abs()),
         step(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
     ];
     // SAFETY: prctl is safe to call between fork and exec, and the filter outlives the calls.

@@ -10,8 +10,6 @@
 //!
 //! Version 2 is that of a store that takes only TLS. It differs in nothing else: it keeps releases
 //! without TLS from serving the data to everybody.
-//!
-//! The file `RESERVE` has no content. It keeps room for starts on a full disk.
 
 use anyhow::{Context, Result, bail};
 use pinion_runtime::fs::{self, DirEntry, DirLock};
@@ -25,13 +23,10 @@ pub(super) const FORMAT_FILE: &str = "PINION";
 const WAY_ON: &str = "If a store has used the directory, copy the file from another store of its \
                       cluster, or from a directory that `pinion init` has made";
 const LOCK_FILE: &str = "LOCK";
-const RESERVE_FILE: &str = "RESERVE";
-/// Bytes of the reserve. Too small: fewer starts on a disk that another program has filled.
-const RESERVE_BYTES: u64 = 16 << 20;
 /// Directories that file systems put at the root of a new volume.
 const VOLUME_DIRECTORIES: [&str; 4] = ["lost+found", ".snapshot", ".snapshots", ".zfs"];
-/// The runtime examines a disk with a file whose name begins so. A crash can leave it behind.
-const PROBE_PREFIX: &str = ".probe-";
+/// A start examines the disk with files whose names begin so. A crash can leave them behind.
+pub(super) const PROBE_PREFIX: &str = ".probe-";
 
 /// Whether a store has used the directory: it is there, and of this format.
 ///
@@ -67,7 +62,8 @@ pub(crate) async fn open(path: &Path) -> Result<DirLock> {
              store a directory of its own"
         ),
         Err(error) => {
-            return Err(error).with_context(|| format!("cannot lock the data directory {shown}"));
+            let advice = super::permissions::advice(path, &error);
+            bail!("cannot lock the data directory {shown}: {error}{advice}");
         }
     };
     make_format(path).await?;
@@ -83,27 +79,6 @@ pub async fn durability_warning(path: &Path) -> Option<String> {
             path.display()
         )
     })
-}
-
-/// Gives half of the reserve back if the disk is full, and fills the reserve if it has room. Each
-/// start needs a new segment of the log, if only a small one.
-pub(crate) async fn adjust_reserve(path: &Path) -> Result<()> {
-    let file = path.join(RESERVE_FILE);
-    resize_reserve(&file).await.with_context(|| format!("cannot resize {}", file.display()))
-}
-
-async fn resize_reserve(path: &Path) -> io::Result<()> {
-    let file = fs::OpenOptions::write().create().open(path).await?;
-    let (available, bytes) = (fs::available_bytes(path).await?, file.len().await?);
-    if available < RESERVE_BYTES / 2 {
-        file.set_len(bytes / 2).await?;
-        // The file system gives the blocks away only when that is durable.
-        file.sync_data().await?;
-    } else if available >= 2 * RESERVE_BYTES && bytes < RESERVE_BYTES {
-        file.allocate(RESERVE_BYTES).await?;
-        file.set_len(RESERVE_BYTES).await?;
-    }
-    Ok(())
 }
 
 /// Takes the directory of a stopped store for looking at it; nothing in it is changed but the lock.

@@ -1,10 +1,12 @@
 //! The checks of a start against its machine. `pinion config check` makes them too.
 
+use super::reserve::RESERVE_BYTES;
 use super::{overrides, plan};
 use crate::config::{Config, Io};
 use anyhow::{Result, ensure};
 use pinion_runtime::machine::{self, Choice, MachineConfig};
-use rustix::process::{Resource, getrlimit};
+use pinion_types::CoreId;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::net::IpAddr;
 
 /// The descriptors that a process needs at least beside those of its cores.
@@ -38,6 +40,7 @@ impl Preflight {
             "the cores need {files_min} open files, and {}, or use fewer cores",
             files_advice(files_max)
         );
+        check_file_size_limit(config)?;
         let machine = plan::machine(config);
         let backend = choose_backend(config, &machine, files_max)?;
         plan::warn_of_memory(config);
@@ -45,6 +48,27 @@ impl Preflight {
         let spare_files = files_max - config.files_of_cores(backend);
         Ok(Self { machine, io: io.machine(), spare_files })
     }
+}
+
+/// Raises the limit on the size of files as far as it may. Refuses a limit that the store's
+/// ordinary files would exceed, because the kernel would then end the process with SIGXFSZ.
+pub(super) fn check_file_size_limit(config: &Config) -> Result<()> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Fsize);
+    if current != maximum {
+        // If this fails, the old limit is checked.
+        let _ = setrlimit(Resource::Fsize, Rlimit { current: maximum, maximum });
+    }
+    let Some(limit) = getrlimit(Resource::Fsize).current else { return Ok(()) };
+    let table = plan::engine(config, CoreId(0)).tree.table_bytes + config.limits.value_max.0;
+    let needed = table.max(config.log.segment_size.0).max(RESERVE_BYTES);
+    let advice = "lift it (`ulimit -f unlimited`, LimitFSIZE= in a systemd unit)";
+    ensure!(
+        needed <= limit,
+        "the store writes files of {needed} bytes or more, and the limit on the file size is \
+         {limit}; {advice}"
+    );
+    log::warn!("a file above the limit of {limit} bytes would end the store; {advice}");
+    Ok(())
 }
 
 /// Returns [`Io::Uring`] or [`Io::Portable`], and names it in the log.

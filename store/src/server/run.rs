@@ -2,11 +2,12 @@
 
 use super::host_thread::{HostThread, Questions};
 use super::listener::{advertised, listen};
-use super::preflight::Preflight;
+use super::preflight::{Preflight, check_file_size_limit};
+use super::probe::{self, Abilities};
 use super::purger::Purger;
 use super::security::{self, Keeper};
 use super::status::{Reporter, Source, StatusPort};
-use super::{data_dir, labels, plan};
+use super::{data_dir, labels, plan, reserve};
 use crate::config::{Config, Reads};
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select, try_join};
@@ -80,12 +81,14 @@ struct Access {
     places: Places,
     transfers: TransferLimits,
     host: Questions,
+    abilities: Abilities,
     /// `None` if the store has no status port.
     reporter: Option<Reporter>,
 }
 
 /// Founds a cluster whose first store has the directory that the settings name. Returns its id.
 pub fn found(config: &Config) -> Result<u64> {
+    check_file_size_limit(config)?;
     let (directory, options) = (config.data_dir.clone(), plan::engine(config, CoreId(0)));
     config.io.machine().block_on(async move {
         let lock = open_directory(&directory).await?;
@@ -103,7 +106,7 @@ pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announ
     machine::allow_ticker(config.ticker);
     let config = &with_fixed_size(config);
     let Preflight { machine: machine_config, io, spare_files } = Preflight::of(config)?;
-    let lock = io.block_on(take_directory(config.clone()))??;
+    let (lock, abilities) = io.block_on(take_directory(config.clone()))??;
     let budget = config.memory.0.saturating_mul(config.stores_in_process);
     let purger = (process == Process::Own).then(|| Purger::start(budget));
     let _purger = purger.transpose().context("cannot start a thread")?;
@@ -129,6 +132,7 @@ pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announ
         places: places.clone(),
         transfers: transfers.clone(),
         host: host.questions(),
+        abilities,
         reporter: status.as_ref().map(StatusPort::reporter),
     };
     let mut first = Some((process, stop, announce));
@@ -185,7 +189,7 @@ async fn open_directory(directory: &Path) -> Result<DirLock> {
 }
 
 /// Takes the data directory for a store that starts.
-async fn take_directory(config: Config) -> Result<DirLock> {
+async fn take_directory(config: Config) -> Result<(DirLock, Abilities)> {
     let directory = &config.data_dir;
     // An empty directory stays as it is.
     if config.join.is_empty() && !data_dir::is_used(directory).await? {
@@ -195,10 +199,10 @@ async fn take_directory(config: Config) -> Result<DirLock> {
     if let Some(warning) = data_dir::durability_warning(directory).await {
         log::warn!("{warning}");
     }
-    if let Err(error) = data_dir::adjust_reserve(directory).await {
+    if let Err(error) = reserve::adjust(directory).await {
         log::warn!("no room is kept for a start on a full disk: {error:#}");
     }
-    Ok(lock)
+    Ok((lock, probe::try_directory(directory).await?))
 }
 
 /// One core's life.
@@ -414,10 +418,13 @@ fn accept(
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    Access { places, transfers, host, reporter }: Access,
+    Access { places, transfers, host, abilities, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
+    if !abilities.has_links {
+        shard.engine().expect_copies();
+    }
     transfers.attach(shard);
     host.attach(shard);
     plan::memory(config).attach(shard);

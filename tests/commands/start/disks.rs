@@ -3,6 +3,7 @@
 use crate::full_disk::Mounted;
 use crate::process::{Server, assert_refused, found, run, scratch, server, text};
 use crate::shortages::until;
+use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -177,4 +178,31 @@ fn a_file_that_cannot_be_read_is_named() {
         assert_refused(&run(&["init", "--data-dir", shown]), 3, &named);
         assert_refused(&run(&["inspect", shown]), 3, &named);
     }
+}
+
+#[test]
+#[ignore = "needs mounts and btrfs"]
+fn a_store_starts_and_deletes_on_a_full_btrfs() {
+    let home = scratch();
+    let image = home.path().join("image");
+    File::create(&image).unwrap().set_len(256 << 20).unwrap();
+    tool("mkfs.btrfs", &["-q", image.to_str().unwrap()]);
+    let root = mount("btrfs", image.to_str().unwrap(), &home.path().join("root"));
+    let store = root.0.join("store");
+    found(&store);
+    let first = start(&store);
+    assert!(first.raw(&["put", "early", "kept"]).status.success());
+    assert!(first.stop().success());
+    let (ballast, mut len) = (File::create(root.0.join("ballast")).unwrap(), 0);
+    for piece in [4 << 20, 4 << 10] {
+        while fallocate(&ballast, FallocateFlags::empty(), len, piece).is_ok() {
+            len += piece;
+        }
+    }
+    let second = Server::start(&store, &[]);
+    assert_eq!(text(&second.raw(&["get", "early"]).stdout), "kept\n");
+    assert!(second.raw(&["delete", "early"]).status.success());
+    ballast.set_len(0).unwrap();
+    rustix::fs::syncfs(&ballast).unwrap();
+    assert!(until(|| second.raw(&["put", "late", "taken"]).status.success()));
 }

@@ -10,10 +10,11 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 11] = [
+const NEEDS: [Need; 12] = [
     ("io_uring", io_uring),
     ("root", root),
     ("mounts", mounts),
+    ("btrfs", btrfs),
     ("a full proc", full_proc),
     ("goldens", goldens),
     // The profile `dev` has too much for the bound on an idle store's memory.
@@ -68,6 +69,11 @@ fn io_uring() -> Result<()> {
 fn root() -> Result<()> {
     ensure!(setup::is_root()?, "this user is not root");
     Ok(())
+}
+
+fn btrfs() -> Result<()> {
+    ensure!(std::fs::read_to_string("/proc/filesystems")?.contains("btrfs"), "the kernel lacks it");
+    setup::debian(&["btrfs-progs"])
 }
 
 /// Root in a container may not be allowed to mount, so this tries.
