@@ -174,7 +174,11 @@ impl Engine {
             self.0.maintenance.is_disk_full() || log.as_ref().is_some_and(Error::is_disk_full);
         let full = is_full.then(|| {
             let directory = self.0.options.data_dir.display();
-            format!("the disk of {directory} is full: only deletes are taken")
+            let taken = match self.0.log.waits_for_room() {
+                true => "not even deletes are taken, as it needs room to overwrite the log",
+                false => "only deletes are taken",
+            };
+            format!("the disk of {directory} is full: {taken}")
         });
         let log = log.filter(|error| !error.is_disk_full()).map(|error| error.to_string());
         full.into_iter().chain(log).chain(self.0.patience.reasons()).collect()

@@ -432,7 +432,7 @@ impl Log {
     /// Why there is none.
     pub fn check_space(&self) -> Result<(), Error> {
         self.check_failure()?;
-        if self.0.overwrites.are_waiting() {
+        if self.waits_for_room() {
             return Err(self.disk_full());
         }
         if self.0.segments.borrow().has_room() {
@@ -444,7 +444,7 @@ impl Log {
 
     /// Why a write waits, or the last attempt to make a segment ready has failed.
     pub(crate) fn shortage(&self) -> Option<Error> {
-        if self.0.overwrites.are_waiting() {
+        if self.waits_for_room() {
             return Some(self.disk_full());
         }
         let is_short = self.0.segments.borrow().shortage.is_some();

@@ -25,12 +25,8 @@ pub(super) struct Overwrites {
     refusals: Cell<u64>,
     is_closing: Cell<bool>,
     has_given_up: Cell<bool>,
-}
-
-impl Overwrites {
-    pub(super) fn are_waiting(&self) -> bool {
-        self.waiting.get() > 0
-    }
+    /// What the owner does when a write first finds no room.
+    make_room: Cell<Option<Box<dyn FnOnce()>>>,
 }
 
 impl Log {
@@ -70,11 +66,25 @@ impl Log {
             return false;
         }
         overwrites.refusals.update(|count| count + 1);
+        if let Some(make_room) = overwrites.make_room.take() {
+            make_room();
+        }
         if !std::mem::replace(waits, true) {
             overwrites.waiting.update(|count| count + 1);
             log::warn!("a write of the log in {} waits: {error}", self.0.directory.display());
         }
         true
+    }
+
+    /// Has `make_room` called once, when a write next finds no room. It must not block.
+    #[doc(hidden)]
+    pub fn when_full(&self, make_room: Box<dyn FnOnce()>) {
+        self.0.overwrites.make_room.set(Some(make_room));
+    }
+
+    /// Whether a write waits for room.
+    pub(crate) fn waits_for_room(&self) -> bool {
+        self.0.overwrites.waiting.get() > 0
     }
 
     /// From now on, a write that finds no room fails the log.

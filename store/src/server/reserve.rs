@@ -1,17 +1,21 @@
 //! The file `RESERVE`, which keeps room for starts on a full disk. Its content means nothing.
 
-#![expect(clippy::disallowed_types, reason = "no core runs yet")]
+#![expect(clippy::disallowed_types, reason = "no core runs yet, or a thread of its own does it")]
 
 use anyhow::{Context as _, Result};
 use pinion_runtime::fs;
+use pinion_shard::Shard;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+const FILE: &str = "RESERVE";
 /// Bytes of the reserve. Too small: fewer starts on a disk that another program has filled.
 pub(super) const RESERVE_BYTES: u64 = 16 << 20;
 /// Bytes that are written at a time where the file system cannot reserve space.
@@ -20,9 +24,43 @@ const NOISE_BYTES: usize = 1 << 20;
 /// Gives half of the reserve back if the disk is full, and fills the reserve if it has room. Each
 /// start needs a new segment of the log, if only a small one.
 pub(super) async fn adjust(data_dir: &Path) -> Result<()> {
-    let path = data_dir.join("RESERVE");
+    let path = data_dir.join(FILE);
     let resized = fs::available_bytes(data_dir).await.and_then(|free| resize(&path, free));
     resized.with_context(|| format!("cannot resize {}", path.display()))
+}
+
+/// Gives half of a whole reserve back when a log cannot even overwrite its blocks. Deletions and
+/// timestamps then go on for a while. The other half stays for starts.
+#[derive(Clone)]
+pub(super) struct Release {
+    path: PathBuf,
+    has_begun: Arc<AtomicBool>,
+}
+
+impl Release {
+    pub(super) fn new(data_dir: &Path) -> Self {
+        Self { path: data_dir.join(FILE), has_begun: Arc::default() }
+    }
+
+    pub(super) fn attach(self, shard: &Shard) {
+        shard.engine().log().when_full(Box::new(move || {
+            if !self.has_begun.swap(true, Ordering::Relaxed) {
+                let thread = std::thread::Builder::new().name("reserve".to_owned());
+                // Without a thread, the log waits for other room.
+                drop(thread.spawn(move || self.run()));
+            }
+        }));
+    }
+
+    fn run(&self) {
+        let Ok(file) = File::options().write(true).open(&self.path) else { return };
+        if file.metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES) {
+            match halve(&file, RESERVE_BYTES) {
+                Ok(()) => log::warn!("half of {} is given back for the log", self.path.display()),
+                Err(error) => log::warn!("cannot resize {}: {error}", self.path.display()),
+            }
+        }
+    }
 }
 
 fn resize(path: &Path, available: u64) -> io::Result<()> {

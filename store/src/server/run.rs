@@ -82,6 +82,7 @@ struct Access {
     transfers: TransferLimits,
     host: Questions,
     abilities: Abilities,
+    reserve: reserve::Release,
     /// `None` if the store has no status port.
     reporter: Option<Reporter>,
 }
@@ -128,11 +129,13 @@ pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announ
     });
     let transfers = plan::transfers(config);
     let host = HostThread::start(config).context("cannot start a thread")?;
+    let reserve = reserve::Release::new(&config.data_dir);
     let access = || Access {
         places: places.clone(),
         transfers: transfers.clone(),
         host: host.questions(),
         abilities,
+        reserve: reserve.clone(),
         reporter: status.as_ref().map(StatusPort::reporter),
     };
     let mut first = Some((process, stop, announce));
@@ -418,13 +421,14 @@ fn accept(
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    Access { places, transfers, host, abilities, reporter }: Access,
+    Access { places, transfers, host, abilities, reserve, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
     if !abilities.has_links {
         shard.engine().expect_copies();
     }
+    reserve.attach(shard);
     transfers.attach(shard);
     host.attach(shard);
     plan::memory(config).attach(shard);

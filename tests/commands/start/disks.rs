@@ -182,27 +182,39 @@ fn a_file_that_cannot_be_read_is_named() {
 
 #[test]
 #[ignore = "needs mounts and btrfs"]
-fn a_store_starts_and_deletes_on_a_full_btrfs() {
+fn a_store_deletes_and_starts_on_a_full_btrfs() {
     let home = scratch();
     let image = home.path().join("image");
     File::create(&image).unwrap().set_len(256 << 20).unwrap();
     tool("mkfs.btrfs", &["-q", image.to_str().unwrap()]);
     let root = mount("btrfs", image.to_str().unwrap(), &home.path().join("root"));
-    let store = root.0.join("store");
-    found(&store);
+    // The segments of a copy need room for each overwrite, as those of earlier releases do.
+    let (original, store) = (home.path().join("store"), root.0.join("store"));
+    assert!(start(&original).stop().success());
+    tool("cp", &["-r", "--sparse=never", original.to_str().unwrap(), store.to_str().unwrap()]);
+    let (ballast, mut len) = (File::create(root.0.join("ballast")).unwrap(), 0);
+    let mut fill = || {
+        rustix::fs::syncfs(&ballast).unwrap();
+        for piece in [4 << 20, 4 << 10] {
+            while fallocate(&ballast, FallocateFlags::empty(), len, piece).is_ok() {
+                len += piece;
+            }
+        }
+    };
     let first = start(&store);
     assert!(first.raw(&["put", "early", "kept"]).status.success());
+    fill();
+    assert!(until(|| first.raw(&["delete", "other"]).status.success()));
     assert!(first.stop().success());
-    let (ballast, mut len) = (File::create(root.0.join("ballast")).unwrap(), 0);
-    for piece in [4 << 20, 4 << 10] {
-        while fallocate(&ballast, FallocateFlags::empty(), len, piece).is_ok() {
-            len += piece;
-        }
-    }
-    let second = Server::start(&store, &[]);
+    fill();
+    let settings = original.with_extension("toml");
+    let second = Server::start(&store, &["--config", settings.to_str().unwrap()]);
     assert_eq!(text(&second.raw(&["get", "early"]).stdout), "kept\n");
-    assert!(second.raw(&["delete", "early"]).status.success());
     ballast.set_len(0).unwrap();
     rustix::fs::syncfs(&ballast).unwrap();
     assert!(until(|| second.raw(&["put", "late", "taken"]).status.success()));
+    let segments = fs::read_dir(store.join("cores/0/log")).unwrap();
+    let flags = |path| rustix::fs::ioctl_getflags(File::open(path).ok()?).ok();
+    let mut flags = segments.filter_map(|entry| flags(entry.unwrap().path()));
+    assert!(flags.any(|flags| flags.contains(rustix::fs::IFlags::NOCOW)));
 }
