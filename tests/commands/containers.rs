@@ -64,7 +64,8 @@ fn signals_end_the_first_process_as_they_end_any_other() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
     let start = |line: &str| {
-        let container = Container::start(home, server, OWN_PROC, &Vec::from_iter(line.split(' ')));
+        let arguments: Vec<_> = line.split(' ').collect();
+        let container = Container::start(home, server, OWN_PROC, &arguments);
         wait_for(|| container.has_begun());
         container
     };
@@ -142,7 +143,7 @@ fn the_counters_of_a_quota_follow_the_kernel_and_never_fall() {
          mount --bind groups /sys/fs/cgroup"
     );
     let status = format!("127.0.0.1:{}", free_port().unwrap());
-    let arguments = Vec::from_iter(OTHER_STORE.split(' ').chain(["--status", &status]));
+    let arguments: Vec<_> = OTHER_STORE.split(' ').chain(["--status", &status]).collect();
     let mut store = Container::start(home, server, &setup, &arguments);
     assert!(store.running.line().starts_with("ready "));
     let counters = || -> Vec<String> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const KILL_EVERY: Duration = Duration::from_millis(2);
 /// The search for hidden children tries so many ids before it reports any. That takes a few
-/// milliseconds, and all ids may take a second.
+/// milliseconds, and all ids may take seconds.
 const SEARCH_IDS: u16 = 16_384;
 
 /// A process that was found.
@@ -55,11 +55,22 @@ pub(super) fn list(child: Option<u32>, spared: &[u32]) -> Vec<Process> {
     let mut found = list_known(child, spared);
     let has_children = has_ended(libc::P_ALL, 0).is_some();
     if has_children && !found.iter().any(Process::can_be_killed) && procfs::may_hide() {
-        let is_wanted = |child: &Process| !spared.contains(&child.id) && child.can_be_killed();
-        let mut steps = search().map(|step| step.filter(is_wanted).collect::<Vec<_>>());
-        found.extend(steps.find(|children| !children.is_empty()).unwrap_or_default());
+        found.extend(first_hidden_children(spared));
     }
     found
+}
+
+/// Searches until a step finds children to kill, or until a child has ended. That one may have
+/// been the last, which the caller learns when it reaps.
+fn first_hidden_children(spared: &[u32]) -> Vec<Process> {
+    for step in search() {
+        let is_wanted = |child: &Process| !spared.contains(&child.id) && child.can_be_killed();
+        let children: Vec<_> = step.filter(is_wanted).collect();
+        if !children.is_empty() || has_ended(libc::P_ALL, 0) != Some(false) {
+            return children;
+        }
+    }
+    Vec::new()
 }
 
 /// The ids of the descendants, with all hidden children.
@@ -89,11 +100,15 @@ fn list_known(child: Option<u32>, spared: &[u32]) -> Vec<Process> {
     found
 }
 
-/// Tries every id, in steps. It begins with its own, because the kernel gives out ids in a cycle.
+/// Tries every id, in steps. The kernel gives out ids in a cycle of a length that may be unknown,
+/// so the search goes up from this process's id and from 1 in turns.
 fn search() -> impl Iterator<Item = impl Iterator<Item = Process>> {
-    let (own, end) = (std::process::id(), procfs::ids_end());
-    let firsts = (own..end).step_by(SEARCH_IDS.into()).chain((1..own).step_by(SEARCH_IDS.into()));
-    firsts.map(|first| (first..first + u32::from(SEARCH_IDS)).filter_map(Process::child))
+    let (own, step) = (std::process::id(), usize::from(SEARCH_IDS));
+    let mut firsts: Vec<_> = (own..procfs::ids_end()).step_by(step).collect();
+    firsts.extend((1..own).step_by(step));
+    firsts.sort_by_key(|first| first.checked_sub(own).unwrap_or(*first));
+    let children = |first| (first..first + u32::from(SEARCH_IDS)).filter_map(Process::child);
+    firsts.into_iter().map(children)
 }
 
 /// Returns whether the process has got the signal. It may have ended, or run as another user.
