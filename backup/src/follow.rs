@@ -17,7 +17,8 @@ use backlog::Backlog;
 use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, select};
 use pinion_client::lease_record::Since;
 use pinion_client::{
-    Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, WatchBatch, WatchFrom, WatchRange,
+    Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, TxnRefusal, WatchBatch,
+    WatchFrom, WatchRange,
 };
 use pinion_runtime::{now, random_u64, sleep};
 use std::pin::pin;
@@ -121,6 +122,11 @@ async fn follow_until(
                 follower.complete = watcher.mark();
             }
             Err(error) if is_passing(&error) => delay(&error, observer).await,
+            Err(ClientError::Txn(TxnRefusal::TooOld(at))) if follower.skip_past(at).await? => {
+                let from = WatchFrom::After(follower.written);
+                watcher = patiently(async || cluster.watch(&range, from.clone()).await).await?;
+                backlog = Backlog::new(observer, destination.keys().clone());
+            }
             Err(error) => return Err(crate::lineage::explain(error, destination, watcher.mark())),
         }
         if follower.complete > progress.0 {
@@ -242,6 +248,26 @@ impl<'a> Follower<'a> {
             if is_known { "" } else { "; make a backup now, since none reaches that time" };
         observer(Event::Notice(format!("following from {}{advice}", time_of(new.written))));
         Ok(new)
+    }
+
+    /// Goes on from the first backup from `at` on, since the cluster lacks commits before that, as
+    /// after damaged keys were given up. Returns `false` if there is no such backup.
+    async fn skip_past(&mut self, at: Timestamp) -> Result<bool, Error> {
+        self.write().await?;
+        let end = time_of(self.written);
+        let gap = format!("there is a gap after {end}: the cluster no longer has all changes");
+        for id in self.destination.backups().await? {
+            let time = crate::lineage::time_of_backup(self.destination, id).await.ok().flatten();
+            if let Some(time) = time.filter(|time| *time >= at && *time > self.written) {
+                crate::lineage::check(self.cluster, self.destination, time).await?;
+                (self.observer)(Event::Notice(format!("{gap}; following from {}", time_of(time))));
+                (self.written, self.complete, self.empty) = (time, time, None);
+                return Ok(true);
+            }
+        }
+        let advice = format!("follow again once a backup has begun after {}", time_of(at));
+        (self.observer)(Event::Notice(format!("{gap}; {advice}")));
+        Ok(false)
     }
 
     /// Takes the commits that are complete. Those that share a timestamp stay in one file.

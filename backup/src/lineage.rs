@@ -62,7 +62,7 @@ impl BackupTimes {
 }
 
 /// `None` if the backup's first file is missing or damaged.
-async fn time_of_backup(
+pub(crate) async fn time_of_backup(
     destination: &Destination,
     id: BackupId,
 ) -> Result<Option<Timestamp>, Error> {

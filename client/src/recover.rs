@@ -10,6 +10,7 @@ use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
+use pinion_runtime::time::timeout;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Peer, PeerId, Region};
@@ -22,6 +23,8 @@ const LIST_MAX: Duration = Duration::from_secs(30);
 const RECOVER_MAX: Duration = Duration::from_mins(30);
 /// How long a region may refuse to go on.
 const FAILS_MAX: Duration = Duration::from_mins(1);
+/// How often a store must show that it runs while it does a long step.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// How often in a row something must be missing until something is done about it. A store lists its
 /// regions core by core, and one that moves meanwhile may be in no list.
@@ -352,6 +355,30 @@ impl Cluster {
         Ok(rest)
     }
 
+    /// The regions of which one store has a replica.
+    #[doc(hidden)]
+    pub async fn regions_on(&self, store: StoreId) -> Result<Vec<RegionInfo>, Error> {
+        self.store(store).await?;
+        let connection = self.store_connection(store).await.map_err(Error::Failed)?;
+        regions_of(&connection.with_timeout(LIST_MAX)).await.map_err(answered)
+    }
+
+    /// Has a store do a step with which a replica gets rid of damaged tables.
+    #[doc(hidden)]
+    pub async fn mend(&self, step: &admin::Mend) -> Result<admin::Mended, Error> {
+        let connection = self.store_connection(step.to).await.map_err(Error::Failed)?;
+        let connection = connection.with_timeout(RECOVER_MAX);
+        let mut answer = std::pin::pin!(connection.ask(step));
+        loop {
+            if let Some(answer) = timeout(PROBE_EVERY, answer.as_mut()).await {
+                return answer.map_err(answered);
+            }
+            // A step may take long, and a store that has lost its power closes no connection.
+            let probed = timeout(LIST_MAX, connection.info()).await;
+            probed.unwrap_or(Err(ClientError::TimedOut(LIST_MAX))).map_err(answered)?;
+        }
+    }
+
     /// Fails if [`Self::recover`] would refuse, and changes nothing.
     pub async fn check_recovery(&self, lost: &[StoreId]) -> Result<(), Error> {
         self.plan_recovery(lost).await.map(drop)
@@ -464,6 +491,14 @@ impl Cluster {
         let connection = connection.with_timeout(RECOVER_MAX);
         let step = Recover { cluster: self.id(), to, step };
         connection.ask::<admin::Recover>(&step).await.map_err(Error::Failed)
+    }
+}
+
+fn answered(error: ClientError) -> Error {
+    match error {
+        ClientError::Refused(refusal) => Error::Refused(refusal),
+        ClientError::Denied(why) => Error::Denied(why),
+        error => Error::Failed(error),
     }
 }
 

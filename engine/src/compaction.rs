@@ -36,7 +36,8 @@ use crate::memtable::{FlushCursor, Memtable};
 use crate::table::{ReadOptions, ZstdUse};
 use crate::tombstones::{Layer, Span, TombstoneSet};
 use crate::tree::{
-    LAST_LEVEL, Levels, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
+    LAST_LEVEL, Levels, Merging, Replacements, Source, TableHandle, Tables, TablesSource, Tree,
+    Turn, Version,
 };
 use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
@@ -63,6 +64,8 @@ pub(crate) struct Compactor {
     pub(crate) found_no_room: Cell<bool>,
     turn: Rc<Turn>,
     job: RefCell<Option<Box<Job>>>,
+    /// Tables that wait to replace damaged ones. Like a job's output, they end with it.
+    pub(crate) replacements: RefCell<Option<Rc<Replacements>>>,
 }
 
 impl Compactor {
@@ -70,6 +73,7 @@ impl Compactor {
     pub(crate) async fn abandon(&self) {
         let _turn = self.turn.take().await;
         self.job.take();
+        self.replacements.take();
     }
 }
 

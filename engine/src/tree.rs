@@ -27,6 +27,7 @@ mod gaps;
 mod garbage;
 mod iterator;
 mod many;
+mod mend;
 mod merge;
 mod merging;
 mod options;
@@ -49,6 +50,8 @@ pub use self::iterator::{IterOptions, TreeIterator};
 #[doc(hidden)]
 pub use self::many::{Cached, get_many};
 pub use self::many::{Get, get_many_cached, touch_gets, touch_writes};
+#[doc(hidden)]
+pub use self::mend::MendedView;
 pub use self::options::TreeOptions;
 pub use self::snapshot::TreeSnapshot;
 pub use self::space::TreeSize;
@@ -56,6 +59,7 @@ pub use self::space::TreeSize;
 pub(crate) use self::files::Files;
 use self::flush::Flushed;
 use self::gaps::{Finder, Gaps};
+pub(crate) use self::mend::Replacements;
 pub(crate) use self::merging::Merging;
 use self::reads::Reads;
 use self::row_owners::RowOwners;

@@ -60,9 +60,10 @@ pub(crate) fn of_commit(end: Failure) -> Failure {
 /// keys of other users, so they stay out of the text.
 fn not_done(refusal: Refusal) -> Refusal {
     match refusal {
-        Refusal::Corruption { .. } => {
-            Refusal::invalid("nothing was written, because a store has damaged data: see its log")
-        }
+        Refusal::Corruption { .. } => Refusal::invalid(
+            "nothing was written, because a store has damaged data: see its log, and `pinion \
+                 cluster recover`",
+        ),
         Refusal::Internal(why) => {
             log::warn!("a forwarded write was not done: {why}");
             Refusal::invalid("nothing was written, because of an internal error: see the log")

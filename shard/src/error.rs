@@ -151,7 +151,10 @@ impl ShardError {
                 Some((file, offset)) => Refusal::Corruption {
                     file: file.display().to_string(),
                     offset,
-                    message: engine.to_string(),
+                    message: match file.extension().is_some_and(|end| end == "sst") {
+                        true => format!("{engine}. If this lasts, run `pinion cluster recover`"),
+                        false => engine.to_string(),
+                    },
                 },
                 None => Refusal::Internal(self.to_string()),
             },

@@ -178,14 +178,15 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         lost: bool,
     },
-    /// Lets the cluster go on after most voters of regions are lost for good. Without `--yes` it
-    /// only says what is left, and what would be lost. `--connect` names a store that is left.
+    /// Lets the cluster go on after most voters of regions are lost for good, or after damage.
+    /// Without `--yes` it only reads the tables, and says what is left and what would be lost.
+    /// `--connect` names a store that is left.
     Recover {
         /// The lost stores: all that do not answer, and no other.
         #[arg(long, value_delimiter = ',', value_name = "STORE", requires = "yes", group = "loss")]
         lost: Vec<u64>,
-        /// No store is lost: let the regions go on that damaged files have stopped. The cluster
-        /// keeps its id.
+        /// No store is lost: replace damaged tables, give up the keys of which no store has a copy,
+        /// and let the regions go on that damage has stopped. The cluster keeps its id.
         #[arg(long, requires = "yes", group = "loss")]
         damaged: bool,
         /// Do it. The cluster gets a new id, so that the lost stores can't disturb it if they come

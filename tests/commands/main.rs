@@ -10,6 +10,7 @@
 
 mod absent_stores;
 mod backup;
+mod bad_blocks;
 mod bad_input;
 mod calls;
 mod client;

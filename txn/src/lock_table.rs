@@ -5,7 +5,7 @@
 //! Of the end records, which are in the same family, the table keeps only a summary.
 
 use crate::Key;
-use crate::record::{InlineRecord, Lock, LockSummary, RecordError};
+use crate::record::{InlineRecord, Lock, LockSummary, OutcomeRecord, RecordError};
 use crate::value::{ReplacedValues, Sweep, ValueRef};
 use pinion_types::{LockInfo, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +33,8 @@ pub struct LockTable {
     replaced: ReplacedValues,
     /// The end records that were written since the last sweep began.
     unswept: ReplacedValues,
+    /// When keys of the region were last given up.
+    lost_at: Timestamp,
 }
 
 /// What the table keeps of a lock.
@@ -191,6 +193,10 @@ impl LockTable {
                     false => self.insert(key, KeptLock::Summary(lock.summary)),
                 }
             }
+            // No transaction commits at its own start, so such a record can stand for a loss.
+            Some((_, Some(at))) if *value == OutcomeRecord::Committed(at).encode() => {
+                self.note_loss(at);
+            }
             Some((_, Some(start_ts))) if !self.may_have_outcome(start_ts) => {
                 self.latest_outcomes[0] = start_ts;
                 self.latest_outcomes.sort_unstable();
@@ -209,6 +215,18 @@ impl LockTable {
         if let Some((key, None)) = Key::parse(stored) {
             self.remove(&key);
         }
+    }
+
+    /// Notes that damaged keys were given up, so that the commits before `at` are incomplete.
+    #[doc(hidden)]
+    pub fn note_loss(&mut self, at: Timestamp) {
+        self.lost_at = self.lost_at.max(at);
+    }
+
+    /// The time of the last [loss](Self::note_loss), or 0.
+    #[doc(hidden)]
+    pub fn lost_at(&self) -> Timestamp {
+        self.lost_at
     }
 
     /// The large values that were replaced and may not be deleted yet.
@@ -237,8 +255,8 @@ impl LockTable {
     pub fn split_off(&mut self, at: &[u8]) -> Self {
         // Only a sweep can tell which end records each part has.
         self.replaced.due_from = self.replaced.due_from.and(Some(Timestamp::ZERO));
-        let Self { latest_outcomes, replaced, .. } = *self;
-        let mut right = Self { latest_outcomes, replaced, ..Self::default() };
+        let Self { latest_outcomes, replaced, lost_at, .. } = *self;
+        let mut right = Self { latest_outcomes, replaced, lost_at, ..Self::default() };
         let from = (Bound::Included(at), Bound::Unbounded);
         let first = self.by_key.range::<[u8], _>(from).next().map(|(key, _)| key.clone());
         for (key, lock) in first.map(|first| self.by_key.split_off(&first)).unwrap_or_default() {

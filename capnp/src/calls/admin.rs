@@ -26,6 +26,7 @@ mod health;
 mod load;
 mod lost_logs;
 mod maintenance;
+mod mend;
 mod merge;
 mod oracle;
 mod raw_cursor;
@@ -47,6 +48,8 @@ pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub(crate) use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
 pub use maintenance::{AskMaintenance, MaintenanceState, ScrubState, StartScrub};
+#[doc(hidden)]
+pub use mend::{Mend, MendStep, Mended, StoredPairs, TableDamage};
 pub use merge::{MergeRegions, MoveToCore};
 pub use oracle::{AskOracle, OracleState, StoreClock};
 pub use raw_cursor::{OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor};
@@ -146,6 +149,8 @@ interface! {
         @34 borders(BorderCauses);
         /// Adds or removes the record of an unfinished restore, if one is named. All of them.
         @35 restores(RecordRestore);
+        /// A step with which the store's replica of a region gets rid of damaged tables.
+        @36 mend(Mend);
     } and {
         /// Does what `join` does, for a caller whose certificate gives it this id.
         fn join_as(

@@ -193,6 +193,13 @@ pub(super) fn header(version: u32, salt: Salt) -> Vec<u8> {
     out
 }
 
+/// The version and the salt in a file's first bytes, if these are a header.
+pub(super) fn decode_header(bytes: &[u8]) -> Option<(u32, Salt)> {
+    let mut fields = Fields(bytes.strip_prefix(&MAGIC)?);
+    let version = u32::from_le_bytes(fields.take());
+    (1..=VERSION).contains(&version).then(|| (version, Salt(u32::from_le_bytes(fields.take()))))
+}
+
 /// Fields of fixed width, one after the other; zeros after the last.
 struct Fields<'a>(&'a [u8]);
 

@@ -43,6 +43,38 @@ impl Salt {
     }
 }
 
+/// Finds the end of a frame by its checksum.
+pub(super) struct EndSearch {
+    hasher: crc32fast::Hasher,
+    position: u64,
+}
+
+impl EndSearch {
+    /// The search for the end of the frame at `offset`.
+    pub(super) fn new(salt: Salt, offset: u64) -> Self {
+        Self { hasher: salt.hasher(offset), position: offset }
+    }
+
+    /// Where the next bytes begin.
+    pub(super) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Returns the frame's end if its whole trailer is in these bytes.
+    pub(super) fn feed(&mut self, bytes: &[u8]) -> Option<u64> {
+        for &[codec, a, b, c, d] in bytes.array_windows() {
+            self.hasher.update(&[codec]);
+            self.position += 1;
+            if codec <= Codec::Zstd as u8
+                && self.hasher.clone().finalize() == u32::from_le_bytes([a, b, c, d])
+            {
+                return Some(self.position + 4);
+            }
+        }
+        None
+    }
+}
+
 /// The bytes that follow a part in its frame at `offset`.
 pub(super) fn trailer(part: Stored<'_>, salt: Salt, offset: u64) -> [u8; TRAILER_LEN] {
     let (mut hasher, codec) = (salt.hasher(offset), part.codec as u8);

@@ -3,6 +3,7 @@
 mod damage;
 mod framed;
 mod model;
+mod rescue;
 
 use super::{
     Compression, Encoding, EntryKind, EntryRef, FRAMED_LEN_MIN, Lookup, RangeTombstone,

@@ -33,7 +33,7 @@ use std::rc::Rc;
 const PARTITION_LEN: usize = 8 << 10;
 /// A block is full when less than one part in so many of it is unused; so much may be left unused
 /// to end at a page.
-const WASTE_SHARE: usize = 8;
+pub(super) const WASTE_SHARE: usize = 8;
 /// Keys that go into the filter between two looks at the clock.
 const KEYS_PER_LOOK: usize = 1024;
 

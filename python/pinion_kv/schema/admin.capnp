@@ -135,6 +135,74 @@ interface Admin {
   restores @35 RestoresRequest -> RestoresAnswer;
   # Adds or removes the record of an unfinished restore, if one is named. The leader of the system
   # region answers with all of them.
+
+  mend @36 MendRequest -> MendAnswer;
+  # A step with which the store's replica of a region gets rid of damaged tables. Only
+  # `pinion cluster recover` should make this call: a wrong order of steps lets old values return.
+}
+
+struct MendRequest {
+  clusterId @0 :UInt64;
+  toStoreId @1 :UInt64;
+  regionId @2 :UInt64;
+  step @3 :Step;
+  token @4 :UInt64;
+  # That of the answer to `begin`. The error is `staleCommand` if the tables have changed since.
+  start @5 :Data;
+  end @6 :Data;
+  # A range of one column family. Each key is the family's byte and a stored key.
+  isLost @7 :Bool;
+  # Every replica has damage over this range.
+  applied @8 :UInt64;
+  # The latest position at which another replica has read `pairs`.
+  pairs @9 :List(StoredPair);
+
+  enum Step {
+    check @0;
+    # Reads all tables, and answers with their damage.
+    begin @1;
+    # The same, and copies the sound entries of damaged tables to new ones.
+    read @2;
+    # Answers with the first pairs of the range that no damage puts in doubt.
+    write @3;
+    # Gives the keys of the range that are in doubt the values of `pairs`, and deletes the others.
+    finish @4;
+    # Puts the new tables in the place of the damaged ones.
+    announce @5;
+    # The leader ends the watches of the range. For system keys, the store enters its addresses.
+  }
+}
+
+struct StoredPair {
+  key @0 :Data;
+  value @1 :Data;
+}
+
+struct MendAnswer {
+  union {
+    done :group {
+      damage @0 :List(Damage);
+      token @1 :UInt64;
+      version @2 :UInt64;
+      # Of the region's epoch.
+      applied @3 :UInt64;
+      flushed @4 :UInt64;
+      # The last entry that the replica has applied, and the last one that its tables have.
+      pairs @5 :List(StoredPair);
+      resume @6 :Data;
+      # The first key that was not read, as in the request.
+    }
+    error @7 :Common.Error;
+  }
+
+  struct Damage {
+    file @0 :Text;
+    offset @1 :UInt64;
+    what @2 :Text;
+    start @3 :Data;
+    end @4 :Data;
+    # The keys that the damaged part may have had, as in the request. The range may be empty.
+  }
 }
 
 struct MergeRequest {

@@ -62,6 +62,14 @@ pub struct Header {
     pub epoch: Epoch,
 }
 
+impl Header {
+    /// Whether the entry only tells raw watches that the keys of its batch were given up. No region
+    /// has the version 0, so no replica of any release applies that batch.
+    pub(crate) fn is_notice(self) -> bool {
+        self.epoch.version == 0
+    }
+}
+
 /// One change, with or without a condition. It is atomic by itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {

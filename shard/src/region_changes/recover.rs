@@ -11,7 +11,7 @@ use pinion_types::{LogIndex, RegionId};
 use std::rc::Rc;
 
 /// No entry of the system region gives out more ids.
-const IDS_PER_ENTRY_MAX: u64 = 1 << 20;
+pub(crate) const IDS_PER_ENTRY_MAX: u64 = 1 << 20;
 
 /// The damaged entries of a region's log that its tables lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

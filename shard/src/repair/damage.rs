@@ -2,7 +2,8 @@
 //!
 //! - **Tables.** If the other voters are a quorum, and one of them has checked its own tables, the
 //!   peer is doubted: it is silent, and the leader replaces it by a new one. Otherwise it goes on,
-//!   because it may have the only copy of some keys. Reads of damaged keys fail, and name the file.
+//!   because it may have the only copy of some keys. Reads of damaged keys fail, and name the file,
+//!   until an administrator has the tables replaced (`mend`).
 //! - **Entries that the tree has** are flushed and taken out of the log.
 //! - **Entries that it lacks** are fetched from the other members, if they cannot replace the peer.
 
@@ -40,8 +41,8 @@ impl Shard {
                 if told.insert((peer.id(), peer.peer().id)) {
                     log::error!(
                         "region {}: tables of this store are damaged, and their keys cannot be \
-                         read here. If no other store has a sound copy, restore the files that \
-                         were named, and restart",
+                         read here. If no other store has a sound copy, see `pinion cluster \
+                         recover`",
                         peer.id()
                     );
                     // Another voter may be whole.
@@ -118,16 +119,22 @@ pub(super) async fn restore_entries(shard: &Shard, peer: &Rc<Peer>) {
     }
 }
 
-async fn reopen(shard: &Shard, peer: &Rc<Peer>) -> Result<(), ShardError> {
+/// Opens a broken peer again, after other stores or an administrator have removed the cause.
+#[pinion_runtime::compiled_once(?Send)]
+pub(super) async fn reopen(shard: &Shard, peer: &Rc<Peer>) -> Result<(), ShardError> {
     let id = peer.id();
     peer.silence();
     // The log only guesses the terms of missing entries, and Raft must not see these.
     compact_past_damage(shard, id, peer.encoded_meta()).await?;
-    let whole = shard.recover_peer(peer.as_recovered(shard.engine().log()), Past::Unknown).await?;
+    let mut found = peer.as_recovered(shard.engine().log());
+    found.hard_state.2 = found.hard_state.2.max(found.tree.applied().0);
+    let whole = shard.recover_peer(found, Past::Unknown).await?;
     if peer.is_gone() {
         return Ok(());
     }
-    log::warn!("region {id}: other stores had its damaged entries, and nothing is lost");
+    if peer.is_lacking() {
+        log::warn!("region {id}: other stores had its damaged entries, and nothing is lost");
+    }
     peer.set_moved();
     shard.0.regions.remove(id);
     shard.begin_peer(&whole);

@@ -277,6 +277,9 @@ impl Peer {
 
     /// Skips an entry that was proposed in another epoch. Its callers get the present region.
     pub(crate) fn refuse(&self, applying: Applying) {
+        if applying.header.is_notice() {
+            self.tell_all_readers();
+        }
         self.feed.note_void(applying.position.0);
         self.wrote(applying.position);
         for waiter in applying.waiters {

@@ -171,6 +171,11 @@ impl Peer {
         self.feed.waiters.wake_for(batch, self.applied());
     }
 
+    /// Wakes all readers for an entry that is being applied.
+    pub(super) fn tell_all_readers(&self) {
+        self.feed.waiters.wake_those(|_| true, Woken::After(self.applied()));
+    }
+
     /// Wakes the readers whose ranges go beyond the end that a split is giving the region.
     pub(super) fn tell_readers_of_end(&self, end: &[u8]) {
         let is_cut = |waiter: &Waiter| !end.is_empty() && waiter.end() > end;
@@ -184,7 +189,7 @@ impl Peer {
 
     /// Forgets the log, which a snapshot at an index is replacing.
     pub(super) fn restart_feed(&self, index: LogIndex) {
-        self.feed.waiters.wake_those(|_| true, Woken::After(self.applied()));
+        self.tell_all_readers();
         self.feed.void.take();
         self.feed.known_after.set(index);
     }

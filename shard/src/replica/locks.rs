@@ -94,6 +94,11 @@ impl Peer {
         self.tell_all_waiting();
     }
 
+    /// See [`LockTable::note_loss`].
+    pub(crate) fn note_loss(&self, at: Timestamp) {
+        self.locks.change(|table| table.note_loss(at));
+    }
+
     /// See [`LockTable::begin_sweep`].
     pub(crate) fn begin_sweep(&self, gc_safe_point: Timestamp) -> Sweep {
         self.locks.change(|table| table.begin_sweep(gc_safe_point))

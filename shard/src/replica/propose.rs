@@ -341,6 +341,17 @@ impl Peer {
         outcome
     }
 
+    /// Proposes a batch as a [notice](Header::is_notice). Once it is applied, the outcome is
+    /// `EpochNotMatch`.
+    pub(crate) fn propose_notice(&self, batch: Vec<u8>) -> oneshot::Receiver<Ending> {
+        let (sender, outcome) = oneshot::channel();
+        let waiter = Waiter { answer: Caller::Own(sender), latches: None, times: None };
+        let basis = Basis { epoch: Epoch { version: 0, conf_ver: 0 }, term: self.term() };
+        self.pending.borrow_mut().push(Proposal::Write(batch), basis, waiter, 0);
+        self.end_deferral();
+        outcome
+    }
+
     /// Makes the queued commands part of the next turn. Returns whether there are any.
     pub(crate) fn end_deferral(&self) -> bool {
         self.is_due.set(!self.pending.borrow().is_empty());

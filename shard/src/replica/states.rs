@@ -150,6 +150,15 @@ impl Peer {
         self.busy.set(Busy::Applying);
     }
 
+    /// Applies no entry until [`Self::finish_slow`]. Returns `false` if the peer is busy.
+    pub(crate) fn pause_applying(&self) -> bool {
+        let is_free = matches!(self.busy.get(), Busy::Idle | Busy::WaitingForRoom);
+        if is_free {
+            self.begin_slow();
+        }
+        is_free
+    }
+
     /// Records that the task has applied its entry. The next entry, or a snapshot, can follow.
     pub(crate) fn finish_slow(&self) {
         self.busy.set(match self.busy.get() {

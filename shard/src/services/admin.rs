@@ -6,6 +6,7 @@ use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, counters, health, load};
 use crate::records::formats::FormatSet;
 use crate::region_changes::relocate;
+use crate::repair::mend;
 use crate::services::{maintenance, raw_cursor, tunnel};
 use pinion_capnp::admin::{
     AdminService, Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
@@ -17,7 +18,7 @@ use pinion_capnp::admin::{
     SchedulerState, SecurityState, SettingState, Split, Spread, Standing, StartScrub, Statistics,
     StoreInfo, StoreLoad, Stores, TransferLeader,
 };
-use pinion_capnp::admin::{BorderCauses, RecordRestore, SplitCause};
+use pinion_capnp::admin::{BorderCauses, Mend, Mended, RecordRestore, SplitCause};
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
 use pinion_runtime::Instant;
@@ -237,6 +238,10 @@ impl AdminService for StoreAdmin {
 
     async fn recover(&self, call: Recover) -> Result<(), Refusal> {
         self.shard.recover(call).await
+    }
+
+    async fn mend(&self, call: Mend) -> Result<Mended, Refusal> {
+        mend::serve(&self.shard, call).await
     }
 
     async fn scatter(&self, call: Scatter) -> Result<Spread, Refusal> {

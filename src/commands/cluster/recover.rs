@@ -1,6 +1,10 @@
-//! Letting a cluster go on after most voters of regions are lost for good.
+//! Letting a cluster go on after most voters of regions are lost for good, or after damage.
 
-use super::{Call, named, say};
+mod report;
+mod tables;
+
+use self::tables::{Findings, Outcome};
+use super::{Call, named, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use crate::commands::region::bound_for;
 use pinion_client::{RegionRemains, Remains, StoreId};
@@ -15,16 +19,21 @@ impl Call {
     /// Says what is left of the cluster, and lets it go on without the lost stores if that is
     /// confirmed.
     pub(super) async fn recover(&self, lost: &[u64], confirmed: bool) -> anyhow::Result<ExitCode> {
-        if !confirmed {
-            let remains = self.cluster.remains().await?;
-            self.show_remains(&remains)?;
-            return Ok(ExitCode::from(if remains.is_whole() { 0 } else { exit::NOT_FOUND }));
-        }
         let stores: Vec<StoreId> = lost.iter().copied().map(StoreId).collect();
-        if self.dry_run {
-            self.cluster.check_recovery(&stores).await?;
-            self.show_remains(&self.cluster.remains().await?)?;
-            return Ok(ExitCode::SUCCESS);
+        if !confirmed || self.dry_run {
+            let remains = self.cluster.remains().await?;
+            // Regions that have stopped do not wait for the check of all tables.
+            let findings = Findings::check(&self.cluster, remains.is_whole()).await?;
+            let is_sound = findings.damaged.is_empty() && findings.unchecked().next().is_none();
+            if confirmed && (is_sound || !lost.is_empty()) {
+                self.cluster.check_recovery(&stores).await?;
+            }
+            self.show_remains(&remains, &findings, is_sound)?;
+            let is_done = confirmed || (remains.is_whole() && is_sound);
+            return Ok(ExitCode::from(if is_done { 0 } else { exit::NOT_FOUND }));
+        }
+        if lost.is_empty() {
+            return self.recover_from_damage().await;
         }
         let rest = self.cluster.recover(&stores).await?;
         let id = rest.id();
@@ -40,7 +49,37 @@ impl Call {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn show_remains(&self, remains: &Remains) -> anyhow::Result<()> {
+    /// Prints what was done, also if a part has failed.
+    async fn recover_from_damage(&self) -> anyhow::Result<ExitCode> {
+        let mut outcome = Outcome::default();
+        let recovered = outcome.recover(&self.cluster).await;
+        let is_done = recovered.is_ok() && outcome.failed.is_empty();
+        let cluster = format!("{:016x}", self.cluster.id());
+        if self.output != ClusterOutput::Json {
+            let mut lines = report::outcome_lines(&outcome);
+            lines.extend(
+                is_done.then(|| format!("every region serves again, in cluster {cluster}")),
+            );
+            lines.iter().try_for_each(|line| say(line))?;
+        } else if is_done || !outcome.replaced.is_empty() || !outcome.lost.is_empty() {
+            let mut json = json!({"cluster": cluster, "lost_stores": []});
+            report::add_outcome(&mut json, &outcome);
+            say(&json)?;
+        }
+        for (region, failure) in &outcome.failed {
+            warn(&format!("region {region} is not recovered: {}", failure.why));
+        }
+        recovered?;
+        anyhow::ensure!(is_done, "not all regions are recovered: remove the cause, and try again");
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn show_remains(
+        &self,
+        remains: &Remains,
+        findings: &Findings,
+        is_sound: bool,
+    ) -> anyhow::Result<()> {
         let ids = |stores: &[StoreId]| stores.iter().map(|store| store.0).collect::<Vec<_>>();
         let (reached, missing) = (ids(&remains.reached), ids(&remains.missing));
         let stopped: Vec<&RegionRemains> = remains.stopped().collect();
@@ -51,18 +90,24 @@ impl Call {
                 let store = there.newest.0;
                 json!({"id": there.region.id.0, "goes_on_from_store": store.0})
             };
-            return say(&json!({
+            let mut json = json!({
                 "cluster": format!("{:016x}", self.cluster.id()),
                 "stores_that_answer": reached,
                 "stores_that_do_not": missing,
                 "regions": remains.regions.len(),
                 "regions_without_majority": stopped.iter().map(region).collect::<Vec<_>>(),
                 "lost_ranges": ranges().collect::<Vec<_>>(),
-            }));
+            });
+            report::add_findings(&mut json, findings);
+            return say(&json);
         }
         say(&format_args!("stores   {}{}", reached.len(), named("do not answer", &missing)))?;
+        report::findings_lines(findings).iter().try_for_each(|line| say(line))?;
+        if remains.is_whole() && is_sound {
+            say(&"every region has a majority of its voters: there is nothing to recover")?;
+        }
         if remains.is_whole() {
-            return say(&"every region has a majority of its voters: there is nothing to recover");
+            return Ok(());
         }
         say(&format_args!(
             "regions  {} of {} have no majority. What had not reached these stores is lost:",

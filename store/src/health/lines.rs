@@ -70,6 +70,9 @@ fn advise(health: &Health, lines: &mut Vec<String>) {
             "no store that answers has the keys from {start} to {end}: see pinion cluster recover"
         ));
     }
+    if !health.damaged.is_empty() {
+        lines.push("if regions stay damaged, see pinion cluster recover".to_owned());
+    }
     if !health.leaderless.is_empty() && !health.absent().is_empty() {
         lines.push(
             "a region without a majority of its voters has no leader: start the missing stores \

@@ -34,7 +34,7 @@
 //! - `load`: the load of regions, and the splits and moves that follow from it;
 //! - `room`: the room of deleted keys, and room for a snapshot;
 //! - `retention`: stores that catch up from what the others have kept for them;
-//! - `damage`: files that are damaged, cut or removed;
+//! - `damage`: files that are damaged, cut or removed; `bad_blocks`: tables that are replaced;
 //! - `security`: who may do what;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
@@ -43,6 +43,7 @@
 
 mod administrator;
 mod backups;
+mod bad_blocks;
 mod batching;
 pub(crate) mod campaign;
 mod catch_up;

@@ -321,6 +321,11 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         AdminCall::RuleOptions(call) if call.name.is_empty() => return None,
         AdminCall::BorderCauses(call) if call.set.is_none() => return None,
         AdminCall::RecordRestore(call) if call.record.is_empty() => return None,
+        AdminCall::Mend(call) if call.step == admin::MendStep::Check => return None,
+        AdminCall::Mend(admin::Mend { step, region, keys, .. }) => {
+            let (start, end) = (shown(&keys.start), shown(&keys.end));
+            return Some(format!("Mend {step:?} in region {region} from {start:?} to {end:?}"));
+        }
         AdminCall::Split(call) => return Some(format!("Split at {} keys", call.keys.len())),
         AdminCall::ChangeAccess(call) => return access_change(&call.0),
         AdminCall::ChangeRules(ChangeRules::None)

@@ -209,13 +209,20 @@ impl LogReader<'_> {
         (had_effect, version): Effect,
         events: &mut Events,
     ) -> Result<ControlFlow<Result<End, Stop>>, ShardError> {
-        if entry.kind.is_conf_change() || entry.data.is_empty() || had_effect == Some(false) {
+        if entry.kind.is_conf_change() || entry.data.is_empty() {
             return Ok(Continue(()));
         }
-        if let Some((header, batches)) = command::decode_writes(&entry.data) {
+        let writes = command::decode_writes(&entry.data);
+        let is_notice = writes.as_ref().is_some_and(|(header, _)| header.is_notice());
+        if had_effect == Some(false) && !is_notice {
+            return Ok(Continue(()));
+        }
+        if let Some((header, batches)) = writes {
             let batches: Vec<_> = batches.map(WriteBatch::decode).collect::<Result<_, _>>()?;
-            // Writes are refused only if the version has changed since they were proposed.
-            let is_certain = had_effect.is_some() || header.epoch.version == version;
+            // Writes are refused only if the version has changed since they were proposed. A
+            // notice is never certain, and so ends the watches of its keys.
+            let is_certain =
+                !is_notice && (had_effect.is_some() || header.epoch.version == version);
             return self.read_operations(piece, batches.iter().flatten(), is_certain, events).await;
         }
         let (region, index) = (self.peer.id(), entry.index);

@@ -11,7 +11,8 @@ use crate::services::txn::{Mark, read_versions};
 use futures_util::future::join_all;
 use pinion_capnp::watch::{CatchUp, Keys, Piece, PieceResults, ReadPieces, Stop};
 use pinion_runtime::now;
-use pinion_types::{Refusal, Timestamp};
+use pinion_txn::LockTable;
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -136,6 +137,10 @@ fn unplaced(piece: &Piece) -> Piece {
 
 async fn read_piece(shard: &Shard, keys: Keys, ready: Ready, events: &mut Events) -> Outcome {
     let Ready { peer, mut piece, mark } = ready;
+    let lost_at = peer.with_locks(LockTable::lost_at);
+    if has_marks(keys, &piece) && piece.mark < lost_at {
+        return Err(TxnRefusal::TooOld(lost_at).into());
+    }
     if let (Some(from), Some(now)) = (piece.catch_up.take(), &mark) {
         let complete = from.mark;
         piece.catch_up = read_versions(&peer, (&piece, from), now, events).await?;

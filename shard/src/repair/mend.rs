@@ -1,0 +1,290 @@
+//! A replica's steps of `pinion cluster recover --damaged` (decision 0091).
+//!
+//! The command reads the keys of a replica's holes from the other replicas, and has them written to
+//! that replica's tree, without the log. These writes change only keys that the replica could not
+//! read. So it serves meanwhile, and the command may end after any step.
+
+mod announce;
+mod keys;
+
+use self::keys::{Keys, Unwanted};
+use crate::core::Shard;
+use crate::core::mailbox::NoAnswer;
+use crate::core::propose::RETRY_AFTER;
+use crate::error::ShardError;
+use crate::records::{metadata, value};
+use crate::region_changes::recover::IDS_PER_ENTRY_MAX;
+use crate::replica::Peer;
+use crate::replica::locks::{is_transactional, read_locks};
+use pinion_capnp::admin::{Mend, MendStep, Mended, TableDamage};
+use pinion_engine::Mending;
+use pinion_engine::batch::WriteBatch;
+use pinion_runtime::{Lane, compiled_once, now, random_u64, sleep, spawn_in};
+use pinion_txn::lease::record::Since;
+use pinion_types::{ColumnFamily, LogIndex, Refusal, Timestamp};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Keys that one view of the tree is asked about, and the bytes of their pairs. One pair may have
+/// more.
+const PAGE_KEYS_MAX: usize = 4096;
+const PAGE_BYTES_MAX: usize = 256 << 10;
+/// How long a step waits for the peer to apply entries.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The region's tables have changed since `Begin`.
+const OUTDATED: Refusal = Refusal::StaleCommand;
+
+/// Does a step on the region's core.
+pub(crate) async fn serve(shard: &Shard, call: Mend) -> Result<Mended, Refusal> {
+    shard.check_receiver(call.cluster, call.to)?;
+    let core = shard.core_of(call.region);
+    let step = async move |shard: Shard| spawn_in(Lane::Throughput, step(shard, call)).await;
+    shard.call(core, step).await.map_err(NoAnswer::for_write)?
+}
+
+async fn step(shard: Shard, call: Mend) -> Result<Mended, Refusal> {
+    if call.step == MendStep::Announce {
+        return announce::announce(&shard, &call).await.map(|()| Mended::default());
+    }
+    let peer = shard.peer(call.region).filter(|it| !it.is_uninitialized() && !it.is_leaving());
+    let peer = peer.ok_or(Refusal::RegionNotFound(call.region))?;
+    let replica = Replica { shard, peer, token: call.token };
+    let mut answer = Mended::default();
+    match call.step {
+        MendStep::Check | MendStep::Announce => replica.check(None, &mut answer).await?,
+        MendStep::Begin => replica.check(Some(random_u64()), &mut answer).await?,
+        MendStep::Read => replica.read(&call, &mut answer).await?,
+        MendStep::Write => replica.write(&call).await?,
+        MendStep::Finish => replica.finish().await?,
+    }
+    let tree = replica.peer.tree();
+    answer.version = replica.peer.region().epoch.version;
+    (answer.applied, answer.flushed) = (tree.applied().0, tree.flushed().0);
+    Ok(answer)
+}
+
+fn refusal(error: pinion_engine::Error) -> Refusal {
+    match error {
+        pinion_engine::Error::NoSuchRegion { region } => Refusal::RegionNotFound(region),
+        error if error.is_disk_full() => Refusal::DiskFull,
+        error => ShardError::from(error).refusal(),
+    }
+}
+
+struct Replica {
+    shard: Shard,
+    peer: Rc<Peer>,
+    token: u64,
+}
+
+impl Replica {
+    #[compiled_once(?Send)]
+    async fn check(&self, token: Option<u64>, answer: &mut Mended) -> Result<(), Refusal> {
+        let found = self.shard.engine().find_damage(self.peer.id(), token).await;
+        for (file, hole) in found.map_err(refusal)? {
+            let mut damage = TableDamage::default();
+            damage.file = file.display().to_string();
+            (damage.offset, damage.what, damage.keys) = (hole.offset, hole.what, hole.keys);
+            answer.damage.push(damage);
+        }
+        answer.token = token.unwrap_or(0);
+        Ok(())
+    }
+
+    async fn view(&self) -> Result<Mending, Refusal> {
+        self.shard.engine().mending(self.peer.id(), self.token).await.ok_or(OUTDATED)
+    }
+
+    /// Whether entries beneath a hole count. Past versions and value records never change.
+    fn keeps_older(&self, call: &Mend, keys: &Keys) -> bool {
+        call.is_lost
+            && keys.family == ColumnFamily::Default
+            && is_transactional(&self.peer.region())
+    }
+
+    /// Reads a page of the pairs that the replica is sure of.
+    async fn read(&self, call: &Mend, answer: &mut Mended) -> Result<(), Refusal> {
+        let (keys, view) = (Keys::of(&call.keys)?, self.view().await?);
+        let mut pairs = view.scan(keys.family, &keys.start, &keys.end).await.map_err(refusal)?;
+        let (mut count, mut bytes) = (0, 0);
+        answer.resume.clone_from(&call.keys.end);
+        while pairs.is_valid() {
+            bytes += pairs.key().len() + pairs.value().len() + pairs.deferred_len();
+            if count == PAGE_KEYS_MAX || (count > 0 && bytes > PAGE_BYTES_MAX) {
+                answer.resume = [&[keys.family.as_byte()], pairs.key()].concat();
+                break;
+            }
+            count += 1;
+            if self.keeps_older(call, &keys)
+                || view.is_sure(keys.family, pairs.key()).await.map_err(refusal)?
+            {
+                pairs.read_value().await.map_err(refusal)?;
+                answer.pairs.push((pairs.key().to_vec(), pairs.value().to_vec()));
+            }
+            pairs.next().await.map_err(refusal)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the keys that the replica is not sure of the caller's values, or none.
+    async fn write(&self, call: &Mend) -> Result<(), Refusal> {
+        let (keys, region) = (Keys::of(&call.keys)?, self.peer.region().clone());
+        if !call.pairs.iter().all(|(key, _)| keys.contains(key) && region.contains(key)) {
+            return Err(Refusal::invalid("a pair is outside of the range or of the region"));
+        }
+        // Otherwise a condition in the log could meet a value that was written after it.
+        // Transactional entries have no conditions.
+        if !(self.peer.is_mute() && is_transactional(&region)) {
+            self.wait_until(&|| self.peer.applied().0 >= call.applied).await?;
+        }
+        loop {
+            let (view, mut batch) = (self.view().await?, WriteBatch::new());
+            if call.is_lost && region.start.is_empty() {
+                self.replace_metadata(&view, call, &keys, &mut batch).await?;
+            }
+            for (key, value) in &call.pairs {
+                if !view.is_sure(keys.family, key).await.map_err(refusal)? {
+                    batch.put(keys.family, key, value);
+                }
+            }
+            if self.apply(view, &batch).await? {
+                break;
+            }
+        }
+        match self.keeps_older(call, &keys) {
+            true => Ok(()),
+            false => self.delete(keys, Unwanted::Unsure).await,
+        }
+    }
+
+    /// Writes the records of the system region whose absence would do harm, if they are lost.
+    async fn replace_metadata(
+        &self,
+        view: &Mending,
+        call: &Mend,
+        keys: &Keys,
+        batch: &mut WriteBatch,
+    ) -> Result<(), Refusal> {
+        let last = self.shard.engine().log().last_index(self.peer.id());
+        let next_id = metadata::encode_id(last.0.saturating_mul(IDS_PER_ENTRY_MAX));
+        let records = [
+            (metadata::access_key(), None),
+            (metadata::ids_key(), Some(next_id.to_vec())),
+            (metadata::leases_key(), Some(Since(Timestamp::ZERO).encode())),
+        ];
+        for (key, record) in records {
+            if !keys.contains(&key)
+                || call.pairs.iter().any(|(there, _)| *there == key)
+                || view.is_sure(keys.family, &key).await.map_err(refusal)?
+            {
+                continue;
+            }
+            let record = record.ok_or_else(|| {
+                Refusal::invalid(
+                    "the damage may have the cluster's users and revoked certificates, which are \
+                     never given up: restore the file or a backup, or salvage the stopped store",
+                )
+            })?;
+            batch.put_parts(keys.family, &key, [&value::envelope(None), &record]);
+        }
+        Ok(())
+    }
+
+    /// Deletes the unwanted keys of a range.
+    #[compiled_once(?Send)]
+    async fn delete(&self, mut keys: Keys, unwanted: Unwanted) -> Result<(), Refusal> {
+        loop {
+            let (view, mut batch, mut count) = (self.view().await?, WriteBatch::new(), 0);
+            let mut pairs =
+                view.scan(keys.family, &keys.start, &keys.end).await.map_err(refusal)?;
+            while pairs.is_valid() && count < PAGE_KEYS_MAX && batch.byte_len() < PAGE_BYTES_MAX {
+                let (key, value) = (pairs.key(), pairs.value());
+                if unwanted.is(&view, keys.family, key, value).await.map_err(refusal)? {
+                    batch.delete(keys.family, key);
+                }
+                count += 1;
+                pairs.next().await.map_err(refusal)?;
+                if pinion_runtime::should_yield() {
+                    pinion_runtime::yield_now().await;
+                }
+            }
+            let next = pairs.is_valid().then(|| pairs.key().to_vec());
+            drop(pairs);
+            if self.apply(view, &batch).await? {
+                let Some(next) = next else { return Ok(()) };
+                keys.start = next;
+            }
+        }
+    }
+
+    /// Returns `false` if the batch must be made again from a new view.
+    #[compiled_once(?Send)]
+    async fn apply(&self, view: Mending, batch: &WriteBatch) -> Result<bool, Refusal> {
+        let is_written = batch.is_empty() || view.write(batch);
+        drop(view);
+        self.shard.engine().make_room().await.map_err(refusal)?;
+        Ok(is_written)
+    }
+
+    /// Replaces the damaged tables, after all holes were written.
+    async fn finish(&self) -> Result<(), Refusal> {
+        let (shard, peer, id) = (&self.shard, &self.peer, self.peer.id());
+        let (holes, has_locks) = (self.view().await?.holes(), is_transactional(&peer.region()));
+        for hole in holes.iter().filter(|_| has_locks) {
+            for (keys, unwanted) in Keys::of(&hole.keys)?.dependants() {
+                // A mute peer may have got the removal of a lock, and not yet its commit.
+                if unwanted != Unwanted::Unowned || !peer.is_mute() {
+                    self.delete(keys, unwanted).await?;
+                }
+            }
+        }
+        if !shard.engine().replace_damaged(id, self.token).await.map_err(refusal)? {
+            return Err(OUTDATED);
+        }
+        log::warn!("region {id}: an administrator has had its damaged tables replaced");
+        if peer.is_broken() {
+            self.reopen().await
+        } else if has_locks {
+            self.read_locks_again().await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Lets a broken peer apply its log again, unless it lacks entries too.
+    async fn reopen(&self) -> Result<(), Refusal> {
+        let (shard, peer) = (&self.shard, &self.peer);
+        let lacks_entries = shard.engine().log().first_lost(peer.id(), LogIndex(0)).is_some();
+        if lacks_entries || peer.is_lacking() || peer.is_leaving() {
+            return Ok(());
+        }
+        if let Err(error) = shard.silence(peer).await {
+            peer.resume();
+            return Err(error.refusal());
+        }
+        let reopened = super::damage::reopen(shard, peer).await;
+        reopened.inspect_err(|error| shard.fail(error)).map_err(|error| error.refusal())
+    }
+
+    async fn read_locks_again(&self) -> Result<(), Refusal> {
+        let peer = &self.peer;
+        self.wait_until(&|| peer.pause_applying()).await?;
+        let region = peer.region().clone();
+        let locks = read_locks(&peer.tree(), &region).await;
+        peer.finish_slow();
+        let read = locks.map(|locks| peer.set_locks(locks));
+        self.shard.apply(peer);
+        read.map_err(|error| error.refusal())
+    }
+
+    async fn wait_until(&self, is_so: &dyn Fn() -> bool) -> Result<(), Refusal> {
+        let begun = now();
+        while !is_so() {
+            if begun.elapsed() > WAIT_MAX {
+                return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
+            }
+            sleep(RETRY_AFTER).await;
+        }
+        Ok(())
+    }
+}
