@@ -181,6 +181,12 @@ pub fn throttling() -> Throttling {
     Cgroups::own().throttling()
 }
 
+/// The same quota in thousandths of a processor.
+#[doc(hidden)]
+pub fn processor_quota_millis() -> Option<usize> {
+    Cgroups::own().processor_quota_millis()
+}
+
 /// Returns the free memory of the C library's allocator to the operating system. Takes some
 /// milliseconds at most. It has no effect on another global allocator, such as mimalloc.
 pub fn release_freed_memory() {

@@ -538,9 +538,15 @@ impl From<Cpus> for String {
     }
 }
 
-/// Processors that this process may use.
+/// Processors that this process may use fully, and at least one.
 pub(crate) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// Processors that this process may use at least in part: a quota of one and a half gives two.
+fn processors_rounded_up() -> usize {
+    let quota = machine::processor_quota_millis().map_or(0, |millis| millis.div_ceil(1000));
+    processors().max(quota.min(machine::allowed_processors().len()))
 }
 
 impl Config {

@@ -41,11 +41,16 @@ impl Cgroups {
 
     /// The lowest quota of processor time, in processors, rounded down.
     pub(crate) fn processor_quota(&self) -> Option<usize> {
+        self.processor_quota_millis().map(|millis| millis / 1000)
+    }
+
+    /// The same in thousandths of a processor.
+    pub(crate) fn processor_quota_millis(&self) -> Option<usize> {
         let quota = |group: &PathBuf| {
             let read = |name, index| number(&group.join(name), index);
             let time = read("cpu.max", 0).or_else(|| read("cpu.cfs_quota_us", 0))?;
             let period = read("cpu.max", 1).or_else(|| read("cpu.cfs_period_us", 0))?;
-            usize::try_from(time.checked_div(period)?).ok()
+            usize::try_from(time.saturating_mul(1000).checked_div(period)?).ok()
         };
         self.directories("cpu").iter().filter_map(quota).min()
     }

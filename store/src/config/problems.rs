@@ -1,6 +1,6 @@
 //! Checks of the settings.
 
-use super::{CORES_MAX, Config, Cpus, MEMORY_PER_CORE_MIN, REPLICAS_MAX, processors};
+use super::{CORES_MAX, Config, Cpus, MEMORY_PER_CORE_MIN, REPLICAS_MAX, processors_rounded_up};
 use pinion_common::size::Size;
 
 /// Bytes that a key may be allowed to have: with what stands before and behind it, and encoded for
@@ -20,12 +20,11 @@ impl Config {
 
     /// Why this machine cannot pin the cores.
     pub(crate) fn processor_problem(&self) -> Option<String> {
-        let cores = self.core_count();
-        (cores > processors() && self.cpus != Cpus::None).then(|| {
+        let (cores, processors) = (self.core_count(), processors_rounded_up());
+        (cores > processors && self.cpus != Cpus::None).then(|| {
             format!(
-                "cores is {cores}, and this process may use {} processors: use fewer cores, or \
-                 set cpus to none",
-                processors()
+                "cores is {cores}, and this process may use {processors} processors: use fewer \
+                 cores, or set cpus to none"
             )
         })
     }
@@ -216,7 +215,8 @@ mod tests {
         assert!(config.problems()[0].starts_with("cores is 257"));
         let config = Config { cores: 2, cpus: Cpus::None, memory: Size(1), ..Config::default() };
         assert!(config.problems()[0].contains("at least 128M"));
-        let config = Config { cores: processors() + 1, memory: Size(1 << 40), ..Config::default() };
+        let cores = processors_rounded_up() + 1;
+        let config = Config { cores, memory: Size(1 << 40), ..Config::default() };
         assert!(config.problems()[0].contains("set cpus to none"));
         let region = RegionSection { split_size: Size((1 << 20) - 1), split_keys: 999 };
         let problems = Config { cores: 1, region, ..Config::default() }.problems();

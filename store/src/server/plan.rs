@@ -60,6 +60,19 @@ fn shares_processors(cores: usize) -> bool {
     quota.is_some_and(|quota| quota.min(cores) < allowed_processors().len())
 }
 
+/// Warns if the cores can use more processor time than the process is allowed.
+pub(super) fn warn_of_quota(config: &Config) {
+    let (cores, quota) = (config.core_count(), pinion_runtime::machine::processor_quota_millis());
+    if let Some(millis) = quota.filter(|millis| millis / 1000 < cores) {
+        log::warn!(
+            "cores is {cores}, but the processor quota is only {}.{:03}, so the kernel will pause \
+             a busy store: allow a whole processor for each core",
+            millis / 1000,
+            millis % 1000
+        );
+    }
+}
+
 /// Warns if the store may take more memory than the process is allowed.
 pub(super) fn warn_of_memory(config: &Config) {
     let budget = config.memory_bytes();

@@ -44,6 +44,7 @@ impl Preflight {
         let machine = plan::machine(config);
         let backend = choose_backend(config, &machine, files_max)?;
         plan::warn_of_memory(config);
+        plan::warn_of_quota(config);
         let io = if backend == Io::Portable { backend } else { config.io };
         let spare_files = files_max - config.files_of_cores(backend);
         Ok(Self { machine, io: io.machine(), spare_files })

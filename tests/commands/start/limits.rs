@@ -61,17 +61,18 @@ fn an_idle_store_of_32_cores_keeps_under_150_mb() {
     }
 }
 
-/// Starts a store of one core. `limits` is a script that writes the files of its topmost control
-/// group, in a mount namespace: a machine has each controller in only one version. Returns the
-/// processors of the core, and the log.
+/// Starts a store, by default of one core. `limits` is a script that writes the files of its
+/// topmost control group, in a mount namespace: a machine has each controller in only one version.
+/// Returns the processors of the first core, and the log.
 fn start_with(limits: &str) -> (String, String) {
     let home = scratch();
     let script = format!(
         "echo $$ > pid; printf '2:memory:/a/b\\n1:cpu:/a/b\\n0::/a/b\\n' > groups
          mount --bind groups /proc/$$/cgroup
          mount -t tmpfs none /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir cpu memory
+         export PINION_CORES=1
          {limits}
-         exec \"$0\" server --listen 127.0.0.1:0 --cores 1 --memory 1G \"$@\""
+         exec \"$0\" server --listen 127.0.0.1:0 --memory 1G \"$@\""
     );
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-ec", &script, PINION]).args(small_store(home.path()));
@@ -105,5 +106,26 @@ fn a_store_under_a_quota_is_not_pinned_and_knows_its_memory() {
         let (allowed, log) = start_with(limits);
         assert_eq!(allowed, all, "{limits}");
         assert!(log.contains("allows only 500M"), "{log}");
+    }
+}
+
+#[test]
+#[ignore = "needs mounts"]
+fn a_quota_that_is_not_whole_allows_a_core_for_its_fraction() {
+    let all = processors(&fs::read_to_string("/proc/self/status").unwrap());
+    let two = pinion_runtime::machine::allowed_processors().len().min(2);
+    for (quota, cores, said) in [
+        (150_000, format!("PINION_CORES={two}"), ["serves", "quota is only 1.500"][two - 1]),
+        (150_000, "unset PINION_CORES".to_owned(), "cores is 1, as many as"),
+        (50_000, "unset PINION_CORES".to_owned(), "quota is only 0.500"),
+    ] {
+        // The standard library reads only the files of a group that exists.
+        let (allowed, log) = start_with(&format!(
+            "mkdir -p a/b cpu/a/b; touch cgroup.controllers a/b/cgroup.controllers
+             echo {quota} 100000 > a/b/cpu.max; echo {quota} > cpu/a/b/cpu.cfs_quota_us
+             echo 100000 > cpu/a/b/cpu.cfs_period_us; {cores}"
+        ));
+        assert_eq!(allowed, all, "{quota}, {cores}");
+        assert!(log.contains(said), "{log}");
     }
 }
