@@ -16,6 +16,9 @@ pub struct Verdict {
     pub faults: Vec<Fault>,
     /// How many more stores can be lost, whichever they are, before a region stops.
     pub stores_that_may_be_lost: usize,
+    /// The stores' reports, on which the verdict rests.
+    #[doc(hidden)]
+    pub judgement: Judgement,
 }
 
 impl Cluster {
@@ -52,7 +55,8 @@ impl Cluster {
             let spare = spare_voters(&info.region, &judgement.usable(&info.region, is_behind));
             if info.is_leader { spare.saturating_sub(info.is_damaged.into()) } else { 0 }
         };
-        Verdict { faults, stores_that_may_be_lost: regions.iter().map(spare).min().unwrap_or(0) }
+        let stores_that_may_be_lost = regions.iter().map(spare).min().unwrap_or(0);
+        Verdict { faults, stores_that_may_be_lost, judgement }
     }
 }
 

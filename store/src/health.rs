@@ -17,6 +17,7 @@ use pinion_common::text;
 use pinion_runtime::{compiled_once, time};
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long the scheduler may take to answer at least, also in the last look before the timeout.
@@ -133,7 +134,14 @@ impl Health {
         self.regions.iter().any(|info| self.is_on_left_store(&info.region))
     }
 
-    pub(crate) fn is_on_left_store(&self, region: &Region) -> bool {
+    /// Each region, and whether it has too few voters or a replica on a store that has left.
+    pub(crate) fn lack_of_voters(&self) -> Vec<(&RegionInfo, bool)> {
+        let few: BTreeSet<u64> = self.few.iter().copied().collect();
+        let lacks = |region: &Region| few.contains(&region.id.0) || self.is_on_left_store(region);
+        self.regions.iter().map(|info| (info, lacks(&info.region))).collect()
+    }
+
+    fn is_on_left_store(&self, region: &Region) -> bool {
         region.peers.iter().any(|peer| self.left.contains(&peer.store.0))
     }
 

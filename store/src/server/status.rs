@@ -6,12 +6,14 @@
 //!
 //! - [`cores`]: how the thread gets reports from the cores;
 //! - [`pages`]: what the pages make of the reports;
-//! - [`catch_up`]: the probe for rollouts, and [`source`]: how it and the view ask the cluster;
+//! - [`catch_up`], [`budget`]: the probes for rollouts and for Kubernetes;
+//! - [`survey`], [`source`]: how those probes and the view ask the cluster;
 //! - [`assets`], [`views`]: the files and the data of the live view;
 //! - [`connection`], [`http`]: one request and its response;
 //! - [`socket`], [`visitor`]: TLS, and who may see the pages.
 
 mod assets;
+mod budget;
 mod catch_up;
 mod connection;
 mod cores;
@@ -19,13 +21,13 @@ mod http;
 mod pages;
 mod socket;
 mod source;
+mod survey;
 mod views;
 mod visitor;
 
 pub(super) use cores::Reporter;
 pub(super) use source::Source;
 
-use catch_up::CatchUp;
 use connection::Connection;
 use cores::Cores;
 use mio::net::TcpListener;
@@ -39,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use survey::Survey;
 use views::Views;
 
 /// Connections at a time. A new one beyond that replaces the oldest that waits for its client.
@@ -109,7 +112,7 @@ impl StatusPort {
             connections_max,
             last_token: WAKER,
             cores,
-            catch_up: CatchUp::new(source.clone(), waker.clone()),
+            survey: Survey::new(source.clone(), waker.clone()),
             views: Views::new(source, waker.clone()),
             stops: stops.clone(),
         };
@@ -150,7 +153,7 @@ struct Server {
     connections_max: usize,
     last_token: Token,
     cores: Cores,
-    catch_up: CatchUp,
+    survey: Survey,
     views: Views,
     stops: Arc<AtomicBool>,
 }
@@ -173,9 +176,9 @@ impl Server {
             }
             self.cores.receive();
             self.views.receive();
-            self.catch_up.receive();
+            self.survey.receive();
             for connection in self.connections.values_mut() {
-                connection.answer(&mut self.cores, &mut self.views, &mut self.catch_up);
+                connection.answer(&mut self.cores, &mut self.views, &mut self.survey);
             }
             self.connections.retain(|_, connection| !connection.is_over());
             if self.accept_at.is_some_and(|at| at <= now()) {

@@ -1,11 +1,11 @@
 //! A connection to the status port: it carries one request, and never blocks the thread.
 
 use super::assets;
-use super::catch_up::CatchUp;
 use super::cores::{ANSWER_MAX, Cores};
 use super::http::{self, Request, Response};
 use super::pages::Page;
 use super::socket::Socket;
+use super::survey::Survey;
 use super::views::{self, Views};
 use super::visitor;
 use bytes::buf::Chain;
@@ -93,13 +93,13 @@ impl Connection {
     }
 
     /// Sends the page, if one was requested and the cores have reported or had their time.
-    pub(super) fn answer(&mut self, cores: &mut Cores, views: &mut Views, catch_up: &mut CatchUp) {
+    pub(super) fn answer(&mut self, cores: &mut Cores, views: &mut Views, survey: &mut Survey) {
         let (response, has_body) = match self.state {
             State::Waiting { page, has_body, since } if cores.refresh(since) => {
-                if matches!(page, Page::Ready { caught_up: true, .. }) && !catch_up.refresh(since) {
+                if page.question().is_some_and(|question| !survey.refresh(question, since)) {
                     return;
                 }
-                (page.render(cores, &self.gate, catch_up), has_body)
+                (page.render(cores, &self.gate, survey), has_body)
             }
             State::Viewing { has_body, accepts_gzip, since } => match views.request(accepts_gzip) {
                 Some(response) => (response, has_body),

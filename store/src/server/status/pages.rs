@@ -1,8 +1,8 @@
 //! The status pages, made from the reports of the cores.
 
-use super::catch_up::CatchUp;
 use super::cores::Cores;
 use super::http::{OK, Response, UNAVAILABLE};
+use super::survey::{Question, Survey};
 use crate::server::metrics::{self, CoreSamples};
 use pinion_client::SecurityState;
 use pinion_runtime::wall_clock;
@@ -21,8 +21,8 @@ pub(super) enum Page {
     Ready {
         /// The cluster must also have its quorums.
         cluster: bool,
-        /// The store must also have caught up since its start.
-        caught_up: bool,
+        /// What the other stores must say of this one.
+        question: Option<Question>,
     },
 }
 
@@ -30,23 +30,30 @@ impl Page {
     /// The page for a path with its query. Unknown parameters are ignored.
     pub(super) fn at(target: &str) -> Option<Self> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let asks_for = |wanted: &str| {
-            query.split('&').any(|parameter| {
+        let value_of = |wanted: &str| {
+            query.split('&').find_map(|parameter| {
                 let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-                name.replace('_', "-") == wanted && !matches!(value, "0" | "false")
+                let is_on = name.replace('_', "-") == wanted && !matches!(value, "0" | "false");
+                is_on.then_some(value)
             })
         };
+        // Release 0.3.0 takes any value for "yes", so it answers the nearest probe that it has.
+        let question = value_of("caught-up")
+            .map(|value| if value == "budget" { Question::Budget } else { Question::CaughtUp });
         match path {
             "/metrics" => Some(Self::Metrics),
             "/healthz" => Some(Self::Health),
-            "/readyz" => {
-                Some(Self::Ready { cluster: asks_for("cluster"), caught_up: asks_for("caught-up") })
-            }
+            "/readyz" => Some(Self::Ready { cluster: value_of("cluster").is_some(), question }),
             _ => None,
         }
     }
 
-    pub(super) fn render(self, cores: &Cores, gate: &Gate, catch_up: &CatchUp) -> Response {
+    /// What the page needs to know from a survey of the cluster.
+    pub(super) fn question(self) -> Option<Question> {
+        if let Self::Ready { question, .. } = self { question } else { None }
+    }
+
+    pub(super) fn render(self, cores: &Cores, gate: &Gate, survey: &Survey) -> Response {
         let Some(first) = cores.first() else {
             let status = if self == Self::Health { OK } else { UNAVAILABLE };
             return Response::text(status, "starting\n".to_owned());
@@ -61,9 +68,7 @@ impl Page {
         if self != Self::Health {
             troubles.extend(health(cores).unreadiness());
         }
-        if matches!(self, Self::Ready { caught_up: true, .. }) {
-            troubles.extend(catch_up.lack());
-        }
+        troubles.extend(self.question().and_then(|question| survey.refusal(question)));
         if matches!(self, Self::Ready { cluster: true, .. }) {
             troubles.extend(health(cores).outages());
         }
@@ -127,14 +132,15 @@ mod tests {
 
     #[test]
     fn only_known_parameters_change_a_page() {
-        let ready = |cluster, caught_up| Some(Page::Ready { cluster, caught_up });
-        assert_eq!(Page::at("/readyz?caught-up"), ready(false, true));
-        assert_eq!(Page::at("/readyz?cluster&caught_up=1"), ready(true, true));
+        let ready = |cluster, question| Some(Page::Ready { cluster, question });
+        assert_eq!(Page::at("/readyz?caught-up"), ready(false, Some(Question::CaughtUp)));
+        assert_eq!(Page::at("/readyz?cluster&caught_up=1"), ready(true, Some(Question::CaughtUp)));
+        assert_eq!(Page::at("/readyz?caught-up=budget"), ready(false, Some(Question::Budget)));
         for query in ["cluster", "cluster=", "cluster=1", "a=b&cluster=true&c"] {
-            assert_eq!(Page::at(&format!("/readyz?{query}")), ready(true, false), "{query}");
+            assert_eq!(Page::at(&format!("/readyz?{query}")), ready(true, None), "{query}");
         }
         for query in ["", "clusters", "a=cluster", "cluster=0", "cluster=false"] {
-            assert_eq!(Page::at(&format!("/readyz?{query}")), ready(false, false), "{query}");
+            assert_eq!(Page::at(&format!("/readyz?{query}")), ready(false, None), "{query}");
         }
         assert_eq!(Page::at("/healthz?cluster"), Some(Page::Health));
         assert_eq!(Page::at("/metrics?x=1"), Some(Page::Metrics));

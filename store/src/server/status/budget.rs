@@ -1,0 +1,175 @@
+//! `/readyz?caught-up=budget`: the probe for Kubernetes, where one bit decides which pods get
+//! traffic and which may be evicted.
+//!
+//! A budget of one unavailable pod allows the eviction of any pod if all are ready, of the one that
+//! is not ready if there is one, and of none if there are two. So the probe fails on the stores on
+//! which a region cannot count, but only until two stores are out, and never on the last one. The
+//! others are *spared*: they pass in spite of a weakness, and take the traffic.
+//!
+//! Every store ranks all stores from the same reports, so they agree without further messages.
+//! Decision 0094 has the alternatives.
+
+use super::catch_up::waits_for;
+use crate::health::Health;
+use pinion_client::RegionInfo;
+use pinion_runtime::Instant;
+use pinion_types::health::{Cause, Judgement};
+use pinion_types::{PeerRole, StoreId};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// With so many pods that are not ready, the budget allows no eviction.
+const OUT_MAX: usize = 2;
+/// How long a store that fails must be spared before it passes. Other stores look weak for a moment
+/// after each start, and their pods stay ready meanwhile.
+const SPARED_AFTER: Duration = Duration::from_secs(4);
+
+/// What one survey says of a store, with its weakness.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Fit,
+    Spared(String),
+    Withheld(String),
+}
+
+/// The probe's answer over time.
+#[derive(Default)]
+pub(super) struct Budget {
+    passes: bool,
+    weakness: String,
+    spared_since: Option<Instant>,
+}
+
+impl Budget {
+    /// Why the probe fails.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        (!self.passes).then_some(&self.weakness)
+    }
+
+    pub(super) fn note(&mut self, standing: Standing, now: Instant) {
+        let since = self.spared_since.take().unwrap_or(now);
+        match standing {
+            Standing::Fit => self.passes = true,
+            Standing::Spared(weakness) => {
+                self.passes |= now.since(since) >= SPARED_AFTER;
+                (self.weakness, self.spared_since) = (weakness, Some(since));
+            }
+            Standing::Withheld(weakness) => (self.passes, self.weakness) = (false, weakness),
+        }
+    }
+}
+
+/// Judges `store` by a survey that it has made.
+pub(super) fn standing(store: StoreId, health: &Health, lacks_labels: bool) -> Standing {
+    let cluster = Cluster {
+        judgement: &health.verdict.judgement,
+        regions: health.lack_of_voters(),
+        down: health.down.iter().copied().map(StoreId).collect(),
+        has_scheduler: health.scheduler.is_some(),
+    };
+    cluster.standing(store, lacks_labels)
+}
+
+/// Why a store should not pass. Those with the earlier variants are withheld first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Weakness {
+    /// A fault for which it should get no traffic.
+    Faulty,
+    Cut,
+    Full,
+    Behind,
+    Damaged,
+    Divided,
+    Labels,
+}
+
+impl Weakness {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Faulty => "the store has a fault; `pinion cluster status` names it",
+            Self::Cut => "a link between this store and another one does not work",
+            Self::Full => "the store has no room for writes",
+            Self::Behind => "a region cannot count on this store, or lacks a leader or voters",
+            Self::Damaged => "a region of this store has damaged files",
+            Self::Divided => "most stores, or the leader of the system region, do not answer",
+            Self::Labels => "the cluster lacks the store's labels",
+        }
+    }
+}
+
+/// The cluster as one store has found it.
+struct Cluster<'a> {
+    /// It has a report of each store that answers.
+    judgement: &'a Judgement,
+    /// Each region, and whether it lacks voters.
+    regions: Vec<(&'a RegionInfo, bool)>,
+    down: Vec<StoreId>,
+    has_scheduler: bool,
+}
+
+impl Cluster<'_> {
+    fn standing(&self, own: StoreId, lacks_labels: bool) -> Standing {
+        let present = self.judgement.reports.len();
+        let has_majority = present > self.down.len();
+        // The other side of a partition may have a quorum, and cannot tell it from a crash.
+        if !self.judgement.reports.contains_key(&own) || !(has_majority || self.has_scheduler) {
+            return Standing::Withheld(Weakness::Divided.text().to_owned());
+        }
+        // Both sides of a partition may get here, so only one store of each passes.
+        let is_divided = !(has_majority && self.has_scheduler);
+        let rank = |store: StoreId| {
+            let weakness = self.weakness(store).or(is_divided.then_some(Weakness::Divided));
+            Some((weakness?, Reverse(store)))
+        };
+        let labels = lacks_labels.then_some((Weakness::Labels, Reverse(own)));
+        let Some(own_rank) = rank(own).or(labels) else { return Standing::Fit };
+        let ranks = self.judgement.reports.keys().filter_map(|store| rank(*store));
+        let weaker = ranks.filter(|rank| *rank < own_rank).count();
+        let blocks_evictions = !is_divided && self.down_voters() + weaker >= OUT_MAX;
+        let text = own_rank.0.text().to_owned();
+        match blocks_evictions || weaker + 1 == present {
+            true => Standing::Spared(text),
+            false => Standing::Withheld(text),
+        }
+    }
+
+    fn weakness(&self, store: StoreId) -> Option<Weakness> {
+        let own = self.judgement.reports.get(&store)?.iter().filter(|it| it.store == store);
+        let fault = own.map(|fault| match fault.cause {
+            Cause::DiskFull => Weakness::Full,
+            _ => Weakness::Faulty,
+        });
+        let cut = self.is_cut(store).then_some(Weakness::Cut);
+        let of_regions = self.regions.iter().filter_map(|(info, lacks_voters)| {
+            // The survey does not say which replica is damaged.
+            let is_damaged = info.is_damaged && info.region.peer_on(store).is_some();
+            let behind = waits_for(store, info, *lacks_voters).then_some(Weakness::Behind);
+            behind.or(is_damaged.then_some(Weakness::Damaged))
+        });
+        fault.chain(cut).chain(of_regions).min()
+    }
+
+    /// Whether no other store reaches `store`, or it does not reach one that another reaches.
+    fn is_cut(&self, store: StoreId) -> bool {
+        let reports = &self.judgement.reports;
+        let is_reached = |target: StoreId| {
+            let mut others = reports.keys().filter(|by| **by != target);
+            others.any(|by| !self.judgement.is_reported(*by, target, Cause::Unreachable))
+        };
+        let mut faults = reports.get(&store).into_iter().flatten();
+        faults.any(|fault| fault.cause == Cause::Unreachable && is_reached(fault.store))
+            || (reports.len() > 1 && !is_reached(store))
+    }
+
+    /// The stores that are down and have voters. An empty one may have no pod any more.
+    fn down_voters(&self) -> usize {
+        let votes = |store: &&StoreId| {
+            let mut peers = self.regions.iter().filter_map(|(it, _)| it.region.peer_on(**store));
+            peers.any(|peer| peer.role != PeerRole::Learner)
+        };
+        self.down.iter().filter(votes).count()
+    }
+}
+
+#[cfg(test)]
+mod tests;
