@@ -1,10 +1,12 @@
-# Three stores. No Kubernetes has run this file: docs/operating/kubernetes.md says what was tested.
+# Three stores. docs/operating/kubernetes.md explains this file, and says what was tested.
 #
 #   kubectl apply --filename pinion.yaml
 #   kubectl exec pinion-0 --container find-cluster -- touch /var/lib/pinion/found
 #
 # The second command founds the cluster, once. No pod does that by itself: a store that has lost its
 # volume would found a second one.
+#
+# A change of this file restarts no pod. Run roll-out.sh afterwards.
 
 # Gives each store its name. The stores must find each other before they are ready.
 apiVersion: v1
@@ -19,7 +21,7 @@ spec:
     - {name: rpc, port: 20160}
     - {name: status, port: 20159}
 ---
-# For clients.
+# For clients. It leads to the pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -34,7 +36,9 @@ kind: PodDisruptionBudget
 metadata:
   name: pinion
 spec:
+  # The stores' probe relies on both values: with two pods that are not ready, none may be evicted.
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels: {app.kubernetes.io/name: pinion}
 ---
@@ -61,7 +65,8 @@ spec:
   serviceName: pinion-stores
   # After a stop of all stores, the first cannot catch up before a second one runs.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # A rolling update ignores the budget, and deletes a pod even while one with a lower number is down.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: pinion}
   template:
@@ -124,7 +129,7 @@ spec:
               name: POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-          # The store has a core for each processor of the limit.
+          # The store has a core for each whole processor of the limit, and at least one.
           resources: &resources
             limits: {cpu: "2", memory: 4Gi}
           securityContext: &restricted
@@ -151,9 +156,6 @@ spec:
             - name: ZONE
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
-            - name: PINION_CORES
-              valueFrom:
-                resourceFieldRef: {resource: limits.cpu}
           ports:
             - {name: rpc, containerPort: 20160}
             - {name: status, containerPort: 20159}
@@ -162,11 +164,12 @@ spec:
             httpGet: {path: /healthz, port: status}
             timeoutSeconds: 5
             failureThreshold: 6
-          # A rollout stops the next store only when this succeeds.
+          # This decides which pods get traffic, and which the budget lets go.
           readinessProbe:
-            httpGet: {path: "/readyz?caught-up", port: status}
+            httpGet: {path: "/readyz?caught-up=budget", port: status}
             periodSeconds: 5
             timeoutSeconds: 3
+            failureThreshold: 2
           resources: *resources
           securityContext: *restricted
           volumeMounts: *mounts

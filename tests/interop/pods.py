@@ -18,7 +18,8 @@ from typing import Any
 
 import yaml
 
-MANIFEST = (Path(__file__).resolve().parents[2] / "packaging/kubernetes/pinion.yaml").read_text()
+PACKAGING = Path(__file__).resolve().parents[2] / "packaging"
+MANIFEST = (PACKAGING / "kubernetes/pinion.yaml").read_text()
 OBJECTS = list(yaml.safe_load_all(MANIFEST))
 BY_KIND = {each["kind"]: each for each in OBJECTS}
 SET = BY_KIND["StatefulSet"]["spec"]
@@ -38,7 +39,6 @@ class Pod:
             "metadata.name": name,
             "metadata.namespace": "default",
             "metadata.labels['topology.kubernetes.io/zone']": zone,
-            "limits.cpu": "1",
         }
         self.process: subprocess.Popen | None = None
 
@@ -68,9 +68,9 @@ class Pod:
         command = re.search(rf"kubectl exec pinion-0 --container {INIT['name']} -- (.*)", MANIFEST)
         subprocess.run([self.local(word) for word in command[1].split()], check=True)
 
-    def passes(self, probe: str) -> bool:
+    def passes(self, probe: str, path: str = "") -> bool:
         request = STORE[probe]["httpGet"]
-        url = f"http://{self.ip}:{PORTS[request['port']]}{request['path']}"
+        url = f"http://{self.ip}:{PORTS[request['port']]}{path or request['path']}"
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         try:
             direct.open(url, timeout=STORE[probe]["timeoutSeconds"]).close()
@@ -93,7 +93,8 @@ class Pod:
     def command_line(self, container: dict[str, Any]) -> str:
         settings = BY_KIND["ConfigMap"]
         assert container["envFrom"] == [{"configMapRef": settings["metadata"]}]
-        variables = {**settings["data"], "PINION_CPUS": "none"}
+        # These stand for the container's quota.
+        variables = {**settings["data"], "PINION_CORES": "1", "PINION_CPUS": "none"}
         for variable in container["env"]:
             (source,) = variable["valueFrom"].values()
             (field,) = source.values()

@@ -8,12 +8,15 @@ from pathlib import Path
 
 import kubernetes_validate
 import pytest
-from pods import BY_KIND, OBJECTS, SET, Pod
+import yaml
+from pods import BY_KIND, OBJECTS, PACKAGING, SET, Pod
 
 
 @pytest.mark.parametrize("version", ["1.30", "1.37"])
 def test_the_manifest_fits_the_schemas_of_kubernetes(version: str) -> None:
-    for each in OBJECTS:
+    others = ["kubernetes/backup.yaml", "kubernetes-tls/network-policy.yaml"]
+    texts = [(PACKAGING / name).read_text() for name in others]
+    for each in [*OBJECTS, *yaml.safe_load_all("---\n".join(texts))]:
         kubernetes_validate.validate(each, version, strict=True)
     misspelled = {**BY_KIND["StatefulSet"], "spec": {**SET, "replica": 3}}
     with pytest.raises(kubernetes_validate.ValidationError):
@@ -75,6 +78,18 @@ def test_a_cluster_is_founded_once_and_outlives_its_pods_and_a_volume(pods: list
     start([first, second])
     wait_for(third.is_ready)
 
+    # The only replica of a range is away. The others are ready after a start, and serve the rest.
+    third.pinion("cluster rules set one --prefix one/ --replicas 1 --on zone=b")
+    third.pinion("cluster status --wait")
+    second.kill()
+    first.stop()
+    start([first])
+    assert not first.passes("readinessProbe", "/readyz?caught-up")
+    assert first.pinion(f"raw get {first.ip}") == "kept\n"
+    start([second])
+    third.pinion("cluster rules remove one")
+    third.pinion("cluster status --wait")
+
     # The first pod loses its volume while no other store could tell it of the cluster.
     for pod in pods:
         pod.kill()
@@ -91,6 +106,7 @@ def test_a_cluster_is_founded_once_and_outlives_its_pods_and_a_volume(pods: list
     third.kill()
     assert [first.pinion(f"raw get {pod.ip}") for pod in pods] == ["kept\n"] * 3
     first.pinion("txn put after loss")
-    # It stays ready without a quorum.
+    # Without a quorum it gets no traffic, but it has still caught up.
     second.kill()
-    wait_for(first.is_ready)
+    wait_for(lambda: not first.is_ready())
+    assert first.passes("readinessProbe", "/readyz?caught-up")
