@@ -13,6 +13,7 @@ mod docs;
 mod fixture;
 mod fuzz;
 mod hygiene;
+mod kubernetes;
 mod machines;
 mod package;
 mod planted;
@@ -85,6 +86,8 @@ enum Task {
     Campaign(campaign::CampaignArguments),
     /// Run a store on other kernels, disks, processors and C libraries, and under systemd, in QEMU
     Machines(machines::MachinesArguments),
+    /// Run the manifests of packaging/ under the real controllers of Kubernetes; needs micromamba
+    Kubernetes(kubernetes::KubernetesArguments),
     /// Play shortages and abuse, and measure what other callers notice of them
     #[command(disable_help_flag = true)]
     Shortages {
@@ -175,6 +178,7 @@ fn run(task: Task) -> Result<()> {
         Task::Torture(arguments) => torture::run(&arguments),
         Task::Campaign(arguments) => campaign::run(&arguments),
         Task::Machines(arguments) => machines::run(&arguments),
+        Task::Kubernetes(arguments) => kubernetes::run(arguments),
         Task::Shortages { arguments } => bench(Some("shortages"), &arguments),
         Task::Upgrade { commit } => test::upgrade(&commit),
         Task::RaftGoldens { paths } => test::raft_goldens(&paths),
