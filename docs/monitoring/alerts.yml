@@ -136,6 +136,15 @@ groups:
           description: >-
             A log of the store has lost its end, and these tables may be the only copy of some keys.
             If no keys are missing, remove the folder set-aside from its data directory.
+      - alert: PinionFilesLost
+        expr: sum by (instance) (increase(pinion_file_losses_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "files of {{ $labels.instance }} were removed or replaced while it ran"
+          description: >-
+            `pinion cluster status` names them, and says if the store could not restore them. Find
+            the job that changes the data directory: a stopped store cannot restore anything.
       - alert: PinionShortage
         expr: pinion_shortages > 0
         for: 5m

@@ -7,6 +7,7 @@
 //! - [`log_bound`]: the regions that keep the log from shrinking;
 //! - [`reclaimer`]: frees the room of deleted keys and replaced values where no writes do;
 //! - [`examine()`]: a stopped store as a start would find it;
+//! - [`file_watch`]: restores files that are removed while the core runs;
 //! - [`region`]: a region that is open, and who has it;
 //! - [`removal`]: removing regions;
 //! - [`survey`]: the tables that a start does not know; [`leftovers`]: which of them a crash has
@@ -30,6 +31,7 @@ mod compactions;
 mod copies;
 mod edits;
 mod examine;
+mod file_watch;
 mod incoming;
 mod install;
 mod leftovers;
@@ -54,6 +56,7 @@ mod survey;
 mod throttle;
 
 pub use examine::{ExaminedRegion, ExaminedStore, examine};
+pub use file_watch::FileWatch;
 pub use incoming::IncomingSnapshot;
 pub use leftovers::{Evidence, Leftovers};
 pub use mend::Mending;
@@ -152,7 +155,13 @@ impl Engine {
         !self.0.maintenance.is_disk_full() && self.check_writes().is_ok()
     }
 
-    /// The same with the reason.
+    /// Whether writes are refused for lack of room, and not because files are lost.
+    #[doc(hidden)]
+    pub fn lacks_room(&self) -> bool {
+        self.0.maintenance.is_disk_full() || self.0.log.check_segments().is_err()
+    }
+
+    /// The same as [`accepts_writes`](Self::accepts_writes), with the reason.
     ///
     /// # Errors
     /// What is short, or why the log takes nothing any more.

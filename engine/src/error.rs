@@ -107,6 +107,12 @@ pub enum Error {
         /// Why the last attempt failed.
         cause: String,
     },
+    /// Files of the running store are gone, so the next start might lose a write.
+    #[error("{cause}")]
+    FilesLost {
+        /// Which files, and what has become of them.
+        cause: String,
+    },
     /// Records that were appended together do not fit a segment.
     #[error(
         "records of {len} bytes do not fit a log segment, which takes {max}; raise log.segment_size"
@@ -316,7 +322,7 @@ impl Error {
     /// store serves reads.
     pub fn may_pass(&self) -> bool {
         match self {
-            Self::DiskFull { .. } | Self::LogWaits { .. } => true,
+            Self::DiskFull { .. } | Self::LogWaits { .. } | Self::FilesLost { .. } => true,
             Self::Io { source, .. } if !self.is_unsupported() => {
                 source.raw_os_error().is_none_or(|number| !FAILURES_OF_MEDIUM.contains(&number))
             }

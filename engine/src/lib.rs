@@ -14,6 +14,7 @@ pub mod log;
 pub mod manifest;
 mod memtable;
 mod patience;
+mod presence;
 pub mod table;
 mod tombstones;
 pub mod tree;
@@ -28,8 +29,10 @@ pub use engine::{
 #[doc(hidden)]
 pub use engine::{Evidence, Leftovers, ReadEntry, RegionSurvey, SetAside, Unexplained, Unflushed};
 #[doc(hidden)]
-pub use engine::{Mending, Scrubbed, Slowed, TableScrub, WriterPlace};
+pub use engine::{FileWatch, Mending, Scrubbed, Slowed, TableScrub, WriterPlace};
 pub use error::{Error, Result};
 #[doc(hidden)]
 pub use memtable::index_inserts;
 pub use patience::{Patience, WaitingStep};
+#[doc(hidden)]
+pub use presence::Look;

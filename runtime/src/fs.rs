@@ -4,11 +4,16 @@
 //! between, except on the portable machine where the file system has no direct I/O. Metadata work
 //! (links, listings, removals) runs on a helper thread, never on the core's own.
 
+mod identity;
+
 #[doc(hidden)]
 pub use crate::os::btrfs::is_on_btrfs;
 #[doc(hidden)]
 pub use crate::os::fs::rename_unless_taken;
 pub use crate::os::pacing::Hurry;
+pub(crate) use identity::anchor_is_gone;
+#[doc(hidden)]
+pub use identity::{Anchor, FileId, Stat, anchor, stat_all};
 
 use crate::dispatch::{Machine, dispatch, per_machine};
 use crate::os;
@@ -152,7 +157,12 @@ impl OpenOptions {
     pub async fn open(self, path: impl AsRef<Path>) -> io::Result<File> {
         let path = path.as_ref();
         dispatch! {
-            real(machine) => Ok(File(machine::fs::open(self, path).await?.into())),
+            real(machine) => {
+                if self.write {
+                    os::identity::check_anchor(path).await?;
+                }
+                Ok(File(machine::fs::open(self, path).await?.into()))
+            },
             simulated(here) => Ok(File(simulated::open(here, self, path).await?.into())),
         }
     }

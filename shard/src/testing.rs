@@ -253,6 +253,11 @@ pub fn regions_split(shard: &Shard) -> u64 {
     shard.0.metrics.regions_split.get()
 }
 
+/// How often a core has found files gone.
+pub fn file_losses(shard: &Shard) -> u64 {
+    shard.0.repair.files().losses()
+}
+
 /// The merges that leaders on a core have applied, and those that they have rolled back.
 pub fn merges(shard: &Shard) -> [u64; 2] {
     [shard.0.regions.merges.merged.get(), shard.0.regions.merges.rolled_back.get()]

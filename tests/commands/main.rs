@@ -34,6 +34,7 @@ mod large_calls;
 mod lease;
 mod load;
 mod lock;
+mod lost_files;
 mod many_cores;
 mod merge;
 mod process;

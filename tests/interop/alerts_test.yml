@@ -166,6 +166,19 @@ tests:
             value: 1
   - interval: 1m
     input_series:
+      - series: pinion_file_losses_total{job="pinion", instance="a", core="1"}
+        values: 0x4 1x9
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - labels: '{alertname="PinionFilesLost", instance="a"}'
+            value: 1
+  - interval: 1m
+    input_series:
       - series: pinion_disk_full{job="pinion", instance="a", core="1"}
         values: 0x4 1x9
     promql_expr_test:

@@ -30,10 +30,12 @@ pub enum Cause {
     Stopping,
     /// A cause that only a later release knows.
     Other,
+    /// Files of the running store are gone, and it has not restored them.
+    Files,
 }
 
 impl Cause {
-    /// All causes.
+    /// The causes of release 0.3.0. See [`Self::all`].
     pub const ALL: [Self; 8] = [
         Self::Unreachable,
         Self::Behind,
@@ -44,6 +46,11 @@ impl Cause {
         Self::Stopping,
         Self::Other,
     ];
+
+    /// All causes.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain([Self::Files])
+    }
 
     /// The name on the wire, in JSON and in metrics.
     pub fn name(self) -> &'static str {
@@ -56,12 +63,13 @@ impl Cause {
             Self::Certificate => "certificate",
             Self::Stopping => "stopping",
             Self::Other => "other",
+            Self::Files => "files",
         }
     }
 
     /// The cause with this name.
     pub fn named(name: &str) -> Self {
-        Self::ALL.into_iter().find(|cause| cause.name() == name).unwrap_or(Self::Other)
+        Self::all().find(|cause| cause.name() == name).unwrap_or(Self::Other)
     }
 }
 
@@ -118,6 +126,16 @@ impl Judgement {
     /// The faults of the stores that are not absent.
     pub fn faults(&self) -> impl Iterator<Item = &Fault> {
         self.reports.values().flatten().filter(|fault| !self.absent.contains(&fault.store))
+    }
+
+    /// A store's loss of files, if the stores that answer and have their files are no majority.
+    /// The cluster then needs that store for reads, and could not make a write durable.
+    #[doc(hidden)]
+    pub fn loss_without_majority(&self) -> Option<&Fault> {
+        let loss = self.faults().find(|fault| fault.cause == Cause::Files)?;
+        let answering = self.reports.keys().filter(|store| !self.absent.contains(*store));
+        let sound = answering.clone().filter(|it| !self.is_reported(**it, **it, Cause::Files));
+        (2 * sound.count() <= answering.count() + self.absent.len()).then_some(loss)
     }
 
     /// The voters on which a region can count. `is_behind` is the word of its leader.
@@ -183,6 +201,21 @@ mod tests {
             assert_eq!(spare(3, &[(4, 4, cause)], 0), 1, "it has no voter of the region");
             assert_eq!(spare(5, &[(2, 2, cause)], 2), 1, "it is one voter");
         }
+    }
+
+    #[test]
+    fn a_loss_of_files_counts_for_all_if_the_sound_stores_are_no_majority() {
+        let counts = |answering: u64, lost: u64, absent: u64| {
+            let mut judgement = Judgement::default();
+            for store in (1..=answering).map(StoreId) {
+                let fault = (store.0 <= lost).then(|| Fault::new(store, Cause::named("files"), ""));
+                judgement.reports.insert(store, fault.into_iter().collect());
+            }
+            judgement.absent.extend((1..=absent).map(|id| StoreId(answering + id)));
+            judgement.loss_without_majority().is_some()
+        };
+        assert!(counts(1, 1, 0) && counts(2, 1, 0) && counts(3, 2, 0) && counts(2, 1, 1));
+        assert!(!counts(3, 1, 0) && !counts(5, 2, 0) && !counts(1, 0, 2));
     }
 
     #[test]

@@ -51,6 +51,8 @@ pub(crate) struct ManifestLog {
     installed: Cell<u64>,
     /// The log's sequence of the last edit record that the manifest file makes superfluous.
     checkpointed: Cell<u64>,
+    /// The generation and the last edit of the newest manifest file that was written or read.
+    newest_file: Cell<Option<(u64, u64)>>,
 }
 
 impl ManifestLog {
@@ -72,6 +74,7 @@ impl ManifestLog {
             checkpointing: Rc::default(),
             since_checkpoint: Cell::new(0),
             checkpointed: Cell::new(0),
+            newest_file: Cell::new(None),
         }
     }
 
@@ -118,7 +121,30 @@ impl ManifestLog {
         file.write(&self.directory).await?;
         self.since_checkpoint.set(0);
         self.checkpointed.set(through);
+        self.newest_file.set(Some((generation, through)));
         Ok(())
+    }
+
+    /// Whether a start would need the manifest file. A young region has none.
+    pub(super) fn needs_file(&self) -> bool {
+        let kinds = self.log.edit_kinds(self.stream);
+        let is_in_log = kinds.first() == Some(&KIND_STATE) && kinds.contains(&KIND_META);
+        self.newest_file.get().is_some() || !is_in_log
+    }
+
+    /// Whether the manifest file is missing, damaged, or older than it has been.
+    pub(super) async fn is_file_lost(&self) -> Result<bool, Error> {
+        let _turn = self.checkpointing.take().await;
+        let found = match ManifestFile::read(&self.directory).await {
+            Ok(Some(file)) => Some((file.generation, file.edits_through)),
+            Ok(None) => return Ok(self.needs_file()),
+            Err(error) if error.is_loss() || matches!(error, Error::UnknownVersion { .. }) => {
+                return Ok(true);
+            }
+            Err(error) => return Err(error),
+        };
+        self.newest_file.update(|newest| newest.max(found));
+        Ok(found < self.newest_file.get())
     }
 
     async fn commit(&self, edit: ManifestEdit) -> Result<(), Error> {

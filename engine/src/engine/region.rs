@@ -7,6 +7,7 @@
 
 use super::Engine;
 use super::edits::ManifestLog;
+use super::file_watch::Seen;
 use super::reclaimer::Schedule;
 use super::throttle::Queue;
 use crate::Error;
@@ -30,6 +31,7 @@ pub(crate) struct OpenRegion {
     pub(super) schedule: RefCell<Schedule>,
     /// The writers that wait for its compaction.
     pub(super) writers: Rc<Queue>,
+    pub(super) files_seen: Cell<Seen>,
     /// How many occupy it.
     busy: Cell<u32>,
     /// A structural step has it: nothing else flushes or compacts it.
@@ -55,6 +57,7 @@ impl OpenRegion {
             compacted,
             schedule: RefCell::default(),
             writers: Rc::default(),
+            files_seen: Cell::default(),
             busy: Cell::new(0),
             held: Cell::new(false),
             removing: Cell::new(false),

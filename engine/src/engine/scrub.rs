@@ -1,6 +1,6 @@
 //! The scrub's check of one table of an open region.
 //!
-//! The check opens the file by its name, so it also finds one that was removed or replaced. It pins
+//! The check opens the file by its name, so it reads what the next start will find. It pins
 //! neither the table nor the region: compactions and structural steps go on, and may remove the
 //! file. So an error counts as damage only if the region still has the table afterwards.
 
@@ -84,8 +84,9 @@ impl TableScrub {
         };
         let is_free = self.region.upgrade().is_some_and(|region| !region.is_held());
         let Some(table) = self.table().filter(|_| is_free) else { return Scrubbed::Interrupted };
-        // The version was a known one when the table was opened.
-        if !error.is_loss() && !matches!(error, Error::UnknownVersion { .. }) {
+        // The version was a known one when the table was opened. A file that has only lost its
+        // name is still open, and is restored from there.
+        if error.damage().is_none() && !matches!(error, Error::UnknownVersion { .. }) {
             return Scrubbed::Failed(error);
         }
         table.table.set_damaged();

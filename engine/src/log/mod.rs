@@ -44,6 +44,7 @@ mod segments;
 mod slots;
 mod small_flushes;
 mod stream;
+mod watch;
 mod window;
 mod writer;
 
@@ -57,6 +58,7 @@ pub use inspect::{GroupSummary, SegmentSummary, inspect};
 pub(crate) use mend::damaged_bytes;
 pub use recover::{Examined, Recovered, RecoveredStream, examine};
 pub(crate) use recover::{ReadOnly, Unbegun, open, read};
+pub(crate) use watch::LogWatch;
 pub use writer::Ticket;
 
 use crate::Error;
@@ -431,6 +433,12 @@ impl Log {
     /// # Errors
     /// Why there is none.
     pub fn check_space(&self) -> Result<(), Error> {
+        self.0.segments.borrow().losses.check_writes()?;
+        self.check_segments()
+    }
+
+    /// The same for the log's own writes, which go on while files are lost.
+    pub(crate) fn check_segments(&self) -> Result<(), Error> {
         self.check_failure()?;
         if self.waits_for_room() {
             return Err(self.disk_full());

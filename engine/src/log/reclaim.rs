@@ -137,7 +137,10 @@ impl Log {
         let mut entry_bytes = 0;
         let archive = self.0.archive.borrow();
         let job = archive.job.as_ref().filter(|job| job.end >= end);
+        let is_lost = self.0.segments.borrow().has_lost();
         for (id, stream) in &state.streams {
+            // No flush can take unapplied entries out of a lost segment, however large they are.
+            let applied = state.applied.get(id).filter(|_| is_lost);
             let is_old = |group: u64| group > 0 && group < end;
             if is_old(stream.generation.group) {
                 rewrites.push(Rewrite::Adopt(*id));
@@ -159,7 +162,9 @@ impl Log {
                 if !slot.is_whole || job.is_some_and(|job| job.streams.contains(id)) {
                     return None;
                 }
-                entry_bytes += slot.place.len as usize + super::RECORD_OVERHEAD_BYTES;
+                if applied.is_none_or(|applied| index <= *applied) {
+                    entry_bytes += slot.place.len as usize + super::RECORD_OVERHEAD_BYTES;
+                }
                 if entry_bytes > REWRITE_BYTES_MAX.min(self.append_bytes_max() / 4) {
                     return None;
                 }

@@ -6,6 +6,7 @@
 //! same time as its first group, and the group is not acknowledged before the header is durable.
 
 use super::format::{BLOCK, segment_name};
+use super::watch::Losses;
 use super::{Log, LogConfig};
 use crate::Error;
 use futures_util::future::select;
@@ -88,7 +89,10 @@ pub(super) enum Shortage {
 #[derive(Clone, Copy)]
 struct Dead {
     number: u64,
+    /// 0 if the file is lost, so that it is removed and not used again.
     size: u64,
+    /// The log has begun to rename the file.
+    is_leaving: bool,
     /// The last group that had records then. What superseded the segment's records may be in it, on
     /// its way behind groups that say already that the segment is not needed.
     superseded_through: u64,
@@ -127,6 +131,7 @@ pub(super) struct Segments {
     /// Why the last attempt to make a segment ready failed, if it did, and how many have.
     pub(super) shortage: Option<Shortage>,
     failures: u32,
+    pub(super) losses: Losses,
     /// Offsets of the groups, in the order of their numbers from `first_group` on: segment number,
     /// offset.
     groups: VecDeque<(u64, u64)>,
@@ -153,6 +158,7 @@ impl Segments {
             is_awaited: false,
             shortage: None,
             failures: 0,
+            losses: Losses::default(),
             groups: VecDeque::new(),
             first_group,
         }
@@ -286,7 +292,8 @@ impl Segments {
         assert!(self.live.len() > 1, "the segment that is written to is in use");
         let Some(segment) = self.live.pop_front() else { return };
         let Segment { number, size, .. } = segment;
-        self.dead.push_back(Dead { number, size, superseded_through });
+        let size = if number <= self.losses.through { 0 } else { size };
+        self.dead.push_back(Dead { number, size, is_leaving: false, superseded_through });
         let next = self.live.front().map_or(self.first_group, |segment| segment.first_group);
         while self.first_group < next && self.groups.pop_front().is_some() {
             self.first_group += 1;
@@ -318,7 +325,44 @@ impl Segments {
         free.saturating_sub(self.kept.saturating_sub(self.live.len()).max(DEAD_SEGMENTS_MIN))
     }
 
-    fn options(&self) -> OpenOptions {
+    /// The number and the size of each segment that must have its name, oldest first, and its file
+    /// unless it is dead.
+    pub(super) fn expected(&self) -> Vec<(u64, u64, Option<File>)> {
+        let dead = self.dead.iter().filter(|dead| !dead.is_leaving);
+        let mut all: Vec<_> = dead.map(|dead| (dead.number, dead.size, None)).collect();
+        all.extend(self.live.iter().map(|it| (it.number, it.size, Some(it.file.clone()))));
+        all.extend(self.spare.iter().map(|it| (it.number, it.size, Some(it.file.clone()))));
+        all.retain(|(number, ..)| *number > self.losses.through);
+        all
+    }
+
+    /// Writes nothing more to a segment whose content is lost, nor to an older one. A spare is
+    /// only made again.
+    pub(super) fn give_up(&mut self, number: u64) {
+        if self.spare.take_if(|spare| spare.number == number).is_some() {
+            self.last_number = number - 1;
+            return;
+        }
+        self.losses.through = number.max(self.losses.through);
+        self.dead.iter_mut().filter(|dead| dead.number <= number).for_each(|dead| dead.size = 0);
+        if let Some(present) = self.live.back_mut().filter(|present| present.number == number) {
+            present.end = present.size;
+        }
+    }
+
+    /// Whether a segment that was given up is not removed yet. A start may ask for it until then.
+    pub(super) fn has_lost(&self) -> bool {
+        self.dead.front().map_or(self.oldest(), |dead| dead.number) <= self.losses.through
+    }
+
+    /// Notes that the oldest dead segment is about to be renamed.
+    fn let_oldest_leave(&mut self) {
+        if let Some(dead) = self.dead.front_mut() {
+            dead.is_leaving = true;
+        }
+    }
+
+    pub(super) fn options(&self) -> OpenOptions {
         match self.data_sync {
             true => OpenOptions::write().data_sync(),
             false => OpenOptions::write(),
@@ -334,7 +378,7 @@ impl Log {
         {
             let mut segments = self.0.segments.borrow_mut();
             let is_in_order = segments.is_ready() && segments.surplus(durable) == 0;
-            if is_in_order || segments.preparing {
+            if is_in_order || segments.preparing || segments.losses.holds_names {
                 return;
             }
             segments.preparing = true;
@@ -428,12 +472,7 @@ impl Log {
         let path = directory.join(segment_name(number));
         let failed = |source| Error::io(&path, source);
         match dead {
-            Some(dead) => match fs::rename(&directory.join(segment_name(dead)), &path).await {
-                // An earlier attempt came this far.
-                Err(error)
-                    if error.kind() == NotFound && fs::exists(&path).await.map_err(failed)? => {}
-                renamed => renamed.map_err(failed)?,
-            },
+            Some(dead) => self.rename_dead(dead, &path).await.map_err(failed)?,
             None => {
                 let provisional = directory.join(PROVISIONAL);
                 self.fill(&provisional, bytes).await?;
@@ -464,6 +503,24 @@ impl Log {
         }
     }
 
+    /// Gives the oldest dead segment another name. If its file is missing, the next attempt makes
+    /// a new one.
+    async fn rename_dead(&self, number: u64, to: &Path) -> std::io::Result<()> {
+        let from = self.0.segments.borrow().path_of(number);
+        self.0.segments.borrow_mut().let_oldest_leave();
+        match fs::rename(&from, to).await {
+            Err(error) if error.kind() == NotFound => {
+                // An earlier attempt may have come this far.
+                if fs::exists(to).await? {
+                    return Ok(());
+                }
+                self.0.segments.borrow_mut().give_up(number);
+                Err(error)
+            }
+            renamed => renamed,
+        }
+    }
+
     fn pace(&self) -> Pace {
         if self.0.segments.borrow().is_in_hurry() {
             return Pace::Hurried;
@@ -488,6 +545,7 @@ impl Log {
             let Some(oldest) = oldest else { return Ok(()) };
             let path = directory.join(segment_name(oldest));
             let provisional = directory.join(PROVISIONAL);
+            self.0.segments.borrow_mut().let_oldest_leave();
             match fs::rename(&path, &provisional).await {
                 // An earlier attempt came this far.
                 Err(error) if error.kind() == NotFound => {}

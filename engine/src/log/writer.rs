@@ -453,6 +453,17 @@ impl Log {
         while self.is_place_for_wanted() && self.write_group() {}
     }
 
+    /// Writes a group even if it is empty, unless one is on its way. Its header names the oldest
+    /// segment in use.
+    pub(super) fn write_marker(&self) {
+        let writer = self.0.writer.borrow();
+        let is_due = writer.in_flight.is_empty() && !writer.failed && !writer.closed;
+        drop(writer);
+        if is_due {
+            self.write_group();
+        }
+    }
+
     /// Writes the pending group; false when it must wait for a segment.
     fn write_group(&self) -> bool {
         self.begin_group().map(pinion_runtime::spawn).is_some()
@@ -461,6 +472,9 @@ impl Log {
     /// Gives the pending group its place in a segment, if there is one. Returns its write, which a
     /// task must own: it runs to its end whoever gives up waiting.
     fn begin_group(&self) -> Option<impl Future<Output = ()> + use<>> {
+        if self.0.segments.borrow().losses.holds_groups {
+            return None;
+        }
         let body_len = self.0.writer.borrow().next().body.len() - GROUP_HEADER;
         let bytes = group_bytes(body_len);
         let number = self.0.writer.borrow().next_group;

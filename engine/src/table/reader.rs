@@ -9,6 +9,7 @@ mod open;
 mod refill;
 mod rescue;
 mod resident;
+mod restore;
 mod sample;
 mod search;
 mod shared_reads;

@@ -170,6 +170,11 @@ impl Tree {
         }
     }
 
+    /// Grows whenever the tree gets or loses a table.
+    pub(crate) fn last_edit(&self) -> u64 {
+        self.0.state.borrow().edit
+    }
+
     /// How many files nobody reads any more.
     pub(crate) fn obsolete_count(&self) -> usize {
         self.0.files.obsolete_count()

@@ -12,7 +12,7 @@ use io_uring::{opcode, types};
 use std::ffi::CString;
 use std::io;
 use std::ops::{Deref, Range};
-use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, FromRawFd as _, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::rc::Rc;
@@ -94,6 +94,12 @@ impl Drop for Descriptor {
         if let Some(file) = self.0.take() {
             ring::close(file);
         }
+    }
+}
+
+impl AsFd for File {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor()
     }
 }
 

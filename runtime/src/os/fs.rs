@@ -2,6 +2,7 @@
 //! in which it was asked for.
 
 use super::device;
+use super::identity::check_anchor;
 use crate::dispatch::dispatch;
 use crate::fs::DirEntry;
 use std::io;
@@ -25,7 +26,7 @@ pub(crate) fn planted_no_data_sync() -> bool {
     cfg!(feature = "planted") && std::env::var_os("PINION_PLANT_NO_DSYNC").is_some()
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     dispatch! {
@@ -61,16 +62,19 @@ pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn create_dir_all(path: PathBuf) -> io::Result<()> {
+    check_anchor(&path).await?;
     blocking(move || std::fs::create_dir_all(path)).await
 }
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn rename(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    check_anchor(&to).await?;
     blocking(move || std::fs::rename(from, to)).await
 }
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn hard_link(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    check_anchor(&to).await?;
     blocking(move || std::fs::hard_link(from, to)).await
 }
 
@@ -81,11 +85,13 @@ pub(crate) async fn avoid_copy_on_write(path: PathBuf) -> io::Result<bool> {
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn remove_file(path: PathBuf) -> io::Result<()> {
+    check_anchor(&path).await?;
     blocking(move || std::fs::remove_file(path)).await
 }
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
+    check_anchor(&path).await?;
     let mut opened = None;
     loop {
         let (path, file) = (path.clone(), opened.take());
@@ -132,6 +138,7 @@ fn remove_part(
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn remove_dir_all(path: PathBuf) -> io::Result<()> {
+    check_anchor(&path).await?;
     blocking(move || std::fs::remove_dir_all(path)).await
 }
 
@@ -176,6 +183,7 @@ pub(crate) async fn is_in_memory(path: PathBuf) -> io::Result<bool> {
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {
+    check_anchor(&path).await?;
     blocking(move || {
         let file =
             std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;

@@ -6,6 +6,7 @@ pub(crate) mod cores;
 pub(crate) mod device;
 pub(crate) mod file;
 pub(crate) mod fs;
+pub(crate) mod identity;
 pub(crate) mod memory;
 pub(crate) mod net;
 pub(crate) mod pacing;

@@ -11,7 +11,7 @@ use rustix::fs::{FallocateFlags, Mode, fallocate};
 use rustix::io::{pread, pwrite, retry_on_intr};
 use std::io;
 use std::ops::{Deref, Range};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -59,6 +59,12 @@ pub(crate) struct File {
     is_synced: bool,
     /// Offsets and lengths of reads from the device are multiples of this many bytes.
     read_alignment: usize,
+}
+
+impl AsFd for File {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.file().as_fd()
+    }
 }
 
 impl File {

@@ -3,11 +3,13 @@
 use super::disk::{Answer, Operation, cover};
 use super::world::{Here, current};
 use crate::compiled_once;
-use crate::fs::{ALIGNMENT, DirEntry, OpenOptions};
+use crate::fs::{ALIGNMENT, DirEntry, FileId, OpenOptions, Stat};
+use std::cell::Cell;
 use std::io;
 use std::ops::{Deref, DerefMut};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Memory whose first byte lies on a block's boundary.
 pub(crate) struct Buffer {
@@ -79,7 +81,7 @@ pub(crate) struct File {
 #[derive(Debug)]
 struct Handle {
     here: Here,
-    inode: u64,
+    inode: Cell<u64>,
     locked: bool,
 }
 
@@ -88,7 +90,7 @@ impl Drop for Handle {
         let host = self.here.world.host(self.here.place.host);
         // A host that went down has closed its files already.
         if host.is_life(self.here.place.life) {
-            host.disk.close(self.inode, self.locked);
+            host.disk.close(self.inode.get(), self.locked);
         }
     }
 }
@@ -98,6 +100,25 @@ impl Drop for Handle {
 pub(crate) struct DirLock {
     #[expect(dead_code, reason = "held until it is dropped")]
     handle: Handle,
+}
+
+/// See [`crate::fs::anchor`]. It holds for all cores of the host.
+pub(crate) struct Anchor(Here, PathBuf);
+
+impl Anchor {
+    pub(crate) fn new(here: Here, directory: &Path, id: FileId) -> Self {
+        here.world.host(here.place.host).disk.add_anchor(directory, id.inode);
+        Self(here, directory.to_owned())
+    }
+}
+
+impl Drop for Anchor {
+    fn drop(&mut self) {
+        let host = self.0.world.host(self.0.place.host);
+        if host.is_life(self.0.place.life) {
+            host.disk.remove_anchor(&self.1);
+        }
+    }
 }
 
 /// Opens a file.
@@ -114,7 +135,7 @@ pub(crate) async fn open(here: Here, options: OpenOptions, path: &Path) -> io::R
     };
     match here.clone().submit(operation).await? {
         Answer::Opened(inode) => Ok(File {
-            handle: Rc::new(Handle { here, inode, locked: false }),
+            handle: Rc::new(Handle { here, inode: inode.into(), locked: false }),
             can_read: options.read,
             can_write: options.write,
             data_sync: options.data_sync,
@@ -129,7 +150,7 @@ impl File {
             return Err(bad_descriptor());
         }
         let (first, count, before) = cover(offset, len)?;
-        match self.submit(Operation::Read { file: self.handle.inode, first, count }).await? {
+        match self.submit(Operation::Read { file: self.handle.inode.get(), first, count }).await? {
             Answer::Bytes(buffer) => {
                 let end = buffer.len().min(before + len);
                 Ok(ReadBuffer { buffer, start: before.min(end), end })
@@ -145,16 +166,16 @@ impl File {
         }
         let (first, _, _) = cover(offset, buffer.len())?;
         let data = Rc::from(&buffer[..]);
-        let file = self.handle.inode;
+        let file = self.handle.inode.get();
         self.done(Operation::Write { file, first, data, durable: self.data_sync }).await
     }
 
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
-        self.done(Operation::SyncData { file: self.handle.inode, upto: 0 }).await
+        self.done(Operation::SyncData { file: self.handle.inode.get(), upto: 0 }).await
     }
 
     pub(crate) async fn len(&self) -> io::Result<u64> {
-        match self.submit(Operation::Length { file: self.handle.inode }).await? {
+        match self.submit(Operation::Length { file: self.handle.inode.get() }).await? {
             Answer::Number(len) => Ok(len),
             _ => Err(wrong_answer()),
         }
@@ -164,14 +185,31 @@ impl File {
         if !self.can_write {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        self.done(Operation::SetLength { file: self.handle.inode, len }).await
+        self.done(Operation::SetLength { file: self.handle.inode.get(), len }).await
     }
 
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
         if !self.can_write {
             return Err(bad_descriptor());
         }
-        self.done(Operation::Allocate { file: self.handle.inode, len }).await
+        self.done(Operation::Allocate { file: self.handle.inode.get(), len }).await
+    }
+
+    pub(crate) fn stat(&self) -> io::Result<Stat> {
+        let here = &self.handle.here;
+        here.world.host(here.place.host).disk.stat(self.handle.inode.get())
+    }
+
+    #[compiled_once(?Send)]
+    pub(crate) async fn switch_to(&self, copy: Self) {
+        const LOOK_EVERY: Duration = Duration::from_millis(1);
+        self.handle.inode.swap(&copy.handle.inode);
+        // `copy` keeps the old file open for the operations that are in flight.
+        let here = &self.handle.here;
+        let next = here.world.host(here.place.host).disk.counts().total();
+        while here.world.host(here.place.host).disk.has_in_flight_before(next) {
+            crate::sleep(LOOK_EVERY).await;
+        }
     }
 
     #[compiled_once(?Send)]
@@ -188,6 +226,14 @@ impl File {
 pub(crate) async fn read_dir(here: Here, path: &Path) -> io::Result<Vec<DirEntry>> {
     match here.submit(Operation::ReadDir { path: path.to_owned() }).await? {
         Answer::Entries(entries) => Ok(entries),
+        _ => Err(wrong_answer()),
+    }
+}
+
+#[compiled_once(?Send)]
+pub(crate) async fn stat_all(here: Here, paths: Vec<PathBuf>) -> io::Result<Vec<Option<Stat>>> {
+    match here.submit(Operation::Stat { paths }).await? {
+        Answer::Stats(stats) => Ok(stats),
         _ => Err(wrong_answer()),
     }
 }
@@ -232,7 +278,9 @@ pub(crate) async fn available_bytes(here: Here) -> io::Result<u64> {
 
 pub(crate) async fn lock(here: Here, path: &Path) -> io::Result<DirLock> {
     match here.clone().submit(Operation::Lock { path: path.to_owned() }).await? {
-        Answer::Locked(inode) => Ok(DirLock { handle: Handle { here, inode, locked: true } }),
+        Answer::Locked(inode) => {
+            Ok(DirLock { handle: Handle { here, inode: inode.into(), locked: true } })
+        }
         _ => Err(wrong_answer()),
     }
 }

@@ -59,6 +59,13 @@ impl Shutdown {
         }
     }
 
+    /// Waits until the core has reached a phase. Any number of tasks may wait.
+    pub(crate) async fn until(&self, phase: Phase) {
+        while !self.has_reached(phase) {
+            self.advanced.notified().await;
+        }
+    }
+
     /// Records why the core stops serving. The first reason stays.
     pub(crate) fn fail(&self, reason: String) {
         self.failure.borrow_mut().get_or_insert(reason);

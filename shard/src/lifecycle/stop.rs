@@ -25,6 +25,9 @@ impl Shard {
     /// Stops this core. It transfers leadership to other stores, accepts no more calls, completes
     /// those in progress, and makes its log durable. Takes at most five seconds, and the time to
     /// close the log. The cores of a store wait for each other, so stop them all at once.
+    ///
+    /// # Errors
+    /// If the log has failed, or files are gone and cannot be restored.
     pub fn stop(&self) -> LocalBoxFuture<'_, Result<(), ShardError>> {
         Box::pin(self.stop_core())
     }
@@ -38,10 +41,11 @@ impl Shard {
         self.0.shutdown.enter(Phase::Draining);
         timeout(DRAIN_MAX.saturating_sub(begun.elapsed()), self.until_all_cores_drained()).await;
         self.close_connections().await;
+        let kept = self.0.repair.files().look_once_more().await;
         self.0.shutdown.enter(Phase::Stopping);
         let closed = self.0.engine.close().await;
         self.0.shutdown.enter(Phase::Stopped);
-        Ok(closed?)
+        Ok(kept.and(closed)?)
     }
 
     async fn until_all_cores_drained(&self) {

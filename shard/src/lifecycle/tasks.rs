@@ -12,6 +12,7 @@ use crate::places::Places;
 use crate::probes;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
+use crate::repair::files;
 use crate::repair::scrub::{Scrub, ScrubOptions};
 use crate::system::{access, formats, region};
 use futures_util::FutureExt as _;
@@ -49,6 +50,8 @@ impl Tasks<'_> {
         self.start("log bound", Phase::Stopped, shard().keep_log_in_bound());
         self.start("recovery", Phase::Stopped, shard().recover_regions());
         self.start("damage", Phase::Stopped, shard().watch_for_damage());
+        self.start("files", Phase::Stopped, files::watch(shard()));
+        self.start("lost entries", Phase::Stopped, files::drop_lost_entries(shard()));
         if limits.region_split_bytes > 0 || limits.region_split_keys > 0 {
             self.start("splits", Phase::Stopped, shard().split_large_regions());
         }

@@ -30,6 +30,8 @@ type Behind = BTreeMap<StoreId, (usize, RegionId)>;
 struct Look {
     log_hangs: bool,
     is_full: bool,
+    /// The files that it has lost and cannot restore.
+    loss: Option<String>,
     /// The last durable group of its log.
     durable: u64,
     behind: Behind,
@@ -117,6 +119,7 @@ impl OwnFaults {
         let found = [
             (Cause::Disk, disk),
             (Cause::DiskFull, is_full.then(|| "it has no room for writes".to_owned())),
+            (Cause::Files, cores.values().find_map(|core| core.look.loss.clone())),
             (Cause::Core, stalled.map(|(core, _)| format!("its core {core} does not answer"))),
             (Cause::Certificate, self.shard.0.security.gate.as_ref().and_then(Gate::unfit)),
         ];
@@ -153,7 +156,8 @@ fn look(shard: &Shard) -> Look {
     }
     Look {
         log_hangs: log.write_time().is_some_and(|time| time >= HANGS_AFTER),
-        is_full: !shard.engine().accepts_writes(),
+        is_full: shard.engine().lacks_room(),
+        loss: shard.0.repair.files().fault(),
         durable: log.durable_through(),
         behind,
         far: far_voters(shard),

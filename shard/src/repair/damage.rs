@@ -93,7 +93,7 @@ async fn replace_if_possible(shard: &Shard, peer: &Rc<Peer>) {
 
 /// Takes damaged entries out of the log once they are applied. A member that lacks them gets a
 /// snapshot, and a watch learns that its position is gone.
-async fn drop_unreadable_entries(shard: &Shard) {
+pub(super) async fn drop_unreadable_entries(shard: &Shard) {
     let log = shard.engine().log();
     for (id, through) in log.unreadable() {
         let Some(peer) = shard.peer(id).filter(|peer| peer.may_compact(through)) else { continue };

@@ -1,4 +1,4 @@
-//! The calls about a store's background work: its scrub, and why its writers are slowed.
+//! The calls about a store's background work: its scrub, slowed writers and lost files.
 
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
@@ -26,6 +26,12 @@ pub(super) async fn state(shard: &Shard) -> Result<MaintenanceState, Refusal> {
     let set_aside = timeout(ANSWER_MAX, shard.call(CoreId(0), count)).await;
     let set_aside = set_aside.and_then(Result::ok).unwrap_or_default();
     (state.set_aside_files, state.set_aside_bytes) = (set_aside.files, set_aside.bytes);
+    let lost = shard.all_cores().map(async |core| {
+        let last = shard.call(core, async |shard| shard.0.repair.files().last());
+        timeout(ANSWER_MAX, last).await?.ok()?
+    });
+    state.files_lost = join_all(lost).await.into_iter().flatten().collect();
+    state.files_lost.dedup();
     state.io_backend = Some(pinion_runtime::io_backend().to_owned());
     Ok(state)
 }

@@ -38,8 +38,8 @@ impl Reachability {
         self.probed().judgement.absent.contains(&store)
     }
 
-    /// Whether this store's own disk hangs or fails. It then sends neither Raft messages nor
-    /// heartbeats, so the other stores go on without it.
+    /// Whether this store's own disk hangs or fails, or it has lost files and the others are a
+    /// majority. It then sends neither Raft messages nor heartbeats, so they go on without it.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.is_withdrawn.get()
     }
@@ -71,7 +71,9 @@ impl Reachability {
     }
 
     pub(super) fn set_probed(&self, own: StoreId, probed: Probed) {
-        self.is_withdrawn.set(probed.judgement.is_reported(own, own, Cause::Disk));
+        let has = |cause| probed.judgement.is_reported(own, own, cause);
+        let is_spared = has(Cause::Files) && probed.judgement.loss_without_majority().is_none();
+        self.is_withdrawn.set(has(Cause::Disk) || is_spared);
         self.probed.replace(probed);
     }
 }

@@ -59,6 +59,7 @@ fn json(health: &Health) -> Value {
         "scrub": health.maintenance.scrub_json(),
         "writers_slowed": health.maintenance.slowed_json(),
         "set_aside": health.maintenance.set_aside_json(),
+        "files_lost": health.maintenance.lost_json(),
         "unfinished_restores": restores::json(&health.restores),
         "operators": health.scheduler.as_ref().map_or(0, |state| state.operators.len()),
         "shortages": health

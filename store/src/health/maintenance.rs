@@ -1,5 +1,5 @@
-//! The stores' scrubs, why their writers are slowed, and the files that they have set aside. None
-//! of that makes a cluster unwell.
+//! The stores' scrubs, why their writers are slowed, and the files that they have set aside or lost
+//! in the past. None of that makes a cluster unwell.
 
 use super::Seen;
 use futures_util::future::join_all;
@@ -29,6 +29,10 @@ impl Maintenance {
         stores.map(|(id, state)| (*id, state.set_aside_files, state.set_aside_bytes))
     }
 
+    fn lost(&self) -> impl Iterator<Item = (u64, &String)> {
+        self.0.iter().flat_map(|(id, state)| state.files_lost.iter().map(|what| (*id, what)))
+    }
+
     /// The lines for people. Neighbouring stores with the same state of the scrub share one.
     pub(super) fn lines(&self) -> Vec<String> {
         let scrubs: Vec<_> = self.0.iter().map(|(id, state)| (id, words(&state.scrub))).collect();
@@ -48,12 +52,19 @@ impl Maintenance {
                  ({files}, with {bytes} bytes). If no keys are missing, remove set-aside/"
             ));
         }
+        for (id, what) in self.lost() {
+            lines.push(format!("store {id} lost files {}", text::name(what)));
+        }
         lines
     }
 
     pub fn set_aside_json(&self) -> Value {
         let store = |(id, files, bytes)| json!({ "store": id, "files": files, "bytes": bytes });
         self.set_aside().map(store).collect()
+    }
+
+    pub fn lost_json(&self) -> Value {
+        self.lost().map(|(store, what)| json!({ "store": store, "what": what })).collect()
     }
 
     pub fn scrub_json(&self) -> Value {

@@ -13,7 +13,7 @@ use futures_util::future::{Either, select};
 use pinion_runtime::now;
 use pinion_security::{Credentials, Folder, Gate, Mode, ShutOut};
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -176,20 +176,40 @@ fn keep(gate: &Gate, data_dir: &Path, stopped: &flume::Receiver<()>) {
     let (mut log, entries) = (AuditLog::new(data_dir), gate.audit().entries());
     let (mut reload_at, mut failure, mut kept) = (now(), None, ShutOut::default());
     let (mut unfit, mut discord) = (None, None);
+    // The directory may be missing, or be the mount point of a volume that is gone.
+    let identity = || data_dir.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let at_start = identity();
+    let may_write = || identity() == at_start;
     while !stopped.is_disconnected() {
         if now() >= reload_at {
-            failure = reload(gate.credentials(), data_dir, failure);
+            failure = reload(gate.credentials(), failure);
+            if gate.credentials().mode() == Mode::Tls
+                && !data_dir.join(MARK).exists()
+                && may_write()
+            {
+                // A full disk is reported elsewhere, and the next round tries again.
+                drop(mark(data_dir));
+            }
+            if !data_dir.join(SHUT_OUT).exists() {
+                kept = ShutOut::default();
+            }
             unfit = log_fitness(gate, unfit.as_deref());
             let earlier = std::mem::replace(&mut discord, gate.discord());
             if let Some(why) = discord.as_ref().filter(|_| discord != earlier && unfit.is_none()) {
                 log::warn!("connections to another store fail: {why}");
             }
-            log.write_dropped(gate.audit());
+            if may_write() {
+                log.write_dropped(gate.audit());
+            }
             reload_at = now() + RELOAD_EVERY;
         }
         let is_plain = gate.credentials().mode() == Mode::Plain;
         // The wait ends early when the store stops.
         let _ = stopped.recv_timeout(if is_plain { RELOAD_EVERY } else { GATHER });
+        // Entries wait in their queue, which counts those that it drops.
+        if !may_write() {
+            continue;
+        }
         log.write(entries.try_iter());
         let all = gate.all_shut_out();
         if !is_plain
@@ -213,17 +233,9 @@ fn log_fitness(gate: &Gate, earlier: Option<&str>) -> Option<String> {
 }
 
 /// Reads the folder again. Returns its error, and whether the log has said it.
-fn reload(
-    credentials: &Credentials,
-    data_dir: &Path,
-    earlier: Option<(String, bool)>,
-) -> Option<(String, bool)> {
+fn reload(credentials: &Credentials, earlier: Option<(String, bool)>) -> Option<(String, bool)> {
     let reloaded = credentials.reload();
     let mode = credentials.mode();
-    if mode == Mode::Tls && !data_dir.join(MARK).exists() {
-        // A full disk is reported elsewhere, and the next round tries again.
-        drop(mark(data_dir));
-    }
     match reloaded.map_err(|error| error.to_string()) {
         Ok(has_changed) => {
             let kinds = if mode == Mode::Tls { "only TLS" } else { "TLS and plain connections" };

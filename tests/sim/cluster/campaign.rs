@@ -250,6 +250,7 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
         assert_eq!(set_aside, 0, "a crash has left files that a start cannot explain");
         cluster.end_life(place);
     }
+    assert_eq!(cluster.file_losses.get(), 0, "a store took its own changes for a loss of files");
     reached.add("seeds", 1);
     reached.add("calls forwarded", cluster.forwarded.get());
     reached.add("peers that went quiet", cluster.gone_quiet.get());

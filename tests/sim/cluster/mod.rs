@@ -35,6 +35,7 @@
 //! - `room`: the room of deleted keys, and room for a snapshot;
 //! - `retention`: stores that catch up from what the others have kept for them;
 //! - `damage`: files that are damaged, cut or removed; `bad_blocks`: tables that are replaced;
+//!   `lost_files`: files that are removed while their stores run;
 //! - `security`: who may do what;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
@@ -77,6 +78,7 @@ mod leases;
 mod lies;
 mod links;
 mod load;
+mod lost_files;
 mod lost_majority;
 mod many_cores;
 mod members;

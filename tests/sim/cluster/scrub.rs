@@ -130,11 +130,12 @@ fn a_pass_keeps_its_rate_goes_on_after_a_restart_and_then_waits_for_the_interval
 }
 
 #[test]
-fn a_missing_file_is_found_on_a_full_disk_and_a_restart_looks_again() {
+fn a_truncated_file_is_found_on_a_full_disk_and_a_restart_looks_again() {
     with_tables(1, async |cluster, client, [left, right]| {
         let store = &cluster.stores[0];
-        let removal = fs::remove_file(tables(store, left).remove(0).0);
-        store.host.spawn_core(CoreId(99), removal).await.unwrap().unwrap();
+        let path = tables(store, left).remove(0).0;
+        let cut = async { fs::OpenOptions::write().truncate().open(path).await.map(drop) };
+        store.host.spawn_core(CoreId(99), cut).await.unwrap().unwrap();
         store.host.flip_bit(&tables(store, right)[0].0, 100, 0).unwrap();
         store.host.set_disk_size(Some(store.host.disk_used()));
         let is_known = async || client.region(&key(KEYS)).await.unwrap().is_damaged;

@@ -53,6 +53,8 @@ pub(super) struct Cluster<'a> {
     pub(super) regions_split: Cell<u64>,
     /// How often peers went quiet in those lives.
     pub(super) gone_quiet: Cell<u64>,
+    /// How often they found files gone.
+    pub(super) file_losses: Cell<u64>,
     /// Calls that they have forwarded.
     pub(super) forwarded: Cell<u64>,
     /// How often they have done each of [`RESHAPINGS`].
@@ -141,6 +143,7 @@ impl<'a> Cluster<'a> {
             retained: Default::default(),
             value_records: Default::default(),
             gone_quiet: Cell::default(),
+            file_losses: Cell::default(),
         };
         for cores in cores {
             cluster.add_store(*cores);
@@ -223,6 +226,8 @@ impl<'a> Cluster<'a> {
             self.regions_split.update(|before| before + split);
             let quiet = life.shards().iter().map(testing::times_gone_quiet).sum::<u64>();
             self.gone_quiet.update(|before| before + quiet);
+            let losses = life.shards().iter().map(testing::file_losses).sum::<u64>();
+            self.file_losses.update(|before| before + losses);
             let forwarded = life.shards().iter().map(testing::calls_forwarded).sum::<u64>();
             self.forwarded.update(|before| before + forwarded);
             for (sum, (_, count)) in self

@@ -1,4 +1,4 @@
-//! The scrub's check of the archive, one file at a time.
+//! The checks of the archive: the scrub reads its files, and the watch looks them up.
 
 use super::format::{Decoder, file_name};
 use super::read::read_directory;
@@ -6,6 +6,7 @@ use super::runs::Run;
 use super::{ArchiveFile, is_unused};
 use crate::Error;
 use crate::log::Log;
+use crate::presence::{Look, stat_all};
 use pinion_runtime::compiled_once;
 use std::num::NonZeroU64;
 use std::rc::Rc;
@@ -34,6 +35,35 @@ impl Log {
             }
         }
         (bytes, damaged)
+    }
+
+    /// Has the streams flushed whose runs are in a missing or truncated file, because no file of
+    /// the archive is open. Checks so many files from the number `next` on, and moves that past
+    /// them. Returns whether all are there.
+    pub(in crate::log) async fn look_at_archive(
+        &self,
+        next: &mut u64,
+        count: usize,
+        look: &Look<'_>,
+    ) -> Result<bool, Error> {
+        // A file is not removed while it is held here.
+        let files: Vec<_> = {
+            let archive = self.0.archive.borrow();
+            let due = archive.files.iter().filter(|file| file.number >= *next && !is_unused(file));
+            due.take(count).cloned().collect()
+        };
+        *next = files.get(count - 1).map_or(0, |last| last.number + 1);
+        let path = |file: &Rc<ArchiveFile>| self.0.directory.join(file_name(file.number));
+        let named = stat_all(files.iter().map(path).collect()).await?;
+        let mut is_whole = true;
+        for (file, named) in files.iter().zip(named) {
+            if named.is_none_or(|named| named.len < file.bytes) {
+                look.report(&path(file), "is missing or truncated");
+                self.note_unreadable_file(file);
+                is_whole = false;
+            }
+        }
+        Ok(is_whole)
     }
 
     fn note_unreadable_file(&self, file: &Rc<ArchiveFile>) {

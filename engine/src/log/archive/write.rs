@@ -149,7 +149,7 @@ impl Log {
 
     #[compiled_once(?Send)]
     async fn write_file(&self, plan: Plan) -> Result<(), Error> {
-        self.check_space()?;
+        self.check_segments()?;
         self.append_commits();
         if !self.has_had_archive() {
             drop(self.append(&[Record::Structure { payload: MARKER }], Durability::Buffered));

@@ -81,6 +81,17 @@ impl Table {
     }
 }
 
+impl Table {
+    /// Whether `file` is this table, and every byte of it is right.
+    pub(super) async fn is_in(&self, file: &File) -> Result<bool> {
+        let mut check = FileCheck::begin(file, self.path(), self.meta()).await?;
+        let is_same =
+            (check.footer.version, check.footer.salt.0) == (self.0.version, self.0.salt.0);
+        while is_same && check.next_piece().await? {}
+        Ok(is_same)
+    }
+}
+
 /// The check of a table's file, a piece at a time.
 pub(crate) struct FileCheck<'a> {
     source: Source<'a>,

@@ -9,6 +9,7 @@ mod operation;
 use super::random::Random;
 use super::trace::Kind;
 use super::world::{Event, Here, Place, World};
+use crate::fs::Stat;
 use faults::Faults;
 pub use faults::{DiskError, Failing, IoCounts};
 use names::Names;
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -46,6 +47,8 @@ struct Contents {
     sequence: u64,
     /// Files whose lock is held.
     locks: BTreeSet<u64>,
+    /// The anchored directories, with their inodes.
+    anchors: Vec<(PathBuf, u64)>,
     budget_bytes: Option<u64>,
     /// The number of the error with which each hard link fails.
     link_error: Option<i32>,
@@ -71,6 +74,7 @@ impl Disk {
                 names: Names::new(),
                 sequence: 0,
                 locks: BTreeSet::new(),
+                anchors: Vec::new(),
                 budget_bytes: None,
                 link_error: None,
                 copies_on_write: false,
@@ -158,6 +162,25 @@ impl Disk {
         }
     }
 
+    pub(super) fn stat(&self, inode: u64) -> io::Result<Stat> {
+        self.contents.borrow().names.stat(inode)
+    }
+
+    pub(super) fn has_in_flight_before(&self, number: u64) -> bool {
+        self.in_flight.borrow().range(..number).next().is_some()
+    }
+
+    pub(super) fn add_anchor(&self, directory: &Path, inode: u64) {
+        self.contents.borrow_mut().anchors.push((directory.to_owned(), inode));
+    }
+
+    pub(super) fn remove_anchor(&self, directory: &Path) {
+        let anchors = &mut self.contents.borrow_mut().anchors;
+        if let Some(place) = anchors.iter().position(|(there, _)| there == directory) {
+            anchors.remove(place);
+        }
+    }
+
     /// A handle is dropped.
     pub(super) fn close(&self, inode: u64, locked: bool) {
         let mut contents = self.contents.borrow_mut();
@@ -192,6 +215,7 @@ impl Disk {
             }
         }
         contents.locks.clear();
+        contents.anchors.clear();
         if power_cut {
             contents.names.crash(odds, chance);
         } else {

@@ -8,6 +8,7 @@
 use super::super::config::CrashOdds;
 use super::super::random::Random;
 use super::file::FileData;
+use crate::fs::{FileId, Stat};
 use pinion_types::map::HashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,6 +25,8 @@ struct Inode {
     durable_names: usize,
     waiting_names: usize,
     handles: usize,
+    /// Grows with each change of its content or its entries.
+    changes: i64,
 }
 
 #[derive(Clone)]
@@ -34,7 +37,7 @@ enum Kind {
 
 impl Inode {
     fn new(kind: Kind) -> Self {
-        Self { kind, names: 0, durable_names: 0, waiting_names: 0, handles: 0 }
+        Self { kind, names: 0, durable_names: 0, waiting_names: 0, handles: 0, changes: 0 }
     }
 
     fn directory() -> Self {
@@ -129,11 +132,24 @@ impl Names {
     }
 
     pub(super) fn file_mut(&mut self, inode: u64) -> io::Result<&mut FileData> {
+        self.touch(inode);
         match self.inodes.get_mut(&inode).map(|inode| &mut inode.kind) {
             Some(Kind::File(file)) => Ok(file),
             Some(Kind::Directory { .. }) => Err(io::ErrorKind::IsADirectory.into()),
             None => Err(io::Error::from_raw_os_error(libc::EBADF)),
         }
+    }
+
+    fn touch(&mut self, inode: u64) {
+        if let Some(inode) = self.inodes.get_mut(&inode) {
+            inode.changes += 1;
+        }
+    }
+
+    pub(super) fn stat(&self, inode: u64) -> io::Result<Stat> {
+        let Inode { names, changes, .. } = self.inode(inode)?;
+        let (id, len) = (FileId { device: 0, inode }, self.describe(inode).1);
+        Ok(Stat { id, len, modified: *changes, has_name: *names > 0 })
     }
 
     /// A listing's columns for an inode: whether it is a directory, and its length.
@@ -338,6 +354,7 @@ impl Names {
         let mut effects = Vec::with_capacity(entries.len());
         let mut released = Vec::new();
         for &(directory, name, to) in entries {
+            self.touch(directory);
             if let Some(inode) = to.and_then(|to| self.inodes.get_mut(&to)) {
                 inode.names += 1;
                 inode.waiting_names += 1;

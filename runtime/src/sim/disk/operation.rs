@@ -6,7 +6,7 @@ use super::super::trace::digest;
 use super::Contents;
 use super::faults::{DiskError, Faults, IoCounts};
 use super::file::{BLOCK, blocks};
-use crate::fs::DirEntry;
+use crate::fs::{DirEntry, Stat, anchor_is_gone};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -30,6 +30,7 @@ pub(crate) enum Operation {
     SyncDir { path: PathBuf, upto: u64 },
     Available,
     Lock { path: PathBuf },
+    Stat { paths: Vec<PathBuf> },
 }
 
 /// What it gives.
@@ -41,6 +42,7 @@ pub(crate) enum Answer {
     Number(u64),
     Entries(Vec<DirEntry>),
     Exists(bool),
+    Stats(Vec<Option<Stat>>),
 }
 
 impl Operation {
@@ -69,6 +71,20 @@ impl Operation {
 
     pub(super) fn is_sync(&self) -> bool {
         matches!(self, Self::SyncData { .. } | Self::SyncDir { .. })
+    }
+
+    /// The name that it creates, writes or removes.
+    fn changed_path(&self) -> Option<&Path> {
+        match self {
+            Self::Open { path, create, create_new, .. } if *create || *create_new => Some(path),
+            Self::CreateDirAll { path }
+            | Self::Rename { to: path, .. }
+            | Self::HardLink { to: path, .. }
+            | Self::RemoveFile { path }
+            | Self::RemoveDirAll { path }
+            | Self::Lock { path } => Some(path),
+            _ => None,
+        }
     }
 
     /// Where it is counted.
@@ -131,6 +147,7 @@ impl Operation {
             Self::SyncDir { path: at, upto } => [15, mix(path(at)) ^ *upto],
             Self::Available => [16, 0],
             Self::Lock { path: at } => [17, path(at)],
+            Self::Stat { paths } => [18, paths.len() as u64],
         }
     }
 }
@@ -164,6 +181,7 @@ impl std::fmt::Display for Operation {
             Self::SyncDir { path, upto } => write!(f, "sync {} up to {upto}", path.display()),
             Self::Available => write!(f, "ask for room"),
             Self::Lock { path } => write!(f, "lock {}", path.display()),
+            Self::Stat { paths } => write!(f, "look up {} names", paths.len()),
         }
     }
 }
@@ -180,6 +198,7 @@ impl Contents {
             self.fail(operation, error, chance)?;
             return Err(error.error());
         }
+        operation.changed_path().map_or(Ok(()), |path| self.check_anchors(path))?;
         match operation {
             Operation::Open { path, create, create_new, truncate } => {
                 let inode = self.open(path, *create, *create_new)?;
@@ -225,6 +244,10 @@ impl Contents {
     fn apply_to_names(&mut self, operation: &Operation) -> io::Result<Answer> {
         match operation {
             Operation::ReadDir { path } => return self.list(path),
+            Operation::Stat { paths } => {
+                let stat = |path: &PathBuf| self.names.stat(self.names.find(path).ok()?).ok();
+                return Ok(Answer::Stats(paths.iter().map(stat).collect()));
+            }
             Operation::CreateDirAll { path } => self.create_directories(path)?,
             Operation::Rename { from, to } => {
                 let sequence = self.next_sequence();
@@ -267,6 +290,16 @@ impl Contents {
             _ => unreachable!("the operations on files were done before"),
         }
         Ok(Answer::Done)
+    }
+
+    fn check_anchors(&self, path: &Path) -> io::Result<()> {
+        for (directory, inode) in &self.anchors {
+            let is_beneath = path != directory && path.starts_with(directory);
+            if is_beneath && self.names.find(directory).ok() != Some(*inode) {
+                return Err(anchor_is_gone(directory));
+            }
+        }
+        Ok(())
     }
 
     fn open(&mut self, path: &Path, create: bool, create_new: bool) -> io::Result<u64> {

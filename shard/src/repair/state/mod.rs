@@ -2,6 +2,7 @@
 
 mod copies;
 mod doubts;
+mod files;
 mod positions;
 mod scrub;
 mod set_aside;
@@ -18,6 +19,7 @@ pub(crate) struct Repair {
     copies: copies::Copies,
     scrub: ScrubProgress,
     set_aside: set_aside::SetAsideFiles,
+    files: files::FileLosses,
 }
 
 impl Repair {
@@ -37,6 +39,10 @@ impl Repair {
 
     pub(crate) fn copies(&self) -> &copies::Copies {
         &self.copies
+    }
+
+    pub(crate) fn files(&self) -> &files::FileLosses {
+        &self.files
     }
 
     pub(crate) fn scrub(&self) -> &ScrubProgress {

@@ -1,0 +1,118 @@
+//! The watch of a running store's files (decision 0090).
+//!
+//! Each core looks at its files once a second, and restores those that are gone. While it cannot,
+//! the store has a fault and refuses writes. It goes on serving reads, because its descriptors may
+//! hold the only copy.
+
+use super::damage::drop_unreadable_entries;
+use super::small_files::SmallFiles;
+use crate::core::Shard;
+use crate::core::shutdown::Phase;
+use futures_util::future::select;
+use pinion_engine::{Error, FileWatch, Look};
+use pinion_runtime::{compiled_once, now, pause, sleep};
+use pinion_types::CoreId;
+use pinion_types::health::Cause;
+use std::pin::pin;
+use std::time::Duration;
+
+/// The pause between two looks, and the same while a repair makes its first steps.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const HURRIED_EVERY: Duration = Duration::from_millis(50);
+/// How long those steps may take, also in a stop.
+const HURRIED_MAX: Duration = Duration::from_secs(3);
+/// How long a stop waits for a structural step that keeps a region from being checked.
+const STEP_WAIT_MAX: Duration = Duration::from_millis(150);
+/// How long the store waits for a log that was moved away, before it writes it again.
+const PATIENCE_MAX: Duration = Duration::from_mins(1);
+
+/// Watches the files of a core until its stop asks for the last look.
+pub(crate) async fn watch(shard: Shard) {
+    let losses = shard.0.repair.files();
+    let small = (shard.core() == CoreId(0)).then(SmallFiles::default);
+    let mut watch = Watch { shard: &shard, files: None, small };
+    while !losses.is_stopping() {
+        let is_pending = watch.round().await;
+        let is_hurried = is_pending && losses.age().is_some_and(|age| age < HURRIED_MAX);
+        let wait = pause(if is_hurried { HURRIED_EVERY } else { LOOK_EVERY });
+        select(pin!(wait), pin!(losses.until_stopping())).await;
+    }
+    let begun = now();
+    let wait_max = || if losses.age().is_some() { HURRIED_MAX } else { STEP_WAIT_MAX };
+    while watch.round().await && begun.elapsed() < wait_max() {
+        sleep(HURRIED_EVERY).await;
+    }
+    losses.end();
+    // The anchor must last while the engine closes.
+    shard.0.shutdown.until(Phase::Stopped).await;
+}
+
+/// Flushes the entries whose files are lost. The watch must not wait for that: the flush may need a
+/// folder that the next look restores.
+pub(crate) async fn drop_lost_entries(shard: Shard) {
+    loop {
+        shard.0.repair.files().entries_lost().wait().await;
+        drop_unreadable_entries(&shard).await;
+    }
+}
+
+struct Watch<'a> {
+    shard: &'a Shard,
+    files: Option<FileWatch>,
+    /// Only core 0 watches these.
+    small: Option<SmallFiles>,
+}
+
+impl Watch<'_> {
+    /// Looks and repairs. Returns whether a repair is under way that needs further looks.
+    #[compiled_once(?Send)]
+    async fn round(&mut self) -> bool {
+        let losses = self.shard.0.repair.files();
+        let is_thorough = losses.age().is_some() || losses.is_stopping();
+        let mut looked = self.look(is_thorough).await;
+        // Whoever has removed one file has often removed more.
+        if !is_thorough && losses.age().is_some() {
+            looked = self.look(true).await;
+        }
+        match &looked {
+            Ok(true) => losses.note_repaired(),
+            Ok(false) => losses.entries_lost().notify(),
+            Err(error) => losses.note_failure(error),
+        }
+        refuse_writes(self.shard);
+        matches!(looked, Ok(false))
+    }
+
+    #[compiled_once(?Send)]
+    async fn look(&mut self, is_thorough: bool) -> Result<bool, Error> {
+        let (shard, losses) = (self.shard, self.shard.0.repair.files());
+        let found = |what| {
+            losses.note(what);
+            refuse_writes(shard);
+        };
+        let is_patient = !losses.is_stopping() && losses.age().is_none_or(|it| it < PATIENCE_MAX);
+        let look = Look { is_thorough, is_patient, found: &found };
+        let files = match &mut self.files {
+            Some(files) => files,
+            none => none.insert(FileWatch::begin(shard.engine()).await?),
+        };
+        let is_durable = files.look(&look).await?;
+        if let Some(small) = &mut self.small {
+            small.look(shard, &look).await?;
+        }
+        Ok(is_durable)
+    }
+}
+
+/// Lets the core refuse writes while the next start might lose them: if this store has lost files
+/// on any core, or if a majority would need a store that has.
+fn refuse_writes(shard: &Shard) {
+    let probed = shard.0.transport.reachability().probed();
+    let judgement = probed.judgement();
+    let own = judgement.faults().find(|it| (it.store, it.cause) == (shard.store(), Cause::Files));
+    let reported = own.or_else(|| judgement.loss_without_majority());
+    let reported = reported.map(|fault| (now(), fault.to_string()));
+    let refusal = reported.or_else(|| shard.0.repair.files().refusal());
+    let refusal = refusal.map(|(from, why)| (from, format!("writes are refused: {why}")));
+    shard.engine().log().refuse_writes(refusal);
+}
