@@ -11,6 +11,7 @@
 use crate::documents::{self, Writer};
 use crate::files::Files;
 use crate::layout::Layout;
+use crate::leftovers::Leftovers;
 use crate::medium::Medium;
 use crate::stores::{Launch, Stores};
 use anyhow::{Context, Result, bail};
@@ -68,6 +69,8 @@ struct Tally {
     starting: u64,
     reads: u64,
     open: usize,
+    /// Tables that a crash has left, and a start has deleted.
+    leftovers: usize,
     slowest_start: Duration,
 }
 
@@ -109,8 +112,13 @@ pub(crate) fn campaign(plan: &Plan, medium: Box<dyn Medium + Send>, random: Rand
     let result = rounds(plan, medium, random, &mut tally);
     println!(
         "{} failures while serving, {} during start-up; {} reads; {} writes settled by a restart; \
-         slowest start {:?}",
-        tally.serving, tally.starting, tally.reads, tally.open, tally.slowest_start
+         {} leftover tables deleted; slowest start {:?}",
+        tally.serving,
+        tally.starting,
+        tally.reads,
+        tally.open,
+        tally.leftovers,
+        tally.slowest_start
     );
     match (result, plan.expect_loss) {
         (Ok(acknowledged), false) => {
@@ -215,11 +223,18 @@ fn play(plan: &Plan, mut round: Round, number: u64, tally: &mut Tally) -> Result
     );
     round.medium.recover()?;
     round.stores.data_dirs.iter().for_each(|data_dir| round.files.look(data_dir));
+    let started = round.stores.data_dirs.iter().enumerate();
+    let started = started.filter(|(index, _)| Some(*index) != round.stores.away);
+    let leftovers = started.map(|(_, data_dir)| Leftovers::find(&plan.launch.program, data_dir));
+    let leftovers = leftovers.collect::<Result<Vec<_>>>()?;
     if number.is_multiple_of(START_EVERY) {
         fail_start(&mut round, start_took, tally)?;
     }
     round.stores.launch()?;
     tally.slowest_start = tally.slowest_start.max(round.stores.wait_until_ready()?);
+    for store in leftovers {
+        tally.leftovers += store.check_deleted()?;
+    }
     if let Some(index) = away.filter(|_| load.brings_back) {
         wait_until_whole(&plan.launch.program, &round.stores.addresses()[0], plan.layout.stores())?;
         let store = StoreId(index as u64 + 1);

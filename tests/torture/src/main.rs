@@ -11,6 +11,7 @@ mod device_check;
 mod documents;
 mod files;
 mod layout;
+mod leftovers;
 mod medium;
 mod stores;
 
