@@ -139,6 +139,7 @@ async fn cut_power_at(
     cluster.end_life(0);
     host.clear_disk_faults();
     cluster.restart(0, u16::try_from(1 + at % 3).unwrap()).await;
+    assert_eq!(pinion_shard::testing::files_set_aside(&cluster.stores[0].shards()), 0);
     convergence::demand(cluster, &mut Seen::default()).await;
     let client = connect(cluster).await;
     for (side, count) in written.iter().enumerate() {

@@ -2,6 +2,7 @@
 //! deleted that may be the only copy, and putting the files back mends each refused start.
 
 use super::{FAMILY, SOON, Scene};
+use crate::cluster::core_moves::cut_power_at_each_operation;
 use crate::cluster::coverage::Coverage;
 use crate::cluster::removals::{Kind, Removal, below, walk};
 use crate::cluster::stores::{Cluster, Store};
@@ -217,4 +218,12 @@ fn a_start_deletes_nothing_that_it_cannot_explain() {
         })
     });
     println!("{reached}");
+}
+
+#[test]
+fn a_start_explains_what_a_power_cut_leaves_of_a_split() {
+    cut_power_at_each_operation(async |client, _| {
+        let has_key = client.put(FAMILY, b"x", b"of the new region", None).await.is_ok();
+        has_key && client.split(&[b"t".into()]).await.is_ok()
+    });
 }
