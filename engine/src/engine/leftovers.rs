@@ -88,17 +88,26 @@ impl Leftovers {
         Ok(found)
     }
 
-    /// Sets the unexplained files aside, and removes the other directories.
+    /// Sets the unexplained files aside. To be called before any other change.
     ///
     /// # Errors
-    /// The refusal, if there is one; nothing is changed then. When a file cannot be moved or
-    /// removed.
-    #[compiled_once(?Send)]
-    pub async fn clear(self, data_dir: &Path) -> Result<(), Error> {
-        self.refusal.map_or(Ok(()), Err)?;
-        for unexplained in &self.unexplained {
+    /// The refusal, if there is one; nothing is changed then. When a file cannot be moved.
+    pub async fn set_aside(&mut self, data_dir: &Path) -> Result<(), Error> {
+        self.refusal.take().map_or(Ok(()), Err)?;
+        for unexplained in std::mem::take(&mut self.unexplained) {
             unexplained.set_aside(data_dir).await?;
         }
+        Ok(())
+    }
+
+    /// Also removes the other directories. Their proofs must be durable: a process that was killed
+    /// may have left records that are not synced yet.
+    ///
+    /// # Errors
+    /// Those of [`set_aside`](Self::set_aside). When a file cannot be removed.
+    #[compiled_once(?Send)]
+    pub async fn clear(&mut self, data_dir: &Path) -> Result<(), Error> {
+        self.set_aside(data_dir).await?;
         for directory in &self.explained {
             remove_directory(directory).await?;
             // If it came back after a power cut, its proof might be gone.

@@ -279,24 +279,25 @@ impl Early {
             }
         }
         regions.cold_sort_by_key(|region| region.id);
-        let data_dir = &logs.own.options().data_dir;
+        let data_dir = &logs.own.options().data_dir.clone();
         self.stores = known_addresses::read(data_dir).await?;
         orphans::refuse_damaged(&regions, sender.cores())?;
-        let leftovers = all.judge(data_dir, identity, &regions).await?;
+        let mut leftovers = all.judge(data_dir, identity, &regions).await?;
         match identity {
             Some(kept) if kept.is_member() => {}
             _ if !join.stores.is_empty() => {}
             Some(_) => return Err(ShardError::IsJoining),
             None => return Err(ShardError::NoCluster),
         }
-        leftovers.clear(data_dir).await?;
-        orphans::finish_removals(data_dir).await?;
+        leftovers.set_aside(data_dir).await?;
         self.staged = StagedMerge::list(data_dir).await?;
         tell_others(sender, core, &StartMessage::Agreed);
         logs.begin().await?;
         for _ in 0..others {
             self.next(|it| matches!(it, StartMessage::Begun)).await;
         }
+        leftovers.clear(data_dir).await?;
+        orphans::finish_removals(data_dir).await?;
         Ok(all)
     }
 
