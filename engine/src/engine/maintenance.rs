@@ -314,8 +314,7 @@ impl Engine {
     #[compiled_once(?Send)]
     pub(crate) async fn flush_now(&self, region: &OpenRegion) -> Result<(), Error> {
         // What the memtable holds is durable in the log before a table may hold it.
-        self.0.log.sync().await?;
-        region.tree.flush().await?;
+        region.tree.flush_behind(Some(&self.0.log)).await?;
         // Whoever waits for room need not wait for what follows.
         self.0.maintenance.ring();
         count(&self.0.counters.flushes);

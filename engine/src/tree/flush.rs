@@ -3,6 +3,7 @@
 use super::{Tree, View};
 use crate::Error;
 use crate::compaction::FlushedFiles;
+use crate::log::Log;
 use crate::memtable::Memtable;
 use pinion_runtime::compiled_once;
 use pinion_types::{ColumnFamily, LogIndex, Term};
@@ -39,11 +40,20 @@ impl Tree {
     /// When a table cannot be written, for want of room for instance, or when the manifest's edit
     /// fails. The tree is then as it was, and in the first case the flush can be tried again.
     pub async fn flush(&self) -> Result<(), Error> {
+        self.flush_behind(None).await
+    }
+
+    /// The same, but first makes durable in `log` what the tables will have. Entries may be applied
+    /// before the log has them, also while it syncs.
+    pub(crate) async fn flush_behind(&self, log: Option<&Log>) -> Result<(), Error> {
         self.check_not_retired()?;
         // What comes from here on may not be durable in the log.
         self.rotate();
         let (applied, last_sequence, mark) =
             (self.applied(), self.last_sequence(), self.0.mark.get());
+        if let Some(log) = log {
+            log.sync().await?;
+        }
         let turn = self.0.flushing.take().await;
         let view = self.view();
         let is_due = |memtable: &&Rc<Memtable>| memtable.last_sequence() <= last_sequence;
