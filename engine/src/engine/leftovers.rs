@@ -6,12 +6,12 @@
 //! | left by | proof |
 //! | --- | --- |
 //! | a compaction | The region has all its tables, and this one has no later sequence. |
-//! | a flush | The log has enough unflushed operations to reach the table's last sequence. |
+//! | a flush | The unflushed entries write its first and last key, and reach its last sequence. |
 //! | a split | A log has the split unflushed, and the parent's tables reach as far. |
 //! | a merge | The log has the merge unflushed, and `merges/` lists the table. |
 //! | a snapshot | `incoming/` lists the table. |
-//! | a removal | A log has the region's tombstone. |
-//! | any write | The table has no footer. |
+//! | a removal | A log has the region's tombstone, and nothing shows that it came back. |
+//! | any write | The table has no footer, and no log is known to be behind. |
 //!
 //! If one table of a directory has no such proof, all its unknown tables are
 //! [set aside](super::set_aside), or the start is refused.
@@ -31,6 +31,7 @@ use crate::manifest::{TableRef, table_file_name, table_file_number};
 use crate::table::TableMeta;
 use pinion_runtime::{compiled_once, fs};
 use pinion_types::{CoreId, RegionId};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// What the logs of all cores say.
@@ -43,8 +44,8 @@ pub struct Evidence<'a> {
     pub is_owned: &'a dyn Fn(RegionId) -> bool,
     /// The generation in which a region was last removed, if it has a tombstone.
     pub removed_in: &'a dyn Fn(RegionId) -> Option<u64>,
-    /// The first stored key after a region; empty for no end.
-    pub end_of: fn(&RegionSurvey) -> Vec<u8>,
+    /// The stored keys of a region. An empty end means no end.
+    pub range_of: fn(&RegionSurvey) -> Range<Vec<u8>>,
     /// A file of a log with a gap that no start has got past yet.
     pub gap: Option<PathBuf>,
     /// Whether a log may have been longer, as far as the owner can tell.
@@ -77,7 +78,7 @@ impl Leftovers {
         check_unowned(evidence.data_dir, evidence.gap.clone(), evidence.is_owned).await?;
         let mut found = Self::default();
         let lacking = evidence.regions.iter().find(|region| region.missing.is_some());
-        for region in evidence.regions.iter().filter(|region| region.has_unknown()) {
+        for region in evidence.regions.iter().filter(|region| !region.unknown.is_empty()) {
             found.judge_region(evidence, region, lacking).await?;
         }
         let directory = regions_directory(evidence.data_dir);
@@ -126,13 +127,10 @@ impl Leftovers {
         lacking: Option<&RegionSurvey>,
     ) -> Result<(), Error> {
         let links = Links::into(evidence, region.id, region.unflushed.has_merge).await?;
-        // Tables with later keys are from a merge whose record is lost, or from a compaction that
-        // a split has ended.
-        let may_have_merged = evidence.has_merged || lacking.is_some();
-        let end = if may_have_merged { (evidence.end_of)(region) } else { Vec::new() };
+        let end = evidence.end_before_lost_merge(region);
         let is_foreign = |meta: &TableMeta| region.is_beyond(meta, &end);
         let is_explained = |table: &UnknownTable| {
-            let Some(meta) = &table.meta else { return true };
+            let Some(meta) = &table.meta else { return !evidence.may_be_behind };
             let has_content = region.has_content(table.file, meta, evidence.may_be_behind);
             links.has(meta) || (has_content && (table.file < region.next_file || !is_foreign(meta)))
         };
@@ -143,14 +141,17 @@ impl Leftovers {
         for table in region.unknown.iter().filter(|it| it.file >= region.next_file) {
             let Some(meta) = table.meta.as_ref().filter(|_| !is_explained(table)) else { continue };
             let reach = region.last_sequence.saturating_add(region.unflushed.operations);
-            // A repair writes without entries, so the count alone does not refuse a start.
-            let is_ahead = evidence.may_be_behind && meta.largest_sequence > reach;
-            let cause = if let Some(missing) = lacking.and_then(|it| it.missing.as_ref()) {
-                format!("the log lists the missing {}", missing.display())
-            } else if is_foreign(meta) || (region.has_read_all && is_ahead) {
-                "the log ends before its tables do".to_owned()
-            } else {
-                continue;
+            // A crash in a repair leaves such tables too, so one sign does not refuse a start.
+            let is_ahead = region.has_read_all && meta.largest_sequence > reach;
+            let missing = lacking.and_then(|it| it.missing.as_ref());
+            let cause = match missing {
+                Some(missing) if is_ahead || evidence.may_be_behind => {
+                    format!("the log lists the missing {}", missing.display())
+                }
+                _ if is_foreign(meta) || (is_ahead && evidence.may_be_behind) => {
+                    "the log ends before its tables do".to_owned()
+                }
+                _ => continue,
             };
             let table = directory.join(table_file_name(table.file));
             self.refuse(evidence, region.id, Some(region.core), &cause, &table);
@@ -258,13 +259,30 @@ impl Leftovers {
     }
 }
 
+impl Evidence<'_> {
+    /// The end of a region if the logs may have lost a merge into it, and otherwise an empty key.
+    /// Without a merge, tables have later keys if a split has ended their compaction, or a recovery
+    /// has narrowed the region.
+    fn end_before_lost_merge(&self, region: &RegionSurvey) -> Vec<u8> {
+        let end = (self.range_of)(region).end;
+        let has_neighbour = || self.regions.iter().any(|it| (self.range_of)(it).start == end);
+        let may_have_merged = self.may_be_behind
+            || self.regions.iter().any(|it| it.is_gone || it.missing.is_some())
+            || (self.has_merged && !has_neighbour());
+        if may_have_merged { end } else { Vec::new() }
+    }
+}
+
 impl RegionSurvey {
     /// Whether the region's tables and log have all that counts of an unknown table.
     fn has_content(&self, file: u64, meta: &TableMeta, may_be_behind: bool) -> bool {
         let has_older = self.missing.is_none() || meta.smallest_sequence > self.last_sequence;
         // Some entries write less than they may, so the count proves nothing against other signs.
         // But the log has the entries of a table that was begun before the last edit.
-        let counts = !may_be_behind || file < self.next_file;
+        let is_written = |key: &Vec<u8>| !self.unflushed.unwritten.contains(key);
+        let has_keys =
+            meta.range_tombstones > 0 || (is_written(&meta.smallest) && is_written(&meta.largest));
+        let counts = has_keys && (!may_be_behind || file < self.next_file);
         let unflushed = if counts { self.unflushed.operations } else { 0 };
         has_older && meta.largest_sequence <= self.last_sequence.saturating_add(unflushed)
     }
@@ -315,7 +333,8 @@ impl<'a> Links<'a> {
         for name in names(directory).await?.into_iter().filter(|name| name != UNFINISHED_COPY) {
             let Some(file) = table_file_number(&name) else { return Ok(false) };
             let table = UnknownTable::read(&directory.join(name), file).await?;
-            if !table.meta.is_some_and(|meta| self.has(&meta)) {
+            // A start that was killed may have removed a part of a copy.
+            if !table.meta.map_or(self.parent.is_some(), |meta| self.has(&meta)) {
                 return Ok(false);
             }
         }

@@ -165,7 +165,7 @@ pub async fn remove_strays(
         regions: &[],
         is_owned: &is_owned,
         removed_in: &|_| Some(u64::MAX),
-        end_of: |_| Vec::new(),
+        range_of: |_| Vec::new()..Vec::new(),
         gap: None,
         may_be_behind: false,
         has_merged: false,

@@ -29,9 +29,9 @@ impl Unexplained {
         let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
         let stem = format!("{}-{}", name(parent).trim_end_matches('s'), name(directory));
         let all = SetAside::directory(data_dir);
-        let taken = entries(&all).await?;
         let mut number = 1;
-        while taken.iter().any(|entry| entry.name == format!("{stem}.{number}")) {
+        let unreadable = |source| Error::io(&all, source);
+        while fs::exists(all.join(format!("{stem}.{number}"))).await.map_err(unreadable)? {
             number += 1;
         }
         let within = Path::new(DIRECTORY).join(format!("{stem}.{number}"));

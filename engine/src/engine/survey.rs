@@ -8,9 +8,9 @@ use crate::log::{Log, LogEntry};
 use crate::manifest::table_file_number;
 use crate::table::{Table, TableMeta};
 use bytes::Bytes;
-use pinion_runtime::compiled_once;
-use pinion_types::{CoreId, LogIndex, RegionId};
-use std::collections::BTreeMap;
+use pinion_runtime::{compiled_once, fs};
+use pinion_types::{ColumnFamily, CoreId, LogIndex, RegionId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Bytes of log entries that are read at a time.
@@ -21,11 +21,23 @@ const READ_BYTES_MAX: usize = 4 << 20;
 #[non_exhaustive]
 pub struct Unflushed {
     /// They write at most so many operations to the tree.
-    pub operations: u64,
+    pub(super) operations: u64,
+    /// The first and last tree keys of unknown tables, unless an entry writes them.
+    pub(super) unwritten: BTreeSet<Vec<u8>>,
     /// The regions that they split off.
     pub children: Vec<RegionId>,
     /// Whether they merge another region into this one.
     pub has_merge: bool,
+}
+
+impl Unflushed {
+    /// Adds an operation that an entry may write. A deleted range counts with its start.
+    pub fn add_operation(&mut self, family: ColumnFamily, key: &[u8]) {
+        self.operations += 1;
+        if !self.unwritten.is_empty() {
+            self.unwritten.remove(&[&[family.as_byte()], key].concat());
+        }
+    }
 }
 
 /// Adds what an entry will do. Only the log's owner can decode entries.
@@ -44,6 +56,8 @@ pub struct RegionSurvey {
     pub has_damaged_entries: bool,
     /// A table of its manifest that is missing, or has another length.
     pub(super) missing: Option<PathBuf>,
+    /// Whether its directory is missing.
+    pub(super) is_gone: bool,
     pub(super) last_sequence: u64,
     pub(super) next_file: u64,
     pub(super) unknown: Vec<UnknownTable>,
@@ -65,11 +79,11 @@ impl UnknownTable {
     pub(super) async fn read(path: &Path, file: u64) -> Result<Self, Error> {
         let meta = match Table::read_meta(path).await {
             Ok(meta) => Some(meta),
-            Err(error) if error.damage().is_some() => None,
-            // No sequence of a known history is so high.
-            Err(Error::UnknownVersion { .. }) => {
+            // The table may be whole. No sequence of a known history is so high.
+            Err(Error::UnknownVersion { .. } | Error::Corrupt { what: Table::UNREADABLE, .. }) => {
                 Some(TableMeta { largest_sequence: u64::MAX, ..TableMeta::default() })
             }
+            Err(error) if error.damage().is_some() => None,
             Err(error) => return Err(error),
         };
         Ok(Self { file, meta })
@@ -87,7 +101,10 @@ impl RegionSurvey {
     ) -> Result<Self, Error> {
         let (state, has_damaged_entries) = (&checked.state, !checked.damaged.is_empty());
         let mut lengths = BTreeMap::new();
-        for entry in entries(directory).await?.iter().filter(|entry| !entry.is_dir) {
+        let entries = entries(directory).await?;
+        let failed = |source| Error::io(directory, source);
+        let is_gone = entries.is_empty() && !fs::exists(directory).await.map_err(failed)?;
+        for entry in entries.iter().filter(|entry| !entry.is_dir) {
             lengths.extend(table_file_number(&entry.name).map(|file| (file, entry.len)));
         }
         let mut missing = None;
@@ -112,6 +129,7 @@ impl RegionSurvey {
             meta: checked.meta.clone(),
             has_damaged_entries,
             missing,
+            is_gone,
             last_sequence: state.last_sequence,
             next_file: state.next_file,
             unknown,
@@ -133,6 +151,10 @@ impl RegionSurvey {
         checked: &Checked,
         read_entry: ReadEntry,
     ) -> Result<(), Error> {
+        for meta in self.unknown.iter().filter_map(|table| table.meta.as_ref()) {
+            self.unflushed.unwritten.insert(meta.smallest.clone());
+            self.unflushed.unwritten.insert(meta.largest.clone());
+        }
         let mut next = checked.state.applied().0.next();
         let damaged = checked.damaged.iter().filter(|index| **index >= next).min();
         let end: LogIndex = damaged.copied().unwrap_or(log.last_index(self.id).next());

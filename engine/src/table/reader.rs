@@ -173,6 +173,9 @@ impl Table {
         open::open(path.as_ref(), id, cache, cache.add_table()).await
     }
 
+    /// What is wrong with a part for which the disk reports an error.
+    pub(crate) const UNREADABLE: &'static str = "the disk cannot read it";
+
     /// Reads only the footer and the properties of the table at `path`.
     pub(crate) async fn read_meta(path: &Path) -> Result<TableMeta> {
         open::read_meta(path).await

@@ -8,7 +8,8 @@
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, forwarding};
 use crate::error::ShardError;
-use futures_util::future::LocalBoxFuture;
+use crate::repair::log_positions;
+use futures_util::future::{LocalBoxFuture, join};
 use pinion_runtime::time::timeout;
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ impl Shard {
 
     async fn close_connections(&self) {
         self.0.shutdown.enter(Phase::Closing);
-        pinion_runtime::sleep(LINGER).await;
+        join(pinion_runtime::sleep(LINGER), log_positions::save_at_stop(self, LINGER)).await;
         if let calls @ 1.. = self.0.admission.calls() {
             log::warn!("core {} stops with {calls} calls in progress", self.0.core);
         }

@@ -14,7 +14,7 @@ use crate::records::merge::MergeEntry;
 use crate::records::meta::Meta;
 use crate::records::structures::{ALL_PEERS, Structures, Tombstone};
 use crate::repair::log_positions;
-use pinion_engine::batch::WriteBatch;
+use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::log::{LogConfig, LogEntry};
 use pinion_engine::tree::TreeOptions;
 use pinion_engine::{EngineOptions, Evidence, Leftovers, Opening, RegionSurvey, Unflushed};
@@ -82,7 +82,7 @@ pub(crate) struct AllLogs {
     /// The last durable group of each log, by the number of its core.
     pub(crate) positions: Vec<u64>,
     gap: Option<PathBuf>,
-    /// Whether `regions/` has a directory of a region that no log has.
+    /// Whether `regions/` has a directory of a region that no log has or has removed.
     has_unowned: bool,
 }
 
@@ -118,7 +118,9 @@ impl AllLogs {
         };
         best.retain(|region, (generation, _)| !is_buried(region, *generation));
         all.owners = best.into_iter().map(|(region, (_, core))| (region, core)).collect();
-        all.has_unowned = directories.iter().any(|region| !all.owners.contains_key(region));
+        all.has_unowned = directories
+            .iter()
+            .any(|id| !all.owners.contains_key(id) && !all.tombstones.contains_key(id));
         all
     }
 
@@ -144,7 +146,10 @@ impl AllLogs {
             regions,
             is_owned: &|region| self.owners.contains_key(&region),
             removed_in: &|region| self.tombstones.get(&region).map(|it| it.generation),
-            end_of: |region| Meta::decode(region.meta.clone()).unwrap_or_default().region.end,
+            range_of: |region| {
+                let described = Meta::decode(region.meta.clone()).unwrap_or_default().region;
+                described.start..described.end
+            },
             gap: self.gap.clone(),
             may_be_behind: log_positions::may_be_behind(data_dir, &self.positions).await,
             has_merged: self.tombstones.values().any(|tombstone| tombstone.peer == ALL_PEERS),
@@ -168,10 +173,10 @@ fn read_entry(entry: &LogEntry, unflushed: &mut Unflushed) {
     match command::decode(&entry.payload) {
         Ok((_, Body::Commands(commands))) => {
             for command in commands {
-                unflushed.operations += match command {
-                    Command::Write(batch) => WriteBatch::decode(&batch).map_or(0, |it| it.len()),
-                    Command::CompareAndSwap(_) => 1,
-                } as u64;
+                match command {
+                    Command::Write(batch) => read_batch(&batch, unflushed),
+                    Command::CompareAndSwap(it) => unflushed.add_operation(it.family, &it.key),
+                }
             }
         }
         Ok((_, Body::Split(new))) => unflushed.children.extend(new.iter().map(|it| it.id)),
@@ -180,6 +185,16 @@ fn read_entry(entry: &LogEntry, unflushed: &mut Unflushed) {
             let step = MergeEntry::decode(&entry.payload);
             unflushed.has_merge |= matches!(step, Ok(Some((_, MergeEntry::Merge { .. }))));
         }
+    }
+}
+
+fn read_batch(batch: &[u8], unflushed: &mut Unflushed) {
+    let Ok(batch) = WriteBatch::decode(batch) else { return };
+    for operation in &batch {
+        let (Operation::Put { family, key, .. }
+        | Operation::Delete { family, key }
+        | Operation::DeleteRange { family, start: key, .. }) = operation;
+        unflushed.add_operation(family, key);
     }
 }
 

@@ -86,6 +86,16 @@ pub(crate) async fn may_be_behind(data_dir: &Path, found: &[u64]) -> bool {
     behind.is_some()
 }
 
+/// Saves the positions when the store stops, so that the next start notices a log that is shorter.
+/// Waits so long for the other cores. Does nothing but on core 0.
+pub(crate) async fn save_at_stop(shard: &Shard, within: Duration) {
+    if shard.core() == CoreId(0) {
+        pinion_runtime::time::timeout(within, shard.look_at_own_logs()).await;
+        shard.0.repair.positions().update(|_| true);
+        shard.keep_positions().await;
+    }
+}
+
 /// Begins a life of a store that has so many cores. `found` are the positions of its logs, as the
 /// start has found them. What is returned is durable.
 pub(crate) async fn begin_life(

@@ -5,7 +5,9 @@ use super::Printer;
 use pinion_engine::cache::BlockCache;
 use pinion_engine::table::{Table, TableId};
 use pinion_engine::{ExaminedStore, SetAside, Unexplained};
+use pinion_shard::records::structures::Structures;
 use pinion_store::server::security::read_shut_out;
+use pinion_types::RegionId;
 use std::path::Path;
 
 /// Bytes of blocks that are kept meanwhile: each is read once.
@@ -32,7 +34,7 @@ pub(super) async fn all(directory: &Path, store: &ExaminedStore, printer: &mut P
     }
     let cache = BlockCache::new(CACHE_BYTES);
     let mut number = 0;
-    for (id, region) in &store.regions {
+    for (id, region) in store.regions.iter().filter(|(id, _)| !is_removed(store, **id)) {
         let region = match region {
             Ok(region) => region,
             Err(error) => {
@@ -65,6 +67,15 @@ pub(super) async fn all(directory: &Path, store: &ExaminedStore, printer: &mut P
     let starts = would_start(directory, store, printer).await;
     let outcome = if printer.damaged { "damage was found" } else { "every checksum matches" };
     printer.line("verified", &[("outcome", outcome.into()), ("starts", starts.into())]);
+}
+
+/// Whether a region was removed from the store, and a log has yet to forget it.
+fn is_removed(store: &ExaminedStore, id: RegionId) -> bool {
+    let logs = || store.cores.values().flatten().map(|log| &log.recovered);
+    let held = logs().filter_map(|log| Some(log.streams.get(&id)?.generation)).max();
+    let structures = logs().filter_map(|log| Structures::decode(&log.structures).ok());
+    let mut tombstones = structures.flat_map(|it| it.tombstones);
+    held.is_some_and(|held| tombstones.any(|it| it.region == id && it.generation >= held))
 }
 
 /// Prints how much earlier starts have set aside. That is no damage of the store.

@@ -36,8 +36,10 @@ pub struct MaintenanceState {
     #[doc(hidden)]
     pub files_lost: Vec<String>,
     /// The files in its folder `set-aside`, which a start could not explain.
+    #[doc(hidden)]
     pub set_aside_files: u64,
     /// The sum of their lengths.
+    #[doc(hidden)]
     pub set_aside_bytes: u64,
 }
 

@@ -177,7 +177,7 @@ pub(super) async fn read(file: &File, path: &Path, section: Section) -> Result<R
     let Section { offset, len } = section;
     let bytes = file.read_at(offset, len as usize).await.map_err(|source| {
         match is_unreadable(&source) {
-            true => Error::corrupt(path, offset, "the disk cannot read it"),
+            true => Error::corrupt(path, offset, Table::UNREADABLE),
             false => Error::io(path, source),
         }
     })?;

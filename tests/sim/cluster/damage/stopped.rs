@@ -164,7 +164,12 @@ async fn story(mut scene: Scene<'_>, mistake: Mistake) -> &'static str {
     for _ in 0..=below(2) {
         scene.live().await;
     }
-    scene.kill(0);
+    if below(2) == 0 {
+        scene.kill(0);
+    } else {
+        scene.cluster.stop(0).await;
+        scene.cluster.stores[0].host.start();
+    }
     let removal = scene.on(0, mistake.make()).await;
     let before = scene.on(0, read_store()).await;
     let foresee = async { pinion_shard::foresee_start(STORE.as_ref()).await };
