@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod raw;
+pub(crate) mod salvage;
 pub(crate) mod security;
 pub(crate) mod server;
 pub(crate) mod settings;
@@ -135,6 +136,12 @@ pub(crate) enum Mode {
     Report(ReportArguments),
     /// Looks into the data directory of a stopped store.
     Inspect(InspectArguments),
+    /// Saves the keys of a stopped store that no longer starts, as a new store or as a backup.
+    ///
+    /// It needs only the tables, changes nothing in DIR, and names the keys that it cannot vouch
+    /// for. Exit status: 0 done, even if keys are lost; 2 wrong usage or DEST is not empty; 3 the
+    /// store runs, or a file cannot be read or written.
+    Salvage(salvage::SalvageArguments),
     /// Shows and checks settings.
     Config(ConfigArguments),
     /// Prints a shell's completions.
@@ -219,6 +226,7 @@ mod tests {
             include_str!("../docs/operating/cluster.md"),
             include_str!("../docs/operating/failures.md"),
             include_str!("../docs/operating/running.md"),
+            include_str!("../docs/operating/salvage.md"),
             include_str!("../docs/operating/upgrading.md"),
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),

@@ -74,6 +74,7 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Bench(arguments) => pinion_load::bench::run(&arguments),
         Mode::Report(arguments) => pinion_load::report::run(&arguments),
         Mode::Inspect(arguments) => commands::inspect::run(&arguments),
+        Mode::Salvage(arguments) => commands::salvage::run(&arguments),
         Mode::Config(arguments) => commands::config::run(&arguments),
         Mode::Completions(arguments) => commands::manual::completions(&arguments),
         Mode::Man(arguments) => commands::manual::run(&arguments),

@@ -5,6 +5,7 @@ use crate::borders::{self, Border};
 use crate::format::base64_bytes;
 use crate::retry::patiently;
 use crate::users::Users;
+use pinion_client::security::Table;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeRules, ChangeSetting, Cluster, Rule, RuleOptions, SPLIT_BY_LOAD,
 };
@@ -37,25 +38,38 @@ struct SavedRule {
     no_split_by_load: bool,
 }
 
+impl SavedRule {
+    fn of(rule: Rule, no_split_by_load: bool) -> Self {
+        let Rule { name, start, end, replicas, voters, apart_by, on, leaders_on } = rule;
+        Self { name, start, end, replicas, voters, apart_by, on, leaders_on, no_split_by_load }
+    }
+}
+
+/// The records of a system region that a backup keeps.
+#[derive(Default)]
+pub struct ClusterRecords {
+    /// The rules, each with whether it forbids splits by load.
+    pub rules: Vec<(Rule, bool)>,
+    /// The settings that differ from their defaults.
+    pub settings: BTreeMap<String, u64>,
+    /// The users and roles.
+    pub access: Table,
+}
+
 impl Configuration {
+    pub(crate) fn of(ClusterRecords { rules, settings, access }: ClusterRecords) -> Self {
+        let rules = rules.into_iter().map(|(rule, it)| SavedRule::of(rule, it)).collect();
+        Self { rules, settings, access: Some(Users::of(access)), regions: Some(Vec::new()) }
+    }
+
     pub(crate) async fn read(cluster: &Cluster) -> Result<Self, Error> {
         let rules = patiently(async || cluster.rules(ChangeRules::None).await).await?;
         let options =
             patiently(async || cluster.rule_options(RuleOptions::default()).await).await?;
         let settings = patiently(async || cluster.settings(ChangeSetting::default()).await).await?;
-        let save = |Rule { name, start, end, replicas, voters, apart_by, on, leaders_on }| {
-            let no_split_by_load = options.iter().any(|it| it.name == name && it.no_split_by_load);
-            SavedRule {
-                name,
-                start,
-                end,
-                replicas,
-                voters,
-                apart_by,
-                on,
-                leaders_on,
-                no_split_by_load,
-            }
+        let save = |rule: Rule| {
+            let is_unsplit = options.iter().any(|it| it.name == rule.name && it.no_split_by_load);
+            SavedRule::of(rule, is_unsplit)
         };
         // A cluster from an earlier release does not split raw regions by load by default, and a
         // new one does. A pause of the balance ends by itself, so it is not kept.

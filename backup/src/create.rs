@@ -6,6 +6,7 @@
 //!    and indexes, and then the record of its part.
 //! 3. Check that all files are there, write the manifest, and release the barrier.
 
+pub(crate) mod assembly;
 mod barrier;
 mod base;
 mod packer;

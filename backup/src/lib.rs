@@ -46,6 +46,10 @@ mod users;
 mod verify;
 
 pub use catalog::{Listed, State, Summary, list};
+#[doc(hidden)]
+pub use configuration::ClusterRecords;
+#[doc(hidden)]
+pub use create::assembly::{Assembly, OwnedPair};
 pub use create::{CreateOptions, create};
 pub use destination::{Destination, S3Options, Storage};
 pub use encryption::EncryptionKey;

@@ -54,12 +54,16 @@ impl Users {
             Err(Error::OldStore) => Table::default(),
             table => table?,
         };
-        Ok(Self {
+        Ok(Self::of(table))
+    }
+
+    pub(crate) fn of(table: Table) -> Self {
+        Self {
             roles: table.roles.iter().map(|(name, keys)| (name.clone(), Role::of(keys))).collect(),
             revoked: table.revoked.iter().map(|key| KeyId(key.0)).collect(),
             tokens: table.tokens.values().filter(|token| token.user.is_some()).count() as u64,
             members: table.users,
-        })
+        }
     }
 
     /// The numbers of the users, roles and revocations that `other` does not have like this.

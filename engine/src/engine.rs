@@ -12,6 +12,7 @@
 //! - [`removal`]: removing regions;
 //! - [`survey`]: the tables that a start does not know; [`leftovers`]: which of them a crash has
 //!   left; [`set_aside`]: where the others go;
+//! - [`salvage`]: what the logs and manifests of a damaged store still say;
 //! - [`scrub`]: the check of one table in the background;
 //! - [`snapshot`]: region snapshots, made to be sent; [`incoming`]: on their way in; [`install`]:
 //!   in place of a region's tree;
@@ -47,6 +48,7 @@ mod purge_pace;
 mod reclaimer;
 mod region;
 mod removal;
+pub(crate) mod salvage;
 mod scrub;
 mod set_aside;
 mod snapshot;

@@ -15,6 +15,8 @@ pub mod manifest;
 mod memtable;
 mod patience;
 mod presence;
+#[doc(hidden)]
+pub mod salvage;
 pub mod table;
 mod tombstones;
 pub mod tree;

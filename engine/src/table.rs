@@ -32,6 +32,7 @@ mod index;
 mod iterator;
 mod meta;
 mod reader;
+pub(crate) mod remains;
 mod tombstones;
 mod value;
 mod writer;

@@ -51,6 +51,8 @@ pub use core::memory::MemoryLimit;
 pub use core::transfer_limits::{NetworkMemory, SharedRate, TransferLimits};
 pub use error::ShardError;
 pub use lifecycle::found::found;
+#[doc(hidden)]
+pub use lifecycle::found::found_after;
 pub use lifecycle::join::Join;
 #[doc(hidden)]
 pub use lifecycle::survey::foresee_start;

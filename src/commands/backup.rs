@@ -3,7 +3,7 @@
 
 mod destination;
 mod follow;
-mod keys;
+pub(crate) mod keys;
 mod list;
 mod progress;
 pub(crate) mod restore;

@@ -35,5 +35,5 @@ mod temporary;
 mod topology;
 
 pub use run::Process;
-pub use run::{found, run};
+pub use run::{found, found_after, run};
 pub use temporary::TemporaryStore;

@@ -4,6 +4,7 @@
 mod large;
 mod leases;
 mod lookalikes;
+mod salvage;
 mod secure;
 mod state;
 mod unpack;

@@ -41,6 +41,7 @@ mod process;
 mod quorum_reads;
 mod report;
 mod rolling;
+mod salvage;
 mod scheduler;
 mod security;
 mod set_aside;

@@ -251,6 +251,7 @@ def test_every_command_works_under_the_profile(profile, tmp_path):
             stop(store)
         for line in ["log", "manifest", "tables", "key k", "verify"]:
             tour.run(f"inspect 1 {line}")
+        tour.run("salvage 1 salvaged")
         refused = tour.confinement.refused()
     assert not [command for command in subcommands() if not tour.has_run(command)]
     if profile == PROFILE:

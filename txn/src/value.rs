@@ -105,6 +105,17 @@ impl ValueRef {
         stored
     }
 
+    /// Whether the value was written with a lock, and so perhaps never committed.
+    pub fn is_of_lock(self) -> bool {
+        matches!(self.0, [BY_LOCK, ..])
+    }
+
+    /// The `start_ts` or the `commit_ts` of its writer.
+    pub fn timestamp(self) -> Timestamp {
+        let [_, bytes @ .., _, _, _, _] = self.0;
+        Timestamp(u64::from_be_bytes(bytes))
+    }
+
     /// Bytes of the value.
     pub fn byte_len(self) -> usize {
         let [.., first, second, third, fourth] = self.0;

@@ -100,11 +100,23 @@ impl ReadOnly {
         core: CoreId,
         at_gap: AtGap,
     ) -> Result<(Examined, Self), Error> {
+        Self::examine_some(directory, core, at_gap, &|_, _| true).await
+    }
+
+    /// The same with only the entries that `keeps` names.
+    #[compiled_once(?Send)]
+    pub(crate) async fn examine_some(
+        directory: &Path,
+        core: CoreId,
+        at_gap: AtGap,
+        keeps: &dyn Fn(RegionId, LogIndex) -> bool,
+    ) -> Result<(Examined, Self), Error> {
         let mut entries: BTreeMap<RegionId, BTreeMap<LogIndex, LogEntry>> = BTreeMap::new();
         let mut look = |group: &FoundGroup, bytes: &[u8]| {
             for record in &group.records {
                 if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } =
                     record.body
+                    && keeps(record.stream, index)
                 {
                     let payload = Bytes::copy_from_slice(&bytes[GROUP_HEADER + offset..][..len]);
                     let entry = LogEntry { index, term, kind, payload };
@@ -120,13 +132,14 @@ impl ReadOnly {
         damage.extend(archive::load(directory, &mut state).await?.1);
         for (id, stream) in &state.streams {
             if let Some(entries) = entries.get_mut(id) {
-                entries.retain(|index, entry| stream.term(*index) == Some(entry.term));
+                // A tree may still lack entries that Raft has compacted.
+                entries.retain(|index, entry| stream.known_term(*index) == Some(entry.term));
             }
         }
         entries.retain(|id, _| state.streams.contains_key(id));
         let mut examined =
             Examined { recovered: state.recovered(cut), segments, groups, damage, entries };
-        archive::examine(directory, &state, &mut examined).await?;
+        archive::examine(directory, &state, &mut examined, keeps).await?;
         Ok((examined, Self { directory: directory.to_owned(), state: state.into() }))
     }
 }

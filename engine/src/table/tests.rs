@@ -3,6 +3,7 @@
 mod damage;
 mod framed;
 mod model;
+mod remains;
 mod rescue;
 
 use super::{

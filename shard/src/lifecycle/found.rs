@@ -9,12 +9,15 @@ use crate::lifecycle::survey::AllLogs;
 use crate::records::identity::Identity;
 use crate::records::meta::Meta;
 use crate::records::structures::Structures;
+use crate::records::{metadata, value};
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::system_records::{SystemRecord as _, TimestampBound};
+use pinion_engine::batch::WriteBatch;
 use pinion_engine::{EngineOptions, NewTree, Opening, RecoveredRegion};
 use pinion_runtime::fs;
 use pinion_types::key::Zone;
 use pinion_types::region::INITIAL_POSITION;
-use pinion_types::{Epoch, PeerId, Region, RegionId, StoreId};
+use pinion_types::{ColumnFamily, Epoch, PeerId, Region, RegionId, StoreId};
 use std::io::ErrorKind::NotFound;
 use std::path::Path;
 
@@ -27,10 +30,19 @@ use std::path::Path;
 /// When the directory belongs to a cluster, or holds what is left of a store. Nothing is changed
 /// then.
 pub fn found(options: EngineOptions) -> LocalBoxFuture<'static, Result<u64, ShardError>> {
-    Box::pin(found_in(options))
+    found_after(options, None)
 }
 
-async fn found_in(options: EngineOptions) -> Result<u64, ShardError> {
+/// The same for a cluster whose timestamps begin at `bound_ms` even if its clocks are behind that.
+#[doc(hidden)]
+pub fn found_after(
+    options: EngineOptions,
+    bound_ms: Option<u64>,
+) -> LocalBoxFuture<'static, Result<u64, ShardError>> {
+    Box::pin(found_in(options, bound_ms))
+}
+
+async fn found_in(options: EngineOptions, bound_ms: Option<u64>) -> Result<u64, ShardError> {
     let data_dir = options.data_dir.clone();
     let examined = pinion_engine::examine(&data_dir).await?;
     for log in examined.cores.into_values() {
@@ -41,7 +53,14 @@ async fn found_in(options: EngineOptions) -> Result<u64, ShardError> {
     let (engine, _) = Opening::open(options).await?.finish(|_| false).await?;
     let (cluster, token) = (pinion_runtime::random_u64().max(1), pinion_runtime::random_u64());
     let identity = Identity { cluster, store: StoreId(1), token };
-    engine.bootstrap(identity.encode(), first_regions(identity.store)).await?;
+    let regions = engine.bootstrap(identity.encode(), first_regions(identity.store)).await?;
+    if let Some((bound_ms, system)) = bound_ms.zip(regions.first()) {
+        let record = TimestampBound { bound_ms }.encode_over(None).expect("it replaces no record");
+        let (mut batch, key) = (WriteBatch::new(), metadata::timestamp_bound_key());
+        batch.put_parts(ColumnFamily::Default, &key, [&value::envelope(None), &record]);
+        system.tree.write(&batch, INITIAL_POSITION);
+        engine.flush_region(system.id).await?;
+    }
     engine.close().await?;
     Ok(cluster)
 }

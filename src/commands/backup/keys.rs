@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The keys of all files, in their order.
-pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<EncryptionKey>, Failure> {
+pub(crate) fn read(paths: &[PathBuf]) -> Result<Vec<EncryptionKey>, Failure> {
     let refused = |error| {
         Failure::new(exit::USAGE, format!("{error:#}; `age-keygen -o FILE` makes a key file"))
     };

@@ -169,6 +169,12 @@ pub(super) fn format_file(version: u32) -> Vec<u8> {
     bytes
 }
 
+/// Whether these bytes of the file `PINION` are those of a store that takes only TLS. `None` if
+/// they are damaged.
+pub fn is_secure_format(bytes: &[u8]) -> Option<bool> {
+    check(bytes).ok().map(|()| word(bytes, 8) == Some(SECURE_VERSION))
+}
+
 fn check(bytes: &[u8]) -> Result<()> {
     let (Some(magic), Some(version), Some(checksum)) =
         (bytes.get(..8), word(bytes, 8), word(bytes, 12))

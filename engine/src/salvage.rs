@@ -1,0 +1,9 @@
+//! The parts of `pinion salvage` that know the engine's files, or that work for each key.
+//!
+//! Nothing here changes a file. The command decides which tables count (decision 0092).
+
+mod merge;
+
+pub use crate::engine::salvage::{Description, describe, read_log};
+pub use crate::table::remains::{ReadAt, Remains};
+pub use merge::{Doubt, Logged, Merged, Newest, Run, Sources, Span};

@@ -1,0 +1,258 @@
+//! What is left of a table, for a salvage. Any part of the file may be damaged or cut off.
+//!
+//! The blocks are found by the index, or else by a [`scan`] of the file. Only a frame whose
+//! checksum matches is used. The reads block, so no core may call this.
+#![deny(clippy::indexing_slicing, clippy::expect_used)]
+
+mod cursor;
+mod scan;
+
+pub(crate) use self::cursor::{Cursor, Held};
+
+use super::block::Layout;
+use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, VERSION, header};
+use super::frame::{FRAME_LEN_MAX, Salt, unseal};
+use super::{RangeTombstone, TableMeta, index, tombstones};
+use std::borrow::Cow;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// Bytes that are read ahead at most.
+const AHEAD_MAX: usize = 256 << 10;
+/// Bytes before a damaged footer in which the properties are looked for.
+const PROPERTIES_LEN_MAX: u64 = 12 << 10;
+
+/// Reads so many bytes at an offset of a file. Bytes that the disk cannot read are zeros.
+pub type ReadAt = fn(&Path, u64, usize) -> io::Result<Vec<u8>>;
+
+/// A table's file, of which every block was checked.
+pub struct Remains {
+    /// The file.
+    pub path: PathBuf,
+    /// The table's properties. If they are lost, it has the keys and sequences that were found.
+    pub meta: TableMeta,
+    /// The range tombstones; `None` if the table may have some that are lost.
+    pub tombstones: Option<Vec<RangeTombstone>>,
+    /// The tree keys of the lost blocks. An empty bound stands for the table's own.
+    pub gaps: Vec<Range<Vec<u8>>>,
+    read_at: ReadAt,
+    salt: Salt,
+    properties: Option<Properties>,
+    /// How many blocks are sound.
+    blocks: usize,
+}
+
+/// Where a block is, and a key that is not before its last one.
+pub(crate) struct Place {
+    section: Section,
+    pub(crate) last_key: Vec<u8>,
+}
+
+/// The bytes of a file that were read last. It reads further ahead with each read.
+#[derive(Default)]
+struct Window {
+    offset: u64,
+    bytes: Vec<u8>,
+    ahead: usize,
+}
+
+/// The sound blocks of a table so far, and the gaps between them.
+#[derive(Default)]
+struct Walk {
+    places: Vec<Place>,
+    gaps: Vec<Range<Vec<u8>>>,
+    is_in_gap: bool,
+    found: TableMeta,
+}
+
+impl Remains {
+    /// Reads the whole file, which has `file_len` bytes.
+    ///
+    /// # Errors
+    /// If `read_at` fails, or a later release has written the table.
+    pub fn survey(path: PathBuf, file_len: u64, read_at: ReadAt) -> io::Result<Self> {
+        let mut table = Self {
+            path,
+            meta: TableMeta { file_len, ..TableMeta::default() },
+            tombstones: None,
+            gaps: Vec::new(),
+            read_at,
+            salt: Salt::default(),
+            properties: None,
+            blocks: 0,
+        };
+        let window = &mut Window::default();
+        table.read_properties(window)?;
+        let Walk { places, gaps, found, .. } = table.walk()?;
+        (table.blocks, table.gaps) = (places.len(), gaps);
+        let Some(properties) = &table.properties else {
+            table.meta = TableMeta { file_len, ..found };
+            return Ok(table);
+        };
+        table.tombstones = match properties.tombstones.len {
+            0 => Some(Vec::new()),
+            _ => table.part(window, properties.tombstones)?.and_then(|it| tombstones::decode(&it)),
+        };
+        table.meta = TableMeta { file_len, ..properties.meta.clone() };
+        Ok(table)
+    }
+
+    /// Whether [`Self::meta`] is what the table's writer has noted.
+    pub fn has_properties(&self) -> bool {
+        self.properties.is_some()
+    }
+
+    /// Takes the salt from the footer or else from the header, and reads the properties.
+    fn read_properties(&mut self, window: &mut Window) -> io::Result<()> {
+        let file_len = self.meta.file_len;
+        let first = window.get(self, 0, HEADER_LEN)?.to_vec();
+        let footer_at = file_len.saturating_sub(FOOTER_LEN as u64);
+        let last = window.get(self, footer_at, FOOTER_LEN)?;
+        let candidates = match Footer::decode(last, file_len, &self.path) {
+            Ok(Footer { salt, properties, .. }) => {
+                self.salt = salt;
+                properties.offset..properties.offset + 1
+            }
+            Err(error @ crate::Error::UnknownVersion { .. }) if last.starts_with(&first) => {
+                return Err(io::Error::other(error.to_string()));
+            }
+            Err(_) => {
+                self.salt = Salt(first.last_chunk().map_or(0, |salt| u32::from_le_bytes(*salt)));
+                let is_table = first.get(..8) == header(VERSION, self.salt).get(..8);
+                let searched = if is_table { PROPERTIES_LEN_MAX } else { 0 };
+                footer_at.saturating_sub(searched)..footer_at
+            }
+        };
+        window.get(self, candidates.start, PROPERTIES_LEN_MAX as usize)?;
+        for offset in candidates.rev() {
+            if let Some(part) =
+                self.part(window, Section::between(offset.min(footer_at), footer_at))?
+            {
+                self.properties = Properties::decode(&part);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The sound blocks, in the order of their keys.
+    pub(crate) fn places(&self) -> io::Result<Vec<Place>> {
+        let listed = if self.gaps.is_empty() { self.index()? } else { None };
+        let places = match listed {
+            Some(places) => places,
+            None => self.walk()?.places,
+        };
+        if places.len() == self.blocks { Ok(places) } else { Err(self.changed()) }
+    }
+
+    fn changed(&self) -> io::Error {
+        let path = self.path.display();
+        io::Error::other(format!(
+            "{path} has changed while it was read; salvage a copy of the disk"
+        ))
+    }
+
+    /// Checks all blocks.
+    fn walk(&self) -> io::Result<Walk> {
+        let (mut walk, mut window) = (Walk::default(), Window::default());
+        match self.index()? {
+            Some(places) => {
+                for Place { section, .. } in places {
+                    walk.add(section, &self.part(&mut window, section)?.unwrap_or_default());
+                }
+            }
+            None => scan::blocks(self, &mut walk)?,
+        }
+        if walk.is_in_gap || self.properties.is_none() {
+            walk.end_gap(Vec::new());
+        }
+        Ok(walk)
+    }
+
+    /// The blocks that the index lists; `None` if a part of it is lost.
+    fn index(&self) -> io::Result<Option<Vec<Place>>> {
+        let Some(properties) = &self.properties else { return Ok(None) };
+        let (mut window, mut places) = (Window::default(), Vec::new());
+        if properties.top.len > 0 {
+            places.push(Place { section: properties.top, last_key: Vec::new() });
+        }
+        for _level in 0..2 {
+            for Place { section, .. } in std::mem::take(&mut places) {
+                let Some(node) = self.part(&mut window, section)? else { return Ok(None) };
+                let Ok(layout) = index::check(&node, &(0..section.offset)) else { return Ok(None) };
+                for at in 0..layout.len() {
+                    let section = index::pointer(&node, &layout, at).unwrap_or_default();
+                    places.push(Place { section, last_key: key_of(&node, &layout, at) });
+                }
+            }
+        }
+        Ok(Some(places))
+    }
+
+    /// The content of a frame; `None` if it is damaged.
+    fn part(&self, window: &mut Window, section: Section) -> io::Result<Option<Vec<u8>>> {
+        let frame = window.get(self, section.offset, FRAME_LEN_MAX.min(section.len as usize))?;
+        Ok(unseal(frame, self.salt, section.offset, Path::new("")).ok().map(Cow::into_owned))
+    }
+}
+
+impl Window {
+    /// The bytes at an offset. They are fewer at the end of the file.
+    fn get(&mut self, table: &Remains, offset: u64, len: usize) -> io::Result<&[u8]> {
+        let left =
+            usize::try_from(table.meta.file_len.saturating_sub(offset)).unwrap_or(usize::MAX);
+        if left == 0 {
+            return Ok(&[]);
+        }
+        let len = len.min(left);
+        let start = offset.checked_sub(self.offset).and_then(|it| usize::try_from(it).ok());
+        let start = match start.filter(|start| start.saturating_add(len) <= self.bytes.len()) {
+            Some(start) => start,
+            None => {
+                self.bytes = (table.read_at)(&table.path, offset, left.min(len + self.ahead))?;
+                self.offset = offset;
+                self.ahead = AHEAD_MAX.min(2 * self.ahead + len);
+                0
+            }
+        };
+        self.bytes.get(start..start + len).ok_or_else(|| table.changed())
+    }
+}
+
+impl Walk {
+    /// Adds the next block, which is lost if these bytes are none.
+    fn add(&mut self, section: Section, block: &[u8]) {
+        let Ok(layout) = Layout::of(block) else {
+            self.is_in_gap = true;
+            return;
+        };
+        if self.places.is_empty() {
+            self.found.smallest = key_of(block, &layout, 0);
+            self.found.smallest_sequence = u64::MAX;
+        }
+        if self.is_in_gap {
+            // The lost block may have newer versions of this block's first key.
+            self.end_gap([&key_of(block, &layout, 0)[..], &[0]].concat());
+        }
+        for at in 0..layout.len() {
+            let sequence = layout.sequence(&layout.record(block, at));
+            self.found.smallest_sequence = self.found.smallest_sequence.min(sequence);
+            self.found.largest_sequence = self.found.largest_sequence.max(sequence);
+        }
+        self.found.largest = key_of(block, &layout, layout.len() - 1);
+        self.places.push(Place { section, last_key: self.found.largest.clone() });
+    }
+
+    fn end_gap(&mut self, end: Vec<u8>) {
+        let start = self.places.last().map(|place| [&place.last_key[..], &[0]].concat());
+        self.gaps.push(start.unwrap_or_default()..end);
+        self.is_in_gap = false;
+    }
+}
+
+fn key_of(block: &[u8], layout: &Layout, at: usize) -> Vec<u8> {
+    let mut key = Vec::new();
+    layout.key_into(block, at, &layout.record(block, at), false, &mut key);
+    key
+}

@@ -1,0 +1,113 @@
+//! Reads the entries of a table's sound blocks, in their order.
+#![deny(clippy::indexing_slicing, clippy::expect_used)]
+
+use super::{Place, Remains, Window};
+use crate::table::EntryKind;
+use crate::table::block::{Layout, Target};
+use crate::table::footer::{Section, VERSION};
+use crate::table::framed::Reference;
+use bytes::Bytes;
+use std::io;
+use std::rc::Rc;
+
+/// An entry of a table.
+pub(crate) struct Cursor<'a> {
+    table: &'a Remains,
+    places: Rc<Vec<Place>>,
+    next_block: usize,
+    window: Window,
+    block: Bytes,
+    layout: Layout,
+    next_entry: usize,
+    pub(crate) key: Vec<u8>,
+    pub(crate) sequence: u64,
+    pub(crate) held: Held<'a>,
+}
+
+/// What an entry has.
+#[derive(Clone, Default)]
+pub(crate) enum Held<'a> {
+    #[default]
+    Tombstone,
+    Value(Bytes),
+    Framed(Framed<'a>),
+}
+
+/// A framed value that is not read yet.
+#[derive(Clone)]
+pub(crate) struct Framed<'a>(&'a Remains, Reference);
+
+impl<'a> Cursor<'a> {
+    /// The first entry from `start` on, if there is one.
+    pub(crate) fn at(
+        table: &'a Remains,
+        places: Rc<Vec<Place>>,
+        start: &[u8],
+    ) -> io::Result<Option<Self>> {
+        let mut cursor = Self {
+            table,
+            next_block: places.partition_point(|place| place.last_key.as_slice() < start),
+            places,
+            window: Window::default(),
+            block: Bytes::new(),
+            layout: Layout::default(),
+            next_entry: 0,
+            key: Vec::new(),
+            sequence: 0,
+            held: Held::Tombstone,
+        };
+        if !cursor.read_block()? {
+            return Ok(None);
+        }
+        let target = Target { key: start, sequence: u64::MAX };
+        cursor.next_entry = cursor.layout.search(&cursor.block, target).0;
+        Ok(cursor.advance()?.then_some(cursor))
+    }
+
+    /// Goes to the next entry. Returns whether there is one.
+    pub(crate) fn advance(&mut self) -> io::Result<bool> {
+        if self.next_entry >= self.layout.len() && !self.read_block()? {
+            return Ok(false);
+        }
+        let record = self.layout.record(&self.block, self.next_entry);
+        self.layout.key_into(&self.block, self.next_entry, &record, false, &mut self.key);
+        self.next_entry += 1;
+        self.sequence = self.layout.sequence(&record);
+        // In earlier versions a tombstone has no value, so it never looks like a reference.
+        self.held = match (record.kind(), Reference::of(&record, VERSION)) {
+            (EntryKind::Put, _) => Held::Value(self.block.slice_ref(record.value)),
+            (EntryKind::Delete, Some(reference)) => Held::Framed(Framed(self.table, reference)),
+            (EntryKind::Delete, None) => Held::Tombstone,
+        };
+        Ok(true)
+    }
+
+    fn read_block(&mut self) -> io::Result<bool> {
+        let Some(place) = self.places.get(self.next_block) else { return Ok(false) };
+        let block = self.table.part(&mut self.window, place.section)?.unwrap_or_default();
+        self.layout = Layout::of(&block).map_err(|_| self.table.changed())?;
+        self.block = block.into();
+        (self.next_block, self.next_entry) = (self.next_block + 1, 0);
+        Ok(true)
+    }
+}
+
+impl Framed<'_> {
+    /// The value; `None` if a piece of it is damaged.
+    pub(crate) fn read(&self) -> io::Result<Option<Bytes>> {
+        let Self(table, Reference { section, value_len }) = *self;
+        let mut window =
+            Window { ahead: super::AHEAD_MAX.min(section.len as usize), ..Window::default() };
+        let (mut value, mut offset) = (Vec::new(), section.offset);
+        while offset < section.end() && value.len() < value_len as usize {
+            let len = window.get(table, offset, 4)?.first_chunk().copied().unwrap_or_default();
+            let frame = Section { offset: offset.saturating_add(4), len: u32::from_le_bytes(len) };
+            let piece =
+                if section.contains(frame) { table.part(&mut window, frame)? } else { None };
+            let Some(piece) = piece else { return Ok(None) };
+            value.extend_from_slice(&piece);
+            offset = frame.end();
+        }
+        Ok((value.len() == value_len as usize).then(|| value.into()))
+    }
+}

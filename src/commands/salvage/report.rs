@@ -1,0 +1,334 @@
+//! What a salvage says: every finding as a line of JSON in a file, and the first ones as text.
+
+use super::ranges::{Keys, common};
+use super::shown;
+use anyhow::Context as _;
+use pinion_backup::BackupId;
+use pinion_common::printer::{Output, line};
+use pinion_common::text::{printable, readable};
+use pinion_engine::salvage::Doubt;
+use pinion_load::rows::counted;
+use pinion_types::key::{Escaped, Zone};
+use pinion_types::{ColumnFamily, memcomparable};
+use serde_json::{Value, json};
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, BufWriter, Seek as _, Write as _};
+use std::path::Path;
+
+/// The report's name in the destination.
+pub(super) const FILE_NAME: &str = "salvage-report.jsonl";
+/// Findings of each kind that are printed as text at most, and the bytes of a key among them.
+const LINES_MAX: usize = 10;
+const KEY_BYTES_MAX: usize = 80;
+
+/// What a range has lost.
+#[derive(Clone, Copy)]
+pub(super) enum Loss {
+    MissingTable,
+    DamagedTable,
+    RangeDeletions,
+    Log,
+    Uncommitted,
+    OtherStores,
+    Unknown,
+}
+
+/// Why a key is named.
+#[derive(Clone, Copy)]
+pub(super) enum Reason {
+    Doubt(Doubt),
+    /// It has the lock of a transaction whose outcome is unknown.
+    Undecided,
+    /// The value that a swap in the log has met is unknown.
+    Swap,
+}
+
+/// The result of a salvage.
+pub(super) struct Outcome {
+    pub(super) destination: String,
+    /// `None` if the result is a store.
+    pub(super) backup: Option<BackupId>,
+    pub(super) is_encrypted: bool,
+    pub(super) keys: u64,
+    pub(super) cluster: u64,
+    pub(super) has_users: bool,
+    pub(super) is_secure: bool,
+}
+
+pub(super) struct Report {
+    file: BufWriter<File>,
+    files: Findings,
+    ranges: Findings,
+    keys: Findings,
+    notes: Findings,
+}
+
+/// The findings of one kind: their number, and the first ones.
+#[derive(Default)]
+struct Findings {
+    count: u64,
+    lines: Vec<String>,
+}
+
+impl Loss {
+    /// Its name in JSON, and a sentence.
+    fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::MissingTable => ("missing_table", "a table is missing"),
+            Self::DamagedTable => ("damaged_table", "a part of a table is damaged"),
+            Self::RangeDeletions => {
+                ("range_deletions", "a table may have lost deletions of ranges")
+            }
+            Self::Log => ("lost_log", "the log or the list of tables is lost, wholly or in part"),
+            Self::Uncommitted => {
+                ("uncommitted", "they are kept, but the log may have deleted them")
+            }
+            Self::OtherStores => ("other_stores", "the store had no region for them"),
+            Self::Unknown => ("nothing_left", "no log, manifest or table of a region has them"),
+        }
+    }
+}
+
+impl Reason {
+    fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Swap => ("unjudged_swap", "a compare-and-swap may have changed it"),
+            Self::Undecided => ("undecided", "a transaction that changes it may be committed"),
+            Self::Doubt(Doubt::Uncommitted) => ("uncommitted", "its last write may not count"),
+            Self::Doubt(Doubt::OtherRegion) => {
+                ("shared_table", "another region may have deleted it")
+            }
+            Self::Doubt(Doubt::Leftover) => {
+                ("unused_table", "it is from a table that was not in use")
+            }
+            Self::Doubt(Doubt::SetAside) => ("set_aside", "a table that was set aside has it"),
+            Self::Doubt(Doubt::ValueLost) => ("lost_value", "its newest value is lost"),
+            Self::Doubt(_) => ("beneath_loss", "a newer version may be lost"),
+        }
+    }
+}
+
+impl Report {
+    pub(super) fn create(path: &Path) -> anyhow::Result<Self> {
+        let file =
+            File::create_new(path).with_context(|| format!("cannot make {}", shown(path)))?;
+        let [files, ranges, keys, notes] = <[Findings; 4]>::default();
+        Ok(Self { file: BufWriter::new(file), files, ranges, keys, notes })
+    }
+
+    /// Names a file or a folder of which nothing is used.
+    pub(super) fn lost_file(&mut self, path: &Path, why: &dyn Display) -> anyhow::Result<()> {
+        let (path, why) = (shown(path), printable(why.to_string().as_bytes()));
+        self.files.add(|| format!("{path}: {why}"));
+        self.write(&json!({"kind": "file", "file": path, "error": why}))
+    }
+
+    /// Names a range of tree keys.
+    pub(super) fn range(
+        &mut self,
+        loss: Loss,
+        keys: &Keys,
+        file: Option<&Path>,
+    ) -> anyhow::Result<()> {
+        let family = keys.start.first().and_then(|byte| ColumnFamily::from_byte(*byte));
+        let [start, end] =
+            [&keys.start, &keys.end].map(|key| key.get(1..).unwrap_or_default().to_vec());
+        self.in_zones(loss, family, &(start..end), file)
+    }
+
+    /// Names a range of stored keys in all families.
+    pub(super) fn stored_range(&mut self, loss: Loss, keys: &Keys) -> anyhow::Result<()> {
+        self.in_zones(loss, None, keys, None)
+    }
+
+    fn in_zones(
+        &mut self,
+        loss: Loss,
+        family: Option<ColumnFamily>,
+        keys: &Keys,
+        file: Option<&Path>,
+    ) -> anyhow::Result<()> {
+        let ((name, sentence), file) = (loss.words(), file.map(shown));
+        for zone in [Zone::System, Zone::Raw, Zone::Transactional] {
+            let keys = common(keys, &(vec![zone.prefix()]..zone.end().to_vec()));
+            if keys.is_empty() {
+                continue;
+            }
+            let family = family.filter(|_| zone == Zone::Raw);
+            let (start, end) = callers_range(zone, &keys);
+            self.ranges.add(|| {
+                let from = (!start.is_empty()).then(|| format!(" from {}", excerpt(&start)));
+                let before = end.as_ref().map(|end| format!(" before {}", excerpt(end)));
+                let keys = match zone {
+                    Zone::System => "users, roles, rules and settings".to_owned(),
+                    _ => {
+                        keyspace(zone, family)
+                            + " keys"
+                            + &from.unwrap_or_default()
+                            + &before.unwrap_or_default()
+                    }
+                };
+                let file = file.as_ref().map(|file| format!(" ({file})"));
+                format!("{keys}: {sentence}{}", file.unwrap_or_default())
+            });
+            self.write(&json!({
+                "kind": "range",
+                "reason": name,
+                "zone": keyspace(zone, None),
+                "family": family.map(ColumnFamily::name),
+                "start": Escaped(&start).to_string(),
+                "end": end.map(|end| Escaped(&end).to_string()),
+                "file": file,
+            }))?;
+        }
+        Ok(())
+    }
+
+    /// Names a raw key of a family, or else a transactional key.
+    pub(super) fn key(
+        &mut self,
+        reason: Reason,
+        family: Option<ColumnFamily>,
+        key: &[u8],
+        is_kept: bool,
+    ) -> anyhow::Result<()> {
+        let zone = if family.is_some() { Zone::Raw } else { Zone::Transactional };
+        let ((name, sentence), fate) = (reason.words(), if is_kept { "kept" } else { "absent" });
+        self.keys.add(|| {
+            format!("{} key {} ({fate}): {sentence}", keyspace(zone, family), excerpt(key))
+        });
+        self.write(&json!({
+            "kind": "key",
+            "reason": name,
+            "zone": keyspace(zone, None),
+            "family": family.map(ColumnFamily::name),
+            "key": Escaped(key).to_string(),
+            "kept": is_kept,
+        }))
+    }
+
+    pub(super) fn note(&mut self, text: &str) -> anyhow::Result<()> {
+        let text = printable(text.as_bytes());
+        self.notes.add(|| text.clone());
+        self.write(&json!({"kind": "note", "text": text}))
+    }
+
+    fn write(&mut self, finding: &Value) -> anyhow::Result<()> {
+        writeln!(self.file, "{finding}").context("cannot write the report")
+    }
+
+    /// Adds the last line, and makes the file durable.
+    pub(super) fn finish(&mut self, outcome: &Outcome) -> anyhow::Result<()> {
+        self.write(&json!({
+            "kind": "salvaged",
+            "keys": outcome.keys,
+            "cluster_id": format!("{:016x}", outcome.cluster),
+            "backup": outcome.backup,
+            "secure": outcome.is_secure,
+            "lost_files": self.files.count,
+            "ranges_in_doubt": self.ranges.count,
+            "keys_in_doubt": self.keys.count,
+        }))?;
+        let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
+        synced.context("cannot write the report")
+    }
+
+    pub(super) fn print(mut self, outcome: &Outcome, output: Output) -> anyhow::Result<()> {
+        if output == Output::Json {
+            self.file.rewind()?;
+            let copied = io::copy(self.file.get_mut(), &mut io::stdout().lock());
+            return copied
+                .and_then(|_| io::stdout().flush())
+                .context("cannot write to standard output");
+        }
+        let Outcome { destination, keys, cluster, .. } = outcome;
+        let result = match outcome.backup {
+            Some(id) => format!("the backup {id} in {destination}"),
+            None => format!("{destination}, the only store of the new cluster {cluster:016x}"),
+        };
+        let mut lines = vec![format!("salvaged {} into {result}", counted(*keys, "key"))];
+        let effects = "may lack keys, or have old values, deleted keys and parts of transactions";
+        self.files.show("file", "could not be used", &mut lines);
+        self.ranges.show("range", effects, &mut lines);
+        self.keys.show("key", "may be wrong", &mut lines);
+        lines.push(match self.files.count + self.ranges.count + self.keys.count {
+            0 => {
+                "no loss was found; a log that has lost only its last writes looks sound".to_owned()
+            }
+            _ => format!("the whole list is in {destination}/{FILE_NAME}"),
+        });
+        lines.extend(
+            self.notes.lines.into_iter().chain(advice(outcome)).map(|it| format!("note: {it}")),
+        );
+        line(lines.join("\n").as_bytes())
+    }
+}
+
+impl Findings {
+    fn add(&mut self, line: impl FnOnce() -> String) {
+        self.count += 1;
+        if self.lines.len() < LINES_MAX {
+            self.lines.push(line());
+        }
+    }
+
+    fn show(&self, noun: &str, predicate: &str, lines: &mut Vec<String>) {
+        lines.extend(
+            (self.count > 0).then(|| format!("{} {predicate}:", counted(self.count, noun))),
+        );
+        lines.extend(self.lines.iter().map(|line| format!("  {line}")));
+        let more = self.count - self.lines.len() as u64;
+        lines.extend((more > 0).then(|| format!("  and {more} more")));
+    }
+}
+
+/// What the operator of a secure cluster has to do.
+fn advice(outcome: &Outcome) -> Vec<String> {
+    let (mut advice, is_store) = (Vec::new(), outcome.backup.is_none());
+    if outcome.is_secure && is_store {
+        advice.push(format!(
+            "the store took only TLS, so the new one needs certificates: `pinion cert authority \
+             ADMIN`, then `pinion cert store 1 --with-authority --certs ADMIN --out {}/certs`",
+            outcome.destination
+        ));
+    } else if outcome.is_secure {
+        let state = if outcome.is_encrypted { "" } else { ", and this backup is not encrypted" };
+        advice.push(format!("the store took only TLS{state}: restore into a secure cluster"));
+    }
+    if outcome.has_users {
+        let how = if is_store { "are kept" } else { "come back with `pinion restore --users`" };
+        advice.push(format!("the users and roles {how}, but their tokens are gone"));
+    }
+    advice
+}
+
+fn keyspace(zone: Zone, family: Option<ColumnFamily>) -> String {
+    match (zone, family) {
+        (Zone::System, _) => "system".to_owned(),
+        (Zone::Transactional, _) => "txn".to_owned(),
+        (Zone::Raw, None | Some(ColumnFamily::Default)) => "raw".to_owned(),
+        (Zone::Raw, Some(family)) => format!("raw ({family})"),
+    }
+}
+
+fn excerpt(key: &[u8]) -> String {
+    let more = if key.len() > KEY_BYTES_MAX { "..." } else { "" };
+    format!("`{}{more}`", readable(&key[..key.len().min(KEY_BYTES_MAX)]))
+}
+
+/// The callers' keys that have records among these stored keys of a zone.
+fn callers_range(zone: Zone, keys: &Keys) -> (Vec<u8>, Option<Vec<u8>>) {
+    let (start, end) = (&keys.start[1..], zone.caller_key(&keys.end));
+    if zone != Zone::Transactional {
+        return (start.to_vec(), end.map(<[u8]>::to_vec));
+    }
+    // The key with which a record begins, and whether more follows.
+    let decode = |encoded: &[u8]| {
+        let (key, rest) = encoded.split_at(memcomparable::encoded_len(encoded)?);
+        Some((memcomparable::decode(key)?, !rest.is_empty()))
+    };
+    let end =
+        end.and_then(decode).map(|(key, is_within)| [key, vec![0; is_within.into()]].concat());
+    (decode(start).unwrap_or_default().0, end)
+}

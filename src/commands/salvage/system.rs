@@ -1,0 +1,58 @@
+//! The records of the system region that a salvage keeps or needs.
+
+use super::plan::Plan;
+use super::ranges::only;
+use super::replay::tree_key;
+use super::report::Report;
+use bytes::Bytes;
+use pinion_backup::ClusterRecords;
+use pinion_capnp::system_records::{
+    ClusterSettings, MalformedRecord, PlacementRules, SystemRecord as _, TimestampBound,
+    UnsplitRules, decode_table,
+};
+use pinion_shard::records::value;
+use pinion_txn::lease::record::Since;
+use pinion_types::ColumnFamily;
+use pinion_types::key::Zone;
+
+/// The end of a pause of the balance. It is stored among the settings, and cannot be set as one.
+const BALANCE_OFF_UNTIL: &str = "balance_off_until";
+
+pub(super) struct System {
+    pub(super) records: ClusterRecords,
+    /// The upper bound of the issued timestamps, or 0.
+    pub(super) bound_ms: u64,
+    /// Since when the cluster has had leases; `None` if that may be lost.
+    pub(super) leases: Option<Since>,
+}
+
+impl System {
+    pub(super) fn read(plan: &Plan, report: &mut Report) -> anyhow::Result<Self> {
+        let key = |name: &[u8]| tree_key(ColumnFamily::Default, &Zone::System.stored(name));
+        let read = |name: &[u8]| -> anyhow::Result<Option<Bytes>> {
+            let stored = plan.sources.read(only(&key(name))).next_key()?.and_then(|it| it.value);
+            Ok(stored.and_then(|stored| Some(stored.slice(value::open(&stored)?.value_offset..))))
+        };
+        let rules = read(b"p")?;
+        let unsplit = or_default(UnsplitRules::decode(rules.as_deref()), report)?.0;
+        let rules = or_default(PlacementRules::decode(rules.as_deref()), report)?.0.into_iter();
+        let rules = rules.map(|rule| (rule.clone(), unsplit.contains(&rule.name))).collect();
+        let mut settings = or_default(ClusterSettings::decode(read(b"c")?.as_deref()), report)?.0;
+        settings.remove(BALANCE_OFF_UNTIL);
+        let access = or_default(decode_table(read(b"u")?.as_deref()), report)?;
+        if plan.sources.read(only(&key(b"u"))).next_key()?.is_some_and(|it| it.doubt.is_some()) {
+            report.note("the users and roles may be outdated: check `pinion user list`")?;
+        }
+        let bound_ms = or_default(TimestampBound::decode(read(b"t")?.as_deref()), report)?.bound_ms;
+        let is_sure = !plan.unsure.contains(&key(b"l")) && !plan.lost.contains(&key(b"l"));
+        let leases = read(b"l")?.map(|it| Since::decode(&it)).or(is_sure.then_some(Since::NEVER));
+        Ok(Self { records: ClusterRecords { rules, settings, access }, bound_ms, leases })
+    }
+}
+
+fn or_default<T: Default>(
+    read: Result<T, MalformedRecord>,
+    report: &mut Report,
+) -> anyhow::Result<T> {
+    read.or_else(|error| report.note(&error.to_string()).map(|()| T::default()))
+}
