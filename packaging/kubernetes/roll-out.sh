@@ -1,7 +1,7 @@
 #!/bin/sh
 # Replaces the pods that differ from the StatefulSet's template, and ends when all pods are ready.
-# It evicts them, so the disruption budget decides which pod may go, and when. It is safe to
-# interrupt this script, and to run it again.
+# It evicts them, so the disruption budget decides which pod may go, and when. A pod that is ready
+# goes only while the cluster is healthy. It is safe to interrupt this script, and to run it again.
 #
 # The arguments go to kubectl: roll-out.sh --namespace shop
 set -eu
@@ -37,7 +37,7 @@ END
             finished=$((finished + 1))
         fi
         [ -z "$name" ] || [ -n "$deleted" ] || [ "$revision" = "$wanted" ] ||
-            outdated="$name,$uid $outdated"
+            outdated="$name,$uid,$ready $outdated"
     done <<END
 $pods
 END
@@ -48,7 +48,19 @@ END
     say "pods that are up to date and ready: $finished of $replicas${unready:+; not ready:$unready}"
 
     for pod in $outdated; do
-        name=${pod%,*} uid=${pod#*,}
+        IFS=, read -r name uid ready <<END
+$pod
+END
+        # The budget learns late of a failed node, and never of a fault in a store of 0.3.0.
+        if [ "$ready" = True ]; then
+            [ -z "$unready" ] || continue
+            if ! status=$(kubectl "$@" exec "$name" --container store -- pinion cluster status 2>&1)
+            then
+                printf 'waiting until the cluster is healthy:\n%s\n' "$status"
+                sleep 10
+                break
+            fi
+        fi
         # The uid keeps a pod that has been replaced meanwhile.
         eviction='{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "'$name'"},
             "deleteOptions": {"preconditions": {"uid": "'$uid'"}}}'

@@ -7,6 +7,7 @@ import itertools
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import threading
 import urllib.error
@@ -21,6 +22,13 @@ MANIFEST = "packaging/kubernetes/pinion.yaml"
 PODS = ["pinion-0", "pinion-1", "pinion-2"]
 STORES = ",".join(f"{pod}.pinion-stores:20160" for pod in PODS)
 BUDGET = "/apis/policy/v1/namespaces/default/poddisruptionbudgets/pinion"
+# `kubectl exec` needs a real kubelet, so each pod leaves a script that enters its container.
+KUBECTL = """#!/bin/sh
+[ "$1 $3 $4 $5" = "exec --container store --" ] || exec "{real}" "$@"
+pod=$2
+shift 5
+exec sh "{home}/exec-$pod" "$@"
+"""
 
 
 class Cluster:
@@ -28,7 +36,11 @@ class Cluster:
         self.kubelet, self.api, self.home = kubelet, kubelet.api, kubelet.home
         (self.home / "packaging").symlink_to(ROOT / "packaging")
         kubelet.set_image("pinion:latest", os.environ["PINION_SERVER"])
-        path = f"{kubelet.images['pinion:latest']}:{os.environ['PATH']}"
+        wrapper = self.home / "bin/kubectl"
+        wrapper.parent.mkdir()
+        wrapper.write_text(KUBECTL.format(real=shutil.which("kubectl"), home=self.home))
+        wrapper.chmod(0o755)
+        path = f"{wrapper.parent}:{kubelet.images['pinion:latest']}:{os.environ['PATH']}"
         self.environment = {**os.environ, "PATH": path, "PINION_TIMEOUT": "30s"}
 
     def run(self, line: str, **options: object) -> str:

@@ -86,6 +86,8 @@ class Pod(threading.Thread):
             )
         is_main, is_ready = container is self.container, False
         if is_main:
+            prefix = shlex.join(self.command(container, []))
+            (self.kubelet.home / f"exec-{self.name}").write_text(f'exec {prefix} "$@"\n')
             self.report("Running")
         probes = {name: Probe(self, container[name]) for name in container if "Probe" in name}
         while self.process.poll() is None and not self.ends.wait(0.1):

@@ -48,7 +48,7 @@ def test_a_rollout_waits_while_a_pod_is_away(cluster: Cluster) -> None:
     with cluster.always_serving():
         cluster.run("kubectl rollout restart statefulset/pinion")
         cluster.run("kubectl set resources statefulset/pinion --limits cpu=1500m")
-        script = subprocess.Popen([ROLL_OUT], cwd=cluster.home)
+        script = subprocess.Popen([ROLL_OUT], cwd=cluster.home, env=cluster.environment)
         try:
             wait_for("the eviction of the lost pod", lambda: "pinion-0" not in cluster.uids())
             time.sleep(cluster.kubelet.pods["pinion-1"].spec["terminationGracePeriodSeconds"] + 10)
@@ -68,6 +68,12 @@ def test_the_manifest_applies_over_the_released_one(cluster: Cluster) -> None:
     cluster.run(f"kubectl apply --filename {MANIFEST}")
     cluster.wait_until_healthy()
     assert cluster.uids() == before
+    # The budget does not see a full disk of the old program, but the script does.
+    fill(cluster, ["pinion-0"])
+    with pytest.raises(AssertionError, match="waiting until the cluster is healthy:"):
+        cluster.run(f"timeout 10 {ROLL_OUT}")
+    assert cluster.uids() == before and cluster.evictable() == PODS
+    cluster.kubelet.resize("data-pinion-0", VOLUME_SIZE)
     # The old program meets the new probe, and is then replaced.
     roll_out(cluster)
     cluster.kubelet.set_image("pinion:new", os.environ["PINION_SERVER"])
