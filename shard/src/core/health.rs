@@ -208,6 +208,12 @@ impl StoreHealth {
         regions.into_iter().chain(system).collect()
     }
 
+    /// Whether most stores, counting this one, answer its probes.
+    #[doc(hidden)]
+    pub fn hears_majority(&self) -> bool {
+        self.0.first().is_some_and(|core| 2 * core.stores_down < core.stores)
+    }
+
     /// A sentence for each fault of this store for which callers should go elsewhere.
     #[doc(hidden)]
     pub fn unreadiness(&self) -> Vec<String> {

@@ -6,7 +6,8 @@
 //! which a region cannot count, but only until two stores are out, and never on the last one. The
 //! others are *spared*: they pass in spite of a weakness, and take the traffic.
 //!
-//! Every store ranks all stores from the same reports, so they agree without further messages.
+//! Every store ranks all stores by the same rules, from a survey of its own. So they agree once a
+//! state lasts. A survey that fails, as under overload, leaves the answer as it was.
 //! Decision 0094 has the alternatives.
 
 use super::catch_up::waits_for;
@@ -16,13 +17,17 @@ use pinion_runtime::Instant;
 use pinion_types::health::{Cause, Judgement};
 use pinion_types::{PeerRole, StoreId};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// With so many pods that are not ready, the budget allows no eviction.
 const OUT_MAX: usize = 2;
-/// How long a store that fails must be spared before it passes. Other stores look weak for a moment
-/// after each start, and their pods stay ready meanwhile.
-const SPARED_AFTER: Duration = Duration::from_secs(4);
+/// How long a store that fails must be spared before it passes. The weaker stores' pods stay ready
+/// until they have failed two of the manifest's probes.
+const SPARED_AFTER: Duration = Duration::from_secs(11);
+/// How long a result stands in for a survey that is slow.
+const AGE_MAX: Duration = Duration::from_secs(30);
+pub(super) const NO_ANSWER: &str = "the other stores have not answered yet";
 
 /// What one survey says of a store, with its weakness.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,31 +35,40 @@ pub(super) enum Standing {
     Fit,
     Spared(String),
     Withheld(String),
+    /// Too few stores have answered in time.
+    Unknown(String),
 }
 
 /// The probe's answer over time.
 #[derive(Default)]
 pub(super) struct Budget {
     passes: bool,
-    weakness: String,
+    weakness: Option<String>,
     spared_since: Option<Instant>,
+    /// When the last survey ended, unless it left the standing unknown.
+    judged: Option<Instant>,
 }
 
 impl Budget {
-    /// Why the probe fails.
-    pub(super) fn refusal(&self) -> Option<&str> {
-        (!self.passes).then_some(&self.weakness)
+    /// Why the probe fails. Without a recent judgement, the store may be cut off or only slow, and
+    /// `hears_majority` decides.
+    pub(super) fn refusal(&self, hears_majority: bool, now: Instant) -> Option<&str> {
+        let is_judged = self.judged.is_some_and(|judged| now.since(judged) < AGE_MAX);
+        let passes = self.passes && (is_judged || hears_majority);
+        (!passes).then(|| self.weakness.as_deref().unwrap_or(NO_ANSWER))
     }
 
     pub(super) fn note(&mut self, standing: Standing, now: Instant) {
         let since = self.spared_since.take().unwrap_or(now);
+        self.judged = Some(now);
         match standing {
-            Standing::Fit => self.passes = true,
+            Standing::Fit => (self.passes, self.weakness) = (true, None),
             Standing::Spared(weakness) => {
                 self.passes |= now.since(since) >= SPARED_AFTER;
-                (self.weakness, self.spared_since) = (weakness, Some(since));
+                (self.weakness, self.spared_since) = (Some(weakness), Some(since));
             }
-            Standing::Withheld(weakness) => (self.passes, self.weakness) = (false, weakness),
+            Standing::Withheld(weakness) => (self.passes, self.weakness) = (false, Some(weakness)),
+            Standing::Unknown(why) => (self.judged, self.weakness) = (None, Some(why)),
         }
     }
 }
@@ -79,6 +93,7 @@ enum Weakness {
     Full,
     Behind,
     Damaged,
+    Leaderless,
     Divided,
     Labels,
 }
@@ -89,7 +104,8 @@ impl Weakness {
             Self::Faulty => "the store has a fault; `pinion cluster status` names it",
             Self::Cut => "a link between this store and another one does not work",
             Self::Full => "the store has no room for writes",
-            Self::Behind => "a region cannot count on this store, or lacks a leader or voters",
+            Self::Behind => "a region cannot count on this store, or lacks voters",
+            Self::Leaderless => "a region of this store has no leader",
             Self::Damaged => "a region of this store has damaged files",
             Self::Divided => "most stores, or the leader of the system region, do not answer",
             Self::Labels => "the cluster lacks the store's labels",
@@ -113,7 +129,7 @@ impl Cluster<'_> {
         let has_majority = present > self.down.len();
         // The other side of a partition may have a quorum, and cannot tell it from a crash.
         if !self.judgement.reports.contains_key(&own) || !(has_majority || self.has_scheduler) {
-            return Standing::Withheld(Weakness::Divided.text().to_owned());
+            return Standing::Unknown(Weakness::Divided.text().to_owned());
         }
         // Both sides of a partition may get here, so only one store of each passes.
         let is_divided = !(has_majority && self.has_scheduler);
@@ -127,7 +143,11 @@ impl Cluster<'_> {
         let weaker = ranks.filter(|rank| *rank < own_rank).count();
         let blocks_evictions = !is_divided && self.down_voters() + weaker >= OUT_MAX;
         let text = own_rank.0.text().to_owned();
-        match blocks_evictions || weaker + 1 == present {
+        let is_spared = blocks_evictions || weaker + 1 == present;
+        if (is_spared || own_rank.0 >= Weakness::Leaderless) && self.lacks_a_list() {
+            return Standing::Unknown(NO_ANSWER.to_owned());
+        }
+        match is_spared {
             true => Standing::Spared(text),
             false => Standing::Withheld(text),
         }
@@ -143,10 +163,29 @@ impl Cluster<'_> {
         let of_regions = self.regions.iter().filter_map(|(info, lacks_voters)| {
             // The survey does not say which replica is damaged.
             let is_damaged = info.is_damaged && info.region.peer_on(store).is_some();
-            let behind = waits_for(store, info, *lacks_voters).then_some(Weakness::Behind);
-            behind.or(is_damaged.then_some(Weakness::Damaged))
+            let votes = info.region.peer_on(store).is_some_and(|it| it.role == PeerRole::Voter);
+            let why =
+                if votes && !info.is_leader { Weakness::Leaderless } else { Weakness::Behind };
+            let waits = waits_for(store, info, *lacks_voters).then_some(why);
+            waits.or(is_damaged.then_some(Weakness::Damaged))
         });
         fault.chain(cut).chain(of_regions).min()
+    }
+
+    /// Whether the regions of a store that answers came too late: its followers name it as their
+    /// leader, and yet it leads nothing. Only its list would say who is behind.
+    fn lacks_a_list(&self) -> bool {
+        let is_present = |store: StoreId| self.judgement.reports.contains_key(&store);
+        let leaders = |is_listed: bool| {
+            let regions = self.regions.iter().map(|(info, _)| info);
+            regions
+                .filter(move |info| info.is_leader == is_listed)
+                .filter(move |info| info.region.has_quorum(|voter| is_present(voter.store)))
+                .filter_map(|info| Some(info.leader?.store))
+        };
+        let mut listed = BTreeSet::new();
+        listed.extend(leaders(true));
+        leaders(false).any(|store| is_present(store) && !listed.contains(&store))
     }
 
     /// Whether no other store reaches `store`, or it does not reach one that another reaches.

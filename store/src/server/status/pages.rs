@@ -68,7 +68,9 @@ impl Page {
         if self != Self::Health {
             troubles.extend(health(cores).unreadiness());
         }
-        troubles.extend(self.question().and_then(|question| survey.refusal(question)));
+        if let Some(question) = self.question() {
+            troubles.extend(survey.refusal(question, health(cores).hears_majority()));
+        }
         if matches!(self, Self::Ready { cluster: true, .. }) {
             troubles.extend(health(cores).outages());
         }

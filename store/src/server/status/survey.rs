@@ -6,7 +6,7 @@
 //!
 //! Cost: one list of all regions for each survey, and nothing while nobody probes.
 
-use super::budget::{self, Budget, Standing};
+use super::budget::{self, Budget, NO_ANSWER, Standing};
 use super::catch_up;
 use super::cores::ANSWER_MAX;
 use super::source::Source;
@@ -21,9 +21,6 @@ use std::time::Duration;
 
 /// How long a result serves further requests for the budget. Everybody may probe, however often.
 const REUSE_MAX: Duration = Duration::from_secs(1);
-/// How long a result stands in for a survey that is slow.
-const AGE_MAX: Duration = Duration::from_secs(30);
-const NO_ANSWER: &str = "the other stores have not answered yet";
 
 /// What a probe asks about the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +38,7 @@ struct Findings {
 
 impl Findings {
     fn failed(why: String) -> Self {
-        Self { lack: Some(why.clone()), standing: Standing::Withheld(why) }
+        Self { lack: Some(why.clone()), standing: Standing::Unknown(why) }
     }
 }
 
@@ -63,15 +60,15 @@ impl Survey {
         Self { source, waker, running: None, ended: None, lack, budget }
     }
 
-    /// Why the probe fails.
-    pub(super) fn refusal(&self, question: Question) -> Option<String> {
-        let is_recent = self.ended.is_some_and(|ended| ended.elapsed() < AGE_MAX);
+    /// Why the probe fails. `hears_majority` is the result of the store's own probes.
+    pub(super) fn refusal(&self, question: Question, hears_majority: bool) -> Option<String> {
         match question {
             Question::CaughtUp => {
                 self.lack.as_ref().map(|why| format!("the store has not caught up: {why}"))
             }
-            Question::Budget if is_recent => self.budget.refusal().map(str::to_owned),
-            Question::Budget => Some(NO_ANSWER.to_owned()),
+            Question::Budget => {
+                self.budget.refusal(hears_majority, pinion_runtime::now()).map(str::to_owned)
+            }
         }
     }
 

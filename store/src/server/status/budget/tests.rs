@@ -66,7 +66,7 @@ impl World {
                 down: judgement.absent.iter().copied().collect(),
                 has_scheduler: regions[0].is_leader,
             };
-            !matches!(cluster.standing(StoreId(*store), false), Standing::Withheld(_))
+            matches!(cluster.standing(StoreId(*store), false), Standing::Fit | Standing::Spared(_))
         };
         (1..=self.stores).filter(|store| !self.down.contains(store)).filter(passes).collect()
     }
@@ -158,14 +158,43 @@ fn no_broken_link_or_partition_allows_an_unsafe_eviction() {
 }
 
 #[test]
+fn a_survey_without_the_list_of_a_leader_judges_no_store() {
+    let (judgement, mut regions) = World::three().survey(0);
+    (regions[0].is_leader, regions[0].leader) = (false, regions[0].region.peer_on(StoreId(2)));
+    let regions = vec![(&regions[0], false)];
+    let cluster = Cluster { judgement: &judgement, regions, down: vec![], has_scheduler: true };
+    for store in [1, 2, 3].map(StoreId) {
+        assert!(matches!(cluster.standing(store, false), Standing::Unknown(_)));
+    }
+}
+
+fn at(seconds: u64) -> Instant {
+    Instant::default() + Duration::from_secs(seconds)
+}
+
+#[test]
 fn a_store_that_fails_passes_only_when_it_has_been_spared_for_a_while() {
     let mut budget = Budget::default();
     let mut passes = |standing: fn(String) -> Standing, seconds| {
-        budget.note(standing(String::new()), Instant::default() + Duration::from_secs(seconds));
-        budget.refusal().is_none()
+        budget.note(standing(String::new()), at(seconds));
+        budget.refusal(true, at(seconds)).is_none()
     };
-    assert!(!passes(Standing::Spared, 0) && !passes(Standing::Withheld, 2));
-    assert!(!passes(Standing::Spared, 5) && passes(Standing::Spared, 10));
-    assert!(passes(|_| Standing::Fit, 11) && passes(Standing::Spared, 12));
-    assert!(!passes(Standing::Withheld, 13));
+    assert!(!passes(Standing::Spared, 0) && !passes(Standing::Unknown, 2));
+    assert!(!passes(Standing::Spared, 5) && !passes(Standing::Spared, 15));
+    assert!(passes(Standing::Spared, 20));
+    assert!(passes(|_| Standing::Fit, 21) && passes(Standing::Spared, 22));
+    assert!(!passes(Standing::Withheld, 23));
+}
+
+#[test]
+fn without_a_survey_a_store_stays_ready_while_it_hears_a_majority() {
+    let passes = |budget: &Budget, seconds| {
+        [true, false].map(|hears_majority| budget.refusal(hears_majority, at(seconds)).is_none())
+    };
+    let mut budget = Budget::default();
+    assert_eq!(passes(&budget, 0), [false, false]);
+    budget.note(Standing::Fit, at(0));
+    assert_eq!([passes(&budget, 5), passes(&budget, 60)], [[true, true], [true, false]]);
+    budget.note(Standing::Unknown(String::new()), at(5));
+    assert_eq!(passes(&budget, 5), [true, false]);
 }
