@@ -81,7 +81,10 @@ impl LogWatch {
     ) -> Result<bool, Error> {
         let durable = log.durable_through();
         let Survey { harmed, modified, .. } = self.survey(log).await?;
-        for (number, _) in modified.iter().filter(|it| !self.modified.contains(it)) {
+        // Before the first look, the start has read the segments and judged their damage.
+        let has_changed =
+            |it: &&(u64, i64)| !self.modified.is_empty() && !self.modified.contains(it);
+        for (number, _) in modified.iter().filter(has_changed) {
             if is_overwritten(log, *number, self.durable).await {
                 let path = log.0.segments.borrow().path_of(*number);
                 look.report(&path, Presence::Truncated.words());
@@ -191,13 +194,16 @@ fn release(log: &Log) {
     log.write_pending();
 }
 
-/// Whether a segment in use lacks its last group up to `durable`. So it is if an old copy was
-/// written over it, which changes neither its inode nor its length.
+/// Whether a segment in use lacks its last group up to `durable`, or its first one if it was begun
+/// later. Its inode and its length are as before if an old copy was written over it, or if it was
+/// truncated and the log has since written to its end.
 async fn is_overwritten(log: &Log, number: u64, durable: u64) -> bool {
     let place = || {
         let segments = log.0.segments.borrow();
         let next = segments.live.iter().find(|next| next.number == number + 1);
         let group = next.map_or(durable, |next| durable.min(next.first_group.saturating_sub(1)));
+        let own = segments.live.iter().find(|own| own.number == number)?;
+        let group = Some(group.max(own.first_group)).filter(|it| *it <= log.durable_through())?;
         let (segment, offset) = segments.place_of(group).filter(|(it, _)| it.number == number)?;
         Some((group, segment.file.clone(), offset))
     };

@@ -107,6 +107,7 @@ async fn overwrite(path: &Path, bytes: &[u8]) {
     buffer[..bytes.len()].copy_from_slice(bytes);
     file.write_at(buffer, 0).await.unwrap();
     file.set_len(bytes.len() as u64).await.unwrap();
+    file.sync_data().await.unwrap();
 }
 
 struct Scene<'a> {
@@ -257,6 +258,38 @@ fn a_running_store_restores_its_files() {
         let (mistake, (stores, harmed)) = (MISTAKES[number % 13], SHAPES[number % 3]);
         play(seed, stores, async |scene| story(scene, mistake, harmed, number % 4 == 0).await);
         1_u64
+    });
+}
+
+#[test]
+fn a_truncation_is_noticed_after_the_log_has_filled_the_segment() {
+    play(1, 1, async |scene| {
+        let losses =
+            || scene.cluster.stores[0].shards().iter().map(testing::file_losses).sum::<u64>();
+        let lengths = || {
+            let files = scene.cluster.stores[0].host.files().into_iter();
+            let segments =
+                files.filter(|(path, _)| Path::new(path).extension() == Some("log".as_ref()));
+            segments.collect::<BTreeMap<_, _>>()
+        };
+        // The log begins a segment after the last look.
+        let before = lengths();
+        while lengths().keys().eq(before.keys()) {
+            scene.fill(1, 10).await;
+        }
+        scene.fill(2, 10).await;
+        let now = lengths();
+        let spare = now.keys().find(|path| !before.contains_key(*path)).unwrap();
+        let present = now.keys().take_while(|path| *path < spare).last().unwrap().clone();
+        let cut = OpenOptions::write().truncate().open(present.clone());
+        scene.on(0, async { drop(cut.await.unwrap()) }).await;
+        while lengths().get(&present).is_some_and(|len| *len < now[&present]) {
+            scene.fill(1, 10).await;
+        }
+        assert_eq!(losses(), 0, "the segment is full before the next look");
+        sleep(NOTICED).await;
+        assert_eq!(losses(), 1);
+        scene.demand_durable().await;
     });
 }
 
