@@ -35,7 +35,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The causes of release 0.3.0. See [`Self::all`].
+    /// The causes of release 0.3.0.
     pub const ALL: [Self; 8] = [
         Self::Unreachable,
         Self::Behind,
@@ -48,6 +48,7 @@ impl Cause {
     ];
 
     /// All causes.
+    #[doc(hidden)]
     pub fn all() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().chain([Self::Files])
     }
@@ -128,14 +129,16 @@ impl Judgement {
         self.reports.values().flatten().filter(|fault| !self.absent.contains(&fault.store))
     }
 
-    /// A store's loss of files, if the stores that answer and have their files are no majority.
-    /// The cluster then needs that store for reads, and could not make a write durable.
+    /// A store's loss of files, if a region may have no majority without such stores: there are
+    /// several, or the sound ones are too few. The cluster then needs them for reads, and could
+    /// not make a write durable.
     #[doc(hidden)]
     pub fn loss_without_majority(&self) -> Option<&Fault> {
         let loss = self.faults().find(|fault| fault.cause == Cause::Files)?;
         let answering = self.reports.keys().filter(|store| !self.absent.contains(*store));
         let sound = answering.clone().filter(|it| !self.is_reported(**it, **it, Cause::Files));
-        (2 * sound.count() <= answering.count() + self.absent.len()).then_some(loss)
+        let (sound, answering) = (sound.count(), answering.count());
+        (sound + 1 < answering || 2 * sound <= answering + self.absent.len()).then_some(loss)
     }
 
     /// The voters on which a region can count. `is_behind` is the word of its leader.
@@ -215,7 +218,8 @@ mod tests {
             judgement.loss_without_majority().is_some()
         };
         assert!(counts(1, 1, 0) && counts(2, 1, 0) && counts(3, 2, 0) && counts(2, 1, 1));
-        assert!(!counts(3, 1, 0) && !counts(5, 2, 0) && !counts(1, 0, 2));
+        assert!(!counts(3, 1, 0) && !counts(4, 1, 1) && !counts(1, 0, 2));
+        assert!(counts(5, 2, 0), "a region may have two of its three voters on them");
     }
 
     #[test]

@@ -71,10 +71,10 @@ impl FileWatch {
     /// # Errors
     /// If the data directory cannot be found.
     #[compiled_once(?Send)]
-    pub async fn begin(engine: &Engine) -> Result<Self, Error> {
+    pub async fn begin(engine: &Engine, look: &Look<'_>) -> Result<Self, Error> {
         let data_dir = &engine.0.options.data_dir;
         let found = stat_all(vec![data_dir.clone(), regions_directory(data_dir)]).await?;
-        let root = found[0].ok_or_else(|| root_is_gone(engine))?.id;
+        let root = found[0].ok_or_else(|| report_root(engine, look))?.id;
         Ok(Self {
             engine: engine.clone(),
             root,
@@ -102,8 +102,7 @@ impl FileWatch {
         paths.push(data_dir.clone());
         let mut named = stat_all(paths).await?;
         if named.pop().flatten().is_none_or(|root| root.id != self.root) {
-            (look.found)(root_is_gone(&engine).to_string());
-            return Err(root_is_gone(&engine));
+            return Err(report_root(&engine, look));
         }
         let of_log = self.log.look(&engine.0.log, data_dir, look).await;
         let mut due = if look.is_thorough { Vec::new() } else { self.next_walked() };
@@ -244,8 +243,23 @@ impl FileWatch {
     }
 }
 
-fn root_is_gone(engine: &Engine) -> Error {
+/// Fails if only a descriptor has one of the region's tables. Another core could not open it.
+#[compiled_once(?Send)]
+pub(super) async fn check_names(region: &OpenRegion) -> Result<(), Error> {
+    let version = region.tree.version();
+    let paths = version.tables().map(|table| region.tree.0.files.path(table.file()));
+    let named = stat_all(paths.collect()).await?;
+    let mut presences = version.tables().zip(named).map(|(it, named)| it.table.presence(named));
+    if presences.any(|presence| presence == Presence::Nameless) {
+        let cause = format!("a table of region {} was removed, and is not restored yet", region.id);
+        return Err(Error::FilesLost { cause });
+    }
+    Ok(())
+}
+
+fn report_root(engine: &Engine, look: &Look<'_>) -> Error {
     let path = engine.0.options.data_dir.display();
     let cause = format!("the data directory {path} was removed, unmounted or replaced");
+    (look.found)(cause.clone());
     Error::FilesLost { cause }
 }

@@ -291,6 +291,7 @@ impl Engine {
     async fn pack_held(&self, region: &Rc<OpenRegion>, meta: Bytes) -> Result<PackedRegion, Error> {
         self.flush_now(region).await?;
         region.tree.give_compaction_up().await;
+        super::file_watch::check_names(region).await?;
         let log = &self.0.log;
         let id = region.id;
         let last = log.last_index(id);

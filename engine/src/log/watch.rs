@@ -81,6 +81,9 @@ impl LogWatch {
     ) -> Result<bool, Error> {
         let durable = log.durable_through();
         let Survey { harmed, modified, .. } = self.survey(log).await?;
+        // A removed file frees its room only when it is closed, and the copies may need that room.
+        let is_suspect = !harmed.is_empty();
+        drop(harmed);
         // Before the first look, the start has read the segments and judged their damage.
         let has_changed =
             |it: &&(u64, i64)| !self.modified.is_empty() && !self.modified.contains(it);
@@ -92,7 +95,7 @@ impl LogWatch {
             }
         }
         (self.modified, self.durable) = (modified, durable);
-        if !harmed.is_empty() || log.0.segments.borrow().has_lost() {
+        if is_suspect || log.0.segments.borrow().has_lost() {
             hold(log).await;
             let restored = self.restore(log, data_dir, look).await;
             release(log);

@@ -51,7 +51,7 @@ pub(crate) async fn stat_all(paths: Vec<PathBuf>) -> io::Result<Vec<Option<Stat>
     blocking(move || paths.iter().map(stat).collect()).await
 }
 
-/// The inode of an open file is in memory, so this does not wait for the disk.
+/// The inode of an open file is in memory, but NFS and FUSE may ask their server.
 pub(crate) fn stat_open(file: BorrowedFd<'_>) -> io::Result<Stat> {
     match rustix::fs::fstat(file) {
         Ok(stat) => Ok(convert(&stat)),

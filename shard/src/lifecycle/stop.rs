@@ -20,6 +20,10 @@ const DRAIN_MAX: Duration = Duration::from_secs(4);
 /// How long to answer calls after the drain. They were sent before their callers knew of the stop,
 /// and without an answer a caller cannot know what has become of its write.
 const LINGER: Duration = Duration::from_millis(400);
+/// The last check of the files ends this long after the stop began, unless it finds a loss. It
+/// gets the shorter time even after a long drain.
+const CHECKED_WITHIN: Duration = Duration::from_secs(2);
+const CHECK_TIME_MIN: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 impl Shard {
@@ -42,7 +46,7 @@ impl Shard {
         self.0.shutdown.enter(Phase::Draining);
         timeout(DRAIN_MAX.saturating_sub(begun.elapsed()), self.until_all_cores_drained()).await;
         self.close_connections().await;
-        let kept = self.0.repair.files().look_once_more().await;
+        let kept = self.0.repair.files().look_once_more(look_time(begun)).await;
         self.0.shutdown.enter(Phase::Stopping);
         let closed = self.0.engine.close().await;
         self.0.shutdown.enter(Phase::Stopped);
@@ -77,4 +81,8 @@ impl Shard {
             pool.close().await;
         }
     }
+}
+
+fn look_time(begun: pinion_runtime::Instant) -> Duration {
+    CHECKED_WITHIN.saturating_sub(begun.elapsed()).max(CHECK_TIME_MIN)
 }

@@ -30,7 +30,7 @@ const PATIENCE_MAX: Duration = Duration::from_mins(1);
 pub(crate) async fn watch(shard: Shard) {
     let losses = shard.0.repair.files();
     let small = (shard.core() == CoreId(0)).then(SmallFiles::default);
-    let mut watch = Watch { shard: &shard, files: None, small };
+    let mut watch = Watch { shard: &shard, files: None, small, failures: 0 };
     while !losses.is_stopping() {
         let is_pending = watch.round().await;
         let is_hurried = is_pending && losses.age().is_some_and(|age| age < HURRIED_MAX);
@@ -61,6 +61,8 @@ struct Watch<'a> {
     files: Option<FileWatch>,
     /// Only core 0 watches these.
     small: Option<SmallFiles>,
+    /// The looks in a row that have failed without finding a loss.
+    failures: u32,
 }
 
 impl Watch<'_> {
@@ -79,6 +81,15 @@ impl Watch<'_> {
             Ok(false) => losses.entries_lost().notify(),
             Err(error) => losses.note_failure(error),
         }
+        match looked.as_ref().err().filter(|_| losses.age().is_none()) {
+            None => self.failures = 0,
+            Some(error) => {
+                self.failures = self.failures.saturating_add(1);
+                if self.failures > 1 && self.failures.is_power_of_two() {
+                    log::warn!("core {} cannot check its files: {error}", self.shard.core());
+                }
+            }
+        }
         refuse_writes(self.shard);
         matches!(looked, Ok(false))
     }
@@ -94,7 +105,7 @@ impl Watch<'_> {
         let look = Look { is_thorough, is_patient, found: &found };
         let files = match &mut self.files {
             Some(files) => files,
-            none => none.insert(FileWatch::begin(shard.engine()).await?),
+            none => none.insert(FileWatch::begin(shard.engine(), &look).await?),
         };
         let is_durable = files.look(&look).await?;
         if let Some(small) = &mut self.small {

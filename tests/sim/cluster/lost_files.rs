@@ -284,7 +284,8 @@ fn a_truncation_is_noticed_after_the_log_has_filled_the_segment() {
         let cut = OpenOptions::write().truncate().open(present.clone());
         scene.on(0, async { drop(cut.await.unwrap()) }).await;
         while lengths().get(&present).is_some_and(|len| *len < now[&present]) {
-            scene.fill(1, 10).await;
+            // These are too large to be written again, so the segment stays in use.
+            scene.fill(1, 3000).await;
         }
         assert_eq!(losses(), 0, "the segment is full before the next look");
         sleep(NOTICED).await;

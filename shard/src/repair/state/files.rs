@@ -1,6 +1,7 @@
 //! The losses of files that a core has noticed while it runs.
 
 use pinion_engine::Error;
+use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, Notify, now, wall_clock};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -105,13 +106,21 @@ impl FileLosses {
         &self.entries_lost
     }
 
-    /// Has the watch look at all files and end.
+    /// Has the watch look at all files and end. Waits for `time` at most, unless it finds a loss.
     ///
     /// # Errors
     /// If a loss stays.
-    pub(crate) async fn look_once_more(&self) -> Result<(), Error> {
+    pub(crate) async fn look_once_more(&self, time: Duration) -> Result<(), Error> {
         self.is_stopping.set(true);
         self.changed.notify();
+        if timeout(time, self.until_ended()).await.is_none() && self.age().is_none() {
+            log::info!("the stop has no time to check all files");
+            return Ok(());
+        }
+        self.until_ended().await
+    }
+
+    async fn until_ended(&self) -> Result<(), Error> {
         loop {
             if let Some(ended) = self.ended.borrow().clone() {
                 return ended.map_err(|cause| Error::FilesLost { cause });
