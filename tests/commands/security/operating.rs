@@ -75,3 +75,27 @@ fn a_store_without_its_majority_does_not_call_a_join_token_unknown() {
     let refused = home.server("s4", &joins).output().unwrap();
     assert_refused(&refused, 3, &["cannot check the token now", "a majority"]);
 }
+
+#[test]
+fn only_an_administrator_gives_up_a_table_and_that_is_audited() {
+    let (mut home, store) = Home::secure();
+    let settings = home.path().join("small.toml");
+    std::fs::write(&settings, "[tree]\nmemtable_size = \"64K\"\n").unwrap();
+    let restart = |home: &mut Home| {
+        let store = home.start("s1", &["--config", settings.to_str().unwrap()]);
+        home.address.clone_from(&store.address);
+        store
+    };
+    home.done("cert monitor probe --out probe --certs admin");
+    home.done(&format!("raw put key {} --certs admin", "x".repeat(100_000)));
+    drop(store);
+    let (store, table) = (restart(&mut home), home.path().join("s1/regions/3/0000000000.sst"));
+    home.soon_done("raw get key --certs admin");
+    wait_for(|| table.exists());
+    assert!(store.stop().success());
+    std::fs::remove_file(table).unwrap();
+    let _store = restart(&mut home);
+    home.refused("cluster recover --damaged --yes --certs probe", &["permission denied"]);
+    assert!(home.done("cluster recover --damaged --yes --certs admin").contains("given up"));
+    wait_for(|| home.read("s1/audit.log").contains("Mend Finish in region 3"));
+}

@@ -15,6 +15,8 @@ use pinion_client::{PeerChange, PeerChangeKind, WatchFrom, WatchRange, Zone};
 use pinion_engine::manifest::TableRef;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{fs, random_u64, sleep};
+use pinion_security::Prefixes;
+use pinion_security::table::Change;
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, CoreId, RegionId};
 use std::cell::RefCell;
@@ -413,5 +415,46 @@ fn the_system_region_goes_on_without_its_table_and_reuses_no_id() {
         assert!(split(&client, Zone::Raw, &key(60)).await[1] > before[1]);
         assert_eq!(client.stores().await.unwrap().len(), 1);
         client.atomic_write(Changes::default().put(b"key", b"value")).await.unwrap();
+    });
+}
+
+#[test]
+fn the_record_of_users_is_never_given_up() {
+    play(1, 1, Zone::Raw, async |scene| {
+        let role = Change::SetRole("a-role-of-the-test".into(), Prefixes::default());
+        scene.connect().await.change_access(role).await.unwrap();
+        scene.flush(SYSTEM).await;
+        for (path, _) in scene.tables(0, SYSTEM) {
+            scene.cluster.stores[0].host.flip_bit(path, 30, 0).unwrap();
+        }
+        scene.restart(BTreeMap::new()).await;
+        let outcome = scene.recover().await;
+        assert!(outcome.failed[&SYSTEM].why.contains("never given up"), "{:?}", outcome.failed);
+        assert!(outcome.replaced.is_empty() && outcome.lost.is_empty());
+    });
+}
+
+#[test]
+fn nothing_is_given_up_while_a_replica_that_is_behind_has_a_copy() {
+    play(1, 3, Zone::Raw, async |scene| {
+        scene.cluster.stop(2).await;
+        let client = scene.connect().await;
+        // The log is compacted, and a damaged leader sends no snapshot.
+        for number in (0..300).map(|it| it % 10) {
+            scene.write(&client, number, Some(10)).await;
+        }
+        scene.flush(scene.region).await;
+        sleep(10 * SECOND).await;
+        (0..2).for_each(|place| scene.flip(place, 40));
+        scene.restart(BTreeMap::new()).await;
+        Findings::check(&scene.connect().await, true).await.unwrap();
+        scene.cluster.restart(2, 1).await;
+        let refused = scene.recover().await.failed.remove(&scene.region).unwrap();
+        assert!(refused.why.contains("on store 3 is behind"), "{refused:?}");
+        let removal = PeerChange { kind: PeerChangeKind::Remove, store: Store::id(2) };
+        scene.connect().await.change_peers(scene.region, &[removal]).await.unwrap();
+        let outcome = scene.recover().await;
+        sleep(10 * SECOND).await;
+        assert!(scene.demand_right(&outcome).await.contains(&40));
     });
 }

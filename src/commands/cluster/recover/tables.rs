@@ -130,9 +130,13 @@ impl Findings {
             let mut due: BTreeMap<StoreId, Vec<&RegionInfo>> = BTreeMap::new();
             for (store, info) in &found.listed {
                 let id = info.region.id;
-                if (reads_all || known.contains(&id)) && !checked.contains(&(*store, id)) {
+                let is_done = checked.contains(&(*store, id)) || found.earlier.contains(store);
+                if !is_done && (reads_all || known.contains(&id)) {
                     due.entry(*store).or_default().push(info);
                 }
+            }
+            if due.is_empty() {
+                break;
             }
             let checks = due.iter().map(|(store, due)| check_store(cluster, *store, due));
             for (store, answer) in due.keys().zip(join_all(checks).await) {
