@@ -265,7 +265,7 @@ impl<'a> Follower<'a> {
                 return Ok(true);
             }
         }
-        let advice = format!("follow again once a backup has begun after {}", time_of(at));
+        let advice = "make a backup with --fresh, and follow again";
         (self.observer)(Event::Notice(format!("{gap}; {advice}")));
         Ok(false)
     }

@@ -68,6 +68,7 @@ fn a_bad_block_is_listed_and_given_up_and_backups_go_on() {
     assert_refused(&create(), 3, &["pinion cluster recover"]);
 
     let done = cluster(&server, "recover --damaged --yes --output json");
+    assert!(text(&done.stderr).contains("giving up the values from txn:key"), "{done:?}");
     let done: Value = text(&done.stdout).parse().unwrap();
     assert_eq!(done["keys_given_up"], listed["keys_without_copy"]);
     assert!(cluster(&server, "status --wait").status.success());
@@ -76,11 +77,10 @@ fn a_bad_block_is_listed_and_given_up_and_backups_go_on() {
     // A follower must not pass the loss in silence, and goes on from the next backup.
     let follow = [&backup[..], &["follow", &backups]].concat();
     let ended = run(&follow);
-    assert!(text(&ended.stderr).contains("follow again once a backup has begun"), "{ended:?}");
-    let saved: Value = text(&create().stdout).parse().unwrap();
+    assert!(text(&ended.stderr).contains("--fresh, and follow again"), "{ended:?}");
+    let fresh = run(&[&backup[..], &["create", "--fresh", &backups]].concat());
+    let saved: Value = text(&fresh.stdout).parse().unwrap();
     assert!((95..100).contains(&saved["keys"].as_u64().unwrap()), "{saved}");
-    // That one has continued the backup that failed, and has its time.
-    assert!(create().status.success());
     let mut follower = Command::new(super::process::PINION);
     let mut follower = follower.args(follow).stderr(Stdio::piped()).spawn().unwrap();
     let said = std::io::BufReader::new(follower.stderr.take().unwrap());

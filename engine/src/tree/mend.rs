@@ -145,7 +145,10 @@ impl MendedView {
             if let Some(replacement) = replacements.find(|it| Rc::ptr_eq(&it.old, table)) {
                 let holes = &replacement.holes;
                 let hole = holes.get(holes.partition_point(|hole| hole.keys.end <= key));
-                if hole.is_some_and(|it| it.keys.start <= key) && table.table.may_contain(hash) {
+                // The filter knows nothing of range tombstones.
+                let may_have = table.table.may_contain(hash)
+                    || table.tombstones.newest_over(&key, self.at) > 0;
+                if may_have && hole.is_some_and(|it| it.keys.start <= key) {
                     return Ok(false);
                 }
                 let Some(new) = &replacement.new else { continue };

@@ -123,6 +123,11 @@ impl Shard {
                 );
                 forget_oversized(&peer);
             }
+            // Another try would send the same bytes. The check marks this store's damaged tables.
+            if let Err(SendError::Refused(Refusal::Corruption { .. })) = &sent {
+                peer.snapshots().forget_unused(Duration::ZERO);
+                drop(shard.engine().find_damage(peer.id(), None).await);
+            }
             peer.report_snapshot(to, sent.is_ok());
             shard.enqueue(&peer);
         }));

@@ -7,7 +7,7 @@
 mod announce;
 mod keys;
 
-use self::keys::{Keys, Unwanted};
+use self::keys::{KEY_MAX, Keys, Unwanted};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::core::propose::RETRY_AFTER;
@@ -19,8 +19,10 @@ use crate::replica::locks::{is_transactional, read_locks};
 use pinion_capnp::admin::{Mend, MendStep, Mended, TableDamage};
 use pinion_engine::Mending;
 use pinion_engine::batch::WriteBatch;
+use pinion_engine::table::VALUE_LEN_MAX;
 use pinion_runtime::{Lane, compiled_once, now, random_u64, sleep, spawn_in};
 use pinion_txn::lease::record::Since;
+use pinion_types::key::Escaped;
 use pinion_types::{ColumnFamily, LogIndex, Refusal, Timestamp};
 use std::rc::Rc;
 use std::time::Duration;
@@ -132,6 +134,14 @@ impl Replica {
         if !call.pairs.iter().all(|(key, _)| keys.contains(key) && region.contains(key)) {
             return Err(Refusal::invalid("a pair is outside of the range or of the region"));
         }
+        if call.pairs.iter().any(|(key, value)| key.len() > KEY_MAX || value.len() > VALUE_LEN_MAX)
+        {
+            return Err(Refusal::invalid("a pair is too long for a table"));
+        }
+        if call.is_lost {
+            let (start, end) = (Escaped(&keys.start), Escaped(&keys.end));
+            log::warn!("region {}: stored keys from {start} to {end} are given up", region.id);
+        }
         // Otherwise a condition in the log could meet a value that was written after it.
         // Transactional entries have no conditions.
         if !(self.peer.is_mute() && is_transactional(&region)) {
@@ -241,6 +251,7 @@ impl Replica {
         if !shard.engine().replace_damaged(id, self.token).await.map_err(refusal)? {
             return Err(OUTDATED);
         }
+        peer.snapshots().forget_unused(Duration::ZERO);
         log::warn!("region {id}: an administrator has had its damaged tables replaced");
         if peer.is_broken() {
             self.reopen().await

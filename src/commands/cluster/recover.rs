@@ -22,10 +22,14 @@ impl Call {
         let stores: Vec<StoreId> = lost.iter().copied().map(StoreId).collect();
         if !confirmed || self.dry_run {
             let remains = self.cluster.remains().await?;
-            // Regions that have stopped do not wait for the check of all tables.
-            let findings = Findings::check(&self.cluster, remains.is_whole()).await?;
-            let is_sound = findings.damaged.is_empty() && findings.unchecked().next().is_none();
-            if confirmed && (is_sound || !lost.is_empty()) {
+            let findings = match lost {
+                [] => Findings::check(&self.cluster, &remains).await?,
+                _ => Findings::default(),
+            };
+            let is_sound = findings.damaged.is_empty()
+                && findings.unread.is_empty()
+                && findings.unchecked().next().is_none();
+            if confirmed && is_sound {
                 self.cluster.check_recovery(&stores).await?;
             }
             self.show_remains(&remains, &findings, is_sound)?;
@@ -51,7 +55,7 @@ impl Call {
 
     /// Prints what was done, also if a part has failed.
     async fn recover_from_damage(&self) -> anyhow::Result<ExitCode> {
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome { on_loss: Some(report::warn_of_loss), ..Outcome::default() };
         let recovered = outcome.recover(&self.cluster).await;
         let is_done = recovered.is_ok() && outcome.failed.is_empty();
         let cluster = format!("{:016x}", self.cluster.id());

@@ -11,7 +11,7 @@ use super::stores::{Cluster, Store};
 use crate::seeds;
 use futures_util::future::{join, join_all};
 use pinion_client::{Changes, Cluster as Client, Error, Options, TxnOptions, TxnRefusal};
-use pinion_client::{PeerChange, PeerChangeKind, WatchFrom, WatchRange, Zone};
+use pinion_client::{PeerChange, PeerChangeKind, Remains, WatchFrom, WatchRange, Zone};
 use pinion_engine::manifest::TableRef;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{fs, random_u64, sleep};
@@ -197,7 +197,7 @@ impl Scene<'_> {
             assert!(is_named, "key {number} is lost in silence");
             lost.insert(number);
         }
-        assert!(Findings::check(&client, true).await.unwrap().damaged.is_empty());
+        assert!(Findings::check(&client, &Remains::default()).await.unwrap().damaged.is_empty());
         convergence::demand(self.cluster, &mut Seen::default()).await;
         lost
     }
@@ -341,7 +341,7 @@ fn a_shared_table_is_replaced_in_both_regions_when_the_disk_has_room() {
         scene.flip(0, 10);
         scene.restart(BTreeMap::new()).await;
         let (client, host) = (scene.connect().await, &scene.cluster.stores[0].host);
-        let found = Findings::check(&client, true).await.unwrap();
+        let found = Findings::check(&client, &Remains::default()).await.unwrap();
         assert_eq!(tables::lost_keys(&found.damaged[&scene.region]).len(), 1);
         split(&client, Zone::Raw, &key(KEYS / 2)).await;
         host.set_disk_size(Some(host.disk_used()));
@@ -447,7 +447,7 @@ fn nothing_is_given_up_while_a_replica_that_is_behind_has_a_copy() {
         sleep(10 * SECOND).await;
         (0..2).for_each(|place| scene.flip(place, 40));
         scene.restart(BTreeMap::new()).await;
-        Findings::check(&scene.connect().await, true).await.unwrap();
+        Findings::check(&scene.connect().await, &Remains::default()).await.unwrap();
         scene.cluster.restart(2, 1).await;
         let refused = scene.recover().await.failed.remove(&scene.region).unwrap();
         assert!(refused.why.contains("on store 3 is behind"), "{refused:?}");
@@ -456,5 +456,59 @@ fn nothing_is_given_up_while_a_replica_that_is_behind_has_a_copy() {
         let outcome = scene.recover().await;
         sleep(10 * SECOND).await;
         assert!(scene.demand_right(&outcome).await.contains(&40));
+    });
+}
+
+#[test]
+fn keys_that_a_range_deletion_of_an_open_table_hid_do_not_return() {
+    play(1, 1, Zone::Raw, async |scene| {
+        // Known damage keeps a compaction from merging the two tables.
+        scene.flip(0, 5);
+        Findings::check(&scene.connect().await, &Remains::default()).await.unwrap();
+        scene.connect().await.delete_range(FAMILY, &key(40), &key(42)).await.unwrap();
+        scene.model.borrow_mut().retain(|number, _| !(40..42).contains(number));
+        // The table gets a filter.
+        scene.write(&scene.connect().await, 43, Some(10)).await;
+        scene.flush(scene.region).await;
+        let mut tables = scene.tables(0, scene.region).into_iter();
+        let (path, table) = tables.find(|(_, it)| it.meta.range_tombstones > 0).unwrap();
+        for offset in [0, table.meta.file_len - 1] {
+            scene.cluster.stores[0].host.flip_bit(&path, offset, 0).unwrap();
+        }
+        assert!(scene.demand_right(&scene.recover().await).await.contains(&43));
+    });
+}
+
+#[test]
+fn a_snapshot_with_a_bad_block_is_not_sent_for_ever() {
+    play(1, 3, Zone::Raw, async |scene| {
+        let client = scene.connect().await;
+        client.transfer_leader(scene.region, Store::id(0)).await.unwrap();
+        scene.flip(0, 40);
+        let removal = PeerChange { kind: PeerChangeKind::Remove, store: Store::id(2) };
+        client.change_peers(scene.region, &[removal]).await.unwrap();
+        let addition = PeerChange { kind: PeerChangeKind::AddLearner, ..removal };
+        client.change_peers(scene.region, &[addition]).await.unwrap();
+        sleep(30 * SECOND).await;
+        scene.demand_right(&Outcome::default()).await;
+    });
+}
+
+#[test]
+fn a_stopped_region_keeps_its_tables_of_locks_while_the_disk_is_full() {
+    play(1, 1, Zone::Transactional, async |scene| {
+        scene.add_layer().await;
+        let mut tables = scene.tables(0, scene.region).into_iter();
+        let (path, _) = tables.find(|(_, it)| it.family() == Some(ColumnFamily::Lock)).unwrap();
+        let host = &scene.cluster.stores[0].host;
+        let bytes = harmed(host.file_content(&path).unwrap(), 2, 0);
+        scene.restart(BTreeMap::from([(0, (path.clone(), bytes))])).await;
+        host.set_disk_size(Some(host.disk_used()));
+        assert!(scene.recover().await.failed.contains_key(&scene.region));
+        assert!(host.file_content(&path).is_ok());
+        host.set_disk_size(None);
+        let outcome = scene.recover().await;
+        assert_eq!(outcome.lost, []);
+        scene.demand_right(&outcome).await;
     });
 }

@@ -322,9 +322,10 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         AdminCall::BorderCauses(call) if call.set.is_none() => return None,
         AdminCall::RecordRestore(call) if call.record.is_empty() => return None,
         AdminCall::Mend(call) if call.step == admin::MendStep::Check => return None,
-        AdminCall::Mend(admin::Mend { step, region, keys, .. }) => {
+        AdminCall::Mend(admin::Mend { step, region, keys, is_lost, .. }) => {
             let (start, end) = (shown(&keys.start), shown(&keys.end));
-            return Some(format!("Mend {step:?} in region {region} from {start:?} to {end:?}"));
+            let loss = if *is_lost { ", lost" } else { "" };
+            return Some(format!("Mend {step:?} in region {region}, {start:?} to {end:?}{loss}"));
         }
         AdminCall::Split(call) => return Some(format!("Split at {} keys", call.keys.len())),
         AdminCall::ChangeAccess(call) => return access_change(&call.0),

@@ -7,6 +7,9 @@ use pinion_txn::value::ValueRef;
 use pinion_types::{ColumnFamily, Refusal, memcomparable};
 use std::ops::Range;
 
+/// Bytes of a key in a call. A table still takes it with a family's byte and a timestamp.
+pub(super) const KEY_MAX: usize = pinion_engine::table::KEY_LEN_MAX - 16;
+
 /// Stored keys of a family, `[start, end)`. An empty end is the family's end.
 pub(super) struct Keys {
     pub(super) family: ColumnFamily,
@@ -28,9 +31,10 @@ pub(super) enum Unwanted {
 impl Keys {
     /// Decodes a range whose keys begin with their family's byte.
     pub(super) fn of(range: &Range<Vec<u8>>) -> Result<Self, Refusal> {
-        let invalid = || Refusal::invalid("the range is empty, or of no column family");
+        let invalid = || Refusal::invalid("the range is empty, too long, or of no family");
         let (&byte, start) = range.start.split_first().ok_or_else(invalid)?;
-        let family = ColumnFamily::from_byte(byte).filter(|_| !range.is_empty());
+        let is_valid = !range.is_empty() && range.start.len().max(range.end.len()) <= KEY_MAX;
+        let family = ColumnFamily::from_byte(byte).filter(|_| is_valid);
         let end = range.end.strip_prefix(&[byte]).unwrap_or_default();
         Ok(Self { family: family.ok_or_else(invalid)?, start: start.to_vec(), end: end.to_vec() })
     }

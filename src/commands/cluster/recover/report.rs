@@ -9,6 +9,7 @@ use pinion_common::table::Table;
 use pinion_common::text::{bound, name};
 use pinion_types::memcomparable;
 use serde_json::{Value, json};
+use std::io::Write as _;
 
 /// A range as users know it.
 struct UserKeys {
@@ -101,7 +102,8 @@ pub(super) fn add_findings(to: &mut Value, findings: &Findings) {
     };
     to["damaged_blocks"] = parts(findings).map(part).collect();
     to["keys_without_copy"] = ranges_json(&lost(findings));
-    to["stores_not_checked"] = findings.earlier.iter().map(|store| store.0).collect();
+    to["stores_not_checked"] =
+        findings.earlier.iter().chain(findings.unread.keys()).map(|store| store.0).collect();
 }
 
 /// The findings for people.
@@ -109,6 +111,9 @@ pub(super) fn findings_lines(findings: &Findings) -> Vec<String> {
     let mut lines = Vec::new();
     for store in &findings.earlier {
         lines.push(format!("store {store} is of an earlier release, and cannot check its tables"));
+    }
+    for (store, error) in &findings.unread {
+        lines.push(format!("store {store} has failed its check: {}", name(&error.to_string())));
     }
     for (store, region) in findings.unchecked() {
         lines.push(format!("store {store} reports damage in region {region}: upgrade it first"));
@@ -145,6 +150,14 @@ pub(super) fn findings_lines(findings: &Findings) -> Vec<String> {
     lines
 }
 
+/// Names a range on standard error before it is given up.
+pub(super) fn warn_of_loss(keys: &Keys) {
+    if let Some(keys) = UserKeys::of(keys) {
+        // A closed standard error must not fail the command.
+        let _ = writeln!(std::io::stderr(), "pinion: giving up {}", keys.text());
+    }
+}
+
 /// Adds the outcome to the command's JSON.
 pub(super) fn add_outcome(to: &mut Value, outcome: &Outcome) {
     let replaced = outcome.replaced.iter();
@@ -163,12 +176,12 @@ pub(super) fn outcome_lines(outcome: &Outcome) -> Vec<String> {
     if !outcome.lost.is_empty() {
         lines.push(
             "Later writes of these keys are kept. Transactions on them may be applied in part, and \
-             their watches have ended. Make a new backup, and keep the earlier ones: they may have \
-             the lost keys."
+             their watches have ended. Run `pinion backup create --fresh`, and keep the earlier \
+             backups: they may have the lost keys."
                 .to_owned(),
         );
     } else if !outcome.replaced.is_empty() {
-        lines.push("the damaged tables have cost no key".to_owned());
+        lines.push("this run has given up no key".to_owned());
     }
     lines
 }

@@ -6,7 +6,7 @@
 
 use futures_util::future::join_all;
 use pinion_capnp::admin::{Mend, MendStep, Mended, StoredPairs};
-use pinion_client::{ClientError, Cluster, Error, Refusal, RegionId, RegionInfo, StoreId};
+use pinion_client::{ClientError, Cluster, Error, Refusal, RegionId, RegionInfo, Remains, StoreId};
 use pinion_runtime::{now, sleep};
 use pinion_types::Region;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const LISTINGS_MAX: usize = 3;
 /// Bytes of the pairs of one call. One pair may have more.
 const WRITE_BYTES_MAX: usize = 256 << 10;
+
+/// The system region's record of users.
+const USERS_KEY: &[u8] = b"\0\0u";
 
 pub(crate) type Keys = Range<Vec<u8>>;
 
@@ -39,6 +42,8 @@ pub(crate) struct Findings {
     pub(crate) absent: BTreeSet<StoreId>,
     /// The stores of an earlier release, which cannot check their tables.
     pub(crate) earlier: BTreeSet<StoreId>,
+    /// The stores whose check has failed, and why.
+    pub(crate) unread: BTreeMap<StoreId, Error>,
     /// The regions that each of the other stores and of the earlier ones has.
     listed: Vec<(StoreId, RegionInfo)>,
 }
@@ -52,6 +57,8 @@ pub(crate) struct Outcome {
     pub(crate) lost: Vec<(RegionId, Keys)>,
     /// The regions that still have damaged tables, and why.
     pub(crate) failed: BTreeMap<RegionId, Failure>,
+    /// Hears of each range before it is given up, since the command may not come to its end.
+    pub(crate) on_loss: Option<fn(&Keys)>,
 }
 
 /// Why a region's tables were not replaced.
@@ -60,22 +67,25 @@ pub(crate) struct Failure {
     pub(crate) why: String,
     /// Whether only an administrator can change that.
     is_final: bool,
+    /// Whether a stopped region has no better way than to go on from its newest log.
+    may_go_on: bool,
 }
 
 impl Failure {
     fn lasting(why: String) -> Self {
-        Self { why, is_final: true }
+        Self { why, is_final: true, may_go_on: false }
     }
 
     fn no_leader() -> Self {
-        Self { why: "it has no leader".to_owned(), is_final: false }
+        Self { why: "it has no leader".to_owned(), is_final: false, may_go_on: true }
     }
 
     fn too_early(store: StoreId) -> Self {
-        Self::lasting(format!(
+        let why = format!(
             "store {store} is of an earlier release, which can neither check nor replace damaged \
              tables: upgrade it first"
-        ))
+        );
+        Self { why, is_final: true, may_go_on: true }
     }
 }
 
@@ -87,7 +97,11 @@ impl From<Error> for Failure {
             Error::Refused(Refusal::DiskFull) => Self::lasting(
                 "a store's disk is full: free as much space as its damaged tables take".to_owned(),
             ),
-            error => Self { why: error.to_string(), is_final: false },
+            error => {
+                // A stopped replica cannot catch up with its sources.
+                let may_go_on = matches!(error, Error::Refused(Refusal::ServerBusy { .. }));
+                Self { why: error.to_string(), is_final: false, may_go_on }
+            }
         }
     }
 }
@@ -97,18 +111,28 @@ impl Outcome {
     pub(crate) async fn recover(&mut self, cluster: &Cluster) -> Result<(), Error> {
         let mut has_continued = false;
         // Stopped regions do not wait for the check of all others.
-        if !cluster.remains().await?.is_whole() {
-            Findings::check(cluster, false).await?.mend(cluster, self).await;
-            if !cluster.remains().await?.is_whole() {
+        let remains = cluster.remains().await?;
+        if !remains.is_whole() {
+            Findings::check(cluster, &remains).await?.mend(cluster, self).await;
+            let remains = cluster.remains().await?;
+            // Going on from one replica would throw away the copies of the others.
+            let mut failures = remains.stopped().filter_map(|it| self.failed.get(&it.region.id));
+            if failures.any(|failure| !failure.may_go_on) {
+                return Ok(());
+            }
+            if !remains.is_whole() {
                 cluster.recover(&[]).await?;
                 has_continued = true;
             }
         }
-        let findings = Findings::check(cluster, true).await?;
+        let mut findings = Findings::check(cluster, &Remains::default()).await?;
         // Replicas that a region has gone on without may still report their damage.
         let unchecked = findings.unchecked().filter(|_| !has_continued);
         self.failed = unchecked.map(|(store, id)| (id, Failure::too_early(store))).collect();
         findings.mend(cluster, self).await;
+        if let Some((_, error)) = findings.unread.pop_first() {
+            return Err(error);
+        }
         if !has_continued && self.replaced.is_empty() && self.failed.is_empty() {
             let text = "every region has a majority, and no damaged table was found: there is \
                         nothing to recover";
@@ -119,18 +143,24 @@ impl Outcome {
 }
 
 impl Findings {
-    /// Has the stores read all their tables, or only those of regions with known damage.
-    pub(crate) async fn check(cluster: &Cluster, reads_all: bool) -> Result<Self, Error> {
+    /// Has the stores read all their tables, unless regions have stopped: those would have to
+    /// wait. Then only they and the regions with known damage are read.
+    pub(crate) async fn check(cluster: &Cluster, remains: &Remains) -> Result<Self, Error> {
+        let reads_all = remains.is_whole();
         let (mut found, mut checked) = (Self::default(), BTreeSet::new());
         let mut regions: BTreeMap<RegionId, Vec<Replica>> = BTreeMap::new();
         for _ in 0..LISTINGS_MAX {
-            found = Self { earlier: found.earlier, ..Self::list(cluster).await? };
+            found =
+                Self { earlier: found.earlier, unread: found.unread, ..Self::list(cluster).await? };
             let known = found.listed.iter().filter(|(_, info)| info.is_damaged);
-            let known: BTreeSet<_> = known.map(|(_, info)| info.region.id).collect();
+            let mut known: BTreeSet<_> = known.map(|(_, info)| info.region.id).collect();
+            known.extend(remains.stopped().map(|it| it.region.id));
             let mut due: BTreeMap<StoreId, Vec<&RegionInfo>> = BTreeMap::new();
             for (store, info) in &found.listed {
                 let id = info.region.id;
-                let is_done = checked.contains(&(*store, id)) || found.earlier.contains(store);
+                let is_done = checked.contains(&(*store, id))
+                    || found.earlier.contains(store)
+                    || found.unread.contains_key(store);
                 if !is_done && (reads_all || known.contains(&id)) {
                     due.entry(*store).or_default().push(info);
                 }
@@ -140,10 +170,15 @@ impl Findings {
             }
             let checks = due.iter().map(|(store, due)| check_store(cluster, *store, due));
             for (store, answer) in due.keys().zip(join_all(checks).await) {
-                let Some(replicas) = answer? else {
-                    found.earlier.insert(*store);
-                    continue;
-                };
+                let replicas = answer.unwrap_or_else(|error| {
+                    match error {
+                        Error::Failed(ClientError::Unimplemented(_)) => {
+                            found.earlier.insert(*store);
+                        }
+                        error => found.unread.extend([(*store, error)]),
+                    }
+                    Vec::new()
+                });
                 for replica in replicas {
                     checked.insert((*store, replica.info.region.id));
                     regions.entry(replica.info.region.id).or_default().push(replica);
@@ -196,13 +231,13 @@ impl Findings {
         match other {
             None => Ok(()),
             Some((store, _)) if self.earlier.contains(store) => Err(Failure::too_early(*store)),
-            Some((store, RegionInfo { region: Region { id, .. }, .. })) => {
+            Some((store, RegionInfo { region: Region { id, .. }, waits_for_voters, .. })) => {
                 let why = format!(
                     "the replica of region {id} on store {store} is behind, and may have a copy of \
                      the damaged keys. If it does not catch up, save its keys, and give it up with \
                      `pinion cluster remove-peer {id} {store}`"
                 );
-                Err(Failure { why, is_final: false })
+                Err(Failure { why, is_final: false, may_go_on: *waits_for_voters })
             }
         }
     }
@@ -227,22 +262,21 @@ impl Findings {
     }
 }
 
-/// `None` if the store does not know the call. A region that has left meanwhile is passed over.
+/// A region that has left meanwhile is passed over.
 async fn check_store(
     cluster: &Cluster,
     store: StoreId,
     regions: &[&RegionInfo],
-) -> Result<Option<Vec<Replica>>, Error> {
+) -> Result<Vec<Replica>, Error> {
     let mut replicas = Vec::new();
     for &info in regions {
         match cluster.mend(&Mend::new(cluster.id(), store, info.region.id, MendStep::Check)).await {
             Ok(state) => replicas.push(Replica { store, info: info.clone(), state }),
             Err(Error::Refused(Refusal::RegionNotFound(_))) => {}
-            Err(Error::Failed(ClientError::Unimplemented(_))) => return Ok(None),
             Err(error) => return Err(error),
         }
     }
-    Ok(Some(replicas))
+    Ok(replicas)
 }
 
 impl Replica {
@@ -374,16 +408,22 @@ impl Mending<'_> {
             let asked: Vec<_> = sources.iter().chain([&target]).map(|it| it.store).collect();
             found.check_no_copy(target, &asked)?;
         }
+        // The store refuses to give up the users. That must come before any other change.
+        if lost.iter().any(|keys| keys.contains(&USERS_KEY.to_vec())) {
+            let users = USERS_KEY.to_vec()..[USERS_KEY, &[0]].concat();
+            self.copy(users, &sources, target, true).await?;
+        }
+        for keys in lost {
+            if !self.outcome.lost.contains(&(self.id, keys.clone())) {
+                self.outcome.on_loss.inspect(|tell| tell(&keys));
+                self.outcome.lost.push((self.id, keys.clone()));
+                self.untold.push(keys);
+            }
+        }
         for (keys, source) in parts {
             match source {
                 Some(source) => self.copy(keys, &[source], target, false).await?,
                 None => self.copy(keys, &sources, target, true).await?,
-            }
-        }
-        for keys in lost {
-            if !self.outcome.lost.contains(&(self.id, keys.clone())) {
-                self.outcome.lost.push((self.id, keys.clone()));
-                self.untold.push(keys);
             }
         }
         // After the next step, a repeated command would not know of the loss. But a region that
