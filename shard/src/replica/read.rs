@@ -4,7 +4,6 @@ use super::Peer;
 use crate::error::ShardError;
 use crate::records::value;
 use pinion_engine::table::Value;
-use pinion_engine::tree::TreeSnapshot;
 use pinion_types::ColumnFamily;
 
 /// A caller's value in its stored form. Dereferences to the caller's bytes.
@@ -18,6 +17,15 @@ impl ReadValue {
     pub(crate) fn new(stored: Value) -> Result<Self, ShardError> {
         let opened = value::open(&stored).ok_or(ShardError::MalformedValue)?;
         Ok(Self { stored, opened })
+    }
+
+    /// The value of a read that has waited. `stamp_ms` is the region's time before it began: a
+    /// value that expires later may have been replaced in time.
+    pub(crate) fn live_at(
+        stored: Option<Value>,
+        stamp_ms: u64,
+    ) -> Result<Option<Self>, ShardError> {
+        Ok(stored.map(Self::new).transpose()?.filter(|value| !value.is_expired(stamp_ms)))
     }
 
     /// Whether the value has expired for a read at `stamp_ms`.
@@ -54,18 +62,9 @@ impl Peer {
         family: ColumnFamily,
         key: &[u8],
     ) -> Result<Option<ReadValue>, ShardError> {
+        let stamp_ms = self.stamp.tick();
         // A read from disk is a large future.
-        self.opened(Box::pin(self.tree().get(family, key)).await?)
-    }
-
-    /// Like `get`, from a snapshot of this peer's tree.
-    pub(crate) async fn get_in(
-        &self,
-        snapshot: &TreeSnapshot,
-        family: ColumnFamily,
-        key: &[u8],
-    ) -> Result<Option<ReadValue>, ShardError> {
-        self.opened(snapshot.get(family, key).await?)
+        ReadValue::live_at(Box::pin(self.tree().get(family, key)).await?, stamp_ms)
     }
 
     /// The caller's bytes in a stored value; `None` if it has expired.

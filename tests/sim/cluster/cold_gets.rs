@@ -80,6 +80,50 @@ fn a_get_returns_the_value_of_its_lookup_whatever_happens_during_the_read() {
     });
 }
 
+/// Runs `get` for key 1, whose value is replaced and then expires while the get waits for the disk.
+fn with_renewal(old: &[u8], get: impl AsyncFnOnce(&Alone<'_>, &Client) + Send) {
+    with_cold_keys(async |there, plain| {
+        let ttl = Duration::from_secs(4);
+        there.client.put(FAMILY, &key(0), &value(0), None).await.unwrap();
+        there.client.put(FAMILY, &key(1), old, Some(ttl)).await.unwrap();
+        flush(there, b"y").await;
+        // This brings the new table's index into the cache.
+        assert_value(&plain, 0).await;
+        let other = Client::connect(there.store.address()).await.unwrap();
+        let renewal = async {
+            sleep(SHORT).await;
+            other.put(FAMILY, &key(1), b"new", None).await.unwrap();
+        };
+        let begun = now();
+        join!(there.held_by_disk(ttl, get(there, &plain)), renewal);
+        assert!(begun.elapsed() >= ttl);
+    });
+}
+
+#[test]
+fn a_renewed_key_is_never_absent_for_a_large_get() {
+    // It does not compress, so its block is too large for a small read.
+    let next = |last: &u32| Some(last.wrapping_mul(1_664_525).wrapping_add(1_013_904_223));
+    let numbers = std::iter::successors(Some(1), next).take(60_000);
+    let large: Vec<_> = numbers.map(|number| number.to_be_bytes()[0]).collect();
+    with_renewal(&large, async |_, plain| {
+        let found = plain.get(FAMILY, &key(1)).await.unwrap().expect("the key is there");
+        // A get that is executed again in a task may see the renewal.
+        assert!(found == large || found == "new");
+    });
+}
+
+#[test]
+fn a_renewed_key_is_never_absent_for_a_batch_with_a_write() {
+    with_renewal(&value(1), async |there, _| {
+        let mut mixed = Operations::default();
+        mixed.get(FAMILY, &key(1));
+        mixed.put(FAMILY, &key(3), b"beside", None);
+        let results = there.client.batch(mixed).await.unwrap();
+        assert_eq!(results.at(0), OperationResult::Value(&value(1)));
+    });
+}
+
 #[test]
 fn reads_are_bounded_and_a_lone_caller_passes_a_deep_pipeline() {
     with_cold_keys(async |there, plain| {

@@ -151,6 +151,7 @@ impl Shard {
         if !on_disk.is_empty() {
             // Nothing was written since the first read, so this snapshot is the same state.
             let snapshot = peer.tree().snapshot_without_garbage();
+            let stamp_ms = peer.stamp_ms();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
             let _turn = self.0.budgets.turn_to_read(execution, bytes).await?;
             for gets in on_disk.chunks(KEYS_TOGETHER) {
@@ -158,7 +159,9 @@ impl Shard {
                 let _held = self.0.budgets.small.read_ahead(&peer.tree(), keys).await;
                 for (index, family, key) in gets {
                     peer.count_read(key);
-                    set_found(&mut results, *index, peer.get_in(&snapshot, *family, key).await);
+                    let stored = snapshot.get(*family, key).await.map_err(ShardError::from);
+                    let found = stored.and_then(|stored| ReadValue::live_at(stored, stamp_ms));
+                    set_found(&mut results, *index, found);
                 }
             }
             // If a split was applied in the meantime, the tree has lost keys: the reads may have

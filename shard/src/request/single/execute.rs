@@ -169,17 +169,19 @@ impl Shard {
         execution: &Execution,
     ) -> Result<Option<ReadValue>, Refusal> {
         peer.count_read(key);
-        let stored = match peer.tree().probe(family, key) {
-            Probe::Known(stored) => Some(stored),
+        let found = match peer.tree().probe(family, key) {
+            Probe::Known(stored) => Some(peer.opened(stored)),
             // If this read has no answer, the call runs again in a task, with all its checks.
             Probe::Small(mut read) if execution.is_in_connection() => {
                 read.is_single = is_single;
-                Box::pin(self.0.metrics.wait(Stage::Read, self.0.budgets.small.get(&read))).await
+                let stamp_ms = peer.stamp_ms();
+                let read = self.0.metrics.wait(Stage::Read, self.0.budgets.small.get(&read));
+                Box::pin(read).await.map(|stored| ReadValue::live_at(stored, stamp_ms))
             }
             _ => None,
         };
-        let value = match stored {
-            Some(stored) => peer.opened(stored),
+        let value = match found {
+            Some(value) => value,
             None => {
                 let _turn = self.0.budgets.turn_to_read(execution, GET_BYTES).await?;
                 // A split may have taken the key while the get waited.
