@@ -4,7 +4,7 @@
 use crate::format::changes::Span;
 use crate::history::{History, time_of};
 use crate::progress::Observer;
-use crate::{BackupId, Destination, Error, Event};
+use crate::{BackupId, Destination, Event};
 use futures_util::{StreamExt as _, stream};
 use pinion_runtime::compiled_once;
 use pinion_types::Timestamp;
@@ -15,9 +15,10 @@ const SAMPLED_MAX: usize = 1000;
 /// Files whose start is read at the same time.
 const PARALLEL: usize = 16;
 
-/// A warning if a sample of the change files has plain ones.
+/// A warning if a sample of the change files has plain ones. It never fails a command: what cannot
+/// be listed or read is passed over.
 #[doc(hidden)]
-pub async fn plain_changes(destination: &Destination) -> Result<Option<String>, Error> {
+pub async fn plain_changes(destination: &Destination) -> Option<String> {
     warning(destination, &[]).await
 }
 
@@ -26,22 +27,18 @@ pub(crate) async fn tell(
     destination: &Destination,
     chain: &[(Timestamp, Span)],
     observer: Observer<'_>,
-) -> Result<(), Error> {
+) {
     if !destination.keys().is_empty()
-        && let Some(text) = warning(destination, chain).await?
+        && let Some(text) = warning(destination, chain).await
     {
         observer(Event::Notice(text));
     }
-    Ok(())
 }
 
 #[compiled_once(?Send)]
-async fn warning(
-    destination: &Destination,
-    chain: &[(Timestamp, Span)],
-) -> Result<Option<String>, Error> {
-    let history = History::of(destination).await?;
-    let newest = destination.backups().await?.pop();
+async fn warning(destination: &Destination, chain: &[(Timestamp, Span)]) -> Option<String> {
+    let history = History::of(destination).await.ok()?;
+    let newest = destination.backups().await.ok()?.pop();
     let examine = async |span: Span| destination.is_plain(&span.path()).await.then_some(span);
     let chosen = choose(history.spans(), chain, newest);
     let mut found = stream::iter(chosen).map(examine).buffered(PARALLEL);
@@ -52,7 +49,7 @@ async fn warning(
             through = through.max(span.through);
         }
     }
-    Ok(first.map(|first| {
+    first.map(|first| {
         format!(
             "warning: changes between {} and {} are not encrypted, such as {}; `follow` encrypts \
              only with --key-file, and from release 0.3.0 on",
@@ -60,7 +57,7 @@ async fn warning(
             time_of(through),
             destination.locate(&first.path())
         )
-    }))
+    })
 }
 
 /// The files of `chain`, and others at even distances from the last one. A file without commits

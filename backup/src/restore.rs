@@ -185,7 +185,7 @@ async fn restore_boxed(
         None => None,
     };
     let chain = replay.as_ref().map_or(&[][..], |replay| &replay.chain);
-    crate::plain_changes::tell(destination, chain, observer).await?;
+    crate::plain_changes::tell(destination, chain, observer).await;
     let changed = match &replay {
         Some(replay) if options.continues => replay.changed().await?,
         _ => Changed::default(),

@@ -48,7 +48,7 @@ async fn verify_boxed(
     stream::iter(segments).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
     let history = History::of(destination).await?;
     let chain = history.chain(summary.timestamp);
-    crate::plain_changes::tell(destination, &chain, observer).await?;
+    crate::plain_changes::tell(destination, &chain, observer).await;
     history.check(&chain, summary.cluster).await?;
     match history.check_has_no_gap(summary.timestamp) {
         // A later backup may stand behind the gap.

@@ -56,11 +56,8 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
     for problem in pinion_backup::unread(&destination).await.iter().chain(&problems) {
         warn(printable(problem.as_bytes()));
     }
-    if expects_encryption {
-        let warning = pinion_backup::plain_changes(&destination).await;
-        if let Some(warning) = warning.map_err(|error| failure(&error, ""))? {
-            warn(printable(warning.as_bytes()));
-        }
+    if expects_encryption && let Some(warning) = pinion_backup::plain_changes(&destination).await {
+        warn(printable(warning.as_bytes()));
     }
     let broken = problems.len() - without_key;
     ensure!(broken == 0, "{broken} of the backups cannot be restored");
