@@ -11,11 +11,16 @@ use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::time::Duration;
 
 /// The name of a copy that is not complete.
 pub(crate) const UNFINISHED_COPY: &str = "copy.tmp";
 /// Bytes that are copied at a time.
 const CHUNK_BYTES: usize = 512 << 10;
+/// How often an unreadable block is read again, and the pause before each time. Too few or too
+/// short: a passing error damages the copy. Too many or too long: the step's region waits.
+const REREADS_MAX: usize = 3;
+const REREAD_PAUSE: Duration = Duration::from_secs(2);
 
 /// Links the tables of one step into one directory.
 pub(crate) struct Linker {
@@ -78,36 +83,78 @@ async fn copy(from: &Path, to: &Path) -> io::Result<()> {
         removed => removed?,
     }
     let target = OpenOptions::write().create_new().open(to).await?;
+    let mut missing = Vec::new();
     for offset in (0..len).step_by(CHUNK_BYTES) {
         let count = usize::try_from(len - offset).unwrap_or(usize::MAX).min(CHUNK_BYTES);
         let mut chunk = Buffer::zeroed(count.next_multiple_of(ALIGNMENT));
         match read(&source, offset, &mut chunk[..count]).await {
             Err(error) if is_unreadable(&error) => {
-                read_blocks(&source, from, offset, &mut chunk[..count]).await?;
+                missing.extend(read_blocks(&source, offset, &mut chunk[..count]).await?);
             }
             done => done?,
         }
         target.write_at(chunk, offset).await?;
     }
+    if !missing.is_empty() {
+        for offset in reread(&source, &target, len, missing).await? {
+            log::error!("{}: its copy lacks the unreadable block at byte {offset}", from.display());
+        }
+    }
     target.set_len(len).await?;
     target.sync_data().await
 }
 
-/// Reads block by block, and leaves the zeros where the disk fails again. The copy then has the
-/// damage of its source, as a link would, and its checksums show that.
-async fn read_blocks(source: &File, path: &Path, offset: u64, into: &mut [u8]) -> io::Result<()> {
+/// Reads block by block. Returns the offsets of the unreadable blocks, which stay zeros.
+async fn read_blocks(source: &File, offset: u64, into: &mut [u8]) -> io::Result<Vec<u64>> {
+    let mut missing = Vec::new();
     for (block, offset) in into.chunks_mut(ALIGNMENT).zip((offset..).step_by(ALIGNMENT)) {
         match read(source, offset, block).await {
-            Err(error) if is_unreadable(&error) => {
-                log::error!(
-                    "{}: its copy lacks the block at byte {offset}: {error}",
-                    path.display()
-                );
-            }
+            Err(error) if is_unreadable(&error) => missing.push(offset),
             done => done?,
         }
     }
-    Ok(())
+    Ok(missing)
+}
+
+/// Tries again to copy the blocks at these sorted offsets. Returns those that fail each time. The
+/// copy then has the damage of its source, as a link would, and its checksums show that.
+///
+/// # Errors
+/// If the rest of the file cannot be read either. That error [may pass](crate::Error::may_pass).
+async fn reread(
+    source: &File,
+    target: &File,
+    len: u64,
+    mut missing: Vec<u64>,
+) -> io::Result<Vec<u64>> {
+    let outage = || io::Error::other("the table that is copied cannot be read at present");
+    let mut sound = (0..len).step_by(ALIGNMENT).find(|it| missing.binary_search(it).is_err());
+    for _ in 0..REREADS_MAX {
+        if missing.is_empty() {
+            break;
+        }
+        pinion_runtime::sleep(REREAD_PAUSE).await;
+        for offset in std::mem::take(&mut missing) {
+            if let Some(block) = read_block(source, offset, len).await? {
+                target.write_at(block, offset).await?;
+                sound = Some(offset);
+                continue;
+            }
+            read_block(source, sound.ok_or_else(outage)?, len).await?.ok_or_else(outage)?;
+            missing.push(offset);
+        }
+        // A cache may have answered for the sound block. A sync needs the disk or the server.
+        target.sync_data().await?;
+    }
+    Ok(missing)
+}
+
+/// A block of a file of `len` bytes; `None` if it is unreadable.
+async fn read_block(source: &File, offset: u64, len: u64) -> io::Result<Option<Buffer>> {
+    let count = usize::try_from(len - offset).unwrap_or(usize::MAX).min(ALIGNMENT);
+    let mut block = Buffer::zeroed(ALIGNMENT);
+    let missing = read_blocks(source, offset, &mut block[..count]).await?;
+    Ok(missing.is_empty().then_some(block))
 }
 
 async fn read(source: &File, offset: u64, into: &mut [u8]) -> io::Result<()> {
@@ -117,4 +164,52 @@ async fn read(source: &File, offset: u64, into: &mut [u8]) -> io::Result<()> {
     }
     into.copy_from_slice(&bytes);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::join;
+    use pinion_runtime::sim::{self, DiskError, Failing};
+    use pinion_runtime::sleep;
+
+    const CONTENT: [u8; 10_000] = [7; 10_000];
+
+    /// Copies a file whose first block is unreadable at first. `later` has the number of reads that
+    /// fail after each pause.
+    fn copied(later: &[u64]) -> io::Result<Vec<u8>> {
+        sim::run(sim::Config::new(1), |simulation| {
+            let host = simulation.driver();
+            simulation.block_on(async {
+                fs::write_atomically("/from", &CONTENT).await.unwrap();
+                let fail = |first: u64, count: u64| {
+                    for number in first..first + count {
+                        host.fail_io(Failing::Once(number), DiskError::Io);
+                    }
+                };
+                // Four operations precede the reads of the chunk and of its first block.
+                fail(host.io_count() + 4, 2);
+                let faults = async {
+                    sleep(REREAD_PAUSE / 2).await;
+                    for count in later {
+                        fail(host.io_count(), *count);
+                        sleep(REREAD_PAUSE).await;
+                    }
+                };
+                join(copy(Path::new("/from"), Path::new("/to")), faults).await.0?;
+                host.file_content("/to")
+            })
+        })
+    }
+
+    #[test]
+    fn only_a_block_that_stays_unreadable_beside_sound_ones_becomes_zeros() {
+        assert!(copied(&[]).unwrap() == CONTENT);
+        assert!(copied(&[1, 1]).unwrap() == CONTENT);
+        let outage = copied(&[1, 1, 2]).unwrap_err();
+        assert!(crate::Error::io(Path::new("/to"), outage).may_pass());
+        let damaged = copied(&[1, 1, 1]).unwrap();
+        assert!(damaged[..ALIGNMENT] == [0; ALIGNMENT]);
+        assert!(damaged[ALIGNMENT..] == CONTENT[ALIGNMENT..]);
+    }
 }
