@@ -42,7 +42,9 @@ impl Engine {
         Err(self.0.log.disk_full())
     }
 
-    pub(super) fn copies_tables(&self) -> bool {
+    /// Whether the engine expects to copy tables.
+    #[doc(hidden)]
+    pub fn copies_tables(&self) -> bool {
         self.0.maintenance.copies_tables.get()
     }
 }

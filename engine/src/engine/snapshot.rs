@@ -24,6 +24,7 @@
 use super::statistics::count;
 use super::{Engine, removal};
 use crate::Error;
+use crate::linker::file_bytes;
 use crate::manifest::{TableRef, TreeState, table_file_name};
 use crate::table::{KEY_LEN_MAX, SEQUENCE_MAX};
 use bytes::Bytes;
@@ -243,6 +244,9 @@ impl Engine {
             return Err(Error::corrupt(&self.region_directory(id), 0, what));
         }
         self.flush_now(&region).await?;
+        if self.copies_tables() {
+            self.check_room_for_copies("a snapshot", file_bytes(&region.tree.state().tables))?;
+        }
         let directory = self.make_snapshot_directory(id).await?;
         let (state, bytes) = match region.tree.checkpoint_counted(&directory).await {
             Ok(linked) => linked,

@@ -32,6 +32,8 @@ const CRAMPED_MIN: Duration = Duration::from_secs(5);
 pub(crate) struct SnapshotTransfers {
     incoming: RefCell<Vec<Incoming>>,
     sending: Semaphore<SENDING_MAX>,
+    /// Where snapshots are copies, a core makes one at a time.
+    pub(crate) copying: Semaphore<1>,
     pub(crate) limits: RefCell<TransferLimits>,
     /// Bytes of the chunks that are sent and not yet acknowledged.
     pub(crate) in_flight_bytes: Cell<usize>,
@@ -202,6 +204,11 @@ impl SnapshotTransfers {
     /// Counts a transfer until the result is dropped. Returns `None` if too many are under way.
     pub(crate) fn begin_sending(&self) -> Option<SemaphorePermit> {
         self.sending.try_acquire()
+    }
+
+    /// The number of snapshots that have files on this core.
+    pub(crate) fn made(&self) -> usize {
+        self.made.borrow().len()
     }
 
     pub(crate) fn add_made(&self, region: RegionId, files: Rc<RegionSnapshot>) {

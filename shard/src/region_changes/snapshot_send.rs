@@ -5,7 +5,8 @@
 //! nothing is copied. The files go to the follower's store in chunks, over a connection of their
 //! own and within a rate limit. Raft's message follows last; `snapshot_receive` is the other side.
 //! A snapshot serves every follower that needs one while it is new. It is deleted when nobody has
-//! needed it for a while.
+//! needed it for a while. Without hard links the tables are copied, so a core then keeps only as
+//! many snapshots as it can send.
 
 use super::snapshot_stream::send_files;
 use crate::cluster::link_calls::asked;
@@ -18,7 +19,7 @@ use crate::replica::storage::Made;
 use pinion_capnp::link;
 use pinion_capnp::link::SnapshotOffer;
 use pinion_raft::{Message, Snapshot, SnapshotMetadata};
-use pinion_runtime::{Lane, spawn_in};
+use pinion_runtime::{Lane, SemaphorePermit, spawn_in};
 use pinion_types::{PeerId, Refusal};
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,6 +27,10 @@ use std::time::Duration;
 /// How long to keep a snapshot that nobody needs, and the log that follows it. Too short: its last
 /// receiver may not have caught up. Too long: disk space.
 const KEPT_FOR: Duration = Duration::from_secs(30);
+/// The same for a copy whose place another snapshot waits for.
+const COPY_KEPT_FOR: Duration = Duration::from_secs(2);
+/// How often that snapshot looks for a place.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long to wait before a snapshot of a damaged region is tried again.
 const DAMAGED_WAIT: Duration = Duration::from_secs(5);
 /// The most attempts to make a snapshot. An attempt fails if the region's members or range change
@@ -74,6 +79,13 @@ impl Shard {
     /// Makes a snapshot whose metadata match its position. `None` if the peer is deleted meanwhile,
     /// or if the region keeps changing.
     async fn make_consistent(&self, peer: &Rc<Peer>) -> Result<Option<Made>, ShardError> {
+        let _copying = match self.0.engine.copies_tables() {
+            true => match wait_to_copy(self, peer).await {
+                None => return Ok(None),
+                permit => permit,
+            },
+            false => None,
+        };
         for _ in 0..TRIES_MAX {
             let before = peer.changed_at();
             let is_over = || peer.is_gone() || self.0.shutdown.is_ending();
@@ -82,6 +94,11 @@ impl Shard {
             let files = match self.0.engine.patience().wait_for(what, is_over, make).await {
                 Ok(files) => files,
                 Err(_) if peer.is_gone() => return Ok(None),
+                // The core stops, which a shortage must not turn into a failure.
+                Err(error) if error.may_pass() => {
+                    pinion_runtime::sleep(LOOK_EVERY).await;
+                    return Ok(None);
+                }
                 Err(error) => return Err(error.into()),
             };
             let (index, term) = files.position;
@@ -187,6 +204,25 @@ impl Shard {
             }
         }
     }
+}
+
+/// Waits until the core may copy the tables for another snapshot. `None` if the peer is gone or the
+/// core stops.
+async fn wait_to_copy(shard: &Shard, peer: &Peer) -> Option<SemaphorePermit> {
+    let snapshots = &shard.0.snapshots;
+    let permit = snapshots.copying.acquire().await;
+    let begun = pinion_runtime::now();
+    while snapshots.made() >= SENDING_MAX {
+        pinion_runtime::sleep(LOOK_EVERY).await;
+        if peer.is_gone() || shard.0.shutdown.is_ending() {
+            return None;
+        }
+        // A snapshot that its receiver refuses again and again must not keep its place for ever.
+        let kept_for = if begun.elapsed() < KEPT_FOR { COPY_KEPT_FOR } else { Duration::ZERO };
+        snapshots.forget_unused(kept_for, &shard.0.regions);
+        shard.remove_unneeded().await;
+    }
+    Some(permit)
 }
 
 /// Forgets the peer's snapshot if the region has shrunk by a quarter since. Tries without end would

@@ -6,10 +6,11 @@ use super::transactions::with_client_of;
 use super::txn_steps::alone;
 use crate::store::limits;
 use futures_util::future::join;
-use pinion_capnp::PeerChangeKind;
+use pinion_capnp::{PeerChangeKind, admin};
 use pinion_client::Zone;
 use pinion_runtime::sleep;
 use pinion_shard::ShardLimits;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -41,6 +42,38 @@ fn a_snapshot_is_sent_and_installed_without_hard_links() {
         until("a snapshot", SECOND, async || cluster.snapshots_installed() > installed).await;
         story.lead_from(4).await;
         assert_eq!(story.get(b"key").await.unwrap(), b"copied");
+    });
+}
+
+#[test]
+fn a_core_that_copies_keeps_two_snapshots_and_sends_all() {
+    tell_with(1..2, ShardLimits { replicas: 0, ..limits() }, async |story| {
+        let (cluster, leader) = (story.cluster, &story.cluster.stores[0]);
+        leader.host.refuse_links(Some(EOPNOTSUPP));
+        leader.shards()[0].engine().expect_copies();
+        story.lead_from(0).await;
+        story.remove(4).await;
+        let keys: Vec<_> = (0..5).map(key).collect();
+        let client = cluster.client(0).await;
+        for key in &keys {
+            client.put(FAMILY, key, b"copied", None).await.unwrap();
+        }
+        client.ask(&admin::Split::raw(keys[1..].to_vec())).await.unwrap();
+        sleep(2 * SECOND).await;
+        let installed = cluster.snapshots_installed();
+        for key in &keys {
+            let region = story.half_with(key).await;
+            region.lead_from(0).await;
+            region.change(4, PeerChangeKind::AddLearner).await;
+        }
+        until("all snapshots", SECOND / 10, async || {
+            let files = leader.host.files();
+            let folders = files.iter().filter_map(|(path, _)| Some(path.rsplit_once('/')?.0));
+            let made: BTreeSet<_> = folders.filter(|it| it.contains("/snapshots/")).collect();
+            assert!(made.len() <= 2, "{made:?}");
+            cluster.snapshots_installed() >= installed + 5
+        })
+        .await;
     });
 }
 

@@ -105,6 +105,7 @@ fn a_split_without_room_for_its_copies_is_refused_and_writes_nothing() {
         pinion_runtime::sleep(Duration::from_secs(2)).await;
         assert!(engine.check_room_for_split(FIRST, &[key(BORDER)]).unwrap_err().is_disk_full());
         assert!(engine.shortages()[0].contains("no hard links"), "{:?}", engine.shortages());
+        assert!(engine.make_snapshot(FIRST).await.is_err_and(|error| error.is_disk_full()));
         // A follower has to apply it all the same.
         let writes = host.io_counts().writes;
         assert!(split(&engine).await.is_err_and(|error| error.may_pass()));
