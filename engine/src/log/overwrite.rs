@@ -21,8 +21,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Overwrites {
     /// How many wait now.
     waiting: Cell<usize>,
-    /// How many attempts were refused since the start.
-    refusals: Cell<u64>,
     is_closing: Cell<bool>,
     has_given_up: Cell<bool>,
     /// What the owner does when a write first finds no room.
@@ -34,11 +32,8 @@ impl Log {
     pub(super) async fn overwrite(&self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
         let (overwrites, mut waits) = (&self.0.overwrites, false);
         let written = loop {
-            let refusals = overwrites.refusals.get();
             match file.write_at(padded(bytes), offset).await {
-                Ok(_) if overwrites.refusals.get() == refusals => break Ok(()),
-                // The page cache reports an error only once, perhaps to the other write.
-                Ok(_) => {}
+                Ok(_) => break Ok(()),
                 Err(error) if self.waits_after(&error, &mut waits) => {
                     pinion_runtime::sleep(PAUSE).await;
                 }
@@ -65,7 +60,6 @@ impl Log {
             overwrites.has_given_up.set(true);
             return false;
         }
-        overwrites.refusals.update(|count| count + 1);
         if let Some(make_room) = overwrites.make_room.take() {
             make_room();
         }

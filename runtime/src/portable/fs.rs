@@ -34,21 +34,23 @@ impl Deref for ReadBuffer {
 /// Opens the file at `path`.
 pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> {
     let path = path.to_owned();
-    let (file, read_alignment) = on_thread(Kind::Read, move || {
-        let file = open_blocking(options, &path)?;
+    let (file, is_direct, read_alignment) = on_thread(Kind::Read, move || {
+        let (file, is_direct) = open_blocking(options, &path)?;
         let read_alignment = device::read_alignment(file.as_fd())?;
-        Ok((file, read_alignment))
+        Ok((file, is_direct, read_alignment))
     })
     .await?;
     let descriptor = Rc::new(Descriptor(Some(Arc::new(file))));
-    Ok(File { descriptor, is_synced: options.data_sync, read_alignment })
+    let writing = (options.data_sync && !is_direct).then(Arc::default);
+    Ok(File { descriptor, is_synced: options.data_sync, writing, read_alignment })
 }
 
-fn open_blocking(options: OpenOptions, path: &Path) -> io::Result<std::fs::File> {
+/// Returns the file, and whether it has direct I/O.
+fn open_blocking(options: OpenOptions, path: &Path) -> io::Result<(std::fs::File, bool)> {
     let flags = file::open_flags(options);
     let opened = retry_on_intr(|| rustix::fs::open(path, flags, Mode::from(file::MODE)))?;
-    file::try_direct_io(opened.as_fd())?;
-    Ok(opened.into())
+    let is_direct = file::try_direct_io(opened.as_fd())?;
+    Ok((opened.into(), is_direct))
 }
 
 /// An open file.
@@ -57,6 +59,9 @@ pub(crate) struct File {
     descriptor: Rc<Descriptor>,
     /// Whether each write is durable when it ends.
     is_synced: bool,
+    /// Held during a synchronous write through the page cache. The cache reports an error only
+    /// once, so of two writes at a time the one that failed might succeed. No core takes the lock.
+    writing: Option<Arc<std::sync::Mutex<()>>>,
     /// Offsets and lengths of reads from the device are multiples of this many bytes.
     read_alignment: usize,
 }
@@ -92,7 +97,9 @@ impl File {
         let kind = if self.is_synced { Kind::SyncedWrite } else { Kind::Write };
         let in_pieces =
             !self.is_synced && pacing::goes_in_pieces(buffer.as_bytes().len(), crate::now());
+        let writing = self.writing.clone();
         self.with_file(kind, move |file| {
+            let _alone = writing.as_ref().map(|writing| writing.lock());
             if in_pieces {
                 let offsets = (offset..).step_by(PIECE_BYTES);
                 for (piece, offset) in buffer.as_bytes().chunks(PIECE_BYTES).zip(offsets) {
