@@ -54,6 +54,11 @@ impl Unfinished {
         UNFINISHED.fetch_add(1, Ordering::Relaxed);
         Self(())
     }
+
+    /// The work has failed, and stays unfinished.
+    pub fn keep(self) {
+        std::mem::forget(self);
+    }
 }
 
 impl Drop for Unfinished {

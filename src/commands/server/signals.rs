@@ -3,7 +3,7 @@
 
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
-use pinion_common::deadline::{Ending, end_now};
+use pinion_common::deadline::{Deadline, Ending, end_now};
 use pinion_common::signals::{die_of, has_default_action, is_first_process};
 use pinion_runtime::mailbox::oneshot;
 use rustix::process::Signal;
@@ -22,7 +22,7 @@ const HARMLESS: [i32; 5] = [SIGHUP, SIGUSR1, SIGUSR2, SIGIO, SIGPWR];
 const FATAL: [i32; 9] =
     [SIGQUIT, SIGABRT, SIGALRM, SIGVTALRM, SIGPROF, SIGXCPU, SIGXFSZ, SIGSYS, SIGTRAP];
 /// The time that the log gets for the last line of a stop that is cut short.
-const LAST_LINE_WAIT: Duration = Duration::from_millis(50);
+const LAST_LINE_WAIT: Duration = Duration::from_millis(250);
 
 /// Resolves when SIGTERM or SIGINT arrives, and after `on_arrival`. If the process still runs
 /// `limit` after the signal, it ends without waiting for anything. No other thread may exist yet.
@@ -39,7 +39,8 @@ pub(in crate::commands) fn stop_requested(
         let _ = tell.send(signal);
         std::thread::sleep(limit.saturating_sub(arrived.elapsed()));
         log::warn!("ending at once: the stop is not complete {limit:?} after {signal}");
-        std::thread::sleep(LAST_LINE_WAIT);
+        Deadline::after(LAST_LINE_WAIT, Ending::Status(0)).keep();
+        log::logger().flush();
         end_now(Ending::Status(0));
     }));
     told.map(|signal| signal.unwrap_or("lost signal thread"))

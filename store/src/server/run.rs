@@ -260,7 +260,6 @@ async fn serve(
     sender: &Sender<Control>,
     receiver: &mut Receiver<Control>,
 ) -> Result<()> {
-    let _unfinished = Unfinished::begin();
     let told = until_told(shard, stop, receiver).await;
     match &told {
         Ok(signal) => log::info!("stopping: {signal}"),
@@ -269,9 +268,22 @@ async fn serve(
     }
     // All at once: one that is still taking calls would send them to one that does not any more.
     tell_to_stop(sender);
-    let stopped = shard.stop().await;
+    let stopped = stop_core(shard).await;
     told?;
     Ok(stopped?)
+}
+
+/// Stops a core. Every acknowledged write is durable already, so a stop that a deadline cuts short
+/// is a success, unless the log has failed or files are missing.
+async fn stop_core(shard: &Shard) -> Result<(), ShardError> {
+    use pinion_engine::Error::{DiskFull, LogWaits};
+    let is_harm = |error| !matches!(error, DiskFull { .. } | LogWaits { .. });
+    let _unfinished = shard.engine().check_writes().is_err_and(is_harm).then(Unfinished::begin);
+    let stopped = shard.stop().await;
+    if stopped.is_err() {
+        Unfinished::begin().keep();
+    }
+    stopped
 }
 
 /// Waits until the store is to stop: because of a signal, which is returned, or because one of its
@@ -385,7 +397,6 @@ async fn run_other_core(config: Config, core: CoreId, kit: CoreKit) -> Result<()
     };
     let _ = sender.try_send(CoreId(0), Control::Started(core, report));
     let Ok(shard) = started else { return Ok(()) };
-    let _unfinished = Unfinished::begin();
     if matches!(receiver.recv().await, Control::Serve) {
         accept(&config, &shard, listener, &addresses, access);
         let stop =
@@ -396,7 +407,7 @@ async fn run_other_core(config: Config, core: CoreId, kit: CoreKit) -> Result<()
             stop.await;
         }
     }
-    Ok(shard.stop().await?)
+    Ok(stop_core(&shard).await?)
 }
 
 fn others(sender: &Sender<Control>) -> impl Iterator<Item = CoreId> + use<> {

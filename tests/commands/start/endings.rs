@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, PipeReader, PipeWriter, Write as _};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// A pipe that takes no further byte.
@@ -76,6 +76,7 @@ fn an_error_that_nobody_reads_ends_the_process_with_its_status() {
         ("server --unknown", 2),
         ("server", 2),
         ("demo --stores 9", 2),
+        ("init --data-dir store --config none", 2),
         ("server --cores 1 --cpus none --data-dir none", 3),
         ("lock job --connect none -- true", 3),
     ];
@@ -112,4 +113,23 @@ fn sigterm_ends_a_store_that_waits_for_a_file() {
     store.terminate();
     assert_eq!(store.status(), Some(0));
     assert!(said().contains("ending at once: the stop is not complete"), "{}", said());
+}
+
+#[test]
+fn a_stop_that_outlasts_its_deadline_is_a_success() {
+    let home = scratch();
+    let [directory, log] = ["store", "log"].map(|name| home.path().join(name));
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    found(&directory);
+    let mut command = server(&directory, &address, &["--status", "127.0.0.1:0"]);
+    command.env("PINION_LOG_LEVEL", "info").stdout(Stdio::null());
+    let store = Process(command.stderr(File::create(&log).unwrap()).spawn().unwrap());
+    wait_for(|| run(&["raw", "--connect", &address, "put", "k", "v"]).status.success());
+    store.terminate();
+    wait_for(|| fs::read_to_string(&log).unwrap().contains("stopping: SIGTERM"));
+    // The store gets no processor time, as on a machine that is overloaded.
+    kill_process(Pid::from_child(&store.0), Signal::STOP).unwrap();
+    std::thread::sleep(Duration::from_millis(4700));
+    kill_process(Pid::from_child(&store.0), Signal::CONT).unwrap();
+    assert_eq!(store.status(), Some(0));
 }
