@@ -28,6 +28,10 @@ pub(super) struct Process {
 impl Process {
     /// The child with this id, even if `/proc` hides it. Unless it has ended, it counts as asleep.
     pub(super) fn child(id: u32) -> Option<Self> {
+        // 0 is the parent of the first process. Some kernels take it for any child.
+        if id == 0 {
+            return None;
+        }
         let state = if has_ended(libc::P_PID, id)? { 'Z' } else { 'S' };
         // SAFETY: the call takes no pointer.
         let group = unsafe { libc::getpgid(id.cast_signed()) }.cast_unsigned();
@@ -113,8 +117,10 @@ fn search() -> impl Iterator<Item = impl Iterator<Item = Process>> {
 
 /// Returns whether the process has got the signal. It may have ended, or run as another user.
 pub(super) fn send(id: u32, signal: i32) -> bool {
+    // Other numbers stand for groups of processes.
+    let is_process = id.cast_signed() > 0;
     // SAFETY: the call takes no pointer.
-    unsafe { libc::kill(id.cast_signed(), signal) == 0 }
+    is_process && unsafe { libc::kill(id.cast_signed(), signal) == 0 }
 }
 
 /// Kills the descendants that this process may kill, and waits for their end.
@@ -160,4 +166,17 @@ pub(super) fn check_helper(helper: u32) -> Option<u8> {
 pub(super) fn exit_status(status: WaitStatus) -> u8 {
     let number = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
     number.and_then(|number| number.try_into().ok()).unwrap_or(exit::ERROR)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zero_is_no_process() {
+        assert!(Process::child(0).is_none());
+        // Signal 0 is only a question.
+        assert!(!send(0, 0));
+        assert!(send(std::process::id(), 0));
+    }
 }
