@@ -17,8 +17,9 @@ use std::path::{Path, PathBuf};
 
 /// The folders that a store makes when it needs them.
 const ON_DEMAND: [&str; 3] = ["snapshots", "incoming", "merges"];
-/// The extensions of files that a store cannot do without, and opens again for writing.
-const REWRITTEN: [&str; 3] = ["log", "new", "part"];
+/// The extensions of unfinished files, which a store may open again for writing. An operator's
+/// files may have them too.
+const UNFINISHED: [&str; 2] = ["new", "part"];
 /// The files without which a store still serves.
 const OPTIONAL: [&str; 2] = ["audit.log", "pulse"];
 /// The depth of the deepest folder, `cores/N/log`.
@@ -43,13 +44,13 @@ pub(super) fn check(data_dir: &Path) -> Result<Vec<PathBuf>> {
         for entry in fs::read_dir(&folder).map_err(|error| refusal(&folder, error))? {
             let path = entry.map_err(|error| refusal(&folder, error))?.path();
             let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
-            if is_own_folder(name, depth) && path.is_dir() {
+            if is_own_folder(&folder, name, depth) && path.is_dir() {
                 waiting.push((path, depth + 1));
-            } else if OPTIONAL.contains(&name) {
+            } else if OPTIONAL.contains(&name) || is_unfinished(name) {
                 if let Err(error) = try_file(&path) {
                     log::warn!("{}", refusal(&path, error));
                 }
-            } else if is_rewritten(name, depth) {
+            } else if depth == DEPTH_MAX && is_segment(name) {
                 try_file(&path).map_err(|error| refusal(&path, error))?;
             }
         }
@@ -84,19 +85,24 @@ fn warn_of_root(data_dir: &Path) {
     }
 }
 
-/// Whether a folder of this name is the store's, if it is within a folder of this depth.
-fn is_own_folder(name: &str, depth: usize) -> bool {
+/// Whether a folder of this name is the store's, if it is within `parent`, which has this depth.
+fn is_own_folder(parent: &Path, name: &str, depth: usize) -> bool {
+    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
     match depth {
         0 => name == "cores" || name == "regions" || ON_DEMAND.contains(&name),
-        1 => name.starts_with(|first: char| first.is_ascii_digit()),
+        1 if ON_DEMAND.iter().any(|it| parent.ends_with(it)) => name.split('-').all(is_number),
+        1 => is_number(name),
         _ => depth < DEPTH_MAX && name == "log",
     }
 }
 
-fn is_rewritten(name: &str, depth: usize) -> bool {
-    let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
-    // An operator may keep a `server.log` in the data directory.
-    REWRITTEN.contains(&extension) && (depth > 0 || extension == "new")
+fn is_unfinished(name: &str) -> bool {
+    name.rsplit_once('.').is_some_and(|(_, extension)| UNFINISHED.contains(&extension))
+}
+
+fn is_segment(name: &str) -> bool {
+    let number = name.strip_suffix(".log").unwrap_or_default();
+    number.len() == 16 && number.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 /// access(2) is cheap, but knows nothing of capabilities. So only a real attempt refuses a start.

@@ -5,8 +5,7 @@ use super::{overrides, plan};
 use crate::config::{Config, Io};
 use anyhow::{Result, ensure};
 use pinion_runtime::machine::{self, Choice, MachineConfig};
-use pinion_types::CoreId;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use std::net::IpAddr;
 
 /// The descriptors that a process needs at least beside those of its cores.
@@ -51,17 +50,11 @@ impl Preflight {
     }
 }
 
-/// Raises the limit on the size of files as far as it may. Refuses a limit that the store's
-/// ordinary files would exceed, because the kernel would then end the process with SIGXFSZ.
+/// Refuses a limit on the size of files that the start itself would exceed, because the kernel would
+/// then end the process with SIGXFSZ. Warns of any other limit.
 pub(super) fn check_file_size_limit(config: &Config) -> Result<()> {
-    let Rlimit { current, maximum } = getrlimit(Resource::Fsize);
-    if current != maximum {
-        // If this fails, the old limit is checked.
-        let _ = setrlimit(Resource::Fsize, Rlimit { current: maximum, maximum });
-    }
     let Some(limit) = getrlimit(Resource::Fsize).current else { return Ok(()) };
-    let table = plan::engine(config, CoreId(0)).tree.table_bytes + config.limits.value_max.0;
-    let needed = table.max(config.log.segment_size.0).max(RESERVE_BYTES);
+    let needed = config.log.segment_size.0.max(RESERVE_BYTES);
     let advice = "lift it (`ulimit -f unlimited`, LimitFSIZE= in a systemd unit)";
     ensure!(
         needed <= limit,

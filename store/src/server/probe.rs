@@ -24,11 +24,14 @@ type Failure = (&'static str, io::Error);
 /// Refuses a data directory in which the store could not work. The caller holds its lock.
 pub(super) async fn try_directory(data_dir: &Path) -> Result<Abilities> {
     let (mut devices, mut abilities) = (BTreeSet::new(), Abilities { has_links: true });
+    let regions = pinion_engine::regions_directory(data_dir);
     for folder in permissions::check(data_dir)? {
         if !folder.metadata().is_ok_and(|metadata| devices.insert(metadata.dev())) {
             continue;
         }
-        let mut probe = Probe::new(&folder);
+        // Tables are linked between `regions/` and the folders beside it.
+        let links_in = if folder == data_dir && regions.is_dir() { &regions } else { &folder };
+        let mut probe = Probe::new(&folder, links_in);
         probe.clear().await;
         let tried = probe.run().await;
         probe.clear().await;
@@ -36,14 +39,14 @@ pub(super) async fn try_directory(data_dir: &Path) -> Result<Abilities> {
             let (shown, advice) = (folder.display(), permissions::advice(data_dir, &error));
             bail!("a store must be able to {operation} in {shown}, and cannot: {error}{advice}");
         }
-        if folder == data_dir || folder == pinion_engine::regions_directory(data_dir) {
-            abilities.has_links = probe.has_links;
+        if folder == data_dir || folder == regions {
+            abilities.has_links &= probe.has_links;
         }
     }
     if !abilities.has_links {
         log::warn!(
-            "the file system of {} has no hard links, so splits, merges and snapshots copy tables; \
-             that takes time and disk space",
+            "the file system of {} has no hard links, or regions/ is another mount, so splits, \
+             merges or snapshots copy tables; that takes time and disk space",
             data_dir.display()
         );
     }
@@ -59,26 +62,28 @@ struct Probe<'a> {
     folder: &'a Path,
     file: PathBuf,
     other: PathBuf,
+    link: PathBuf,
     directory: PathBuf,
     has_links: bool,
 }
 
 impl<'a> Probe<'a> {
-    fn new(folder: &'a Path) -> Self {
+    fn new(folder: &'a Path, links_in: &Path) -> Self {
         let named = |name| folder.join(format!("{PROBE_PREFIX}{name}"));
         let (file, other, directory) = (named("file"), named("other"), named("directory"));
-        Self { folder, file, other, directory, has_links: true }
+        let link = links_in.join(format!("{PROBE_PREFIX}link"));
+        Self { folder, file, other, link, directory, has_links: true }
     }
 
     async fn run(&mut self) -> Result<(), Failure> {
         let failed = |operation| move |error| (operation, error);
         let create = OpenOptions::write().create().data_sync();
         let file = create.open(&self.file).await.map_err(failed("create a file"))?;
-        match fs::hard_link(&self.file, &self.other).await {
+        match fs::hard_link(&self.file, &self.link).await {
             Err(error) if fs::is_link_refusal(&error) => self.has_links = false,
             linked => {
                 linked.map_err(failed("link a file"))?;
-                fs::remove_file(&self.other).await.map_err(failed("remove a file"))?;
+                fs::remove_file(&self.link).await.map_err(failed("remove a file"))?;
             }
         }
         file.allocate(ALIGNMENT as u64).await.map_err(failed("extend a file"))?;
@@ -98,6 +103,7 @@ impl<'a> Probe<'a> {
     async fn clear(&self) {
         drop(fs::remove_file(&self.file).await);
         drop(fs::remove_file(&self.other).await);
+        drop(fs::remove_file(&self.link).await);
         drop(fs::remove_dir_all(&self.directory).await);
     }
 }

@@ -40,6 +40,15 @@ fn without_override(mut command: Command) -> Command {
     command
 }
 
+fn with_file_size_limit(mut command: Command, bytes: u64) -> Command {
+    let limit = rustix::process::Rlimit { current: Some(bytes), maximum: Some(bytes) };
+    let set_limit =
+        move || Ok(rustix::process::setrlimit(rustix::process::Resource::Fsize, limit)?);
+    // SAFETY: setrlimit is safe to call between fork and exec.
+    unsafe { command.pre_exec(set_limit) };
+    command
+}
+
 fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
@@ -76,13 +85,8 @@ fn a_start_refuses_what_would_fail_later_and_names_it() {
     fail_system_call(&mut command, libc::SYS_fdatasync, libc::ENOSYS);
     assert_refused(&command.output().unwrap(), 3, &["must be able to sync a file"]);
 
-    let mut limited = server(&store, ANY_PORT, &[]);
-    let limit = rustix::process::Rlimit { current: Some(20 << 20), maximum: Some(20 << 20) };
-    let set_limit =
-        move || Ok(rustix::process::setrlimit(rustix::process::Resource::Fsize, limit)?);
-    // SAFETY: setrlimit is safe to call between fork and exec.
-    unsafe { limited.pre_exec(set_limit) };
-    assert_refused(&limited.output().unwrap(), 3, &["limit on the file size", "LimitFSIZE"]);
+    let limited = with_file_size_limit(server(&store, ANY_PORT, &[]), 20 << 20).output();
+    assert_refused(&limited.unwrap(), 3, &["limit on the file size", "LimitFSIZE"]);
 
     let start = || without_override(server(&store, ANY_PORT, &[]));
     let region = fs::read_dir(store.join("regions")).unwrap().next().unwrap().unwrap().path();
@@ -99,6 +103,23 @@ fn a_start_refuses_what_would_fail_later_and_names_it() {
     let names = fs::read_dir(&store).unwrap().map(|entry| entry.unwrap().file_name());
     assert!(!names.into_iter().any(|name| name.to_string_lossy().starts_with(".probe")));
     assert!(!snapshots.exists());
+}
+
+#[test]
+fn a_start_accepts_files_of_others_and_a_limit_that_its_segments_fit() {
+    let home = scratch();
+    let store = home.path().join("store");
+    found(&store);
+    for folder in ["regions/5.bak", "cores/0.old"].map(|name| store.join(name)) {
+        fs::create_dir(&folder).unwrap();
+        set_mode(&folder, 0o555);
+    }
+    for file in ["pinion.toml.new", "cores/notes.log"].map(|name| store.join(name)) {
+        fs::write(&file, "").unwrap();
+        set_mode(&file, 0o444);
+    }
+    let command = without_override(server(&store, ANY_PORT, &["--memory", "768M"]));
+    assert_done(&Server::begin(with_file_size_limit(command, 32 << 20)).raw(&["put", "k", "v"]));
 }
 
 #[test]
