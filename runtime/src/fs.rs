@@ -9,7 +9,7 @@ mod identity;
 #[doc(hidden)]
 pub use crate::os::btrfs::is_on_btrfs;
 #[doc(hidden)]
-pub use crate::os::fs::rename_unless_taken;
+pub use crate::os::fs::{rename_unless_taken, sync_directory};
 pub use crate::os::pacing::Hurry;
 pub(crate) use identity::anchor_is_gone;
 #[doc(hidden)]

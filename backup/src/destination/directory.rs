@@ -11,7 +11,7 @@ use crate::BackupId;
 use crate::format::changes::FOLDER;
 use crate::format::names::{MANIFEST, TEMPORARY_SUFFIX, has_backup_name};
 use bytes::Bytes;
-use pinion_runtime::fs::{is_link_refusal, rename_unless_taken};
+use pinion_runtime::fs::{is_link_refusal, rename_unless_taken, sync_directory};
 use pinion_types::cold_sort::ColdSort as _;
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -36,16 +36,6 @@ pub(super) fn create(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         Err(_) if path.is_dir() => Ok(()),
         Err(_) => Err(ErrorKind::NotADirectory.into()),
-    }
-}
-
-fn sync_directory(path: &Path) -> io::Result<()> {
-    match File::open(path)?.sync_all() {
-        // Some SMB and FUSE mounts have no such call.
-        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
-            Ok(())
-        }
-        synced => synced,
     }
 }
 

@@ -5,7 +5,7 @@
 use anyhow::{Context as _, bail};
 use pinion_common::failure::Failure;
 use pinion_common::{exit, text};
-use pinion_runtime::fs::{is_link_refusal, rename_unless_taken};
+use pinion_runtime::fs::{is_link_refusal, rename_unless_taken, sync_directory};
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, IsTerminal as _};
 use std::os::fd::AsFd as _;
@@ -70,7 +70,7 @@ impl Destination {
                 persisted => Ok(persisted.map(drop)?),
             },
         });
-        match renamed.and_then(|()| File::open(directory(&path))?.sync_all()) {
+        match renamed.and_then(|()| sync_directory(directory(&path))) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => bail!(self.exists()),
             done => done.with_context(|| format!("cannot write to {}", self.name)),
         }

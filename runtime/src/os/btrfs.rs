@@ -7,11 +7,17 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const MAGIC: FsWord = 0x9123_683e;
 /// `BTRFS_IOC_FS_INFO`, and its argument, whose second field is the number of devices.
 const FS_INFO: Opcode = opcode::read::<FsInfo>(0x94, 31);
 type FsInfo = [u64; 128];
+/// `FS_COMPR_FL` and `FS_NOCOMP_FL`, beside which btrfs refuses `NOCOW`.
+const COMPRESSION: IFlags = IFlags::COMPRESSED.union(IFlags::from_bits_retain(0x400));
+
+/// Whether the kernel has refused the attribute for an empty file, as on a zoned device.
+static WAS_REFUSED: AtomicBool = AtomicBool::new(false);
 
 /// Whether a file is on a btrfs.
 pub fn is_on_btrfs(file: BorrowedFd<'_>) -> bool {
@@ -30,14 +36,21 @@ pub(super) fn avoid_copy_on_write(path: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     if file.metadata()?.len() > 0 {
-        return Ok(true);
+        return Ok(!WAS_REFUSED.load(Ordering::Relaxed));
     }
-    // btrfs refuses the attribute together with those of compression.
-    if flags.contains(IFlags::COMPRESSED) {
-        ioctl_setflags(&file, flags - IFlags::COMPRESSED)?;
+    if let Err(error) = set_no_copy_on_write(&file, flags)
+        && !WAS_REFUSED.swap(true, Ordering::Relaxed)
+    {
+        log::warn!("{} needs free space for each write: chattr +C fails: {error}", path.display());
     }
-    ioctl_setflags(&file, (flags - IFlags::COMPRESSED) | IFlags::NOCOW)?;
     Ok(false)
+}
+
+fn set_no_copy_on_write(file: &File, flags: IFlags) -> io::Result<()> {
+    if flags.intersects(COMPRESSION) {
+        ioctl_setflags(file, flags - COMPRESSION)?;
+    }
+    Ok(ioctl_setflags(file, (flags - COMPRESSION) | IFlags::NOCOW)?)
 }
 
 fn device_count(file: &File) -> io::Result<u64> {

@@ -196,6 +196,16 @@ pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {
     .await
 }
 
+/// Syncs a directory if its file system can; some SMB and FUSE mounts cannot. It blocks, and is not
+/// for cores.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    match std::fs::File::open(path)?.sync_all() {
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
+    }
+}
+
 /// Renames a file unless `to` exists, on a file system that has neither hard links nor
 /// `RENAME_NOREPLACE`. It blocks, and is not for cores. Other callers wait for the lock on the
 /// directory, as far as the file system has such locks.

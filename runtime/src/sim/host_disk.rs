@@ -60,11 +60,13 @@ impl Host {
     }
 
     /// Makes each hard link fail with the error of this number, as on exFAT or an SMB share.
+    #[doc(hidden)]
     pub fn refuse_links(&self, error: Option<i32>) {
         self.node.disk.refuse_links(error);
     }
 
     /// Whether an overwrite fails on a full disk too, as on btrfs or ZFS.
+    #[doc(hidden)]
     pub fn set_copy_on_write(&self, copies: bool) {
         self.node.disk.set_copy_on_write(copies);
     }
