@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// How long the report of a panic may take. A backtrace takes seconds on a busy machine.
 const PANIC_REPORT_MAX: Duration = Duration::from_secs(10);
+/// How long the error of a command waits for a person, who may read its output in a pager.
+const PAGED_OUTPUT_MAX: Duration = Duration::from_secs(600);
 /// The status of a Rust program that has panicked.
 const PANICKED: u8 = 101;
 
@@ -17,15 +19,30 @@ const PANICKED: u8 = 101;
 pub fn run_program() -> ExitCode {
     signals::emulate_defaults_in_first_process();
     limit_panic_reports();
-    let ended = commands::lock::helper::run_if_asked().unwrap_or_else(|| run(parse().mode));
+    let mut output_max = LAST_OUTPUT_MAX;
+    let ended = commands::lock::helper::run_if_asked().unwrap_or_else(|| {
+        let mode = parse().mode;
+        if !runs_unattended(&mode) {
+            output_max = PAGED_OUTPUT_MAX;
+        }
+        run(mode)
+    });
     let _deadline = ended.as_ref().err().map(|error| {
         let ending = Ending::Status(failure::status(error));
         deadline::decide(ending);
-        Deadline::after(LAST_OUTPUT_MAX, ending)
+        Deadline::after(output_max, ending)
     });
     log::logger().flush();
     failure::flush_warnings(LAST_OUTPUT_MAX);
     ended.unwrap_or_else(|error| failure::report(&error))
+}
+
+/// Whether a service manager or a scheduler may wait for the end of this command.
+fn runs_unattended(mode: &Mode) -> bool {
+    use Mode::{Backup, Bench, Demo, Import, Init, Lease, Lock, Restore, Server, Watch};
+    let is_store = matches!(mode, Init(_) | Server(_) | Demo(_));
+    let is_job = matches!(mode, Backup(_) | Restore(_) | Import(_) | Bench(_));
+    is_store || is_job || matches!(mode, Lease(_) | Lock(_) | Watch(_))
 }
 
 /// Ends the process if nobody reads the report of a panic.

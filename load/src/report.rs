@@ -3,6 +3,7 @@
 
 use crate::options::bench::ReportArguments;
 use crate::reports::{Comparison, Folder, NAMED, Row, Run, Verdict, all, micros, sum};
+use pinion_common::failure::Failure;
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
 use pinion_common::{exit, text};
@@ -20,19 +21,19 @@ const CHANGES: [&str; 4] = ["operations_per_second", "p50", "p99", "p99.9"];
 pub fn run(arguments: &ReportArguments) -> anyhow::Result<ExitCode> {
     let relative = arguments.fail_if.iter().find(|condition| condition.needs_baseline());
     if relative.is_some() && arguments.sum {
-        eprintln!("pinion: a sum has no baseline: write two sums, and compare their folders");
-        return Ok(ExitCode::from(exit::USAGE));
+        let message = "a sum has no baseline: write two sums, and compare their folders";
+        return Err(Failure::new(exit::USAGE, message).into());
     }
     if let (Some(condition), [_]) = (relative, &arguments.runs[..]) {
         let condition = text::name(&condition.text);
-        eprintln!("pinion: --fail-if '{condition}' needs two runs: give the baseline first");
-        return Ok(ExitCode::from(exit::USAGE));
+        let message = format!("--fail-if '{condition}' needs two runs: give the baseline first");
+        return Err(Failure::new(exit::USAGE, message).into());
     }
     let (runs, without_unit) = open(arguments)?;
     let units = arguments.unit.len();
     if units > 1 && units != without_unit {
-        eprintln!("pinion: --unit has {units} units, but {without_unit} of the logs need one");
-        return Ok(ExitCode::from(exit::USAGE));
+        let message = format!("--unit has {units} units, but {without_unit} of the logs need one");
+        return Err(Failure::new(exit::USAGE, message).into());
     }
     if units > without_unit {
         eprintln!("pinion: --unit is not used: every log tells its unit");

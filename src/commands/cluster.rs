@@ -10,6 +10,7 @@ use pinion_client::{
     StoreClock, StoreId, StoreInfo, StoreRecord,
 };
 use pinion_common::connection::{block_on, connect};
+use pinion_common::failure::Failure;
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
 use pinion_common::text::{Notation, named};
@@ -64,16 +65,9 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
         }
         _ => Ok(Vec::new()),
     };
-    let keys = match keys {
-        Ok(keys) => keys,
-        Err(error) => {
-            eprintln!("pinion: {error:#}");
-            return Ok(ExitCode::from(exit::USAGE));
-        }
-    };
+    let keys = keys.map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     if let Some(wrong) = checks::wrong_usage(&arguments.command) {
-        eprintln!("pinion: {}", text::name(&wrong));
-        return Ok(ExitCode::from(exit::USAGE));
+        return Err(Failure::new(exit::USAGE, text::name(&wrong)).into());
     }
     let arguments = arguments.clone();
     // `status` keeps the time itself, so that it can print what it has found.

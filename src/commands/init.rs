@@ -1,8 +1,9 @@
 //! `pinion init`.
 
 use crate::cli::server::{InitArguments, ServerArguments};
+use crate::cli::settings::refusal_status;
 use anyhow::{Context as _, bail, ensure};
-use pinion_common::exit;
+use pinion_common::failure::Failure;
 use pinion_security::Folder;
 use pinion_store::certs::Signer;
 use pinion_store::config::Config;
@@ -18,13 +19,9 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         io: arguments.io,
         ..ServerArguments::default()
     };
-    let config = match settings.settings().and_then(Config::checked) {
-        Ok(config) => config,
-        Err(error) => {
-            eprintln!("pinion: {error:#}");
-            return Ok(ExitCode::from(exit::USAGE));
-        }
-    };
+    let config = settings.settings().and_then(Config::checked);
+    let config =
+        config.map_err(|error| Failure::new(refusal_status(&error), format!("{error:#}")))?;
     let id = match arguments.secure {
         true => found_securely(arguments, &config)?,
         false => server::found(&config)?,

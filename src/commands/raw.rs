@@ -5,7 +5,7 @@ use anyhow::{Context as _, ensure};
 use pinion_client::{Cluster, Scan};
 use pinion_common::connection::block_on;
 use pinion_common::exit;
-use pinion_common::failure::warn;
+use pinion_common::failure::{Failure, warn};
 use pinion_common::keys::RangeArguments;
 use pinion_common::printer::{Printer, warn_of_limit};
 use pinion_common::text::Notation;
@@ -20,13 +20,8 @@ use std::time::Duration;
 /// Runs the mode.
 pub(crate) fn run(arguments: &RawArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
-    let request = match Request::new(&arguments.command, arguments.family, notation) {
-        Ok(request) => request,
-        Err(error) => {
-            warn(format_args!("{error:#}"));
-            return Ok(ExitCode::from(exit::USAGE));
-        }
-    };
+    let request = Request::new(&arguments.command, arguments.family, notation)
+        .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     let arguments = arguments.clone();
     block_on(async move {
         let client = arguments.connection.open().await?;

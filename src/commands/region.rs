@@ -4,6 +4,7 @@ use crate::cli::raw::{RegionArguments, RegionCommand};
 use pinion_client::{Cluster, RegionInfo};
 use pinion_common::connection::block_on;
 use pinion_common::exit;
+use pinion_common::failure::Failure;
 use pinion_common::printer::{Output, Printer, json_line, line};
 use pinion_common::text::{Notation, bound_with, missing_ranges};
 use pinion_types::PeerRole;
@@ -19,13 +20,7 @@ pub(crate) fn run(arguments: &RegionArguments) -> anyhow::Result<ExitCode> {
             keys.collect::<Result<Vec<_>, _>>().map(Some)
         }
     };
-    let keys = match keys {
-        Ok(keys) => keys,
-        Err(error) => {
-            eprintln!("pinion: {error:#}");
-            return Ok(ExitCode::from(exit::USAGE));
-        }
-    };
+    let keys = keys.map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     let arguments = arguments.clone();
     block_on(async move {
         let client = arguments.connection.open().await?;

@@ -29,13 +29,8 @@ use std::time::Duration;
 /// Runs the mode.
 pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
-    let request = match Request::new(&arguments.command, notation) {
-        Ok(request) => request,
-        Err(error) => {
-            warn(format_args!("{error:#}"));
-            return Ok(ExitCode::from(exit::USAGE));
-        }
-    };
+    let request = Request::new(&arguments.command, notation)
+        .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     let arguments = arguments.clone();
     block_on(async move {
         let call = Call::open(&arguments.connection, notation).await?;

@@ -3,6 +3,7 @@
 
 use super::say;
 use futures_util::future::{Either, select};
+use pinion_common::deadline::{Deadline, Ending};
 use pinion_common::outlet::Outlet;
 use pinion_common::signals::die_of;
 use pinion_runtime::{now, sleep};
@@ -16,6 +17,8 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Signals within this time count as one: timeout(1) signals both its child and the child's group.
 const REPEAT_WITHIN: Duration = Duration::from_millis(100);
+/// When the first signal ends a run that is stuck. Too short: the records of a large run stay.
+const STOP_MAX: Duration = Duration::from_secs(300);
 
 static FIRST_SIGNAL: OnceLock<i32> = OnceLock::new();
 
@@ -26,6 +29,8 @@ pub(super) fn listen() -> std::io::Result<()> {
         let mut signals = signals.forever();
         let Some(first) = signals.next() else { return };
         let received = now();
+        let message = "the run could not stop; its records may stay in the cluster".to_owned();
+        Deadline::with_message(STOP_MAX, Ending::Signal(first), Some(message)).keep();
         // Nobody may be reading standard error.
         let output = Outlet::start();
         output.write(|| say("\npinion: stopping; a second Ctrl-C ends at once"));

@@ -4,7 +4,6 @@ use super::{check_versions, destination, failure};
 use crate::cli::backup::FollowArguments;
 use pinion_backup::{Error, Event, FollowOptions, time_of};
 use pinion_common::connection::ConnectArguments;
-use pinion_common::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
 use pinion_common::failure::warn_promptly;
 use pinion_common::printer::{Output, json_line, line};
 use pinion_common::signals::Signals;
@@ -41,7 +40,6 @@ pub(super) async fn run(
         }
         _ => failure(&error, ""),
     })?;
-    let _deadline = Deadline::after(LAST_OUTPUT_MAX, Ending::Status(0));
     match connection.output {
         Output::Json => json_line(&json!({"ts": kept.0, "ts_string": kept.to_string()})),
         Output::Plain => line(format!("kept the changes until {}", time_of(kept)).as_bytes()),

@@ -50,7 +50,7 @@ impl Call {
                 let settings = self.cluster.settings(ChangeSetting::default()).await?;
                 return match wished_setting(&settings, change) {
                     Ok(wished) => self.preview_setting(wished).await.map(Some),
-                    Err(status) => Ok(Some(status)),
+                    Err(failure) => Err(failure.into()),
                 };
             }
             ClusterCommand::Balance { change: Some(ref change) } => {

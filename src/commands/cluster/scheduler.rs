@@ -6,6 +6,7 @@ use pinion_client::{
     BALANCE_OFF_FOR, ChangeSetting, OperatorInfo, Placement, RegionId, SettingState, SettingUnit,
     StoreId,
 };
+use pinion_common::failure::Failure;
 use pinion_common::table::Table;
 use pinion_common::text::placement;
 use pinion_common::units::duration;
@@ -69,7 +70,7 @@ impl Call {
         let settings = self.cluster.settings(ChangeSetting::default()).await?;
         let settings = match change.map(|change| wished_setting(&settings, change)) {
             Some(Ok(change)) => self.cluster.settings(change).await?,
-            Some(Err(status)) => return Ok(status),
+            Some(Err(failure)) => return Err(failure.into()),
             None => settings,
         };
         if self.output == ClusterOutput::Json {
@@ -176,11 +177,11 @@ pub(super) fn operator_row(operator: &OperatorInfo) -> Vec<String> {
     ]
 }
 
-/// The change that a command asks for. If it makes no sense, says why and returns the exit status.
+/// The change that a command asks for.
 pub(super) fn wished_setting(
     settings: &[SettingState],
     change: &ConfigChange,
-) -> Result<ChangeSetting, ExitCode> {
+) -> Result<ChangeSetting, Failure> {
     let (name, value) = match change {
         ConfigChange::Unset { name } => (name, None),
         ConfigChange::Set { name, value } => (name, Some(value)),
@@ -188,15 +189,12 @@ pub(super) fn wished_setting(
     let Some(there) = settings.iter().find(|setting| setting.name == *name) else {
         let names: Vec<&str> = settings.iter().map(|setting| setting.name.as_str()).collect();
         let name = text::name(name);
-        eprintln!("pinion: there is no setting {name}, but {}", names.join(", "));
-        return Err(ExitCode::from(exit::USAGE));
+        let message = format!("there is no setting {name}, but {}", names.join(", "));
+        return Err(Failure::new(exit::USAGE, message));
     };
     match value.map(|value| parse(value, there.unit)).transpose() {
         Ok(value) => Ok(ChangeSetting { name: name.clone(), value }),
-        Err(error) => {
-            eprintln!("pinion: {name}: {error}");
-            Err(ExitCode::from(exit::USAGE))
-        }
+        Err(error) => Err(Failure::new(exit::USAGE, format!("{name}: {error}"))),
     }
 }
 
