@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long the report of a panic may take. A backtrace takes seconds on a busy machine.
 const PANIC_REPORT_MAX: Duration = Duration::from_secs(10);
 /// How long the error of a command waits for a person, who may read its output in a pager.
-const PAGED_OUTPUT_MAX: Duration = Duration::from_secs(600);
+const PAGED_OUTPUT_MAX: Duration = Duration::from_mins(10);
 /// The status of a Rust program that has panicked.
 const PANICKED: u8 = 101;
 

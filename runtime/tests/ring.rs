@@ -154,8 +154,8 @@ fn idle_cores_do_not_count_as_waiting_for_the_disk() {
     };
     let cores: Vec<_> = (0..CORES).map(start).collect();
     let sleeps = |id| {
-        let stat = std::fs::read_to_string(format!("/proc/self/task/{id}/stat")).unwrap();
-        stat.contains(") S ")
+        let line = std::fs::read_to_string(format!("/proc/self/task/{id}/stat")).unwrap();
+        line.contains(") S ")
     };
     let are_not_counted = (0..3000).any(|_| {
         std::thread::sleep(Duration::from_millis(10));

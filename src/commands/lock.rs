@@ -159,7 +159,7 @@ async fn hold(
             return Ok(End::Lost);
         }
         Err(error) => {
-            warn_promptly(format_args!("the lock {shown} may stay for its time to live: {error}"))
+            warn_promptly(format_args!("the lock {shown} may stay for its time to live: {error}"));
         }
     }
     Ok(end)

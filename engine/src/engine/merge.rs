@@ -161,7 +161,7 @@ impl Engine {
             match linker.link(table, &from.join(table.file_name()), &own.path(file)).await {
                 // It opens as a lost table.
                 Err(error) if error.kind() == NotFound => {}
-                linked => linked.map_err(|error| Error::io(&own.path(file), error))?,
+                done => done.map_err(|error| Error::io(&own.path(file), error))?,
             }
             let table = TableRef { file, ..table.clone() };
             handles.push(TableHandle::open(table, &to, &self.0.cache, own).await?);

@@ -235,11 +235,11 @@ impl Engine {
         &self,
         id: RegionId,
         stream: RecoveredStream,
-        checked: Option<Checked>,
+        surveyed: Option<Checked>,
     ) -> Result<RecoveredRegion, Error> {
         let directory = self.region_directory(id);
-        let Checked { file, is_mended, state, meta, damaged, findings } = match checked {
-            Some(checked) => checked,
+        let Checked { file, is_mended, state, meta, damaged, findings } = match surveyed {
+            Some(surveyed) => surveyed,
             None => check_region(&directory, id, &stream, &self.0.log.checker()).await?,
         };
         for (path, what) in findings {

@@ -398,7 +398,7 @@ impl Engine {
             match linker.link(table, &old, &new).await {
                 // The child lacks it as its parent does.
                 Err(error) if error.kind() == NotFound && is_damaged => {}
-                linked => linked.map_err(|error| Error::io(&new, error))?,
+                done => done.map_err(|error| Error::io(&new, error))?,
             }
         }
         fs::sync_dir(&target).await.map_err(|error| Error::io(&target, error))

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 /// Bytes that are read ahead at most.
 const AHEAD_MAX: usize = 256 << 10;
 /// Bytes before a damaged footer in which the properties are looked for.
-const PROPERTIES_LEN_MAX: u64 = 12 << 10;
+const PROPERTIES_LEN_MAX: usize = 12 << 10;
 
 /// Reads so many bytes at an offset of a file. Bytes that the disk cannot read are zeros.
 pub type ReadAt = fn(&Path, u64, usize) -> io::Result<Vec<u8>>;
@@ -120,11 +120,11 @@ impl Remains {
             Err(_) => {
                 self.salt = Salt(first.last_chunk().map_or(0, |salt| u32::from_le_bytes(*salt)));
                 let is_table = first.get(..8) == header(VERSION, self.salt).get(..8);
-                let searched = if is_table { PROPERTIES_LEN_MAX } else { 0 };
+                let searched = if is_table { PROPERTIES_LEN_MAX as u64 } else { 0 };
                 footer_at.saturating_sub(searched)..footer_at
             }
         };
-        window.get(self, candidates.start, PROPERTIES_LEN_MAX as usize)?;
+        window.get(self, candidates.start, PROPERTIES_LEN_MAX)?;
         for offset in candidates.rev() {
             if let Some(part) =
                 self.part(window, Section::between(offset.min(footer_at), footer_at))?

@@ -217,8 +217,8 @@ impl Tree {
         for table in version.tables() {
             let name = table.reference.file_name();
             let (old, new) = (from.join(&name), directory.join(&name));
-            let linked = linker.link(&table.reference, &old, &new).await;
-            linked.map_err(|error| Error::io(&new, error))?;
+            let done = linker.link(&table.reference, &old, &new).await;
+            done.map_err(|error| Error::io(&new, error))?;
         }
         fs::sync_dir(directory).await.map_err(|error| Error::io(directory, error))?;
         Ok((state, version.bytes))

@@ -18,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Signals within this time count as one: timeout(1) signals both its child and the child's group.
 const REPEAT_WITHIN: Duration = Duration::from_millis(100);
 /// When the first signal ends a run that is stuck. Too short: the records of a large run stay.
-const STOP_MAX: Duration = Duration::from_secs(300);
+const STOP_MAX: Duration = Duration::from_mins(5);
 
 static FIRST_SIGNAL: OnceLock<i32> = OnceLock::new();
 

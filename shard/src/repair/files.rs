@@ -97,8 +97,8 @@ impl Watch<'_> {
     #[compiled_once(?Send)]
     async fn look(&mut self, is_thorough: bool) -> Result<bool, Error> {
         let (shard, losses) = (self.shard, self.shard.0.repair.files());
-        let found = |what| {
-            losses.note(what);
+        let found = |what: String| {
+            losses.note(&what);
             refuse_writes(shard);
         };
         let is_patient = !losses.is_stopping() && losses.age().is_none_or(|it| it < PATIENCE_MAX);

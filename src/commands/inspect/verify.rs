@@ -116,8 +116,8 @@ async fn would_start(directory: &Path, store: &ExaminedStore, printer: &mut Prin
     let refusal = refusal.or_else(|| Some(read_shut_out(directory).err()?.to_string()));
     let Some(refusal) = refusal else { return true };
     let logs = store.cores.values().filter_map(|log| log.as_ref().err());
-    let mut printed = logs.chain(store.regions.values().filter_map(|region| region.as_ref().err()));
-    if !printed.any(|error| error.to_string() == refusal) {
+    let mut shown = logs.chain(store.regions.values().filter_map(|region| region.as_ref().err()));
+    if !shown.any(|error| error.to_string() == refusal) {
         printer.damage("start", &refusal);
     }
     false

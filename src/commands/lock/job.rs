@@ -50,7 +50,7 @@ impl Job {
     pub(super) fn prepare(command: Vec<OsString>) -> io::Result<Self> {
         let (mask, pending) = (signals::block_all(), Pending::open()?);
         let has_children = descendants::reap(WaitOptions::empty(), |_, _| {});
-        let spared = if has_children { descendants::all_ids() } else { Vec::new() };
+        let earlier = if has_children { descendants::all_ids() } else { Vec::new() };
         let (channel, far) = Channel::pair()?;
         let witness = Helper { channel: Arc::new(far), mask, command }.start(WITNESS)?;
         let shared = Arc::new(Shared { channel, is_waiting: AtomicBool::new(true) });
@@ -60,7 +60,7 @@ impl Job {
             pending,
             mask,
             witness,
-            spared,
+            spared: earlier,
             expires,
             copies: Copies::default(),
             stage: Stage::Prepared,

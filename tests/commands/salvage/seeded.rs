@@ -87,7 +87,9 @@ fn fill(store: &Server, random: &mut Rng) -> Model {
                     txn.put(key.as_bytes(), value.as_bytes())
                 });
                 assert_eq!(committed, Ok::<_, Error>(()));
-                deleted.iter().for_each(|key| model.note("txn", key, None));
+                if let Some(key) = &deleted {
+                    model.note("txn", key, None);
+                }
                 model.note("txn", &key, Some(value));
             }
         }

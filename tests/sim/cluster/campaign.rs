@@ -198,6 +198,20 @@ fn core(number: u32) -> CoreId {
     CoreId(u16::try_from(number).expect("there are few clients"))
 }
 
+/// Ends the lives of all stores. None may believe that it has lost data.
+fn end_without_false_alarms(cluster: &Cluster) {
+    // No store came back from a copy.
+    let went_back =
+        cluster.stores.iter().flat_map(Store::shards).any(|shard| testing::went_back(&shard));
+    assert!(!went_back, "a store takes it that it lost part of its logs, and did not");
+    for place in 0..cluster.stores.len() {
+        let set_aside = testing::files_set_aside(&cluster.stores[place].shards());
+        assert_eq!(set_aside, 0, "a crash has left files that a start cannot explain");
+        cluster.end_life(place);
+    }
+    assert_eq!(cluster.file_losses.get(), 0, "a store took its own changes for a loss of files");
+}
+
 fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     let mut random = Random::new(seed);
     let stores = setting.stores.start + random.below(setting.stores.end - setting.stores.start);
@@ -241,16 +255,7 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     simulation.block_on(play.read_all());
     let mut reached = Coverage::default();
     play.judge(&mut reached);
-    // No store came back from a copy.
-    let went_back =
-        cluster.stores.iter().flat_map(Store::shards).any(|shard| testing::went_back(&shard));
-    assert!(!went_back, "a store takes it that it lost part of its logs, and did not");
-    for place in 0..cluster.stores.len() {
-        let set_aside = testing::files_set_aside(&cluster.stores[place].shards());
-        assert_eq!(set_aside, 0, "a crash has left files that a start cannot explain");
-        cluster.end_life(place);
-    }
-    assert_eq!(cluster.file_losses.get(), 0, "a store took its own changes for a loss of files");
+    end_without_false_alarms(&cluster);
     reached.add("seeds", 1);
     reached.add("calls forwarded", cluster.forwarded.get());
     reached.add("peers that went quiet", cluster.gone_quiet.get());

@@ -320,7 +320,7 @@ fn a_missing_data_directory_stops_writes_and_is_not_made_again() {
             let waits = async {
                 scene.demand_refusal(0, "the data directory /store").await;
                 scene.demand_timestamp().await;
-                assert_eq!(gauge(&health(&scene.cluster.stores[0]), "regions_without_leader"), 0.0);
+                assert!(gauge(&health(&scene.cluster.stores[0]), "regions_without_leader") < 1.0);
                 let is_there = scene.on(0, async { fs::exists("/store").await.unwrap() }).await;
                 assert_eq!(is_there, has_mount_point);
                 join_all((0..stores).map(|place| scene.on(place, mount()))).await;

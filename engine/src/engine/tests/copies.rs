@@ -78,7 +78,7 @@ fn with_large_table(link_error: i32, test: impl AsyncFnOnce(Engine, &sim::Host) 
             tree.write(&batch, position);
             engine.flush_region(FIRST).await.unwrap();
             pinion_runtime::sleep(Duration::from_secs(2)).await;
-            test(engine, &host).await;
+            test(engine, host).await;
         });
     });
 }

@@ -66,7 +66,9 @@ fn damage_of_each_part_costs_only_the_keys_that_it_puts_in_doubt() {
             let range = bytes.windows(start.len()).rposition(|it| it == start).unwrap();
             let flipped = async |offsets: &[usize]| {
                 let mut bytes = bytes.clone();
-                offsets.iter().for_each(|offset| bytes[*offset] ^= 1);
+                for offset in offsets {
+                    bytes[*offset] ^= 1;
+                }
                 lost_keys(&bytes, &meta).await
             };
             for offset in (16..data_end).step_by(data_end / 7) {

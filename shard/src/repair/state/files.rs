@@ -37,12 +37,12 @@ struct Loss {
 
 impl FileLosses {
     /// Notes that a file is gone.
-    pub(crate) fn note(&self, what: String) {
+    pub(crate) fn note(&self, what: &str) {
         let mut present = self.present.borrow_mut();
         let loss = present.get_or_insert_with(|| {
             self.count.update(|count| count + 1);
             self.last.replace(Some(format!("at {}: {what}", pinion_security::utc(wall_clock()))));
-            Loss { since: now(), first: what.clone(), reports: 0, failure: None }
+            Loss { since: now(), first: what.to_owned(), reports: 0, failure: None }
         });
         // Each look finds the files again that it cannot restore.
         let is_known = loss.failure.is_some() || (loss.reports > 0 && what == loss.first);
