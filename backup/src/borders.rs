@@ -4,6 +4,7 @@ use crate::Error;
 use crate::format::base64_bytes;
 use crate::retry::patiently;
 use pinion_client::{Cluster, SplitCause, Zone};
+use pinion_types::cold_sort::ColdCollect as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -42,7 +43,7 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Option<Vec<Border>>, Error
     };
     // A border that has gone meanwhile has lost its cause, and would seem to be one that stays.
     let still = patiently(async || cluster.regions().await).await?;
-    let still: BTreeSet<_> = still.iter().map(|info| info.region.id).collect();
+    let still: BTreeSet<_> = still.iter().map(|info| info.region.id).cold_collect();
     let all = regions.into_iter().zip(causes).filter(|(info, _)| still.contains(&info.region.id));
     let borders = all.map(|(info, cause)| Border {
         key: info.region.start.clone(),

@@ -9,6 +9,7 @@ use pinion_client::security::Table;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeRules, ChangeSetting, Cluster, Rule, RuleOptions, SPLIT_BY_LOAD,
 };
+use pinion_types::cold_sort::ColdCollect as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -79,7 +80,7 @@ impl Configuration {
         });
         Ok(Self {
             rules: rules.into_iter().map(save).collect(),
-            settings: kept.map(|setting| (setting.name, setting.value)).collect(),
+            settings: kept.map(|setting| (setting.name, setting.value)).cold_collect(),
             access: Some(Users::read(cluster).await?),
             regions: borders::read(cluster).await?,
         })

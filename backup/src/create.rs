@@ -31,7 +31,7 @@ use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{At, Cluster, Timestamp, Zone};
 use pinion_runtime::compiled_once;
-use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use source::Source;
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{AlreadyExists, NotFound};
@@ -318,7 +318,7 @@ impl<'a> Backup<'a> {
         let mut ranges = Vec::new();
         for zone in [Zone::Raw, Zone::Transactional] {
             let borders = regions.iter().filter_map(|info| border_in(zone, &info.region.start));
-            let borders: Vec<_> = borders.collect::<BTreeSet<_>>().into_iter().collect();
+            let borders: Vec<_> = borders.cold_collect::<BTreeSet<_>>().into_iter().collect();
             let done = parts.iter().filter(|part| part.zone() == zone).map(|part| &part.range);
             let left = gaps(done).into_iter().flat_map(|gap| gap.cut_at(&borders));
             ranges.extend(left.map(|range| (zone, range)));

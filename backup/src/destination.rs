@@ -17,7 +17,7 @@ use crate::format::names::TEMPORARY_SUFFIX;
 use crate::{BackupId, Error, FormatError};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -196,7 +196,7 @@ impl Destination {
     pub(crate) async fn list(&self, backup: BackupId) -> Result<BTreeMap<String, u64>, Error> {
         let folder = backup.to_string();
         let files = self.storage.list(folder.clone()).await;
-        Ok(files.map_err(failed("list", self.locate(&folder)))?.into_iter().collect())
+        Ok(files.map_err(failed("list", self.locate(&folder)))?.into_iter().cold_collect())
     }
 
     /// Removes files of a backup, several at a time.

@@ -7,6 +7,7 @@ use crate::retry::patiently;
 use pinion_client::Cluster;
 use pinion_client::security::table::Change;
 use pinion_client::security::{Access, Digest, Prefixes, Table};
+use pinion_types::cold_sort::ColdCollect as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,8 +60,12 @@ impl Users {
 
     pub(crate) fn of(table: Table) -> Self {
         Self {
-            roles: table.roles.iter().map(|(name, keys)| (name.clone(), Role::of(keys))).collect(),
-            revoked: table.revoked.iter().map(|key| KeyId(key.0)).collect(),
+            roles: table
+                .roles
+                .iter()
+                .map(|(name, keys)| (name.clone(), Role::of(keys)))
+                .cold_collect(),
+            revoked: table.revoked.iter().map(|key| KeyId(key.0)).cold_collect(),
             tokens: table.tokens.values().filter(|token| token.user.is_some()).count() as u64,
             members: table.users,
         }

@@ -13,6 +13,7 @@ use capnp::struct_list;
 use capnp::traits::Owned;
 use pinion_scheduler::Rule;
 use pinion_types::Timestamp;
+use pinion_types::cold_sort::ColdCollect as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 mod access;
@@ -121,7 +122,7 @@ fn read_labels(list: struct_list::Reader<'_, schema::label::Owned>) -> BTreeMap<
     let label = |label: schema::label::Reader<'_>| {
         Some((text(label.get_name().ok()?), text(label.get_value().ok()?)))
     };
-    list.iter().filter_map(label).collect()
+    list.iter().filter_map(label).cold_collect()
 }
 
 /// The scheduler's rules for ranges of keys.
@@ -161,7 +162,7 @@ impl SystemRecord for PlacementRules {
             })
         };
         let rules = reader.get_rules().ok();
-        Self(rules.into_iter().flat_map(|rules| rules.iter().filter_map(rule)).collect())
+        Self(rules.into_iter().flat_map(|rules| rules.iter().filter_map(rule)).cold_collect())
     }
 }
 
@@ -180,7 +181,7 @@ impl SystemRecord for UnsplitRules {
     }
 
     fn read(reader: schema::placement_rules::Reader<'_>) -> Self {
-        Self(reader.get_unsplit().into_iter().flatten().flatten().map(text).collect())
+        Self(reader.get_unsplit().into_iter().flatten().flatten().map(text).cold_collect())
     }
 }
 
@@ -206,7 +207,7 @@ impl SystemRecord for ClusterSettings {
             Some((text(setting.get_name().ok()?), setting.get_value()))
         };
         let values = values.into_iter().flat_map(|values| values.iter().filter_map(setting));
-        Self(values.collect())
+        Self(values.cold_collect())
     }
 }
 

@@ -11,7 +11,7 @@ use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_runtime::time::timeout;
-use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Peer, PeerId, Region};
 use std::collections::{BTreeMap, BTreeSet};
@@ -538,7 +538,7 @@ fn check(remains: &Remains, lost: &[StoreId]) -> Result<(), Error> {
 /// The id of the cluster that goes on without these stores. Two parts of a cluster that take each
 /// other for lost become two clusters.
 fn successor(cluster: u64, lost: &[StoreId]) -> u64 {
-    let lost: BTreeSet<u64> = lost.iter().map(|store| store.0).collect();
+    let lost: BTreeSet<u64> = lost.iter().map(|store| store.0).cold_collect();
     let mixed = lost.into_iter().fold(cluster, |mixed, store| {
         let mixed = (mixed ^ store).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         mixed ^ (mixed >> 29)

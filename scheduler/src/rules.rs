@@ -4,6 +4,7 @@
 //! be split where a rule begins or ends. Without a rule, the settings alone count.
 
 use crate::view::ClusterView;
+use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::region::voters_wanted;
 use pinion_types::{Region, RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -220,8 +221,9 @@ impl ClusterView {
                 }
                 let labeled =
                     fit.iter().filter(|(_, there)| there.config.labels.contains_key(label));
-                let values: BTreeSet<_> =
-                    labeled.filter_map(|(store, _)| self.location_by(**store, label)).collect();
+                let values: BTreeSet<_> = labeled
+                    .filter_map(|(store, _)| self.location_by(**store, label))
+                    .cold_collect();
                 if values.len() < replicas {
                     let (label, wanted, there) = (label.clone(), replicas, values.len());
                     return Err(RuleError::Places { name: name(), label, wanted, there });

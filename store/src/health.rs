@@ -15,6 +15,7 @@ use pinion_client::{
 };
 use pinion_common::text;
 use pinion_runtime::{compiled_once, time};
+use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region};
 use std::collections::BTreeSet;
@@ -136,7 +137,7 @@ impl Health {
 
     /// Each region, and whether it has too few voters or a replica on a store that has left.
     pub(crate) fn lack_of_voters(&self) -> Vec<(&RegionInfo, bool)> {
-        let few: BTreeSet<u64> = self.few.iter().copied().collect();
+        let few: BTreeSet<u64> = self.few.iter().copied().cold_collect();
         let lacks = |region: &Region| few.contains(&region.id.0) || self.is_on_left_store(region);
         self.regions.iter().map(|info| (info, lacks(&info.region))).collect()
     }

@@ -31,6 +31,18 @@ impl<T> ColdSort<T> for [T] {
     }
 }
 
+/// `collect` for a B-tree, which the standard library builds by a sort of its own.
+pub trait ColdCollect: Iterator + Sized {
+    /// Inserts the items one by one. Of equal keys the last value stays, as with `collect`.
+    fn cold_collect<C: Default + Extend<Self::Item>>(self) -> C {
+        let mut collection = C::default();
+        collection.extend(self);
+        collection
+    }
+}
+
+impl<I: Iterator> ColdCollect for I {}
+
 /// The indexes of `count` items in their sorted order.
 fn sorted(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut order: Vec<usize> = (0..count).collect();

@@ -10,6 +10,7 @@ use crate::format::changes::FOLDER;
 use crate::format::names::{MANIFEST, has_backup_name};
 use crate::{BackupId, Error, FormatError};
 use bytes::Bytes;
+use pinion_types::cold_sort::ColdCollect as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -120,7 +121,7 @@ impl Contents {
     /// The folder of the destination, with its last `/`: the uppermost one that has backups.
     fn root(&self, name: &str) -> Result<String, Error> {
         let depth = |root: &str| root.matches('/').count();
-        let roots: BTreeSet<_> = self.files.keys().filter_map(|path| root_of(path)).collect();
+        let roots: BTreeSet<_> = self.files.keys().filter_map(|path| root_of(path)).cold_collect();
         let least = roots.iter().map(|root| depth(root)).min();
         let roots: Vec<_> = roots.into_iter().filter(|root| Some(depth(root)) == least).collect();
         match roots[..] {
@@ -143,7 +144,7 @@ impl Contents {
         });
         let is_ours = |path: &&str| has_backup_name(path) || path.split('/').any(|it| it == FOLDER);
         let others = self.others.iter().map(String::as_str).filter(is_ours);
-        folders.chain(others).collect::<BTreeSet<_>>().into_iter()
+        folders.chain(others).cold_collect::<BTreeSet<_>>().into_iter()
     }
 }
 
@@ -208,7 +209,7 @@ impl Blocking for Reader {
 
     fn folders(&self) -> io::Result<Vec<String>> {
         let folders = self.files.keys().filter_map(|path| Some(path.split_once('/')?.0));
-        Ok(folders.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect())
+        Ok(folders.cold_collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect())
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<(String, u64)>> {

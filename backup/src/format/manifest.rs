@@ -5,6 +5,7 @@ use super::names::IndexName;
 use super::{BackupId, FormatError, Keyspace, Kind, base64_bytes};
 use crate::configuration::Configuration;
 use crate::range::KeyRange;
+use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::key::Zone;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -114,7 +115,7 @@ impl Manifest {
 
     /// The other backups that have some of its chunks.
     pub(crate) fn needs(&self) -> BTreeSet<BackupId> {
-        self.parts.iter().flat_map(|part| &part.needs).copied().collect()
+        self.parts.iter().flat_map(|part| &part.needs).copied().cold_collect()
     }
 
     /// How many of its keys are records of leases.

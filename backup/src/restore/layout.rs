@@ -9,6 +9,7 @@ use crate::retry::{is_passing, patiently};
 use crate::{Error, Event};
 use pinion_client::{Cluster, Refusal, Scatter, SplitCause, Zone};
 use pinion_runtime::{now, sleep};
+use pinion_types::cold_sort::ColdCollect as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -138,7 +139,7 @@ async fn missing_borders(
 ) -> Result<Vec<Vec<u8>>, Error> {
     let regions = patiently(async || cluster.regions().await).await?;
     let there: BTreeSet<_> =
-        regions.iter().filter_map(|info| border_in(zone, &info.region.start)).collect();
+        regions.iter().filter_map(|info| border_in(zone, &info.region.start)).cold_collect();
     Ok(borders.keys().filter(|key| !there.contains(*key)).cloned().collect())
 }
 

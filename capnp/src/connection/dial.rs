@@ -8,6 +8,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_runtime::net::{resolve, resolve_each};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep, spawn};
+use pinion_types::cold_sort::ColdSort as _;
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
@@ -105,7 +106,7 @@ impl Endpoints {
     /// All addresses of a core, without a lookup.
     pub fn known(&self, core: usize) -> Vec<SocketAddr> {
         let mut addresses = self.0.found.borrow().get(core).cloned().unwrap_or_default();
-        addresses.sort_by_key(|address| self.rank(*address));
+        addresses.cold_sort_by_key(|address| self.rank(*address));
         addresses
     }
 

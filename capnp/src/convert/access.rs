@@ -14,13 +14,17 @@ use std::time::Duration;
 const ITEMS_MAX: u32 = 1 << 15;
 
 /// Reads a list of bounded length.
-fn read_all<I: ExactSizeIterator, T, C: FromIterator<T>>(
+fn read_all<I: ExactSizeIterator, T, C: Default + Extend<T>>(
     items: I,
     read: impl Fn(I::Item) -> Result<T, DecodeError>,
 ) -> Result<C, DecodeError> {
     let length = u32::try_from(items.len()).unwrap_or(u32::MAX);
     check_length("the length of a list of users, roles or tokens", length, ITEMS_MAX)?;
-    items.map(read).collect()
+    let mut all = C::default();
+    for item in items {
+        all.extend([read(item)?]);
+    }
+    Ok(all)
 }
 
 pub(crate) fn read_digest(bytes: &[u8]) -> Result<Digest, Refusal> {

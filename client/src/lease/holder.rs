@@ -13,6 +13,7 @@ use pinion_capnp::txn::Found;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{sleep, spawn};
 use pinion_txn::Key;
+use pinion_types::cold_sort::ColdSort as _;
 use std::cell::RefCell;
 use std::pin::pin;
 use std::time::Duration;
@@ -90,7 +91,7 @@ async fn read_due(cluster: Cluster) {
     sleep(HALF_PERIOD).await;
     let (mut due, mut parts) = (cluster.known.renewals.key_reads.0.take(), Vec::new());
     due.retain(|(_, sender)| !sender.is_canceled());
-    due.sort_by(|a, b| a.0.cmp(&b.0));
+    due.cold_sort_by(|a, b| a.0.cmp(&b.0));
     while !due.is_empty() {
         parts.push(due.split_off(due.len().saturating_sub(KEYS_AT_ONCE)));
     }

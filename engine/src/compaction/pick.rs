@@ -6,6 +6,7 @@ use super::tiers;
 use crate::tombstones::table_bytes_within;
 use crate::tree::{LAST_LEVEL, Levels, TableHandle, TreeOptions, Version};
 use pinion_types::ColumnFamily;
+use pinion_types::cold_sort::ColdSort as _;
 use std::cmp::Ordering;
 use std::rc::Rc;
 
@@ -144,7 +145,7 @@ pub(super) fn plan_down(family: ColumnFamily, levels: &Levels, output_level: usi
     let end = upper.iter().map(|table| &table.end).max().expect("level 0 has tables");
     let lower: Vec<_> = overlapping(levels, output_level, first, end);
     let mut by_key: Vec<_> = upper.iter().collect();
-    by_key.sort_by(|a, b| a.first.cmp(&b.first));
+    by_key.cold_sort_by(|a, b| a.first.cmp(&b.first));
     let is_move = upper.iter().all(|table| may_move(table, levels, output_level))
         && by_key.windows(2).all(|pair| pair[0].end <= pair[1].first);
     Plan { family, lower: if is_move { Vec::new() } else { lower }, upper, output_level, is_move }

@@ -12,6 +12,7 @@ use crate::log::{Checker, RecoveredStream, is_new_gap};
 use crate::manifest::{TreeState, table_file_number};
 use bytes::Bytes;
 use pinion_runtime::compiled_once;
+use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::{LogIndex, RegionId};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -87,8 +88,8 @@ pub(super) async fn check_region(
 /// Whether the directory has tables that the state does not know, and whether it lacks any.
 async fn compare_tables(directory: &Path, state: &TreeState) -> Result<(bool, bool), Error> {
     let names = names(directory).await?;
-    let there: BTreeSet<_> = names.iter().filter_map(|name| table_file_number(name)).collect();
-    let known: BTreeSet<_> = state.tables.iter().map(|table| table.file).collect();
+    let there: BTreeSet<_> = names.iter().filter_map(|name| table_file_number(name)).cold_collect();
+    let known: BTreeSet<_> = state.tables.iter().map(|table| table.file).cold_collect();
     let lacks = !known.is_subset(&there);
     // Older files may only wait for their removal.
     Ok((there.difference(&known).any(|file| lacks || *file >= state.next_file), lacks))

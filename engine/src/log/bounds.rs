@@ -6,6 +6,7 @@
 use super::Log;
 use super::stream::{Stream, UNTOLD};
 use pinion_types::RegionId;
+use pinion_types::cold_sort::ColdSort as _;
 use std::cmp::Reverse;
 
 /// The sums are made anew after one record for so many bytes of the index's bound. Meanwhile the
@@ -137,7 +138,7 @@ impl Log {
         let streams = state.streams.iter();
         let mut holders: Vec<_> =
             streams.filter_map(|(id, stream)| Some((stream.oldest_entry_group()?, *id))).collect();
-        holders.sort_unstable();
+        holders.cold_sort();
         let oldest = holders.first().map_or(0, |(group, _)| *group);
         if let Some(next) = segments.live.iter().find(|segment| segment.first_group > oldest) {
             holders.retain(|(group, _)| *group < next.first_group);
@@ -152,7 +153,7 @@ impl Log {
         let streams = state.streams.iter();
         let mut holders: Vec<_> =
             streams.filter_map(|(id, stream)| Some((unreleased_runs(stream)?, *id))).collect();
-        holders.sort_unstable_by_key(|((file, bytes), id)| (*file, Reverse(*bytes), *id));
+        holders.cold_sort_by_key(|((file, bytes), id)| (*file, Reverse(*bytes), *id));
         let sizes = holders.into_iter().map(|((_, bytes), id)| (bytes, id));
         enough(sizes, self.replay_excess() + bounds.replay_bytes_max / MARGIN_PART)
     }
@@ -163,7 +164,7 @@ impl Log {
         let streams = state.streams.iter().filter(|(_, it)| it.oldest_entry_group().is_some());
         let mut sizes: Vec<_> =
             streams.map(|(id, stream)| (unreleased_slots(stream), *id)).collect();
-        sizes.sort_unstable_by_key(|size| Reverse(*size));
+        sizes.cold_sort_by_key(|size| Reverse(*size));
         enough(sizes, bounds.index_excess() + bounds.index_bytes_max / MARGIN_PART)
     }
 

@@ -8,6 +8,7 @@ use super::format::{ReadBody, ReadRecord};
 use super::gaps::Gaps;
 use super::slots::{Place, Slot, Slots};
 use super::stream::{Latest, Stream};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{LogIndex, RegionId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -52,7 +53,7 @@ impl Replay {
             // A record that was written again counts where it stands last: the place that is kept
             // longest. A damaged entry counts only if there is no whole one.
             others.extend(hard_state);
-            others.sort_by_key(|(sequence, group, _)| (*sequence, Reverse(*group)));
+            others.cold_sort_by_key(|(sequence, group, _)| (*sequence, Reverse(*group)));
             others.dedup_by_key(|(sequence, ..)| *sequence);
             entries.sort_by_key(|(_, it)| (it.sequence, !it.is_whole, Reverse(it.place.group)));
             entries.dedup_by_key(|(_, slot)| slot.sequence);

@@ -2,6 +2,7 @@
 
 use super::figures::change_percent;
 use super::{Figures, Run, differences};
+use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ impl Comparison {
     pub(crate) fn new(runs: Vec<Run>) -> Self {
         let wholes: Vec<_> = runs.iter().map(|run| &run.whole).collect();
         let rates: BTreeSet<_> =
-            runs.iter().flat_map(|run| &run.steps).map(|step| step.rate).collect();
+            runs.iter().flat_map(|run| &run.steps).map(|step| step.rate).cold_collect();
         let at_rate = |rate| {
             let parts = runs.iter().flat_map(Run::parts).filter(|part| part.rate == rate);
             Figures::merged(&parts.collect::<Vec<_>>(), rate)

@@ -1,6 +1,7 @@
 //! Warnings about a run: calls that it lost, and all that differs from the baseline.
 
 use super::not_found::NotFound;
+use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +71,7 @@ fn properties(runs: [&Value; 2]) -> BTreeMap<String, [Value; 2]> {
     }
     for (object, owner) in OBJECTS.into_iter().filter(|(object, _)| has(object)) {
         let maps = runs.iter().filter_map(|run| run[object].as_object());
-        for key in maps.flat_map(serde_json::Map::keys).collect::<BTreeSet<_>>() {
+        for key in maps.flat_map(serde_json::Map::keys).cold_collect::<BTreeSet<_>>() {
             found.insert(format!("{owner}{key}"), runs.map(|run| run[object][key].clone()));
         }
     }

@@ -15,7 +15,7 @@ use super::interval_log::Interval;
 use super::recorder::add;
 use anyhow::{Context as _, bail, ensure};
 use pinion_common::lines::Lines;
-use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
@@ -72,7 +72,7 @@ impl LogFile {
                 entries.push(entry.with_context(|| lines.place(lines.number))?);
             }
         }
-        let tags: BTreeSet<_> = entries.iter().map(|entry| entry.tag.clone()).collect();
+        let tags: BTreeSet<_> = entries.iter().map(|entry| entry.tag.clone()).cold_collect();
         ensure!(tags.len() <= TAGS_MAX, "{name} has more than {TAGS_MAX} tags");
         let tool = Tool::of_tags(&tags).unwrap_or(tool);
         let rename = |entry: Entry| Some(Entry { tag: tool.kind(&entry.tag, &tags)?, ..entry });

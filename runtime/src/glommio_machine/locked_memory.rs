@@ -9,6 +9,7 @@
 use super::fs::Buffer;
 use io_uring::IoUring;
 use memmap2::MmapMut;
+use pinion_types::cold_sort::ColdSort as _;
 use rustix::mm::{Advice, madvise};
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -99,7 +100,7 @@ impl Allocated {
         let count = bytes / POOL_BYTES_MIN - 1;
         let mut buffers: Vec<_> =
             (0..count).map(|_| glommio::allocate_dma_buffer(POOL_BYTES_MIN)).collect();
-        buffers.sort_by_key(Buffer::as_ptr);
+        buffers.cold_sort_by_key(Buffer::as_ptr);
         let adjoin = |a: &Buffer, b: &Buffer| a.as_ptr().wrapping_add(a.len()) == b.as_ptr();
         let page = rustix::param::page_size();
         for run in buffers.chunk_by_mut(adjoin) {

@@ -5,6 +5,7 @@ use super::device;
 use super::identity::check_anchor;
 use crate::dispatch::dispatch;
 use crate::fs::DirEntry;
+use pinion_types::cold_sort::ColdSort as _;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -54,7 +55,7 @@ pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
             };
             entries.push(DirEntry { name, is_dir: metadata.is_dir(), len: metadata.len() });
         }
-        entries.sort();
+        entries.cold_sort();
         Ok(entries)
     })
     .await

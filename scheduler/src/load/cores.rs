@@ -8,6 +8,7 @@ mod alignment;
 
 use super::CORE_US;
 use super::tracker::LoadTracker;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{CoreId, Region, RegionId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -159,7 +160,7 @@ impl CoreBalancer {
                 }
             }
         }
-        new.sort_by_key(|item| (Reverse(item.load_us / LOAD_NOISE_US), item.resident.region));
+        new.cold_sort_by_key(|item| (Reverse(item.load_us / LOAD_NOISE_US), item.resident.region));
         let mut in_zones: BTreeMap<_, u64> = BTreeMap::new();
         for Item { resident, .. } in layout.items.iter().flatten() {
             *in_zones.entry((usize::from(resident.core.0), resident.zone)).or_default() += 1;
@@ -268,7 +269,7 @@ impl Layout<'_> {
     fn next(&self, measure: Measure, has_begun: bool) -> Option<(usize, usize, usize)> {
         let sums = &self.sums[measure as usize];
         let mut cores: Vec<_> = (0..sums.len()).zip((0..).map(CoreId)).collect();
-        cores.sort_by_key(|(core, _)| sums[*core]);
+        cores.cold_sort_by_key(|(core, _)| sums[*core]);
         let (to, _) = *cores.first()?;
         let may_give = |(from, id): &(usize, CoreId)| {
             let is_hot = || {

@@ -7,6 +7,7 @@
 use super::{Component, Planner};
 use crate::placement::Placement;
 use crate::view::ClusterView;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{RegionId, StoreId};
 use std::cmp::Reverse;
 
@@ -23,7 +24,7 @@ impl Planner<'_> {
         let levels = self.view.levels;
         let over = self.view.stores.iter().filter(|(_, store)| store.is_overloaded(levels));
         let mut over: Vec<_> = over.map(|(id, it)| (Reverse(it.core_load_us()), *id)).collect();
-        over.sort_unstable();
+        over.cold_sort();
         for (_, giver) in over {
             // It goes on below the top, so that the next small change does not cross it again.
             while !self.is_spent()
@@ -40,7 +41,7 @@ impl Planner<'_> {
         let store = &self.view.stores[&giver];
         let led = store.load.regions.iter().filter(|(region, _)| store.led.contains(region));
         let mut led: Vec<_> = led.map(|(id, load)| (Reverse(load.serving_us), *id)).collect();
-        led.sort_unstable();
+        led.cold_sort();
         self.work += led.len();
         for reason in [Component::Leaders, Component::Space] {
             let movable = led.iter().filter_map(|(_, id)| Some((*id, self.movable(*id, reason)?)));

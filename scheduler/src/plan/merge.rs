@@ -8,6 +8,7 @@ use crate::merge::{MergeError, ReadyMerge, are_together, check_neighbours};
 use crate::placement::Placement;
 use crate::view::{ClusterView, RegionReport, Store};
 use pinion_types::RegionId;
+use pinion_types::cold_sort::ColdSort as _;
 use std::time::Duration;
 
 impl ClusterView {
@@ -19,7 +20,7 @@ impl ClusterView {
         other: RegionId,
     ) -> Result<Option<ReadyMerge>, MergeError> {
         let mut both = self.both(one, other)?;
-        both.sort_by_key(|report| &report.region.start);
+        both.cold_sort_by_key(|report| &report.region.start);
         let [target, source] = both.map(|report| &report.region);
         check_neighbours(target, source)?;
         if self.rule_of(one) != self.rule_of(other) {
@@ -50,7 +51,7 @@ impl ClusterView {
         now: Duration,
     ) -> Result<(), MergeError> {
         let mut both = self.both(other, one)?;
-        both.sort_by_key(|report| report.bytes);
+        both.cold_sort_by_key(|report| report.bytes);
         let (bytes, [moves, stays]) = (both[0].bytes, both.map(|report| report.region.id));
         let (from, mut goal, wanted) = (self.actual(moves), self.actual(stays), self.wanted(moves));
         let newcomers: Vec<_> = goal.stores().filter(|store| !from.has(*store)).collect();

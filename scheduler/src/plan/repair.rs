@@ -13,6 +13,7 @@ use super::{Component, Defect, Planner};
 use crate::placement::Placement;
 use crate::rules::Wanted;
 use crate::view::{Store, StoreState};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{RegionId, StoreId};
 
 impl Planner<'_> {
@@ -94,7 +95,8 @@ impl Planner<'_> {
             })
             .collect();
         // Of equal voters, the leader goes last: it would have to hand over first.
-        voters.sort_by_key(|(shared, voter)| (u64::MAX - shared, now.leader() == Some(*voter)));
+        voters
+            .cold_sort_by_key(|(shared, voter)| (u64::MAX - shared, now.leader() == Some(*voter)));
         for (shared, voter) in voters.into_iter().filter(|(shared, _)| *shared > 0) {
             let mut goal = now.clone();
             goal.remove(voter);

@@ -10,6 +10,7 @@ use crate::core::metrics::{Measured, Sample, Samples};
 use crate::replica::Peer;
 use crate::transport::Probed;
 use pinion_scheduler::{ClusterView, Rule};
+use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::health::{Cause, Fault, Judgement, spare_voters};
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region, StoreId};
@@ -246,7 +247,7 @@ impl StoreHealth {
         });
         let help = "How many more stores may fail before a region of this store stops";
         samples.level("stores_that_may_be_lost", help, spare.min().unwrap_or(0));
-        let shortages: BTreeSet<_> = self.0.iter().flat_map(|core| &core.shortages).collect();
+        let shortages: BTreeSet<_> = self.0.iter().flat_map(|core| &core.shortages).cold_collect();
         let help = "Shortages of this store, such as of disk space or file descriptors";
         samples.level("shortages", help, shortages.len());
         for cause in Cause::all() {

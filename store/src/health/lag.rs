@@ -1,6 +1,7 @@
 //! Tells voters that are behind from those that lag for a moment, as after each election and split.
 
 use pinion_client::{Cluster, Error, RegionInfo, StoreId};
+use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::{Peer, PeerRole};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(super) async fn confirmed(
         return Ok(first);
     }
     let current: BTreeSet<_> =
-        peers().filter(|(_, is_pending)| !is_pending).map(|(peer, _)| peer.id).collect();
+        peers().filter(|(_, is_pending)| !is_pending).map(|(peer, _)| peer.id).cold_collect();
     pinion_runtime::sleep(MOMENT).await;
     let mut second = cluster.regions().await?;
     for info in &mut second {

@@ -6,6 +6,7 @@
 
 use super::keys::{Keys, zone};
 use super::model::{Heat, HeatRow, float};
+use pinion_types::cold_sort::ColdCollect as _;
 use std::collections::BTreeSet;
 
 /// Rows of the map, and one more if two zones would share a row.
@@ -72,7 +73,7 @@ impl Column {
 
 /// Puts the columns on one axis.
 pub(super) fn map(columns: &[&Column], regions: &[RegionRate], keys: Keys) -> Heat {
-    let mut bounds: BTreeSet<&[u8]> = regions.iter().map(|region| region.start).collect();
+    let mut bounds: BTreeSet<&[u8]> = regions.iter().map(|region| region.start).cold_collect();
     let ranges = columns.iter().flat_map(|column| &column.0);
     bounds.extend(ranges.flat_map(|range| [&range.start[..], &range.end[..]]));
     let bounds: Vec<_> = bounds.into_iter().filter(|bound| !bound.is_empty()).collect();

@@ -15,6 +15,7 @@ use crate::cache::BlockCache;
 use crate::table::footer::Properties;
 use crate::table::frame::Salt;
 use pinion_runtime::{Lane, sleep, spawn_in};
+use pinion_types::cold_sort::ColdSort as _;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -147,7 +148,7 @@ fn changes(cache: &BlockCache) -> Vec<(Weak<Inner>, Shape)> {
     log_shortage(cache.tables(), &claims, room.all);
     let all = tables.iter().zip(&claims).zip(plan::plan(&claims, room));
     let mut changes: Vec<_> = all.filter(|((_, claim), shape)| claim.present != *shape).collect();
-    changes.sort_by_key(|((_, Claim { sizes, present, .. }), shape)| {
+    changes.cold_sort_by_key(|((_, Claim { sizes, present, .. }), shape)| {
         sizes.bytes(*shape).saturating_sub(sizes.bytes(*present))
     });
     changes.into_iter().map(|((table, _), shape)| (Rc::downgrade(table), shape)).collect()

@@ -4,6 +4,7 @@ use super::reading::Reading;
 use futures_util::future::join_all;
 use pinion_client::{ChangeRules, ChangeSetting, Cluster, StoreId};
 use pinion_runtime::time::timeout;
+use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +19,7 @@ pub(crate) async fn describe_cluster(cluster: &Cluster) -> Value {
     let stores = join_all(records.iter().map(|record| describe_store(cluster, record.id))).await;
     let stores: Vec<_> = stores.into_iter().flatten().collect();
     let mut all = json!({ "stores": records.len(), "stores_down": records.len() - stores.len() });
-    for name in stores.iter().flat_map(Map::keys).collect::<BTreeSet<_>>() {
+    for name in stores.iter().flat_map(Map::keys).cold_collect::<BTreeSet<_>>() {
         all[name] = combine(stores.iter().filter_map(|store| store.get(name)));
     }
     // A refused question would be noted in the audit log.

@@ -5,7 +5,7 @@ use super::reading::{Figure, Figures, Stage};
 use super::spans::{self, Column, Span};
 use super::track::{Track, Window};
 use super::{Observed, causes, time};
-use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ impl Observed {
         let (marks, left_out) = self.marks(run);
         json!({
             "missing": missing,
-            "stores": stores.collect::<BTreeMap<_, _>>().into_values().collect::<Value>(),
+            "stores": stores.cold_collect::<BTreeMap<_, _>>().into_values().collect::<Value>(),
             "throughout": causes::throughout(self, run),
             "slow_spans": spans,
             "marks": marks,

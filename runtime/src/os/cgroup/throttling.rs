@@ -6,6 +6,7 @@
 
 use super::Cgroups;
 use crate::machine::Throttling;
+use pinion_types::cold_sort::ColdCollect as _;
 use std::collections::BTreeSet;
 use std::fs::read_to_string;
 use std::path::Path;
@@ -16,7 +17,8 @@ impl Cgroups {
     pub(crate) fn throttling(&self) -> Throttling {
         // Several paths may lead to one group.
         let directories = self.directories("cpu");
-        let groups: BTreeSet<_> = directories.iter().flat_map(|it| it.canonicalize()).collect();
+        let groups: BTreeSet<_> =
+            directories.iter().flat_map(|it| it.canonicalize()).cold_collect();
         let (mut sum, mut local_time) = (Throttling::default(), Duration::ZERO);
         for group in groups {
             let Throttling { periods, time } = read(&group.join("cpu.stat"));

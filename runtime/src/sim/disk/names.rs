@@ -9,6 +9,7 @@ use super::super::config::CrashOdds;
 use super::super::random::Random;
 use super::file::FileData;
 use crate::fs::{FileId, Stat};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::map::HashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -341,7 +342,7 @@ impl Names {
                 _ => found.push((path, inode)),
             }
         }
-        found.sort();
+        found.cold_sort();
         found
     }
 

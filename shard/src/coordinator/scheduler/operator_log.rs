@@ -4,6 +4,7 @@
 use pinion_scheduler::operator::{EndedOperator, Ending};
 use pinion_scheduler::rules::UnmetRule;
 use pinion_scheduler::{ClusterView, Operator, Placement};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{RegionId, StoreId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,7 +71,7 @@ fn lines<'a>(
         alike.entry((is_trouble, what)).or_default().push(operator.region);
     }
     let line = |((is_trouble, what), mut regions): ((bool, String), Vec<RegionId>)| {
-        regions.sort_unstable();
+        regions.cold_sort();
         (is_trouble, format!("placement of {}: {what}", named(&regions)))
     };
     alike.into_iter().map(line).collect()

@@ -10,6 +10,7 @@ use futures_util::future::{Either, select};
 use pinion_capnp::admin::{AskHealth, Info};
 use pinion_capnp::{Client, ClientError, StoreInfo};
 use pinion_runtime::{Instant, now, pause};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::health::{Cause, Fault};
 use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};
@@ -220,7 +221,7 @@ impl Route {
         let first = pair.checked_rem(proxies.len()).unwrap_or(0);
         proxies.rotate_left(first);
         let present = transport.reachability.tunnel_to(self.store).map(|tunnel| tunnel.through);
-        proxies.sort_by_key(|proxy| Some(proxy.store) != present);
+        proxies.cold_sort_by_key(|proxy| Some(proxy.store) != present);
         proxies
     }
 

@@ -7,6 +7,7 @@
 use crate::cache::allocated;
 use crate::table::filter::{Trimmed, WORDS};
 use crate::table::footer::Properties;
+use pinion_types::cold_sort::ColdSort as _;
 
 /// The rank of a packed index. The first word of a filter in the largest run has one less.
 const INDEX_RANK: usize = WORDS;
@@ -129,7 +130,7 @@ pub(super) fn plan(claims: &[Claim], room: Room) -> Vec<Shape> {
     let (mut used, limit) = (total(rank), if rank == 0 { room.decoded } else { room.all });
     // Small runs have denser filters, whose last words save less than their rank says.
     let mut order: Vec<_> = claims.iter().zip(&mut shapes).collect();
-    order.sort_by_key(|(claim, _)| if rank == 0 { 0 } else { claim.smallness });
+    order.cold_sort_by_key(|(claim, _)| if rank == 0 { 0 } else { claim.smallness });
     for (keeps, limit) in [(true, limit), (false, limit - limit / SLACK_SHARE)] {
         for (claim, shape) in &mut order {
             let next = rank.checked_sub(1).map_or(Shape::DECODED, |rank| claim.down_to(rank));
