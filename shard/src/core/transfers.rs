@@ -31,6 +31,8 @@ const CRAMPED_MIN: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct SnapshotTransfers {
     incoming: RefCell<Vec<Incoming>>,
+    /// The positions of the snapshots that have files here, and were not installed.
+    uninstalled: RefCell<BTreeMap<RegionId, LogIndex>>,
     sending: Semaphore<SENDING_MAX>,
     /// Where snapshots are copies, a core makes one at a time.
     pub(crate) copying: Semaphore<1>,
@@ -103,6 +105,7 @@ impl SnapshotTransfers {
         files: IncomingSnapshot,
     ) {
         self.cramped.borrow_mut().remove(&key.region);
+        self.uninstalled.borrow_mut().insert(key.region, key.index);
         let incoming = Incoming {
             key,
             message,
@@ -183,7 +186,31 @@ impl SnapshotTransfers {
         let place = there.iter().position(|incoming| {
             incoming.key.region == region && incoming.key.index == index && incoming.is_whole
         });
-        there.remove(place?).files
+        let files = there.remove(place?).files;
+        self.uninstalled.borrow_mut().remove(&region);
+        files
+    }
+
+    /// Forgets the snapshots that their peers have overtaken by the log. Returns their regions,
+    /// whose received files are of no use.
+    pub(crate) fn take_overtaken(&self, regions: &Regions) -> Vec<RegionId> {
+        let (mut there, mut overtaken) = (self.incoming.borrow_mut(), Vec::new());
+        self.uninstalled.borrow_mut().retain(|region, index| {
+            let Some(peer) = regions.peer(*region) else { return false };
+            let is_in_use = |incoming: &Incoming| {
+                incoming.key.region == *region
+                    && (incoming.files.is_none()
+                        || incoming.is_awaited(regions)
+                        || incoming.touched.elapsed() < STILL_MAX)
+            };
+            if peer.applied().0 < *index || there.iter().any(is_in_use) {
+                return true;
+            }
+            there.retain(|incoming| incoming.key.region != *region);
+            overtaken.push(*region);
+            false
+        });
+        overtaken
     }
 
     pub(crate) fn sending(&self) -> usize {

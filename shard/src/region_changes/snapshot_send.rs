@@ -190,8 +190,11 @@ impl Shard {
     }
 
     /// Deletes snapshots that nobody has needed for a while, and those whose peer has left the
-    /// core.
+    /// core. Also deletes received ones that will never be installed.
     pub(crate) async fn release_snapshots(&self) {
+        for region in self.0.snapshots.take_overtaken(&self.0.regions) {
+            self.0.engine.discard_incoming(region).await;
+        }
         self.0.snapshots.forget_unused(KEPT_FOR, &self.0.regions);
         self.remove_unneeded().await;
     }
