@@ -185,9 +185,12 @@ impl Shard {
         for store in self.0.transport.stores().others() {
             match self.ask_by_link(store, call).await {
                 Ok(reply) => return Ok(reply),
-                // The leader has refused a join token, and the other stores only name the leader.
+                // The leader has refused the call itself, and the other stores only name the leader.
                 Err(error @ Refusal::InvalidArgument(_))
-                    if matches!(call, ClusterCall::Access(AccessRequest::Spend(..))) =>
+                    if matches!(
+                        call,
+                        ClusterCall::Access(AccessRequest::Spend(..)) | ClusterCall::MarkBorders(_)
+                    ) =>
                 {
                     return Err(error);
                 }
