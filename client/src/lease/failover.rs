@@ -1,4 +1,4 @@
-//! Sends a waiter's call to a new keeper, before the keeper gives the lock to a later waiter.
+//! Sends a call to a new keeper, before it passes a waiter or before a held lease runs out.
 //!
 //! A new keeper waits 1.5 s for the waiters of the former one. An ordinary call may need 2 s to
 //! give up a store that has lost power: one for the direct connection, and one for a tunnel.

@@ -230,7 +230,8 @@ fn renew(cluster: &Cluster, id: LeaseId) -> oneshot::Receiver<Option<Instant>> {
             sleep(GATHER_FOR).await;
             let (ids, senders): (Vec<_>, Vec<_>) =
                 cluster.known.renewals.due.take().into_iter().unzip();
-            let (sent, states) = (now(), cluster.keep_alive(&ids).await.unwrap_or_default());
+            let (sent, ask) = (now(), async |cluster: &Cluster| cluster.keep_alive(&ids).await);
+            let states = super::failover::at_keeper(&cluster, ask).await.unwrap_or_default();
             for (sender, state) in senders.into_iter().zip(states) {
                 // The lease may have been dropped.
                 let _ = sender.send(state.is_ok().then_some(sent));
