@@ -48,6 +48,9 @@ pub(crate) struct TableCursor {
     options: ReadOptions,
     /// The partition that was last read through the cache.
     partition: Option<(usize, Block, Layout)>,
+    /// The one before, until the movement ends. A step over their border needs both, and a full
+    /// cache may keep neither.
+    partition_before: Option<(usize, Block, Layout)>,
     /// The block that was last read.
     fetched: Option<(u64, Block)>,
     pace: Pace,
@@ -110,6 +113,7 @@ impl TableCursor {
             table,
             options,
             partition: None,
+            partition_before: None,
             fetched: None,
             windows: Windows::default(),
             values: None,
@@ -233,6 +237,7 @@ impl TableCursor {
                 return Err(error);
             }
         }
+        self.partition_before = None;
         Ok(())
     }
 
@@ -351,6 +356,11 @@ impl TableCursor {
         look: impl FnOnce(&Partition) -> T,
     ) -> std::result::Result<T, Need> {
         if let Some((held, block, layout)) = &self.partition
+            && *held == child
+        {
+            return Ok(look(&Partition::Read(block.clone(), *layout)));
+        }
+        if let Some((held, block, layout)) = &self.partition_before
             && *held == child
         {
             return Ok(look(&Partition::Read(block.clone(), *layout)));

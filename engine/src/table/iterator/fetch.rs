@@ -126,7 +126,7 @@ impl TableCursor {
         match need {
             Need::Partition(child) => {
                 if let Partition::Read(block, layout) = self.table.partition(child).await? {
-                    self.partition = Some((child, block, layout));
+                    self.partition_before = self.partition.replace((child, block, layout));
                 }
             }
             Need::Block(at, section) => {
