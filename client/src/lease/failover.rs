@@ -8,13 +8,37 @@ use crate::{Cluster, Error, Zone};
 use futures_util::future::{Either, select};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::calls::admin::FindRegion;
-use pinion_runtime::{now, sleep};
+use pinion_runtime::time::timeout;
+use pinion_runtime::{compiled_once, now, sleep};
+use pinion_txn::Key;
 use pinion_txn::lease::line::WAIT_MAX;
+use pinion_txn::lease::record::Record;
 use std::pin::pin;
 use std::time::Duration;
 
 /// A keeper that lives has normally answered by then. The repeated call gets at least as long.
 const OVERDUE_AFTER: Duration = WAIT_MAX.saturating_add(PAUSE);
+
+/// How often a new keeper asks for a leader while some store is silent: for as long as a call to
+/// that store would take.
+const SEARCHES_MAX: usize = 10;
+
+impl Cluster {
+    /// Finds the leaders of the timestamps and of the leases' records. A new keeper does so first,
+    /// because the cached ones may have failed together with the former keeper.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn find_leaders_of_leases(&self) {
+        let records = Key::new(&Record::Epoch.key());
+        for stored_key in [&[Zone::System.prefix()][..], records.stored()] {
+            for _ in 0..SEARCHES_MAX {
+                if timeout(PAUSE, find_leader(self, stored_key)).await.is_some() {
+                    break;
+                }
+            }
+        }
+    }
+}
 
 /// Makes a call. If it is overdue, it is made again as soon as some store leads the system region.
 pub(super) async fn at_keeper<T>(
@@ -28,7 +52,7 @@ pub(super) async fn at_keeper<T>(
     let begun = now();
     let overdue = async {
         sleep(OVERDUE_AFTER).await;
-        while !Box::pin(find_keeper(cluster)).await {
+        while !find_leader(cluster, &[Zone::System.prefix()]).await {
             sleep(PAUSE).await;
         }
     };
@@ -39,9 +63,10 @@ pub(super) async fn at_keeper<T>(
     call(&cluster.with_timeout(left.max(OVERDUE_AFTER))).await
 }
 
-/// Asks all stores at once, and returns whether one of them leads the system region.
-async fn find_keeper(cluster: &Cluster) -> bool {
-    let find = FindRegion { stored_key: vec![Zone::System.prefix()] };
+/// Asks all stores at once, and returns whether one of them leads the region of a key.
+#[compiled_once(?Send)]
+async fn find_leader(cluster: &Cluster, stored_key: &[u8]) -> bool {
+    let find = FindRegion { stored_key: stored_key.to_vec() };
     let ask = async |connection: &Connection| connection.ask(&find).await;
     let answers = cluster.ask_around(ask, |info| info.is_leader).await.unwrap_or_default();
     let Some((store, info)) = answers.into_iter().find(|(_, info)| info.is_leader) else {

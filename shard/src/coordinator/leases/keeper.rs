@@ -69,6 +69,7 @@ impl Drop for StopOnDrop<'_> {
 async fn run(coordinator: &Coordinator<impl SystemRegion>) -> Result<(), Error> {
     let generation = coordinator.leases.generation.get();
     let cluster = coordinator.region.client().await?.with_timeout(WRITE_MAX).with_lease_records();
+    cluster.find_leaders_of_leases().await;
     let fence = writer::write_epoch(&cluster).await?;
     coordinator.confirm_keeper(generation).await?;
     let (table, ended) = load(&cluster).await?;
