@@ -185,7 +185,7 @@ impl Shard {
         for store in self.0.transport.stores().others() {
             match self.ask_by_link(store, call).await {
                 Ok(reply) => return Ok(reply),
-                // The leader has refused the call itself, and the other stores only name the leader.
+                // The leader has refused the call, and the other stores only name the leader.
                 Err(error @ Refusal::InvalidArgument(_))
                     if matches!(
                         call,

@@ -50,8 +50,8 @@ impl Preflight {
     }
 }
 
-/// Refuses a limit on the size of files that the start itself would exceed, because the kernel would
-/// then end the process with SIGXFSZ. Warns of any other limit.
+/// Refuses a limit on the size of files that the start itself would exceed, because the kernel
+/// would then end the process with SIGXFSZ. Warns of any other limit.
 pub(super) fn check_file_size_limit(config: &Config) -> Result<()> {
     let Some(limit) = getrlimit(Resource::Fsize).current else { return Ok(()) };
     let needed = config.log.segment_size.0.max(RESERVE_BYTES);
