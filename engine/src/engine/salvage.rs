@@ -1,4 +1,4 @@
-//! What logs and manifests still say, for a salvage. Unlike a start, it takes whatever is sound.
+//! Reads logs and manifests for a salvage. Unlike a start, it takes whatever is sound.
 
 use super::edits::{KIND_EDIT, KIND_META, KIND_STATE};
 use super::manifest_file::ManifestFile;

@@ -23,7 +23,7 @@ pub(super) struct Overwrites {
     waiting: Cell<usize>,
     is_closing: Cell<bool>,
     has_given_up: Cell<bool>,
-    /// What the owner does when a write first finds no room.
+    /// The log calls this once, when a write first finds no room.
     make_room: Cell<Option<Box<dyn FnOnce()>>>,
 }
 

@@ -44,7 +44,7 @@ pub struct Run {
     pub table: Rc<Remains>,
     /// The keys.
     pub range: Range<Vec<u8>>,
-    /// What holds of a key whose newest version is here.
+    /// The salvage doubts a key for this reason if its newest version is here.
     pub doubt: Option<Doubt>,
 }
 

@@ -20,7 +20,7 @@ pub struct FileId {
     pub inode: u64,
 }
 
-/// What the system knows of a file or directory.
+/// The metadata of a file or directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stat {

@@ -25,7 +25,7 @@ pub struct Mend {
     pub to: StoreId,
     /// The region.
     pub region: RegionId,
-    /// What the store does.
+    /// The step that the store takes.
     pub step: MendStep,
     /// The token of the answer to `Begin`.
     pub token: u64,

@@ -12,9 +12,9 @@ use std::rc::Rc;
 const PROVISIONAL: &str = "restored.tmp";
 
 impl Table {
-    /// What has become of the table's file, whose name stands for `named`. Nothing more is said of
-    /// a table that is known to be damaged, unless its descriptor has the last copy: the operator
-    /// may be putting a sound file in its place.
+    /// Compares the table's open file with `named`, the file that has its name now. It reports a
+    /// table that is known to be damaged only if its descriptor has the last copy: the operator may
+    /// be putting a sound file in its place.
     pub(crate) fn presence(&self, named: Option<Stat>) -> Presence {
         let open = self.1.file.as_ref().and_then(|file| file.stat().ok());
         match open.map(|open| Presence::of(open, self.meta().file_len, named)) {
