@@ -139,6 +139,80 @@ interface Admin {
   mend @36 MendRequest -> MendAnswer;
   # A step with which the store's replica of a region gets rid of damaged tables. Only
   # `pinion cluster recover` should make this call: a wrong order of steps lets old values return.
+
+  clients @37 ClientsRequest -> ClientsAnswer;
+  # The connections of all cores that match the request. Each store answers for itself.
+
+  closeClients @38 ClientsRequest -> ClientsAnswer;
+  # Closes all connections that match, whatever the `limit`, and answers with them. The request must
+  # name a connection, a user, a name or an address. The caller's own connection stays open.
+}
+
+struct ClientsRequest {
+  # A connection must match all fields that are set.
+  core @0 :UInt16;
+  number @1 :UInt64;
+  # One connection, unless `number` is 0.
+  user @2 :Text;
+  name @3 :Text;
+  address @4 :Text;
+  # An IP address, with or without a port.
+  withStores @5 :Bool;
+  # Whether the connections of stores match too. One that is named by its number always does.
+  order @6 :Order;
+  limit @7 :UInt32;
+  # The answer has so many connections at most, and never over 50,000. 0 is no further limit.
+
+  enum Order {
+    # The largest comes first.
+    load @0;
+    # Bytes a second, with 1 KiB more for each call.
+    calls @1;
+    bytes @2;
+    memory @3;
+    inFlight @4;
+    age @5;
+  }
+}
+
+struct ClientsAnswer {
+  union {
+    list :group {
+      clients @0 :List(Client);
+      matches @1 :UInt64;
+      # How many connections match, with those beyond the limit.
+      silentCores @2 :List(UInt16);
+      # Cores that have not answered in time. Their connections are missing.
+    }
+    error @3 :Common.Error;
+  }
+
+  struct Client {
+    core @0 :UInt16;
+    number @1 :UInt64;
+    # With the store and the core, it never names another connection, even after a restart.
+    address @2 :Text;
+    user @3 :Text;
+    name @4 :Text;
+    # Each is empty if there is none.
+    storeId @5 :UInt64;
+    # The store at the other end, or 0 for a client.
+    ageMs @6 :UInt64;
+    idleMs @7 :UInt64;
+    # Since the peer has last sent something.
+    callsInFlight @8 :UInt64;
+    memoryBytes @9 :UInt64;
+    callsPerSecond @10 :UInt64;
+    bytesPerSecond @11 :UInt64;
+    # Over the last three to four seconds, rounded up. Bytes count in both directions.
+    calls @12 :UInt64;
+    bytes @13 :UInt64;
+    # Since the connection was opened.
+    lowPriority @14 :Bool;
+    callsDelayed @15 :UInt64;
+    callsRefused @16 :UInt64;
+    # By the limit of its user, since the connection was opened.
+  }
 }
 
 struct MendRequest {

@@ -60,6 +60,13 @@ interface Pinion {
   # answer yet may get the limit too. A store that forwards calls uses this to take memory for a
   # large answer before it asks for that.
 
+  describe @11 (name :Text, lowPriority :Bool, storeId :UInt64) -> ();
+  # Names this connection in `pinion cluster clients` and in the log, and says whether its calls
+  # should wait for those of others. It replaces an earlier description, and later calls may be sent
+  # at once. The store escapes what is not printable, and keeps 64 bytes of the name. Only stores
+  # set `storeId`; it gives no right, and counts only without TLS. Stores up to 0.3.0 answer
+  # `unimplemented`, which a client may ignore.
+
   struct Identity {
     name @0 :Text;
     # For people.
