@@ -112,8 +112,8 @@ interface Admin {
   # not read for a minute.
 
   access @29 AccessChange -> AccessAnswer;
-  # Changes users, roles or tokens, if that is asked for. The leader of the system region answers
-  # with all of them, after it has told the stores that it reaches within a second.
+  # Changes users, roles, tokens, limits or quotas, if that is asked for. The leader of the system
+  # region answers with all of them, after it has told the stores that it reaches within a second.
 
   security @30 () -> SecurityState;
   # How the store is secured. Each store answers for itself.
@@ -967,6 +967,9 @@ struct AccessTable {
   lastStoreId @5 :UInt64;
   # The highest id that a join token was spent for.
 
+  limits @6 :List(Limit);
+  quotas @7 :List(Quota);
+
   struct Role {
     name @0 :Text;
     read @1 :List(Data);
@@ -992,6 +995,27 @@ struct AccessTable {
     spentForKey @4 :Data;
     # The store that a join token was spent for, and the hash of its public key.
   }
+
+  struct Limit {
+    # What each store allows a user. It does not apply while the user is an administrator.
+
+    user @0 :Text;
+    callsPerSecond @1 :UInt64;
+    bytesPerSecond @2 :UInt64;
+    # From 1 to 2^53. A rate is ignored unless its flag is set.
+    limitsCalls @3 :Bool;
+    limitsBytes @4 :Bool;
+    lowPriority @5 :Bool;
+  }
+
+  struct Quota {
+    # The space that the raw and transactional keys with a prefix may take together.
+
+    name @0 :Text;
+    prefix @1 :Data;
+    bytesMax @2 :UInt64;
+    # From 1 to 2^53.
+  }
 }
 
 struct AccessChange {
@@ -1012,6 +1036,12 @@ struct AccessChange {
     removeToken @8 :UInt64;
     revoke @9 :Data;
     # As in `AccessTable.revoked`.
+
+    setLimit @10 :AccessTable.Limit;
+    removeLimit @11 :Text;
+    setQuota @12 :AccessTable.Quota;
+    removeQuota @13 :Text;
+    # Limits and quotas are refused until all stores know them.
   }
 }
 

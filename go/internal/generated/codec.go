@@ -291,10 +291,13 @@ func (x *PinionLoginParams) Decode(s wire.Struct) {
 }
 
 type PinionIdentity struct {
-	Which   uint16
-	Name    wire.Text
-	StoreId uint64
-	User    PinionIdentityUserGroup
+	Which          uint16
+	Name           wire.Text
+	StoreId        uint64
+	User           PinionIdentityUserGroup
+	CallsPerSecond uint64
+	BytesPerSecond uint64
+	LowPriority    bool
 }
 
 const (
@@ -313,25 +316,31 @@ type PinionIdentityUserGroup struct {
 }
 
 func (x *PinionIdentity) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 2, 3))
+	x.fill(b, b.Struct(pointer, 4, 3))
 }
 
 func (x *PinionIdentity) fill(b *wire.Builder, at int) {
-	b.Text(at+16, x.Name)
+	b.Text(at+32, x.Name)
+	b.Uint64(at+16, x.CallsPerSecond)
+	b.Uint64(at+24, x.BytesPerSecond)
+	b.Bool(at, 16, x.LowPriority)
 	b.Uint16(at, x.Which)
 	switch x.Which {
 	case PinionIdentityIsStoreId:
 		b.Uint64(at+8, x.StoreId)
 	case PinionIdentityIsUser:
 		b.Bool(at, 64, x.User.IsMonitor)
-		b.Keys(at+24, x.User.Read)
-		b.Keys(at+32, x.User.Write)
+		b.Keys(at+40, x.User.Read)
+		b.Keys(at+48, x.User.Write)
 	}
 }
 
 func (x *PinionIdentity) Decode(s wire.Struct) {
 	*x = PinionIdentity{}
 	x.Name = s.Text(0)
+	x.CallsPerSecond = s.Uint64(16)
+	x.BytesPerSecond = s.Uint64(24)
+	x.LowPriority = s.Bool(16)
 	x.Which = s.Uint16(0)
 	switch x.Which {
 	case PinionIdentityIsStoreId:

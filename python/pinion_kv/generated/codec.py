@@ -389,14 +389,17 @@ PINION_LOGIN_PARAMS = Layout(
 
 
 def read_pinion_identity(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x30002:
-        d0, d1, p0, p1, p2 = _unpack_5(reader.buffer, at)
+    if sizes == 0x30004:
+        d0, d1, d2, d3, p0, p1, p2 = _unpack_7(reader.buffer, at)
     else:
-        d0, d1, p0, p1, p2 = reader.resized(at, sizes, 0x30002)
+        d0, d1, d2, d3, p0, p1, p2 = reader.resized(at, sizes, 0x30004)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     if p0:
         value["name"] = reader.text(p0, at + 8)
+    value["callsPerSecond"] = d2
+    value["bytesPerSecond"] = d3
+    value["lowPriority"] = bool(d0 >> 16 & 0x1)
     tag = d0 & 0xFFFF
     if tag == 0:
         value["anonymous"] = None
@@ -426,13 +429,23 @@ def write_pinion_identity(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 5 * len(values)
+    free = 7 * len(values)
     for value in values:
-        d0 = d1 = p0 = p1 = p2 = 0
+        d0 = d1 = d2 = d3 = p0 = p1 = p2 = 0
         if (item := value.get("name")) is not None:
-            p0, item = wire.text(free - 3, item)
+            p0, item = wire.text(free - 5, item)
             tails.append(item)
             free += len(item) >> 3
+        if item := value.get("callsPerSecond"):
+            if item >> 64:
+                raise wire.out_of_range("callsPerSecond", item)
+            d2 |= item
+        if item := value.get("bytesPerSecond"):
+            if item >> 64:
+                raise wire.out_of_range("bytesPerSecond", item)
+            d3 |= item
+        if item := value.get("lowPriority"):
+            d0 |= bool(item) << 16
         if "anonymous" in value:
             pass
         elif "unchecked" in value:
@@ -454,21 +467,21 @@ def write_pinion_identity(values: Sequence[Struct]) -> bytes:
             if item := value_user.get("isMonitor"):
                 d1 |= bool(item)
             if (item := value_user.get("read")) is not None:
-                p1, item = wire.data_list(free - 4, item)
+                p1, item = wire.data_list(free - 6, item)
                 tails.append(item)
                 free += len(item) >> 3
             if (item := value_user.get("write")) is not None:
-                p2, item = wire.data_list(free - 5, item)
+                p2, item = wire.data_list(free - 7, item)
                 tails.append(item)
                 free += len(item) >> 3
-        heads.append(_pack_5(d0, d1, p0, p1, p2))
-        free -= 5
+        heads.append(_pack_7(d0, d1, d2, d3, p0, p1, p2))
+        free -= 7
     heads += tails
     return b"".join(heads)
 
 
 PINION_IDENTITY = Layout(
-    0x30002,
+    0x30004,
     read_pinion_identity,
     write_pinion_identity,
 )

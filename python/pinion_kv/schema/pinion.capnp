@@ -86,6 +86,13 @@ interface Pinion {
         # other calls of `Watch` need the right to all keys.
       }
     }
+
+    callsPerSecond @9 :UInt64;
+    bytesPerSecond @10 :UInt64;
+    # What each store allows the user; 0 for no limit.
+
+    lowPriority @11 :Bool;
+    # Whether the user's limit gives it a low priority.
   }
 
   struct Enrolled {

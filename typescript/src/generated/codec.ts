@@ -180,11 +180,16 @@ function readPinionIdentity_user(r: StructReader): PinionIdentity_user {
 
 function writePinionIdentity_user(w: Writer, at: number, v: Init<PinionIdentity_user>): void {
   w.bool(at + 8, 0, v.isMonitor);
-  w.dataList(at + 24, v.read);
-  w.dataList(at + 32, v.write);
+  w.dataList(at + 40, v.read);
+  w.dataList(at + 48, v.write);
 }
 
-export type PinionIdentity = { name: string } & (
+export type PinionIdentity = {
+  name: string;
+  callsPerSecond: bigint;
+  bytesPerSecond: bigint;
+  lowPriority: boolean;
+} & (
   | { which: "anonymous" }
   | { which: "unchecked" }
   | { which: "admin" }
@@ -197,24 +202,71 @@ export type PinionIdentity = { name: string } & (
 function readPinionIdentity(r: StructReader): PinionIdentity {
   switch (r.uint16(0)) {
     case 0:
-      return { which: "anonymous", name: r.text(0) };
+      return {
+        which: "anonymous",
+        name: r.text(0),
+        callsPerSecond: r.uint64(16),
+        bytesPerSecond: r.uint64(24),
+        lowPriority: r.bool(16),
+      };
     case 1:
-      return { which: "unchecked", name: r.text(0) };
+      return {
+        which: "unchecked",
+        name: r.text(0),
+        callsPerSecond: r.uint64(16),
+        bytesPerSecond: r.uint64(24),
+        lowPriority: r.bool(16),
+      };
     case 2:
-      return { which: "admin", name: r.text(0) };
+      return {
+        which: "admin",
+        name: r.text(0),
+        callsPerSecond: r.uint64(16),
+        bytesPerSecond: r.uint64(24),
+        lowPriority: r.bool(16),
+      };
     case 3:
-      return { which: "storeId", storeId: r.uint64(8), name: r.text(0) };
+      return {
+        which: "storeId",
+        storeId: r.uint64(8),
+        name: r.text(0),
+        callsPerSecond: r.uint64(16),
+        bytesPerSecond: r.uint64(24),
+        lowPriority: r.bool(16),
+      };
     case 4:
-      return { which: "removedStore", name: r.text(0) };
+      return {
+        which: "removedStore",
+        name: r.text(0),
+        callsPerSecond: r.uint64(16),
+        bytesPerSecond: r.uint64(24),
+        lowPriority: r.bool(16),
+      };
     case 5:
-      return { which: "user", user: readPinionIdentity_user(r), name: r.text(0) };
+      return {
+        which: "user",
+        user: readPinionIdentity_user(r),
+        name: r.text(0),
+        callsPerSecond: r.uint64(16),
+        bytesPerSecond: r.uint64(24),
+        lowPriority: r.bool(16),
+      };
     default:
-      return { which: "unknown", name: r.text(0) };
+      return {
+        which: "unknown",
+        name: r.text(0),
+        callsPerSecond: r.uint64(16),
+        bytesPerSecond: r.uint64(24),
+        lowPriority: r.bool(16),
+      };
   }
 }
 
 function writePinionIdentity(w: Writer, at: number, v: Init<PinionIdentity>): void {
-  w.text(at + 16, v.name);
+  w.text(at + 32, v.name);
+  w.uint64(at + 16, v.callsPerSecond);
+  w.uint64(at + 24, v.bytesPerSecond);
+  w.bool(at + 2, 0, v.lowPriority);
   switch (v.which) {
     case "anonymous":
       w.uint16(at, 0);
@@ -242,7 +294,7 @@ function writePinionIdentity(w: Writer, at: number, v: Init<PinionIdentity>): vo
 }
 
 export const PinionIdentity: Codec<PinionIdentity> = {
-  dataWords: 2,
+  dataWords: 4,
   pointers: 3,
   read: readPinionIdentity,
   write: writePinionIdentity,
