@@ -146,6 +146,13 @@ interface Admin {
   closeClients @38 ClientsRequest -> ClientsAnswer;
   # Closes all connections that match, whatever the `limit`, and answers with them. The request must
   # name a connection, a user, a name or an address. The caller's own connection stays open.
+
+  storeSettings @39 () -> StoreSettingsAnswer;
+  # The settings that are in effect on this store, and those that wait for its restart.
+
+  reload @40 (dryRun :Bool) -> StoreSettingsAnswer;
+  # Lets the store read its file of settings again, and answers with what has changed. A file with
+  # an error changes nothing.
 }
 
 struct ClientsRequest {
@@ -1102,8 +1109,20 @@ struct MaintenanceAnswer {
       setAsideFiles @9 :UInt64;
       setAsideBytes @10 :UInt64;
       # The files that a start could not explain, and that wait for the operator.
+
+      formats @11 :Text;
+      # The stored formats that the cluster has adopted, with commas in between. It is null before
+      # version 0.4.0.
     }
     error @6 :Common.Error;
+  }
+}
+
+struct StoreSettingsAnswer {
+  union {
+    json @0 :Text;
+    # An object, as `pinion cluster settings` and `reload` print it with `--output json`.
+    error @1 :Common.Error;
   }
 }
 
