@@ -153,6 +153,62 @@ interface Admin {
   reload @40 (dryRun :Bool) -> StoreSettingsAnswer;
   # Lets the store read its file of settings again, and answers with what has changed. A file with
   # an error changes nothing.
+
+  usage @41 UsageRequest -> UsageAnswer;
+  # Estimates how much one replica of each range holds, from the tables' indexes and the memtables.
+  # Any store answers for the whole cluster. The caller needs the right to read each range.
+}
+
+struct UsageRequest {
+  ranges @0 :List(UsageRange);
+  # At most 1,024, which may overlap. Each covers raw and transactional keys.
+
+  sampleBytes @1 :UInt64;
+  # Unless it is 0, the answer has about one sample for each so many bytes of the ranges.
+}
+
+struct UsageRange {
+  start @0 :Data;
+  end @1 :Data;
+  # The first key after the range. Empty is no end.
+}
+
+struct RangeUsage {
+  range @0 :UsageRange;
+
+  bytes @1 :UInt64;
+  # Tables count as they are stored, and memtables without compression. Overwritten and deleted
+  # values in tables count until a compaction removes them, unless a raw range deletion covers them.
+
+  keys @2 :UInt64;
+
+  transactionalBytes @3 :UInt64;
+  # The part of `bytes` that belongs to transactional keys, with their past versions and locks.
+
+  isComplete @4 :Bool;
+  # False if no replica has answered for a part of the range. That part counts as empty.
+}
+
+struct UsageAnswer {
+  union {
+    estimate :group {
+      ranges @0 :List(RangeUsage);
+      # One for each range of the request, in their order.
+
+      samples @1 :List(Data);
+      # Byte strings within the ranges, sorted: keys, or the beginnings of keys as indexes have
+      # them. At most 8,192, each cut at 512 bytes.
+
+      missing @2 :List(UsageRange);
+      # The first 64 parts for which no replica has answered. Their bounds are stored keys, like
+      # those of regions.
+
+      silentStoreIds @3 :List(UInt64);
+      oldStoreIds @4 :List(UInt64);
+      # If parts are missing: the stores that have not answered, and those that lack the call.
+    }
+    error @5 :Common.Error;
+  }
 }
 
 struct ClientsRequest {

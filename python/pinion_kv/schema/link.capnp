@@ -124,6 +124,17 @@ interface Link {
 
   adoptFormats @21 FormatSet -> FormatsAnswer;
   # Asks the leader of the system region to adopt those of the formats that all stores accept.
+
+  measure @22 MeasureRequest -> Admin.UsageAnswer;
+  # The store's share of `Admin.usage`. The answer has a range for each part of the request's ranges
+  # that one of its replicas holds. It may leave any part out.
+}
+
+struct MeasureRequest {
+  usage @0 :Admin.UsageRequest;
+  # Its ranges are sorted stored keys, and do not overlap. At most 4,096.
+
+  leadersOnly @1 :Bool;
 }
 
 struct FormatSet {
