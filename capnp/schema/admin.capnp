@@ -1033,6 +1033,9 @@ struct AccessTable {
   limits @6 :List(Limit);
   quotas @7 :List(Quota);
 
+  exceededQuotas @8 :List(Text);
+  # The names of the quotas that the coordinator has found exceeded.
+
   struct Role {
     name @0 :Text;
     read @1 :List(Data);
@@ -1137,6 +1140,9 @@ struct SecurityState {
 
   signs @8 :Bool;
   # Whether it has an authority's key, so that new stores can get their certificates from it.
+
+  exceededQuotas @9 :List(Text);
+  # The names of the quotas under which it refuses writes.
 }
 
 struct MaintenanceAnswer {

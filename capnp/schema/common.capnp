@@ -162,7 +162,7 @@ struct Error {
     }
 
     diskFull @14 :Void;
-    # Writes are refused until there is room. Reads go on.
+    # Writes are refused until there is room: on the disk, or else under `quota`. Reads go on.
 
     invalidArgument @15 :Void;
     # The call makes no sense: an empty key, an unknown family, a start after its end. See
@@ -208,4 +208,8 @@ struct Error {
   #   together. Change fewer keys at once.
   # - "leasesNotReady" (`invalidArgument`): the first lease needs all stores, and one is too old or
   #   does not answer. A later try may succeed.
+  # - "quotaExceeded" (`diskFull`): the keys with a prefix take more space than `quota` allows.
+
+  quota @28 :Text;
+  # With `diskFull`: the name of the exceeded quota. It is null if a disk is full.
 }

@@ -525,6 +525,7 @@ type CommonError struct {
 	Corruption      CommonErrorCorruptionGroup
 	ClusterNotMatch CommonErrorClusterNotMatchGroup
 	Code            wire.Text
+	Quota           wire.Text
 }
 
 const (
@@ -593,12 +594,13 @@ type CommonErrorClusterNotMatchGroup struct {
 }
 
 func (x *CommonError) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 3, 5))
+	x.fill(b, b.Struct(pointer, 3, 6))
 }
 
 func (x *CommonError) fill(b *wire.Builder, at int) {
 	b.Text(at+24, x.Message)
 	b.Text(at+56, x.Code)
+	b.Text(at+64, x.Quota)
 	b.Uint16(at, x.Which)
 	switch x.Which {
 	case CommonErrorIsNotLeader:
@@ -639,6 +641,7 @@ func (x *CommonError) Decode(s wire.Struct) {
 	*x = CommonError{}
 	x.Message = s.Text(0)
 	x.Code = s.Text(4)
+	x.Quota = s.Text(5)
 	x.Which = s.Uint16(0)
 	switch x.Which {
 	case CommonErrorIsNotLeader:

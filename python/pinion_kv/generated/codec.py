@@ -24,8 +24,8 @@ _pack_6 = struct.Struct("<6Q").pack
 _unpack_6 = struct.Struct("<6Q").unpack_from
 _pack_7 = struct.Struct("<7Q").pack
 _unpack_7 = struct.Struct("<7Q").unpack_from
-_pack_8 = struct.Struct("<8Q").pack
-_unpack_8 = struct.Struct("<8Q").unpack_from
+_pack_9 = struct.Struct("<9Q").pack
+_unpack_9 = struct.Struct("<9Q").unpack_from
 _COMMON_FAMILY: dict[int, str] = {
     0: "default",
     1: "lock",
@@ -820,16 +820,18 @@ COMMON_REGION = Layout(
 
 
 def read_common_error(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x50003:
-        d0, d1, d2, p0, p1, p2, p3, p4 = _unpack_8(reader.buffer, at)
+    if sizes == 0x60003:
+        d0, d1, d2, p0, p1, p2, p3, p4, p5 = _unpack_9(reader.buffer, at)
     else:
-        d0, d1, d2, p0, p1, p2, p3, p4 = reader.resized(at, sizes, 0x50003)
+        d0, d1, d2, p0, p1, p2, p3, p4, p5 = reader.resized(at, sizes, 0x60003)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     if p0:
         value["message"] = reader.text(p0, at + 8)
     if p4:
         value["code"] = reader.text(p4, at + 40)
+    if p5:
+        value["quota"] = reader.text(p5, at + 48)
     tag = d0 & 0xFFFF
     if tag == 0:
         value["internal"] = None
@@ -908,15 +910,19 @@ def write_common_error(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 8 * len(values)
+    free = 9 * len(values)
     for value in values:
-        d0 = d1 = d2 = p0 = p1 = p2 = p3 = p4 = 0
+        d0 = d1 = d2 = p0 = p1 = p2 = p3 = p4 = p5 = 0
         if (item := value.get("message")) is not None:
             p0, item = wire.text(free - 4, item)
             tails.append(item)
             free += len(item) >> 3
         if (item := value.get("code")) is not None:
             p4, item = wire.text(free - 8, item)
+            tails.append(item)
+            free += len(item) >> 3
+        if (item := value.get("quota")) is not None:
+            p5, item = wire.text(free - 9, item)
             tails.append(item)
             free += len(item) >> 3
         if "internal" in value:
@@ -1046,14 +1052,14 @@ def write_common_error(values: Sequence[Struct]) -> bytes:
                 if item >> 64:
                     raise wire.out_of_range("actualClusterId", item)
                 d2 |= item
-        heads.append(_pack_8(d0, d1, d2, p0, p1, p2, p3, p4))
-        free -= 8
+        heads.append(_pack_9(d0, d1, d2, p0, p1, p2, p3, p4, p5))
+        free -= 9
     heads += tails
     return b"".join(heads)
 
 
 COMMON_ERROR = Layout(
-    0x50003,
+    0x60003,
     read_common_error,
     write_common_error,
 )

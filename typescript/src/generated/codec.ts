@@ -562,7 +562,7 @@ function writeCommonError_clusterNotMatch(
   w.uint64(at + 16, v.actualClusterId);
 }
 
-export type CommonError = { message: string; code: string } & (
+export type CommonError = { message: string; code: string; quota: string } & (
   | { which: "internal" }
   | { which: "notLeader"; notLeader: CommonError_notLeader }
   | { which: "regionNotFound"; regionNotFound: CommonError_regionNotFound }
@@ -586,13 +586,14 @@ export type CommonError = { message: string; code: string } & (
 function readCommonError(r: StructReader): CommonError {
   switch (r.uint16(0)) {
     case 0:
-      return { which: "internal", message: r.text(0), code: r.text(4) };
+      return { which: "internal", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 1:
       return {
         which: "notLeader",
         notLeader: readCommonError_notLeader(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 2:
       return {
@@ -600,6 +601,7 @@ function readCommonError(r: StructReader): CommonError {
         regionNotFound: readCommonError_regionNotFound(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 3:
       return {
@@ -607,6 +609,7 @@ function readCommonError(r: StructReader): CommonError {
         keyNotInRegion: readCommonError_keyNotInRegion(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 4:
       return {
@@ -614,15 +617,17 @@ function readCommonError(r: StructReader): CommonError {
         epochNotMatch: readCommonError_epochNotMatch(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 5:
-      return { which: "staleCommand", message: r.text(0), code: r.text(4) };
+      return { which: "staleCommand", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 6:
       return {
         which: "storeNotMatch",
         storeNotMatch: readCommonError_storeNotMatch(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 7:
       return {
@@ -630,17 +635,19 @@ function readCommonError(r: StructReader): CommonError {
         serverBusy: readCommonError_serverBusy(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 8:
-      return { which: "diskFull", message: r.text(0), code: r.text(4) };
+      return { which: "diskFull", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 9:
-      return { which: "invalidArgument", message: r.text(0), code: r.text(4) };
+      return { which: "invalidArgument", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 10:
       return {
         which: "tooLarge",
         tooLarge: readCommonError_tooLarge(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 11:
       return {
@@ -648,30 +655,33 @@ function readCommonError(r: StructReader): CommonError {
         corruption: readCommonError_corruption(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     case 12:
-      return { which: "batchSpansRegions", message: r.text(0), code: r.text(4) };
+      return { which: "batchSpansRegions", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 13:
-      return { which: "timedOut", message: r.text(0), code: r.text(4) };
+      return { which: "timedOut", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 14:
-      return { which: "shuttingDown", message: r.text(0), code: r.text(4) };
+      return { which: "shuttingDown", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 15:
-      return { which: "undetermined", message: r.text(0), code: r.text(4) };
+      return { which: "undetermined", message: r.text(0), code: r.text(4), quota: r.text(5) };
     case 16:
       return {
         which: "clusterNotMatch",
         clusterNotMatch: readCommonError_clusterNotMatch(r),
         message: r.text(0),
         code: r.text(4),
+        quota: r.text(5),
       };
     default:
-      return { which: "unknown", message: r.text(0), code: r.text(4) };
+      return { which: "unknown", message: r.text(0), code: r.text(4), quota: r.text(5) };
   }
 }
 
 function writeCommonError(w: Writer, at: number, v: Init<CommonError>): void {
   w.text(at + 24, v.message);
   w.text(at + 56, v.code);
+  w.text(at + 64, v.quota);
   switch (v.which) {
     case "internal":
       w.uint16(at, 0);
@@ -740,7 +750,7 @@ function writeCommonError(w: Writer, at: number, v: Init<CommonError>): void {
 
 export const CommonError: Codec<CommonError> = {
   dataWords: 3,
-  pointers: 5,
+  pointers: 6,
   read: readCommonError,
   write: writeCommonError,
 };
