@@ -142,7 +142,7 @@ pub(crate) enum Mode {
     /// for. Exit status: 0 done, even if keys are lost; 2 wrong usage or DEST is not empty; 3 the
     /// store runs, or a file cannot be read or written.
     Salvage(salvage::SalvageArguments),
-    /// Shows and checks settings.
+    /// Shows and checks the settings of a store, and lets it reload them while it runs.
     Config(ConfigArguments),
     /// Prints a shell's completions.
     Completions(CompletionsArguments),

@@ -13,6 +13,7 @@ pub(crate) mod lock;
 pub(crate) mod manual;
 pub(crate) mod raw;
 pub(crate) mod region;
+pub(crate) mod reload;
 pub(crate) mod salvage;
 pub(crate) mod server;
 pub(crate) mod shell;

@@ -216,6 +216,23 @@ pub(crate) enum ClusterCommand {
         #[command(subcommand)]
         change: Option<ConfigChange>,
     },
+    /// Prints the settings in effect on the stores: those that differ between stores or from their
+    /// defaults, and those that wait for a restart.
+    Settings {
+        /// The stores' ids; by default all.
+        #[arg(value_name = "STORE")]
+        stores: Vec<u64>,
+        /// Print every setting, with the stores' addresses and directories. JSON always has all.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Lets stores read their files of settings again, and prints what has changed and what needs a
+    /// restart. A file with an error changes nothing on its store, and gives status 2.
+    Reload {
+        /// The stores' ids; by default all.
+        #[arg(value_name = "STORE")]
+        stores: Vec<u64>,
+    },
     /// Says whether data and leaders are spread over the stores, or changes that. Lost replicas are
     /// always replaced.
     Balance {

@@ -155,6 +155,33 @@ pub(crate) enum ConfigCommand {
     Print(ServerArguments),
     /// Says what a start would refuse, and changes nothing.
     Check(CheckArguments),
+    /// Lets a store on this machine read its file again, and prints what has changed and what needs
+    /// a restart. Run it as the store's user or as root; it needs no certificate and no quorum.
+    ///
+    /// `pinion cluster reload` does the same over the network, and `pinion cluster settings` shows
+    /// the settings in effect. Exit status: 0 done, 2 wrong usage or the file cannot be used, which
+    /// changes nothing; 3 the store cannot be reached.
+    Reload(ReloadArguments),
+}
+
+/// Options of `pinion config reload`. The first that is given names the store.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ReloadArguments {
+    /// The store's process.
+    #[arg(long, value_name = "PID")]
+    pub(crate) pid: Option<i32>,
+    /// The store's data directory.
+    #[arg(long, env = "PINION_DATA_DIR", value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// A file whose `data_dir` names the store. The store always reads the file of its start.
+    #[arg(long, env = "PINION_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Change nothing: only say what would change.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// How to print.
+    #[arg(long, env = "PINION_OUTPUT", default_value = "table", value_enum)]
+    pub(crate) output: super::cluster::ClusterOutput,
 }
 
 /// Options of `pinion config check`.

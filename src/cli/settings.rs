@@ -9,10 +9,14 @@ use std::str::FromStr;
 impl ServerArguments {
     /// The settings that flags, environment and file make together. They are not checked yet.
     pub(crate) fn settings(&self) -> Result<Config> {
-        let mut config = match &self.config {
+        self.settings_over(match &self.config {
             Some(path) => Config::from_file(path)?,
             None => Config::default(),
-        };
+        })
+    }
+
+    /// The same for a file that is read already.
+    pub(crate) fn settings_over(&self, mut config: Config) -> Result<Config> {
         if let Some(data_dir) = &self.data_dir {
             config.data_dir.clone_from(data_dir);
         }

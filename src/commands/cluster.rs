@@ -36,6 +36,7 @@ mod rules;
 mod scatter;
 mod scheduler;
 mod scrub;
+mod settings;
 mod status;
 mod warnings;
 
@@ -194,6 +195,8 @@ impl Call {
             }
             ClusterCommand::Explain { region } => self.explain(RegionId(region)).await?,
             ClusterCommand::Config { ref change } => return self.config(change.as_ref()).await,
+            ClusterCommand::Settings { ref stores, all } => self.settings(stores, all).await?,
+            ClusterCommand::Reload { ref stores } => self.reload(stores).await?,
             ClusterCommand::Recover { ref lost, yes, .. } => return self.recover(lost, yes).await,
             ClusterCommand::Rules { ref change } => self.rules(change.as_ref()).await?,
             ClusterCommand::Balance { ref change } => self.balance(change.as_ref()).await?,

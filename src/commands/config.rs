@@ -1,4 +1,4 @@
-//! `pinion config`: what the settings are, and whether they can be used.
+//! `pinion config`: what the settings are, whether they can be used, and their reload.
 
 use crate::cli::server::{CheckArguments, ConfigArguments, ConfigCommand, Machine};
 use pinion_common::failure::Failure;
@@ -20,6 +20,7 @@ pub(crate) fn run(arguments: &ConfigArguments) -> anyhow::Result<ExitCode> {
             server.settings().and_then(|config| check(config, *machine)).map_err(usage)?;
             printer::line(b"these settings can be used")?;
         }
+        ConfigCommand::Reload(arguments) => super::reload::run(arguments)?,
     }
     Ok(ExitCode::SUCCESS)
 }

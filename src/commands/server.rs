@@ -1,6 +1,7 @@
 //! `pinion server`.
 
 mod notify;
+mod reloader;
 pub(super) mod signals;
 
 use crate::cli::server::ServerArguments;
@@ -40,7 +41,9 @@ pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     signals::reap_orphans();
     notify("STATUS=reading its data, or waiting to join its cluster".to_owned());
     let on_ready = Box::new(|ready: &str, _: &[_], _| announce(ready));
-    server::run(&config, server::Process::Own, Box::pin(stop), on_ready)?;
+    let on_start = |settings| reloader::start(arguments, &config, settings);
+    let (process, file) = (server::Process::Own, reloader::file_name(arguments));
+    server::run_with_reloads(&config, process, Box::pin(stop), on_ready, file, &on_start)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -3,6 +3,7 @@
 
 mod formats;
 pub(crate) mod labels;
+mod live;
 pub mod ports;
 mod problems;
 mod retention;
@@ -13,6 +14,7 @@ mod store_list;
 
 pub(crate) use formats::LastLevelCompression;
 use labels::Labels;
+pub use live::LIVE;
 use pinion_common::size::Size;
 use pinion_runtime::machine;
 use pinion_security::JoinToken;

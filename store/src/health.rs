@@ -1,6 +1,7 @@
 //! Judges the health of a cluster, for `pinion cluster status` and the live view.
 
 pub mod clocks;
+mod formats;
 mod lag;
 mod lines;
 mod maintenance;

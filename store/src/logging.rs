@@ -13,6 +13,9 @@ const QUEUE_LINES_MAX: usize = 4096;
 /// How long the end of the process waits for them. Nobody may be reading stderr.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
+/// The target of the lines about reloads.
+const RELOAD: &str = "pinion::reload";
+
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 enum Entry {
@@ -28,8 +31,9 @@ struct Logger {
 
 impl Log for Logger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        let is_wanted = metadata.level() <= log::max_level() || metadata.target() == RELOAD;
         // glommio tells of its own affairs at these levels; an operator can do nothing about them.
-        metadata.level() <= log::max_level() && !metadata.target().starts_with("glommio")
+        is_wanted && !metadata.target().starts_with("glommio")
     }
 
     #[expect(
@@ -103,6 +107,13 @@ pub fn start(level: LogLevel, format: LogFormat) {
             }
         })
         .expect("a thread for the log can be started");
+    set_level(level);
+    // A second start in one process keeps the first logger.
+    let _ = log::set_boxed_logger(Box::new(Logger { lines, format }));
+}
+
+/// Changes what is logged.
+pub fn set_level(level: LogLevel) {
     log::set_max_level(match level {
         LogLevel::Error => LevelFilter::Error,
         LogLevel::Warn => LevelFilter::Warn,
@@ -110,8 +121,12 @@ pub fn start(level: LogLevel, format: LogFormat) {
         LogLevel::Debug => LevelFilter::Debug,
         LogLevel::Trace => LevelFilter::Trace,
     });
-    // A second start in one process keeps the first logger.
-    let _ = log::set_boxed_logger(Box::new(Logger { lines, format }));
+}
+
+/// Logs a line about a reload, whatever the level is.
+pub fn of_reload(level: log::Level, line: &str) {
+    let mut record = Record::builder();
+    log::logger().log(&record.level(level).target(RELOAD).args(format_args!("{line}")).build());
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
 //! - [`preflight`]: whether the machine allows that, and [`listener`]: the cores' ports;
 //! - [`check`]: what a start would refuse, for `pinion config check`;
+//! - [`live`]: settings that change while the store runs;
 //! - [`labels`]: tells the cluster where the store stands;
 //! - [`host_thread`]: reports the process, its pauses and its settings to benchmarks;
 //! - [`purger`]: returns freed memory to the operating system, and [`program_pages`] unused code;
@@ -19,6 +20,7 @@ pub mod data_dir;
 mod host_thread;
 mod labels;
 mod listener;
+pub mod live;
 mod metrics;
 mod overrides;
 mod permissions;
@@ -35,5 +37,5 @@ mod temporary;
 mod topology;
 
 pub use run::Process;
-pub use run::{found, found_after, run};
+pub use run::{found, found_after, run, run_with_reloads};
 pub use temporary::TemporaryStore;

@@ -39,6 +39,7 @@ mod many_cores;
 mod merge;
 mod process;
 mod quorum_reads;
+mod reload;
 mod report;
 mod rolling;
 mod salvage;

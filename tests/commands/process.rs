@@ -66,6 +66,10 @@ impl Server {
         child.wait_with_output().unwrap()
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
     /// How the process has ended, if it has.
     pub(crate) fn ended(&mut self) -> Option<std::process::ExitStatus> {
         self.process.ended().unwrap()

@@ -5,6 +5,7 @@ mod changes;
 mod folders;
 mod leases;
 mod operating;
+mod reload;
 mod reports;
 mod revocation;
 mod waiting;

@@ -230,6 +230,10 @@ def administer_cluster(tour):
     lines = [f"add-peer {left} 3", f"move-peer {left} 1 3", "drain 2", "remove 2", "remove-store 3"]
     for line in [*lines, "cancel 999"]:
         tour.run(f"cluster {line}", status=3)
+    cluster("settings")
+    for line in ["cluster reload", "config reload --data-dir 1"]:
+        # The stores have no file.
+        tour.run(line, status=2)
     cluster("config set store_down_after 1h", "config unset store_down_after")
     cluster("rules remove all", "balance on")
 

@@ -161,6 +161,18 @@ fn accept_limits() -> AcceptLimits {
     }
 }
 
+/// What a reload gives a store, where nothing else is said.
+pub(crate) fn live_limits() -> pinion_shard::core::live::LiveLimits {
+    pinion_shard::core::live::LiveLimits {
+        admission: limits().admission,
+        connection: Limits::default(),
+        snapshot_bytes_per_second: 0,
+        store_snapshot_bytes_per_second: 0,
+        scrub_bytes_per_second: 0,
+        scrub_interval: Duration::MAX,
+    }
+}
+
 /// One life of a store: from a start to a stop or a failure.
 #[derive(Clone)]
 pub(crate) struct Life {

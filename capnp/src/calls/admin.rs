@@ -38,6 +38,7 @@ mod rules;
 mod scatter;
 mod scheduler;
 mod settings;
+mod store_settings;
 mod stores;
 pub use access::{AskSecurity, ChangeAccess, SecurityState};
 #[doc(hidden)]
@@ -68,6 +69,8 @@ pub use scheduler::{
     OperatorInfo, SchedulerState, StorePlacement,
 };
 pub use settings::{ChangeSetting, LabelStore, SettingState};
+#[doc(hidden)]
+pub use store_settings::{AskStoreSettings, Reload, SettingsReport};
 pub use stores::{Announce, JoinRequest, Joined, Stores};
 
 interface! {
@@ -143,6 +146,10 @@ interface! {
         @31 maintenance(AskMaintenance);
         /// Lets the store begin a pass of its scrub.
         @32 scrub(StartScrub);
+        /// The settings that are in effect on the store.
+        @39 store_settings(AskStoreSettings);
+        /// Lets the store read its file of settings again.
+        @40 reload(Reload);
         /// The faults that the store knows of first hand.
         @33 health(AskHealth);
         /// Why borders of regions were made. It can also give them a cause.

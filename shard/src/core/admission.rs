@@ -8,7 +8,7 @@ use std::rc::Rc;
 /// Counts the calls in progress on a core.
 #[derive(Debug)]
 pub struct Admission {
-    limits: AdmissionLimits,
+    limits: Cell<AdmissionLimits>,
     calls: Cell<usize>,
     bytes: Cell<usize>,
     /// The calls since the core began.
@@ -26,7 +26,17 @@ pub struct Admitted {
 impl Admission {
     /// A counter without calls.
     pub fn new(limits: AdmissionLimits) -> Rc<Self> {
+        let limits = Cell::new(limits);
         Rc::new(Self { limits, calls: Cell::new(0), bytes: Cell::new(0), admitted: Cell::new(0) })
+    }
+
+    pub(crate) fn limits(&self) -> AdmissionLimits {
+        self.limits.get()
+    }
+
+    /// Changes the bounds for further calls.
+    pub(crate) fn set_limits(&self, limits: AdmissionLimits) {
+        self.limits.set(limits);
     }
 
     /// Admits a call of `bytes`. Returns `None` if the core is busy.
@@ -44,8 +54,8 @@ impl Admission {
     fn count(&self, bytes: usize, times: usize) -> bool {
         let calls = self.calls.get() + 1;
         let total = self.bytes.get() + bytes;
-        if calls > self.limits.calls_max.saturating_mul(times)
-            || total > self.limits.bytes_max.saturating_mul(times)
+        if calls > self.limits().calls_max.saturating_mul(times)
+            || total > self.limits().bytes_max.saturating_mul(times)
         {
             return false;
         }
@@ -57,12 +67,14 @@ impl Admission {
 
     /// Whether less than half of both bounds is taken.
     pub(crate) fn is_below_half(&self) -> bool {
-        2 * self.calls.get() < self.limits.calls_max && 2 * self.bytes.get() < self.limits.bytes_max
+        2 * self.calls.get() < self.limits().calls_max
+            && 2 * self.bytes.get() < self.limits().bytes_max
     }
 
     /// Whether more than half of either bound is taken.
     pub fn is_half_full(&self) -> bool {
-        self.calls.get() > self.limits.calls_max / 2 || self.bytes.get() > self.limits.bytes_max / 2
+        self.calls.get() > self.limits().calls_max / 2
+            || self.bytes.get() > self.limits().bytes_max / 2
     }
 
     /// The calls in progress.

@@ -287,7 +287,7 @@ pub(crate) async fn close(shard: &Shard) {
 
 /// Bytes of a core's forwarded calls at most.
 pub fn bytes_max(shard: &Shard) -> usize {
-    shard.0.forwarding.limits.bytes_max
+    shard.0.forwarding.admission.limits().bytes_max
 }
 
 /// Waits until a connection has room for a small answer.
@@ -308,28 +308,36 @@ pub(crate) struct Forwarding {
     /// each other would refuse them all.
     admission: Rc<Admission>,
     classes: RefCell<BTreeMap<WaitsFor, Rc<Admission>>>,
-    limits: AdmissionLimits,
     is_closed: Cell<bool>,
     forwarded: Cell<u64>,
 }
 
+/// Forwarded calls get half the bytes of the core's own, because each is copied to a message.
+fn forwarded_limits(own: AdmissionLimits) -> AdmissionLimits {
+    AdmissionLimits { bytes_max: own.bytes_max / 2, ..own }
+}
+
 impl Forwarding {
-    /// Forwarded calls get half the bytes of the core's own, because each is copied to a message.
     pub(crate) fn new(own: AdmissionLimits) -> Self {
-        let limits = AdmissionLimits { bytes_max: own.bytes_max / 2, ..own };
         Self {
             forwarder: OnceCell::new(),
-            admission: Admission::new(limits),
+            admission: Admission::new(forwarded_limits(own)),
             classes: RefCell::default(),
-            limits,
             is_closed: Cell::new(false),
             forwarded: Cell::new(0),
         }
     }
 
+    /// Follows a change of the core's own bounds.
+    pub(crate) fn set_limits(&self, own: AdmissionLimits) {
+        for admission in self.classes.borrow().values().chain([&self.admission]) {
+            admission.set_limits(forwarded_limits(own));
+        }
+    }
+
     fn class(&self, waits_for: WaitsFor) -> Rc<Admission> {
         let mut classes = self.classes.borrow_mut();
-        classes.entry(waits_for).or_insert_with(|| Admission::new(self.limits)).clone()
+        classes.entry(waits_for).or_insert_with(|| Admission::new(self.admission.limits())).clone()
     }
 
     pub(crate) fn answer_bytes(&self) -> usize {

@@ -7,6 +7,7 @@
 //! - `transfers`, `timestamps`, `placement`: what the core keeps for its work with other stores;
 //! - `connections`, `pipe`: how sockets of other cores, and its own calls, reach the core;
 //! - `closes`: the count and the log of the connections that the core closes;
+//! - `live`: the limits and rates that change while the core runs;
 //! - `formats`: the stored formats that the cluster has adopted;
 //! - `transport_events`: what the transport reports to the core;
 //! - `survey`: facts about the peers, for periodic work;
@@ -47,6 +48,8 @@ mod group_commit;
 pub mod health;
 mod id_floor;
 pub(crate) mod led_region;
+#[doc(hidden)]
+pub mod live;
 pub(crate) mod load;
 pub mod mailbox;
 pub(crate) mod memory;

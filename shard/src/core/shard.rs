@@ -12,6 +12,7 @@ use crate::core::formats::FormatState;
 use crate::core::forwarding::Forwarding;
 use crate::core::id_floor::IdFloor;
 use crate::core::led_region::LedRegion;
+use crate::core::live::LiveState;
 use crate::core::mailbox::{Mailbox, Message};
 use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
@@ -46,6 +47,7 @@ pub(crate) struct Inner {
     pub(crate) engine: Engine,
 
     pub(crate) limits: ShardLimits,
+    pub(crate) live: LiveState,
     pub(crate) admission: Rc<Admission>,
     pub(crate) forwarding: Forwarding,
     pub(crate) regions: Regions,
@@ -89,6 +91,7 @@ impl Shard {
             engine: parts.engine,
 
             limits: parts.limits,
+            live: LiveState::new(&parts.limits),
             admission: Admission::new(parts.limits.admission),
             forwarding: Forwarding::new(parts.limits.admission),
             regions: parts.regions,

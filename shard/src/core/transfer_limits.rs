@@ -74,6 +74,11 @@ impl SharedRate {
         Self { bytes_per_second, free_from_nanos: Arc::default() }
     }
 
+    /// Changes the rate for this clone. Each core does that with its own.
+    pub(crate) fn set(&mut self, bytes_per_second: u64) {
+        self.bytes_per_second = bytes_per_second;
+    }
+
     /// `None` if there is no bound.
     pub(crate) fn bytes_per_second(&self) -> Option<u64> {
         (self.bytes_per_second > 0).then_some(self.bytes_per_second)

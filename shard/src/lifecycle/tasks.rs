@@ -126,11 +126,11 @@ impl Tasks<'_> {
 }
 
 impl ScrubOptions {
-    /// Starts the store's scrub, if this is core 0.
+    /// Gives a core the rate of the store's scrub, and starts the scrub if this is core 0.
     pub fn start(self, shard: &Shard) {
+        shard.0.repair.scrub().set_pace(self.bytes_per_second, self.interval);
         if shard.core() == CoreId(0) {
-            shard.0.repair.scrub().set_on(self.bytes_per_second > 0);
-            Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone(), self));
+            Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone()));
         }
     }
 }

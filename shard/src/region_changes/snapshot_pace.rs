@@ -58,11 +58,9 @@ pub(super) struct Pace {
 impl Pace {
     /// With a rate of 0 the stream goes as fast as it can, beside callers too.
     pub(super) fn new(bytes_per_second: u64, store_rate: Option<u64>, route: Route) -> Self {
-        let part = store_rate.unwrap_or(u64::MAX) / STORE_CHUNKS_PER_SECOND_MIN;
-        let part = usize::try_from(part.next_power_of_two()).unwrap_or(usize::MAX);
         Self {
             bytes_per_second,
-            chunk_bytes_max: part.clamp(SMALL_CHUNK_BYTES, LARGE_CHUNK_BYTES),
+            chunk_bytes_max: chunk_bytes_max(store_rate),
             route,
             window: 1,
             callers_until: Instant::default(),
@@ -71,6 +69,12 @@ impl Pace {
             due_by_rate: Instant::default(),
             due_by_rests: Instant::default(),
         }
+    }
+
+    /// Changes the rates for the next chunks.
+    pub(super) fn set_rates(&mut self, bytes_per_second: u64, store_rate: Option<u64>) {
+        self.bytes_per_second = bytes_per_second;
+        self.chunk_bytes_max = chunk_bytes_max(store_rate);
     }
 
     /// Notes that the core has served a call.
@@ -131,6 +135,12 @@ impl Pace {
         let round_trip = self.route.round_trip.min(self.fastest);
         if round_trip < NEAR { Duration::ZERO } else { round_trip }
     }
+}
+
+fn chunk_bytes_max(store_rate: Option<u64>) -> usize {
+    let part = store_rate.unwrap_or(u64::MAX) / STORE_CHUNKS_PER_SECOND_MIN;
+    let part = usize::try_from(part.next_power_of_two()).unwrap_or(usize::MAX);
+    part.clamp(SMALL_CHUNK_BYTES, LARGE_CHUNK_BYTES)
 }
 
 #[cfg(test)]

@@ -33,9 +33,10 @@ pub(super) async fn send_files(
     };
     let rest: u64 = files.files.iter().map(|file| file.bytes.saturating_sub(received(file))).sum();
     let route = if rest > SMALL_CHUNK_BYTES as u64 { probe(link).await? } else { Route::default() };
-    let store_rate = shard.0.snapshots.limits.borrow().snapshot_rate.clone();
-    let rate = shard.0.limits.snapshot_bytes_per_second;
-    let pace = Pace::new(rate, store_rate.bytes_per_second(), route);
+    // A reload may change both rates between two chunks.
+    let rate = || shard.0.live.snapshot_bytes_per_second();
+    let store_rate = || shard.0.snapshots.limits.borrow().snapshot_rate.clone();
+    let pace = Pace::new(rate(), store_rate().bytes_per_second(), route);
     let mut window =
         Window { transfers: &shard.0.snapshots, pace, chunks: FuturesUnordered::new(), bytes: 0 };
     let mut admitted = shard.0.admission.admitted();
@@ -51,7 +52,8 @@ pub(super) async fn send_files(
             let (len, crc32) = (data.len(), crc32fast::hash(&data));
             window.until(|window| window.has_room(len)).await?;
             window.pause(window.pace.due().since(now())).await?;
-            window.pause(store_rate.reserve(len, now())).await?;
+            window.pause(store_rate().reserve(len, now())).await?;
+            window.pace.set_rates(rate(), store_rate().bytes_per_second());
             if std::mem::replace(&mut admitted, shard.0.admission.admitted()) != admitted {
                 window.pace.note_callers(now());
             }

@@ -10,11 +10,13 @@ use crate::core::router::Route;
 use crate::records::scrub::{Pass, ScrubRecord, Visit};
 use crate::repair::state::ScrubProgress;
 use pinion_engine::{Scrubbed, TableScrub};
+use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, Lane, fs, now, pause, sleep, spawn_in};
 use pinion_types::Region;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -59,20 +61,17 @@ pub(crate) struct Scrub {
 
 impl Scrub {
     /// Makes a pass whenever one is due, until the store stops.
-    pub(crate) async fn run(shard: Shard, options: ScrubOptions) {
+    pub(crate) async fn run(shard: Shard) {
         let path = shard.engine().options().data_dir.join("scrub");
         let mut scrub = Self { shard, path, saved: ScrubRecord::default(), saved_at: now() };
         scrub.load().await;
-        let Some(rate) = NonZeroU64::new(options.bytes_per_second) else {
-            return std::future::pending().await;
-        };
         let started = now();
         loop {
             pause(LOOK_EVERY).await;
-            let due = scrub.progress().due_pass(options.interval, started);
+            let due = scrub.progress().due_pass(started);
             if let Some(pass) = due.filter(|_| scrub.shard.knows_all_regions()) {
                 scrub.save().await;
-                scrub.finish(pass, rate).await;
+                scrub.finish(pass).await;
                 scrub.save().await;
             } else if scrub.saved_at.elapsed() >= SAVE_EVERY {
                 scrub.save().await;
@@ -107,13 +106,16 @@ impl Scrub {
         }
     }
 
-    /// Takes a pass to its end.
-    async fn finish(&mut self, mut pass: Pass, rate: NonZeroU64) {
+    /// Takes a pass to its end. If the scrub is turned off, the pass waits where it is.
+    async fn finish(&mut self, mut pass: Pass) {
         let (mut advanced_at, mut was_counted) = (now(), false);
         while let Some(Route { region, core, .. }) = self.next_route(&pass.key).await {
+            if self.progress().rate().is_none() {
+                return;
+            }
             let (id, end, visit) = (region.id, region.end.clone(), pass.visit.clone());
             let ask = async move |shard| {
-                spawn_in(Lane::Throughput, check_next(shard, region, visit, rate)).await
+                spawn_in(Lane::Throughput, check_next(shard, region, visit)).await
             };
             let step = self.shard.call(core, ask).await.unwrap_or(Step::NotHere);
             let mut is_done = matches!(step, Step::Done);
@@ -136,22 +138,30 @@ impl Scrub {
                 self.save().await;
             }
         }
-        self.check_archives(&mut pass, rate).await;
+        if !self.check_archives(&mut pass).await {
+            return;
+        }
         let Pass { read_bytes, damaged_tables, .. } = pass;
         log::info!("the scrub has read {read_bytes} bytes; damaged tables: {damaged_tables}");
         self.progress().end_pass(damaged_tables);
     }
 
-    /// A damaged file of an archive counts like a table.
-    async fn check_archives(&self, pass: &mut Pass, rate: NonZeroU64) {
+    /// A damaged file of an archive counts like a table. Returns `false` if the rate has changed,
+    /// and the archives must be checked again.
+    async fn check_archives(&self, pass: &mut Pass) -> bool {
         for core in self.shard.all_cores() {
             let check = async move |shard: Shard| {
-                let log = shard.engine().log().clone();
-                spawn_in(Lane::Throughput, async move { log.scrub_archive(rate).await }).await
+                let check = async move {
+                    let rate = shard.0.repair.scrub().rate()?;
+                    while_rate_is(&shard, rate, shard.engine().log().scrub_archive(rate)).await
+                };
+                spawn_in(Lane::Throughput, check).await
             };
-            let (read_bytes, damaged) = self.shard.call(core, check).await.unwrap_or_default();
+            let checked = self.shard.call(core, check).await.unwrap_or(Some((0, 0)));
+            let Some((read_bytes, damaged)) = checked else { return false };
             self.progress().count(pass, read_bytes, damaged);
         }
+        true
     }
 
     /// Adds a step to the pass. The error says why the step must be repeated. `was_counted` says
@@ -198,7 +208,7 @@ impl Scrub {
 
 /// Checks the next table of a region on its core. Tables that are made after a visit has begun are
 /// left to the next pass, so that a pass also ends under writes.
-async fn check_next(shard: Shard, region: Region, mut visit: Visit, rate: NonZeroU64) -> Step {
+async fn check_next(shard: Shard, region: Region, mut visit: Visit) -> Step {
     let (region, version) = (region.id, region.epoch.version);
     let is_here = shard.peer(region).is_some_and(|peer| peer.region().epoch.version == version);
     let Some(files) = TableScrub::files(shard.engine(), region).filter(|_| is_here) else {
@@ -211,6 +221,25 @@ async fn check_next(shard: Shard, region: Region, mut visit: Visit, rate: NonZer
         return Step::Done;
     };
     visit.files.start = table.file;
-    let scrubbed = table.run(rate).await;
+    let scrubbed = match shard.0.repair.scrub().rate() {
+        Some(rate) => while_rate_is(&shard, rate, table.run(rate)).await,
+        None => None,
+    };
+    let scrubbed = scrubbed.unwrap_or(Scrubbed::Interrupted);
     Step::Table { visit, read_bytes: table.read_bytes, scrubbed }
+}
+
+/// Gives a check up if the core gets another rate. At a low rate, one table takes minutes.
+async fn while_rate_is<T>(
+    shard: &Shard,
+    rate: NonZeroU64,
+    check: impl Future<Output = T>,
+) -> Option<T> {
+    let mut check = pin!(check);
+    while shard.0.repair.scrub().rate() == Some(rate) {
+        if let Some(checked) = timeout(LOOK_EVERY, &mut check).await {
+            return Some(checked);
+        }
+    }
+    None
 }

@@ -136,7 +136,7 @@ impl SharedCall<'_> {
         let Self { shard, call, .. } = *self;
         let bytes = call.operations.message_bytes() + call.operations.len() * OPERATION_BYTES;
         // A call that fits a message must be admitted by an idle core.
-        let admitted = shard.admit(bytes.min(shard.0.limits.admission.bytes_max))?;
+        let admitted = shard.admit(bytes.min(shard.0.admission.limits().bytes_max))?;
         if let Some(write) = SlowedWrite::of(shard) {
             let writes = self.local_writes();
             // The caller should hear at once if other stores lead the regions now.

@@ -10,13 +10,13 @@ use crate::repair::mend;
 use crate::services::{maintenance, raw_cursor, tunnel};
 use pinion_capnp::admin::{
     AdminService, Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
-    AskSecurity, AskStandings, CancelOperator, ChangeAccess, ChangePeers, ChangeRules,
-    ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion, Explained, FindRegion,
-    HealthReport, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore, MaintenanceState,
-    MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage,
-    ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions, Scatter,
-    SchedulerState, SecurityState, SettingState, Split, Spread, Standing, StartScrub, Statistics,
-    StoreInfo, StoreLoad, Stores, TransferLeader,
+    AskSecurity, AskStandings, AskStoreSettings, CancelOperator, ChangeAccess, ChangePeers,
+    ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion, Explained,
+    FindRegion, HealthReport, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore,
+    MaintenanceState, MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState,
+    RawCursorPage, ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Reload, Rule,
+    RuleOptions, Scatter, SchedulerState, SecurityState, SettingState, SettingsReport, Split,
+    Spread, Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, TransferLeader,
 };
 use pinion_capnp::admin::{BorderCauses, Mend, Mended, RecordRestore, SplitCause};
 use pinion_capnp::identity::{Enroll, Enrolled};
@@ -144,6 +144,14 @@ impl AdminService for StoreAdmin {
 
     async fn scrub(&self, _: StartScrub) -> Result<(), Refusal> {
         maintenance::start_scrub(&self.shard).await
+    }
+
+    async fn store_settings(&self, _: AskStoreSettings) -> Result<SettingsReport, Refusal> {
+        Ok(SettingsReport(self.shard.0.live.source()?.describe()))
+    }
+
+    async fn reload(&self, call: Reload) -> Result<SettingsReport, Refusal> {
+        self.shard.0.live.source()?.reload(call.dry_run).await.map(SettingsReport)
     }
 
     async fn announce(&self, call: Announce) -> Result<(), Refusal> {

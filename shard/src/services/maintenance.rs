@@ -1,5 +1,6 @@
 //! The calls about a store's background work: its scrub, slowed writers and lost files.
 
+use crate::cluster::formats::StoreFormats;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use futures_util::future::join_all;
@@ -33,6 +34,7 @@ pub(super) async fn state(shard: &Shard) -> Result<MaintenanceState, Refusal> {
     state.files_lost = join_all(lost).await.into_iter().flatten().collect();
     state.files_lost.dedup();
     state.io_backend = Some(pinion_runtime::io_backend().to_owned());
+    state.formats = Some(StoreFormats(shard).adopted().to_string());
     Ok(state)
 }
 

@@ -138,7 +138,7 @@ impl Shard {
         let free = self.0.engine.available_bytes();
         let cores = u32::try_from(self.all_cores().count()).unwrap_or(u32::MAX);
         let times = |each: usize| cores.saturating_mul(u32::try_from(each).unwrap_or(u32::MAX));
-        let useful_sends = self.0.snapshots.useful_sends(self.0.limits.snapshot_bytes_per_second);
+        let useful_sends = self.0.snapshots.useful_sends(self.0.live.snapshot_bytes_per_second());
         let status = StoreStatus {
             capacity_bytes: news.bytes + free,
             cores,

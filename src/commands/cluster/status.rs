@@ -56,6 +56,7 @@ fn json(health: &Health) -> Value {
         "missing_ranges": health.missing,
         "clocks": clocks::json(&health.clocks),
         "security": health.security.json(),
+        "formats": health.maintenance.formats().json(),
         "scrub": health.maintenance.scrub_json(),
         "writers_slowed": health.maintenance.slowed_json(),
         "set_aside": health.maintenance.set_aside_json(),

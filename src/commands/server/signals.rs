@@ -68,7 +68,9 @@ pub(in crate::commands) fn log_arrivals() -> anyhow::Result<()> {
 fn handle(signal: i32) {
     let name = signal_name(signal).map_or_else(|| format!("signal {signal}"), str::to_owned);
     if HARMLESS.contains(&signal) {
-        log::info!("ignoring {name}: the store serves on, and reads its settings only at a start");
+        log::info!(
+            "ignoring {name}: the store serves on; `pinion config reload` reads its settings"
+        );
     } else {
         log::error!("ending at once: {name}");
         log::logger().flush();

@@ -88,7 +88,8 @@ impl Config {
             }
         };
         demand(
-            log.segment_size.0 >= 1 << 20 && log.segment_size.0 >= 4 * limits.value_max.0,
+            log.segment_size.0 >= 1 << 20
+                && log.segment_size.0 >= limits.value_max.0.saturating_mul(4),
             format!(
                 "log.segment_size is {}: at least 1M and four times limits.value_max",
                 log.segment_size
@@ -103,7 +104,7 @@ impl Config {
             "log.groups_in_flight: 1 to 32 are allowed".to_owned(),
         );
         demand(
-            log.replay_max.0 >= 2 * log.segment_size.0,
+            log.replay_max.0 >= log.segment_size.0.saturating_mul(2),
             format!(
                 "log.replay_max is {}: at least two segments ({} each)",
                 log.replay_max, log.segment_size
@@ -161,6 +162,7 @@ impl Config {
 
     fn limits_problems(&self) -> Vec<String> {
         let limits = &self.limits;
+        let pair_bytes = limits.value_max.0.saturating_add(limits.key_max.0);
         let mut problems = Vec::new();
         let mut demand = |holds: bool, problem: String| {
             if !holds {
@@ -181,7 +183,7 @@ impl Config {
             ),
         );
         demand(
-            limits.message_max.0 >= limits.value_max.0 + limits.key_max.0 + 4096,
+            limits.message_max.0 >= pair_bytes.saturating_add(4096),
             format!(
                 "limits.message_max is {}: a put of the largest key and value must fit",
                 limits.message_max

@@ -36,6 +36,7 @@ impl Health {
                 "largest  {approximate_size_bytes} bytes, {approximate_keys} keys: region {id}"
             ));
         }
+        lines.extend(self.maintenance.formats().lines());
         lines.extend(self.maintenance.lines());
         lines.extend(self.fault_lines());
         for (store, shortage) in self.shortages() {

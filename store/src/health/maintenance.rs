@@ -2,6 +2,7 @@
 //! in the past. None of that makes a cluster unwell.
 
 use super::Seen;
+use super::formats::Formats;
 use futures_util::future::join_all;
 use pinion_client::{Cluster, MaintenanceState, ScrubState};
 use pinion_common::text;
@@ -18,6 +19,11 @@ impl Maintenance {
         };
         let answers = join_all(stores.iter().filter(|seen| seen.info.is_some()).map(ask)).await;
         Self(answers.into_iter().flatten().collect())
+    }
+
+    /// The formats that the cluster has adopted, if a store says so.
+    pub fn formats(&self) -> Formats {
+        Formats::of(self.0.iter().filter_map(|(_, state)| state.formats.as_deref()))
     }
 
     fn slowed(&self) -> impl Iterator<Item = (u64, &String)> {

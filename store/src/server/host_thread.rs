@@ -16,10 +16,12 @@ use std::thread::JoinHandle;
 const LOOKS_MAX: u32 = 200;
 /// Questions that may wait. Further ones are answered without the host's lines.
 const QUESTIONS_MAX: usize = 64;
-/// The sections of the settings that change a store's work. They hold no path and no secret.
-const SECTIONS: [&str; 7] = ["log", "tree", "raft", "region", "txn", "scrub", "limits"];
 
-type Question = oneshot::Sender<Vec<String>>;
+enum Message {
+    Question(oneshot::Sender<Vec<String>>),
+    Settings(Box<Config>),
+    End,
+}
 
 /// Dropping this ends the thread.
 pub(super) struct HostThread {
@@ -27,16 +29,16 @@ pub(super) struct HostThread {
     thread: Option<JoinHandle<()>>,
 }
 
-/// A core's way to the thread. `None` ends the thread.
+/// A core's way to the thread.
 #[derive(Clone)]
-pub(super) struct Questions(flume::Sender<Option<Question>>);
+pub(super) struct Questions(flume::Sender<Message>);
 
 impl HostThread {
     pub(super) fn start(config: &Config) -> std::io::Result<Self> {
         let (sender, receiver) = flume::bounded(QUESTIONS_MAX);
-        let setup = format!("setup {}", setup(config));
+        let setup = setup(config);
         let thread = std::thread::Builder::new().name("host".to_owned());
-        let thread = thread.spawn(move || answer(&receiver, &setup))?;
+        let thread = thread.spawn(move || answer(&receiver, setup))?;
         Ok(Self { questions: Questions(sender), thread: Some(thread) })
     }
 
@@ -47,23 +49,28 @@ impl HostThread {
 
 impl Drop for HostThread {
     fn drop(&mut self) {
-        let _ = self.questions.0.send(None);
+        let _ = self.questions.0.send(Message::End);
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
 impl Questions {
+    /// Tells the thread of a reload. This may block, so no core calls it.
+    pub(super) fn note_settings(&self, config: &Config) {
+        let _ = self.0.send(Message::Settings(Box::new(config.clone())));
+    }
+
     pub(super) fn attach(self, shard: &Shard) {
         let lines = HostLines(Box::new(move || {
             let (question, answer) = oneshot::channel();
-            let _ = self.0.try_send(Some(question));
+            let _ = self.0.try_send(Message::Question(question));
             Box::pin(async { answer.await.unwrap_or_default() })
         }));
         lines.attach(shard);
     }
 }
 
-fn answer(questions: &flume::Receiver<Option<Question>>, setup: &str) {
+fn answer(questions: &flume::Receiver<Message>, mut setup: Value) {
     let (mut witness, mut looks_left) = (Witness::begin(), 0);
     loop {
         let received = match looks_left {
@@ -72,12 +79,13 @@ fn answer(questions: &flume::Receiver<Option<Question>>, setup: &str) {
         };
         witness.look();
         match received {
-            Ok(Some(question)) => {
-                let _ = question.send(vec![witness.line(), setup.to_owned()]);
+            Ok(Message::Question(question)) => {
+                let _ = question.send(vec![witness.line(), format!("setup {setup}")]);
                 looks_left = LOOKS_MAX;
             }
+            Ok(Message::Settings(config)) => add_settings(&mut setup, &config),
             Err(RecvTimeoutError::Timeout) => looks_left -= 1,
-            Ok(None) | Err(RecvTimeoutError::Disconnected) => return,
+            Ok(Message::End) | Err(RecvTimeoutError::Disconnected) => return,
         }
     }
 }
@@ -91,13 +99,13 @@ fn setup(config: &Config) -> Value {
         "ticker": config.ticker,
         "build": if cfg!(debug_assertions) { "debug" } else { "release" },
     });
-    // A path that is not UTF-8 could not be serialized.
-    let config = Config { data_dir: "".into(), certs: None, ..config.clone() };
-    let settings = serde_json::to_value(config).unwrap_or_default();
-    for section in SECTIONS {
-        for (name, value) in settings[section].as_object().into_iter().flatten() {
-            setup[format!("{section}.{name}")] = value.clone();
-        }
-    }
+    add_settings(&mut setup, config);
     setup
+}
+
+/// Adds the settings that stand in sections. They hold no path and no secret.
+fn add_settings(setup: &mut Value, config: &Config) {
+    for (name, value) in config.values().into_iter().filter(|(name, _)| name.contains('.')) {
+        setup[name] = value;
+    }
 }

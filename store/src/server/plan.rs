@@ -12,6 +12,7 @@ use pinion_engine::log::LogConfig;
 use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
 use pinion_runtime::machine::MachineConfig;
+use pinion_shard::core::live::LiveLimits;
 use pinion_shard::{
     AcceptLimits, AdmissionLimits, MemoryLimit, Places, RaftTiming, ShardLimits, SharedRate,
     TransferLimits,
@@ -156,14 +157,7 @@ pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
 pub(super) fn shard(config: &Config) -> ShardLimits {
     let limits = &config.limits;
     ShardLimits {
-        admission: AdmissionLimits {
-            calls_max: limits.inflight_calls_max,
-            bytes_max: limits
-                .inflight_bytes_max
-                .bytes()
-                .min(part_of_core(config) / 8)
-                .max(message_bytes_max(config)),
-        },
+        admission: admission(config, message_bytes_max(config)),
         locks_bytes_max: (part_of_core(config) / 8).min(ShardLimits::LOCKS_BYTES_MAX),
         log_entries_max: config.raft.log_entries_max,
         log_bytes_max: config.raft.log_size_max.0,
@@ -178,14 +172,47 @@ pub(super) fn shard(config: &Config) -> ShardLimits {
     }
 }
 
-/// What the cores send to other stores. Each core gets a clone.
-pub(super) fn transfers(config: &Config) -> TransferLimits {
-    let rate = match config.raft.store_snapshot_rate.0 {
+fn admission(config: &Config, message_bytes_max: usize) -> AdmissionLimits {
+    let bytes_max = config.limits.inflight_bytes_max.bytes().min(part_of_core(config) / 8);
+    AdmissionLimits {
+        calls_max: config.limits.inflight_calls_max,
+        bytes_max: bytes_max.max(message_bytes_max),
+    }
+}
+
+/// What a reload gives each core. The limit on messages stays that of the start, because clients
+/// ask for it only when they connect.
+pub(super) fn live(started: &Config, config: &Config) -> LiveLimits {
+    let message_bytes_max = message_bytes_max(started);
+    LiveLimits {
+        admission: admission(config, message_bytes_max),
+        connection: connection(config, message_bytes_max),
+        snapshot_bytes_per_second: config.raft.snapshot_rate.0,
+        store_snapshot_bytes_per_second: store_snapshot_rate(config),
+        scrub_bytes_per_second: config.scrub.rate.0,
+        scrub_interval: Duration::from_secs(config.scrub.interval_seconds),
+    }
+}
+
+/// Whether a running store can take the keys, values and scans that `config` allows.
+pub(super) fn has_room_for_sizes(started: &Config, config: &Config) -> bool {
+    let mut sizes = config.clone();
+    sizes.limits.inflight_bytes_max = started.limits.inflight_bytes_max;
+    sizes.problems_anywhere().is_empty()
+        && connections_bytes_max(config) <= connections_bytes_max(started)
+}
+
+fn store_snapshot_rate(config: &Config) -> u64 {
+    match config.raft.store_snapshot_rate.0 {
         0 => config.raft.snapshot_rate.0.saturating_mul(FULL_RATE_SNAPSHOTS),
         set => set,
-    };
+    }
+}
+
+/// What the cores send to other stores. Each core gets a clone.
+pub(super) fn transfers(config: &Config) -> TransferLimits {
     TransferLimits {
-        snapshot_rate: SharedRate::new(rate),
+        snapshot_rate: SharedRate::new(store_snapshot_rate(config)),
         snapshots_bytes_max: part_of_core(config) / 64,
         links_bytes_max: part_of_core(config) / 16,
     }
@@ -194,7 +221,8 @@ pub(super) fn transfers(config: &Config) -> TransferLimits {
 /// What the connections of a core may do.
 pub(super) fn accept(config: &Config, places: Places) -> AcceptLimits {
     let connections_bytes_max = connections_bytes_max(config);
-    AcceptLimits { connection: connection(config), connections_bytes_max, places }
+    let connection = connection(config, message_bytes_max(config));
+    AcceptLimits { connection, connections_bytes_max, places }
 }
 
 /// Bytes that the connections of a core may hold. However small the memory is, the cores together
@@ -212,7 +240,7 @@ pub(super) fn message_bytes_max(config: &Config) -> usize {
     config.limits.message_max.bytes().min(connections_bytes_max(config) / MESSAGE_FACTOR)
 }
 
-fn connection(config: &Config) -> Limits {
+fn connection(config: &Config, message_bytes_max: usize) -> Limits {
     let limits = &config.limits;
     Limits {
         request: RequestLimits {
@@ -225,10 +253,11 @@ fn connection(config: &Config) -> Limits {
             scan_bytes_max: limits.scan_bytes_max.bytes(),
             ..RequestLimits::default()
         },
-        message_bytes_max: message_bytes_max(config),
+        message_bytes_max,
         busy_percent: limits.busy_percent,
-        calls_in_flight_max: limits.connection_calls_max,
-        bytes_in_flight_max: message_bytes_max(config),
+        // A connection has no more numbers for its calls.
+        calls_in_flight_max: limits.connection_calls_max.min(u32::MAX as usize),
+        bytes_in_flight_max: message_bytes_max,
         idle_timeout: Duration::from_secs(limits.idle_seconds_max),
         ..Limits::default()
     }

@@ -2,6 +2,7 @@
 
 use super::host_thread::{HostThread, Questions};
 use super::listener::{advertised, listen};
+use super::live::{CoreSettings, LiveSettings};
 use super::preflight::{Preflight, check_file_size_limit};
 use super::probe::{self, Abilities};
 use super::purger::Purger;
@@ -81,6 +82,7 @@ struct Access {
     places: Places,
     transfers: TransferLimits,
     host: Questions,
+    settings: CoreSettings,
     abilities: Abilities,
     reserve: reserve::Release,
     /// `None` if the store has no status port.
@@ -106,6 +108,19 @@ pub fn found_after(config: &Config, bound_ms: Option<u64>) -> Result<u64> {
 
 /// Runs the store until it is told to stop. Settings are checked already.
 pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announce) -> Result<()> {
+    run_with_reloads(config, process, stop, announce, None, &|_| ())
+}
+
+/// The same for a store whose settings may change. `file` names their file for people. `on_start`
+/// is called when the store has its directory, and before its cores start.
+pub fn run_with_reloads(
+    config: &Config,
+    process: Process,
+    stop: StopSignal,
+    announce: Announce,
+    file: Option<String>,
+    on_start: &dyn Fn(LiveSettings),
+) -> Result<()> {
     if process == Process::Own {
         super::program_pages::release();
     }
@@ -135,10 +150,12 @@ pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announ
     let transfers = plan::transfers(config);
     let host = HostThread::start(config).context("cannot start a thread")?;
     let reserve = reserve::Release::new(&config.data_dir);
-    let access = || Access {
+    let mut settings = LiveSettings::new(config, file, host.questions(), gate.clone());
+    let mut access = || Access {
         places: places.clone(),
         transfers: transfers.clone(),
         host: host.questions(),
+        settings: settings.add_core(),
         abilities,
         reserve: reserve.clone(),
         reporter: status.as_ref().map(StatusPort::reporter),
@@ -151,6 +168,7 @@ pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announ
     let kits = ports.zip(mailbox::mesh(cores, CONTROLS_MAX));
     let kit = |(port, control)| CoreKit { port, control, access: access(), first: first.take() };
     let kits: Vec<_> = kits.map(kit).map(Some).collect();
+    on_start(settings);
     #[expect(
         clippy::disallowed_types,
         reason = "each core takes its kit once, before it does anything else"
@@ -437,7 +455,7 @@ fn accept(
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    Access { places, transfers, host, abilities, reserve, reporter }: Access,
+    Access { places, transfers, host, settings, abilities, reserve, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
@@ -452,6 +470,7 @@ fn accept(
     let interval = Duration::from_secs(config.scrub.interval_seconds);
     pinion_shard::ScrubOptions { bytes_per_second: config.scrub.rate.0, interval }.start(shard);
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);
+    settings.attach(shard);
     if let Some(reporter) = reporter {
         reporter.start(shard);
     }

@@ -6,10 +6,11 @@ use super::observer::Seen;
 use super::stores::{Cluster, Store};
 use super::transactions::{Client, connect};
 use crate::seeds;
-use crate::store::SCRUB;
+use crate::store::{SCRUB, live_limits};
 use pinion_client::{MoveToCore, ScrubState, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{fs, now, random_u64, sleep};
+use pinion_shard::core::live::LiveLimits;
 use pinion_shard::{ScrubOptions, testing};
 use pinion_types::{CoreId, RegionId};
 use std::time::Duration;
@@ -183,4 +184,26 @@ async fn move_about(client: &Client, region: RegionId) {
         let call = MoveToCore { region, core, dry_run: false };
         client.move_to_core(Store::id(0), call).await.unwrap();
     }
+}
+
+#[test]
+fn a_reload_slows_pauses_and_hastens_a_pass_within_a_table() {
+    with_tables(1, async |cluster, client, _| {
+        let run_at = async |scrub_bytes_per_second, time| {
+            for shard in cluster.stores[0].shards() {
+                LiveLimits { scrub_bytes_per_second, ..live_limits() }.apply(&shard);
+            }
+            sleep(time).await;
+            state(client, 0).await
+        };
+        client.scrub(Store::id(0)).await.unwrap();
+        assert!(run_at(RATE, 10 * SECOND).await.is_running);
+        assert!(run_at(10, 30 * SECOND).await.is_running);
+        let paused = run_at(0, 3 * SECOND).await;
+        assert!(!paused.is_on && paused.read_bytes > 0);
+        assert_eq!(run_at(0, 30 * SECOND).await, paused);
+        assert!(run_at(10, 3 * SECOND).await.is_running);
+        let ended = run_at(100 * RATE, 3 * SECOND).await;
+        assert!(!ended.is_running && ended.last_ended.is_some());
+    });
 }

@@ -4,10 +4,11 @@
 use super::snapshots::noise;
 use super::stores::Cluster;
 use super::stories::{Story, region_of};
-use crate::store::limits;
+use crate::store::{limits, live_limits};
 use pinion_capnp::{PeerChangeKind, admin};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
+use pinion_shard::core::live::LiveLimits;
 use pinion_shard::{NetworkMemory, ShardLimits, SharedRate, TransferLimits, testing};
 use std::time::Duration;
 
@@ -118,4 +119,26 @@ fn the_snapshots_of_all_cores_share_a_rate_that_one_alone_may_use_up() {
         let (three, _) = copy(&[&parts[1], &parts[2], &parts[3]], &limits).await;
         assert!((2900..4000).contains(&three.as_millis()), "{three:?}");
     });
+}
+
+#[test]
+fn a_reload_changes_the_rate_of_a_snapshot_that_is_under_way() {
+    const SLOW: u64 = 256 << 10;
+    for slow in [
+        LiveLimits { snapshot_bytes_per_second: SLOW, ..live_limits() },
+        LiveLimits { store_snapshot_bytes_per_second: SLOW, ..live_limits() },
+    ] {
+        tell(1, async |story| {
+            write(&story, "k", 1 << 20).await;
+            let (cluster, sender) = (story.cluster, &story.cluster.stores[0].shards()[0]);
+            let installed = cluster.snapshots_installed();
+            slow.clone().apply(sender);
+            story.change(1, PeerChangeKind::AddLearner).await;
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(cluster.snapshots_installed(), installed);
+            live_limits().apply(sender);
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(cluster.snapshots_installed(), installed + 1);
+        });
+    }
 }

@@ -41,6 +41,10 @@ pub struct MaintenanceState {
     /// The sum of their lengths.
     #[doc(hidden)]
     pub set_aside_bytes: u64,
+    /// The formats that the cluster has adopted, with commas in between. A store before version
+    /// 0.4.0 does not say.
+    #[doc(hidden)]
+    pub formats: Option<String>,
 }
 
 /// The state of the scrub, which checks all tables of a store.
@@ -96,6 +100,9 @@ impl Answer for MaintenanceState {
         if let Some(backend) = &self.io_backend {
             state.set_io_backend(backend.as_str());
         }
+        if let Some(formats) = &self.formats {
+            state.set_formats(formats.as_str());
+        }
         let lost = &self.files_lost;
         write_shortages(state.reborrow().init_files_lost(shortages_length(lost)), lost);
         write_shortages(state.init_writers_slowed(shortages_length(slowed)), slowed);
@@ -123,6 +130,7 @@ impl Answer for MaintenanceState {
         let files_lost = read_shortages(state.get_files_lost()?)?;
         let set_aside_files = state.get_set_aside_files();
         let set_aside_bytes = state.get_set_aside_bytes();
+        let formats = state.has_formats().then_some(text(state.get_formats()?));
         Ok(Ok(Self {
             scrub,
             writers_slowed,
@@ -130,6 +138,7 @@ impl Answer for MaintenanceState {
             files_lost,
             set_aside_files,
             set_aside_bytes,
+            formats,
         }))
     }
 }

@@ -17,6 +17,8 @@ use std::task::{Context, Poll, Waker};
 
 /// Places that are kept while no call is in flight.
 const PLACES_KEPT: usize = 64;
+/// Places that have their bits from the beginning, at most.
+const FIRST_PLACES_MAX: usize = 16 << 10;
 
 /// Calls in flight, each known by its question.
 pub(super) struct Calls<F> {
@@ -30,6 +32,8 @@ pub(super) struct Calls<F> {
     /// Places of calls that were due when there was no room for answers; the next one first.
     postponed: Vec<usize>,
     woken: Arc<Woken>,
+    /// The bits of earlier places, if the limit on calls has grown.
+    outgrown: Vec<Arc<Woken>>,
     /// Bytes that all calls are charged.
     bytes: usize,
     /// The part of them that is reserved for answers.
@@ -59,6 +63,29 @@ struct Woken {
     task: AtomicWaker,
 }
 
+impl Woken {
+    fn new(places: usize) -> Arc<Self> {
+        let bits = (0..places.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
+        Arc::new(Self { bits, task: AtomicWaker::new() })
+    }
+
+    /// Adds the woken ones of the first `places` to `due`.
+    #[inline]
+    fn collect(&self, places: usize, context: &Context<'_>, due: &mut Vec<usize>) {
+        self.task.register(context.waker());
+        for (word, bits) in self.bits.iter().take(places.div_ceil(64)).enumerate() {
+            if bits.load(Ordering::Acquire) == 0 {
+                continue;
+            }
+            let mut left = bits.swap(0, Ordering::AcqRel);
+            while left != 0 {
+                due.push(word * 64 + left.trailing_zeros() as usize);
+                left &= left - 1;
+            }
+        }
+    }
+}
+
 struct PlaceWaker {
     woken: Arc<Woken>,
     place: usize,
@@ -75,9 +102,8 @@ impl ArcWake for PlaceWaker {
 }
 
 impl<F: Future> Calls<F> {
-    /// Room for `max` calls.
+    /// Expects at most `max` calls at a time.
     pub(super) fn new(max: usize) -> Self {
-        let bits = (0..max.div_ceil(64)).map(|_| AtomicU64::new(0)).collect();
         Self {
             places: Vec::new(),
             free: Vec::new(),
@@ -85,7 +111,8 @@ impl<F: Future> Calls<F> {
             fresh: Vec::new(),
             due: Vec::new(),
             postponed: Vec::new(),
-            woken: Arc::new(Woken { bits, task: AtomicWaker::new() }),
+            woken: Woken::new(max.min(FIRST_PLACES_MAX)),
+            outgrown: Vec::new(),
             reserved: 0,
             dependent: 0,
             bytes: 0,
@@ -157,8 +184,7 @@ impl<F: Future> Calls<F> {
     /// Adds a call, to be polled in the next turn.
     ///
     /// # Panics
-    /// When there are as many as there is room for, or the question is in flight already: the
-    /// caller looks first.
+    /// When the question is in flight already: the caller looks first.
     pub(super) fn start(
         &mut self,
         question: u32,
@@ -187,7 +213,10 @@ impl<F: Future> Calls<F> {
 
     fn add_place(&mut self) -> usize {
         let place = self.places.len();
-        assert!(place < self.woken.bits.len() * 64, "no more calls than there is room for");
+        if place == self.woken.bits.len() * 64 {
+            // The calls in flight keep their wakers.
+            self.outgrown.push(std::mem::replace(&mut self.woken, Woken::new(2 * place + 1)));
+        }
         self.places.push(Place {
             future: None,
             waker: waker(Arc::new(PlaceWaker { woken: self.woken.clone(), place })),
@@ -278,17 +307,9 @@ impl<F: Future> Calls<F> {
         if !self.due.is_empty() {
             return true;
         }
-        self.woken.task.register(context.waker());
-        let used = self.places.len().div_ceil(64);
-        for (word, bits) in self.woken.bits[..used].iter().enumerate() {
-            if bits.load(Ordering::Acquire) == 0 {
-                continue;
-            }
-            let mut left = bits.swap(0, Ordering::AcqRel);
-            while left != 0 {
-                self.due.push(word * 64 + left.trailing_zeros() as usize);
-                left &= left - 1;
-            }
+        self.woken.collect(self.places.len(), context, &mut self.due);
+        for woken in &self.outgrown {
+            woken.collect(self.places.len(), context, &mut self.due);
         }
         !self.due.is_empty()
     }
@@ -378,6 +399,22 @@ mod tests {
         assert_eq!(calls.held_bytes(), 0);
         wakers.take().into_iter().for_each(Waker::wake);
         assert!(poll(&mut calls).is_pending());
+    }
+
+    #[test]
+    fn calls_from_before_and_after_a_raised_limit_are_woken() {
+        let mut calls = Calls::new(1);
+        let start = |question| {
+            let (sender, receiver) = oneshot::channel::<()>();
+            calls.start(question, 7, Box::pin(receiver));
+            assert!(poll(&mut calls).is_pending());
+            sender
+        };
+        let senders: Vec<_> = (0..500).map(start).collect();
+        for (question, sender) in (0..).zip(senders) {
+            sender.send(()).unwrap();
+            assert_eq!(poll(&mut calls), Poll::Ready((question, Ok(()))));
+        }
     }
 
     #[test]

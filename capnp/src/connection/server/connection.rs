@@ -152,6 +152,9 @@ where
         let now = now();
         let _sight = self.guard.begin_turn(now);
         let membership = self.membership.check(context);
+        if self.membership.update_limits(&mut self.limits) {
+            self.watch.check = now;
+        }
         if membership.is_ok() && self.membership.yields_to_evicted() {
             context.waker().wake_by_ref();
             return Poll::Pending;

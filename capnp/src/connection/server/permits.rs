@@ -117,6 +117,7 @@ fn admin_need(method: u16) -> Need {
         () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
         () if is!(AskMaintenance, AskHealth) => Need::Monitor,
         () if is!(RecordRestore) => Need::Monitor,
+        () if is!(AskStoreSettings) => Need::Monitor,
         () if is!(JoinRequest, Introduce) => Need::Store,
         () if is!(Announce, AskStandings, LabelStore) => Need::StoreOrAdmin,
         () => Need::Admin,
@@ -337,6 +338,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         | AdminCall::FindRegion(_)
         | AdminCall::Introduce(_)
         | AdminCall::AskStandings(_)
+        | AdminCall::AskStoreSettings(_)
         | AdminCall::AskOracle(_)
         | AdminCall::AskScheduler(_)
         | AdminCall::ExplainRegion(_)
@@ -357,6 +359,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         AdminCall::CancelOperator(call) => call,
         AdminCall::ChangeSetting(call) => call,
         AdminCall::LabelStore(call) => call,
+        AdminCall::Reload(call) => call,
         AdminCall::Recover(call) => call,
         AdminCall::ChangeRules(call) => return Some(format!("ChangeRules {call:?}")),
         AdminCall::Scatter(call) => call,

@@ -51,6 +51,8 @@ pub struct Pool {
     /// When the connection began its turn that runs.
     turn_began: Cell<Instant>,
     is_closed: Cell<bool>,
+    /// These replace the limits with which the connections have begun.
+    limits: RefCell<Option<Rc<crate::Limits>>>,
 }
 
 /// Bytes that the connections of a pool have carried, those that are closed too.
@@ -98,6 +100,7 @@ impl Pool {
             turns: Rc::default(),
             turn_began: Cell::default(),
             is_closed: Cell::new(false),
+            limits: RefCell::default(),
         })
     }
 
@@ -119,6 +122,13 @@ impl Pool {
     /// The memory that the connections may hold, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
+    }
+
+    /// Gives all open and later connections these limits.
+    #[doc(hidden)]
+    pub fn set_limits(&self, limits: crate::Limits) {
+        self.limits.replace(Some(Rc::new(limits)));
+        self.members.borrow().values().filter_map(|it| it.task.take()).for_each(Waker::wake);
     }
 
     /// What the connections have carried.
@@ -232,6 +242,14 @@ impl Membership {
     /// The connection begins a turn.
     pub(super) fn begin_turn(&self, now: Instant) {
         self.pool.turn_began.set(now);
+    }
+
+    /// Replaces a connection's limits with those of [`Pool::set_limits`]. Says whether it did.
+    #[inline]
+    pub(super) fn update_limits(&self, limits: &mut Rc<crate::Limits>) -> bool {
+        let newest = self.pool.limits.borrow();
+        let newer = newest.as_ref().filter(|newest| !Rc::ptr_eq(newest, limits));
+        newer.inspect(|newer| limits.clone_from(newer)).is_some()
     }
 
     /// Whether [`Pool::close`] was called.

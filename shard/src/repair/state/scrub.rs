@@ -1,10 +1,11 @@
-//! The state of the store's scrub. Only core 0 uses it.
+//! The state of the store's scrub. Core 0 keeps it, and the other cores use only the rate.
 
 use crate::records::scrub::{Pass, ScrubRecord};
 use pinion_capnp::admin::ScrubState;
 use pinion_runtime::{Instant, wall_clock};
 use pinion_types::Refusal;
 use std::cell::{Cell, RefCell};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 /// The first pass of a store begins so long after its start, unless the interval is shorter.
@@ -12,7 +13,9 @@ const FIRST_PASS_AFTER: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
 pub(crate) struct ScrubProgress {
-    is_on: Cell<bool>,
+    /// `None` if the scrub is off.
+    bytes_per_second: Cell<Option<NonZeroU64>>,
+    interval: Cell<Duration>,
     /// Whether a pass should begin before it is due.
     is_requested: Cell<bool>,
     record: RefCell<ScrubRecord>,
@@ -23,12 +26,18 @@ pub(crate) struct ScrubProgress {
 }
 
 impl ScrubProgress {
-    pub(crate) fn set_on(&self, is_on: bool) {
-        self.is_on.set(is_on);
+    pub(crate) fn set_pace(&self, bytes_per_second: u64, interval: Duration) {
+        self.bytes_per_second.set(NonZeroU64::new(bytes_per_second));
+        self.interval.set(interval);
+    }
+
+    /// Bytes a second, or `None` if the scrub is off.
+    pub(crate) fn rate(&self) -> Option<NonZeroU64> {
+        self.bytes_per_second.get()
     }
 
     pub(crate) fn request(&self) -> Result<(), Refusal> {
-        if !self.is_on.get() {
+        if self.rate().is_none() {
             return Err(Refusal::InvalidArgument("the scrub is off: scrub.rate is 0".to_owned()));
         }
         self.is_requested.set(true);
@@ -37,7 +46,7 @@ impl ScrubProgress {
 
     pub(crate) fn state(&self) -> ScrubState {
         let (record, mut state) = (self.record.borrow(), ScrubState::default());
-        state.is_on = self.is_on.get();
+        state.is_on = self.rate().is_some();
         state.is_running = state.is_on && (record.pass.is_some() || self.is_requested.get());
         state.read_bytes = record.pass.as_ref().map_or(0, |pass| pass.read_bytes);
         state.last_ended = (record.ended_ms > 0).then(|| Duration::from_millis(record.ended_ms));
@@ -69,8 +78,9 @@ impl ScrubProgress {
     }
 
     /// The pass that is under way, or a new one if it is time.
-    pub(crate) fn due_pass(&self, interval: Duration, started: Instant) -> Option<Pass> {
-        let mut record = self.record.borrow_mut();
+    pub(crate) fn due_pass(&self, started: Instant) -> Option<Pass> {
+        self.rate()?;
+        let (mut record, interval) = (self.record.borrow_mut(), self.interval.get());
         // A clock that was far ahead must not put the next pass off.
         let is_due = match record.began_ms {
             0 => started.elapsed() >= interval.min(FIRST_PASS_AFTER),

@@ -218,7 +218,7 @@ impl Shard {
         }
         let limits = ScanLimits {
             pairs: scan.limit,
-            bytes: scan.bytes_max.min(self.0.limits.scan_bytes_max),
+            bytes: scan.bytes_max.min(self.0.live.scan_bytes_max()),
             entries: Some(self.0.limits.scan_entries_max),
             keys_only: scan.keys_only,
             reverse: scan.reverse,

@@ -43,7 +43,7 @@ pub(super) async fn scan(
     let mut page = Page::default();
     let mut attempts = 0;
     let begun = now();
-    scan.bytes_max = scan.bytes_max.min(shard.0.limits.scan_bytes_max);
+    scan.bytes_max = scan.bytes_max.min(shard.0.live.scan_bytes_max());
     while scan.limit > 0 {
         if deadline.is_some_and(|deadline| now() >= deadline) {
             return Err(Refusal::TimedOut);

@@ -437,7 +437,7 @@ impl Shard {
         peer.with_locks(|locks| {
             let is_wanted = |lock: &record::LockSummary| lock.start_ts < scan.started_before;
             for (key, lock) in locks.range(&start..&end).filter(|(_, lock)| is_wanted(lock)) {
-                if page.locks.len() == scan.limit || bytes > self.0.limits.scan_bytes_max {
+                if page.locks.len() == scan.limit || bytes > self.0.live.scan_bytes_max() {
                     page.resume = Some(key.caller_key());
                     return;
                 }

@@ -40,6 +40,14 @@ kill -HUP "$store"
 serves
 has MainPID "$store"
 
+step "a reload applies the file, and fails for one with an error"
+sed -i 's/^busy_percent = .*/busy_percent = 7/' /etc/pinion/pinion.toml
+if systemctl reload pinion; then exit 1; fi
+sed -i 's/^busy_percent = .*/busy_percent = 80/' /etc/pinion/pinion.toml
+systemctl reload pinion
+await "the journal names the change" has_logged "busy_percent changed from 70 to 80"
+has MainPID "$store"
+
 restarts=$(property NRestarts)
 kill -KILL "$store"
 await "systemd restarts a store that was killed" has NRestarts $((restarts + 1))
