@@ -94,6 +94,7 @@ mod pool;
 mod raw;
 mod retry;
 mod store_list;
+mod usage;
 mod watch;
 mod within;
 
@@ -124,6 +125,9 @@ pub use lease::{Leader, Lease, Lock, LockOptions};
 pub use options::Options;
 #[doc(hidden)]
 pub use pinion_capnp::admin::SplitCause;
+pub use pinion_capnp::admin::Usage;
+#[doc(hidden)]
+pub use pinion_capnp::admin::UsageReport;
 pub use pinion_capnp::watch::{Event, EventKind, WatchBatch, WatchFrom, WatchRange};
 pub use pinion_capnp::{
     OperationResult, Operations, Page, Pairs, Refusal, Remaining, Results, Scan,

@@ -29,12 +29,14 @@ mod sort;
 mod source;
 mod summary;
 mod tombstones;
+mod usage;
 mod window;
 
 pub(crate) use self::arena::WritePosition;
 pub(crate) use self::flush::FlushCursor;
 pub(crate) use self::many::{GROUP, Newest};
 pub(crate) use self::source::MemtableSource;
+pub(crate) use self::usage::add_usage;
 
 use self::family::Family;
 use self::node::Access;

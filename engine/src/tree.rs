@@ -39,6 +39,7 @@ mod source;
 mod space;
 mod stopped;
 mod turn;
+mod usage;
 mod version;
 mod waste;
 mod watch;
@@ -55,6 +56,8 @@ pub use self::mend::MendedView;
 pub use self::options::TreeOptions;
 pub use self::snapshot::TreeSnapshot;
 pub use self::space::TreeSize;
+#[doc(hidden)]
+pub use self::usage::{Amount, Samples};
 
 pub(crate) use self::files::Files;
 use self::flush::Flushed;

@@ -42,6 +42,20 @@ pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
+/// The bytes of the encoded string that `bytes` begins with, as far as it is not cut off.
+#[doc(hidden)]
+pub fn decode_start(bytes: &[u8]) -> Vec<u8> {
+    let mut decoded = Vec::new();
+    for group in bytes.chunks(GROUP_LEN + 1) {
+        let filling = group.get(GROUP_LEN).map_or(0, |end| usize::from(FULL - end));
+        decoded.extend_from_slice(&group[..group.len().min(GROUP_LEN).saturating_sub(filling)]);
+        if filling > 0 {
+            break;
+        }
+    }
+    decoded
+}
+
 /// Gives the bytes of an encoded string to `take`, group by group. It does not check the encoding.
 #[inline]
 pub fn for_each_part(encoded: &[u8], mut take: impl FnMut(&[u8])) {
@@ -104,6 +118,8 @@ mod tests {
             let encoded = encode(&vec![7; len]);
             assert_eq!(encoded_len(&[&encoded[..], &[0xff; 8]].concat()), Some(encoded.len()));
             assert_eq!(encoded_len(&encoded[..encoded.len() - 1]), None, "cut off");
+            assert_eq!(decode_start(&[&encoded[..], &[0xff; 8]].concat()), vec![7; len]);
+            assert_eq!(decode_start(&encoded[..len + len / GROUP_LEN]), vec![7; len]);
             assert_eq!(decode(&encoded), Some(vec![7; len]));
             assert_eq!(decode(&[&encoded[..], &[0]].concat()), None, "something follows");
         }

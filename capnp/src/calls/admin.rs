@@ -40,6 +40,7 @@ mod scheduler;
 mod settings;
 mod store_settings;
 mod stores;
+mod usage;
 pub use access::{AskSecurity, ChangeAccess, SecurityState};
 #[doc(hidden)]
 pub use borders::BorderCauses;
@@ -72,6 +73,9 @@ pub use settings::{ChangeSetting, LabelStore, SettingState};
 #[doc(hidden)]
 pub use store_settings::{AskStoreSettings, Reload, SettingsReport};
 pub use stores::{Announce, JoinRequest, Joined, Stores};
+pub use usage::Usage;
+#[doc(hidden)]
+pub use usage::{AskUsage, Measure, UsageReport};
 
 interface! {
     /// What a store answers to an administrator. A service refuses the calls that it does not
@@ -152,6 +156,8 @@ interface! {
         @40 reload(Reload);
         /// The faults that the store knows of first hand.
         @33 health(AskHealth);
+        /// Estimates how much some ranges of keys hold in the whole cluster.
+        @41 usage(AskUsage);
         /// Why borders of regions were made. It can also give them a cause.
         @34 borders(BorderCauses);
         /// Adds or removes the record of an unfinished restore, if one is named. All of them.

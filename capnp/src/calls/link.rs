@@ -6,6 +6,7 @@
 //! the large ones.
 
 use crate::Refusal;
+use crate::calls::admin::Measure;
 use crate::calls::txn::{GcBarrier, GetTimestamps, Issued, SafePointsReport};
 use crate::convert::consensus::{ENTRIES_MAX, message_words, read_message, write_message};
 use crate::convert::refusal::{read_error, write_error};
@@ -95,6 +96,8 @@ interface! {
         @20 record_formats(RecordFormats);
         /// Adopts formats, if the store leads the system region.
         @21 adopt_formats(AdoptFormats);
+        /// Estimates the parts of some ranges that the store's own replicas hold.
+        @22 measure(Measure);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

@@ -99,6 +99,11 @@ impl Node {
         self.sections.get(index).copied()
     }
 
+    /// The key of the pointer at `index`.
+    pub(super) fn separator(&self, index: usize) -> Option<Vec<u8>> {
+        self.layout.key(self.block.bytes(), index)
+    }
+
     /// The frame of what the pointer at `index` leads to.
     #[inline]
     pub(super) fn home(&self, index: usize) -> Home<'_> {

@@ -3,6 +3,7 @@
 
 mod around;
 mod balance;
+mod extent;
 mod hidden;
 mod missing;
 mod open;

@@ -90,7 +90,7 @@ impl Cover {
     }
 
     /// The next key for which the answer may be another.
-    pub(super) fn holds_until(&self) -> &[u8] {
+    pub(crate) fn holds_until(&self) -> &[u8] {
         &self.cursors[self.first_end].end
     }
 }

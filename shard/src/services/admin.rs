@@ -18,6 +18,7 @@ use pinion_capnp::admin::{
     RuleOptions, Scatter, SchedulerState, SecurityState, SettingState, SettingsReport, Split,
     Spread, Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, TransferLeader,
 };
+use pinion_capnp::admin::{AskUsage, UsageReport};
 use pinion_capnp::admin::{BorderCauses, Mend, Mended, RecordRestore, SplitCause};
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
@@ -34,6 +35,7 @@ pub struct StoreAdmin {
     version: &'static str,
     addresses: Rc<[String]>,
     started: Instant,
+    estimates: Rc<super::usage::UserTurns>,
     /// The core whose port the caller has connected to.
     port: CoreId,
 }
@@ -41,7 +43,8 @@ pub struct StoreAdmin {
 impl StoreAdmin {
     /// `addresses` are where the store listens, in the order of its cores.
     pub fn new(shard: Shard, version: &'static str, addresses: Rc<[String]>) -> Self {
-        Self { port: shard.core(), shard, version, addresses, started: pinion_runtime::now() }
+        let (started, estimates) = (pinion_runtime::now(), Rc::default());
+        Self { port: shard.core(), shard, version, addresses, started, estimates }
     }
 
     pub(super) fn on_port_of(&self, port: CoreId) -> Self {
@@ -266,6 +269,10 @@ impl AdminService for StoreAdmin {
 
     async fn restores(&self, call: RecordRestore) -> Result<Vec<String>, Refusal> {
         self.shard.at_coordinator(async move |it| it.record_restore(call).await).await
+    }
+
+    async fn usage(&self, call: AskUsage) -> Result<UsageReport, Refusal> {
+        super::usage::estimate(&self.shard, &self.estimates, call).await
     }
 
     async fn move_to_core(&self, call: MoveToCore) -> Result<RegionInfo, Refusal> {

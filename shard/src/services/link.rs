@@ -7,6 +7,7 @@ use crate::core::Shard;
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
 use crate::system::access;
+use pinion_capnp::admin::{Measure, UsageReport};
 use pinion_capnp::link::{
     AccessReply, AccessRequest, AdoptFormats, AllocateIds, AskFeatures, AskSpans, CleanReport,
     ClusterFormats, ConfirmTerms, Confirmed, Features, FirstId, Frame, HoldRegion, LinkHello,
@@ -130,6 +131,10 @@ impl LinkService for Shard {
             AccessRequest::Refresh => access::refresh(self).await.map(|()| AccessReply::Unchanged),
             _ => self.cluster_call(ClusterCall::Access(request)).await?.access(),
         }
+    }
+
+    async fn measure(&self, call: Measure) -> Result<UsageReport, Refusal> {
+        Ok(super::usage::measure(self, call).await)
     }
 
     async fn time_spans(&self, _: AskSpans) -> Result<SpansRecord, Refusal> {

@@ -14,6 +14,7 @@ pub(crate) mod server;
 mod spread;
 mod tunnel;
 mod txn;
+mod usage;
 mod watch;
 
 pub use crate::core::checks;

@@ -187,6 +187,10 @@ impl Guard {
                 let formats = params.get_as().map_or(0, join_request::Reader::get_known_formats);
                 Guarded::Join(own, call, formats)
             }
+            (AdminCall::AskUsage(mut call), Rights::User { .. }) => {
+                call.is_of_user = true;
+                return Ok(Task::Admin(Box::new(AdminCall::AskUsage(call))));
+            }
             (AdminCall::Regions(call), it) if !it.is_monitor() => Guarded::Regions(rights(), call),
             (AdminCall::FindRegion(call), it) if !it.is_monitor() => {
                 self.check_keys(question, |keys| match Zone::Raw.caller_key(&call.stored_key) {

@@ -113,6 +113,7 @@ fn admin_need(method: u16) -> Need {
     match () {
         () if is!(Info, Stores) => Need::Login,
         () if is!(Regions, FindRegion) => Need::Regions,
+        () if is!(AskUsage) => Need::SomeKey(Read),
         () if is!(Statistics, AskOracle, AskScheduler, ExplainRegion, AskLoad) => Need::Monitor,
         () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
         () if is!(AskMaintenance, AskHealth) => Need::Monitor,
@@ -269,6 +270,9 @@ pub(super) fn admin(rights: &Rights, call: &AdminCall) -> Permit {
         (Rights::Store(own), AdminCall::Announce(call)) => own_name(*own, call.store),
         (Rights::Store(own), AdminCall::Introduce(call)) => own_name(*own, call.store),
         (Rights::Store(own), AdminCall::LabelStore(call)) => own_name(*own, call.store),
+        (Rights::User { keys, .. }, AdminCall::AskUsage(call)) => {
+            call.ranges.iter().try_for_each(|it| check_range(keys, Read, &it.start, &it.end))
+        }
         (Rights::User { .. }, AdminCall::AskHealth(call)) if call.wants_ticket => {
             Err("connect through a store".to_owned())
         }
@@ -304,6 +308,7 @@ pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
         | LinkCall::MarkBorders(_)
         | LinkCall::AskFeatures(_)
         | LinkCall::AskSpans(_)
+        | LinkCall::Measure(_)
         | LinkCall::RecordFormats(_)
         | LinkCall::AdoptFormats(_)
         | LinkCall::ReadIndexAt(_)
@@ -340,6 +345,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         | AdminCall::AskStandings(_)
         | AdminCall::AskStoreSettings(_)
         | AdminCall::AskOracle(_)
+        | AdminCall::AskUsage(_)
         | AdminCall::AskScheduler(_)
         | AdminCall::ExplainRegion(_)
         | AdminCall::CheckChange(_)

@@ -39,7 +39,8 @@ pub(in crate::table) struct Layout {
 /// One record, taken apart.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::table) struct Record<'a> {
-    suffix_len: usize,
+    /// Bytes of the key behind the block's prefix.
+    pub(in crate::table) suffix_len: usize,
     shared: usize,
     packed: u64,
     tail: &'a [u8],
@@ -223,6 +224,14 @@ impl Layout {
         }
         key.truncate(self.prefix_len() + record.suffix_len);
         (record, value)
+    }
+
+    /// The key at `index`, if there is one.
+    pub(in crate::table) fn key(&self, bytes: &[u8], index: usize) -> Option<Vec<u8>> {
+        let mut key = Vec::new();
+        let record = (index < self.len()).then(|| self.record(bytes, index))?;
+        self.key_into(bytes, index, &record, false, &mut key);
+        Some(key)
     }
 
     /// Makes `key` the key at `index`. `within` says that `key` holds another key of this block.

@@ -117,6 +117,17 @@ impl Packed {
         self.entries(*start).nth(index % GROUP).map(|entry| entry.section)
     }
 
+    /// The key of the pointer at `index`.
+    pub(in crate::table) fn separator(&self, index: usize) -> Option<Vec<u8>> {
+        let prefix = self.bytes.get(..self.groups.first()?.1)?;
+        let mut key = prefix.to_vec();
+        for entry in self.entries(self.groups.get(index / GROUP)?.1).take(index % GROUP + 1) {
+            key.truncate(prefix.len() + entry.shared);
+            key.extend_from_slice(entry.own);
+        }
+        (index < self.len).then_some(key)
+    }
+
     /// How many pointers there are.
     pub(in crate::table) fn len(&self) -> usize {
         self.len
@@ -255,6 +266,7 @@ mod tests {
             let node = Node::new(Block::new(part.into()), &(0..end)).unwrap();
             for index in 0..=blocks.len() {
                 assert_eq!(packed.section(index), node.section(index));
+                assert_eq!(packed.separator(index), node.separator(index));
             }
             for (key, Reverse(sequence)) in probes.iter().chain(blocks.keys()) {
                 for key in [key, &[prefix, key].concat()] {

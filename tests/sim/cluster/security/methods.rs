@@ -35,7 +35,7 @@ const USER: &str = "Pinion.admin Admin.info Admin.stores";
 const READER: &str = "Pinion.raw Pinion.txn Pinion.watch Admin.regions Admin.region Raw.get \
     Raw.batch Raw.batchGet Raw.scan Raw.getTtl Raw.each Txn.begin Txn.get Txn.scan Watch.next \
     Transaction.get Transaction.scan Transaction.write Transaction.commit Transaction.rollback \
-    Transaction.restart Txn.reserve";
+    Transaction.restart Txn.reserve Admin.usage";
 const WRITER: &str = "Raw.put Raw.delete Raw.batchPut Raw.batchDelete Raw.deleteRange \
     Raw.compareAndSwap Raw.bulkLoad Raw.outcome BulkLoader.put BulkLoader.done Txn.atomicWrite \
     Txn.deleteRange Transaction.lock Transaction.lockFree Txn.outcome Txn.lease";
@@ -60,7 +60,7 @@ fn is_due(who: &str, method: &str) -> bool {
         _ => {
             !method.starts_with("Admin.")
                 || is_in(&[USER, MONITOR, ONLY_STORES, "Admin.announce Admin.standings"])
-                || method == "Admin.labelStore"
+                || is_in(&["Admin.labelStore Admin.usage"])
         }
     }
 }

@@ -1,0 +1,105 @@
+//! Estimates of how much ranges of keys hold.
+
+use crate::handle::handles;
+use crate::retry::{Failure, Pause};
+use crate::{ClientError, Cluster, Error, Refusal};
+use pinion_capnp::Client as Connection;
+use pinion_capnp::admin::{AskUsage, Usage, UsageReport};
+use pinion_runtime::{Instant, compiled_once};
+use pinion_security::Prefixes;
+use std::ops::Range;
+
+handles! {
+    //! # Sizes of ranges
+
+    /// About how many bytes and keys one replica of each range `[start, end)` holds, raw and
+    /// transactional keys together. An empty end is no end. The ranges may overlap, and the client
+    /// needs the right to read them. It needs no scan, write or quorum; see [`Usage::is_complete`].
+    estimate(ranges: &[(Vec<u8>, Vec<u8>)] => ranges.to_vec(), &ranges) -> Vec<Usage>;
+    /// The same for the keys with each prefix.
+    estimate_prefixes(prefixes: &[Vec<u8>] => prefixes.to_vec(), &prefixes) -> Vec<Usage>;
+}
+
+impl Cluster {
+    /// About how many bytes and keys one replica of each range `[start, end)` holds, raw and
+    /// transactional keys together. An empty end is no end.
+    pub async fn estimate(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<Usage>, Error> {
+        let ranges = ranges.iter().map(|(start, end)| start.clone()..end.clone()).collect();
+        Ok(self.usage_report(ranges, 0).await?.ranges)
+    }
+
+    /// The same for the keys with each prefix.
+    pub async fn estimate_prefixes(&self, prefixes: &[Vec<u8>]) -> Result<Vec<Usage>, Error> {
+        let range = |prefix: &Vec<u8>| prefix.clone()..Prefixes::end_of(prefix).unwrap_or_default();
+        Ok(self.usage_report(prefixes.iter().map(range).collect(), 0).await?.ranges)
+    }
+
+    /// The estimates, with what is missing from them, and a sample for each `sample_bytes`.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn usage_report(
+        &self,
+        mut ranges: Vec<Range<Vec<u8>>>,
+        sample_bytes: u64,
+    ) -> Result<UsageReport, Error> {
+        let mut all = UsageReport::default();
+        while !ranges.is_empty() {
+            let mut bytes = 0;
+            let fitting = ranges.iter().take(AskUsage::RANGES_MAX as usize).take_while(|range| {
+                bytes += range.start.len() + range.end.len();
+                bytes <= AskUsage::BYTES_MAX
+            });
+            let rest = ranges.split_off(fitting.count().max(1));
+            let (call, mut retry) =
+                (AskUsage { ranges, sample_bytes, is_of_user: false }, self.retry());
+            let mut report = loop {
+                match self.try_usage(&call, retry.deadline).await {
+                    Ok(report) => break report,
+                    Err(error) => retry.after(failure_of(error)).await?,
+                }
+            };
+            all.ranges.append(&mut report.ranges);
+            all.samples.append(&mut report.samples);
+            if all.missing.is_empty() {
+                all = UsageReport { ranges: all.ranges, samples: all.samples, ..report };
+            }
+            ranges = rest;
+        }
+        Ok(all)
+    }
+
+    async fn try_usage(
+        &self,
+        call: &AskUsage,
+        deadline: Instant,
+    ) -> Result<UsageReport, ClientError> {
+        // The answer may take seconds, so an empty call first finds a store that runs and knows it.
+        let probe = async |connection: &Connection| connection.ask(&AskUsage::default()).await;
+        let store = match &self.known.dialer.home {
+            Some(home) => home.place.0,
+            None => self.ask_around(probe, |_| true).await?.remove(0).0,
+        };
+        let connection = self.store_connection(store).await?;
+        let answer = self.known.watch.until(deadline, connection.ask(call)).await;
+        let report = answer.unwrap_or(Err(ClientError::TimedOut(self.options.call_timeout)))?;
+        match report.ranges.len() == call.ranges.len() {
+            true => Ok(report),
+            false => Err(ClientError::Protocol("the estimates are not those of the call".into())),
+        }
+    }
+}
+
+fn failure_of(error: ClientError) -> Failure {
+    match error {
+        ClientError::Refused(Refusal::ServerBusy { retry_after }) => {
+            Failure::Again(error, Pause::AtLeast(retry_after))
+        }
+        ClientError::Refused(Refusal::ShuttingDown)
+        | ClientError::Closed(_)
+        | ClientError::Io(_)
+        | ClientError::TimedOut(_)
+        | ClientError::Overloaded(_)
+        | ClientError::TooManyCalls(_) => Failure::Again(error, Pause::Growing),
+        other => Failure::Final(Error::from_sent(other, false)),
+    }
+}
