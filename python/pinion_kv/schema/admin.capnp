@@ -187,6 +187,9 @@ struct RangeUsage {
 
   isComplete @4 :Bool;
   # False if no replica has answered for a part of the range. That part counts as empty.
+
+  isOfLeaders @5 :Bool;
+  # True if leaders have answered for all of the range. A follower may be behind.
 }
 
 struct UsageAnswer {
