@@ -22,6 +22,7 @@ mod access;
 mod borders;
 mod check;
 mod client;
+mod clients;
 mod health;
 mod load;
 mod lost_logs;
@@ -45,6 +46,8 @@ pub use access::{AskSecurity, ChangeAccess, SecurityState};
 #[doc(hidden)]
 pub use borders::BorderCauses;
 pub use check::CheckChange;
+pub(crate) use clients::client_name;
+pub use clients::{ClientInfo, ClientList, ClientOrder, CloseClients, ListClients};
 pub use health::{AskHealth, HealthReport};
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub(crate) use load::{read_load, write_load};
@@ -164,6 +167,10 @@ interface! {
         @35 restores(RecordRestore);
         /// A step with which the store's replica of a region gets rid of damaged tables.
         @36 mend(Mend);
+        /// The connections of the store's cores.
+        @37 clients(ListClients);
+        /// Closes connections, but not the caller's.
+        @38 close_clients(CloseClients, room);
     } and {
         /// Does what `join` does, for a caller whose certificate gives it this id.
         fn join_as(

@@ -5,6 +5,7 @@
 
 mod backoff;
 mod connection;
+mod describe;
 mod groups;
 mod hosted;
 mod identity;

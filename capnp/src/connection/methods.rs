@@ -15,6 +15,7 @@ pub(crate) const PINION_LOGIN: u16 = 7;
 pub(crate) const PINION_IDENTITY: u16 = 8;
 pub(crate) const PINION_ENROLL: u16 = 9;
 pub(crate) const PINION_BOUND_ANSWERS: u16 = 10;
+pub(crate) const PINION_DESCRIBE: u16 = 11;
 
 pub(crate) const RAW: u64 = raw_capnp::raw::Client::TYPE_ID;
 pub(crate) const BULK_LOAD: u16 = 11;

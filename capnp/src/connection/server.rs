@@ -20,6 +20,7 @@
 //! - Answers with data say `noFinishNeeded`, so that nothing is kept for them.
 
 mod acknowledgements;
+mod caller;
 mod calls;
 mod clipped;
 mod connection;
@@ -27,6 +28,7 @@ mod cork;
 mod dispatch;
 mod exports;
 mod failed_answers;
+mod farewell;
 mod guard;
 mod hosted;
 mod inbox;
@@ -45,11 +47,14 @@ mod work;
 use crate::connection::frame::FrameError;
 use crate::convert::addresses::{self, Addresses};
 use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService};
+#[doc(hidden)]
+pub use caller::Caller;
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
 use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 pub use permits::check_range;
 use pinion_security::{Barred, Session};
+use pinion_types::StoreId;
 pub use pool::{Crowded, Pool, Traffic};
 #[doc(hidden)]
 pub use presence::{Presence, Weight};
@@ -59,6 +64,7 @@ pub use queue::{PlainCalls, PlainGet};
 pub use room::{AnswerRoom, TakenRoom};
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 pub use tickets::{Ticket, Tickets};
@@ -109,6 +115,9 @@ pub enum ConnectionError {
     /// The peer has stopped sending in the middle of a large message.
     #[error("the rest of a large message did not come for {0:?}")]
     Stalled(Duration),
+    /// An administrator has closed it.
+    #[error("an administrator has closed this connection")]
+    Closed,
 }
 
 impl From<capnp::Error> for ConnectionError {
@@ -172,14 +181,37 @@ where
     L: LinkService,
     T: TxnService,
 {
+    serve_from(stream, (None, StoreId(0)), session, services, limits, pool).await
+}
+
+/// Like [`serve_session`], with the peer's address, and its id if it is known to be a store.
+#[doc(hidden)]
+pub async fn serve_from<S, R, A, L, T>(
+    stream: S,
+    (address, store): (Option<SocketAddr>, StoreId),
+    session: Option<Session>,
+    services: Rc<Services<R, A, L, T>>,
+    limits: Rc<Limits>,
+    pool: &Rc<Pool>,
+) -> Result<(), ConnectionError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    R: RawService,
+    A: AdminService,
+    L: LinkService,
+    T: TxnService,
+{
     let room = AnswerRoom::new(limits.answer_bytes_max);
+    room.presence().caller().connect(address, store);
+    room.presence().caller().identify(session.as_ref());
     let start = |question, task| work::start(&services, &room, question, task);
     let judge = |hello: &LinkHello, known_formats: u64| {
         services.link.hello(hello)?;
         services.link.compare_formats(hello.from, known_formats)
     };
     let plain = queue::QueueEnd::new(services.clone(), room.clone());
-    let mut connection = Connection::new(stream, limits, pool.join(), &room, plain, start, judge);
+    let membership = pool.join(&room);
+    let mut connection = Connection::new(stream, limits, membership, &room, plain, start, judge);
     connection.guard = guard::Guard::new(session);
     connection.exports.host = services.txn.host(&room);
     let services = services.clone();
@@ -188,6 +220,9 @@ where
     if matches!(ended, Err(ConnectionError::Stopping)) {
         // A closed socket answers late calls with a reset, which could overtake the `Abort`.
         pinion_runtime::sleep(pool::CLOSE_WAIT).await;
+    } else if matches!(ended, Err(ConnectionError::Closed)) {
+        let (mut stream, unsent) = connection.into_unsent();
+        Box::pin(farewell::finish(&mut stream, unsent)).await;
     }
     ended
 }

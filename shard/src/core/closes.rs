@@ -24,6 +24,7 @@ const DETAIL_BYTES_MAX: usize = 256;
 /// Why a core has closed a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
+    Administrator,
     Descriptors,
     Handshake,
     Idle,
@@ -66,7 +67,8 @@ struct Tally {
 
 impl Reason {
     /// The labels of the metric, in the order of the variants.
-    const ALL: [(Self, &str); 12] = [
+    const ALL: [(Self, &str); 13] = [
+        (Self::Administrator, "administrator"),
         (Self::Descriptors, "descriptors"),
         (Self::Handshake, "handshake"),
         (Self::Idle, "idle"),
@@ -99,6 +101,7 @@ impl Reason {
             ConnectionError::Crowded(Crowded::Descriptors) => Self::Descriptors,
             ConnectionError::NoLogin => Self::NoLogin,
             ConnectionError::Stalled(_) => Self::StalledUpload,
+            ConnectionError::Closed => Self::Administrator,
             _ => Self::Other,
         })
     }
@@ -111,7 +114,7 @@ impl Reason {
         match self {
             // Nothing is lost, and the stores of a healthy cluster leave connections idle too.
             Self::Idle => Level::Debug,
-            Self::SessionEnded => Level::Info,
+            Self::Administrator | Self::SessionEnded => Level::Info,
             _ => Level::Warn,
         }
     }
@@ -216,7 +219,7 @@ mod tests {
     #[test]
     fn each_end_that_the_store_decides_is_counted_under_its_label() {
         let tls = pinion_security::Error::Tls("a record is damaged".to_owned());
-        let cases: [(ConnectionError, _); 13] = [
+        let cases: [(ConnectionError, _); 14] = [
             (io::Error::from(io::ErrorKind::ConnectionReset).into(), None),
             (ConnectionError::Aborted("bye".to_owned()), None),
             (io::Error::from(tls).into(), Some("protocol_error")),
@@ -228,6 +231,7 @@ mod tests {
             (ConnectionError::Stalled(PERIOD), Some("stalled_upload")),
             (Crowded::Memory.into(), Some("memory")),
             (Crowded::Descriptors.into(), Some("descriptors")),
+            (ConnectionError::Closed, Some("administrator")),
             (ConnectionError::NoLogin, Some("no_login")),
             (ConnectionError::Stopping, Some("session_ended")),
         ];

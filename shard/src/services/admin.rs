@@ -7,7 +7,7 @@ use crate::core::{Shard, counters, health, load};
 use crate::records::formats::FormatSet;
 use crate::region_changes::relocate;
 use crate::repair::mend;
-use crate::services::{maintenance, raw_cursor, tunnel};
+use crate::services::{clients, maintenance, raw_cursor, tunnel};
 use pinion_capnp::admin::{
     AdminService, Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
     AskSecurity, AskStandings, AskStoreSettings, CancelOperator, ChangeAccess, ChangePeers,
@@ -20,6 +20,7 @@ use pinion_capnp::admin::{
 };
 use pinion_capnp::admin::{AskUsage, UsageReport};
 use pinion_capnp::admin::{BorderCauses, Mend, Mended, RecordRestore, SplitCause};
+use pinion_capnp::admin::{ClientList, CloseClients, ListClients};
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
 use pinion_runtime::Instant;
@@ -143,6 +144,18 @@ impl AdminService for StoreAdmin {
     async fn health(&self, call: AskHealth) -> Result<HealthReport, Refusal> {
         let ticket = if call.wants_ticket { tunnel::give_ticket(&self.shard).await } else { None };
         Ok(HealthReport { faults: health::report(&self.shard), ticket })
+    }
+
+    async fn clients(&self, request: ListClients) -> Result<ClientList, Refusal> {
+        Ok(clients::serve(&self.shard, request, None).await)
+    }
+
+    async fn close_clients(
+        &self,
+        CloseClients(request): CloseClients,
+        room: &AnswerRoom,
+    ) -> Result<ClientList, Refusal> {
+        Ok(clients::serve(&self.shard, request, Some(room)).await)
     }
 
     async fn scrub(&self, _: StartScrub) -> Result<(), Refusal> {

@@ -4,6 +4,7 @@
 mod accept;
 pub mod admin;
 
+mod clients;
 mod enroll;
 mod handshakes;
 mod link;

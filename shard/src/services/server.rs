@@ -9,11 +9,11 @@ use crate::services::admin::StoreAdmin;
 use crate::services::handshakes::{Handshakes, Unserved};
 use futures_util::future::Either;
 use pinion_capnp::Limits;
-use pinion_capnp::server::{Pool, Services, serve_session};
+use pinion_capnp::server::{Pool, Services, serve_from};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{compiled_once, spawn};
 use pinion_security::{Session, Stream};
-use pinion_types::CoreId;
+use pinion_types::{CoreId, StoreId};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -51,7 +51,11 @@ impl CoreServer {
     ) {
         let (shard, admin) = (|| self.shard.clone(), self.admin.on_port_of(port));
         let services = Rc::new(Services { raw: shard(), admin, link: shard(), txn: shard() });
-        let served = serve_session(stream, session, services, self.limits.clone(), &self.pool);
+        let peer = match remote {
+            Remote::Socket(address) => (address, StoreId(0)),
+            Remote::Pipe => (None, self.shard.store()),
+        };
+        let served = serve_from(stream, peer, session, services, self.limits.clone(), &self.pool);
         if let Err(error) = served.await {
             let is_stopping = self.shard.0.shutdown.is_draining();
             self.shard.0.connections.closes.note_end(remote, &error, is_stopping);

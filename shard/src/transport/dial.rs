@@ -51,9 +51,11 @@ impl<'a> Dialer<'a> {
     #[compiled_once(?Send)]
     pub(crate) async fn client(&self, core: CoreId) -> Result<(Client, StoreInfo), ClientError> {
         let expected = (self.transport.cluster(), self.store);
+        let own = self.transport.store();
         self.open(core, |address, credentials| {
             Box::pin(async move {
                 let client = Client::connect_with(address, &credentials).await?;
+                client.describe_from(own, "", false)?;
                 let info = credentials.step(1, client.ask(&admin::Info)).await??;
                 if (info.cluster, info.store) != expected {
                     let StoreInfo { store, cluster, .. } = info;

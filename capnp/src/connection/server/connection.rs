@@ -168,6 +168,7 @@ where
             return Poll::Pending;
         }
         self.membership.begin_turn(now);
+        let calls_before = self.usage.calls();
         self.set_bounds(if is_link { usize::MAX } else { self.membership.allowance() });
         let turn = match membership {
             Ok(()) => match self.poll_rounds(context, now) {
@@ -179,6 +180,7 @@ where
             },
             Err(error) => Poll::Ready(Err(error)),
         };
+        self.membership.count_calls(self.usage.calls() - calls_before);
         if !is_link && self.membership.is_pool_tight() {
             self.receive.shrink();
             self.send.shrink();
@@ -580,6 +582,7 @@ where
             | ConnectionError::Idle(_)
             | ConnectionError::NoLogin
             | ConnectionError::Stalled(_)
+            | ConnectionError::Closed
             | ConnectionError::Crowded(_) => exception::Type::Failed,
             ConnectionError::Stopping => exception::Type::Disconnected,
             _ => return,
@@ -587,6 +590,11 @@ where
         self.send.push(&rpc::abort(kind, &error.to_string()));
         // A socket may take the message in several parts.
         let _ = self.poll_send(context, now());
+    }
+
+    /// Drops all calls. Returns the socket, and what it has not taken yet.
+    pub(super) fn into_unsent(self) -> (S, SendBuffer) {
+        (self.stream, self.send)
     }
 
     /// Gives memory back that a connection without calls does not need.

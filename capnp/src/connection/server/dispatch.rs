@@ -17,8 +17,8 @@ use crate::calls::watch::{Watch, WatchCall};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
     BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_BOUND_ANSWERS,
-    PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN,
-    PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
+    PINION_DESCRIBE, PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK,
+    PINION_LOGIN, PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::connection::rpc;
 use crate::convert::DecodeError;
@@ -227,7 +227,9 @@ where
         let (id, limits) = (question.id, &self.limits.request);
         let task = match (target, method) {
             (Target::Pinion, (PINION, PINION_LOGIN)) => {
-                self.guard.log_in(id, &read_call(id, params, limits)?)?
+                let tried = self.guard.log_in(id, &read_call(id, params, limits)?);
+                self.room.presence().caller().identify(self.guard.session());
+                tried?
             }
             (Target::Pinion, (PINION, PINION_ENROLL)) => {
                 self.guard.enroll(id, read_call(id, params, limits)?)?
@@ -354,6 +356,12 @@ where
                 self.room.limit_later_answers(params.get_bytes_max());
                 self.send.push(&rpc::empty(question));
             }
+            PINION_DESCRIBE => {
+                let caller = self.room.presence().caller();
+                let described = caller.read_description(params, &self.guard.rights());
+                described.map_err(|error| rpc::malformed(question, &error))?;
+                self.send.push(&rpc::empty(question));
+            }
             PINION_IDENTITY => self.send.push(&self.guard.identify(question)),
             PINION_LINK => {
                 let hello: link_capnp::link_hello::Reader<'_> =
@@ -395,6 +403,7 @@ where
             self.failed.note(question, &rpc::refusal(question, refusal), true);
         }
         self.grant(question, Grant::Link(judged?));
+        self.room.presence().caller().mark_as_link(StoreId(hello.get_from_store_id()));
         Ok(())
     }
 

@@ -70,6 +70,10 @@ impl Guard {
         }
     }
 
+    pub(super) fn session(&self) -> Option<&Session> {
+        self.session.as_ref()
+    }
+
     pub(super) fn rights(&self) -> Rc<Rights> {
         self.rights.clone()
     }

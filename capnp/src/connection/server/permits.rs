@@ -15,8 +15,8 @@ use crate::calls::txn::{AskClocks, GetSafePoints, LeasedEdit, TxnCall, TxnKv};
 use crate::calls::watch::{Next, Watch, WatchCall};
 use crate::connection::methods::{
     BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_BOUND_ANSWERS,
-    PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN,
-    PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
+    PINION_DESCRIBE, PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK,
+    PINION_LOGIN, PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::interface::{Interface, Method};
 use crate::{OperationKind, Operations, RawCall};
@@ -81,7 +81,8 @@ fn need((interface, method): (u64, u16)) -> Need {
     match (interface, method) {
         (
             PINION,
-            PINION_LIMITS | PINION_BOUND_ANSWERS | PINION_LOGIN | PINION_IDENTITY | PINION_ENROLL,
+            PINION_LIMITS | PINION_BOUND_ANSWERS | PINION_LOGIN | PINION_IDENTITY | PINION_ENROLL
+            | PINION_DESCRIBE,
         ) => Need::Nothing,
         (PINION, PINION_ADMIN) => Need::Login,
         (PINION, PINION_TXN) => Need::Monitor,
@@ -116,7 +117,7 @@ fn admin_need(method: u16) -> Need {
         () if is!(AskUsage) => Need::SomeKey(Read),
         () if is!(Statistics, AskOracle, AskScheduler, ExplainRegion, AskLoad) => Need::Monitor,
         () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
-        () if is!(AskMaintenance, AskHealth) => Need::Monitor,
+        () if is!(AskMaintenance, AskHealth, ListClients) => Need::Monitor,
         () if is!(RecordRestore) => Need::Monitor,
         () if is!(AskStoreSettings) => Need::Monitor,
         () if is!(JoinRequest, Introduce) => Need::Store,
@@ -350,6 +351,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         | AdminCall::ExplainRegion(_)
         | AdminCall::CheckChange(_)
         | AdminCall::AskLoad(_)
+        | AdminCall::ListClients(_)
         | AdminCall::AskMaintenance(_)
         | AdminCall::AskHealth(_)
         | AdminCall::ReadRawCursor(_)
@@ -358,6 +360,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         AdminCall::OpenRawCursor(call) => {
             return Some(format!("OpenRawCursor from {:?}", shown(&call.start)));
         }
+        AdminCall::CloseClients(call) => return Some(call.to_string()),
         AdminCall::Announce(call) => call,
         AdminCall::ChangePeers(call) => call,
         AdminCall::TransferLeader(call) => call,

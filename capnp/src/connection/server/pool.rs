@@ -12,9 +12,12 @@
 //! An evicted connection frees its memory in its next turn, and the others let it go first. So the
 //! pool exceeds its bound only until then, and only by what one connection took in one turn.
 
-use super::ConnectionError;
+mod clients;
+
+use super::caller::Meter;
 use super::turns::Turns;
-use pinion_runtime::{Instant, now};
+use super::{AnswerRoom, ConnectionError};
+use pinion_runtime::{Instant, now, wall_clock};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -41,6 +44,8 @@ pub struct Pool {
     bytes_max: usize,
     bytes: Cell<usize>,
     members: RefCell<BTreeMap<u64, Rc<Member>>>,
+    /// The number of the next connection. Numbers begin at the wall clock's microseconds, so those
+    /// of an earlier start do not return.
     next: Cell<u64>,
     /// How many connections were evicted for their memory.
     evictions: Cell<u64>,
@@ -71,8 +76,17 @@ struct Member {
     called: Cell<Option<Instant>>,
     bytes: Cell<usize>,
     /// Why the connection is to end.
-    ends: Cell<Option<Crowded>>,
+    ends: Cell<Option<Ending>>,
     task: RefCell<Option<Waker>>,
+    room: AnswerRoom,
+    meter: Meter,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Crowded(Crowded),
+    /// An administrator has closed the connection.
+    Closed,
 }
 
 /// The shortage that ended a connection.
@@ -162,7 +176,7 @@ impl Pool {
             is_over.then_some((member.called.get().is_some(), since, *id))
         });
         let (.., least) = silent.min()?;
-        members.get(&least)?.end(Crowded::Descriptors);
+        members.get(&least)?.end(Ending::Crowded(Crowded::Descriptors));
         Some(least)
     }
 
@@ -175,7 +189,10 @@ impl Pool {
         pinion_runtime::sleep(CLOSE_WAIT).await;
     }
 
-    pub(super) fn join(self: &Rc<Self>) -> Membership {
+    pub(super) fn join(self: &Rc<Self>, room: &AnswerRoom) -> Membership {
+        if self.next.get() == 0 {
+            self.next.set(u64::try_from(wall_clock().as_micros()).unwrap_or(0).max(1));
+        }
         let id = self.next.replace(self.next.get() + 1);
         let member = Rc::new(Member {
             opened: now(),
@@ -183,6 +200,8 @@ impl Pool {
             bytes: Cell::new(0),
             ends: Cell::new(None),
             task: RefCell::default(),
+            room: room.clone(),
+            meter: Meter::default(),
         });
         self.members.borrow_mut().insert(id, member.clone());
         Membership { pool: self.clone(), id, member, evictions_seen: 0 }
@@ -196,14 +215,14 @@ impl Pool {
         if staying_bytes > self.bytes_max
             && let Some(largest) = staying().max_by_key(|member| member.bytes.get())
         {
-            largest.end(Crowded::Memory);
+            largest.end(Ending::Crowded(Crowded::Memory));
             self.evictions.set(self.evictions.get() + 1);
         }
     }
 }
 
 impl Member {
-    fn end(&self, why: Crowded) {
+    fn end(&self, why: Ending) {
         self.ends.set(Some(why));
         if let Some(task) = self.task.take() {
             task.wake();
@@ -242,6 +261,13 @@ impl Membership {
     /// The connection begins a turn.
     pub(super) fn begin_turn(&self, now: Instant) {
         self.pool.turn_began.set(now);
+        self.member.meter.advance(now);
+    }
+
+    /// Notes the calls that have come in a turn.
+    #[inline]
+    pub(super) fn count_calls(&self, calls: usize) {
+        self.member.meter.add_calls(calls);
     }
 
     /// Replaces a connection's limits with those of [`Pool::set_limits`]. Says whether it did.
@@ -269,12 +295,14 @@ impl Membership {
 
     /// Notes bytes that came.
     pub(super) fn received(&self, bytes: usize) {
+        self.member.meter.add_bytes(bytes);
         let traffic = self.pool.traffic.get();
         self.pool.traffic.set(Traffic { received: traffic.received + bytes as u64, ..traffic });
     }
 
     /// Notes bytes that went.
     pub(super) fn sent(&self, bytes: usize) {
+        self.member.meter.add_bytes(bytes);
         let traffic = self.pool.traffic.get();
         self.pool.traffic.set(Traffic { sent: traffic.sent + bytes as u64, ..traffic });
     }
@@ -302,8 +330,10 @@ impl Membership {
 
     /// Whether the connection may go on. If it has to end later, its task is woken.
     pub(super) fn check(&self, context: &Context<'_>) -> Result<(), ConnectionError> {
-        if let Some(why) = self.member.ends.get() {
-            return Err(why.into());
+        match self.member.ends.get() {
+            None => {}
+            Some(Ending::Crowded(why)) => return Err(why.into()),
+            Some(Ending::Closed) => return Err(ConnectionError::Closed),
         }
         let mut task = self.member.task.borrow_mut();
         if !task.as_ref().is_some_and(|task| task.will_wake(context.waker())) {
@@ -326,7 +356,14 @@ mod tests {
     use pinion_runtime::{sim, sleep};
 
     fn ends(membership: &Membership) -> Option<Crowded> {
-        membership.member.ends.get()
+        match membership.member.ends.get()? {
+            Ending::Crowded(why) => Some(why),
+            Ending::Closed => panic!("nobody has closed it"),
+        }
+    }
+
+    fn join(pool: &Rc<Pool>) -> Membership {
+        pool.join(&AnswerRoom::new(0))
     }
 
     #[test]
@@ -334,7 +371,7 @@ mod tests {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
                 let pool = Pool::new(100);
-                let (small, large, other) = (pool.join(), pool.join(), pool.join());
+                let (small, large, other) = (join(&pool), join(&pool), join(&pool));
                 small.hold(20);
                 large.hold(60);
                 other.hold(20);
@@ -355,7 +392,7 @@ mod tests {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
                 let pool = Pool::new(100);
-                let (first, second, third) = (pool.join(), pool.join(), pool.join());
+                let (first, second, third) = (join(&pool), join(&pool), join(&pool));
                 first.hold_as_link(500);
                 second.hold_as_link(500);
                 first.hold_as_link(1);
@@ -373,7 +410,7 @@ mod tests {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
                 let pool = Pool::new(100);
-                let (busy, mute) = (pool.join(), pool.join());
+                let (busy, mute) = (join(&pool), join(&pool));
                 busy.called(now());
                 assert_eq!(pool.make_room(), None, "both are new");
                 sleep(INTRODUCTION).await;

@@ -1,6 +1,7 @@
 //! A connection tells its calls whether its peer is silent, and whether they keep other calls from
 //! being read.
 
+use super::Caller;
 use pinion_runtime::Instant;
 use std::cell::Cell;
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub enum Weight {
 /// The connection writes this, and its hosted transactions and forwarded calls read it.
 #[derive(Debug, Default)]
 pub struct Presence {
+    caller: Caller,
     heard: Cell<Option<Instant>>,
     is_full: Cell<bool>,
     was_full: Cell<Option<Instant>>,
@@ -34,6 +36,16 @@ pub struct Presence {
 }
 
 impl Presence {
+    /// Who the peer is.
+    #[inline]
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    pub(super) fn calls_in_flight(&self) -> usize {
+        self.calls.get()
+    }
+
     /// When the peer last sent something.
     pub fn heard(&self) -> Option<Instant> {
         self.heard.get()

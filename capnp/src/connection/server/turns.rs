@@ -106,6 +106,12 @@ impl Usage {
         self.add_bytes(CALL_BYTES);
     }
 
+    /// The recent calls. Within a turn, this grows by one with each call.
+    #[inline]
+    pub(super) fn calls(&self) -> usize {
+        self.load.calls
+    }
+
     /// Counts bytes that came or went.
     pub(super) fn add_bytes(&mut self, bytes: usize) {
         self.load.bytes += bytes;

@@ -29,8 +29,8 @@ const INTERFACES: [(&str, u64, u32); 9] = [
     ("BulkLoader", raw_capnp::bulk_loader::Client::TYPE_ID, 17),
 ];
 
-const ANYBODY: &str =
-    "Pinion.limits Pinion.boundAnswers Pinion.login Pinion.identity Pinion.enroll";
+const ANYBODY: &str = "Pinion.limits Pinion.boundAnswers Pinion.login Pinion.identity Pinion.enroll \
+    Pinion.describe";
 const USER: &str = "Pinion.admin Admin.info Admin.stores";
 const READER: &str = "Pinion.raw Pinion.txn Pinion.watch Admin.regions Admin.region Raw.get \
     Raw.batch Raw.batchGet Raw.scan Raw.getTtl Raw.each Txn.begin Txn.get Txn.scan Watch.next \
@@ -43,7 +43,7 @@ const MONITOR: &str = "Pinion.txnKv Admin.regions Admin.region Admin.statistics 
     Admin.timestampOracle Admin.scheduler Admin.explainRegion Admin.settings Admin.rules \
     Admin.storeSettings \
     Admin.load Admin.ruleOptions Admin.security Admin.maintenance Admin.health \
-    Admin.restores TxnKv.safePoints TxnKv.clockReport";
+    Admin.clients Admin.restores TxnKv.safePoints TxnKv.clockReport";
 const ONLY_STORES: &str = "Pinion.link Admin.join Admin.introduce";
 
 /// Whether a method is due to somebody. A new one is due only to administrators, or to stores.
