@@ -6,7 +6,7 @@
 use crate::audit::Audit;
 use crate::tls::explain;
 use crate::{Certificate, Credentials, Digest, Error, Kind, Mode, Prefixes, Rights, Secret};
-use crate::{ShutOut, Subject, Table, simulated};
+use crate::{ShutOut, Subject, Table, UserLimit, simulated};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use pinion_runtime::{Instant, now, wall_clock};
 use rustls::pki_types::CertificateDer;
@@ -260,6 +260,19 @@ impl Gate {
             Kind::Monitor => Rights::User { is_monitor: true, keys: Prefixes::default() },
         };
         Ok((subject.to_string(), rights))
+    }
+
+    /// The user who has shown this proof, if a limit applies to it.
+    pub(crate) fn limit_of(&self, proof: &Proof) -> Option<(String, UserLimit)> {
+        let table = self.0.table.load();
+        let user = match &proof.token {
+            Some(hash) => table.tokens.get(hash)?.user.as_ref()?,
+            None => {
+                let subject = proof.certificate.as_ref()?.subject.as_ref().ok()?;
+                (subject.kind == Kind::Client).then_some(&subject.name)?
+            }
+        };
+        table.limit_of(user).map(|limit| (user.clone(), limit))
     }
 
     fn owner_of<'a>(&self, shown: &'a Shown) -> Result<&'a Subject, Barred> {

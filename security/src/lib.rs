@@ -3,7 +3,8 @@
 //! - [`Subject`], [`Certificate`], [`Authority`], [`Folder`]: certificates, and their files;
 //! - [`Credentials`]: what a process proves about itself, and whom it trusts. They turn sockets
 //!   into [`Stream`]s;
-//! - [`Table`]: users, roles and the hashes of tokens, as the system region keeps them;
+//! - [`Table`]: users, roles, the hashes of tokens, and each [`UserLimit`] and [`Quota`], as the
+//!   system region keeps them;
 //! - [`Gate`]: a store's copy of that table, by which it gives each [`Session`] its [`Rights`];
 //! - [`audit`]: the record of logins, refusals and administrators' calls.
 //!
@@ -19,6 +20,7 @@ mod discord;
 mod error;
 mod folder;
 mod gate;
+mod limits;
 #[doc(hidden)]
 pub mod opening;
 mod rights;
@@ -38,6 +40,7 @@ pub use digest::Digest;
 pub use error::Error;
 pub use folder::Folder;
 pub use gate::{Barred, CONFIRMED_MAX, Gate, Proof};
+pub use limits::{QUOTAS_MAX, Quota, UserLimit};
 pub use rights::{Access, Prefixes, Rights};
 pub use secret::{JoinToken, Secret};
 pub use session::Session;

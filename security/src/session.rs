@@ -2,10 +2,11 @@
 //!
 //! A session is judged again whenever the gate has changed, and once a second. Rights that are
 //! gained hold at once. A session that loses any is ending: its client connects anew, and
-//! what it has begun under the old rights has some seconds to finish.
+//! what it has begun under the old rights has some seconds to finish. A new limit holds at once,
+//! and ends nothing.
 
 use crate::audit::Event;
-use crate::{Access, Barred, Gate, Proof, Rights, Secret};
+use crate::{Access, Barred, Gate, Proof, Rights, Secret, UserLimit};
 use pinion_runtime::{Instant, now};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -22,6 +23,7 @@ pub struct Session {
     address: Option<SocketAddr>,
     who: String,
     rights: Rc<Rights>,
+    limit: Option<(String, UserLimit)>,
     /// The generations of the gate and of its credentials at the last review.
     seen: (u64, u64),
     review_at: Instant,
@@ -37,7 +39,8 @@ impl Session {
         let (who, rights) = audited(gate, &proof, address, judged)?;
         gate.count_plain().fetch_add(proof.is_plain().into(), Relaxed);
         let (gate, rights, review_at) = (gate.clone(), Rc::new(rights), now() + REVIEW_EVERY);
-        Ok(Self { gate, proof, address, who, rights, seen, review_at, ending_since: None })
+        let limit = gate.limit_of(&proof);
+        Ok(Self { gate, proof, address, who, rights, limit, seen, review_at, ending_since: None })
     }
 
     /// Gives a session without an identity that of a token.
@@ -49,6 +52,7 @@ impl Session {
         };
         let (who, rights) = audited(&self.gate, &proof, self.address, judged)?;
         (self.proof, self.who, self.rights) = (proof, who, Rc::new(rights));
+        self.limit = self.gate.limit_of(&self.proof);
         Ok(())
     }
 
@@ -62,6 +66,7 @@ impl Session {
         let trusted =
             if credentials == self.seen.1 { Ok(()) } else { self.gate.check_chain(&self.proof) };
         (self.seen, self.review_at) = ((generation, credentials), now + REVIEW_EVERY);
+        self.limit = self.gate.limit_of(&self.proof);
         let goes_on = match trusted.and_then(|()| self.gate.judge(&self.proof)) {
             Ok((_, rights)) => {
                 // A client asks for its capabilities only when it connects.
@@ -95,6 +100,13 @@ impl Session {
     /// What it may do now.
     pub fn rights(&self) -> &Rc<Rights> {
         &self.rights
+    }
+
+    /// The user's name and limit, as of the last review. Only a user who is no administrator can
+    /// have one.
+    #[doc(hidden)]
+    pub fn limit(&self) -> Option<(&str, UserLimit)> {
+        self.limit.as_ref().map(|(user, limit)| (user.as_str(), *limit))
     }
 
     /// Adds an entry to the audit log. A store without certificates keeps none.

@@ -1,11 +1,11 @@
-//! Users, roles, the hashes of tokens, and revoked certificates. The system region keeps them as
-//! one record, and each store has a copy.
+//! Users, roles, the hashes of tokens, revoked certificates, limits and quotas. The system region
+//! keeps them as one record, and each store has a copy.
 
 #[cfg(test)]
 mod tests;
 
 use crate::subject::check_name;
-use crate::{Digest, Error, Prefixes, Rights};
+use crate::{Digest, Error, Prefixes, Quota, Rights, UserLimit};
 use pinion_types::StoreId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,6 +38,10 @@ pub struct Table {
     pub revoked: BTreeSet<Digest>,
     /// The highest id that a join token was spent for.
     pub last_store: StoreId,
+    /// The limits, by the names of their users. See also [`Self::limit_of`].
+    pub limits: BTreeMap<String, UserLimit>,
+    /// The quotas, by their names. No two have the same prefix.
+    pub quotas: BTreeMap<String, Quota>,
 }
 
 /// What is kept of a token.
@@ -65,7 +69,7 @@ pub enum Change {
     RemoveRole(String),
     /// Makes a user, or replaces its roles.
     SetUser(String, BTreeSet<String>),
-    /// Removes a user with its tokens.
+    /// Removes a user with its tokens and its limit.
     RemoveUser(String),
     /// Adds a token.
     AddToken {
@@ -80,6 +84,14 @@ pub enum Change {
     RemoveToken(u64),
     /// Refuses all certificates for the key with this id from now on.
     Revoke(Digest),
+    /// Gives a user a limit, in place of any that it has. See also [`Table::limit_of`].
+    SetLimit(String, UserLimit),
+    /// Removes a user's limit.
+    RemoveLimit(String),
+    /// Makes or replaces a quota.
+    SetQuota(String, Quota),
+    /// Removes a quota.
+    RemoveQuota(String),
 }
 
 impl Token {
@@ -111,7 +123,9 @@ impl Table {
         }
         next.tokens.retain(|_, token| !token.is_expired(now));
         if next.byte_len() > BYTES_MAX.max(self.byte_len()) {
-            return invalid("there is no room for more users, roles and tokens: remove some");
+            return invalid(
+                "there is no room for more users, roles, tokens and quotas: remove some",
+            );
         }
         next.version += 1;
         Ok(next)
@@ -142,6 +156,7 @@ impl Table {
             Change::RemoveUser(name) => {
                 self.users.remove(name).ok_or_else(|| unknown("user", name))?;
                 self.tokens.retain(|_, token| token.user.as_ref() != Some(name));
+                self.limits.remove(name);
             }
             Change::AddToken { user: Some(user), .. } if !self.users.contains_key(user) => {
                 return Err(unknown("user", user));
@@ -161,6 +176,12 @@ impl Table {
                 self.tokens.remove(&hash.ok_or_else(|| unknown("token", &format!("{id:016x}")))?);
             }
             Change::Revoke(key) => drop(self.revoked.insert(*key)),
+            Change::SetLimit(user, limit) => self.set_limit(user, *limit)?,
+            Change::RemoveLimit(user) => self.remove_limit(user)?,
+            Change::SetQuota(name, quota) => self.set_quota(name, quota)?,
+            Change::RemoveQuota(name) => {
+                self.quotas.remove(name).ok_or_else(|| unknown("quota", name))?;
+            }
         }
         Ok(())
     }
@@ -213,7 +234,10 @@ impl Table {
         let users = self.users.iter().map(|(name, roles)| name.len() + names(roles));
         let tokens = self.tokens.values().map(|it| 64 + it.user.as_ref().map_or(0, String::len));
         let revoked = self.revoked.iter().map(|_| 0);
-        roles.chain(users).chain(tokens).chain(revoked).map(|bytes| ITEM_BYTES + bytes).sum()
+        let limits = self.limits.keys().map(String::len);
+        let quotas = self.quotas.iter().map(|(name, quota)| name.len() + quota.prefix.len());
+        let all = roles.chain(users).chain(tokens).chain(revoked).chain(limits).chain(quotas);
+        all.map(|bytes| ITEM_BYTES + bytes).sum()
     }
 }
 
@@ -221,10 +245,10 @@ fn is_built_in(role: &str) -> bool {
     [ADMIN, MONITOR].contains(&role)
 }
 
-fn unknown(what: &str, name: &str) -> Error {
+pub(crate) fn unknown(what: &str, name: &str) -> Error {
     Error::Invalid(format!("there is no {what} {}", name.escape_debug()))
 }
 
-fn invalid<T>(text: impl Into<String>) -> Result<T, Error> {
+pub(crate) fn invalid<T>(text: impl Into<String>) -> Result<T, Error> {
     Err(Error::Invalid(text.into()))
 }

@@ -64,3 +64,52 @@ fn a_join_token_is_good_for_one_key_until_it_expires() {
     let mut table = after(&[user(&[]), token(Some("app"))]).unwrap();
     assert!(table.spend((Digest::of(b"t"), Digest::default()), StoreId(1), HOUR).is_err());
 }
+
+fn limit(calls: Option<u64>, bytes: Option<u64>) -> Change {
+    Change::SetLimit("app".into(), UserLimit::new(calls, bytes, false))
+}
+
+fn quota(name: &str, prefix: &str, bytes: u64) -> Change {
+    Change::SetQuota(name.into(), Quota::new(prefix, bytes))
+}
+
+#[test]
+fn a_limit_stays_with_its_user_and_rests_while_that_is_an_administrator() {
+    let table = after(&[user(&[]), limit(Some(5), None), user(&[ADMIN])]).unwrap();
+    assert_eq!(table.limit_of("app"), None);
+    let table = table.changed(&user(&[MONITOR]), HOUR).unwrap();
+    assert_eq!(table.limit_of("app"), Some(UserLimit::new(Some(5), None, false)));
+    let table = table.changed(&Change::RemoveUser("app".into()), HOUR).unwrap();
+    assert!(!table.has_limits());
+}
+
+#[test]
+fn limits_and_quotas_that_make_no_sense_are_refused() {
+    for (change, why) in [
+        (limit(Some(0), None), "a limit of 0"),
+        (limit(Some(1), Some(0)), "a limit of 0"),
+        (limit(None, Some(u64::MAX)), "too large"),
+        (limit(None, None), "needs a rate"),
+        (Change::SetLimit("\x1b".into(), UserLimit::default()), r"no user \u{1b}"),
+        (Change::RemoveLimit("app".into()), "has no limit"),
+        (Change::RemoveLimit("other".into()), "no user other"),
+        (quota("b", "b/", 0), "a quota of 0"),
+        (quota("b", "b/", (1 << 53) + 1), "too large"),
+        (quota("b c", "b/", 1), "is no name"),
+        (quota("b", "a/", 1), "the quota a has the same prefix"),
+        (quota("b", &"b".repeat(4097), 1), "4096 bytes at most"),
+        (Change::RemoveQuota("b".into()), "no quota b"),
+    ] {
+        let error = after(&[user(&[]), quota("a", "a/", 1), change]).unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
+}
+
+#[test]
+fn prefixes_may_overlap_and_the_last_quota_can_still_be_changed() {
+    let nested = |length| quota(&format!("q{length}"), &"a".repeat(length), 1);
+    let table = after(&(0..crate::QUOTAS_MAX).map(nested).collect::<Vec<_>>()).unwrap();
+    let error = table.changed(&quota("more", "b", 1), HOUR).unwrap_err();
+    assert!(error.to_string().contains("256 quotas at most"), "{error}");
+    assert_eq!(table.changed(&quota("q0", "", 2), HOUR).unwrap().quotas["q0"].bytes_max, 2);
+}
