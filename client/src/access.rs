@@ -1,19 +1,19 @@
-//! Users, roles and tokens, and the client's own rights.
+//! Users, roles, tokens, limits and quotas, and the client's own rights.
 
 use crate::handle::handles;
 use crate::retry::{Failure, Pause};
 use crate::{Cluster, Error, Identity, SecurityState, StoreId};
 use pinion_capnp::admin::{AskSecurity, ChangeAccess};
-use pinion_capnp::identity::Identify;
+use pinion_capnp::identity::{AskOwnLimit, Identify};
 use pinion_capnp::server::check_range;
 use pinion_capnp::{Client as Connection, ClientError};
 use pinion_security::table::Change;
-use pinion_security::{Access, Certificate, Table};
+use pinion_security::{Access, Certificate, Table, UserLimit};
 
 handles! {
     //! # Administration: users and security
 
-    /// Changes users, roles or tokens; see [`Cluster::change_access`].
+    /// Changes users, roles, tokens, limits or quotas; see [`Cluster::change_access`].
     change_access(change: Change => change, change) -> Table;
     /// Who this client is, and what it may do.
     identity() -> Identity;
@@ -22,12 +22,17 @@ handles! {
 }
 
 impl Cluster {
-    /// Changes users, roles or tokens, and returns all of them. The change then holds on every
-    /// store that the leader of the system region reaches.
+    /// Changes users, roles, tokens, limits or quotas, and returns all of them. The change then
+    /// holds on every store that the leader of the system region reaches.
+    ///
+    /// A limit or quota is refused while a store runs release 0.3.0 or an earlier one. After the
+    /// first one, no store of the cluster can go back to such a release.
     pub async fn change_access(&self, change: Change) -> Result<Table, Error> {
         let (is_change, call) = (!matches!(change, Change::None), ChangeAccess(change));
-        self.change_at_system_region(is_change, async |connection| connection.ask(&call).await)
-            .await
+        let ask = async |connection: &Connection| {
+            connection.ask(&call).await.map_err(ChangeAccess::explain)
+        };
+        self.change_at_system_region(is_change, ask).await
     }
 
     /// Who this client is, and what it may do.
@@ -45,6 +50,15 @@ impl Cluster {
                 Err(error) => retry.after(Failure::Again(error, Pause::Growing)).await?,
             }
         }
+    }
+
+    /// The limit that applies to this client. It is asked for once.
+    #[doc(hidden)]
+    pub async fn own_limit(&self) -> Result<UserLimit, Error> {
+        let ask = async |connection: &Connection| connection.ask_bootstrap(&AskOwnLimit).await;
+        let mut answers = self.ask_around(ask, |_| true).await.map_err(Error::from_failed)?;
+        let (_, identity) = answers.remove(0);
+        Ok(identity.1)
     }
 
     /// How a store is secured. It is asked once.

@@ -9,7 +9,7 @@ use crate::generated::pinion_capnp::pinion::{
 };
 use crate::interface::{Answer, Call, Interface, Method};
 use crate::limits::RequestLimits;
-use pinion_security::{Access, Rights, Secret};
+use pinion_security::{Access, Rights, Secret, UserLimit};
 use pinion_types::StoreId;
 
 /// Names the interface `Pinion`.
@@ -31,6 +31,17 @@ pub struct Identity {
     /// What it may do.
     pub rights: Rights,
 }
+
+/// Like [`Identify`], but the answer also has the caller's limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct AskOwnLimit;
+
+/// An identity with its limit, which limits nothing by default. The released type [`Identity`]
+/// cannot get a field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct LimitedIdentity(pub Identity, pub UserLimit);
 
 /// Spends a join token for a store's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +72,10 @@ impl Method<Bootstrap> for Login {
 }
 
 impl Method<Bootstrap> for Identify {
+    const NUMBER: u16 = PINION_IDENTITY;
+}
+
+impl Method<Bootstrap> for AskOwnLimit {
     const NUMBER: u16 = PINION_IDENTITY;
 }
 
@@ -125,6 +140,36 @@ impl Answer for Identity {
             },
         };
         Ok(Ok(Self { name: text(results.get_name()?), rights }))
+    }
+}
+
+impl Call for AskOwnLimit {
+    type Params = identity_params::Owned;
+    type Answer = LimitedIdentity;
+
+    fn write(&self, _: identity_params::Builder<'_>) {}
+
+    fn read(_: identity_params::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+        Ok(Self)
+    }
+}
+
+impl Answer for LimitedIdentity {
+    type Results = identity::Owned;
+
+    fn write(&self, mut results: identity::Builder<'_>) {
+        let Self(identity, limit) = self;
+        results.set_calls_per_second(limit.calls_per_second.unwrap_or_default());
+        results.set_bytes_per_second(limit.bytes_per_second.unwrap_or_default());
+        results.set_low_priority(limit.is_low_priority);
+        identity.write(results);
+    }
+
+    fn read(results: identity::Reader<'_>) -> Result<Result<Self, Refusal>, DecodeError> {
+        let [calls, bytes] = [results.get_calls_per_second(), results.get_bytes_per_second()]
+            .map(|rate| (rate > 0).then_some(rate));
+        let limit = UserLimit::new(calls, bytes, results.get_low_priority());
+        Ok(Identity::read(results)?.map(|identity| Self(identity, limit)))
     }
 }
 

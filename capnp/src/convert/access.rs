@@ -1,11 +1,11 @@
-//! Users, roles and tokens.
+//! Users, roles, tokens, limits and quotas.
 
 use super::{DecodeError, check_length, list_length, text};
 use crate::Refusal;
-use crate::generated::admin_capnp::access_table::{self, role, token, user};
+use crate::generated::admin_capnp::access_table::{self, limit, quota, role, token, user};
 use capnp::data_list;
 use pinion_security::table::Token;
-use pinion_security::{Access, Digest, Prefixes, Table};
+use pinion_security::{Access, Digest, Prefixes, Quota, Table, UserLimit};
 use pinion_types::StoreId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -104,6 +104,46 @@ fn read_token(reader: token::Reader<'_>) -> Result<(Digest, Token), DecodeError>
     Ok((read_digest(reader.get_hash()?)?, token))
 }
 
+pub(crate) fn write_limit(mut builder: limit::Builder<'_>, user: &str, limit: &UserLimit) {
+    builder.set_user(user);
+    builder.set_limits_calls(limit.calls_per_second.is_some());
+    builder.set_calls_per_second(limit.calls_per_second.unwrap_or_default());
+    builder.set_limits_bytes(limit.bytes_per_second.is_some());
+    builder.set_bytes_per_second(limit.bytes_per_second.unwrap_or_default());
+    builder.set_low_priority(limit.is_low_priority);
+}
+
+pub(crate) fn read_limit(reader: limit::Reader<'_>) -> Result<(String, UserLimit), DecodeError> {
+    let calls = reader.get_limits_calls().then_some(reader.get_calls_per_second());
+    let bytes = reader.get_limits_bytes().then_some(reader.get_bytes_per_second());
+    Ok((text(reader.get_user()?), UserLimit::new(calls, bytes, reader.get_low_priority())))
+}
+
+pub(crate) fn write_quota(mut builder: quota::Builder<'_>, name: &str, quota: &Quota) {
+    builder.set_name(name);
+    builder.set_prefix(&quota.prefix);
+    builder.set_bytes_max(quota.bytes_max);
+}
+
+pub(crate) fn read_quota(reader: quota::Reader<'_>) -> Result<(String, Quota), DecodeError> {
+    Ok((text(reader.get_name()?), Quota::new(reader.get_prefix()?, reader.get_bytes_max())))
+}
+
+/// Leaves both fields unset until there is something for them, because they are a new format.
+fn write_limits(mut builder: access_table::Builder<'_>, table: &Table) {
+    if !table.has_limits() && !builder.has_limits() && !builder.has_quotas() {
+        return;
+    }
+    let mut list = builder.reborrow().init_limits(list_length(table.limits.len()));
+    for (index, (user, limit)) in (0..).zip(&table.limits) {
+        write_limit(list.reborrow().get(index), user, limit);
+    }
+    let mut list = builder.init_quotas(list_length(table.quotas.len()));
+    for (index, (name, quota)) in (0..).zip(&table.quotas) {
+        write_quota(list.reborrow().get(index), name, quota);
+    }
+}
+
 pub(crate) fn write_table(mut builder: access_table::Builder<'_>, table: &Table) {
     builder.set_version(table.version);
     builder.set_last_store_id(table.last_store.0);
@@ -119,6 +159,7 @@ pub(crate) fn write_table(mut builder: access_table::Builder<'_>, table: &Table)
     for (index, (hash, token)) in (0..).zip(&table.tokens) {
         write_token(list.reborrow().get(index), hash, token);
     }
+    write_limits(builder.reborrow(), table);
     let mut list = builder.init_revoked(list_length(table.revoked.len()));
     (0..).zip(&table.revoked).for_each(|(index, content)| list.set(index, &content.0));
 }
@@ -130,5 +171,7 @@ pub(crate) fn read_table(reader: access_table::Reader<'_>) -> Result<Table, Deco
     table.users = read_all(reader.get_users()?.iter(), read_user)?;
     table.tokens = read_all(reader.get_tokens()?.iter(), read_token)?;
     table.revoked = read_all(reader.get_revoked()?.iter(), |it| Ok(read_digest(it?)?))?;
+    table.limits = read_all(reader.get_limits()?.iter(), read_limit)?;
+    table.quotas = read_all(reader.get_quotas()?.iter(), read_quota)?;
     Ok(table)
 }

@@ -1,5 +1,5 @@
-//! The record of users, roles and tokens. Unlike the others it is read whole or not at all: a list
-//! of revocations that is taken for empty would let their owners in.
+//! The record of users, roles, tokens, limits and quotas. Unlike the others it is read whole or not
+//! at all: a list of revocations that is taken for empty would let their owners in.
 
 use super::{FORMAT, MalformedRecord};
 use crate::convert::DecodeError;
@@ -46,7 +46,7 @@ fn message(bytes: &[u8]) -> Result<Reader<OwnedSegments>, MalformedRecord> {
 mod tests {
     use super::*;
     use pinion_security::table::Change;
-    use pinion_security::{Digest, Prefixes};
+    use pinion_security::{Digest, Prefixes, Quota, UserLimit};
     use pinion_types::StoreId;
     use std::time::Duration;
 
@@ -74,11 +74,35 @@ mod tests {
         assert_eq!(decode_table(Some(record)).unwrap(), table());
     }
 
+    fn limited_table() -> Table {
+        let changes = [
+            Change::SetLimit("app".into(), UserLimit::new(Some(500), None, true)),
+            Change::SetQuota("shop".into(), Quota::new(*b"b\xff", 1 << 40)),
+        ];
+        let change = |table: Table, change| table.changed(change, Duration::ZERO).unwrap();
+        changes.iter().fold(table(), change)
+    }
+
+    #[test]
+    fn limits_are_added_to_an_earlier_record_and_removed_from_it() {
+        let has_fields = |record: &[u8]| {
+            let message = message(record).unwrap();
+            let root: access_table::Reader<'_> = message.get_root().unwrap();
+            root.has_limits() || root.has_quotas()
+        };
+        let plain = encode_table(&table(), Some(include_bytes!("access-1.record"))).unwrap();
+        assert!(!has_fields(&plain));
+        let limited = encode_table(&limited_table(), Some(&plain)).unwrap();
+        assert_eq!(decode_table(Some(&limited)).unwrap(), limited_table());
+        let lifted = encode_table(&table(), Some(&limited)).unwrap();
+        assert_eq!(decode_table(Some(&lifted)).unwrap(), table());
+    }
+
     #[test]
     fn a_record_reads_back_and_a_damaged_one_does_not_panic() {
-        let record = encode_table(&table(), None).unwrap();
-        assert_eq!(encode_table(&table(), Some(&record)).unwrap(), record);
-        assert_eq!(decode_table(Some(&record)).unwrap(), table());
+        let record = encode_table(&limited_table(), None).unwrap();
+        assert_eq!(encode_table(&limited_table(), Some(&record)).unwrap(), record);
+        assert_eq!(decode_table(Some(&record)).unwrap(), limited_table());
         assert!((0..record.len()).all(|length| decode_table(Some(&record[..length])).is_err()));
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2000 {

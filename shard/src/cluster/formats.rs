@@ -33,9 +33,9 @@ impl<'a> StoreFormats<'a> {
         self.allow(recorded);
     }
 
-    /// Adopts all accepted formats at a cluster's first start, when there is no link yet.
+    /// Adopts the accepted formats of the engine at a cluster's first start, when there is no link yet.
     pub(crate) async fn found(self) -> Result<(), ShardError> {
-        let formats = self.accepted() | FormatSet::NEW_CLUSTER;
+        let formats = (self.accepted() & FormatSet::ALL) | FormatSet::NEW_CLUSTER;
         if !formats.is_empty() {
             self.0.engine().write_structure(&formats.to_record()).await?;
             self.allow_on_all_cores(formats);
@@ -45,7 +45,10 @@ impl<'a> StoreFormats<'a> {
 
     /// The formats that the store lets its cluster adopt.
     pub(crate) fn accepted(self) -> FormatSet {
-        self.state().choice.get().accepted
+        // No setting turns limits off: only an administrator's command brings them.
+        let limits =
+            if self.state().are_unknown.get() { FormatSet::NONE } else { FormatSet::LIMITS };
+        self.state().choice.get().accepted | limits
     }
 
     /// The formats that the store may hold.
@@ -99,10 +102,12 @@ impl<'a> StoreFormats<'a> {
         for format in (adopted & state.choice.get().written(adopted)).formats() {
             self.0.engine().formats().allow(format);
         }
-        if self.0.core() != CoreId(0) || adopted.is_empty() {
+        let Some(release) = adopted.refused_by().filter(|_| self.0.core() == CoreId(0)) else {
             return;
-        }
-        log::info!("the cluster uses the formats {adopted}, which release 0.2.0 does not read");
+        };
+        log::info!(
+            "the cluster uses the formats {adopted}, and cannot go back to release {release}"
+        );
         let unwanted = adopted - self.accepted();
         if !unwanted.is_empty() {
             log::warn!(

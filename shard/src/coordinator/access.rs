@@ -1,5 +1,5 @@
-//! Users, roles and tokens: their record in the system region. After a change, the coordinator
-//! tells all stores to update their copies.
+//! Users, roles, tokens, limits and quotas: their record in the system region. After a change, the
+//! coordinator tells all stores to update their copies.
 
 use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion, TRIES_MAX, damaged};
 use crate::records::metadata;
@@ -45,6 +45,7 @@ impl<R: SystemRegion> Coordinator<R> {
             Ok(table.clone())
         };
         let table = self.update_access(apply).await?;
+        log_quota(change);
         if *change != Change::None {
             let links = self.transport().stores().others().into_iter();
             let links = links.filter_map(|store| self.transport().link(store));
@@ -87,7 +88,9 @@ impl<R: SystemRegion> Coordinator<R> {
             if table.version == version {
                 return Ok(result);
             }
-            if there.is_none() {
+            if table.has_limits() {
+                Box::pin(self.adopt_limits()).await?;
+            } else if there.is_none() {
                 self.check_all_know_users().await?;
             }
             let new = encode_table(&table, there.as_deref()).map_err(damaged)?;
@@ -96,5 +99,16 @@ impl<R: SystemRegion> Coordinator<R> {
             }
         }
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+}
+
+/// A cluster without certificates has no audit log, but may have quotas. The names were checked.
+fn log_quota(change: &Change) {
+    match change {
+        Change::SetQuota(name, quota) => {
+            log::info!("the quota {name} is set to {} bytes", quota.bytes_max);
+        }
+        Change::RemoveQuota(name) => log::info!("the quota {name} is removed"),
+        _ => {}
     }
 }

@@ -8,7 +8,7 @@ use crate::records::metadata;
 use crate::transport::too_old;
 use bytes::Bytes;
 use futures_util::lock::{Mutex, MutexGuard};
-use pinion_types::Refusal;
+use pinion_types::{Refusal, StoreId};
 use std::cell::Cell;
 
 /// The least value of the founding key in a cluster that uses zstd by default.
@@ -37,13 +37,35 @@ impl<R: SystemRegion> Coordinator<R> {
         is_adopted.then_some(adopted).ok_or_else(busy)
     }
 
+    /// Lets the record of users have limits and quotas, or names the store that prevents it. This
+    /// store then sends data only to stores that have recorded the format.
+    pub(super) async fn adopt_limits(&self) -> Result<(), Refusal> {
+        let _alone = self.formats.deciding.lock().await;
+        let (record, before) = self.read_formats().await?;
+        let adopted = before | FormatSet::LIMITS;
+        if adopted != before {
+            let stores = self.accepted_by_each().await?;
+            if let Some((store, _)) = stores.iter().find(|it| !it.1.contains(FormatSet::LIMITS)) {
+                let store = self.transport().with_version(*store);
+                return Err(Refusal::invalid(format!(
+                    "{store} is of a release without limits and quotas, or does not answer: \
+                     upgrade or start it first"
+                )));
+            }
+            if !self.region.swap(metadata::formats_key(), record, Some(adopted.encode())).await? {
+                return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
+            }
+        }
+        self.region.record_formats(adopted).await
+    }
+
     /// Refuses a new store that lacks a format of the cluster. No format that it lacks is adopted
     /// until the result is dropped.
     pub(crate) async fn admit(
         &self,
         known: FormatSet,
     ) -> Result<Option<MutexGuard<'_, ()>>, Refusal> {
-        if known.contains(FormatSet::ALL) {
+        if known.contains(FormatSet::ALL | FormatSet::LIMITS) {
             return Ok(None);
         }
         let alone = self.formats.deciding.lock().await;
@@ -70,11 +92,8 @@ impl<R: SystemRegion> Coordinator<R> {
         if wanted.is_empty() {
             return Ok(FormatSet::NONE);
         }
-        self.region.learn_stores(&self.store_records().await?);
-        let own = (self.store(), self.region.accepted_formats());
         let logged = &self.formats.held_back;
-        for (store, accepted) in self.transport().accepted_formats().await.into_iter().chain([own])
-        {
+        for (store, accepted) in self.accepted_by_each().await? {
             let news = wanted - accepted - logged.get();
             if !news.is_empty() {
                 logged.update(|logged| logged | news);
@@ -86,6 +105,13 @@ impl<R: SystemRegion> Coordinator<R> {
             wanted = wanted & accepted;
         }
         Ok(wanted)
+    }
+
+    async fn accepted_by_each(&self) -> Result<Vec<(StoreId, FormatSet)>, Refusal> {
+        self.region.learn_stores(&self.store_records().await?);
+        let mut accepted = self.transport().accepted_formats().await;
+        accepted.push((self.store(), self.region.accepted_formats()));
+        Ok(accepted)
     }
 
     /// Records that the cluster has known splits by load and zstd from its first start on.

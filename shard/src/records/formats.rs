@@ -14,7 +14,8 @@ use pinion_engine::formats::Format;
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
-/// The formats and their names, from bit 1 on. Bit 0 is [`FormatSet::NEW_CLUSTER`].
+/// The formats and their names, from bit 1 on. Bit 0 is [`FormatSet::NEW_CLUSTER`], and bit 5 is
+/// [`FormatSet::LIMITS`].
 pub const NAMES: [(Format, &str); Format::ALL.len()] = [
     (Format::ValueFrames, "value_frames"),
     (Format::Zstd, "zstd"),
@@ -29,11 +30,14 @@ pub struct FormatSet(pub(crate) u64);
 impl FormatSet {
     /// No format.
     pub const NONE: Self = Self(0);
-    /// The formats of this release.
+    /// The formats of the engine.
     pub const ALL: Self = Self(((1 << NAMES.len()) - 1) << 1);
     /// This bit is no format. It says that a release with zstd has founded the cluster.
     pub const NEW_CLUSTER: Self = Self(1);
-    pub(crate) const KNOWN: Self = Self(Self::ALL.0 | Self::NEW_CLUSTER.0);
+    /// Limits and quotas in the record of users. A cluster adopts it only with the first of them.
+    #[doc(hidden)]
+    pub const LIMITS: Self = Self(1 << 5);
+    pub(crate) const KNOWN: Self = Self(Self::ALL.0 | Self::NEW_CLUSTER.0 | Self::LIMITS.0);
     /// The kind of the record.
     pub(crate) const KIND: u32 = 3;
 
@@ -55,6 +59,13 @@ impl FormatSet {
     /// Whether the set has no format.
     pub fn is_empty(self) -> bool {
         self - Self::NEW_CLUSTER == Self::NONE
+    }
+
+    /// The newest release that cannot run in a cluster with these formats.
+    #[doc(hidden)]
+    pub fn refused_by(self) -> Option<&'static str> {
+        let release = if self.contains(Self::LIMITS) { "0.3.0" } else { "0.2.0" };
+        (!self.is_empty()).then_some(release)
     }
 
     pub(crate) fn contains(self, other: Self) -> bool {
@@ -116,7 +127,8 @@ impl Sub for FormatSet {
 impl fmt::Display for FormatSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members = NAMES.into_iter().filter(|(format, _)| self.contains((*format).into()));
-        f.write_str(&members.map(|(_, name)| name).collect::<Vec<_>>().join(","))
+        let limits = self.contains(Self::LIMITS).then_some("limits");
+        f.write_str(&members.map(|(_, name)| name).chain(limits).collect::<Vec<_>>().join(","))
     }
 }
 
@@ -142,7 +154,7 @@ mod tests {
         }
         for bit in 0..64 {
             let read = Structures::decode(&[FormatSet(1 << bit).to_record().into()]);
-            assert_eq!(read.is_ok(), bit <= NAMES.len(), "bit {bit}");
+            assert_eq!(read.is_ok(), bit <= 5, "bit {bit}");
         }
     }
 }

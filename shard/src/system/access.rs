@@ -1,10 +1,13 @@
-//! A store's copy of users, roles and tokens. A store with certificates asks the coordinator once a
-//! second whether its copy is up to date.
+//! A store's copy of users, roles, tokens, limits and quotas. A store asks the coordinator once a
+//! second whether its copy is up to date, if it has certificates or its cluster has ever had a limit
+//! or a quota.
 
+use crate::cluster::formats::StoreFormats;
 use crate::cluster::system_region::ClusterCall;
 use crate::coordinator::RETRY_AFTER;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
+use crate::records::formats::FormatSet;
 use pinion_capnp::link::{AccessReply, AccessRequest};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, pause};
@@ -20,7 +23,9 @@ pub(crate) async fn keep_gate_current(shard: Shard, gate: Gate) {
     loop {
         let records = shard.0.transport.stores().records().into_iter();
         gate.shut_out(&ShutOut::of_stores(records.filter(|it| it.is_removed).map(|it| it.id)));
-        let has_asked = gate.credentials().mode() == Mode::Plain || ask(&shard).await.is_ok();
+        let needs_table = gate.credentials().mode() != Mode::Plain
+            || StoreFormats(&shard).adopted().contains(FormatSet::LIMITS);
+        let has_asked = !needs_table || ask(&shard).await.is_ok();
         pause(if has_asked { ASK_EVERY } else { RETRY_AFTER }).await;
     }
 }

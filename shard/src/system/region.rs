@@ -134,6 +134,10 @@ impl SystemRegion for LedRegion {
         StoreFormats(&self.shard).accepted()
     }
 
+    async fn record_formats(&self, formats: FormatSet) -> Result<(), Refusal> {
+        StoreFormats(&self.shard).record(formats).await
+    }
+
     fn knows_formats(&self) -> bool {
         !self.shard.0.formats.are_unknown.get()
     }

@@ -1,21 +1,21 @@
-//! The calls about users, roles and tokens, and about a store's certificates.
+//! The calls about users, roles, tokens, limits and quotas, and about a store's certificates.
 
 use super::schema;
-use crate::Refusal;
 use crate::convert::access::{
-    read_digest, read_owner, read_role, read_table, read_time, read_user, time_ms, write_role,
-    write_table, write_user,
+    read_digest, read_limit, read_owner, read_quota, read_role, read_table, read_time, read_user,
+    time_ms, write_limit, write_quota, write_role, write_table, write_user,
 };
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, text};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
+use crate::{ClientError, Refusal};
 use pinion_security::table::Change;
 use pinion_security::{Gate, Mode, Table};
 use schema::access_change;
 use std::time::Duration;
 
-/// Changes users, roles or tokens, or only asks for them.
+/// Changes users, roles, tokens, limits or quotas, or only asks for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangeAccess(pub Change);
 
@@ -43,6 +43,22 @@ pub struct SecurityState {
     pub authorities: u32,
     /// Whether it can sign the certificates of new stores.
     pub signs: bool,
+}
+
+impl ChangeAccess {
+    /// Turns the exception of a store that does not know this kind of change into a refusal.
+    /// Release 0.3.0 raises it for limits and quotas, and has then changed nothing.
+    #[doc(hidden)]
+    pub fn explain(error: ClientError) -> ClientError {
+        match error {
+            ClientError::Exception(text) if text.contains("union discriminant") => {
+                ClientError::Refused(Refusal::invalid(
+                    "a store is of a release without limits and quotas: upgrade all stores first",
+                ))
+            }
+            error => error,
+        }
+    }
 }
 
 impl SecurityState {
@@ -82,6 +98,10 @@ impl Call for ChangeAccess {
             }
             Change::RemoveToken(id) => params.set_remove_token(*id),
             Change::Revoke(content) => params.set_revoke(&content.0),
+            Change::SetLimit(user, limit) => write_limit(params.init_set_limit(), user, limit),
+            Change::RemoveLimit(user) => params.set_remove_limit(user.as_str()),
+            Change::SetQuota(name, quota) => write_quota(params.init_set_quota(), name, quota),
+            Change::RemoveQuota(name) => params.set_remove_quota(name.as_str()),
             _ => params.set_none(()),
         }
     }
@@ -104,6 +124,14 @@ impl Call for ChangeAccess {
             },
             access_change::RemoveToken(id) => Change::RemoveToken(id),
             access_change::Revoke(content) => Change::Revoke(read_digest(content?)?),
+            access_change::SetLimit(limit) => {
+                read_limit(limit?).map(|(user, limit)| Change::SetLimit(user, limit))?
+            }
+            access_change::RemoveLimit(user) => Change::RemoveLimit(text(user?)),
+            access_change::SetQuota(quota) => {
+                read_quota(quota?).map(|(name, quota)| Change::SetQuota(name, quota))?
+            }
+            access_change::RemoveQuota(name) => Change::RemoveQuota(text(name?)),
         }))
     }
 }
@@ -180,5 +208,18 @@ impl Answer for SecurityState {
             authorities: results.get_authorities(),
             signs: results.get_signs(),
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exception_for_an_unknown_change_becomes_a_refusal() {
+        let exception = capnp::Error::from(capnp::NotInSchema(10)).to_string();
+        let error = ChangeAccess::explain(ClientError::Exception(exception));
+        assert!(!error.may_be_done() && error.to_string().contains("upgrade all stores"));
+        assert!(ChangeAccess::explain(ClientError::Exception("other".into())).may_be_done());
     }
 }

@@ -8,7 +8,7 @@ use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 
 /// The formats that this release reads. Every hello and every request to join names them.
-pub const KNOWN_FORMATS: u64 = 0b1_1111;
+pub const KNOWN_FORMATS: u64 = 0b11_1111;
 
 /// Tells a store which formats the cluster has adopted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use super::permits::{self, Permit};
 use super::work::{Answered, Guarded, Task};
 use crate::Operation;
 use crate::calls::admin::AdminCall;
-use crate::calls::identity::{Enroll, Identity, Login};
+use crate::calls::identity::{Enroll, Identity, LimitedIdentity, Login};
 use crate::calls::raw::method::RawMethod;
 use crate::calls::txn::hosted::wire::TRANSACTION;
 use crate::calls::txn::{TxnCall, TxnKv};
@@ -211,7 +211,9 @@ impl Guard {
     /// The answer to `identity`.
     pub(super) fn identify(&self, question: u32) -> Message {
         let name = self.session.as_ref().map_or("anybody", Session::who).to_owned();
-        write_answer(question, &Ok(Identity { name, rights: (*self.rights).clone() }))
+        let identity = Identity { name, rights: (*self.rights).clone() };
+        let limit = self.session.as_ref().and_then(Session::limit).unwrap_or_default().1;
+        write_answer(question, &Ok(LimitedIdentity(identity, limit)))
     }
 
     /// Tries a token. The error is the answer, if that is due at once.

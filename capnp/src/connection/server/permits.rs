@@ -390,6 +390,9 @@ fn access_change(change: &AccessChange) -> Option<String> {
             format!("SetRole({name:?}, read {:?}, write {:?})", list(Read), list(Write))
         }
         AccessChange::RemoveToken(id) => format!("RemoveToken({id:016x})"),
+        AccessChange::SetQuota(name, quota) => {
+            format!("SetQuota({name:?}, {:?}, {} bytes)", shown(&quota.prefix), quota.bytes_max)
+        }
         // A hash prints only its id.
         other => format!("{other:?}"),
     })
