@@ -1,10 +1,11 @@
-//! The cluster's rules, settings, users and borders, as a backup keeps them.
+//! The cluster's rules, settings, users, quotas and borders, as a backup keeps them.
 
 use crate::Error;
 use crate::borders::{self, Border};
 use crate::format::base64_bytes;
+use crate::limits::SavedQuota;
 use crate::retry::patiently;
-use crate::users::Users;
+use crate::users::{self, Users};
 use pinion_client::security::Table;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeRules, ChangeSetting, Cluster, Rule, RuleOptions, SPLIT_BY_LOAD,
@@ -21,6 +22,9 @@ pub(crate) struct Configuration {
     /// Backups of earlier releases lack this and the next field.
     pub(crate) access: Option<Users>,
     pub(crate) regions: Option<Vec<Border>>,
+    /// They are apart from `access`, because a cluster without users may have some.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) quotas: BTreeMap<String, SavedQuota>,
 }
 
 /// A [`Rule`] with its options.
@@ -53,14 +57,15 @@ pub struct ClusterRecords {
     pub rules: Vec<(Rule, bool)>,
     /// The settings that differ from their defaults.
     pub settings: BTreeMap<String, u64>,
-    /// The users and roles.
+    /// The users, roles, limits and quotas.
     pub access: Table,
 }
 
 impl Configuration {
     pub(crate) fn of(ClusterRecords { rules, settings, access }: ClusterRecords) -> Self {
         let rules = rules.into_iter().map(|(rule, it)| SavedRule::of(rule, it)).collect();
-        Self { rules, settings, access: Some(Users::of(access)), regions: Some(Vec::new()) }
+        let quotas = quotas_of(&access);
+        Self { rules, settings, access: Some(Users::of(access)), regions: Some(Vec::new()), quotas }
     }
 
     pub(crate) async fn read(cluster: &Cluster) -> Result<Self, Error> {
@@ -78,10 +83,12 @@ impl Configuration {
             let is_changed = it.value != it.default || (it.name == SPLIT_BY_LOAD && it.value == 0);
             is_changed && it.name != BALANCE_OFF_FOR
         });
+        let table = users::read_table(cluster).await?;
         Ok(Self {
             rules: rules.into_iter().map(save).collect(),
             settings: kept.map(|setting| (setting.name, setting.value)).cold_collect(),
-            access: Some(Users::read(cluster).await?),
+            quotas: quotas_of(&table),
+            access: Some(Users::of(table)),
             regions: borders::read(cluster).await?,
         })
     }
@@ -112,4 +119,8 @@ impl Configuration {
         }
         Ok(())
     }
+}
+
+fn quotas_of(table: &Table) -> BTreeMap<String, SavedQuota> {
+    table.quotas.iter().map(|(name, quota)| (name.clone(), SavedQuota::of(quota))).cold_collect()
 }

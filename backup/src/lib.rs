@@ -31,6 +31,7 @@ mod format;
 mod history;
 mod key_check;
 mod leases;
+mod limits;
 mod lineage;
 mod pace;
 mod plain_changes;

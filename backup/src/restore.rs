@@ -8,7 +8,7 @@
 //! 4. Write the pairs, several regions at a time, and those of a region in their order.
 //! 5. For a later time, write the changes since the backup.
 //! 6. Let the borders go that could go in the old cluster.
-//! 7. Write the leases, and remove the record.
+//! 7. Write the leases, set the limits and quotas, and remove the record.
 
 mod choice;
 mod existing;
@@ -31,7 +31,7 @@ use crate::pace::Pace;
 use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::reader::{Reader, windows};
-use crate::{BackupId, Destination, Error, Event, Summary, catalog};
+use crate::{BackupId, Destination, Error, Event, Summary, catalog, limits};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use leases::Leases;
@@ -97,12 +97,13 @@ impl RestoreOptions {
         Self { zone: Some(zone), ..self }
     }
 
-    /// Whether a restore of all keys also sets rules and settings. Default true.
+    /// Whether a restore of all keys also sets rules, settings and quotas. Default true.
     pub fn settings(self, settings: bool) -> Self {
         Self { settings, ..self }
     }
 
-    /// Whether to add the backup's users, roles and revoked certificates. Default false.
+    /// Whether to add the backup's users, roles, revoked certificates, limits and quotas. Default
+    /// false.
     #[doc(hidden)]
     pub fn users(self, users: bool) -> Self {
         Self { users, ..self }
@@ -225,6 +226,7 @@ async fn restore_boxed(
         layout::release(cluster, *zone, borders, observer).await?;
     }
     left_out.extend(Box::pin(leases.restore(&restore)).await?);
+    left_out.extend(Box::pin(restore.limit(has_settings)).await?);
     record.end(cluster).await?;
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));
     let until = options.until;
@@ -259,6 +261,18 @@ impl<'a> Restore<'a> {
             users.apply(cluster).await?;
         }
         Ok(())
+    }
+
+    /// Sets the limits with the users, and the quotas with the users or the settings.
+    async fn limit(&self, has_settings: bool) -> Result<Vec<Omission>, Error> {
+        let (saved, mut left_out) = (&self.reader.manifest.configuration, Vec::new());
+        if let Some(users) = saved.access.as_ref().filter(|_| self.options.users) {
+            left_out.extend(limits::restore_limits(self.cluster, &users.limits).await?);
+        }
+        if has_settings || self.options.users {
+            left_out.extend(limits::restore_quotas(self.cluster, &saved.quotas).await?);
+        }
+        Ok(left_out)
     }
 
     /// Whether a pair of the backup is left to the changes, or to the step that writes the leases.

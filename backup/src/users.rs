@@ -3,6 +3,7 @@
 
 use crate::Error;
 use crate::format::base64_bytes;
+use crate::limits::SavedLimit;
 use crate::retry::patiently;
 use pinion_client::Cluster;
 use pinion_client::security::table::Change;
@@ -21,6 +22,8 @@ pub(crate) struct Users {
     revoked: Vec<KeyId>,
     /// How many tokens the users had.
     pub(crate) tokens: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) limits: BTreeMap<String, SavedLimit>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,13 +52,7 @@ impl Role {
 
 impl Users {
     pub(crate) async fn read(cluster: &Cluster) -> Result<Self, Error> {
-        let table = patiently(async || cluster.change_access(Change::None).await).await;
-        let table = match table.map_err(Error::from) {
-            // Such a release has no users.
-            Err(Error::OldStore) => Table::default(),
-            table => table?,
-        };
-        Ok(Self::of(table))
+        read_table(cluster).await.map(Self::of)
     }
 
     pub(crate) fn of(table: Table) -> Self {
@@ -67,14 +64,22 @@ impl Users {
                 .cold_collect(),
             revoked: table.revoked.iter().map(|key| KeyId(key.0)).cold_collect(),
             tokens: table.tokens.values().filter(|token| token.user.is_some()).count() as u64,
+            limits: (table.limits.iter())
+                .map(|(user, limit)| (user.clone(), SavedLimit::of(limit)))
+                .cold_collect(),
             members: table.users,
         }
     }
 
     /// The numbers of the users, roles and revocations that `other` does not have like this.
     pub(crate) fn missing_in(&self, other: &Self) -> [usize; 3] {
+        let lacks_limit =
+            |name: &str| self.limits.contains_key(name) && !other.limits.contains_key(name);
+        let members = self.members.iter();
         [
-            self.members.iter().filter(|(name, it)| other.members.get(*name) != Some(it)).count(),
+            members
+                .filter(|(name, it)| other.members.get(*name) != Some(it) || lacks_limit(name))
+                .count(),
             self.roles.iter().filter(|(name, it)| other.roles.get(*name) != Some(it)).count(),
             self.revoked.iter().filter(|key| !other.revoked.contains(key)).count(),
         ]
@@ -91,8 +96,8 @@ impl Users {
         }
     }
 
-    /// Adds them to the cluster. Revocations come first, so that no revoked certificate works
-    /// meanwhile.
+    /// Adds them to the cluster, without their limits. Revocations come first, so that no revoked
+    /// certificate works meanwhile.
     pub(crate) async fn apply(&self, cluster: &Cluster) -> Result<(), Error> {
         let revoked = self.revoked.iter().map(|key| Change::Revoke(Digest(key.0)));
         let roles = self.roles.iter().map(|(name, it)| Change::SetRole(name.clone(), it.keys()));
@@ -101,6 +106,15 @@ impl Users {
             patiently(async || cluster.change_access(change.clone()).await).await?;
         }
         Ok(())
+    }
+}
+
+pub(crate) async fn read_table(cluster: &Cluster) -> Result<Table, Error> {
+    let table = patiently(async || cluster.change_access(Change::None).await).await;
+    match table.map_err(Error::from) {
+        // Such a release has no users.
+        Err(Error::OldStore) => Ok(Table::default()),
+        table => table,
     }
 }
 

@@ -155,10 +155,11 @@ pub(crate) struct RestoreArguments {
     /// Restores only one kind of keys, and leaves rules and settings alone.
     #[arg(long, value_enum, value_name = "KIND")]
     pub(crate) only: Option<KeyKind>,
-    /// Leaves the cluster's rules and settings alone.
+    /// Leaves the cluster's rules, settings and quotas alone.
     #[arg(long)]
     pub(crate) no_settings: bool,
-    /// Also adds the backup's users, roles and revoked certificates. Tokens are in no backup.
+    /// Also adds the backup's users, roles, revoked certificates, limits and quotas. Tokens are in
+    /// no backup.
     #[arg(long)]
     pub(crate) users: bool,
     /// Finishes the interrupted restore, with its backup, time and keys. The cluster may have keys

@@ -98,7 +98,7 @@ async fn save(
     replay::add_writes(&regions, &mut plan, &mut report)?;
     drop(regions);
     let system = System::read(&plan, &mut report)?;
-    let has_users = system.records.access != pinion_security::Table::default();
+    let has_users = system.has_users();
     let is_secure = secure || source.is_secure().unwrap_or(has_users);
     if source.is_secure().is_none() && !is_secure {
         report.note(

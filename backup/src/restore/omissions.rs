@@ -12,7 +12,7 @@ use pinion_client::{Cluster, Timestamp, Zone};
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct Omission {
-    /// `later_commits`, `later_raw_writes`, `users`, `tokens` or `leases`.
+    /// `later_commits`, `later_raw_writes`, `users`, `tokens`, `leases`, `limits` or `quotas`.
     pub kind: &'static str,
     /// A sentence that says how to get it, if there is a way.
     pub text: String,

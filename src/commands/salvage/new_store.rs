@@ -50,9 +50,9 @@ pub(super) fn make(
     }
     let cluster =
         server::found_after(&config, Some(salvaged.bound_ms).filter(|ms| *ms > now_ms()))?;
-    let (backup, has_users) = (staging.backup(), salvaged.has_users);
+    let backup = staging.backup();
     let (keys, refused) = serve(&config, move |address| {
-        let work = async move { Box::pin(restore(address, credentials, &backup, has_users)).await };
+        let work = async move { Box::pin(restore(address, credentials, &backup)).await };
         Io::Portable.machine().block_on(work)?
     })?;
     if let Some(why) = refused {
@@ -97,11 +97,10 @@ async fn restore(
     address: SocketAddr,
     credentials: Credentials,
     backup: &Path,
-    has_users: bool,
 ) -> anyhow::Result<(u64, Option<String>)> {
     let cluster = Cluster::connect_with(&[address], Options::default(), credentials).await?;
-    let (backup, options) =
-        (Destination::existing(backup)?, RestoreOptions::default().users(has_users));
+    // The quotas come with the users, even if there is none and the settings are refused.
+    let (backup, options) = (Destination::existing(backup)?, RestoreOptions::default().users(true));
     let (mut restored, mut refused) =
         (pinion_backup::restore(&cluster, &backup, &options, &drop).await, None);
     if let Err(error @ Error::Configuration { .. }) = &restored {

@@ -10,6 +10,7 @@ use pinion_capnp::system_records::{
     ClusterSettings, MalformedRecord, PlacementRules, SystemRecord as _, TimestampBound,
     UnsplitRules, decode_table,
 };
+use pinion_security::Table;
 use pinion_shard::records::value;
 use pinion_txn::lease::record::Since;
 use pinion_types::ColumnFamily;
@@ -47,6 +48,13 @@ impl System {
         let is_sure = !plan.unsure.contains(&key(b"l")) && !plan.lost.contains(&key(b"l"));
         let leases = read(b"l")?.map(|it| Since::decode(&it)).or(is_sure.then_some(Since::NEVER));
         Ok(Self { records: ClusterRecords { rules, settings, access }, bound_ms, leases })
+    }
+
+    /// Whether the record of users has more than quotas, which a cluster without TLS may have too.
+    pub(super) fn has_users(&self) -> bool {
+        let Table { users, roles, tokens, revoked, last_store, .. } = &self.records.access;
+        let counts = [users.len(), roles.len(), tokens.len(), revoked.len()];
+        counts != [0; 4] || last_store.0 != 0
     }
 }
 
