@@ -2,7 +2,7 @@
 
 use super::stores::{Cluster, Store};
 use crate::store::FORMATS;
-use pinion_capnp::admin::Admin;
+use pinion_capnp::admin::{Admin, ChangeAccess};
 use pinion_capnp::generated::admin_capnp::join_request;
 use pinion_capnp::interface::{Call, DecodeError, Method};
 use pinion_capnp::{JoinRequest, Joined, RequestLimits};
@@ -10,6 +10,8 @@ use pinion_client::{ColumnFamily, Options};
 use pinion_engine::formats::Format;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
+use pinion_security::Quota;
+use pinion_security::table::Change;
 use pinion_shard::options::FormatChoice;
 use pinion_shard::records::formats::FormatSet;
 use pinion_shard::{Shard, testing};
@@ -23,8 +25,8 @@ const OFF: Option<FormatChoice> =
 /// Time for an election and a repeated request.
 const SETTLE: Duration = Duration::from_secs(6);
 
-/// The request of release 0.2.0, which names no formats.
-struct OldJoin(JoinRequest);
+/// The request of an earlier release, with the formats that it knows. Release 0.2.0 names none.
+struct OldJoin(JoinRequest, u64);
 
 impl Call for OldJoin {
     type Params = join_request::Owned;
@@ -32,11 +34,11 @@ impl Call for OldJoin {
 
     fn write(&self, mut params: join_request::Builder<'_>) {
         self.0.write(params.reborrow());
-        params.set_known_formats(0);
+        params.set_known_formats(self.1);
     }
 
     fn read(params: join_request::Reader<'_>, limits: &RequestLimits) -> Result<Self, DecodeError> {
-        JoinRequest::read(params, limits).map(Self)
+        JoinRequest::read(params, limits).map(|request| Self(request, 0))
     }
 }
 
@@ -45,7 +47,7 @@ impl Method<Admin> for OldJoin {
 }
 
 fn old_join() -> OldJoin {
-    OldJoin(JoinRequest { token: 7, addresses: vec!["10.9.9.9:1".to_owned()] })
+    OldJoin(JoinRequest { token: 7, addresses: vec!["10.9.9.9:1".to_owned()] }, 0)
 }
 
 fn with_cluster(
@@ -103,6 +105,22 @@ fn a_new_cluster_has_all_formats_at_once_and_refuses_an_old_store() {
         let refusal = cluster.client(0).await.ask(&old_join()).await.unwrap_err().to_string();
         assert!(refusal.contains("earlier release") && refusal.contains("zstd"), "{refusal}");
     });
+}
+
+#[test]
+fn a_store_of_release_0_3_joins_until_the_first_quota() {
+    for has_quota in [false, true] {
+        with_cluster(1, USUAL, async |cluster| {
+            let connection = cluster.client(0).await;
+            if has_quota {
+                let change = Change::SetQuota("all".into(), Quota::new([], 1 << 30));
+                connection.ask(&ChangeAccess(change)).await.unwrap();
+            }
+            let joined = connection.ask(&OldJoin(old_join().0, 0b1_1111)).await;
+            let refusal = joined.err().map(|error| error.to_string());
+            assert_eq!(refusal.map(|it| it.contains("(limits)")), has_quota.then_some(true));
+        });
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod confined;
 mod leases;
+mod limit_records;
 mod lock_tries;
 mod methods;
 mod secrecy;
