@@ -3,6 +3,7 @@
 //! - `transaction`: the task that runs a transaction's steps in their order;
 //! - `caller`: whether its caller is silent, crowded or gone;
 //! - `reserved`: timestamps for the starts of later transactions;
+//! - `timing`: the lines about slow calls;
 //! - `holding`: the bound on the memory of open transactions.
 //!
 //! All work runs in tasks. A connection does not poll its calls while its peer takes no answers,
@@ -11,6 +12,7 @@
 mod caller;
 mod holding;
 mod reserved;
+mod timing;
 mod transaction;
 
 use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
@@ -32,10 +34,12 @@ use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Permit, WaitsFor};
+use pinion_shard::core::slow_calls::ForwardTimer;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Key, Mutation};
+use pinion_types::RegionId;
 use reserved::Reserved;
 use std::cell::Cell;
 use std::pin::pin;
@@ -89,7 +93,7 @@ impl Session {
 
 impl Host for Session {
     fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise) {
-        let (responder, begun) = Responder::new();
+        let (responder, begun) = Responder::new(Some(self.0.timer(false, RegionId(0))));
         (Rc::new(transaction::start(self.0.clone(), options, rights, responder)), begun)
     }
 
@@ -101,7 +105,7 @@ impl Host for Session {
         let has_all_keys = rights.has_all_keys();
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let (session, deadline) = (self.0.clone(), deadline_after(timeout));
-        let (responder, promise) = Responder::new();
+        let (responder, promise) = Responder::new(self.0.time_single(&call));
         let limit = Limit { deadline, extension: extension_of(timeout) };
         match call {
             Single::Get(keys, at, source) => drop(spawn(async move {
@@ -320,9 +324,11 @@ impl Shared {
 }
 
 impl Responder {
-    fn new() -> (Self, Promise) {
+    /// The timer ends with the promise, which its connection has until the call is answered.
+    fn new(timer: Option<ForwardTimer>) -> (Self, Promise) {
         let (sender, receiver) = oneshot::channel();
-        let answer = async {
+        let answer = async move {
+            let _timer = timer;
             // A task ends without an answer only with its core.
             let (answer, kept) = receiver.await.map_err(|_| Refusal::Undetermined)?;
             if let Some((kept, room)) = kept {

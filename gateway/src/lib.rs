@@ -36,6 +36,7 @@ use pinion_capnp::{Limits, RawAnswer, RawRequest, TxnAnswer};
 use pinion_runtime::Watch;
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Forward as _, Forwarder};
+use pinion_types::RegionId;
 use read::Leaders;
 use room::CoreRoom;
 use std::cell::OnceCell;
@@ -66,6 +67,12 @@ impl Gateway {
             message_bytes_max: limits.message_bytes_max,
         };
         forwarding::install(shard, Box::new(gateway));
+    }
+
+    /// The region of a stored key, for the log. It is 0 if neither the client nor the store knows.
+    fn region_of(&self, shard: &Shard, stored_key: &[u8]) -> RegionId {
+        let known = self.client.known_region(shard, stored_key).map(|(_, context)| context.region);
+        known.or_else(|| Some(shard.router().find(stored_key)?.region.id)).unwrap_or_default()
     }
 
     fn core_room(&self, shard: &Shard) -> &CoreRoom {

@@ -200,7 +200,7 @@ impl List {
                 drop(permit);
             });
         });
-        sender.count(answered, None);
+        sender.count(calls, answered, None);
     }
 }
 
@@ -246,15 +246,15 @@ impl Sender {
 
     fn acknowledge(&self, call: &PlainCalls) {
         call.acknowledge(0);
-        self.count(1, None);
+        self.count(call, 1, None);
     }
 
     fn refuse(&self, calls: &PlainCalls, refusal: &Refusal) {
         (0..calls.count()).for_each(|index| calls.refuse(index, refusal.clone()));
-        self.count(calls.count(), Some(refusal));
+        self.count(calls, calls.count(), Some(refusal));
     }
 
-    fn count(&self, calls: usize, refusal: Option<&Refusal>) {
-        forwarding::count_listed(&self.shard, self.to.is_write, calls, self.begun, refusal);
+    fn count(&self, list: &PlainCalls, calls: usize, refusal: Option<&Refusal>) {
+        forwarding::count_listed(&self.shard, self.to.is_write, (list, calls), self.begun, refusal);
     }
 }

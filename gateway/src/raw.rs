@@ -38,9 +38,11 @@ pub(crate) fn start(
     room: AnswerRoom,
 ) -> LocalBoxFuture<'static, RawAnswer> {
     let write = request.call.is_write().then(|| write_lane(&request.call, &room));
+    let stored_key = Zone::Raw.stored(first_key(&request.call));
+    forwarding::note_region(&shard, gateway.region_of(&shard, &stored_key));
     let wanted = Rc::new(());
     let call = Call { gateway, shard, room: room.clone(), write, wanted: Rc::downgrade(&wanted) };
-    let task = spawn_in_order(call.run(request));
+    let task = spawn_in_order(call.run(request, stored_key));
     Box::pin(async move {
         let outcome = task.await;
         drop(wanted);
@@ -74,12 +76,15 @@ struct Call {
 }
 
 impl Call {
-    async fn run(self, request: RawRequest) -> Result<(RawReply, Option<Kept>), Refusal> {
+    async fn run(
+        self,
+        request: RawRequest,
+        stored_key: Vec<u8>,
+    ) -> Result<(RawReply, Option<Kept>), Refusal> {
         if let RawCall::Batch { operations, .. } = &request.call {
             let bytes = operations.iter().map(RegionOperations::message_bytes_of).sum();
             refusal::check_size(bytes, self.gateway.message_bytes_max)?;
         }
-        let stored_key = Zone::Raw.stored(first_key(&request.call));
         if has_values(&request.call) {
             return self.read(&request, &stored_key).await;
         }

@@ -18,6 +18,7 @@ use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Forward, Permit, WaitsFor};
+use pinion_shard::core::slow_calls::ForwardTimer;
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
     Heartbeat, LockKeys, Prewrite,
@@ -128,10 +129,14 @@ where
             let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
             let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
             let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
+            let stored_key = stored_key(call.command.place());
+            let region = self.region_of(&shard, &stored_key);
+            let _timer = ForwardTimer::begin(&shard, C::KIND != Relayed::Read, region);
             let cluster = self.client.get(&shard, Some(deadline)).await?;
             let room = room.map(|taken| taken.room().clone());
             let wanted = Rc::new(());
-            let forwarded = Forwarded { gateway: self.clone(), shard, cluster, bytes, deadlines };
+            let forwarded =
+                Forwarded { gateway: self.clone(), shard, cluster, stored_key, bytes, deadlines };
             // In a task: a commit must end even if its connection does, or is not polled.
             let task = match room.clone().filter(|_| C::KIND == Relayed::Read) {
                 Some(room) => spawn(forwarded.read(call, room, Rc::downgrade(&wanted))),
@@ -173,6 +178,7 @@ struct Forwarded {
     gateway: Gateway,
     shard: Shard,
     cluster: Cluster,
+    stored_key: Vec<u8>,
     bytes: usize,
     deadlines: Deadlines,
 }
@@ -183,7 +189,7 @@ impl Forwarded {
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     {
-        let leader = self.gateway.client.known_leader(&stored_key(call.command.place()));
+        let leader = self.gateway.client.known_leader(&self.stored_key);
         let _permit = Permit::new(&self.shard, self.bytes, WaitsFor::Leader(leader))?;
         forwarding::count(&self.shard);
         let mut sending = relay(&self.cluster, call, self.deadlines);
@@ -201,12 +207,11 @@ impl Forwarded {
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
         Result<C::Answer, TxnRefusal>: Answer,
     {
-        let stored_key = stored_key(call.command.place());
         let read = Read {
             gateway: &self.gateway,
             shard: &self.shard,
             room: &room,
-            shape: call.command.shape(&stored_key, self.bytes),
+            shape: call.command.shape(&self.stored_key, self.bytes),
             deadline: self.deadlines.call,
             extension: extension_of(call.header.timeout),
             wanted: Some(wanted),

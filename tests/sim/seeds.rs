@@ -4,6 +4,7 @@
 //! Every few seconds it is said how far the campaign is and how it goes on from there, so that one
 //! that was interrupted need not begin anew.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::io::Write as _;
 use std::ops::{AddAssign, Range};
@@ -19,15 +20,23 @@ const ALWAYS: u64 = 12;
 const FAILURES_MAX: u64 = 10;
 
 /// Prints what stores log, when the environment asks for it (`PINION_SIM_LOG=1`): for looking at
-/// one seed.
+/// one seed. It also keeps the warnings for [`logged_during`].
 struct Printer;
+
+thread_local! {
+    static KEPT: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
 
 impl log::Log for Printer {
     fn enabled(&self, _: &log::Metadata<'_>) -> bool {
-        true
+        log::max_level() == log::LevelFilter::Debug
     }
 
     fn log(&self, record: &log::Record<'_>) {
+        KEPT.with_borrow_mut(|kept| kept.as_mut().map(|it| it.push(record.args().to_string())));
+        if !self.enabled(record.metadata()) {
+            return;
+        }
         let place = pinion_runtime::sim::whereabouts().unwrap_or_default();
         eprintln!("{place} {} {}", record.level(), record.args());
     }
@@ -40,6 +49,16 @@ pub(crate) fn log_if_asked() {
     if std::env::var_os("PINION_SIM_LOG").is_some() && log::set_logger(&Printer).is_ok() {
         log::set_max_level(log::LevelFilter::Debug);
     }
+}
+
+/// The warnings that the stores of this simulation log while something runs.
+pub(crate) async fn logged_during(work: impl Future<Output = ()>) -> Vec<String> {
+    if log::set_logger(&Printer).is_ok() {
+        log::set_max_level(log::LevelFilter::Warn);
+    }
+    KEPT.set(Some(Vec::new()));
+    work.await;
+    KEPT.take().unwrap_or_default()
 }
 
 /// A number from the environment.

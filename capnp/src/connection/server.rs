@@ -48,7 +48,7 @@ use crate::connection::frame::FrameError;
 use crate::convert::addresses::{self, Addresses};
 use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService};
 #[doc(hidden)]
-pub use caller::Caller;
+pub use caller::{Caller, CallerId};
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
 use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};

@@ -28,6 +28,7 @@ use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOption
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_shard::core::forwarding;
 use pinion_txn::Key;
+use pinion_types::RegionId;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -46,6 +47,8 @@ pub(super) struct Handle {
     /// Whether that step is a commit.
     commits: Cell<bool>,
     caller: Rc<Remote>,
+    /// The region of its latest change, for the line about a slow commit.
+    changed: Cell<RegionId>,
 }
 
 /// A step, or the error of a write that could not be read.
@@ -84,6 +87,7 @@ pub(super) fn start(
         is_ending: Cell::new(false),
         commits: Cell::new(false),
         caller: caller.clone(),
+        changed: Cell::default(),
     };
     drop(spawn(async move {
         let session = &*caller.session;
@@ -146,7 +150,8 @@ impl hosted::Transaction for Handle {
             _ if self.is_ending.get() => step = Step::Write(Vec::new()),
             _ => {}
         }
-        let (responder, promise) = Responder::new();
+        let timer = self.caller.session.time_step(&step, &self.changed);
+        let (responder, promise) = Responder::new(timer);
         drop(self.queue.unbounded_send(Ok((step, responder))));
         promise
     }

@@ -117,6 +117,7 @@ impl ColdGets {
         waits: Waits,
     ) {
         let is_lone = calls.with_room(index, |room| room.presence().has_lone_call());
+        let waits = waits.by(calls.caller_id(index));
         self.add(is_lone, || {
             self.calls.update(|calls| calls + 1);
             Waiting::Call(Call { caller: calls.take_get(index), begun, waits }, get)

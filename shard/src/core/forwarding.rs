@@ -23,7 +23,7 @@ use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
     Heartbeat, LockKeys, Prewrite,
 };
-use pinion_types::StoreId;
+use pinion_types::{RegionId, StoreId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -220,18 +220,25 @@ pub fn count(shard: &Shard) {
     shard.0.forwarding.count(1);
 }
 
-/// Counts calls of a list that have their answers now.
+/// Counts so many calls of a list that have their answers now.
 #[doc(hidden)]
 pub fn count_listed(
     shard: &Shard,
     is_write: bool,
-    calls: usize,
+    (list, calls): (&PlainCalls, usize),
     begun: Instant,
     refusal: Option<&Refusal>,
 ) {
     let kind = if is_write { CallKind::RawWrite } else { CallKind::RawGet };
     shard.0.forwarding.count(calls);
-    shard.0.metrics.called_together(kind, calls, begun, refusal, Waits::default());
+    let waits = Waits::forwarded(list.context(0).region).by(list.caller_id(0));
+    shard.0.metrics.called_together(kind, calls, begun, refusal, waits);
+}
+
+/// Notes that the raw call that is being polled was forwarded to this region.
+#[doc(hidden)]
+pub fn note_region(shard: &Shard, region: RegionId) {
+    shard.0.metrics.is_forwarded_to(region);
 }
 
 /// Starts a task, and runs it at once until it first waits. So what it sends leaves before anything

@@ -11,6 +11,7 @@
 use crate::core::Shard;
 use crate::core::counters::Counters;
 use crate::core::health::CoreHealth;
+use crate::core::slow_calls::{SlowCall, SlowLog};
 use crate::core::waits::{self, Waits, Watching};
 use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
@@ -137,6 +138,7 @@ pub struct Metrics {
     count: Cell<u64>,
     stages: [Times; waits::Stage::ALL.len()],
     pub(super) watching: Watching,
+    pub(crate) slow_log: SlowLog,
     /// The connections of clients and of other stores, once the core accepts them.
     connections: OnceCell<Rc<Pool>>,
     /// How many regions this core has split because of their size.
@@ -209,7 +211,9 @@ impl Metrics {
             *self.refused.borrow_mut().entry(reason(refusal)).or_default() += count as u64;
         }
         waits.end(ended);
-        self.log_if_slow(kind, took, refused, &waits);
+        if self.slow_log.is_slow(took) {
+            self.log_slow(SlowCall { kind, count, took, refused: refused.map(reason), waits });
+        }
         self.calls[kind as usize].note(took_ns, count as u64);
         let before = self.count.replace(self.count.get() + count as u64);
         let samples = self.count.get().div_ceil(STAGE_SAMPLE) - before.div_ceil(STAGE_SAMPLE);

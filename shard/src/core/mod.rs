@@ -66,6 +66,7 @@ pub mod router;
 pub(crate) mod security;
 pub(crate) mod shard;
 pub(crate) mod shutdown;
+pub mod slow_calls;
 pub(crate) mod small_reads;
 pub(crate) mod survey;
 pub(crate) mod timestamps;

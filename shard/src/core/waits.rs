@@ -1,22 +1,20 @@
-//! What a call waits for while it is under way, and the log's lines about slow calls.
+//! What a call waits for while it is under way.
 //!
 //! [`Waits`] belongs to a call, not to a place in the code: [`Metrics::watch`] puts a call's own
 //! into the core whenever the call runs, and whatever the call waits for is noted there. So nothing
 //! has to be passed on through the functions that serve it. When a call goes to another core, what
 //! it waited for there comes back with its answer.
 
-use crate::core::metrics::{CallKind, Metrics};
+use crate::core::metrics::Metrics;
 use crate::replica::{Ending, EntryTimes};
+use pinion_capnp::server::CallerId;
 use pinion_runtime::{Instant, now};
-use pinion_types::{Outcome, Refusal, RegionId};
+use pinion_types::{Outcome, RegionId};
 use std::cell::Cell;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::Duration;
-
-/// Lines about slow calls in a second at most. If everything is slow, more of them say no more.
-const LINES_MAX: u32 = 10;
 
 /// What a call may wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +51,9 @@ impl Stage {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waits {
     region: RegionId,
+    pub(super) caller: CallerId,
+    /// Whether the gateway has passed the call on.
+    is_forwarded: bool,
     /// When the call came to this core.
     since: Instant,
     /// When the last thing that it has written began to be applied.
@@ -64,6 +65,21 @@ impl Waits {
     /// The waits of a call for this region that has not waited.
     pub(crate) fn in_region(region: RegionId) -> Self {
         Self { region, ..Self::default() }
+    }
+
+    /// The waits of a call that the gateway has passed on.
+    pub(crate) fn forwarded(region: RegionId) -> Self {
+        Self { region, is_forwarded: true, ..Self::default() }
+    }
+
+    /// These waits of a call of this connection.
+    #[inline]
+    pub(crate) fn by(self, caller: CallerId) -> Self {
+        Self { caller, ..self }
+    }
+
+    pub(super) fn region(&self) -> RegionId {
+        self.region
     }
 
     /// The waits of a write that came at `since`, and has waited only for its entry.
@@ -116,8 +132,9 @@ impl Waits {
 }
 
 /// The stages of a call that took so long, for the log. The rest is its core's work, for this call
-/// and for others meanwhile, and waiting for room.
-struct Parts<'a>(&'a Waits, Duration);
+/// and for others meanwhile, and waiting for room. For a forwarded call it is the wait for the
+/// leader.
+pub(super) struct Parts<'a>(pub(super) &'a Waits, pub(super) Duration);
 
 impl fmt::Display for Parts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -127,25 +144,15 @@ impl fmt::Display for Parts<'_> {
             write!(f, "{} {time:.1?}, ", Stage::ALL[stage as usize].1)?;
             rest = rest.saturating_sub(time);
         }
-        write!(f, "rest {rest:.1?}")
+        let name = if self.0.is_forwarded { "forward" } else { "rest" };
+        write!(f, "{name} {rest:.1?}")
     }
 }
 
-/// The lines about slow calls in the present second.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct SlowLines {
-    second_began: Instant,
-    written: u32,
-    left_out: u64,
-}
-
-/// What a core knows of the call that it runs at the moment, and of slow ones.
+/// What a core knows of the call that it runs at the moment.
 #[derive(Debug, Default)]
 pub(super) struct Watching {
     present: Cell<Waits>,
-    /// Calls that take longer are logged. 0 if none are.
-    slow_after: Cell<Duration>,
-    lines: Cell<SlowLines>,
 }
 
 impl Metrics {
@@ -176,6 +183,11 @@ impl Metrics {
     /// The present call is for this region.
     pub(crate) fn is_for(&self, region: RegionId) {
         self.change(|waits| waits.region = region);
+    }
+
+    /// The gateway has passed the present call on to the leader of this region.
+    pub(crate) fn is_forwarded_to(&self, region: RegionId) {
+        self.change(|waits| (waits.region, waits.is_forwarded) = (region, true));
     }
 
     /// Does what the present call waits for.
@@ -209,44 +221,6 @@ impl Metrics {
                 waits.add(stage, Duration::from_nanos(nanos));
             }
         });
-    }
-
-    /// Logs calls from here on that take longer than this; none if it is 0. Returns whether that is
-    /// new.
-    pub(crate) fn set_slow_after(&self, bound: Duration) -> bool {
-        self.watching.slow_after.replace(bound) != bound
-    }
-
-    /// Logs a call if it was slow.
-    pub(super) fn log_if_slow(
-        &self,
-        kind: CallKind,
-        took: Duration,
-        refused: Option<&Refusal>,
-        waits: &Waits,
-    ) {
-        let bound = self.watching.slow_after.get();
-        if bound.is_zero() || took < bound {
-            return;
-        }
-        let mut lines = self.watching.lines.get();
-        if lines.second_began.elapsed() >= Duration::from_secs(1) {
-            if lines.left_out > 0 {
-                log::warn!("{} more calls were slow in that second", lines.left_out);
-            }
-            lines = SlowLines { second_began: now(), ..SlowLines::default() };
-        }
-        if lines.written == LINES_MAX {
-            lines.left_out += 1;
-        } else {
-            lines.written += 1;
-            let refusal = refused.map(|refusal| format!("; refused: {refusal}"));
-            let refusal = refusal.unwrap_or_default();
-            let (call, region) = (kind.name(), waits.region);
-            let parts = Parts(waits, took);
-            log::warn!("slow call: {call} in region {region} took {took:.1?}: {parts}{refusal}");
-        }
-        self.watching.lines.set(lines);
     }
 }
 

@@ -2,7 +2,9 @@
 
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::raw::{Each, EachAnswer};
+use pinion_capnp::server::CallerId;
 use pinion_capnp::{Context, Operation, OperationKind};
+use pinion_runtime::Instant;
 use pinion_types::Refusal;
 use std::ops::Range;
 
@@ -30,6 +32,9 @@ pub(super) trait Batch {
 
     /// An empty list for operations from `first` on. `None` if a list would save nothing.
     fn new_list(&mut self, first: usize, is_write: bool) -> Option<Self::List>;
+
+    /// The connection that an operation has come from, and when it came.
+    fn origin(&self, index: usize) -> (CallerId, Instant);
 
     /// Moves a part to the end of a list, where it has this context.
     fn move_to(&mut self, part: Part, list: &mut Self::List, context: Context);

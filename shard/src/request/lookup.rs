@@ -239,6 +239,7 @@ pub(crate) fn get_ready(
     lookup.run(|index, value| count += usize::from(answer(index, value)));
     let waits = lookup.first_region().map(Waits::in_region).unwrap_or_default();
     let metrics = &shard.0.metrics;
+    let waits = waits.by(metrics.running());
     metrics.called_together(CallKind::RawGet, count, metrics.arrived(), None, waits);
 }
 

@@ -7,6 +7,7 @@
 use crate::core::Shard;
 use crate::core::metrics::CallKind;
 use crate::replica::Ending;
+use pinion_capnp::server::CallerId;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};
@@ -32,6 +33,7 @@ pub(crate) async fn wait_with_patience(
 pub(crate) struct SlowWrite {
     pub(crate) ending: oneshot::Receiver<Ending>,
     pub(crate) begun: Instant,
+    pub(crate) caller: CallerId,
     pub(crate) deadline: Option<Instant>,
     /// How the write counts in the metrics. `None` if another core counts it.
     pub(crate) counted_as: Option<(CallKind, RegionId)>,
@@ -41,7 +43,7 @@ impl SlowWrite {
     /// Waits for the write's entry.
     #[compiled_once(?Send)]
     pub(crate) async fn finish(self, shard: &Shard) -> Result<(), Refusal> {
-        let Self { ending, begun, deadline, counted_as } = self;
+        let Self { ending, begun, caller, deadline, counted_as } = self;
         let metrics = &shard.0.metrics;
         let waiting = pin!(async {
             counted_as.inspect(|(_, region)| metrics.is_for(*region));
@@ -53,7 +55,7 @@ impl SlowWrite {
         });
         let (outcome, waits) = metrics.watch(begun, waiting).await;
         if let Some((kind, _)) = counted_as {
-            metrics.called(kind, begun, outcome.as_ref().err(), waits);
+            metrics.called(kind, begun, outcome.as_ref().err(), waits.by(caller));
         }
         outcome
     }

@@ -17,7 +17,7 @@ use crate::core::waits::Waits;
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer};
-use pinion_capnp::server::PlainCalls;
+use pinion_capnp::server::{CallerId, PlainCalls};
 use pinion_runtime::{Instant, spawn};
 use pinion_types::Refusal;
 use std::pin::pin;
@@ -64,9 +64,13 @@ async fn answer_after_round(
 /// Answers and counts the gets whose values are in memory. Those that need a small block leave the
 /// list, and are answered when it arrives.
 fn answer_gets(shard: &Shard, gets: &Lookup, calls: &PlainCalls, begun: Instant, waits: Waits) {
-    let mut count = 0;
+    let (mut count, mut last) = (0, 0);
     let missed = |index, get| shard.0.budgets.cold.add_call((calls, index), get, begun, waits);
-    gets.run_or_miss(true, missed, |index, value| count += usize::from(calls.answer(index, value)));
+    gets.run_or_miss(true, missed, |index, value| {
+        count += usize::from(calls.answer(index, value));
+        last = index;
+    });
+    let waits = waits.by(calls.caller_id(last));
     shard.0.metrics.called_together(CallKind::RawGet, count, begun, None, waits);
 }
 
@@ -106,6 +110,10 @@ impl Batch for Queue<'_> {
 
     fn new_list(&mut self, first: usize, _: bool) -> Option<PlainCalls> {
         (self.calls.count() > 1).then(|| self.calls.sized_for_rest(first))
+    }
+
+    fn origin(&self, index: usize) -> (CallerId, Instant) {
+        (self.calls.caller_id(index), self.shard.0.metrics.arrived())
     }
 
     #[inline]

@@ -12,10 +12,10 @@ use crate::core::forwarding::spawn_in_order;
 use crate::core::mailbox::NoAnswer;
 use crate::core::writers::SlowedWrite;
 use pinion_capnp::raw::{Each, EachAnswer, Progress};
-use pinion_capnp::server::{AnswerRoom, PlainCalls, Ticket};
+use pinion_capnp::server::{AnswerRoom, CallerId, PlainCalls, Ticket};
 use pinion_capnp::{Context, OperationResult, RawService};
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{compiled_once, now, spawn};
+use pinion_runtime::{Instant, compiled_once, spawn};
 use pinion_types::{CoreId, Refusal};
 use std::collections::BTreeMap;
 
@@ -101,7 +101,11 @@ struct CoreList<R> {
     calls: R,
     /// It bounds what waits for a stalled core.
     admitted: Admitted,
+    origin: Origin,
 }
+
+/// The connection of a list's first call, and when that came.
+type Origin = (CallerId, Instant);
 
 impl<R> Default for CoreLists<R> {
     fn default() -> Self {
@@ -128,8 +132,10 @@ impl<R: Responder> CoreLists<R> {
         let Some(list) = known else {
             let Some(mut calls) = batch.new_list(part.start, is_write) else { return false };
             let Ok(admitted) = shard.admit(bytes) else { return false };
+            let (mut caller, begun) = batch.origin(part.start);
+            caller.core.get_or_insert(shard.core());
             batch.move_to(part, &mut calls, context);
-            self.0.push(CoreList { core, is_write, calls, admitted });
+            self.0.push(CoreList { core, is_write, calls, admitted, origin: (caller, begun) });
             return true;
         };
         // Two adjacent parts with one context would become one part.
@@ -160,14 +166,14 @@ impl<R: Responder> CoreList<R> {
 
     /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
     async fn send(&mut self, shard: &Shard, may_repeat: bool) -> Option<R> {
-        let Self { core, is_write, calls, admitted } = self;
+        let Self { core, is_write, calls, admitted, origin } = self;
         let call = calls.operations();
         let count = call.operations.len();
         let bounds = Bounds {
             values_bytes_max: calls.values_bytes_max(),
             may_wait_for_disk: calls.may_wait_for_disk(),
         };
-        let mut reply = match ask(shard, *core, call.clone(), bounds).await {
+        let mut reply = match ask(shard, *core, call.clone(), bounds, *origin).await {
             Ok(reply) => reply,
             Err(NoAnswer::Lost) if *is_write => {
                 (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
@@ -212,20 +218,27 @@ impl Reply {
 }
 
 #[compiled_once(?Send)]
-async fn ask(shard: &Shard, core: CoreId, call: Each, bounds: Bounds) -> Result<Reply, NoAnswer> {
+async fn ask(
+    shard: &Shard,
+    core: CoreId,
+    call: Each,
+    bounds: Bounds,
+    origin: Origin,
+) -> Result<Reply, NoAnswer> {
     let run = async move |shard: Shard| {
         if !call.is_batch && call.is_write() && SlowedWrite::of(&shard).is_some() {
-            return start_single_writes(&shard, &call);
+            return start_single_writes(&shard, &call, origin.0);
         }
-        run_list(&shard, &call, bounds).await
+        run_list(&shard, &call, bounds, origin).await
     };
     shard.call(core, run).await
 }
 
 /// Runs a list that another core has sent.
-async fn run_list(shard: &Shard, call: &Each, bounds: Bounds) -> Reply {
+async fn run_list(shard: &Shard, call: &Each, bounds: Bounds, (caller, begun): Origin) -> Reply {
     let room = AnswerRoom::new(bounds.values_bytes_max);
-    let Ok(answer) = shared::run(shard, call, &room, now(), bounds).await else {
+    room.presence().caller().set_id(caller);
+    let Ok(answer) = shared::run(shard, call, &room, begun, bounds).await else {
         return Reply::skipped(call.operations.len());
     };
     let mut pending = BTreeMap::new();
@@ -243,9 +256,10 @@ async fn run_list(shard: &Shard, call: &Each, bounds: Bounds) -> Reply {
 
 /// Starts each write on the single route. A list would skip the writes of a slowed region, and
 /// later writes could overtake them.
-fn start_single_writes(shard: &Shard, call: &Each) -> Reply {
+fn start_single_writes(shard: &Shard, call: &Each, caller: CallerId) -> Reply {
     let mut reply = Reply::skipped(call.operations.len());
     let room = AnswerRoom::new(0);
+    room.presence().caller().set_id(caller);
     for (index, progress) in reply.answer.progress.iter_mut().enumerate() {
         let (sender, outcome) = oneshot::channel();
         let ticket = Ticket(index as u64);

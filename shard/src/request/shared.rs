@@ -27,7 +27,7 @@ use crate::core::writers::SlowedWrite;
 use crate::replica::{Ending, EndingSender, Endings, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::server::{AnswerRoom, CallerId, TakenRoom};
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::LazyCell;
@@ -85,7 +85,7 @@ pub(crate) async fn run(
     };
     let (outcome, waits) = shard.0.metrics.watch(begun, pin!(running.execute())).await;
     let answer = running.collected.take();
-    running.count(&answer, outcome.as_ref().err(), waits);
+    running.count(&answer, outcome.as_ref().err(), waits.by(room.presence().caller().id()));
     outcome?;
     if call.is_batch && running.started.iter().all(|started| started.part.is_empty()) {
         room.check_answer(answer.results.size_bytes())?;
@@ -285,7 +285,8 @@ impl SharedCall<'_> {
                 let admitted = admitted.clone();
                 let ending = endings.forward(number);
                 let counted_as = local.map(|region| (kind, region));
-                let write = SlowWrite { ending, begun, deadline: None, counted_as };
+                let caller = self.room.presence().caller().id();
+                let write = SlowWrite { ending, begun, caller, deadline: None, counted_as };
                 let shard = shard.clone();
                 let ticket = self.room.tickets().issue(async move {
                     let _admitted = admitted;
@@ -353,6 +354,10 @@ impl Batch for SharedCall<'_> {
     type List = SharedList;
 
     const WAITS_FOR_LEADERS: bool = true;
+
+    fn origin(&self, _: usize) -> (CallerId, Instant) {
+        (self.room.presence().caller().id(), self.begun)
+    }
 
     #[inline]
     fn may_start(&self, _: usize, _: bool) -> bool {

@@ -19,7 +19,7 @@ pub(super) async fn serve(
     closer: Option<&AnswerRoom>,
 ) -> ClientList {
     let closes = closer.is_some();
-    let own = closer.and_then(|room| shard.0.connections.pool.get()?.number_of(room));
+    let own = closer.map(|room| room.presence().caller().id().number);
     let mut all = of_core(shard, &request, closes, own);
     let deadline = now() + ANSWER_MAX;
     let ask = async |core: CoreId| {

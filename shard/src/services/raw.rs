@@ -19,9 +19,10 @@ impl RawService for Shard {
         async move {
             let kind = CallKind::of(&request.call);
             let begun = shard.0.metrics.arrived();
+            let caller = room.presence().caller().id();
             let serving = pin!(single::serve(&shard, request, room));
             let (answer, waits) = shard.0.metrics.watch(begun, serving).await;
-            shard.0.metrics.called(kind, begun, answer.as_ref().err(), waits);
+            shard.0.metrics.called(kind, begun, answer.as_ref().err(), waits.by(caller));
             answer
         }
     }

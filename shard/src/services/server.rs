@@ -4,6 +4,7 @@ use crate::core::Shard;
 use crate::core::closes::Remote;
 use crate::core::connections::Server;
 use crate::core::pipe::Pipe;
+use crate::core::slow_calls::SlowLog;
 use crate::options::AcceptLimits;
 use crate::services::admin::StoreAdmin;
 use crate::services::handshakes::{Handshakes, Unserved};
@@ -34,6 +35,7 @@ impl CoreServer {
         let connections = &shard.0.connections;
         let pool = connections.pool.get_or_init(|| Pool::new(limits.connections_bytes_max)).clone();
         shard.0.metrics.accepts(pool.clone());
+        SlowLog::install_relay(shard);
         let (shard, limits) = (shard.clone(), Rc::new(limits.connection));
         let server = Rc::new(Self { shard, admin, limits, pool, handshakes: RefCell::default() });
         let weak = Rc::downgrade(&server);

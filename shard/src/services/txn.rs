@@ -115,7 +115,9 @@ impl TxnService for Shard {
         self.prefetch_expected();
         let (begun, _admitted) = (self.0.metrics.arrived(), self.admit(CALL_BYTES).ok()?);
         let found = self.txn_get_at_once(&call.header, &call.command)?;
-        self.0.metrics.called(CallKind::TxnRead, begun, None, Waits::default());
+        let region = call.header.context.as_ref().map(|it| it.region).unwrap_or_default();
+        let waits = Waits::in_region(region).by(self.0.metrics.running());
+        self.0.metrics.called(CallKind::TxnRead, begun, None, waits);
         Some(found)
     }
 
@@ -304,6 +306,7 @@ impl Shard {
         + 'static,
     ) -> impl Future<Output = TxnAnswer<T>> {
         let begun = self.0.metrics.arrived();
+        let caller = self.0.metrics.running();
         let deadline = call.header.timeout.map(|timeout| begun + timeout);
         let starting = boxed(|| self.start_at_region(call, bytes, effect, start));
         async move {
@@ -321,7 +324,7 @@ impl Shard {
                 Effect::Reads => CallKind::TxnRead,
                 Effect::Writes => CallKind::TxnWrite,
             };
-            self.0.metrics.called(kind, begun, answer.as_ref().err(), waits);
+            self.0.metrics.called(kind, begun, answer.as_ref().err(), waits.by(caller));
             answer
         }
     }

@@ -172,9 +172,9 @@ impl Shard {
             self.0.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
             self.0.placement.load.policy.replace(policy);
             let HeartbeatReply { heard, steps, slow_call_after } = reply;
-            if self.0.metrics.set_slow_after(slow_call_after) {
+            if self.0.metrics.slow_log.set_bound(slow_call_after) {
                 self.tell_others(move |shard| {
-                    shard.0.metrics.set_slow_after(slow_call_after);
+                    shard.0.metrics.slow_log.set_bound(slow_call_after);
                 });
             }
             for step in steps {

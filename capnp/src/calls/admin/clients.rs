@@ -155,6 +155,10 @@ impl ListClients {
             || !self.name.is_empty()
     }
 
+    pub(crate) fn rows_max(&self) -> usize {
+        if self.limit == 0 { CLIENTS_MAX } else { CLIENTS_MAX.min(self.limit as usize) }
+    }
+
     pub(crate) fn matches(&self, address: Option<SocketAddr>, user: &str, name: &str) -> bool {
         let is_at = |wanted: SocketAddr| {
             address.is_some_and(|it| it == wanted || (it.ip(), 0) == (wanted.ip(), wanted.port()))
@@ -200,7 +204,7 @@ impl ClientInfo {
     }
 
     /// Clients come before stores, whose connections carry the load of many clients.
-    fn rank(&self, order: ClientOrder) -> (bool, u64, u64) {
+    pub(crate) fn rank(&self, order: ClientOrder) -> (bool, u64, u64) {
         let load = self.calls_per_second.saturating_mul(CALL_BYTES);
         let figure = match order {
             ClientOrder::Load => load.saturating_add(self.bytes_per_second),
@@ -224,9 +228,7 @@ impl ClientList {
     /// Puts the connections in the request's order, and keeps as many as it asks for.
     pub fn sort_and_cut(&mut self, request: &ListClients) {
         self.clients.cold_sort_by_key(|client| std::cmp::Reverse(client.rank(request.order)));
-        let limit = if request.limit == 0 { CLIENTS_MAX } else { request.limit as usize };
-        self.clients.truncate(limit.min(CLIENTS_MAX));
-        self.clients.shrink_to_fit();
+        self.clients.truncate(request.rows_max());
     }
 }
 

@@ -7,7 +7,7 @@ use crate::calls::admin::{ClientInfo, client_name};
 use crate::generated::pinion_capnp::pinion::describe_params;
 use pinion_runtime::Instant;
 use pinion_security::{Rights, Session};
-use pinion_types::StoreId;
+use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::SocketAddr;
@@ -23,12 +23,22 @@ const WINDOW_MIN: Duration = Duration::from_secs(1);
 /// The peer of a connection.
 #[derive(Debug, Default)]
 pub struct Caller {
+    id: Cell<CallerId>,
     names: RefCell<Option<Box<Names>>>,
     store: Cell<StoreId>,
     wants_low: Cell<bool>,
     is_limited_to_low: Cell<bool>,
     delayed: Cell<u64>,
     refused: Cell<u64>,
+}
+
+/// Names a connection within its store. The default names none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CallerId {
+    /// The connection's number in its core's pool.
+    pub number: u64,
+    /// Its core, if that is not the one that has this id.
+    pub core: Option<CoreId>,
 }
 
 /// These are boxed because each room has a caller, and most rooms have no connection.
@@ -68,9 +78,16 @@ impl Caller {
         Some(self.store.get()).filter(|store| *store != StoreId(0))
     }
 
-    /// Whether this is the peer of a connection. A room for other work has none.
-    pub fn is_connected(&self) -> bool {
-        self.names.borrow().is_some()
+    /// The connection that the room's calls have come from.
+    #[inline]
+    pub fn id(&self) -> CallerId {
+        self.id.get()
+    }
+
+    /// Says which connection the room's calls have come from.
+    #[inline]
+    pub fn set_id(&self, id: CallerId) {
+        self.id.set(id);
     }
 
     pub(super) fn connect(&self, address: Option<SocketAddr>, store: StoreId) {
@@ -138,7 +155,6 @@ impl Caller {
             info.user = user.to_owned();
             info.name = name.to_owned();
         });
-        info.from_store = self.store();
         info.is_low_priority = self.is_low_priority();
         info.calls_delayed = self.delayed.get();
         info.calls_refused = self.refused.get();

@@ -16,7 +16,7 @@ mod clients;
 
 use super::caller::Meter;
 use super::turns::Turns;
-use super::{AnswerRoom, ConnectionError};
+use super::{AnswerRoom, CallerId, ConnectionError};
 use pinion_runtime::{Instant, now, wall_clock};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -55,6 +55,8 @@ pub struct Pool {
     turns: Rc<Turns>,
     /// When the connection began its turn that runs.
     turn_began: Cell<Instant>,
+    /// The number of that connection, or 0 between turns.
+    running: Cell<u64>,
     is_closed: Cell<bool>,
     /// These replace the limits with which the connections have begun.
     limits: RefCell<Option<Rc<crate::Limits>>>,
@@ -113,6 +115,7 @@ impl Pool {
             traffic: Cell::default(),
             turns: Rc::default(),
             turn_began: Cell::default(),
+            running: Cell::new(0),
             is_closed: Cell::new(false),
             limits: RefCell::default(),
         })
@@ -194,6 +197,7 @@ impl Pool {
             self.next.set(u64::try_from(wall_clock().as_micros()).unwrap_or(0).max(1));
         }
         let id = self.next.replace(self.next.get() + 1);
+        room.presence().caller().set_id(CallerId { number: id, core: None });
         let member = Rc::new(Member {
             opened: now(),
             called: Cell::new(None),
@@ -261,12 +265,14 @@ impl Membership {
     /// The connection begins a turn.
     pub(super) fn begin_turn(&self, now: Instant) {
         self.pool.turn_began.set(now);
+        self.pool.running.set(self.id);
         self.member.meter.advance(now);
     }
 
-    /// Notes the calls that have come in a turn.
+    /// The connection ends a turn in which so many calls have come.
     #[inline]
     pub(super) fn count_calls(&self, calls: usize) {
+        self.pool.running.set(0);
         self.member.meter.add_calls(calls);
     }
 

@@ -4,8 +4,8 @@
 //! answers has the service run the whole queue. The service answers a call, or moves it to a list
 //! that it answers later. Every other call goes back to its connection as an ordinary call.
 
-use super::AnswerRoom;
 use super::inbox::{CallId, Inbox, Returned};
+use super::{AnswerRoom, CallerId};
 use crate::calls::raw::{Each, RegionOperations};
 use crate::{Context, Operation, OperationKind, RawCall, RawRequest, RawService, Refusal};
 use pinion_runtime::Instant;
@@ -121,6 +121,12 @@ impl PlainCalls {
     #[inline]
     pub fn with_room<T>(&self, index: usize, look: impl FnOnce(&AnswerRoom) -> T) -> T {
         look(self.callers[index].inbox.borrow().room.as_ref().expect("a connection has a room"))
+    }
+
+    /// The call's connection.
+    #[inline]
+    pub fn caller_id(&self, index: usize) -> CallerId {
+        self.with_room(index, |room| room.presence().caller().id())
     }
 
     /// Whether the list still has to end the call.

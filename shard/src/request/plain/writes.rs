@@ -96,7 +96,8 @@ impl Writes {
         self.open_bytes -= self.calls.operation(number).size_bytes();
         let metrics = &self.shard.0.metrics;
         let begun = self.begun;
-        let waits = || Waits::for_entry(region, begun, times.as_ref());
+        let calls = &self.calls;
+        let waits = || Waits::for_entry(region, begun, times.as_ref()).by(calls.caller_id(number));
         match outcome {
             Outcome::Refused(refusal) if has_moved(&refusal) => self.calls.hand_back(number),
             Outcome::Refused(refusal) => {

@@ -12,7 +12,7 @@ use crate::replica::{Ending, Endings};
 use crate::request::pending::{SlowWrite, wait_with_patience};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::TxnService as _;
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::server::{AnswerRoom, CallerId};
 use pinion_capnp::txn::{CommandResult, Commands, SharedCommand};
 use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
@@ -49,7 +49,7 @@ pub(super) async fn run(shard: &Shard, call: Commands, room: &AnswerRoom) -> Vec
         has_ended
     };
     let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
-    running.take_outcomes(waits);
+    running.take_outcomes(waits, room.presence().caller().id());
     // A store that stops may be gone before the caller uses its tickets.
     if !has_ended && (shard.0.shutdown.is_draining() || !room.tickets().make_room(count)) {
         running.wait(0).await;
@@ -114,7 +114,8 @@ impl SharedCall<'_> {
     }
 
     /// Counts the proposed commands that have ended, and gives each of the others a future.
-    fn take_outcomes(&mut self, waits: Waits) {
+    fn take_outcomes(&mut self, waits: Waits, caller: CallerId) {
+        let waits = waits.by(caller);
         let (metrics, mut done) = (&self.shard.0.metrics, 0);
         for part in &mut self.parts {
             *part = match std::mem::replace(part, Part::Done(CommandResult::Skipped)) {
@@ -129,7 +130,7 @@ impl SharedCall<'_> {
                     }
                     None => Part::Running(finish(
                         self.shard.clone(),
-                        self.begun,
+                        (self.begun, caller),
                         proposed,
                         &self.endings,
                     )),
@@ -171,13 +172,13 @@ fn start(shard: Shard, command: SharedCommand) -> LocalBoxFuture<'static, Comman
 /// Lets a command whose entry takes long go on like a call of its own.
 fn finish(
     shard: Shard,
-    begun: Instant,
+    (begun, caller): (Instant, CallerId),
     proposed: Proposed,
     endings: &Endings,
 ) -> LocalBoxFuture<'static, CommandResult> {
     let Proposed { result, number, region, deadline, admitted } = proposed;
     let counted_as = Some((CallKind::TxnWrite, region));
-    let write = SlowWrite { ending: endings.forward(number), begun, deadline, counted_as };
+    let write = SlowWrite { ending: endings.forward(number), begun, caller, deadline, counted_as };
     Box::pin(async move {
         let outcome = write.finish(&shard).await;
         drop(admitted);

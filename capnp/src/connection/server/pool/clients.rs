@@ -1,6 +1,6 @@
 //! Lists and closes the connections of a pool for an operator.
 
-use super::{Ending, Member, Pool};
+use super::{AnswerRoom, CallerId, Ending, Member, Pool};
 use crate::calls::admin::{ClientInfo, ClientList, ListClients};
 use pinion_runtime::{Instant, now};
 use pinion_types::CoreId;
@@ -20,26 +20,44 @@ impl Pool {
         if request.connection.is_some_and(|(named, _)| named != core) {
             return list;
         }
-        for (&number, member) in &*self.members.borrow() {
+        let members = self.members.borrow();
+        // The rank that a connection must exceed to be among the first.
+        let mut least = None;
+        for (&number, member) in &*members {
             if Some(number) == spared || !member.matches(number, request) {
                 continue;
             }
             if closes {
                 member.end(Ending::Closed);
             }
-            list.clients.push(ClientInfo { core, number, ..member.report(now) });
+            list.matches += 1;
+            let info = ClientInfo { core, number, ..member.figures(now) };
+            if Some(info.rank(request.order)) > least {
+                list.clients.push(info);
+            }
+            if list.clients.len() >= 2 * request.rows_max() {
+                list.sort_and_cut(request);
+                least = list.clients.last().map(|last| last.rank(request.order));
+            }
         }
-        list.matches = list.clients.len() as u64;
         list.sort_and_cut(request);
+        for info in &mut list.clients {
+            members[&info.number].room.presence().caller().report(info);
+        }
         list
     }
 
-    /// The number of the connection that has this room.
+    /// The connection whose turn runs.
     #[doc(hidden)]
-    pub fn number_of(&self, room: &super::AnswerRoom) -> Option<u64> {
-        let members = self.members.borrow();
-        let is_it = |member: &Member| std::ptr::eq(member.room.presence(), room.presence());
-        members.iter().find(|(_, member)| is_it(member)).map(|(number, _)| *number)
+    #[inline]
+    pub fn running(&self) -> CallerId {
+        CallerId { number: self.running.get(), core: None }
+    }
+
+    /// The room of a connection of this pool, while it is open.
+    #[doc(hidden)]
+    pub fn room_of(&self, id: CallerId) -> Option<AnswerRoom> {
+        self.members.borrow().get(&id.number).map(|member| member.room.clone())
     }
 }
 
@@ -55,11 +73,13 @@ impl Member {
             && caller.with_names(|address, user, name| request.matches(address, user, name))
     }
 
-    fn report(&self, now: Instant) -> ClientInfo {
+    /// The connection without its texts, which cost far more.
+    fn figures(&self, now: Instant) -> ClientInfo {
         let presence = self.room.presence();
         let age = now.since(self.opened);
         let (total, rates) = (self.meter.total(), self.meter.rates(now, age));
-        let mut info = ClientInfo {
+        ClientInfo {
+            from_store: presence.caller().store(),
             age,
             idle: presence.heard().map_or(age, |heard| now.since(heard)),
             calls_in_flight: presence.calls_in_flight() as u64,
@@ -69,8 +89,6 @@ impl Member {
             calls: total.calls,
             bytes: total.bytes,
             ..ClientInfo::default()
-        };
-        presence.caller().report(&mut info);
-        info
+        }
     }
 }

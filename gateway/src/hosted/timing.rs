@@ -1,0 +1,75 @@
+//! Times hosted calls for the log of slow calls. A call's region is that of its first key.
+
+use super::{Shared, first_key};
+use pinion_capnp::txn::hosted::{Single, Step};
+use pinion_shard::core::slow_calls::ForwardTimer;
+use pinion_txn::Key;
+use pinion_txn::compute::Edit;
+use pinion_types::RegionId;
+use std::cell::Cell;
+
+impl Shared {
+    pub(super) fn timer(&self, is_write: bool, region: RegionId) -> ForwardTimer {
+        ForwardTimer::begin(&self.shard, is_write, region)
+    }
+
+    /// `None` for a call that is meant to wait.
+    pub(super) fn time_single(&self, call: &Single) -> Option<ForwardTimer> {
+        let (is_write, region) = match call {
+            Single::Line(_) => return None,
+            Single::Get(keys, ..) => (false, self.region_of(keys.first())),
+            Single::Scan(scan, _) => (false, self.region_of(Some(&Key::new(&scan.start)))),
+            Single::Outcome(_, key) => (false, self.region_of(Some(key))),
+            Single::AtomicWrite(changes) => {
+                (true, self.region_of(changes.first().map(|it| &it.key)))
+            }
+            Single::AtomicEdit(edits) => (true, self.region_of(edits.first().map(key_of))),
+            Single::AtomicLeased(edits, _) => (true, self.region_of_stored(first_key(edits))),
+            Single::DeleteRange(start, _) => (true, self.region_of(Some(&Key::new(start)))),
+            Single::Lease(_) => (true, RegionId(0)),
+            _ => (false, RegionId(0)),
+        };
+        Some(self.timer(is_write, region))
+    }
+
+    /// `None` for a step that only keeps changes. It notes their region in `changed`.
+    pub(super) fn time_step(&self, step: &Step, changed: &Cell<RegionId>) -> Option<ForwardTimer> {
+        let region = match step {
+            Step::Get(keys) | Step::Lock(keys) => self.region_of(keys.first()),
+            Step::Scan(scan) | Step::LockFree(scan) => self.region_of(Some(&Key::new(&scan.start))),
+            Step::Write(_) | Step::Edit(_) | Step::EditLeased(..) => {
+                if let Some(key) = first_change(step) {
+                    changed.set(self.region_of_stored(Some(key)));
+                }
+                return None;
+            }
+            _ => changed.get(),
+        };
+        Some(self.timer(!matches!(step, Step::Get(_) | Step::Scan(_)), region))
+    }
+
+    fn region_of(&self, key: Option<&Key>) -> RegionId {
+        self.region_of_stored(key.map(Key::stored))
+    }
+
+    fn region_of_stored(&self, key: Option<&[u8]>) -> RegionId {
+        key.map(|key| self.gateway.region_of(&self.shard, key)).unwrap_or_default()
+    }
+}
+
+/// The stored key of a step's first change.
+fn first_change(step: &Step) -> Option<&[u8]> {
+    match step {
+        Step::Write(changes) => Some(changes.first()?.key.stored()),
+        Step::Edit(edits) => Some(key_of(edits.first()?).stored()),
+        Step::EditLeased(edits, _) => first_key(edits),
+        _ => None,
+    }
+}
+
+fn key_of(edit: &Edit) -> &Key {
+    match edit {
+        Edit::Given(change) => &change.key,
+        Edit::Computed(key, ..) => key,
+    }
+}
