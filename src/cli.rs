@@ -1,6 +1,7 @@
 //! The command line: what can be asked for, and how. Every option has an environment variable.
 
 pub(crate) mod backup;
+pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod lease;
 pub(crate) mod lock;

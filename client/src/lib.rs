@@ -81,6 +81,7 @@ mod txn;
 mod attempt;
 mod cache;
 mod cluster;
+mod connections;
 mod error;
 mod error_kind;
 mod gathering;

@@ -80,6 +80,9 @@ pub(crate) enum ClusterCommand {
         #[arg(long, default_value = "20", value_name = "N")]
         limit: std::num::NonZeroUsize,
     },
+    /// Prints the connections of clients to all stores, the busiest first: who they are, and their
+    /// calls and bytes a second over the last few seconds. `close` closes some.
+    Clients(super::clients::ClientsArguments),
     /// Shows the timestamp oracle: which store issues timestamps, up to when it may, how many it
     /// issues a second, and how far the stores' clocks are from its time.
     Tso,

@@ -26,6 +26,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 mod checks;
+mod clients;
 mod drain;
 mod hot;
 mod labels;
@@ -164,6 +165,7 @@ impl Call {
             ClusterCommand::Stores => self.stores().await?,
             ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
             ClusterCommand::Hot { limit } => self.hot(limit.get()).await?,
+            ClusterCommand::Clients(ref arguments) => self.clients(arguments).await?,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
             ClusterCommand::Scrub { store } => self.scrub(store).await?,
             ClusterCommand::Region { .. } => {

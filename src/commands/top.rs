@@ -6,7 +6,7 @@
 
 mod pictures;
 mod screen;
-mod tables;
+pub(super) mod tables;
 mod terminal;
 
 use crate::cli::TopArguments;

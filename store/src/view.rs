@@ -6,10 +6,12 @@
 //! - [`summary`]: the answers of a survey;
 //! - [`layout`]: stores and regions from their answers;
 //! - [`calls`]: rates and percentiles from the stores' counters;
+//! - [`clients`]: the busiest connections;
 //! - [`history`], [`heat`]: the last minutes;
 //! - [`keys`]: the only way for a key into a view.
 
 mod calls;
+mod clients;
 mod heat;
 mod history;
 mod keys;

@@ -16,6 +16,7 @@ mod calls;
 mod client;
 mod closed_connections;
 mod cluster;
+mod connections;
 mod containers;
 mod copies;
 mod damage;

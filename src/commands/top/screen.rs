@@ -15,6 +15,8 @@ use ratatui::widgets::{Block, BorderType, Padding, Paragraph, Wrap};
 const WIDE: u16 = 120;
 /// From this height on, it has tables too.
 const TALL: u16 = 28;
+/// The height of its table of clients, with the border and the heading.
+const CLIENTS_HEIGHT: u16 = 6;
 /// Lines that Page Up and Page Down scroll.
 const PAGE: usize = 20;
 
@@ -26,10 +28,11 @@ enum Tab {
     Regions,
     Calls,
     Status,
+    Clients,
 }
 
-const TABS: [Tab; 6] =
-    [Tab::Overview, Tab::Cores, Tab::Heat, Tab::Regions, Tab::Calls, Tab::Status];
+const TABS: [Tab; 7] =
+    [Tab::Overview, Tab::Cores, Tab::Heat, Tab::Regions, Tab::Calls, Tab::Status, Tab::Clients];
 
 pub(super) struct Screen {
     view: View,
@@ -55,7 +58,7 @@ impl Screen {
 
     pub(super) fn press(&mut self, key: Key) {
         match key {
-            Key::Char(digit @ '1'..='6') => self.open(digit as usize - '1' as usize),
+            Key::Char(digit @ '1'..='7') => self.open(digit as usize - '1' as usize),
             Key::Char('\t') | Key::Right => self.open(self.tab as usize + 1),
             Key::BackTab | Key::Left => self.open(self.tab as usize + TABS.len() - 1),
             Key::Down | Key::Char('j') => self.scroll += 1,
@@ -77,13 +80,14 @@ impl Screen {
         let heights = [Length(height(header.len())), Fill(1), Length(1)];
         let [top, body, bottom] = Layout::vertical(heights).areas(frame.area());
         frame.render_widget(Paragraph::new(header), top);
-        frame.render_widget(self.footer(), bottom);
+        frame.render_widget(self.footer(bottom.width), bottom);
         let (view, scroll) = (&self.view, &mut self.scroll);
         match self.tab {
             Tab::Overview => overview(frame, body, view, scroll),
             Tab::Cores => cores(frame, body, view, scroll),
             Tab::Heat => heat(frame, body, view),
             Tab::Regions => regions(frame, body, view, scroll),
+            Tab::Clients => clients(frame, body, view, scroll),
             Tab::Calls => {
                 let heights = [Fill(1), Length(height(view.kinds.len() + 3))];
                 let [upper, lower] = Layout::vertical(heights).areas(body);
@@ -125,21 +129,28 @@ impl Screen {
         lines
     }
 
-    fn footer(&self) -> Line<'static> {
+    fn footer(&self, width: u16) -> Line<'static> {
+        let (gap, keys) = if width >= WIDE {
+            (" ", "  ↑↓  p pause  q quit")
+        } else {
+            ("", "  p pause  q quit")
+        };
         let tabs = TABS.iter().zip(1..).map(|(tab, key)| {
-            let name = format!(" {key} {tab:?} ");
+            let name = format!("{gap}{key} {tab:?} ");
             if *tab == self.tab { name.reversed() } else { name.into() }
         });
-        tabs.chain(["  ↑↓  p pause  q quit".dim()]).collect()
+        tabs.chain([keys.dim()]).collect()
     }
 }
 
 fn overview(frame: &mut Frame, area: Rect, view: &View, scroll: &mut usize) {
     let lines: usize = view.stores.iter().map(|store| 1 + store.cores.len()).sum();
     let tables_height = if area.height >= TALL { area.height / 4 } else { 0 };
-    let cores_height = height(lines + 2).min((area.height - tables_height).div_ceil(2));
-    let heights = [Length(cores_height), Fill(1), Length(tables_height)];
-    let [upper, middle, lower] = Layout::vertical(heights).areas(area);
+    let clients_height = if area.height >= TALL { CLIENTS_HEIGHT } else { 0 };
+    let pictures_height = area.height - tables_height - clients_height;
+    let cores_height = height(lines + 2).min(pictures_height.div_ceil(2));
+    let heights = [Length(cores_height), Fill(1), Length(tables_height), Length(clients_height)];
+    let [upper, middle, lower, lowest] = Layout::vertical(heights).areas(area);
     let side = if area.width >= WIDE { area.width / 5 * 2 } else { 0 };
     let columns = Layout::horizontal([Fill(1), Length(side)]);
     cores(frame, upper, view, scroll);
@@ -149,6 +160,12 @@ fn overview(frame: &mut Frame, area: Rect, view: &View, scroll: &mut usize) {
     let [left, right] = columns.areas(lower);
     regions(frame, left, view, &mut 0);
     table(frame, right, "Operators", &tables::operators(view), &mut 0);
+    clients(frame, lowest, view, &mut 0);
+}
+
+fn clients(frame: &mut Frame, area: Rect, view: &View, scroll: &mut usize) {
+    let title = format!("Busiest clients, of {}", view.client_count);
+    table(frame, area, &title, &tables::clients(view), scroll);
 }
 
 fn cores(frame: &mut Frame, area: Rect, view: &View, scroll: &mut usize) {
@@ -211,7 +228,7 @@ fn height(lines: usize) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pinion_store::view::model::{Core, Heat, HeatRow, Load, Point, Region, Store};
+    use pinion_store::view::model::{Client, Core, Heat, HeatRow, Load, Point, Region, Store};
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
     use ratatui::buffer::Cell;
@@ -228,6 +245,11 @@ mod tests {
         Screen::new(View {
             stores: vec![Store { id: 1, cores: vec![Core::default(); 40], ..Store::default() }],
             regions: (0..10_000).map(region).collect(),
+            clients: vec![Client {
+                name: Some("n".repeat(64)),
+                calls_per_s: 4711,
+                ..Client::default()
+            }],
             region_busy_max: 1.0,
             span_seconds: 30.0,
             timeline: vec![Point {
@@ -251,12 +273,14 @@ mod tests {
     #[test]
     fn every_tab_is_drawn_at_any_size() {
         let mut screen = screen();
-        for expected in ["10000 led", "core 12", "raw:", "9999 ", "p99, up to -", "not known"] {
+        for expected in
+            ["10000 led", "core 12", "raw:", "9999 ", "p99, up to -", "not known", "nn...  4711"]
+        {
             for (width, height) in [(0, 0), (1, 1), (5, 40), (130, 4), (200, 60)] {
                 drawn(&mut screen, width, height);
             }
             let text = drawn(&mut screen, 80, 24);
-            assert!(text.contains(expected), "{text}");
+            assert!(text.contains(expected) && text.contains("q quit"), "{text}");
             screen.press(Key::Right);
         }
     }

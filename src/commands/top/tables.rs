@@ -5,13 +5,15 @@ use pinion_store::view::model::{Percentiles, Region, View, float};
 
 /// Regions in the output for a pipe. JSON has all of them.
 const PRINTED_REGIONS_MAX: usize = 20;
+/// Characters of a client's name that are shown.
+const NAME_CHARACTERS_MAX: usize = 24;
 
 /// The whole view, for a pipe.
 pub(super) fn all(view: &View) -> String {
     let figures = headline(view).map(|(name, value)| format!("{name} {value}")).join("   ");
     let status = [&[figures][..], &view.notices, &view.status].concat().join("\n") + "\n";
     let regions = regions(view, PRINTED_REGIONS_MAX);
-    [status, stores(view), calls(view), regions, operators(view)].join("\n")
+    [status, stores(view), calls(view), regions, operators(view), clients(view)].join("\n")
 }
 
 pub(super) fn headline(view: &View) -> [(&'static str, String); 5] {
@@ -67,12 +69,39 @@ pub(super) fn regions(view: &View, count_max: usize) -> String {
             percent(load.map(|load| load.busy)),
             rate(load.map(|load| load.reads)),
             rate(load.map(|load| load.writes)),
-            scaled(float(region.bytes), 1024.0, &["B", "K", "M", "G"]),
+            bytes(region.bytes),
             known(region.start.clone()),
             hot_key.map(|key| format!("hot key {key}")).unwrap_or_default(),
         ]);
     }
     table.text()
+}
+
+/// The busiest connections of clients.
+pub(super) fn clients(view: &View) -> String {
+    let headings = ["client", "user", "name", "calls/s", "bytes/s", "in flight", "memory", "id"];
+    let mut table = Table::new(&headings);
+    for client in &view.clients {
+        table.row(vec![
+            known(client.address.clone()),
+            known(client.user.clone()),
+            known(client.name.as_deref().map(shortened)),
+            client.calls_per_s.to_string(),
+            bytes(client.bytes_per_s),
+            client.calls_in_flight.to_string(),
+            bytes(client.memory_bytes),
+            client.id.clone(),
+        ]);
+    }
+    table.text()
+}
+
+/// One long name must not push the figures of all clients off the screen.
+fn shortened(name: &str) -> String {
+    match name.char_indices().nth(NAME_CHARACTERS_MAX) {
+        Some((end, _)) => format!("{}...", &name[..end]),
+        None => name.to_owned(),
+    }
 }
 
 pub(super) fn operators(view: &View) -> String {
@@ -91,6 +120,10 @@ pub(super) fn operators(view: &View) -> String {
         ]);
     }
     table.text()
+}
+
+pub(in crate::commands) fn bytes(count: u64) -> String {
+    scaled(float(count), 1024.0, &["B", "K", "M", "G"])
 }
 
 pub(super) fn rate(rate: Option<f64>) -> String {

@@ -2,7 +2,7 @@
 
 use super::Summary;
 use super::keys::{Keys, zone};
-use super::model::{Core, Load, Operator, Region, Store, View, float};
+use super::model::{Client, Core, Load, Operator, Region, Store, View, float};
 use super::round::{Round, share};
 use pinion_client::{
     OperatorInfo, RegionInfo, ReplicaLoad, SchedulerState, StoreId, StoreInfo, StoreRecord,
@@ -30,7 +30,12 @@ pub(super) fn view(summary: &Summary, round: &Round, keys: Keys) -> View {
     notices.extend(round.older.iter().map(|store| {
         format!("Store {store} has an earlier version: its calls and its load are missing here.")
     }));
+    for store in &round.without_clients {
+        notices.push(format!("Store {store} does not list its clients: they are missing here."));
+    }
     View {
+        clients: round.clients.clients.iter().cloned().map(Client::of).collect(),
+        client_count: round.clients.matches,
         shows_keys: keys == Keys::Shown,
         is_well,
         status: summary.lines.iter().map(|line| status_line(line)).collect(),

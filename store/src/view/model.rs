@@ -27,6 +27,9 @@ pub struct View {
     pub regions: Vec<Region>,
     /// The load of a region that gets the hottest colour.
     pub region_busy_max: f64,
+    /// The busiest connections of clients, the busiest first, and the number of all.
+    pub clients: Vec<Client>,
+    pub client_count: u64,
     /// Those under way, then the latest that have ended.
     pub operators: Vec<Operator>,
     /// The length of the time axis.
@@ -102,6 +105,32 @@ pub struct Load {
     pub writes: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hot_key: Option<String>,
+}
+
+/// A connection. Its JSON is also a line of `pinion cluster clients --output json`.
+#[derive(Debug, Default, Serialize)]
+pub struct Client {
+    pub id: String,
+    pub address: Option<String>,
+    pub user: Option<String>,
+    pub name: Option<String>,
+    /// The store and the core that serve it.
+    pub store: u64,
+    pub core: u16,
+    /// The store that has opened it, unless a client has.
+    pub from_store: Option<u64>,
+    pub age_seconds: u64,
+    pub idle_seconds: u64,
+    pub calls_in_flight: u64,
+    pub memory_bytes: u64,
+    pub calls_per_s: u64,
+    pub bytes_per_s: u64,
+    /// These two, and the calls that its user's limit has held back, count since it was opened.
+    pub calls: u64,
+    pub bytes: u64,
+    pub is_low_priority: bool,
+    pub calls_delayed: u64,
+    pub calls_refused: u64,
 }
 
 #[derive(Debug, Serialize)]

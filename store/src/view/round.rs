@@ -1,10 +1,14 @@
-//! One question to every store for its load, and the answers.
+//! One question to every store for its load and its clients, and the answers.
 
 use super::Summary;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
+use pinion_capnp::admin::{ClientList, ListClients};
 use pinion_client::{ClientError, Cluster, Error, RegionId, ReplicaLoad, StoreId, StoreLoad};
 use pinion_runtime::{Instant, now};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Connections in a view.
+const CLIENTS_MAX: u32 = 20;
 
 #[derive(Default)]
 pub(super) struct Round {
@@ -13,20 +17,33 @@ pub(super) struct Round {
     /// Stores of a version that does not know the question.
     pub(super) older: BTreeSet<StoreId>,
     pub(super) silent: BTreeSet<StoreId>,
+    pub(super) clients: ClientList,
+    /// Stores that have told their load, but not their clients.
+    pub(super) without_clients: Vec<StoreId>,
 }
 
 impl Round {
     pub(super) async fn ask(cluster: &Cluster, summary: &Summary) -> Self {
         let mut round = Self { asked: now(), ..Self::default() };
         let stores = summary.stores.iter().map(|(record, _)| record.id);
-        let answers = join_all(stores.clone().map(|store| cluster.store_load(store))).await;
-        for (store, answer) in stores.zip(answers) {
+        let mut request = ListClients::default();
+        request.limit = CLIENTS_MAX;
+        let ask =
+            |store| join(cluster.store_load(store), cluster.store_clients(store, &request, false));
+        let answers = join_all(stores.clone().map(ask)).await;
+        for (store, (answer, clients)) in stores.zip(answers) {
+            match clients {
+                Ok(clients) => round.clients.add(clients),
+                Err(_) if answer.is_ok() => round.without_clients.push(store),
+                Err(_) => {}
+            }
             match answer {
                 Ok(load) => _ = round.loads.insert(store, load),
                 Err(Error::Failed(ClientError::Unimplemented(_))) => _ = round.older.insert(store),
                 Err(_) => _ = round.silent.insert(store),
             }
         }
+        round.clients.sort_and_cut(&request);
         round
     }
 

@@ -1,6 +1,7 @@
 //! Raw calls without a context, through stores that do not lead their regions.
 
 mod bounds;
+mod callers;
 mod contention;
 mod lists;
 mod owners;

@@ -1,5 +1,6 @@
 //! Who may do what. The stores have the simulator's identities, without encryption.
 
+mod callers;
 mod confined;
 mod leases;
 mod limit_records;

@@ -44,7 +44,10 @@ impl Source {
         let own = credentials.clone();
         let open = Rc::new(move |_| {
             let credentials = own.clone();
-            let connecting = async move { Connection::connect_with(address, &credentials).await };
+            let connecting = async move {
+                let connection = Connection::connect_with(address, &credentials).await?;
+                connection.describe_from(store, "status port", false).map(|()| connection)
+            };
             let late = || Err(ClientError::TimedOut(CONNECT_MAX));
             timeout(CONNECT_MAX, connecting).map(move |it| it.unwrap_or_else(late)).boxed_local()
         });

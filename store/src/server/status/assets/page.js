@@ -5,7 +5,7 @@ import { byId, heatScale, refreshTip, setText } from "./elements.js";
 import * as format from "./format.js";
 import { drawHeat } from "./heat.js";
 import { drawStores } from "./stores.js";
-import { drawHeadline, drawKinds, drawOperators, drawRegions } from "./tables.js";
+import { drawClients, drawHeadline, drawKinds, drawOperators, drawRegions } from "./tables.js";
 
 const FETCH_EVERY_MS = 1000;
 const ANSWER_MAX_MS = 10000;
@@ -55,6 +55,7 @@ function draw() {
   drawHeadline(view);
   drawRegions(wanted ? found : view.regions, view.shows_keys, shade);
   drawKinds(view);
+  drawClients(view);
   drawOperators(view);
   drawStores(view, shade, new Set(found.map((region) => region.id)));
   drawCharts(view, ticks);

@@ -1,9 +1,10 @@
-// The headline figures, and the tables of regions, calls and operators.
+// The headline figures, and the tables of regions, calls, clients and operators.
 
 import { byId, element, swatch, table } from "./elements.js";
 import * as format from "./format.js";
 
 const REGIONS_MAX = 8;
+const CLIENTS_MAX = 8;
 
 const sum = (values) => values.reduce((total, value) => total + value, 0);
 
@@ -54,6 +55,26 @@ export function drawKinds({ kinds }) {
     ["total", (it) => format.count(it.total)],
   ];
   byId("kinds").replaceChildren(table(columns, kinds, "No store reports its calls."));
+}
+
+export function drawClients({ clients, client_count: count }) {
+  const columns = [
+    ["address", (it) => it.address ?? "–", "text"],
+    ["user", (it) => it.user ?? "–", "text"],
+    ["name", (it) => element("bdi", "", it.name ?? "–"), "text"],
+    ["calls/s", (it) => format.count(it.calls_per_s)],
+    ["bytes/s", (it) => format.bytes(it.bytes_per_s)],
+    ["in flight", (it) => format.count(it.calls_in_flight)],
+    ["memory", (it) => format.bytes(it.memory_bytes)],
+    ["priority", (it) => (it.is_low_priority ? "low" : "normal")],
+    ["age", (it) => format.age(it.age_seconds)],
+    ["store", (it) => it.store],
+    ["core", (it) => it.core],
+    ["id", (it) => it.id],
+  ];
+  const busiest = clients.slice(0, CLIENTS_MAX);
+  byId("clients-count").textContent = format.counted(count, "connection");
+  byId("clients").replaceChildren(table(columns, busiest, "No client is connected."));
 }
 
 export function drawOperators({ operators, scheduler }) {

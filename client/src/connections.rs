@@ -1,0 +1,31 @@
+//! Lists and closes the connections of a store.
+
+use crate::{Cluster, Error};
+use pinion_capnp::admin::{ClientList, CloseClients, ListClients};
+use pinion_runtime::compiled_once;
+use pinion_types::StoreId;
+
+impl Cluster {
+    /// The connections of a store that match. With `closes`, the store closes them.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn store_clients(
+        &self,
+        store: StoreId,
+        request: &ListClients,
+        closes: bool,
+    ) -> Result<ClientList, Error> {
+        let answer = match closes {
+            true => self.ask_store(store, &CloseClients(request.clone())).await,
+            false => self.ask_store(store, request).await,
+        };
+        let mut list = answer.map_err(|error| match error {
+            Error::Failed(error) => Error::from_failed(error),
+            other => other,
+        })?;
+        for client in &mut list.clients {
+            client.store = store;
+        }
+        Ok(list)
+    }
+}

@@ -1,0 +1,189 @@
+//! An operator finds out who calls: the list of connections, and the lines about slow calls.
+
+use super::transactions::{begin, both, get, pipeline, put, with_host};
+use super::{Client, Cluster, FAMILY, Store, keys, limits, with_gateways};
+use crate::seeds::logged_during;
+use futures_util::future::join_all;
+use futures_util::{FutureExt as _, join};
+use pinion_capnp::admin::{ClientInfo, ClientOrder, ListClients, MoveToCore};
+use pinion_capnp::txn::hosted::{Single, Step};
+use pinion_capnp::txn::{GetKeys, Header, InRegion};
+use pinion_capnp::{Client as Connection, ClientError, RawCall, RawRequest};
+use pinion_client::{ChangeSetting, Scan, Zone};
+use pinion_runtime::sleep;
+use pinion_txn::Key;
+use pinion_types::CoreId;
+use std::time::Duration;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn named(cluster: &Cluster<'_>, place: usize, name: &str) -> Connection {
+    let connection = Connection::connect(cluster.stores[place].address()).await.unwrap();
+    connection.describe(name, false).unwrap();
+    connection.get(FAMILY, b"a").await.unwrap();
+    connection
+}
+
+async fn ask(
+    client: &Client,
+    place: usize,
+    closes: bool,
+    choose: impl FnOnce(&mut ListClients),
+) -> Vec<ClientInfo> {
+    let mut request = ListClients::default();
+    choose(&mut request);
+    client.store_clients(Store::id(place), &request, closes).await.unwrap().clients
+}
+
+#[test]
+fn the_busiest_client_comes_first_and_its_rates_end_when_it_goes_quiet() {
+    with_gateways(1, limits(), async |cluster, client| {
+        let _idle = join_all((0..30).map(|_| named(cluster, 0, "idle"))).await;
+        let flood = named(cluster, 0, "flood\n").await;
+        // Another store leads this key. The calls of one round travel as one `Raw.each`.
+        let get = RawRequest::new(RawCall::Get { family: FAMILY, key: b"b".to_vec() });
+        for _ in 0..50 {
+            let round = join_all((0..20).map(|_| flood.call_shared(&get)));
+            assert!(join!(round, sleep(100 * MS)).0.iter().all(Result::is_ok));
+        }
+        let first = ask(client, 0, false, |request| request.limit = 3).await;
+        assert_eq!((first.len(), first[0].name.as_str()), (3, r"flood\x0a"));
+        assert!((190..=210).contains(&first[0].calls_per_second), "{:?}", first[0]);
+        assert!(first[0].bytes_per_second > 200 && !first[0].address.is_empty());
+
+        let at_leader = ask(client, 1, false, |request| request.with_stores = true).await;
+        assert!(at_leader.is_sorted_by_key(|it| it.from_store.is_some()));
+        let is_lane = |it: &ClientInfo| it.name != "link" && it.calls_per_second >= 190;
+        assert!(at_leader.iter().any(|it| is_lane(it) && it.from_store == Some(Store::id(0))));
+        assert!(!ask(client, 1, false, |_| {}).await.iter().any(is_lane));
+
+        sleep(5 * SECOND).await;
+        let quiet = ask(client, 0, false, |request| request.name = "flood\n".to_owned()).await;
+        assert_eq!((quiet[0].calls_per_second, quiet[0].bytes_per_second), (0, 0));
+        assert!(quiet[0].calls > 1000 && quiet[0].idle >= 5 * SECOND);
+        let by_age = ask(client, 0, false, |request| request.order = ClientOrder::Age).await;
+        assert!(by_age.len() > 31 && by_age.iter().rev().is_sorted_by_key(|it| it.age));
+
+        cluster.stores[0].host.pause_core(CoreId(1));
+        let mut request = ListClients::default();
+        request.name = "idle".to_owned();
+        let list = flood.ask(&request).await.unwrap();
+        assert_eq!(list.silent_cores, [CoreId(1)]);
+        assert!(list.clients.iter().all(|it| it.core == CoreId(0)));
+        cluster.stores[0].host.resume();
+    });
+}
+
+#[test]
+fn a_closed_client_is_told_why_and_its_id_names_no_later_one() {
+    with_gateways(1, limits(), async |cluster, client| {
+        let (victim, other) = (named(cluster, 0, "victim").await, named(cluster, 0, "other").await);
+        let listed = ask(client, 0, false, |request| request.name = "victim".to_owned()).await;
+        let (_, core, number) = ClientInfo::parse_id(&listed[0].id()).unwrap();
+        let by_id = |request: &mut ListClients| request.connection = Some((core, number));
+        let everyone = client.store_clients(Store::id(0), &ListClients::default(), true).await;
+        assert!(everyone.unwrap_err().to_string().contains("name a connection"));
+
+        // The put waits for its leader.
+        cluster.stores[1].host.pause();
+        let closing = sleep(10 * MS).then(|()| ask(client, 0, true, by_id));
+        let (put, closed) = join!(victim.put(FAMILY, b"b", b"", None), closing);
+        cluster.stores[1].host.resume();
+        assert_eq!((closed.len(), closed[0].calls_in_flight), (1, 1));
+        let why = "an administrator has closed this connection".to_owned();
+        assert_eq!(put, Err(ClientError::Exception(why)));
+        other.get(FAMILY, b"a").await.unwrap();
+
+        cluster.restart(0, 2).await;
+        let mut later = Vec::new();
+        for _ in 0..40 {
+            later.push(Connection::connect(cluster.stores[0].address()).await.unwrap());
+        }
+        let mut request = ListClients::default();
+        by_id(&mut request);
+        assert_eq!(later[0].ask(&request).await.unwrap().matches, 0);
+    });
+}
+
+/// Checks that a call gets a line with its caller, the region of a stored key, and a stage.
+async fn assert_logged<T>(
+    client: &Client,
+    (kind, stored_key, stage): (&str, &[u8], &str),
+    call: impl Future<Output = T>,
+) {
+    let regions = client.regions().await.unwrap();
+    let region = regions.iter().find(|it| it.region.contains(stored_key)).unwrap().region.id;
+    // Each second has a new budget of lines.
+    sleep(SECOND).await;
+    let lines = logged_during(call.then(|_| sleep(10 * MS))).await;
+    let start = format!("slow call: {kind} in region {region} took ");
+    let is_it = |line: &String| {
+        line.starts_with(&start)
+            && line.contains(&format!(" {stage} "))
+            && line.contains("; from 10.")
+            && line.ends_with(", name \"slow\"")
+    };
+    assert!(lines.iter().any(is_it), "no {start}with {stage}: {lines:#?}");
+}
+
+#[test]
+fn a_slow_call_is_logged_with_its_caller_on_every_route() {
+    with_host(1, async |cluster, client, _| {
+        let (name, value) = ("slow_call_after".to_owned(), Some(15));
+        client.settings(ChangeSetting { name, value }).await.unwrap();
+        let store = named(cluster, 0, "slow").await;
+        for key in keys() {
+            store.put(FAMILY, &key, b"", None).await.unwrap();
+        }
+        sleep(3 * SECOND).await;
+        cluster.stores.iter().for_each(|store| store.host.set_io_latency(20 * MS..21 * MS));
+        let (raw, txn) = (|key: &[u8]| Zone::Raw.stored(key), |key: &[u8]| Key::new(key));
+
+        // The first store leads `a` and `d`, on different cores.
+        for (key, core) in [(b"a", 0), (b"d", 1)] {
+            let region = client.region(key).await.unwrap().region.id;
+            client
+                .move_to_core(
+                    Store::id(0),
+                    MoveToCore { region, core: CoreId(core), dry_run: false },
+                )
+                .await
+                .unwrap();
+            sleep(3 * SECOND).await;
+            client.transfer_leader(region, Store::id(0)).await.unwrap();
+        }
+        for (key, stage) in [(b"a", "log_write"), (b"d", "log_write"), (b"b", "forward")] {
+            let expected = ("raw_write", &raw(key)[..], stage);
+            let put = || store.put(FAMILY, key, b"", None);
+            assert_logged(client, expected, put()).await;
+            assert_logged(client, expected, join_all([put(), put()])).await;
+            assert_logged(
+                client,
+                expected,
+                store.compare_and_swap(FAMILY, key, Some(b""), b"", None),
+            )
+            .await;
+        }
+
+        let host = store.host().await.unwrap();
+        let write = host.call(Single::AtomicWrite(vec![put("b", "")]));
+        assert_logged(client, ("txn_write", txn(b"b").stored(), "forward"), write).await;
+        let transaction = begin(&host);
+        let commit = pipeline(&transaction, [get("b"), both("1"), Step::Commit]);
+        assert_logged(client, ("txn_write", txn(b"a").stored(), "forward"), commit).await;
+
+        let stalled = async || {
+            cluster.stores[1].host.pause();
+            sleep(30 * MS).await;
+            cluster.stores[1].host.resume();
+        };
+        let scan = store.scan(Scan { start: b"b".to_vec(), limit: 1, ..Scan::default() });
+        let scanning = async { join!(stalled(), scan) };
+        assert_logged(client, ("raw_scan", &raw(b"b")[..], "forward"), scanning).await;
+        let command = GetKeys { keys: vec![txn(b"b")], read_ts: None };
+        let get = InRegion { header: Header::default(), command };
+        let reading = async { join!(stalled(), store.ask_txn(&get)) };
+        assert_logged(client, ("txn_read", txn(b"b").stored(), "forward"), reading).await;
+    });
+}
