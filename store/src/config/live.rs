@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 macro_rules! live_settings {
     ($($first:ident $(. $second:ident)?),* $(,)?) => {
         /// The names of the live settings. The template marks them, and so does the manual.
-        pub const LIVE: &[&str] = &[$(concat!(stringify!($first) $(, ".", stringify!($second))?)),*];
+        pub const LIVE: &[&str] =
+            &[$(concat!(stringify!($first) $(, ".", stringify!($second))?)),*];
 
         impl Config {
             /// These settings, with the live ones of `other`.
