@@ -153,14 +153,8 @@ interface! {
         @31 maintenance(AskMaintenance);
         /// Lets the store begin a pass of its scrub.
         @32 scrub(StartScrub);
-        /// The settings that are in effect on the store.
-        @39 store_settings(AskStoreSettings);
-        /// Lets the store read its file of settings again.
-        @40 reload(Reload);
         /// The faults that the store knows of first hand.
         @33 health(AskHealth);
-        /// Estimates how much some ranges of keys hold in the whole cluster.
-        @41 usage(AskUsage);
         /// Why borders of regions were made. It can also give them a cause.
         @34 borders(BorderCauses);
         /// Adds or removes the record of an unfinished restore, if one is named. All of them.
@@ -171,6 +165,12 @@ interface! {
         @37 clients(ListClients);
         /// Closes connections, but not the caller's.
         @38 close_clients(CloseClients, room);
+        /// The settings that are in effect on the store.
+        @39 store_settings(AskStoreSettings);
+        /// Lets the store read its file of settings again.
+        @40 reload(Reload);
+        /// Estimates how much some ranges of keys hold in the whole cluster.
+        @41 usage(AskUsage);
     } and {
         /// Does what `join` does, for a caller whose certificate gives it this id.
         fn join_as(
