@@ -14,5 +14,5 @@ fn administrators_and_the_stores_own_user_reload_and_are_audited() {
         let audit = home.read("s1/audit.log");
         audit.lines().any(|line| line.contains(who) && line.contains("Reload { dry_run: false }"))
     };
-    wait_for(|| is_audited("admin admin") && is_audited("local user"));
+    wait_for(|| is_audited("administrator admin") && is_audited("local user"));
 }
