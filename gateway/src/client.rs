@@ -28,12 +28,17 @@ pub(crate) fn extension_of(timeout: Option<Duration>) -> Duration {
 
 #[derive(Default)]
 pub(crate) struct LazyClient {
+    is_low_priority: bool,
     cluster: RefCell<Option<Cluster>>,
     /// A task connects, because each of the calls that wait for it may give up before it is done.
     connecting: RefCell<Option<Shared<LocalBoxFuture<'static, ()>>>>,
 }
 
 impl LazyClient {
+    pub(crate) fn of_low_priority() -> Self {
+        Self { is_low_priority: true, ..Self::default() }
+    }
+
     /// The client, if it connects before the deadline.
     pub(crate) async fn get(
         self: &Rc<Self>,
@@ -66,7 +71,7 @@ impl LazyClient {
     }
 
     async fn connect(self: Rc<Self>, shard: Shard) {
-        match own_client::connect(&shard).await {
+        match own_client::connect_with_priority(&shard, self.is_low_priority).await {
             Ok(cluster) => {
                 cluster.limit_batch_get_bytes(pinion_capnp::raw::VALUES_BYTES_MAX);
                 *self.cluster.borrow_mut() = Some(cluster);

@@ -175,7 +175,7 @@ impl Host for Session {
 
 impl Shared {
     async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
-        self.gateway.client.get(&self.shard, Some(deadline)).await
+        self.gateway.of(&self.room).client.get(&self.shard, Some(deadline)).await
     }
 
     async fn snapshot(
@@ -208,7 +208,8 @@ impl Shared {
         let write = async move {
             let bytes = edits.iter().map(holding::of_edit).sum();
             self.holdings.check_size(bytes)?;
-            let leader = first_key(&edits).and_then(|key| self.gateway.client.known_leader(key));
+            let client = &self.gateway.of(&self.room).client;
+            let leader = first_key(&edits).and_then(|key| client.known_leader(key));
             let _permit = Permit::new(&self.shard, bytes, WaitsFor::Leader(leader))?;
             forwarding::count(&self.shard);
             let cluster = self.cluster(deadline).await?;
@@ -285,6 +286,7 @@ impl Shared {
         make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
     ) -> Option<Failure> {
         let Self { gateway, shard, room, .. } = self;
+        let gateway = gateway.of(room);
         let read = Read { gateway, shard, room, shape, deadline, extension, wanted: None };
         let make_try = async |Attempt { deadline, .. }| {
             let reply = gateway.watch.until(deadline, make_try(deadline)).await;

@@ -12,6 +12,8 @@
 //! - An answer has room before it is read from the leader's socket, and a call that waits
 //!   for a leader holds none (`room`, `read`).
 //! - A small message does not travel behind large ones (`origin`).
+//! - The calls of a connection of low priority go through a second client, whose connections have
+//!   a low priority too.
 
 mod client;
 mod hosted;
@@ -53,6 +55,8 @@ pub struct Gateway {
     watch: Watch,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
+    /// The same with another client and other lists, for calls of low priority.
+    low: Option<Rc<Self>>,
 }
 
 impl Gateway {
@@ -65,8 +69,22 @@ impl Gateway {
             room: Rc::default(),
             watch: Watch::default(),
             message_bytes_max: limits.message_bytes_max,
+            low: None,
         };
-        forwarding::install(shard, Box::new(gateway));
+        let client = Rc::new(LazyClient::of_low_priority());
+        let low = Some(Rc::new(Self { client, lists: Rc::default(), ..gateway.clone() }));
+        forwarding::install(shard, Box::new(Self { low, ..gateway }));
+    }
+
+    /// The gateway for the calls of the connection that has this room.
+    #[inline]
+    fn of(&self, room: &AnswerRoom) -> &Self {
+        self.with_priority(room.presence().forwards_as_low())
+    }
+
+    #[inline]
+    fn with_priority(&self, is_low: bool) -> &Self {
+        self.low.as_deref().filter(|_| is_low).unwrap_or(self)
     }
 
     /// The region of a stored key, for the log. It is 0 if neither the client nor the store knows.
@@ -92,10 +110,11 @@ impl Forwarder for Gateway {
         request: RawRequest,
         room: &AnswerRoom,
     ) -> LocalBoxFuture<'static, RawAnswer> {
+        let gateway = self.of(room);
         if request.call.is_write() {
-            self.lists.send_now();
+            gateway.lists.send_now();
         }
-        raw::start(self.clone(), shard, request, room.clone())
+        raw::start(gateway.clone(), shard, request, room.clone())
     }
 
     fn scan_flat(
@@ -112,7 +131,8 @@ impl Forwarder for Gateway {
     }
 
     fn enlist(&self, shard: &Shard, calls: &PlainCalls, index: usize, key: &[u8]) -> bool {
-        lists::enlist(self, shard, calls, index, key).is_some()
+        let gateway = calls.with_room(index, |room| self.of(room));
+        lists::enlist(gateway, shard, calls, index, key).is_some()
     }
 
     fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {
@@ -125,6 +145,6 @@ impl Forwarder for Gateway {
         next: Next,
         room: AnswerRoom,
     ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
-        Box::pin(watch::next(self, shard, next, room))
+        Box::pin(watch::next(self.of(&room), shard, next, room))
     }
 }

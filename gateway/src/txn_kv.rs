@@ -129,14 +129,17 @@ where
             let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
             let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
             let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
-            let stored_key = stored_key(call.command.place());
-            let region = self.region_of(&shard, &stored_key);
-            let _timer = ForwardTimer::begin(&shard, C::KIND != Relayed::Read, region);
-            let cluster = self.client.get(&shard, Some(deadline)).await?;
             let room = room.map(|taken| taken.room().clone());
+            let gateway = match &room {
+                Some(room) => self.of(room).clone(),
+                None => self.with_priority(Scope::is_low_priority()).clone(),
+            };
+            let stored_key = stored_key(call.command.place());
+            let region = gateway.region_of(&shard, &stored_key);
+            let _timer = ForwardTimer::begin(&shard, C::KIND != Relayed::Read, region);
+            let cluster = gateway.client.get(&shard, Some(deadline)).await?;
             let wanted = Rc::new(());
-            let forwarded =
-                Forwarded { gateway: self.clone(), shard, cluster, stored_key, bytes, deadlines };
+            let forwarded = Forwarded { gateway, shard, cluster, stored_key, bytes, deadlines };
             // In a task: a commit must end even if its connection does, or is not polled.
             let task = match room.clone().filter(|_| C::KIND == Relayed::Read) {
                 Some(room) => spawn(forwarded.read(call, room, Rc::downgrade(&wanted))),

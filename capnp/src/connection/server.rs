@@ -37,6 +37,7 @@ mod permits;
 mod plain_message;
 mod pool;
 mod presence;
+mod priority;
 mod queue;
 mod room;
 mod tickets;
@@ -58,6 +59,8 @@ use pinion_types::StoreId;
 pub use pool::{Crowded, Pool, Traffic};
 #[doc(hidden)]
 pub use presence::{Presence, Weight};
+#[doc(hidden)]
+pub use priority::Activity;
 pub use queue::ReadyGets;
 #[doc(hidden)]
 pub use queue::{PlainCalls, PlainGet};

@@ -11,17 +11,31 @@ use std::rc::Rc;
 
 /// Connects to the cluster of a core, through that core. It needs no address of its own store.
 pub fn connect(shard: &Shard) -> LocalBoxFuture<'_, Result<Cluster, Error>> {
+    connect_with_priority(shard, false)
+}
+
+/// The same for a client whose calls may have a low priority.
+#[doc(hidden)]
+pub fn connect_with_priority(
+    shard: &Shard,
+    is_low: bool,
+) -> LocalBoxFuture<'_, Result<Cluster, Error>> {
     // The core may own the client.
     let core = Rc::downgrade(&shard.0);
     let open = move |store| {
         let shard = core.upgrade().map(Shard).ok_or(Refusal::ShuttingDown);
         async move {
             let shard = shard?;
-            if store != shard.store() {
-                return Ok(Dialer::new(&shard.0.transport, store).client(shard.core()).await?.0);
+            let connection = if store == shard.store() {
+                let server = shard.0.connections.server().ok_or(Refusal::ShuttingDown)?;
+                Client::over(server.open_pipe()).await?
+            } else {
+                Dialer::new(&shard.0.transport, store).client(shard.core()).await?.0
+            };
+            if is_low {
+                connection.describe("", true)?;
             }
-            let server = shard.0.connections.server().ok_or(Refusal::ShuttingDown)?;
-            Client::over(server.open_pipe()).await
+            Ok(connection)
         }
         .boxed_local()
     };

@@ -2,10 +2,10 @@
 
 use crate::core::closes::Closes;
 use crate::core::pipe::Pipe;
-use pinion_capnp::server::Pool;
+use pinion_capnp::server::{Activity, Pool};
 use pinion_runtime::net::TcpStream;
 use pinion_types::CoreId;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 
 /// Serves a core's connections, however they have come to it.
@@ -26,6 +26,8 @@ pub(crate) trait Server {
 #[derive(Default)]
 pub(crate) struct Connections {
     pub(crate) pool: OnceCell<Rc<Pool>>,
+    /// All cores of the store have a clone.
+    pub(crate) activity: RefCell<Activity>,
     /// The listener and the connections own it.
     pub(crate) server: OnceCell<Weak<dyn Server>>,
     pub(crate) closes: Closes,

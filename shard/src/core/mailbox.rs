@@ -13,6 +13,7 @@ use crate::records::formats::FormatSet;
 use crate::records::log_positions::Doubts;
 use crate::records::structures::Tombstone;
 use bytes::Bytes;
+use pinion_capnp::server::Activity;
 use pinion_engine::RegionSurvey;
 use pinion_runtime::mailbox::{self, SendError, oneshot};
 use pinion_runtime::now;
@@ -89,6 +90,7 @@ pub(crate) struct Opened {
 pub struct CorePort {
     pub(crate) sender: mailbox::Sender<Message>,
     pub(crate) receiver: mailbox::Receiver<Message>,
+    pub(crate) activity: Activity,
     pub(crate) gate: Option<Gate>,
     pub(crate) retention: Option<Retention>,
     pub(crate) waits: bool,
@@ -137,9 +139,11 @@ impl CorePort {
 /// The ports of a store with so many cores.
 pub fn ports(cores: usize) -> Vec<CorePort> {
     let mesh = mailbox::mesh(cores, messages_of_core_max(cores)).into_iter();
+    let activity = Activity::default();
     mesh.map(|(sender, receiver)| CorePort {
         sender,
         receiver,
+        activity: activity.clone(),
         gate: None,
         retention: None,
         waits: false,

@@ -64,7 +64,9 @@ impl Shard {
         port: CorePort,
         join: &Join,
     ) -> Result<Self, ShardError> {
-        let CorePort { sender, receiver, gate, retention, waits, has_quorum_reads, formats } = port;
+        let CorePort {
+            sender, receiver, gate, retention, waits, has_quorum_reads, formats, ..
+        } = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
         let mut logs = orphans::read_logs(options, sender.cores()).await?;
@@ -99,6 +101,7 @@ impl Shard {
         });
         StoreFormats(&shard).start(formats.unwrap_or_default(), recorded);
         shard.0.ids.skip_to(first_unused_id);
+        shard.0.connections.activity.replace(port.activity);
         if early.stores.is_empty() && core == CoreId(0) && found::is_first_start(&recovered) {
             StoreFormats(&shard).found().await?;
         }

@@ -36,6 +36,7 @@ impl CoreServer {
         let pool = connections.pool.get_or_init(|| Pool::new(limits.connections_bytes_max)).clone();
         shard.0.metrics.accepts(pool.clone());
         SlowLog::install_relay(shard);
+        pool.share_activity(connections.activity.borrow().clone());
         let (shard, limits) = (shard.clone(), Rc::new(limits.connection));
         let server = Rc::new(Self { shard, admin, limits, pool, handshakes: RefCell::default() });
         let weak = Rc::downgrade(&server);

@@ -55,18 +55,26 @@ struct Settings {
     lane: Lane,
     /// The store refuses reads with larger answers. 0 is no limit.
     answer_bytes_max: u32,
+    /// Whether the future is a call of a connection of low priority.
+    is_low_priority: bool,
 }
 
 thread_local! {
-    static SETTINGS: Cell<Settings> =
-        const { Cell::new(Settings { lane: Lane::Shared, answer_bytes_max: 0 }) };
+    static SETTINGS: Cell<Settings> = const {
+        Cell::new(Settings { lane: Lane::Shared, answer_bytes_max: 0, is_low_priority: false })
+    };
     static BUDGET: RefCell<Option<Rc<dyn AnswerBudget>>> = const { RefCell::new(None) };
 }
 
 impl Scope {
     /// A scope whose calls take this lane.
     pub fn new(lane: Lane) -> Self {
-        Self { settings: Settings { lane, answer_bytes_max: 0 }, budget: None }
+        Self { settings: Settings { lane, ..Settings::default() }, budget: None }
+    }
+
+    /// The scope in which a store serves a call of low priority.
+    pub(crate) fn of_low_priority() -> Self {
+        Self { settings: Settings { is_low_priority: true, ..Settings::default() }, budget: None }
     }
 
     /// Asks stores not to send larger answers to reads. Stores before 0.4.0 send them anyway.
@@ -101,6 +109,12 @@ impl Scope {
     #[inline]
     pub fn lane() -> Lane {
         SETTINGS.get().lane
+    }
+
+    /// Whether it is a call of low priority.
+    #[inline]
+    pub fn is_low_priority() -> bool {
+        SETTINGS.get().is_low_priority
     }
 
     /// Whether it has a limit.

@@ -12,6 +12,7 @@ use super::failed_answers::FailedAnswers;
 use super::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX, Guard};
 use super::inbox::Returned;
 use super::pool::Membership;
+use super::priority::Priority;
 use super::queue::{QueueEnd, WRITE_BYTES_MAX};
 use super::room::AnswerRoom;
 use super::turns::Usage;
@@ -58,12 +59,12 @@ pub(super) struct Connection<S, F, M, J> {
     stream: S,
     pub(super) limits: Rc<Limits>,
     /// These two limits, lowered to what the pool allows in this turn.
-    bytes_in_flight_max: usize,
+    pub(super) bytes_in_flight_max: usize,
     answer_bytes_max: usize,
     receive: ReceiveBuffer,
     pub(super) send: SendBuffer,
     /// Makes a task's future.
-    start: M,
+    pub(super) start: M,
     /// Says whether a link may be opened.
     pub(super) judge: J,
     pub(super) calls: Calls<F>,
@@ -75,11 +76,12 @@ pub(super) struct Connection<S, F, M, J> {
     pub(super) failed: FailedAnswers,
     pub(super) guard: Guard,
     watch: Watch,
-    membership: Membership,
+    pub(super) membership: Membership,
     /// Room for the answers that other cores send.
     pub(super) room: AnswerRoom,
     unsent: Unsent,
-    usage: Usage,
+    pub(super) usage: Usage,
+    pub(super) priority: Priority,
     acknowledgements: Acknowledgements,
     cork: Cork,
     ended: bool,
@@ -101,7 +103,7 @@ struct Watch {
 impl<S, F, M, J> Connection<S, F, M, J>
 where
     S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Answered>,
+    F: Future<Output = Answered> + 'static,
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
@@ -141,6 +143,7 @@ where
             unsent: Unsent::default(),
             limits,
             usage: Usage::default(),
+            priority: Priority::default(),
             acknowledgements: Acknowledgements::default(),
             cork: Cork::default(),
             ended: false,
@@ -170,6 +173,7 @@ where
         self.membership.begin_turn(now);
         let calls_before = self.usage.calls();
         self.set_bounds(if is_link { usize::MAX } else { self.membership.allowance() });
+        self.review_priority();
         let turn = match membership {
             Ok(()) => match self.poll_rounds(context, now) {
                 Poll::Pending if self.is_to_stop() || self.has_ended_session(now) => {
@@ -197,6 +201,7 @@ where
             }
             Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
             Poll::Pending => {
+                self.poll_priority_change(context);
                 self.offer_room();
                 self.plain.inbox.borrow_mut().end_turn(context);
                 self.poll_watch(context, now)
@@ -216,6 +221,7 @@ where
             && self.send.len() == 0
             && !self.has_plain_work()
             && self.calls.are_all_waiting()
+            && !self.priority.has_held_calls()
             && !self.exports.has_link()
     }
 
@@ -417,11 +423,9 @@ where
         if !self.guard.is_anonymous() {
             self.membership.called(self.watch.received);
         }
+        let is_for_data = task.is_for_data();
         for _ in 0..task.callers() {
-            self.usage.add_call(matches!(
-                task,
-                Task::Raw { .. } | Task::Each(_) | Task::Txn(_) | Task::Hosted(_)
-            ));
+            self.usage.add_call(is_for_data);
         }
         // The writes in the queue came first.
         if task.is_raw_write() {
@@ -436,7 +440,8 @@ where
         self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
         let (may_postpone, may_cancel) = (!task.takes_latches(), task.may_cancel());
         let is_dependent = matches!(task, Task::Txn(_) | Task::Hosted(_) | Task::Watch(_));
-        let place = self.calls.start(question, bytes, (self.start)(question, task));
+        let future = self.future_of(question, bytes, task);
+        let place = self.calls.start(question, bytes, future);
         (place.may_postpone, place.may_cancel) = (may_postpone, may_cancel);
         if is_dependent {
             self.calls.mark_dependent();
@@ -462,7 +467,8 @@ where
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
         let is_first = !self.plain.has_queued();
-        if !self.guard.admits_plain(operation)
+        if self.priority.is_held
+            || !self.guard.admits_plain(operation)
             || !self.plain.push(question, (context, operation), deadline)
         {
             return false;

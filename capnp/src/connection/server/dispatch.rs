@@ -49,7 +49,7 @@ struct Question {
 impl<S, F, M, J> Connection<S, F, M, J>
 where
     S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Answered>,
+    F: Future<Output = Answered> + 'static,
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
@@ -185,6 +185,9 @@ where
             }
             begun
         });
+        if method.0 == PINION {
+            self.review_priority();
+        }
         if let Err(answer) = begun {
             self.failed.note(
                 question.id,

@@ -159,6 +159,12 @@ impl Pool {
         self.turn_began.get()
     }
 
+    /// Lets calls of low priority wait for the callers of all cores that have a clone of this.
+    #[doc(hidden)]
+    pub fn share_activity(&self, activity: super::Activity) {
+        self.turns.bursts.share(activity);
+    }
+
     /// Whether a connection is still open that [`make_room`](Self::make_room) has named.
     pub fn has(&self, id: u64) -> bool {
         self.members.borrow().contains_key(&id)
@@ -187,6 +193,7 @@ impl Pool {
     /// learns that its later calls were not executed, as from HTTP/2's GOAWAY. Takes 100 ms.
     pub async fn close(&self) {
         self.is_closed.set(true);
+        self.turns.bursts.end();
         let task = |member: &Rc<Member>| member.task.take();
         self.members.borrow().values().filter_map(task).for_each(Waker::wake);
         pinion_runtime::sleep(CLOSE_WAIT).await;

@@ -33,6 +33,7 @@ pub struct Presence {
     weight: Cell<Weight>,
     calls: Cell<usize>,
     is_memory_short: Cell<bool>,
+    forwards_as_low: Cell<bool>,
 }
 
 impl Presence {
@@ -75,6 +76,16 @@ impl Presence {
     pub(super) fn set_load(&self, weight: Weight, calls: usize) {
         self.weight.set(weight);
         self.calls.set(calls);
+    }
+
+    /// Whether forwarded calls have a low priority. It changes only between two raw writes.
+    #[inline]
+    pub fn forwards_as_low(&self) -> bool {
+        self.forwards_as_low.get()
+    }
+
+    pub(super) fn set_forwards_as_low(&self, is_low: bool) {
+        self.forwards_as_low.set(is_low);
     }
 
     pub(super) fn set_memory_short(&self, is_short: bool) {

@@ -14,9 +14,11 @@
 //! - no answer waits to share a system call with others;
 //! - flushes and compactions write in small pieces.
 //!
-//! If all connections have about the same load, none waits.
+//! If all connections have about the same load, none waits. A connection of low
+//! [priority](super::priority) makes no other one wait.
 
 use super::Weight;
+use super::priority::Bursts;
 use pinion_runtime::{Instant, after_ready_tasks, fs, net, now, processor_time, sleep, yield_now};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -56,6 +58,9 @@ pub(super) struct Turns {
     /// When the present period began or begins, and the core's processor time at the end of the
     /// last one. Heavy connections pause between two periods.
     period: Cell<(Instant, Duration)>,
+    /// The heavy connections' share of the time.
+    busy_percent: Cell<u32>,
+    pub(super) bursts: Rc<Bursts>,
 }
 
 /// What a connection has used.
@@ -63,6 +68,7 @@ pub(super) struct Turns {
 pub(super) struct Usage {
     load: Load,
     has_called: bool,
+    pub(super) is_low_priority: bool,
     first_call: Option<Instant>,
     /// When its turn began, if that is part of a round.
     in_round: Option<Instant>,
@@ -117,6 +123,11 @@ impl Usage {
         self.load.bytes += bytes;
     }
 
+    /// The average load of a recent call, with its answer.
+    pub(super) fn bytes_per_call(&self) -> usize {
+        self.load.bytes / self.load.calls.max(1)
+    }
+
     #[inline]
     pub(super) fn weight(&self) -> Weight {
         let Load { bytes, calls, .. } = self.load;
@@ -151,8 +162,9 @@ impl Turns {
             Place::Outside if self.has_rounds.get() || self.is_round_over(now, busy_percent) => {
                 usage.place.set(Place::Waiting);
                 self.waiting.borrow_mut().push_back((context.waker().clone(), usage.place.clone()));
+                self.busy_percent.set(busy_percent);
                 if !self.has_rounds.replace(true) {
-                    pinion_runtime::spawn(self.clone().run_rounds(busy_percent));
+                    pinion_runtime::spawn(self.clone().run_rounds());
                 }
                 return false;
             }
@@ -170,10 +182,12 @@ impl Turns {
         if usage.load.bytes > self.heaviest.get().bytes {
             self.heaviest.set(usage.load);
         }
+        if !std::mem::take(&mut usage.has_called) || usage.is_low_priority {
+            return;
+        }
+        self.bursts.note_ordinary_call(begun);
         // The first calls do not tell whether a connection is light.
-        if std::mem::take(&mut usage.has_called)
-            && begun.since(*usage.first_call.get_or_insert(begun)) >= ACTIVE_FOR
-            && self.is_light(usage)
+        if begun.since(*usage.first_call.get_or_insert(begun)) >= ACTIVE_FOR && self.is_light(usage)
         {
             self.contended_until.set(begun + ACTIVE_FOR);
             fs::favour_small_io(begun + ACTIVE_FOR);
@@ -202,7 +216,7 @@ impl Turns {
 
     /// Lets the executor look for what has come, and then lets waiting connections run for a round,
     /// until none waits.
-    async fn run_rounds(self: Rc<Self>, busy_percent: u32) {
+    async fn run_rounds(self: Rc<Self>) {
         loop {
             match self.period.get().0.since(now()) {
                 Duration::ZERO => yield_now().await,
@@ -216,7 +230,7 @@ impl Turns {
                 place.set(Place::First);
                 task.wake();
                 after_ready_tasks().await;
-                if self.is_round_over(now(), busy_percent) {
+                if self.is_round_over(now(), self.busy_percent.get()) {
                     break;
                 }
             }

@@ -114,6 +114,18 @@ impl Task {
         }
     }
 
+    /// Whether the call is for data. Stores and monitors make the others all the time.
+    pub(super) fn is_for_data(&self) -> bool {
+        use TxnCall::{AskClocks, GcBarrier, GetSafePoints, Locks};
+        match self {
+            Self::Raw { .. } | Self::Each(_) | Self::Chunk { .. } | Self::Hosted(_) => true,
+            Self::Txn(call) => {
+                !matches!(**call, AskClocks(_) | GcBarrier(_) | GetSafePoints(_) | Locks(_))
+            }
+            _ => false,
+        }
+    }
+
     /// Whether the call may write raw keys.
     pub(super) fn is_raw_write(&self) -> bool {
         matches!(self, Self::Raw { .. } | Self::Each(_) | Self::Chunk { .. }) && !self.may_cancel()

@@ -1,0 +1,142 @@
+//! Which calls of low priority are held, and for how long at most.
+//!
+//! - Raw calls, loads, scans, one-phase commits, and reads of watches and cursors: [`HOLD_MAX`].
+//! - Transactional gets, and steps that leave locks: [`STEP_HOLD_MAX`], because their transaction
+//!   may have locks elsewhere.
+//! - Steps of a transaction that is known to have locks, commits, rollbacks, keep-alives,
+//!   timestamps and all other calls: never.
+//!
+//! The calls of hosted transactions are held at the leaders to which the store sends them.
+
+use super::bursts::{Burst, Bursts};
+use crate::calls::admin::AdminCall;
+use crate::calls::txn::{Header, SharedCommand, TxnCall};
+use crate::calls::watch::WatchCall;
+use crate::connection::server::work::Task;
+use crate::{RawCall, RawRequest};
+use pinion_runtime::{Instant, Semaphore, now};
+use pinion_txn::command::{CommitPath, Prewrite};
+use pinion_types::Timestamp;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A client doubts a store that is silent for a second.
+const HOLD_MAX: Duration = Duration::from_millis(500);
+/// Each step that is held may make an ordinary transaction wait as long for a lock.
+const STEP_HOLD_MAX: Duration = Duration::from_millis(50);
+/// A call is held for at most one part in so many of its timeout.
+const TIMEOUT_PART: u32 = 4;
+/// Bytes of the page of a held scan.
+const PAGE_BYTES_MAX: usize = 256 << 10;
+/// Transactions with pessimistic locks that a core remembers.
+const LOCKERS_MAX: usize = 256;
+
+/// What a held call waits for.
+pub(super) struct Claim {
+    /// Its share of a burst.
+    bytes: usize,
+    /// When it starts without a burst.
+    until: Instant,
+    /// Whether it waits for the earlier calls of its connection.
+    is_in_line: bool,
+    /// Whether its burst lasts until it has ended.
+    is_measured: bool,
+}
+
+/// The latest transactions of low priority that have asked a core for pessimistic locks.
+#[derive(Default)]
+pub(super) struct Lockers(RefCell<VecDeque<Timestamp>>);
+
+impl Claim {
+    /// `None` for a call that is never held. The page of a scan is made smaller.
+    pub(super) fn of(task: &mut Task, bytes: usize, lockers: &Lockers) -> Option<Self> {
+        let mut is_measured = true;
+        let hold = match task {
+            Task::Raw { request, .. } => raw_hold(request),
+            Task::Each(_) | Task::Chunk { .. } => HOLD_MAX,
+            Task::Admin(call) if matches!(**call, AdminCall::ReadRawCursor(_)) => HOLD_MAX,
+            Task::Watch(call) if matches!(**call, WatchCall::ReadPieces(_)) => HOLD_MAX,
+            Task::Txn(call) => {
+                // Its time is that of the lock's owner.
+                is_measured = !matches!(**call, TxnCall::LockKeys(_));
+                txn_hold(call, lockers)?
+            }
+            _ => return None,
+        };
+        let is_in_line = hold == HOLD_MAX || task.is_raw_write();
+        Some(Self { bytes, until: now() + hold, is_in_line, is_measured })
+    }
+
+    /// Waits until the call may start. The call must keep the result until it has ended.
+    pub(super) async fn wait(
+        self,
+        line: Rc<Semaphore<1>>,
+        bursts: &Rc<Bursts>,
+    ) -> Option<Rc<Burst>> {
+        let _first = if self.is_in_line { Some(line.acquire().await) } else { None };
+        bursts.join(self.bytes, self.until).await.filter(|_| self.is_measured)
+    }
+}
+
+fn raw_hold(request: &mut RawRequest) -> Duration {
+    if let RawCall::Scan(scan) = &mut request.call {
+        scan.bytes_max = scan.bytes_max.min(PAGE_BYTES_MAX);
+    }
+    within(HOLD_MAX, request.deadline.map(|deadline| deadline.since(now())))
+}
+
+fn txn_hold(call: &mut TxnCall, lockers: &Lockers) -> Option<Duration> {
+    let (hold, header): (_, &Header) = match call {
+        TxnCall::ScanCall(call) => {
+            call.command.bytes_max = call.command.bytes_max.min(PAGE_BYTES_MAX);
+            (HOLD_MAX, &call.header)
+        }
+        TxnCall::AtomicWrite(call) => (HOLD_MAX, &call.header),
+        TxnCall::Get(call) => (STEP_HOLD_MAX, &call.header),
+        TxnCall::GetEach(call) => (STEP_HOLD_MAX, &call.header),
+        TxnCall::LockKeys(call) if !call.command.has_locks => (STEP_HOLD_MAX, &call.header),
+        TxnCall::Prewrite(call) => (prewrite_hold(&call.command, lockers)?, &call.header),
+        TxnCall::PrewriteComputed(call) => {
+            (prewrite_hold(call.command.prewrite(), lockers)?, &call.header)
+        }
+        TxnCall::Commands(call) => {
+            return call.commands.iter().try_fold(HOLD_MAX, |least, command| {
+                let SharedCommand::Prewrite(call) = command else { return None };
+                Some(least.min(within(prewrite_hold(&call.command, lockers)?, call.header.timeout)))
+            });
+        }
+        _ => return None,
+    };
+    Some(within(hold, header.timeout))
+}
+
+fn prewrite_hold(prewrite: &Prewrite, lockers: &Lockers) -> Option<Duration> {
+    match prewrite.path {
+        _ if lockers.0.borrow().contains(&prewrite.start_ts) => None,
+        CommitPath::OnePhase => Some(HOLD_MAX),
+        _ => Some(STEP_HOLD_MAX),
+    }
+}
+
+fn within(hold: Duration, timeout: Option<Duration>) -> Duration {
+    timeout.map_or(hold, |timeout| hold.min(timeout / TIMEOUT_PART))
+}
+
+impl Lockers {
+    /// Remembers the transaction of a call that takes pessimistic locks.
+    pub(super) fn note(&self, task: &Task) {
+        let Task::Txn(call) = task else { return };
+        let start_ts = match &**call {
+            TxnCall::LockKeys(call) => call.command.start_ts,
+            TxnCall::ClaimKeys(call) => call.command.start_ts,
+            _ => return,
+        };
+        let mut lockers = self.0.borrow_mut();
+        if lockers.len() == LOCKERS_MAX {
+            lockers.pop_front();
+        }
+        lockers.push_back(start_ts);
+    }
+}
