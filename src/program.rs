@@ -2,9 +2,9 @@
 
 use crate::cli::{self, Cli, Mode};
 use crate::commands;
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use pinion_common::deadline::{self, Deadline, Ending, LAST_OUTPUT_MAX};
-use pinion_common::{exit, failure, signals};
+use pinion_common::{connection, exit, failure, signals};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -57,6 +57,9 @@ fn limit_panic_reports() {
 /// Parses the arguments. It ends the process after the help, the version or a mistake.
 fn parse() -> Cli {
     let matches = cli::spelling::lenient(Cli::command()).try_get_matches();
+    if let Some(command) = matches.as_ref().ok().and_then(ArgMatches::subcommand_name) {
+        connection::name_connections(command);
+    }
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
         // The help has no deadline: a pager takes its time.
         if error.use_stderr() {

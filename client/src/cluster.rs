@@ -130,7 +130,8 @@ impl Cluster {
     }
 
     /// The same with certificates or a token. If these have the right to only some prefixes, the
-    /// stores run the client's transactions and watches.
+    /// stores run the client's transactions and watches. The credentials also carry the client's
+    /// [name](Credentials::with_name) and [priority](Credentials::with_low_priority).
     pub fn connect_with(
         addresses: &[SocketAddr],
         options: Options,

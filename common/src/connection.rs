@@ -10,10 +10,14 @@ use pinion_security::{Credentials, Secret};
 use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The heading of the options that say where a command connects, and as whom.
 const CONNECTION: &str = "Connection";
+
+/// The name of this process's connections.
+static NAME: OnceLock<String> = OnceLock::new();
 
 /// Which cluster must answer.
 #[derive(Clone, Copy, Debug, Args)]
@@ -79,6 +83,22 @@ pub struct IdentityArguments {
     pub is_unused: bool,
 }
 
+/// The priority of a command that may keep a cluster busy.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct Priority {
+    /// Lets other clients go first. While a store has any, this command gets about a tenth of its
+    /// time.
+    #[arg(long = "low-priority", global = true, help_heading = CONNECTION)]
+    pub is_low: bool,
+}
+
+/// Names the connections of this process after its command.
+#[doc(hidden)]
+pub fn name_connections(command: &str) {
+    NAME.get_or_init(|| format!("pinion {command}"));
+}
+
 /// Runs a client's future on this thread.
 pub fn block_on<T: 'static>(
     future: impl Future<Output = anyhow::Result<T>> + 'static,
@@ -95,6 +115,17 @@ pub async fn connect(
     identity: &IdentityArguments,
     timeout: Option<Duration>,
 ) -> anyhow::Result<Cluster> {
+    connect_with(stores, cluster, identity, timeout, Priority::default()).await
+}
+
+#[compiled_once(?Send)]
+async fn connect_with(
+    stores: &str,
+    cluster: ClusterId,
+    identity: &IdentityArguments,
+    timeout: Option<Duration>,
+    priority: Priority,
+) -> anyhow::Result<Cluster> {
     let default = Options::default();
     let options = Options {
         cluster: cluster.id,
@@ -109,15 +140,20 @@ pub async fn connect(
             Err(error) => failed = Some(error),
         }
     }
-    match failed {
-        Some(error) if addresses.is_empty() => Err(error),
-        _ => Ok(Cluster::connect_with(&addresses, options, identity.credentials()?).await?),
+    if let Some(error) = failed.filter(|_| addresses.is_empty()) {
+        return Err(error);
     }
+    let credentials = identity.credentials()?.with_low_priority(priority.is_low);
+    Ok(Cluster::connect_with(&addresses, options, credentials).await?)
 }
 
 impl IdentityArguments {
     /// Reads the certificates and the token.
     pub fn credentials(&self) -> anyhow::Result<Credentials> {
+        Ok(self.read()?.with_name(NAME.get().map_or("", String::as_str)))
+    }
+
+    fn read(&self) -> anyhow::Result<Credentials> {
         if self.is_unused {
             return Ok(Credentials::default());
         }
@@ -138,7 +174,14 @@ impl IdentityArguments {
 impl ConnectArguments {
     /// Connects as the arguments say.
     pub async fn open(&self) -> anyhow::Result<Cluster> {
-        connect(&self.connect, self.cluster, &self.identity, Some(self.timeout)).await
+        self.open_with(Priority::default()).await
+    }
+
+    /// The same with a priority.
+    #[doc(hidden)]
+    pub async fn open_with(&self, priority: Priority) -> anyhow::Result<Cluster> {
+        connect_with(&self.connect, self.cluster, &self.identity, Some(self.timeout), priority)
+            .await
     }
 }
 

@@ -50,7 +50,7 @@ pub fn run(arguments: &ExportArguments, explain: Explain) -> anyhow::Result<Exit
     let plan = Plan::new(&arguments.command)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     block_on(async move {
-        let client = arguments.connection.open().await?;
+        let client = arguments.connection.open_with(arguments.priority).await?;
         let (ExportCommand::Raw { options, .. } | ExportCommand::Txn { options, .. }) =
             &arguments.command;
         let source = match arguments.command {

@@ -38,9 +38,9 @@ const SWAPS_MAX: usize = 256;
 pub fn run(arguments: &ImportArguments) -> anyhow::Result<ExitCode> {
     let mut import = Import::open(&arguments.command, arguments.connection.timeout)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}; nothing was written")))?;
-    let connection = arguments.connection.clone();
+    let (connection, priority) = (arguments.connection.clone(), arguments.priority);
     block_on(async move {
-        let client = connection.open().await?;
+        let client = connection.open_with(priority).await?;
         let ended = import.write(&client).await;
         import.batches.progress.finish_and_clear();
         finish_cleanups(&client).await;

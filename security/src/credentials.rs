@@ -50,6 +50,8 @@ pub struct Credentials {
     preamble: Option<Arc<[u8]>>,
     /// How long each round trip of connecting may take.
     step_max: Option<Duration>,
+    name: Option<Arc<str>>,
+    is_low_priority: bool,
 }
 
 #[derive(Default)]
@@ -120,6 +122,27 @@ impl Credentials {
         Self { token: Some(token), ..self }
     }
 
+    /// The same, with a name for the client's connections in `pinion cluster clients` and in the
+    /// stores' logs. It proves nothing, and needs no TLS.
+    #[must_use]
+    pub fn with_name(self, name: &str) -> Self {
+        Self { name: Some(name.into()), ..self }
+    }
+
+    /// The same for a client whose calls wait for those of others, or do not. It needs no TLS.
+    /// Stores up to 0.3.0 ignore it.
+    #[must_use]
+    pub fn with_low_priority(self, is_low_priority: bool) -> Self {
+        Self { is_low_priority, ..self }
+    }
+
+    /// The name, and whether the priority is low. `None` if a store need not be told.
+    #[doc(hidden)]
+    pub fn description(&self) -> Option<(&str, bool)> {
+        let name = self.name.as_deref().unwrap_or_default();
+        (self.is_low_priority || !name.is_empty()).then_some((name, self.is_low_priority))
+    }
+
     /// The same for a client that chooses a core by its port, and wants to stay there.
     #[doc(hidden)]
     #[must_use]
@@ -165,6 +188,8 @@ impl Credentials {
             routes: false,
             preamble: None,
             step_max: None,
+            name: None,
+            is_low_priority: false,
         }
     }
 

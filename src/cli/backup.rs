@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use pinion_backup::{BackupId, Until};
 use pinion_client::Timestamp;
-use pinion_common::connection::ConnectArguments;
+use pinion_common::connection::{ConnectArguments, Priority};
 use pinion_common::keys::Bytes;
 use pinion_common::units;
 use std::ffi::OsString;
@@ -67,6 +67,9 @@ pub(crate) struct CreateArguments {
     /// Where the backup goes.
     #[command(flatten)]
     pub(crate) destination: DestinationArguments,
+    /// Whether other clients go first.
+    #[command(flatten)]
+    pub(crate) priority: Priority,
     /// Stores only what differs from the destination's newest backup. All keys are still read.
     #[arg(long)]
     pub(crate) incremental: bool,
@@ -90,6 +93,9 @@ pub(crate) struct FollowArguments {
     /// Where the backups are.
     #[command(flatten)]
     pub(crate) destination: DestinationArguments,
+    /// Whether other clients go first.
+    #[command(flatten)]
+    pub(crate) priority: Priority,
     /// How often the commits are written.
     #[arg(long, default_value = "10s", value_parser = units::duration, value_name = "TIME")]
     pub(crate) every: Duration,
@@ -136,6 +142,9 @@ pub(crate) struct RestoreArguments {
     /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) connection: ConnectArguments,
+    /// Whether other clients go first.
+    #[command(flatten)]
+    pub(crate) priority: Priority,
     /// Where the backup is.
     #[command(flatten)]
     pub(crate) destination: DestinationArguments,

@@ -48,7 +48,7 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
         return Err(Failure::new(exit::USAGE, message).into());
     }
     let destination = destination::for_writing(&arguments.destination)?;
-    let cluster = connection.open().await?;
+    let cluster = connection.open_with(arguments.priority).await?;
     let options = CreateOptions::default()
         .incremental(arguments.incremental)
         .fresh(arguments.fresh)

@@ -64,7 +64,23 @@ impl ClientBuilder {
 
     /// Connects with TLS, by the certificates that [`Credentials::open`] has read.
     pub fn credentials(self, credentials: Credentials) -> Self {
+        let credentials = match self.credentials.description() {
+            Some((name, is_low)) if credentials.description().is_none() => {
+                credentials.with_name(name).with_low_priority(is_low)
+            }
+            _ => credentials,
+        };
         Self { credentials, ..self }
+    }
+
+    /// Names the client's connections in `pinion cluster clients` and in the stores' logs.
+    pub fn name(self, name: &str) -> Self {
+        Self { credentials: self.credentials.with_name(name), ..self }
+    }
+
+    /// Lets the client's calls wait while a store has other callers. Stores up to 0.3.0 ignore it.
+    pub fn low_priority(self, is_low_priority: bool) -> Self {
+        Self { credentials: self.credentials.with_low_priority(is_low_priority), ..self }
     }
 
     /// How long to try again while no store can be reached, so that a standby may start before its

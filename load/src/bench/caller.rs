@@ -55,7 +55,7 @@ pub(super) struct Start {
 impl Caller {
     pub(super) async fn connect(self: Rc<Self>, arguments: BenchOptions) -> anyhow::Result<()> {
         let connect = arguments.connect.as_deref().unwrap_or_default();
-        let cluster = arguments.connection(connect).open().await?;
+        let cluster = arguments.connection(connect).open_with(arguments.priority).await?;
         self.cluster.get_or_init(|| cluster);
         Ok(())
     }

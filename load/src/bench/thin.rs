@@ -16,7 +16,8 @@ pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<T
         return Ok(None);
     }
     let first = arguments.connect.iter().flat_map(|all| all.split(',')).next().unwrap_or_default();
-    let credentials = arguments.identity.credentials()?;
+    let credentials =
+        arguments.identity.credentials()?.with_low_priority(arguments.priority.is_low);
     let mut failure = anyhow!("`{first}` has no address");
     for address in resolve(first.trim())? {
         match ThinClient::connect_with(address, arguments.timeout, &credentials).await {

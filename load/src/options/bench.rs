@@ -4,7 +4,7 @@ use super::rounds::RoundsOptions;
 use crate::reports::{Condition, Limit, Unit};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, ValueEnum};
-use pinion_common::connection::{ClusterId, ConnectArguments, IdentityArguments};
+use pinion_common::connection::{ClusterId, ConnectArguments, IdentityArguments, Priority};
 use pinion_common::printer::Output;
 use pinion_common::units::{duration, size};
 use std::path::PathBuf;
@@ -65,6 +65,9 @@ pub(crate) struct BenchOptions {
     /// Who connects.
     #[command(flatten)]
     pub(crate) identity: IdentityArguments,
+    /// Whether other clients go first.
+    #[command(flatten)]
+    pub(crate) priority: Priority,
     /// The folder and the name of the report.
     #[command(flatten)]
     pub(crate) report: ReportFolder,

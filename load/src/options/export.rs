@@ -3,7 +3,7 @@
 use super::file::FileArguments;
 use anyhow::bail;
 use clap::{Args, Subcommand, ValueEnum};
-use pinion_common::connection::ConnectArguments;
+use pinion_common::connection::{ConnectArguments, Priority};
 use pinion_common::keys::{RangeArguments, family};
 use pinion_common::size::Size;
 use pinion_common::snapshot::AtArguments;
@@ -18,6 +18,9 @@ pub struct ExportArguments {
     /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) connection: ConnectArguments,
+    /// Whether other clients go first.
+    #[command(flatten)]
+    pub(crate) priority: Priority,
     /// Which keys to export.
     #[command(subcommand)]
     pub(crate) command: ExportCommand,
@@ -78,6 +81,9 @@ pub struct ImportArguments {
     /// How to reach the cluster.
     #[command(flatten)]
     pub(crate) connection: ConnectArguments,
+    /// Whether other clients go first.
+    #[command(flatten)]
+    pub(crate) priority: Priority,
     /// Which keys to write.
     #[command(subcommand)]
     pub(crate) command: ImportCommand,

@@ -20,7 +20,7 @@ pub(super) async fn run(
     arguments: &FollowArguments,
 ) -> anyhow::Result<()> {
     let destination = destination::for_following(&arguments.destination)?;
-    let cluster = connection.open().await?;
+    let cluster = connection.open_with(arguments.priority).await?;
     let options = FollowOptions::default().every(arguments.every).hold(arguments.hold);
     let signals = Signals::catch_for(&[SIGINT, SIGTERM], STOP_MAX)?;
     let stop = async { signals.cancel(std::future::pending::<()>()).await.unwrap_or_default() };

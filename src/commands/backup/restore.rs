@@ -19,10 +19,10 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
     pinion_store::allocator::begin_streaming();
     let options = options(&arguments)?;
     let destination = destination::for_reading(&arguments.destination)?;
-    let RestoreArguments { connection, prefix, continues, .. } = arguments;
+    let RestoreArguments { connection, priority, prefix, continues, .. } = arguments;
     let output = connection.output;
     let restored = block_on(async move {
-        let cluster = connection.open().await?;
+        let cluster = connection.open_with(priority).await?;
         let progress = Progress::new("restore {wide_bar} {bytes}/{total_bytes}, {eta} left")?;
         let show = |event| progress.show(event);
         let restored = pinion_backup::restore(&cluster, &destination, &options, &show).await;

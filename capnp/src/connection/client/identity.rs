@@ -14,7 +14,8 @@ pub(super) struct Proved {
 }
 
 impl Client {
-    /// Connects to a store, and logs in if the credentials have a token.
+    /// Connects to a store, logs in if the credentials have a token, and sends their name and
+    /// priority.
     pub async fn connect_with(
         address: SocketAddr,
         credentials: &Credentials,
@@ -29,6 +30,9 @@ impl Client {
                 None => credentials.step(1, client.ask_bootstrap(&Identify)).await??,
             };
             client.proved = Some(Rc::new(Proved { store, identity }));
+        }
+        if let Some((name, is_low_priority)) = credentials.description() {
+            client.describe(name, is_low_priority)?;
         }
         credentials.step(1, client.with_interfaces()).await?
     }
