@@ -17,6 +17,7 @@ const METHODS: &[&str] = &[
     "Pinion.txn",
     "Pinion.watch",
     "Pinion.login",
+    "Pinion.describe",
     "Raw.get",
     "Raw.put",
     "Raw.delete",

@@ -19,6 +19,7 @@ const METHODS: &[&str] = &[
     "Pinion.txn",
     "Pinion.watch",
     "Pinion.login",
+    "Pinion.describe",
     "Admin.info",
     "Raw.get",
     "Raw.put",

@@ -14,6 +14,7 @@ pub(super) const BACK_END: BackEnd = BackEnd {
         "Pinion.txn",
         "Pinion.watch",
         "Pinion.login",
+        "Pinion.describe",
         "Raw.get",
         "Raw.put",
         "Raw.delete",
