@@ -134,6 +134,7 @@ func fromStoreError(refusal *generated.CommonError) *Error {
 		err.addSizes(refusal.TooLarge.Got, refusal.TooLarge.Limit)
 	}
 	err.Code = codeOf(refusal.Code, refusal.Message)
+	err.Quota = string(refusal.Quota)
 	return err
 }
 

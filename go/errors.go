@@ -71,6 +71,8 @@ type Error struct {
 	Kind string
 	// Code tells cases of one kind apart, such as "keyTooLarge". Most errors have none.
 	Code string
+	// Quota names the exceeded quota, if one has refused the write. Kind is then "diskFull".
+	Quota string
 	// Key is the key of a conflict, a condition, a computed change or a lock.
 	Key string
 	// Lease is the lease that has ended or is another user's.

@@ -48,7 +48,8 @@ pub enum ErrorKind {
     OtherCluster,
     /// A store is too old for the call.
     Unsupported,
-    /// A store's disk is full. Reads and deletes still work.
+    /// A store's disk is full, or a [quota](Error::quota) is exceeded. Reads and deletes still
+    /// work.
     DiskFull,
     /// A store has damaged data.
     Corruption,
@@ -113,11 +114,21 @@ impl Error {
             _ => None,
         }
     }
+
+    /// The name of the exceeded quota, if one has refused the write. The kind is then
+    /// [`DiskFull`](ErrorKind::DiskFull).
+    pub fn quota(&self) -> Option<&str> {
+        match self {
+            Self::Refused(refusal) | Self::Txn(TxnRefusal::Store(refusal)) => refusal.quota(),
+            _ => None,
+        }
+    }
 }
 
 fn of_refusal(refusal: &Refusal) -> ErrorKind {
     match refusal {
         _ if refusal.code() == Some(ErrorCode::LeasesNotReady) => ErrorKind::Unavailable,
+        _ if refusal.quota().is_some() => ErrorKind::DiskFull,
         Refusal::NotLeader { .. }
         | Refusal::RegionNotFound(_)
         | Refusal::KeyNotInRegion { .. }

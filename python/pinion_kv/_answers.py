@@ -33,7 +33,7 @@ _WITHOUT_DOUBT = {
 # Older stores end the message of `timedOut` with these words.
 _OLD_DOUBT = "; a write may still be done"
 # The fields of an `Error` beside its union.
-_FIELDS = ("message", "retryable", "code")
+_FIELDS = ("message", "retryable", "code", "quota")
 
 _CLASSES: dict[str, type[errors.PinionError]] = {
     "batchSpansRegions": errors.BatchSpansRegionsError,
@@ -82,6 +82,7 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     # The `tooLarge` of txn.capnp has its text in `what`.
     text = cause[kind].get("what") if kind == "tooLarge" else None
     exception.code = cause.get("code") or codes.of_text(kind, text or cause.get("message", ""))
+    exception.quota = cause.get("quota") or None
     if isinstance(exception, errors.LeaseError):
         exception.lease = detail
     if kind == "notLeader" and isinstance(detail, dict):

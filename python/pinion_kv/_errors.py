@@ -17,6 +17,9 @@ class PinionError(Exception):
     code: str | None = None
     """Which case of its kind the error is, such as "keyTooLarge". Most errors have no code."""
 
+    quota: str | None = None
+    """The name of the exceeded quota, if one has refused the write. The kind is "diskFull"."""
+
     key: bytes | None = None
     """The key of a conflict or of a failed condition."""
 

@@ -26,6 +26,9 @@ pub enum ErrorCode {
     RightsChanged,
     /// The store stopped during the call. A write may be done.
     StoppedDuringCall,
+    /// A write was refused, because the keys with a prefix take more space than their quota allows.
+    /// See [`Refusal::quota`].
+    QuotaExceeded,
 }
 
 /// The words with which the text of a refusal with a code begins. Released clients match them, so
@@ -41,6 +44,9 @@ pub mod words {
     pub const PRESENT_VALUES: &str = "the bytes of the present values of a call's keys";
     pub const FIRST_LEASE: &str = "the first lease needs all stores";
 }
+
+/// Begins the text of a refusal by a quota. The quota's name and a space follow.
+const QUOTA: &str = "quota exceeded: ";
 
 /// The codes of one kind of error, with their words.
 type Cases = &'static [(ErrorCode, &'static str)];
@@ -67,6 +73,7 @@ impl ErrorCode {
             Self::NoAuthorityKey => "noAuthorityKey",
             Self::RightsChanged => "rightsChanged",
             Self::StoppedDuringCall => "stoppedDuringCall",
+            Self::QuotaExceeded => "quotaExceeded",
         }
     }
 }
@@ -81,10 +88,29 @@ impl Refusal {
     /// Which case of its variant this refusal is, if that case has a code.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
+            _ if self.quota().is_some() => Some(ErrorCode::QuotaExceeded),
             Self::InvalidArgument(why) => code_of(INVALID_ARGUMENT, why),
             Self::TooLarge { what, .. } => code_of(TOO_LARGE, what),
             _ => None,
         }
+    }
+
+    /// The refusal of a write by the quota of this name.
+    #[doc(hidden)]
+    pub fn over_quota(name: &str) -> Self {
+        Self::InvalidArgument(format!(
+            "{QUOTA}{name} allows no more data under its prefix; delete keys there, or raise the \
+             quota"
+        ))
+    }
+
+    /// The name of the exceeded quota, if one has refused the write.
+    ///
+    /// On the wire such a refusal is `diskFull`. Here it is an `InvalidArgument`, because
+    /// [`DiskFull`](Self::DiskFull) has no place for the name.
+    pub fn quota(&self) -> Option<&str> {
+        let Self::InvalidArgument(why) = self else { return None };
+        Some(why.strip_prefix(QUOTA)?.split_once(' ')?.0)
     }
 
     /// Gives a refusal the code that came with it on the wire. A name that is empty, unknown or of

@@ -66,7 +66,7 @@ pub enum Refusal {
     /// Writes are refused until there is room on the disk.
     #[error("the disk is full; writes are refused until there is room")]
     DiskFull,
-    /// The call makes no sense.
+    /// The call makes no sense, or a [quota](Self::quota) refuses it.
     #[error("{0}")]
     InvalidArgument(String),
     /// A key, a value or a list is over its limit.

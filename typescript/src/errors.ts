@@ -7,6 +7,8 @@ export class PinionError extends Error {
   declare kind?: string;
   /** Which case of its kind the error is, such as "keyTooLarge". Most errors have no code. */
   declare code?: string;
+  /** The name of the exceeded quota, if one has refused the write. The kind is "diskFull". */
+  declare quota?: string;
   /** The key of a conflict, or of a failed condition or computation. */
   declare key?: Buffer;
   /** Nothing was changed, and the same call or a new transaction may succeed. */

@@ -16,6 +16,10 @@ pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
     if let Some(code) = error.code() {
         builder.set_code(code.name());
     }
+    if let Some(quota) = error.quota() {
+        builder.set_quota(quota);
+        return builder.set_disk_full(());
+    }
     match error {
         Refusal::NotLeader { region, leader } => {
             let mut group = builder.init_not_leader();
@@ -137,7 +141,10 @@ fn read_kind(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
         WhichReader::ServerBusy(group) => Refusal::ServerBusy {
             retry_after: Duration::from_millis(group.get_retry_after_ms().into()),
         },
-        WhichReader::DiskFull(()) => Refusal::DiskFull,
+        WhichReader::DiskFull(()) => match text(reader.get_quota()?).as_str() {
+            "" => Refusal::DiskFull,
+            quota => Refusal::over_quota(quota),
+        },
         WhichReader::InvalidArgument(()) => Refusal::InvalidArgument(message),
         WhichReader::TooLarge(group) => {
             Refusal::TooLarge { what: message, limit: group.get_limit(), got: group.get_got() }

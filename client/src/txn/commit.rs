@@ -74,6 +74,8 @@ struct Committing<'a> {
     /// Whether a prewrite that locks keys was sent.
     may_have_locks: &'a Cell<bool>,
     reads_to_validate: Option<Box<Seen>>,
+    /// A key whose prewrite a quota has refused.
+    over_quota: Option<Box<Key>>,
 }
 
 /// The answer to a prewrite.
@@ -184,6 +186,7 @@ impl<'a> Committing<'a> {
             is_doubtful: false,
             may_have_locks,
             reads_to_validate: None,
+            over_quota: None,
         }
     }
 
@@ -441,7 +444,7 @@ impl<'a> Committing<'a> {
 
     async fn judge(&mut self, answers: Vec<Answered>) -> Round {
         let (mut left, mut failure, mut conflict) = (Vec::new(), None, None);
-        let mut blocked = Vec::new();
+        let (mut blocked, mut by_quota) = (Vec::new(), None);
         for (mutations, answer) in answers {
             match answer {
                 Ok(
@@ -467,12 +470,19 @@ impl<'a> Committing<'a> {
                     conflict = Some(refusal);
                 }
                 Ok(Err(refusal)) => return Round::Refused(refusal),
+                Err(Failure::Final(Error::Refused(refusal))) if refusal.quota().is_some() => {
+                    self.over_quota = mutations.into_iter().next().map(|it| Box::new(it.key));
+                    by_quota = Some(refusal);
+                }
                 Err(why) => {
                     self.is_doubtful = true;
                     left.extend(mutations);
                     failure = Some(why);
                 }
             }
+        }
+        if let Some(refusal) = by_quota {
+            return Round::Refused(refusal.into());
         }
         for lock in blocked {
             if let Err(refusal) = Box::pin(self.get_past(lock)).await {
@@ -515,16 +525,18 @@ impl<'a> Committing<'a> {
     async fn give_up(&mut self, keys: &[Key], refusal: TxnRefusal) -> Result<Timestamp, Error> {
         let start_ts = self.transaction.start_ts;
         let mut retry = Retry::new(Duration::from_secs(1));
-        let refused = refused_key(&refusal).filter(|key| keys.contains(key));
+        let over_quota = self.over_quota.take().map(|key| *key);
+        let is_over_quota = over_quota.is_some();
+        let refused = over_quota.or(refused_key(&refusal)).filter(|key| keys.contains(key));
         self.transaction.footprint.borrow_mut().of_commit = keys.to_vec();
         // Every prewrite has its answer, and one was refused. The rollback records of a key's
-        // waiters would hold up its owner.
+        // waiters would hold up its owner, and those of refused writers would take a quota's space.
         let needs_no_record = matches!(
             refusal,
             TxnRefusal::Conflict { .. }
                 | TxnRefusal::Locked(LockInfo { ttl_ms: PESSIMISTIC_TTL_MS, .. })
         );
-        if !self.is_doubtful && needs_no_record {
+        if !self.is_doubtful && (needs_no_record || is_over_quota) {
             if self.may_have_locks.get() {
                 self.cluster.resolve_regions(start_ts, None, keys.to_vec());
             }

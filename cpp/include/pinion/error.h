@@ -30,6 +30,7 @@ enum class ErrorKind {
   TLS,
   // A watch is too far behind. Begin a new one, and scan the range again.
   WATCH_LOST,
+  // A store's disk is full, or a quota is exceeded.
   DISK_FULL,
   // The client was destroyed, or the transaction has ended, before the call ended.
   CLOSED,
@@ -43,6 +44,8 @@ struct Error {
   std::string message;
   // Which case of its kind the error is, such as "keyTooLarge". Most errors have no code.
   std::string code{};
+  // The name of the exceeded quota, if one has refused the write.
+  std::string quota{};
 };
 
 // Returns the client's error that an exception carries, or nothing for any other exception.
@@ -68,11 +71,26 @@ inline bool endsWith(std::string_view text, std::string_view end) {
   return text.size() >= end.size() && text.substr(text.size() - end.size()) == end;
 }
 
+// Whether a text can be a part of the head of an exception's description.
+inline bool isWord(const std::string& text) {
+  return !text.empty() && text.find_first_of(":/") == std::string::npos;
+}
+
+// Removes the first part of such a head, and returns it.
+inline std::string_view takeWord(std::string_view& head) {
+  std::string_view word = head.substr(0, head.find('/'));
+  head.remove_prefix(word.size() + (word.size() < head.size() ? 1 : 0));
+  return word;
+}
+
 // The type is never `DISCONNECTED`, which tells code that is written for KJ to repeat the call.
 inline kj::Exception toException(const Error& error) {
   std::string text(ERROR_PREFIX);
   text += KIND_NAMES.at(static_cast<size_t>(error.kind));
-  if (!error.code.empty() && error.code.find(':') == std::string::npos) text += "/" + error.code;
+  if (isWord(error.code)) {
+    text += "/" + error.code;
+    if (isWord(error.quota)) text += "/" + error.quota;
+  }
   text += ": " + error.message;
   bool isLoad = error.kind == ErrorKind::UNAVAILABLE || error.kind == ErrorKind::TIMED_OUT;
   auto type = isLoad ? kj::Exception::Type::OVERLOADED : kj::Exception::Type::FAILED;
@@ -92,11 +110,12 @@ inline std::optional<Error> errorOf(const kj::Exception& exception) {
   size_t colon = text.find(": ");
   if (colon == std::string_view::npos) return std::nullopt;
   std::string_view head = text.substr(0, colon);
-  std::string_view name = head.substr(0, head.find('/'));
-  std::string code(name == head ? "" : head.substr(name.size() + 1));
+  std::string_view name = internal::takeWord(head);
+  std::string code(internal::takeWord(head));
+  std::string message(text.substr(colon + 2));
   for (size_t kind = 0; kind < internal::KIND_NAMES.size(); kind++) {
     if (name != internal::KIND_NAMES.at(kind)) continue;
-    return Error{static_cast<ErrorKind>(kind), std::string(text.substr(colon + 2)), code};
+    return Error{static_cast<ErrorKind>(kind), message, code, std::string(head)};
   }
   return std::nullopt;
 }

@@ -178,6 +178,7 @@ pub(super) fn error_kind(error: &Error) -> &'static str {
     match error {
         Error::Refused(Refusal::ServerBusy { .. }) => "server busy",
         Error::Refused(Refusal::DiskFull) => "disk full",
+        _ if error.quota().is_some() => "quota exceeded",
         Error::Refused(_) => "refused",
         _ if error.is_undetermined() => "outcome unknown",
         Error::Txn(_) if error.is_retryable() => "transaction conflict",

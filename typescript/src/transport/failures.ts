@@ -77,6 +77,7 @@ export function fromError(sent: Cause, effect: Effect): PinionError {
   error.kind = cause.which;
   const code = cause.code || oldCode(cause);
   if (code) error.code = code;
+  if (cause.which === "diskFull" && cause.quota) error.quota = cause.quota;
   const key = keyOf(cause);
   if (key?.length) error.key = key;
   if (error instanceof errors.LeaseError) {

@@ -91,3 +91,17 @@ fn the_words_of_a_code_in_a_quoted_key_are_no_code() {
     let denied = "user app may not read \"store 1 lacks the authority's key\"";
     assert_eq!(ClientError::Denied(denied.to_owned()).code(), None);
 }
+
+#[test]
+fn a_quota_travels_as_a_full_disk_with_a_name() {
+    for (refusal, name) in [(Refusal::over_quota("a.b@c"), "a.b@c"), (Refusal::DiskFull, "")] {
+        let mut message = Builder::new_default();
+        let mut error = message.init_root::<common_capnp::error::Builder<'_>>();
+        write_error(error.reborrow(), &refusal);
+        let error = error.into_reader();
+        assert!(matches!(error.which(), Ok(common_capnp::error::DiskFull(()))));
+        assert_eq!(error.get_quota().unwrap(), name);
+        assert_eq!(refusal.quota().unwrap_or_default(), name);
+        assert_eq!(read_error(error).unwrap(), refusal);
+    }
+}

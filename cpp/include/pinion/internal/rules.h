@@ -67,8 +67,11 @@ inline Failure failureOf(::Error::Reader refusal, Effect effect) {
       return {error(ErrorKind::INVALID_ARGUMENT)};
     case ::Error::TOO_LARGE:
       return {error(ErrorKind::TOO_LARGE)};
-    case ::Error::DISK_FULL:
-      return {error(ErrorKind::DISK_FULL)};
+    case ::Error::DISK_FULL: {
+      Error full = error(ErrorKind::DISK_FULL);
+      full.quota = toString(refusal.getQuota());
+      return {std::move(full)};
+    }
     case ::Error::CLUSTER_NOT_MATCH:
       return {error(ErrorKind::FAILED)};
     case ::Error::TIMED_OUT:
