@@ -66,6 +66,7 @@ pub use merge::StagedMerge;
 pub(crate) use open::flushed_by_edits;
 pub use open::{Opening, RecoveredRegion};
 pub use options::{EngineOptions, core_directory, cores_directory, regions_directory};
+pub use reclaimer::Reclaimed;
 pub(crate) use removal::entries;
 pub use removal::remove_strays;
 pub use scrub::{Scrubbed, TableScrub};

@@ -22,6 +22,8 @@ mod tombstones;
 pub mod tree;
 
 pub use compaction::CompactionStep;
+#[doc(hidden)]
+pub use engine::Reclaimed;
 pub use engine::{
     Engine, EngineOptions, ExaminedRegion, ExaminedStore, IncomingSnapshot, NewTree, Opening,
     PackedRegion, RecoveredRegion, RegionSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotDescription,

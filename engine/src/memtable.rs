@@ -210,6 +210,23 @@ impl Memtable {
         self.family(family).borrow().arena.write_position()
     }
 
+    /// Gives `visit` the tree key, the sequence and the bytes of at most `count` entries of a
+    /// family. `position` moves behind them. Returns whether there may be more.
+    pub(crate) fn visit_entries(
+        &self,
+        family: ColumnFamily,
+        position: &mut WritePosition,
+        count: usize,
+        visit: &mut dyn FnMut(&[u8], u64, u64),
+    ) -> bool {
+        let arena = &self.family(family).borrow().arena;
+        (0..count).all(|_| {
+            let Some(entry) = arena.next(position).map(|it| arena.entry(it)) else { return false };
+            visit(entry.key, entry.sequence, (entry.key.len() + entry.value.len()) as u64);
+            true
+        })
+    }
+
     /// Gives `take` the tree key of each put that was written to a family from `position` on.
     pub(crate) fn puts_since(
         &self,

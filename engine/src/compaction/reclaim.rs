@@ -13,11 +13,15 @@ use crate::tree::{
 use pinion_runtime::fs::ALIGNMENT;
 use pinion_types::ColumnFamily;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// Each table of a small family beyond so many counts as waste, of one part in so many of a full
 /// table. It takes a descriptor and memory. Merged regions have many.
 const FEW_TABLES: u64 = 8;
 const FILE_COST_SHARE: u64 = 1024;
+/// A range that must shrink is compacted if one part in so many of it is waste. A sample finds no
+/// smaller share.
+const WITHIN_SHARE: u64 = 64;
 
 /// The flush and the compactions that free enough room in a tree to pay.
 #[derive(Default)]
@@ -89,6 +93,35 @@ impl Reclaim {
             } else {
                 reclaim.output_bytes += trimmed;
             }
+        }
+        reclaim
+    }
+
+    /// Whether enough of a range that must shrink is waste at `mark`.
+    pub(crate) fn pays_within(waste: &Waste, mark: u64) -> bool {
+        let (mut all, mut live) = (waste.memtables.bytes, waste.memtables.live_bytes(mark));
+        for (_, sample) in &waste.families {
+            all += sample.bytes;
+            live += sample.live_bytes(mark);
+        }
+        all - live > all / WITHIN_SHARE
+    }
+
+    /// Rewrites all tables of such a range in the families that have waste, whatever that costs.
+    pub(crate) fn within(tree: &Tree, waste: &Waste, range: &Range<Vec<u8>>, mark: u64) -> Self {
+        let version = tree.version();
+        let mut reclaim = Self { drops_keys: true, sequence: waste.sequence, ..Self::default() };
+        for (family, sample) in &waste.families {
+            if sample.live_bytes(mark) == sample.bytes {
+                continue;
+            }
+            reclaim.families.push(*family);
+            let mut bytes = 0;
+            for part in version.parts_within(*family, range) {
+                reclaim.files.insert(part.handle.file());
+                bytes += part.handle.bytes;
+            }
+            reclaim.output_bytes += bytes.saturating_sub(sample.bytes - sample.live_bytes(mark));
         }
         reclaim
     }

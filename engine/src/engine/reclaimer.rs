@@ -6,8 +6,10 @@
 
 mod activity;
 mod schedule;
+mod within;
 
 pub(super) use self::schedule::Schedule;
+pub use self::within::Reclaimed;
 
 use self::activity::ActivityMeter;
 use super::Engine;

@@ -10,6 +10,7 @@
 mod drawing;
 mod replaced;
 mod sample;
+mod within;
 
 use self::drawing::Drawing;
 use self::replaced::{FREED_BYTES_MIN, Replaced};

@@ -115,7 +115,12 @@ impl<'a> Drawing<'a> {
     }
 
     /// The fate of the entry with this tree key and sequence.
-    async fn fate(&mut self, key: &[u8], sequence: u64, is_in_table: bool) -> Result<Fate, Error> {
+    pub(super) async fn fate(
+        &mut self,
+        key: &[u8],
+        sequence: u64,
+        is_in_table: bool,
+    ) -> Result<Fate, Error> {
         let lasting = Fate { gone_from: NEVER, ..Fate::default() };
         let [family, stored @ ..] = key else { return Ok(lasting) };
         let Some(family) = ColumnFamily::from_byte(*family) else { return Ok(lasting) };
@@ -179,7 +184,7 @@ impl<'a> Drawing<'a> {
 }
 
 /// The part that has the byte `place` of parts with these lengths, and the offset in it.
-fn locate<T>(parts: impl Iterator<Item = (T, u64)>, mut place: u64) -> (T, u64) {
+pub(super) fn locate<T>(parts: impl Iterator<Item = (T, u64)>, mut place: u64) -> (T, u64) {
     for (part, bytes) in parts {
         if place < bytes {
             return (part, place);

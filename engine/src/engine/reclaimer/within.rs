@@ -1,0 +1,88 @@
+//! Frees the room of one range of keys at once, for an owner that refuses writes because of it.
+
+use super::Round;
+use crate::Error;
+use crate::compaction::Reclaim;
+use crate::engine::Engine;
+use crate::engine::region::OpenRegion;
+use crate::tree::{Tree, Waste};
+use futures_util::future::LocalBoxFuture;
+use pinion_runtime::{Lane, spawn_in};
+use pinion_types::RegionId;
+use std::ops::Range;
+
+/// Says that a range has had little left to free.
+#[derive(Clone, Copy, Debug)]
+pub struct Reclaimed {
+    sequence: u64,
+    next_mark: Option<u64>,
+}
+
+impl Reclaimed {
+    /// The mark from which on there is more to free.
+    pub fn next_mark(self) -> Option<u64> {
+        self.next_mark
+    }
+
+    /// Whether that is still so.
+    pub fn holds_for(self, tree: &Tree) -> bool {
+        tree.last_sequence() == self.sequence && self.next_mark.is_none_or(|it| tree.mark() < it)
+    }
+}
+
+impl Engine {
+    /// Flushes and compacts a region, if enough of a range of its stored keys is deleted, replaced
+    /// or garbage. `None` if the range needs another visit.
+    #[doc(hidden)]
+    pub fn reclaim_within(
+        &self,
+        id: RegionId,
+        range: Range<Vec<u8>>,
+    ) -> LocalBoxFuture<'static, Option<Reclaimed>> {
+        let round = Round { engine: self.clone() };
+        Box::pin(spawn_in(Lane::Throughput, async move {
+            let region = round.engine.region(id)?;
+            if round.should_stop(&region) || region.tree.is_damaged() {
+                return None;
+            }
+            let _busy = region.occupy();
+            round.engine.0.maintenance.begin_task();
+            let reclaimed = round.reclaim_within(&region, &range).await;
+            round.engine.0.maintenance.end_task();
+            reclaimed.unwrap_or_else(|error| {
+                log::debug!("region {id}: the room of old data is freed later: {error}");
+                None
+            })
+        }))
+    }
+}
+
+impl Round {
+    async fn reclaim_within(
+        &self,
+        region: &OpenRegion,
+        range: &Range<Vec<u8>>,
+    ) -> Result<Option<Reclaimed>, Error> {
+        let (tree, should_stop) = (&region.tree, || self.should_stop(region));
+        let mut is_flushed = false;
+        loop {
+            let mark = tree.mark();
+            let Some(waste) = Waste::within(tree, range, &should_stop).await? else {
+                return Ok(None);
+            };
+            if !Reclaim::pays_within(&waste, mark) {
+                let mut marks = waste.marks_after(mark).into_iter();
+                let next_mark = marks.find(|later| Reclaim::pays_within(&waste, *later));
+                return Ok(Some(Reclaimed { sequence: waste.sequence, next_mark }));
+            }
+            if is_flushed {
+                let reclaim = Reclaim::within(tree, &waste, range, mark);
+                self.compact(region, &reclaim).await?;
+                return Ok(None);
+            }
+            // A flush may free enough by itself. It also lets compactions use the present mark.
+            self.engine.flush_now(region).await?;
+            is_flushed = true;
+        }
+    }
+}
