@@ -172,6 +172,24 @@ groups:
           summary: "the disk of {{ $labels.instance }} will be full within a day"
           description: >-
             Add a store to the cluster, which then takes its share of the data, or enlarge the disk.
+      - alert: PinionQuotaExceeded
+        expr: max by (quota) (pinion_quota_used_bytes / pinion_quota_size_bytes) > 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "the quota {{ $labels.quota }} is exceeded, and refuses writes"
+          description: >-
+            Reads go on. Delete keys under its prefix, or raise it with `pinion quota set`.
+      - alert: PinionQuotaAlmostExceeded
+        expr: max by (quota) (pinion_quota_used_bytes / pinion_quota_size_bytes) > 0.9 <= 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "nine tenths of the quota {{ $labels.quota }} are used"
+          description: >-
+            `pinion cluster usage` shows which keys take the space.
       - alert: PinionWritesDelayed
         expr: max by (instance) (pinion_write_pressure) > 1
         for: 10m

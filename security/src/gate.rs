@@ -6,7 +6,7 @@
 use crate::audit::Audit;
 use crate::tls::explain;
 use crate::{Certificate, Credentials, Digest, Error, Kind, Mode, Prefixes, Rights, Secret};
-use crate::{ShutOut, Subject, Table, UserLimit, simulated};
+use crate::{ExceededQuotas, ShutOut, Subject, Table, UserLimit, simulated};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use pinion_runtime::{Instant, now, wall_clock};
 use rustls::pki_types::CertificateDer;
@@ -56,6 +56,7 @@ pub struct Gate(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
+    exceeded: ExceededQuotas,
     credentials: Credentials,
     is_exposed: bool,
     table: ArcSwap<Table>,
@@ -161,6 +162,13 @@ impl Gate {
         self.0.credentials.discord().lasting(now()).map(|failure| failure.why.clone())
     }
 
+    /// The quotas under which the store refuses writes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn exceeded_quotas(&self) -> &ExceededQuotas {
+        &self.0.exceeded
+    }
+
     /// The store's audit log.
     pub fn audit(&self) -> &Audit {
         &self.0.audit
@@ -184,6 +192,7 @@ impl Gate {
     /// that equals the copy. One task at a time may do this.
     pub fn confirm(&self, table: Option<Table>, asked: Instant) {
         if let Some(table) = table {
+            self.0.exceeded.set(&table);
             self.shut_out(&ShutOut { keys: table.revoked.clone(), ..ShutOut::default() });
             self.0.table.store(Arc::new(table));
             self.0.generation.fetch_add(1, Ordering::Release);

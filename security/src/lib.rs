@@ -18,6 +18,7 @@ mod der;
 mod digest;
 mod discord;
 mod error;
+mod exceeded;
 mod folder;
 mod gate;
 mod limits;
@@ -38,6 +39,8 @@ pub use certificate::{Certificate, utc};
 pub use credentials::{Credentials, Mode};
 pub use digest::Digest;
 pub use error::Error;
+#[doc(hidden)]
+pub use exceeded::{ExceededQuotas, QuotaUse};
 pub use folder::Folder;
 pub use gate::{Barred, CONFIRMED_MAX, Gate, Proof};
 pub use limits::{QUOTAS_MAX, Quota, UserLimit};

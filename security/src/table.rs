@@ -42,6 +42,8 @@ pub struct Table {
     pub limits: BTreeMap<String, UserLimit>,
     /// The quotas, by their names. No two have the same prefix.
     pub quotas: BTreeMap<String, Quota>,
+    /// The names of the quotas that the cluster has found exceeded. They refuse writes.
+    pub exceeded: BTreeSet<String>,
 }
 
 /// What is kept of a token.
@@ -122,6 +124,7 @@ impl Table {
             return Ok(next);
         }
         next.tokens.retain(|_, token| !token.is_expired(now));
+        next.drop_old_verdicts(self);
         if next.byte_len() > BYTES_MAX.max(self.byte_len()) {
             return invalid(
                 "there is no room for more users, roles, tokens and quotas: remove some",
@@ -235,7 +238,7 @@ impl Table {
         let tokens = self.tokens.values().map(|it| 64 + it.user.as_ref().map_or(0, String::len));
         let revoked = self.revoked.iter().map(|_| 0);
         let limits = self.limits.keys().map(String::len);
-        let quotas = self.quotas.iter().map(|(name, quota)| name.len() + quota.prefix.len());
+        let quotas = self.quotas.iter().map(|(name, quota)| 2 * name.len() + quota.prefix.len());
         let all = roles.chain(users).chain(tokens).chain(revoked).chain(limits).chain(quotas);
         all.map(|bytes| ITEM_BYTES + bytes).sum()
     }

@@ -192,6 +192,26 @@ tests:
             value: 1
   - interval: 1m
     input_series:
+      - series: pinion_quota_size_bytes{job="pinion", instance="a", quota="shop"}
+        values: 100x40
+      - series: pinion_quota_used_bytes{job="pinion", instance="a", quota="shop"}
+        values: 90x4 95x19 101x15
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 19m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - labels: '{alertname="PinionQuotaAlmostExceeded"}'
+            value: 1
+      - expr: *firing
+        eval_time: 26m
+        exp_samples:
+          - labels: '{alertname="PinionQuotaExceeded"}'
+            value: 1
+  - interval: 1m
+    input_series:
       - series: pinion_disk_available_bytes{job="pinion", instance="a"}
         values: 1000-1x90
       - series: pinion_disk_available_bytes{job="pinion", instance="b"}

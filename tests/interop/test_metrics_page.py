@@ -33,6 +33,9 @@ def label_cell(family, label):
 
 
 def row(family):
+    # Without a quota, the gauges of quotas have no series.
+    if family.name.startswith("pinion_quota_"):
+        return f"| `{family.name}` | {family.type} | `quota` | {family.documentation} |\n"
     first = family.samples[0]
     # The parser removes `_total` from the name of a counter's family.
     name = first.name if family.type == "counter" else family.name

@@ -70,6 +70,12 @@ pub trait Command {
         false
     }
 
+    /// The changes that the command brings. A quota may refuse those that have values.
+    #[doc(hidden)]
+    fn changes(&self) -> &[Mutation] {
+        &[]
+    }
+
     /// The bytes of the values that the command brings. A store that is behind delays it by them.
     #[doc(hidden)]
     fn value_bytes(&self) -> usize {

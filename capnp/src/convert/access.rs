@@ -3,7 +3,7 @@
 use super::{DecodeError, check_length, list_length, text};
 use crate::Refusal;
 use crate::generated::admin_capnp::access_table::{self, limit, quota, role, token, user};
-use capnp::data_list;
+use capnp::{data_list, text_list};
 use pinion_security::table::Token;
 use pinion_security::{Access, Digest, Prefixes, Quota, Table, UserLimit};
 use pinion_types::StoreId;
@@ -72,16 +72,28 @@ pub(crate) fn read_role(reader: role::Reader<'_>) -> Result<(String, Prefixes), 
     Ok((text(reader.get_name()?), read_prefixes(reader.get_read()?, reader.get_write()?)?))
 }
 
+/// Writes names to the list that `init` makes for so many.
+pub(crate) fn write_names<'a>(
+    names: &BTreeSet<String>,
+    init: impl FnOnce(u32) -> text_list::Builder<'a>,
+) {
+    let mut list = init(list_length(names.len()));
+    (0..).zip(names).for_each(|(index, name)| list.set(index, name.as_str()));
+}
+
+pub(crate) fn read_names(list: text_list::Reader<'_>) -> Result<BTreeSet<String>, DecodeError> {
+    read_all(list.iter(), |it| Ok(text(it?)))
+}
+
 pub(crate) fn write_user(mut builder: user::Builder<'_>, name: &str, roles: &BTreeSet<String>) {
     builder.set_name(name);
-    let mut list = builder.init_roles(list_length(roles.len()));
-    (0..).zip(roles).for_each(|(index, role)| list.set(index, role.as_str()));
+    write_names(roles, |count| builder.init_roles(count));
 }
 
 pub(crate) fn read_user(
     reader: user::Reader<'_>,
 ) -> Result<(String, BTreeSet<String>), DecodeError> {
-    Ok((text(reader.get_name()?), read_all(reader.get_roles()?.iter(), |it| Ok(text(it?)))?))
+    Ok((text(reader.get_name()?), read_names(reader.get_roles()?)?))
 }
 
 fn write_token(mut builder: token::Builder<'_>, hash: &Digest, token: &Token) {
@@ -160,6 +172,7 @@ pub(crate) fn write_table(mut builder: access_table::Builder<'_>, table: &Table)
         write_token(list.reborrow().get(index), hash, token);
     }
     write_limits(builder.reborrow(), table);
+    write_names(&table.exceeded, |count| builder.reborrow().init_exceeded_quotas(count));
     let mut list = builder.init_revoked(list_length(table.revoked.len()));
     (0..).zip(&table.revoked).for_each(|(index, content)| list.set(index, &content.0));
 }
@@ -173,5 +186,6 @@ pub(crate) fn read_table(reader: access_table::Reader<'_>) -> Result<Table, Deco
     table.revoked = read_all(reader.get_revoked()?.iter(), |it| Ok(read_digest(it?)?))?;
     table.limits = read_all(reader.get_limits()?.iter(), read_limit)?;
     table.quotas = read_all(reader.get_quotas()?.iter(), read_quota)?;
+    table.exceeded = read_names(reader.get_exceeded_quotas()?)?;
     Ok(table)
 }

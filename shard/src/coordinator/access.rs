@@ -46,17 +46,25 @@ impl<R: SystemRegion> Coordinator<R> {
         };
         let table = self.update_access(apply).await?;
         log_quota(change);
+        if matches!(change, Change::SetQuota(..) | Change::RemoveQuota(_)) {
+            self.quotas.wake();
+        }
         if *change != Change::None {
-            let links = self.transport().stores().others().into_iter();
-            let links = links.filter_map(|store| self.transport().link(store));
-            let others = links.map(async |link| link.ask(&AccessRequest::Refresh).await);
-            // A store that is not reached now asks by itself, or stops serving users.
-            timeout(TELL_MAX, join(self.region.refresh_access(), join_all(others))).await;
+            self.tell_stores().await;
         }
         Ok(table.without_hashes())
     }
 
-    async fn read_access(&self) -> Result<(Option<Bytes>, Table), Refusal> {
+    /// Lets all stores update their copies.
+    pub(super) async fn tell_stores(&self) {
+        let links = self.transport().stores().others().into_iter();
+        let links = links.filter_map(|store| self.transport().link(store));
+        let others = links.map(async |link| link.ask(&AccessRequest::Refresh).await);
+        // A store that is not reached now asks by itself, or stops serving users.
+        timeout(TELL_MAX, join(self.region.refresh_access(), join_all(others))).await;
+    }
+
+    pub(super) async fn read_access(&self) -> Result<(Option<Bytes>, Table), Refusal> {
         let there = self.region.read(&metadata::access_key()).await?;
         let table = decode_table(there.as_deref()).map_err(damaged)?;
         Ok((there, table))
@@ -77,7 +85,7 @@ impl<R: SystemRegion> Coordinator<R> {
         })
     }
 
-    async fn update_access<T>(
+    pub(super) async fn update_access<T>(
         &self,
         change: impl Fn(&mut Table) -> Result<T, pinion_security::Error>,
     ) -> Result<T, Refusal> {

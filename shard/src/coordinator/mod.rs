@@ -3,6 +3,7 @@
 //! - `oracle`: timestamps, the cluster's time, and the safe points;
 //! - `scheduler`: where regions are kept and led, and which ones merge;
 //! - `leases`: grants, prolongs and ends leases;
+//! - `quotas`: finds the quotas that are exceeded;
 //! - `stores`, `formats`, `access`, `restores`: the other records of the cluster.
 //!
 //! A [`Coordinator`] serves one term on one core. A call may hold it for longer, but its
@@ -12,6 +13,7 @@ mod access;
 mod formats;
 mod leases;
 mod oracle;
+mod quotas;
 mod region;
 mod restores;
 mod scheduler;
@@ -22,7 +24,7 @@ pub(crate) use region::{KeyRange, SystemRegion};
 pub(crate) use scheduler::{MERGE_BUSY, named};
 
 use crate::transport::Transport;
-use futures_util::future::{join, select};
+use futures_util::future::{join3, select};
 use pinion_capnp::txn::Cycle;
 use pinion_scheduler::WallClocks;
 use pinion_txn::deadlock::Detector;
@@ -47,6 +49,7 @@ pub(crate) struct Coordinator<R> {
     scheduler: scheduler::Scheduler,
     leases: leases::Leases,
     formats: formats::Adoption,
+    quotas: quotas::QuotaMeter,
     deadlocks: RefCell<Detector>,
 }
 
@@ -85,6 +88,7 @@ impl<R: SystemRegion> Slot<R> {
             scheduler: scheduler::Scheduler::default(),
             leases: leases::Leases::default(),
             formats: formats::Adoption::default(),
+            quotas: quotas::QuotaMeter::default(),
             deadlocks: RefCell::default(),
         });
         self.current.replace(Rc::downgrade(&new));
@@ -109,7 +113,8 @@ impl<R: SystemRegion> Slot<R> {
 impl<R: SystemRegion> Coordinator<R> {
     /// Does the background work of the services until the term ends.
     pub(crate) async fn run(&self) {
-        select(pin!(self.region.ended()), pin!(join(leases::keep(self), self.plan_merges()))).await;
+        let work = join3(leases::keep(self), self.plan_merges(), self.watch_quotas());
+        select(pin!(self.region.ended()), pin!(work)).await;
     }
 
     /// Records that a transaction waits for another one. Returns the deadlock, if that makes one.

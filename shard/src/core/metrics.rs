@@ -19,6 +19,7 @@ use pinion_capnp::admin::CallTimes;
 use pinion_capnp::server::Pool;
 use pinion_engine::manifest::LEVELS_MAX;
 use pinion_runtime::{Instant, now};
+use pinion_security::QuotaUse;
 use pinion_txn::LockTable;
 use pinion_types::{CoreId, Refusal, StoreId};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -227,9 +228,10 @@ impl Metrics {
 
 /// All results of [`reason`]. Each has its series from the start, because Prometheus sees no
 /// increase in the first sample of a series.
-const REASONS: [&str; 11] = [
+const REASONS: [&str; 12] = [
     "server_busy",
     "disk_full",
+    "quota",
     "not_leader",
     "not_here",
     "region_changed",
@@ -246,6 +248,7 @@ fn reason(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::ServerBusy { .. } => "server_busy",
         Refusal::DiskFull => "disk_full",
+        _ if refusal.quota().is_some() => "quota",
         Refusal::NotLeader { .. } => "not_leader",
         Refusal::RegionNotFound(_) | Refusal::KeyNotInRegion { .. } => "not_here",
         Refusal::EpochNotMatch { .. } | Refusal::StaleCommand => "region_changed",
@@ -305,6 +308,9 @@ pub struct CoreReport {
     pub samples: Vec<Sample>,
     /// The core's part of the cluster's health.
     pub health: CoreHealth,
+    /// The quotas as they were last measured, if the core runs the coordinator.
+    #[doc(hidden)]
+    pub quotas: Vec<QuotaUse>,
 }
 
 impl CoreReport {
@@ -318,6 +324,7 @@ impl CoreReport {
             is_stalled: false,
             samples: shard.samples(),
             health: CoreHealth::of(shard),
+            quotas: shard.0.coordinator.get().map(|it| it.quota_use()).unwrap_or_default(),
         }
     }
 
@@ -326,6 +333,7 @@ impl CoreReport {
     pub fn set_stalled(&mut self) {
         self.is_stalled = true;
         self.health.set_stalled();
+        self.quotas.clear();
         for sample in self.samples.iter_mut().filter(|sample| sample.name == "regions_led") {
             sample.value = Measured::Level(0.0);
         }

@@ -12,6 +12,7 @@
 //! - `transport_events`: what the transport reports to the core;
 //! - `survey`: facts about the peers, for periodic work;
 //! - [`admission`], [`checks`]: which calls may run;
+//! - `quotas`: which writes an exceeded quota refuses;
 //! - [`forwarding`]: the way of calls whose regions other cores lead;
 //! - `disk_reads`: which calls may read from disk; `cold_gets`: the gets that read small blocks;
 //! - `read_rounds`: the reads that wait for a quorum together;
@@ -58,6 +59,7 @@ pub mod metrics;
 pub(crate) mod pipe;
 pub(crate) mod placement;
 pub(crate) mod propose;
+pub(crate) mod quotas;
 pub(crate) mod raw_cursors;
 pub(crate) mod read_rounds;
 pub(crate) mod regions;

@@ -14,7 +14,7 @@ use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::files;
 use crate::repair::scrub::{Scrub, ScrubOptions};
-use crate::system::{access, formats, region};
+use crate::system::{access, formats, quotas, region};
 use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;
@@ -62,6 +62,9 @@ impl Tasks<'_> {
         let shard = || self.0.clone();
         self.start("listener", Phase::Stopped, listener);
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
+        if self.0.0.security.gate.is_some() {
+            self.start("quotas", Phase::Stopped, quotas::reclaim(shard()));
+        }
         if let Some(limits) = self.0.0.catch_up.limits.get() {
             self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
         }

@@ -6,15 +6,17 @@
 use super::batch::{Access, Batch, Part, is_get, operations_of};
 use super::lookup::{KEY_BYTES_EXPECTED, Lookup};
 use crate::core::Shard;
+use crate::core::quotas::QuotaCheck;
 use crate::core::read_rounds::{ReadCheck, RoundOutcome};
 use crate::core::waits::Stage;
 use crate::records::value;
-use crate::replica::Peer;
+use crate::replica::{Ending, Peer};
 use futures_util::future::join_all;
 use pinion_capnp::raw::Each;
 use pinion_capnp::{Operation, OperationKind};
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::{compiled_once, now};
+use pinion_types::Outcome;
 use pinion_types::key::Zone;
 use std::pin::pin;
 use std::rc::Rc;
@@ -198,6 +200,14 @@ impl<'a> Writer<'a> {
             });
         if !*has_disk_space {
             return false;
+        }
+        if let Some(quotas) = QuotaCheck::of(self.shard)
+            && let Err(refusal) = quotas.operations(&mut operations())
+        {
+            // A part that fell back could be accepted later, after the writes that follow it.
+            let Some(mut ending) = batch.admit_writes(part, peer) else { return false };
+            ending.send(Ending { outcome: Outcome::Refused(refusal), times: None });
+            return true;
         }
         command.clear();
         for operation in operations() {

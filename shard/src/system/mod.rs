@@ -4,6 +4,7 @@
 //! - `addresses`: keeps this store in the list of stores, and learns of the others;
 //! - `timestamps`, `formats`, `access`: ask for timestamps, stored formats and users;
 //! - `garbage`: removes the versions below the safe point;
+//! - `quotas`: frees the space of deleted data under exceeded quotas;
 //! - `heartbeat`: reports to the scheduler, and executes its steps; `dry_run`: checks a change.
 
 pub(crate) mod access;
@@ -12,5 +13,6 @@ mod dry_run;
 pub(crate) mod formats;
 mod garbage;
 mod heartbeat;
+pub(crate) mod quotas;
 pub(crate) mod region;
 mod timestamps;

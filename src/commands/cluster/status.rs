@@ -57,6 +57,7 @@ fn json(health: &Health) -> Value {
         "clocks": clocks::json(&health.clocks),
         "security": health.security.json(),
         "formats": health.maintenance.formats().json(),
+        "quotas_exceeded": health.security.exceeded_quotas(),
         "scrub": health.maintenance.scrub_json(),
         "writers_slowed": health.maintenance.slowed_json(),
         "set_aside": health.maintenance.set_aside_json(),

@@ -77,6 +77,17 @@ impl Security {
         warnings
     }
 
+    /// The names of the quotas under which any store refuses writes.
+    pub fn exceeded_quotas(&self) -> Vec<&str> {
+        let mut names = Vec::new();
+        for name in self.stores.iter().flat_map(|(_, state)| &state.exceeded_quotas) {
+            if !names.contains(&name.as_str()) {
+                names.push(name.as_str());
+            }
+        }
+        names
+    }
+
     /// The lines for people.
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -88,6 +99,9 @@ impl Security {
             lines.push(format!("store {id} trusts {count} authorities, and is signed by {issuer}"));
         }
         lines.extend(self.warnings().iter().map(|warning| format!("warning: {warning}")));
+        for name in self.exceeded_quotas().into_iter().map(text::name) {
+            lines.push(format!("warning: the quota {name} is exceeded: see pinion quota list"));
+        }
         lines
     }
 

@@ -4,6 +4,7 @@
 //! of a core have a label with its number. Format:
 //! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>.
 
+use pinion_security::QuotaUse;
 use pinion_shard::core::metrics::{Measured, Sample, bucket_ends};
 use pinion_types::{CoreId, StoreId};
 use std::collections::BTreeMap;
@@ -83,6 +84,20 @@ pub(super) fn text<'a>(
     for (name, Family { help, kind, lines }) in families {
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{lines}");
     }
+    text
+}
+
+/// The gauges of the quotas. Only the store that runs the coordinator has series of them.
+pub(super) fn quota_text(quotas: &[QuotaUse]) -> String {
+    let mut text = String::new();
+    let mut add = |name: &str, help: &str, value: fn(&QuotaUse) -> u64| {
+        let _ = write!(text, "# HELP {PREFIX}{name} {help}\n# TYPE {PREFIX}{name} gauge\n");
+        for quota in quotas {
+            let _ = writeln!(text, "{PREFIX}{name}{{quota=\"{}\"}} {}", quota.name, value(quota));
+        }
+    };
+    add("quota_size_bytes", "Space that a quota allows", |it| it.quota.bytes_max);
+    add("quota_used_bytes", "Estimate of the space under a quota's prefix", |it| it.bytes);
     text
 }
 

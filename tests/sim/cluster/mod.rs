@@ -36,7 +36,7 @@
 //! - `retention`: stores that catch up from what the others have kept for them;
 //! - `damage`: files that are damaged, cut or removed; `bad_blocks`: tables that are replaced;
 //!   `lost_files`: files that are removed while their stores run;
-//! - `security`: who may do what;
+//! - `security`: who may do what; `quotas`: what an exceeded quota refuses, and for how long;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
 //!   trouble has ended;
@@ -89,6 +89,7 @@ mod owners;
 mod pushed;
 mod quiet;
 mod quorum_reads;
+mod quotas;
 mod reads;
 mod removals;
 mod reshaper;

@@ -35,6 +35,10 @@ impl Command for AtomicWrite {
         self.mutations.iter().filter_map(|it| it.change.value()).map(<[u8]>::len).sum()
     }
 
+    fn changes(&self) -> &[Mutation] {
+        &self.mutations
+    }
+
     fn adds_data(&self) -> bool {
         true
     }

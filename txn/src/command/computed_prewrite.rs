@@ -146,6 +146,10 @@ impl Command for ComputedPrewrite {
         self.prewrite.only_deletes()
     }
 
+    fn changes(&self) -> &[Mutation] {
+        &self.prewrite.mutations
+    }
+
     fn adds_data(&self) -> bool {
         true
     }

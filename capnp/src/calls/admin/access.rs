@@ -2,8 +2,8 @@
 
 use super::schema;
 use crate::convert::access::{
-    read_digest, read_limit, read_owner, read_quota, read_role, read_table, read_time, read_user,
-    time_ms, write_limit, write_quota, write_role, write_table, write_user,
+    read_digest, read_limit, read_names, read_owner, read_quota, read_role, read_table, read_time,
+    read_user, time_ms, write_limit, write_names, write_quota, write_role, write_table, write_user,
 };
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, text};
@@ -13,6 +13,7 @@ use crate::{ClientError, Refusal};
 use pinion_security::table::Change;
 use pinion_security::{Gate, Mode, Table};
 use schema::access_change;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Changes users, roles, tokens, limits or quotas, or only asks for them.
@@ -43,6 +44,8 @@ pub struct SecurityState {
     pub authorities: u32,
     /// Whether it can sign the certificates of new stores.
     pub signs: bool,
+    /// The names of the quotas under which it refuses writes.
+    pub exceeded_quotas: BTreeSet<String>,
 }
 
 impl ChangeAccess {
@@ -76,6 +79,7 @@ impl SecurityState {
             authorities: u32::try_from(authorities.len()).unwrap_or(u32::MAX),
             issuer,
             signs: credentials.signer().is_some(),
+            exceeded_quotas: gate.table().exceeded.clone(),
         }
     }
 }
@@ -189,6 +193,7 @@ impl Answer for SecurityState {
         results.set_issuer(self.issuer.as_str());
         results.set_authorities(self.authorities);
         results.set_signs(self.signs);
+        write_names(&self.exceeded_quotas, |count| results.init_exceeded_quotas(count));
     }
 
     fn read(
@@ -207,6 +212,7 @@ impl Answer for SecurityState {
             issuer: text(results.get_issuer()?),
             authorities: results.get_authorities(),
             signs: results.get_signs(),
+            exceeded_quotas: read_names(results.get_exceeded_quotas()?)?,
         }))
     }
 }

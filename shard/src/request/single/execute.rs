@@ -2,6 +2,7 @@
 
 use super::{Moved, batch};
 use crate::core::disk_reads::{Execution, GET_BYTES};
+use crate::core::quotas::QuotaCheck;
 use crate::core::waits::Stage;
 use crate::core::{Shard, checks};
 use crate::records::command;
@@ -77,6 +78,7 @@ impl Shard {
         }
         checks::context(peer, self.0.store, request.context.as_deref())?;
         self.check_failure()?;
+        QuotaCheck::of(self).map_or(Ok(()), |quotas| quotas.call(&request.call))?;
         // The keys are checked against the region as it is now.
         let basis = peer.basis();
         let has_context = request.context.is_some();

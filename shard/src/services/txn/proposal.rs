@@ -9,6 +9,7 @@
 use super::pessimistic;
 use super::reader::Batch;
 use crate::core::Shard;
+use crate::core::quotas::QuotaCheck;
 use crate::error::ShardError;
 use crate::replica::{Leadership, Peer};
 use pinion_txn::LockTable;
@@ -117,9 +118,11 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         Decision::Proposed(decided.answer, receipt)
     }
 
-    /// Refuses the command if the disk is nearly full. Deletions may use the disk's reserve.
+    /// Refuses the command if a quota is exceeded, or the disk is nearly full. Deletions may use
+    /// the disk's reserve.
     fn check_disk(&self) -> Result<(), TxnRefusal> {
         if !self.command.only_deletes() {
+            QuotaCheck::of(self.shard).map_or(Ok(()), |it| it.changes(self.command.changes()))?;
             return Ok(self.shard.check_writes()?);
         }
         // The commit writes the deleted values again, unless they have records of their own.

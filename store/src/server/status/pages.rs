@@ -89,7 +89,9 @@ fn metrics_text(store: StoreId, cores: &Cores, gate: &Gate) -> String {
     });
     let mut samples = health(cores).samples();
     samples.extend(security_samples(&SecurityState::of(gate)));
-    metrics::text(store, &samples, of_cores)
+    let quotas = cores.reports().filter_map(|(_, report)| Some(report?.quotas.as_slice()));
+    let quotas = quotas.max_by_key(|quotas| quotas.len()).unwrap_or_default();
+    metrics::text(store, &samples, of_cores) + &metrics::quota_text(quotas)
 }
 
 /// A store without certificates has none.
