@@ -21,11 +21,13 @@
 //! Paper: O'Neil et al., "The Log-Structured Merge-Tree", 1996.
 
 mod cold;
+mod commit;
 mod files;
 mod flush;
 mod gaps;
 mod garbage;
 mod iterator;
+mod lookup;
 mod many;
 mod mend;
 mod merge;
@@ -60,7 +62,6 @@ pub use self::space::TreeSize;
 pub use self::usage::{Amount, Samples};
 
 pub(crate) use self::files::Files;
-use self::flush::Flushed;
 use self::gaps::{Finder, Gaps};
 pub(crate) use self::mend::Replacements;
 pub(crate) use self::merging::Merging;
@@ -78,12 +79,11 @@ use crate::batch::BatchView;
 use crate::cache::BlockCache;
 use crate::compaction::Compactor;
 use crate::formats::Formats;
-use crate::manifest::{ManifestEdit, TableRef, TreeState};
+use crate::manifest::{ManifestEdit, TreeState};
 use crate::memtable::{MEMTABLE_BYTES_MAX, Memtable};
-use crate::table::{EntryKind, Found, Missing, Value, hash_key};
 use futures_util::future::LocalBoxFuture;
 use pinion_types::{ColumnFamily, LogIndex, Term};
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -278,75 +278,6 @@ impl Tree {
 
     /// A hint that these batches are written next. It does nothing: a write searches nothing.
     pub fn touch_batches(&self, _batches: &[BatchView<'_>]) {}
-
-    /// The value of a stored key, when no block must be read for it; `None` asks for
-    /// [`get`](Self::get).
-    #[inline]
-    pub fn get_cached(&self, family: ColumnFamily, key: &[u8]) -> Option<Option<Value>> {
-        let value = self.get_cached_at(family, key, self.last_sequence())?;
-        Some(self.note_found(family, value))
-    }
-
-    /// Asks the memory for what [`get_cached`](Self::get_cached) of these stored keys looks at in
-    /// memtables. For the keys of a batch that are read next: together they wait about as long as
-    /// one.
-    pub fn touch(&self, family: ColumnFamily, keys: &[&[u8]]) {
-        self.0.view.borrow().memtables().for_each(|memtable| memtable.touch(family, keys));
-    }
-
-    /// The value of a stored key.
-    ///
-    /// # Errors
-    /// When a block cannot be read or is damaged.
-    pub async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, Error> {
-        let value = self.get_at(family, key, self.last_sequence()).await?;
-        Ok(self.note_found(family, value))
-    }
-
-    #[expect(
-        clippy::option_option,
-        reason = "what is not known yet is something else than what is not there"
-    )]
-    fn get_cached_at(&self, family: ColumnFamily, key: &[u8], at: u64) -> Option<Option<Value>> {
-        let view = self.0.view.borrow();
-        let tree_key = self.tree_key(family, key);
-        let key = tree_key.as_slice();
-        view.get_in_memtables(family, key, at)
-            .or_else(|| view.get_in_cached_blocks(family, key, at).ok())
-    }
-
-    #[inline]
-    fn tree_key(&self, family: ColumnFamily, key: &[u8]) -> RefMut<'_, Vec<u8>> {
-        let mut tree_key = self.0.key.borrow_mut();
-        tree_key.clear();
-        tree_key.push(family.as_byte());
-        tree_key.extend_from_slice(key);
-        tree_key
-    }
-
-    async fn get_at(
-        &self,
-        family: ColumnFamily,
-        key: &[u8],
-        at: u64,
-    ) -> Result<Option<Value>, Error> {
-        let view = self.view();
-        let tree_key = [&[family.as_byte()], key].concat();
-        let key = tree_key.as_slice();
-        if let Some(found) = view.get_in_memtables(family, key, at) {
-            return Ok(found);
-        }
-        let hash = hash_key(key);
-        for table in view.version.family(family).candidates(key) {
-            let deleted = table.tombstones.newest_over(key, at);
-            match table.table.get(key, hash, at).await? {
-                Some(found) => return Ok(visible(found, deleted)),
-                None if deleted > 0 => return Ok(None),
-                None => {}
-            }
-        }
-        Ok(None)
-    }
 
     /// An iterator over the keys of a family in `[start, end)`, stored keys, as they are now. An
     /// empty `end` is the family's end. It may leave out values that are
@@ -559,135 +490,6 @@ impl Tree {
     pub(crate) fn snapshot_sequences(&self) -> Vec<u64> {
         self.0.snapshots.borrow().keys().copied().collect()
     }
-
-    /// Makes a step of the manifest durable, then lets readers see it.
-    #[compiled_once(?Send)]
-    pub(crate) async fn commit(
-        &self,
-        removed: &[u64],
-        added: &[Rc<TableHandle>],
-        flushed: Option<&Flushed>,
-    ) -> Result<(), Error> {
-        let turn = self.0.committing.take().await;
-        self.check_not_retired()?;
-        if self.0.uncertain.get() {
-            return Err(Error::ManifestUncertain);
-        }
-        let (edit, next) = self.edit(removed, added, flushed)?;
-        if let Err(error) = self.0.sink.commit(edit).await {
-            self.0.uncertain.set(!error.is_refused_append());
-            return Err(error);
-        }
-        *self.0.state.borrow_mut() = next;
-        let view = self.view();
-        let version = view.version.with(removed, added);
-        for table in view.version.tables() {
-            if removed.contains(&table.file())
-                && added.iter().all(|moved| moved.file() != table.file())
-            {
-                table.set_obsolete();
-            }
-        }
-        let memtables = flushed.map(|flushed| flushed.memtables.as_slice()).unwrap_or_default();
-        let is_flushed = |memtable: &&Rc<Memtable>| {
-            memtables.iter().any(|flushed| Rc::ptr_eq(flushed, memtable))
-        };
-        self.set_view(View {
-            active: view.active.clone(),
-            rotated: view
-                .rotated
-                .iter()
-                .filter(|memtable| !is_flushed(memtable))
-                .cloned()
-                .collect(),
-            version: Rc::new(version),
-        });
-        drop(turn);
-        Ok(())
-    }
-
-    /// The next edit, and the state after it.
-    fn edit(
-        &self,
-        removed: &[u64],
-        added: &[Rc<TableHandle>],
-        flushed: Option<&Flushed>,
-    ) -> Result<(ManifestEdit, TreeState), Error> {
-        let mut state = self.state();
-        let (index, term) = flushed.map_or(state.applied(), |flushed| flushed.applied);
-        let edit = ManifestEdit {
-            number: state.edit + 1,
-            removed: removed.to_vec(),
-            added: added.iter().map(|table| table.reference.clone()).collect::<Vec<TableRef>>(),
-            last_sequence: flushed.map_or(state.last_sequence, |flushed| flushed.last_sequence),
-            applied_index: index.0,
-            applied_term: term.0,
-            next_file: self.0.files.next(),
-        };
-        state.apply(&edit)?;
-        Ok((edit, state))
-    }
-}
-
-impl View {
-    /// The value of a tree key in the tables. Fails with the first block that must be read.
-    #[inline]
-    fn get_in_cached_blocks<'a>(
-        &'a self,
-        family: ColumnFamily,
-        key: &'a [u8],
-        at: u64,
-    ) -> InCachedBlocks<'a> {
-        let (levels, hash) = (self.version.family(family), hash_key(key));
-        levels.touch_newest_filters(hash);
-        search_cached_blocks(levels.filtered(key, hash), key, hash, at)
-    }
-
-    /// The value of a tree key, or that it has none; `None` if the tables may have it.
-    #[inline]
-    #[expect(clippy::option_option, reason = "it is the result of `Tree::get_cached`")]
-    fn get_in_memtables(&self, family: ColumnFamily, key: &[u8], at: u64) -> Option<Option<Value>> {
-        for memtable in self.memtables() {
-            memtable.try_catch_up(family, at);
-            match memtable.get(family, key, at) {
-                (Some(found), deleted) => return Some(visible(found, deleted)),
-                (None, 0) => {}
-                // All that is older is deleted.
-                (None, _) => return Some(None),
-            }
-        }
-        None
-    }
-}
-
-/// The value of a key in some tables, or the first block that must be read for it.
-type InCachedBlocks<'a> = Result<Option<Value>, (&'a Rc<TableHandle>, Missing)>;
-
-/// Looks for a tree key in these tables, the newest first.
-#[inline]
-fn search_cached_blocks<'a>(
-    tables: impl Iterator<Item = &'a Rc<TableHandle>>,
-    key: &[u8],
-    hash: u64,
-    at: u64,
-) -> InCachedBlocks<'a> {
-    for handle in tables {
-        let TableHandle { table, tombstones, .. } = &**handle;
-        let deleted = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
-        if table.may_contain(hash)
-            && let Some(found) = table.search_cached(key, at).map_err(|it| (handle, it))?
-        {
-            return Ok(visible(found, deleted));
-        }
-        if deleted > 0 {
-            break;
-        }
-    }
-    Ok(None)
-}
-
-fn visible(found: Found, deleted: u64) -> Option<Value> {
-    (found.kind == EntryKind::Put && found.sequence > deleted).then_some(found.value)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a pressure needs three digits")]

@@ -6,7 +6,8 @@
 mod key;
 
 use self::key::OwnKey;
-use super::{InCachedBlocks, TableHandle, Tree, Version, search_cached_blocks};
+use super::lookup::{InCachedBlocks, search_cached_blocks};
+use super::{TableHandle, Tree, Version};
 use crate::table::{Block, Missing, SharedReads, Shown, Value, Wanted, hash_key};
 use futures_util::future::join_all;
 use pinion_types::ColumnFamily;

@@ -4,7 +4,8 @@
 use super::{Cached, Each, Get, Views, touch_memtables};
 use crate::memtable::{GROUP, Newest};
 use crate::table::{Search, Value, hash_key};
-use crate::tree::{InCachedBlocks, Miss, TableHandle, View, visible};
+use crate::tree::lookup::{InCachedBlocks, visible};
+use crate::tree::{Miss, TableHandle, View};
 use pinion_runtime::prefetch_all;
 use pinion_types::ColumnFamily;
 use std::cell::{Cell, Ref};
