@@ -40,10 +40,12 @@ mod reclaim;
 mod recover;
 mod replay;
 mod retention;
+mod room;
 mod segments;
 mod slots;
 mod small_flushes;
 mod stream;
+mod ticket;
 mod watch;
 mod window;
 mod writer;
@@ -58,8 +60,8 @@ pub use inspect::{GroupSummary, SegmentSummary, inspect};
 pub(crate) use mend::damaged_bytes;
 pub use recover::{Examined, Recovered, RecoveredStream, examine};
 pub(crate) use recover::{ReadOnly, Unbegun, open, read};
+pub use ticket::Ticket;
 pub(crate) use watch::LogWatch;
-pub use writer::Ticket;
 
 use crate::Error;
 use crate::formats::Formats;
@@ -70,13 +72,13 @@ use cache::PayloadCache;
 use format::{ENTRY_HEADER, GROUP_HEADER, RECORD_HEADER};
 use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
-use segments::{Segments, Shortage};
+use segments::Segments;
 use slots::{Place, Slot};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
 use stream::{Latest, Stream};
 use writer::Writer;
@@ -427,129 +429,12 @@ impl Log {
         self.0.segments.borrow().live_bytes()
     }
 
-    /// Whether there is room for writes: a segment is ready, or much of the present one is left.
-    /// Where there is none, tries to make some.
-    ///
-    /// # Errors
-    /// Why there is none.
-    pub fn check_space(&self) -> Result<(), Error> {
-        self.0.segments.borrow().losses.check_writes()?;
-        self.check_segments()
-    }
-
-    /// The same for the log's own writes, which go on while files are lost.
-    pub(crate) fn check_segments(&self) -> Result<(), Error> {
-        self.check_failure()?;
-        if self.waits_for_room() {
-            return Err(self.disk_full());
-        }
-        if self.0.segments.borrow().has_room() {
-            return Ok(());
-        }
-        self.prepare_spare();
-        Err(self.no_room())
-    }
-
-    /// Why a write waits, or the last attempt to make a segment ready has failed.
-    pub(crate) fn shortage(&self) -> Option<Error> {
-        if self.waits_for_room() {
-            return Some(self.disk_full());
-        }
-        let is_short = self.0.segments.borrow().shortage.is_some();
-        if is_short {
-            // Without writes nobody else would find out that it is over.
-            self.prepare_spare();
-        }
-        is_short.then(|| self.no_room())
-    }
-
-    /// Whether an append would be taken now: the log has room, or has failed and says so.
-    pub fn takes_records(&self) -> bool {
-        self.0.segments.borrow().has_any_room() || self.0.failure.borrow().is_some()
-    }
-
-    /// Why the log takes nothing more, if it does not.
-    pub fn failure(&self) -> Option<String> {
-        self.0.failure.borrow().clone()
-    }
-
-    /// Waits until the log takes nothing more, and returns why. Only one task may wait.
-    pub async fn until_failed(&self) -> Error {
-        std::future::poll_fn(|cx| match self.check_failure() {
-            Err(error) => Poll::Ready(error),
-            Ok(()) => {
-                *self.0.waiting_for_failure.borrow_mut() = Some(cx.waker().clone());
-                Poll::Pending
-            }
-        })
-        .await
-    }
-
-    fn check_failure(&self) -> Result<(), Error> {
-        match &*self.0.failure.borrow() {
-            Some(cause) => {
-                Err(Error::LogFailed { directory: self.0.directory.clone(), cause: cause.clone() })
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Bytes of the records of one append at most.
-    pub fn append_bytes_max(&self) -> usize {
-        usize::try_from(self.0.config.segment_bytes).unwrap_or(usize::MAX) / 2
-    }
-
-    fn check_size(&self, records: &[Record<'_>]) -> Result<(), Error> {
-        let bytes: usize = records.iter().map(Record::encoded_len).sum();
-        let max = self.append_bytes_max();
-        if bytes > max {
-            return Err(Error::RecordTooLarge { len: bytes as u64, max: max as u64 });
-        }
-        Ok(())
-    }
-
-    fn check_room(&self, durability: Durability) -> Result<(), Error> {
-        self.check_failure()?;
-        if durability == Durability::Sync && !self.0.segments.borrow().has_any_room() {
-            self.prepare_spare();
-            return Err(self.no_room());
-        }
-        Ok(())
-    }
-
     fn no_such_entry(&self, stream: RegionId, wanted: LogIndex) -> Error {
         Error::NoSuchEntry {
             stream,
             wanted,
             first: self.first_index(stream),
             last: self.last_index(stream),
-        }
-    }
-
-    /// Why there is no next segment.
-    fn no_room(&self) -> Error {
-        match self.0.segments.borrow().shortage.clone() {
-            Some(Shortage::Other(cause)) => {
-                Error::LogWaits { directory: self.0.directory.clone(), cause }
-            }
-            _ => self.disk_full(),
-        }
-    }
-
-    pub(crate) fn disk_full(&self) -> Error {
-        Error::DiskFull {
-            directory: self.0.directory.clone(),
-            segment_size_bytes: self.0.config.segment_bytes,
-        }
-    }
-
-    fn fail(&self, error: &Error) {
-        let cause = error.to_string();
-        self.0.writer.borrow_mut().fail(&self.0.directory, &cause);
-        self.0.failure.borrow_mut().get_or_insert(cause);
-        self.announce_place();
-        if let Some(waiting) = self.0.waiting_for_failure.take() {
-            waiting.wake();
         }
     }
 }

@@ -2,18 +2,17 @@
 
 use super::format::{BLOCK, GROUP_HEADER, GroupHeader, SegmentHeader, group_bytes};
 use super::segments::Durable;
+use super::ticket::{GroupState, Ticket};
 use super::{Durability, Log, LogConfig};
 use crate::Error;
 use crate::disk_times::{DiskTimes, WriteTimer};
 use pinion_runtime::Instant;
 use pinion_runtime::fs::{self, Buffer, File};
-use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
-use std::path::{Path, PathBuf};
-use std::pin::Pin;
+use std::path::Path;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// How long the log is idle before a marker says what is durable.
@@ -35,89 +34,6 @@ const FAVOURED_FOR: Duration = Duration::from_millis(50);
 const CLOSE_WAIT: Duration = Duration::from_millis(1);
 /// Bytes of memory that an empty pending group keeps.
 const PENDING_BYTES_KEPT: usize = 1 << 20;
-
-/// A group on its way, or in the making.
-#[derive(Default)]
-struct GroupState {
-    ended: Cell<Option<bool>>,
-    /// Why the group was never written, if it was not.
-    cause: RefCell<Option<(PathBuf, String)>>,
-    waiting: RefCell<Vec<Waker>>,
-}
-
-impl GroupState {
-    fn end(&self, durable: bool) {
-        self.ended.set(Some(durable));
-        self.waiting.take().into_iter().for_each(Waker::wake);
-    }
-
-    fn fail(&self, directory: &Path, cause: &str) {
-        *self.cause.borrow_mut() = Some((directory.to_owned(), cause.to_owned()));
-        self.end(false);
-    }
-
-    fn error(&self) -> Error {
-        let (directory, cause) = self.cause.borrow().clone().unwrap_or_default();
-        Error::LogFailed { directory, cause }
-    }
-}
-
-/// Done when what was appended is as durable as it was asked to be.
-#[must_use = "an append is durable when its ticket is done"]
-pub struct Ticket(Inside);
-
-enum Inside {
-    Done,
-    Refused(Option<Error>),
-    Waiting(Rc<GroupState>),
-}
-
-impl Ticket {
-    pub(super) fn done() -> Self {
-        Self(Inside::Done)
-    }
-
-    pub(super) fn refused(error: Error) -> Self {
-        Self(Inside::Refused(Some(error)))
-    }
-
-    pub(super) fn waiting(group: Handle) -> Self {
-        Self(Inside::Waiting(group.0))
-    }
-
-    /// Why the append was refused, if it was: then nothing of it was taken, and of the entries of
-    /// its streams the next would leave a hole.
-    pub fn refusal(&mut self) -> Option<Error> {
-        match &mut self.0 {
-            Inside::Refused(error) => error.take(),
-            Inside::Done | Inside::Waiting(_) => None,
-        }
-    }
-}
-
-/// What an append waits for.
-pub(super) struct Handle(Rc<GroupState>);
-
-impl Future for Ticket {
-    type Output = Result<(), Error>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.0 {
-            Inside::Done => Poll::Ready(Ok(())),
-            Inside::Refused(error) => Poll::Ready(Err(error
-                .take()
-                .expect("a ticket is not polled again after it was done"))),
-            Inside::Waiting(group) => match group.ended.get() {
-                Some(true) => Poll::Ready(Ok(())),
-                Some(false) => Poll::Ready(Err(group.error())),
-                None => {
-                    group.waiting.borrow_mut().push(cx.waker().clone());
-                    Poll::Pending
-                }
-            },
-        }
-    }
-}
 
 /// A group that was given to the disk.
 struct InFlight {
@@ -237,23 +153,23 @@ impl Writer {
     }
 
     /// Records were appended, to a log that has not failed.
-    pub(super) fn appended(&mut self, records: usize, durability: Durability) -> Handle {
+    pub(super) fn appended(&mut self, records: usize, durability: Durability) -> Rc<GroupState> {
         assert!(!self.failed, "a log that has failed takes nothing");
         self.pending.records += u32::try_from(records).expect("a group has few records");
         self.pending.wanted |= durability == Durability::Sync;
-        Handle(self.pending.state.clone())
+        self.pending.state.clone()
     }
 
     /// What to wait for until everything that was appended is durable; `None` when it is.
     pub(super) fn sync_ticket(&mut self) -> Option<Ticket> {
         if self.pending.records > 0 {
             self.pending.wanted = true;
-            return Some(Ticket(Inside::Waiting(self.pending.state.clone())));
+            return Some(Ticket::waiting(self.pending.state.clone()));
         }
         if let Some(last) = self.full.back() {
-            return Some(Ticket(Inside::Waiting(last.state.clone())));
+            return Some(Ticket::waiting(last.state.clone()));
         }
-        self.in_flight.back().map(|last| Ticket(Inside::Waiting(last.group.clone())))
+        self.in_flight.back().map(|last| Ticket::waiting(last.group.clone()))
     }
 
     /// Nothing will be written any more.
