@@ -30,6 +30,7 @@ use base::Base;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{At, Cluster, Timestamp, Zone};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use source::Source;
@@ -286,7 +287,7 @@ impl<'a> Backup<'a> {
         observer(Event::Planned((parts.len() + ranges.len()) as u64));
         observer(Event::Advanced(parts.len() as u64));
         let reads = stream::iter(ranges).map(|(zone, range)| source.read(zone, range));
-        let mut reads = reads.buffer_unordered(options.parallel);
+        let mut reads = reads.cold_buffer_unordered(options.parallel);
         while let Some(read) = reads.try_next().await? {
             parts.extend(read);
             observer(Event::Advanced(1));

@@ -17,6 +17,7 @@ use crate::format::names::TEMPORARY_SUFFIX;
 use crate::{BackupId, Error, FormatError};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -204,8 +205,8 @@ impl Destination {
         use futures_util::{StreamExt as _, TryStreamExt as _};
         const AT_ONCE_MAX: usize = 16;
         let delete = async |path: String| self.delete_path(&path).await;
-        let paths = futures_util::stream::iter(files).map(|file| Ok(backup.path(file)));
-        paths.try_for_each_concurrent(AT_ONCE_MAX, delete).await
+        let paths = futures_util::stream::iter(files).map(|file| backup.path(file));
+        paths.map(delete).cold_buffer_unordered(AT_ONCE_MAX).try_collect().await
     }
 
     /// The names of the files in a folder.

@@ -7,6 +7,7 @@ use crate::retry::patiently;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::lease_record::{Record, Since, has_form};
 use pinion_client::{Cluster, Error, Snapshot, Timestamp, TxnPair, TxnRange};
+use pinion_runtime::cold::ColdBuffer as _;
 
 /// Keys of members that are looked up at the same time.
 const LOOKUPS_MAX: usize = 16;
@@ -42,7 +43,7 @@ pub(crate) async fn saved(
     let judged = stream::iter(pairs).map(async |pair| {
         Ok::<_, Error>((is_saved(&pair.key) && !is_stale(snapshot, &pair).await?).then_some(pair))
     });
-    let judged: Vec<_> = judged.buffered(LOOKUPS_MAX).try_collect().await?;
+    let judged: Vec<_> = judged.cold_buffered(LOOKUPS_MAX).try_collect().await?;
     Ok(judged.into_iter().flatten().collect())
 }
 

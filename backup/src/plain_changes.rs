@@ -6,6 +6,7 @@ use crate::history::{History, time_of};
 use crate::progress::Observer;
 use crate::{BackupId, Destination, Event};
 use futures_util::{StreamExt as _, stream};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_types::Timestamp;
 
@@ -41,7 +42,7 @@ async fn warning(destination: &Destination, chain: &[(Timestamp, Span)]) -> Opti
     let newest = destination.backups().await.ok()?.pop();
     let examine = async |span: Span| destination.is_plain(&span.path()).await.then_some(span);
     let chosen = choose(history.spans(), chain, newest);
-    let mut found = stream::iter(chosen).map(examine).buffered(PARALLEL);
+    let mut found = stream::iter(chosen).map(examine).cold_buffered(PARALLEL);
     let (mut first, mut through) = (None::<Span>, Timestamp(0));
     while let Some(examined) = found.next().await {
         if let Some(span) = examined {

@@ -7,6 +7,7 @@ use crate::format::names::DataFile;
 use crate::{BackupId, Destination, Error, FormatError};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_types::cold_sort::ColdSort as _;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -54,7 +55,7 @@ impl<'a> Reader<'a> {
     pub(crate) async fn check_files(&self) -> Result<Vec<DataFile>, Error> {
         let mut ends = BTreeMap::<DataFile, u64>::new();
         let indexes = stream::iter(self.manifest.indexes()).map(|entry| self.index(entry));
-        let mut indexes = indexes.buffered(REQUESTS_MAX);
+        let mut indexes = indexes.cold_buffered(REQUESTS_MAX);
         while let Some(chunks) = indexes.try_next().await? {
             for chunk in chunks {
                 let end = ends.entry(chunk.file).or_default();
@@ -72,7 +73,11 @@ impl<'a> Reader<'a> {
                     false => Ok(()),
                 }
             };
-            stream::iter(of_backup).map(check).buffered(HEADERS_MAX).try_collect::<()>().await?;
+            stream::iter(of_backup)
+                .map(check)
+                .cold_buffered(HEADERS_MAX)
+                .try_collect::<()>()
+                .await?;
         }
         Ok(files)
     }
@@ -85,7 +90,7 @@ impl<'a> Reader<'a> {
             Ok::<_, Error>((file, span, bytes))
         };
         let reads = stream::iter(requests(chunks)).map(read);
-        let pieces: Vec<_> = reads.buffered(REQUESTS_MAX).try_collect().await?;
+        let pieces: Vec<_> = reads.cold_buffered(REQUESTS_MAX).try_collect().await?;
         let unpack = |chunk: &'a Chunk| {
             let (key, wanted) = ((chunk.file, chunk.span().start), chunk.span());
             let after = pieces.partition_point(|(file, span, _)| (*file, span.start) <= key);

@@ -9,6 +9,7 @@ use crate::progress::Observer;
 use crate::reader::{Reader, plain_bytes, windows};
 use crate::{BackupId, Destination, Error, Event, FormatError, Summary, catalog};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use std::collections::BTreeMap;
 
@@ -41,11 +42,11 @@ async fn verify_boxed(
         let header = destination.get(&path, Some(0..HEADER_BYTES)).await?;
         Kind::Data.after_header(&header).map(drop).map_err(|why| destination.damaged(&path, why))
     };
-    let files = stream::iter(files).map(Ok);
-    files.try_for_each_concurrent(PARALLEL, |file| check_header(file.path())).await?;
+    let headers = stream::iter(files).map(|file| check_header(file.path()));
+    headers.cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
     let segments = Keyspace::ALL.into_iter().flat_map(|keyspace| manifest.segments(keyspace));
     let check = |segment| check_segment(reader, segment, observer);
-    stream::iter(segments).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
+    stream::iter(segments).map(check).cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
     let history = History::of(destination).await?;
     let chain = history.chain(summary.timestamp);
     crate::plain_changes::tell(destination, &chain, observer).await;
@@ -94,7 +95,8 @@ impl Verified {
             let mut chunks = reader.index(index).await?;
             chunks.retain(|chunk| self.before(chunk).is_none_or(|(_, end)| end < chunk.span().end));
             let check = async |chunks| reader.window(chunks).await?.check_hashes();
-            stream::iter(windows(&chunks)).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
+            let checks = stream::iter(windows(&chunks)).map(check);
+            checks.cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
             for chunk in &chunks {
                 let span = chunk.span();
                 let joined = self.before(chunk).filter(|(_, end)| *end == span.start);

@@ -10,13 +10,13 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
 use crate::txn::{Clocks, HeldCleanups, Lines, Replicas, SharedGets};
 use crate::{Error, Options};
-use futures_util::future::{LocalBoxFuture, join_all};
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use pinion_capnp::admin;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::dial::connect_any;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
+use pinion_runtime::cold::{ColdBuffer as _, join_all};
 use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
 use pinion_security::Credentials;
 use pinion_txn::lease::record::Since;
@@ -374,7 +374,7 @@ impl Cluster {
 
     /// What all stores answer that can be reached, however far away they are. An error when none
     /// does.
-    pub(crate) async fn ask_all<T>(
+    pub(crate) async fn ask_all<T: 'static>(
         &self,
         ask: impl AsyncFn(&Connection) -> Result<T, ClientError>,
     ) -> Result<Vec<(StoreId, T)>, ClientError> {
@@ -395,7 +395,7 @@ impl Cluster {
 
     /// What the stores answer to a question: all that answer in time, or fewer once one answer is
     /// enough. An error when none does.
-    pub(crate) async fn ask_around<T>(
+    pub(crate) async fn ask_around<T: 'static>(
         &self,
         ask: impl AsyncFn(&Connection) -> Result<T, ClientError>,
         is_enough: impl Fn(&T) -> bool,
@@ -408,7 +408,8 @@ impl Cluster {
                 let answer = self.known.watch.until(now() + ASK_MAX, asked).await;
                 (store, answer.unwrap_or(Err(ClientError::TimedOut(ASK_MAX))))
             };
-            let mut asked: FuturesUnordered<_> = some.iter().map(|store| one(*store)).collect();
+            let asked = stream::iter(some).map(|store| one(*store));
+            let mut asked = asked.cold_buffer_unordered(ASKED_MAX);
             while let Some((store, answer)) = asked.next().await {
                 let enough = answer.as_ref().is_ok_and(&is_enough);
                 answers.add(store, answer);

@@ -1,8 +1,8 @@
 //! The [judgement](pinion_types::health) of a whole cluster, as a client reaches it.
 
 use crate::{ClientError, Cluster, Error, RegionId, RegionInfo, StoreId};
-use futures_util::future::join_all;
 use pinion_capnp::admin::AskHealth;
+use pinion_runtime::cold::join_all;
 use pinion_types::PeerRole;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::health::{Cause, Fault, Judgement, spare_voters};

@@ -8,10 +8,10 @@ use crate::attempt::regions_of;
 use crate::cluster::Cluster;
 use crate::pool;
 use crate::{ClientError, Error, Options, Refusal, RegionId, RegionInfo, StoreId};
-use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
+use pinion_runtime::cold::{ColdBuffer as _, join_all};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_runtime::time::timeout;
@@ -267,7 +267,7 @@ impl Cluster {
                 // Other regions may appear while one applies its log: they come next.
                 let due = remains.stopped().filter(|there| stopped[&there.region.id] >= SEEN_MIN);
                 let steps = due.map(|there| self.continue_alone(there, &remains));
-                let mut steps = stream::iter(steps).buffer_unordered(STEPS_MAX);
+                let mut steps = stream::iter(steps).cold_buffer_unordered(STEPS_MAX);
                 while let Some(outcome) = steps.next().await {
                     match outcome {
                         Ok(()) => failing = None,

@@ -20,6 +20,8 @@
 mod allocator;
 mod backend;
 mod boxed;
+#[doc(hidden)]
+pub mod cold;
 mod copy;
 mod dispatch;
 pub mod fs;

@@ -18,6 +18,7 @@ use pinion_client::{
     Cluster, Error as ClientError, LeaseId, Operation, Timestamp, Transaction, TxnOptions, Zone,
     lease_fence,
 };
+use pinion_runtime::cold::ColdBuffer as _;
 use std::collections::BTreeMap;
 
 /// Leases that are written at the same time.
@@ -187,7 +188,7 @@ impl Leases {
         }
         let cluster = &cluster.with_lease_records();
         let writes = stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys));
-        let ids: Vec<_> = writes.buffer_unordered(WRITES_MAX).try_collect().await?;
+        let ids: Vec<_> = writes.cold_buffer_unordered(WRITES_MAX).try_collect().await?;
         if let count @ 1.. = ids.iter().filter(|id| !all.contains_key(id)).count() {
             observer(Event::Notice(format!(
                 "some leases ({count}) have ended in this cluster; their keys have new ones, and \

@@ -12,6 +12,7 @@ use crate::format::manifest::Segment;
 use crate::reader::{Window, plain_bytes, windows};
 use crate::{Error, Event};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_runtime::cold::ColdBuffer as _;
 
 /// Writes segments that are in the order of their keyspaces and keys.
 pub(super) async fn write(restore: &Restore<'_>, segments: &[Segment<'_>]) -> Result<(), Error> {
@@ -30,7 +31,7 @@ pub(super) async fn write(restore: &Restore<'_>, segments: &[Segment<'_>]) -> Re
         }
         Ok(())
     };
-    stream::iter(regions).map(Ok).try_for_each_concurrent(parallel, &write_region).await
+    stream::iter(regions).map(&write_region).cold_buffer_unordered(parallel).try_collect().await
 }
 
 struct Writer<'a> {

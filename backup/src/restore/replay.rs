@@ -21,6 +21,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_types::map::HashSet;
 use std::collections::BTreeMap;
 
@@ -183,8 +184,9 @@ impl<'a> Replay<'a> {
                 Ok(())
             };
             stream::iter(batches(&changes, target.batch_bytes_max()))
-                .map(Ok)
-                .try_for_each_concurrent(parallel, &write)
+                .map(&write)
+                .cold_buffer_unordered(parallel)
+                .try_collect::<()>()
                 .await
         };
         self.each_file(|change| leases.note(change), write).await.map(|()| count)

@@ -11,7 +11,8 @@ use crate::{
     At, Caller, Cluster, Error, Refusal, Snapshot, Timestamp, Transaction, TxnOptions, TxnPair,
     TxnRange,
 };
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{TryStreamExt as _, stream};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::compute::Operation;
@@ -226,7 +227,7 @@ async fn look_up(source: Source<'_>, records: Vec<TxnPair>) -> Result<Vec<Member
         let key = newest.filter(|_| later.is_none()).map(|it| it.key);
         Ok::<_, Error>(Some(Member { record: member.key, key, later }))
     });
-    let members: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await?;
+    let members: Vec<_> = stream::iter(lookups).cold_buffered(LOOKUPS_MAX).try_collect().await?;
     Ok(members.into_iter().flatten().collect())
 }
 

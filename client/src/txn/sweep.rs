@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::retry::Retry;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::{ResolveLocks, ScanLocks};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_txn::Key;
@@ -71,7 +72,8 @@ impl Cluster {
             let Ok(entry) = self.locate(Key::new(&met.key).stored()).await else { return };
             let locks = self.expired_locks(&entry, met, limit, &own).await;
             let resolve = |lock| self.resolve_expired(&entry, lock, own.clone());
-            let mut all = stream::iter(locks).map(resolve).buffer_unordered(TRANSACTIONS_AT_ONCE);
+            let mut all =
+                stream::iter(locks).map(resolve).cold_buffer_unordered(TRANSACTIONS_AT_ONCE);
             while let Some(is_resolved) = all.next().await {
                 resolved.update(|count| count + usize::from(is_resolved));
             }

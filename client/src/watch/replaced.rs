@@ -2,7 +2,7 @@
 //! for example. To a watch that looks like an outage, and its reader would try again for ever.
 
 use crate::{Cluster, Error, pool};
-use futures_util::future::join_all;
+use pinion_runtime::cold::join_all;
 use pinion_runtime::compiled_once;
 use pinion_types::RegionId;
 use pinion_types::cold_sort::ColdCollect as _;

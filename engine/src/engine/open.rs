@@ -23,6 +23,7 @@ use crate::patience::Patience;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use pinion_types::{LogIndex, RegionId, Term};
@@ -103,7 +104,7 @@ impl Opening {
             Ok((RegionSurvey::of(&directory, id, options.core, &checked).await?, checked))
         };
         let found: Vec<Result<_, Error>> =
-            stream::iter(owned).map(survey).buffered(OPENING_MAX).collect().await;
+            stream::iter(owned).map(survey).cold_buffered(OPENING_MAX).collect().await;
         let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
         // A split also links tables into the directory of a peer that has nothing yet.
         let may_have_split = has_unowned
@@ -218,7 +219,7 @@ impl Opening {
         let opening = stream::iter(owned)
             .map(|(id, stream, checked)| engine.recover_region(id, stream, checked));
         // A region may write its manifest, so none is dropped when another one fails.
-        let found: Vec<_> = opening.buffered(OPENING_MAX).collect().await;
+        let found: Vec<_> = opening.cold_buffered(OPENING_MAX).collect().await;
         let found = found.into_iter().collect::<Result<_, _>>()?;
         engine.0.cache.set_starting(false);
         engine.0.log.settle_gaps().await?;

@@ -19,7 +19,7 @@ use super::statistics::count;
 use crate::Error;
 use crate::compaction::{CompactionStep, Reclaim};
 use crate::tree::{Occasion, Waste};
-use futures_util::future::join_all;
+use pinion_runtime::cold::join_all;
 use pinion_runtime::{Instant, Lane, compiled_once, now, spawn_in};
 use std::cell::Cell;
 use std::rc::Rc;

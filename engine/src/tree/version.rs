@@ -16,6 +16,7 @@ use crate::manifest::{LEVELS_MAX, TableRef, TreeState};
 use crate::table::{Table, TableId};
 use crate::tombstones::TombstoneSet;
 use futures_util::stream::{self, StreamExt as _};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashMap;
 use std::cell::Cell;
@@ -270,7 +271,8 @@ impl Version {
         files: &Rc<Files>,
     ) -> Result<Self, Error> {
         let open = |reference| TableHandle::open(reference, directory, cache, files);
-        let opening = stream::iter(state.tables.iter().cloned().map(open)).buffered(OPENING_MAX);
+        let opening =
+            stream::iter(state.tables.iter().cloned().map(open)).cold_buffered(OPENING_MAX);
         let handles: Vec<_> = opening.collect().await;
         handles.into_iter().collect::<Result<_, _>>().map(Self::of)
     }

@@ -5,9 +5,9 @@
 
 use crate::core::Shard;
 use crate::transport::meet;
-use futures_util::future::join_all;
 use pinion_capnp::dial::Endpoints;
 use pinion_capnp::{ClientError, StoreInfo};
+use pinion_runtime::cold::join_all;
 use pinion_security::Credentials;
 use std::net::{Ipv6Addr, SocketAddr};
 

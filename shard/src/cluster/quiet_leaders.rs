@@ -8,8 +8,8 @@
 use crate::core::Shard;
 use crate::replica::Peer;
 use crate::transport::ASK_TIMEOUT;
-use futures_util::future::join_all;
 use pinion_capnp::link::{ConfirmTerms, Confirmed};
+use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
 use pinion_types::map::HashSet;
 use pinion_types::{PeerId, RegionId, Term};

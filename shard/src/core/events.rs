@@ -5,7 +5,7 @@
 
 use crate::coordinator::named;
 use crate::core::Shard;
-use futures_util::future::join_all;
+use pinion_runtime::cold::join_all;
 use pinion_runtime::{Instant, now};
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! The load of a store. Each core counts its work, and core 0 collects it once a second.
 
 use crate::core::Shard;
-use futures_util::future::join_all;
 use pinion_capnp::admin::{CoreLoad, ReplicaLoad, StoreLoad};
+use pinion_runtime::cold::join_all;
 use pinion_runtime::now;
 use pinion_runtime::usage::UsageMeter;
 use pinion_scheduler::load::cores::CoreBalancer;

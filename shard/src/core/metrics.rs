@@ -13,11 +13,12 @@ use crate::core::counters::Counters;
 use crate::core::health::CoreHealth;
 use crate::core::slow_calls::{SlowCall, SlowLog};
 use crate::core::waits::{self, Waits, Watching};
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::RawCall;
 use pinion_capnp::admin::CallTimes;
 use pinion_capnp::server::Pool;
 use pinion_engine::manifest::LEVELS_MAX;
+use pinion_runtime::cold::join_all;
 use pinion_runtime::{Instant, now};
 use pinion_security::QuotaUse;
 use pinion_txn::LockTable;
@@ -363,7 +364,7 @@ impl Shard {
     /// What every core of the store has counted; `None` for a core that does not say so within a
     /// second.
     pub fn metrics(&self) -> LocalBoxFuture<'_, Vec<(CoreId, Option<Vec<Sample>>)>> {
-        Box::pin(join_all(self.all_cores().map(|core| self.samples_of(core))))
+        join_all(self.all_cores().map(|core| self.samples_of(core)))
     }
 
     async fn samples_of(&self, core: CoreId) -> (CoreId, Option<Vec<Sample>>) {

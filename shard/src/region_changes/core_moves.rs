@@ -4,6 +4,7 @@ use crate::core::Shard;
 use crate::core::load::{ROUND, ask_cores};
 use futures_util::stream::{self, StreamExt as _};
 use pinion_capnp::RegionInfo;
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_scheduler::load::cores::{Move, Resident};
 use pinion_types::{CoreId, Region, RegionId};
 use std::time::Duration;
@@ -105,5 +106,5 @@ async fn execute(shard: &Shard, moves: Vec<Move>) {
         // The next plan repeats a move that a core was too busy to begin.
         let _ = shard.call(from, move_out).await;
     };
-    stream::iter(moves).for_each_concurrent(MOVING_MAX, one).await;
+    stream::iter(moves).map(one).cold_buffer_unordered(MOVING_MAX).count().await;
 }

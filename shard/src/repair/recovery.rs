@@ -132,7 +132,7 @@ impl Shard {
             let client = Dialer::new(&self.0.transport, to).admin().await.ok()?;
             client.ask(&call).await.ok().map(|standings| (to, standings))
         });
-        let mut answers = futures_util::future::join_all(asked).await;
+        let mut answers = pinion_runtime::cold::join_all(asked).await;
         answers.push(Some((self.0.store, self.standings(&regions).await)));
         let is_complete = answers.iter().all(Option::is_some);
         let mut found = Answers { is_complete, ..Answers::default() };

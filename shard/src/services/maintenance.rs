@@ -3,8 +3,8 @@
 use crate::cluster::formats::StoreFormats;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
-use futures_util::future::join_all;
 use pinion_capnp::admin::MaintenanceState;
+use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
 use pinion_types::{CoreId, Refusal};
 use std::time::Duration;

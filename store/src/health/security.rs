@@ -1,9 +1,9 @@
 //! How the stores are secured, and what to warn of. None of it makes a cluster unwell.
 
 use super::Seen;
-use futures_util::future::join_all;
 use pinion_client::{ClientError, Cluster, Error, SecurityState};
 use pinion_common::text;
+use pinion_runtime::cold::join_all;
 use pinion_runtime::wall_clock;
 use pinion_security::{Mode, utc};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! The stores of a cluster, and whether they answer.
 
-use futures_util::future::join_all;
 use pinion_client::{Cluster, StoreInfo, StoreRecord};
+use pinion_runtime::cold::join_all;
 
 /// A store as the cluster's list has it, and what it says itself if it can be reached.
 pub struct Seen {

@@ -9,6 +9,7 @@ use crate::Error;
 use crate::log::damage::DamagedEntries;
 use crate::log::{Examined, Log, LogEntry, State};
 use futures_util::stream::{self, StreamExt};
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{OpenOptions, ReadBuffer};
 use pinion_types::{LogIndex, RegionId, Term};
@@ -36,7 +37,7 @@ pub(in crate::log) async fn load(
         Ok::<_, Error>((Rc::new(file), path, rows, decoder.has_met_damage))
     });
     let (mut archive, mut damage) = (Archive::default(), Vec::new());
-    let mut reads = stream::iter(reads).buffered(READS_AT_START);
+    let mut reads = stream::iter(reads).cold_buffered(READS_AT_START);
     while let Some(read) = reads.next().await {
         let (file, path, rows, has_mended) = read?;
         match rows {
@@ -110,7 +111,7 @@ pub(in crate::log) async fn find_damaged(
         let indexes = (run.first.max(flushed.0.next()).0..run.end().0).map(LogIndex);
         Ok::<_, Error>((indexes.filter(is_lost).collect::<Vec<_>>(), run))
     });
-    let mut reads = stream::iter(reads).buffered(READS_AT_START);
+    let mut reads = stream::iter(reads).cold_buffered(READS_AT_START);
     let mut damaged = DamagedEntries::default();
     while let Some(read) = reads.next().await {
         let (lost, run) = read?;
@@ -162,7 +163,7 @@ impl Log {
             }
             Ok::<_, Error>((read, run, path))
         });
-        let mut reads = stream::iter(reads).buffered(reads_at_once);
+        let mut reads = stream::iter(reads).cold_buffered(reads_at_once);
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(read) = reads.next().await {
             let (read, run, path) = read?;

@@ -3,10 +3,10 @@
 use super::reading::Reading;
 use super::track::{Track, Window};
 use super::{Observed, seconds};
-use futures_util::future::join_all;
 use pinion_client::{ClientError, Cluster, Error, StoreId};
 use pinion_common::connection::ConnectArguments;
 use pinion_common::host::{LOOK_EVERY, Witness};
+use pinion_runtime::cold::join_all;
 use pinion_runtime::machine::Io;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;

@@ -1,8 +1,8 @@
 //! The properties of a cluster that change the work of a run.
 
 use super::reading::Reading;
-use futures_util::future::join_all;
 use pinion_client::{ChangeRules, ChangeSetting, Cluster, StoreId};
+use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
 use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Map, Value, json};

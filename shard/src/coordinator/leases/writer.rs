@@ -6,8 +6,8 @@
 use super::{BUSY, Keeper, WRITE_MAX};
 use crate::coordinator::monotonic;
 use bytes::Bytes;
-use futures_util::future::join_all;
 use pinion_client::{Cluster, Error, TxnOutcome};
+use pinion_runtime::cold::join_all;
 use pinion_runtime::sleep;
 use pinion_runtime::time::timeout;
 use pinion_txn::lease::LeaseId;

@@ -2,9 +2,10 @@
 //! [`pinion_scheduler::merge`] has the rules.
 
 use crate::coordinator::{Coordinator, SystemRegion, monotonic};
-use futures_util::future::{join_all, select};
+use futures_util::future::select;
 use pinion_capnp::admin::MergeRegions;
 use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
+use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{pause, sleep};
 use pinion_scheduler::merge::{MergeError, MergePlanner, ReadyMerge};
