@@ -20,9 +20,9 @@ use pinion_runtime::cold::{ColdBuffer as _, join_all};
 use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
 use pinion_security::Credentials;
 use pinion_txn::lease::record::Since;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -63,7 +63,7 @@ pub(crate) struct Known {
     pub(crate) host_turn: Cell<Option<u64>>,
     stores_asked: Cell<Option<Instant>>,
     /// Stores that said that they stop, and when.
-    leaving: RefCell<BTreeMap<StoreId, Instant>>,
+    leaving: RefCell<SmallMap<StoreId, Instant>>,
     /// How often a store said that it was busy.
     pub(crate) busy: Cell<u64>,
     pub(crate) clocks: Clocks,

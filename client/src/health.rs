@@ -6,7 +6,7 @@ use pinion_runtime::cold::join_all;
 use pinion_types::PeerRole;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::health::{Cause, Fault, Judgement, spare_voters};
-use std::collections::BTreeMap;
+use pinion_types::small_map::SmallMap;
 
 /// What is wrong with the stores that answer, and what the cluster can still bear.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Cluster {
 
 /// A fault for each store with voters that are behind.
 fn behind(regions: &[RegionInfo]) -> impl Iterator<Item = Fault> {
-    let mut stores: BTreeMap<StoreId, (usize, RegionId)> = BTreeMap::new();
+    let mut stores: SmallMap<StoreId, (usize, RegionId)> = SmallMap::new();
     for info in regions {
         let voters = info.region.peers.iter().filter(|peer| peer.role != PeerRole::Learner);
         for voter in voters.filter(|peer| info.peers_pending.contains(&peer.id)) {

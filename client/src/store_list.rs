@@ -5,8 +5,8 @@ use pinion_capnp::dial::Endpoints;
 use pinion_capnp::{RegionInfo, StoreInfo, StoreRecord};
 use pinion_runtime::{Instant, now};
 use pinion_types::map::HashMap;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, RegionId, StoreId};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const CORES_FRESH: Duration = Duration::from_secs(10);
 
 /// The cluster's stores.
 pub(crate) struct StoreList {
-    known: BTreeMap<StoreId, Known>,
+    known: SmallMap<StoreId, Known>,
     /// The core that the client runs on, if it is [`within`](crate::within) a store.
     home: Option<Home>,
 }
@@ -56,7 +56,7 @@ impl Known {
 
 impl StoreList {
     pub(crate) fn new(home: Option<Home>) -> Self {
-        Self { known: BTreeMap::new(), home }
+        Self { known: SmallMap::new(), home }
     }
 
     /// Whether the client's home opens the connections to a store.

@@ -6,6 +6,7 @@
 
 use crate::Error;
 use pinion_runtime::Instant;
+use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -29,7 +30,7 @@ struct Waiting {
     steps: BTreeMap<u64, (String, Option<Instant>)>,
     next: u64,
     /// The number of the last note of [`Patience::report`], for each kind of work.
-    reported: BTreeMap<&'static str, u64>,
+    reported: SmallMap<&'static str, u64>,
 }
 
 impl Waiting {

@@ -38,6 +38,7 @@ pub use targets::Rejection;
 
 use crate::rules::Wanted;
 use crate::view::{ClusterView, Condition, StoreState};
+use pinion_types::small_map::SmallMap;
 use pinion_types::{RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -173,7 +174,7 @@ pub(crate) struct Search {
     /// All regions after this one have to be examined.
     all_after: Option<Bound<RegionId>>,
     /// The same for the regions of single stores.
-    stores_after: BTreeMap<StoreId, RegionId>,
+    stores_after: SmallMap<StoreId, RegionId>,
     /// What the stores allow at best: for regions without a rule, and then for each rule.
     best: Vec<BestPlaces>,
     /// The stores have changed since `best` was computed.
@@ -366,7 +367,7 @@ impl Planner<'_> {
             self.view.search.all_after = next.map(Bound::Excluded);
             self.examine_one(next);
         }
-        while let Some((&store, _)) = self.view.search.stores_after.first_key_value() {
+        while let Some(&store) = self.view.search.stores_after.keys().next() {
             if self.is_spent() {
                 return;
             }
@@ -427,7 +428,7 @@ impl Planner<'_> {
         };
         // For each leader, the worst defect that waits for snapshot slots. Such a region may need
         // two slots at once, so regions with more voters must not take each one that becomes free.
-        let mut waiting = BTreeMap::new();
+        let mut waiting = SmallMap::new();
         while !self.is_spent() && busy < BUSY_MAX {
             let next = self.view.search.defects.range((after, Bound::Unbounded)).next().copied();
             let Some((defect, region)) = next else { return };

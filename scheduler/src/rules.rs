@@ -6,8 +6,9 @@
 use crate::view::ClusterView;
 use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::region::voters_wanted;
+use pinion_types::small_map::SmallSet;
 use pinion_types::{Region, RegionId, StoreId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 mod unmet;
 
@@ -221,7 +222,7 @@ impl ClusterView {
                 }
                 let labeled =
                     fit.iter().filter(|(_, there)| there.config.labels.contains_key(label));
-                let values: BTreeSet<_> = labeled
+                let values: SmallSet<_> = labeled
                     .filter_map(|(store, _)| self.location_by(**store, label))
                     .cold_collect();
                 if values.len() < replicas {

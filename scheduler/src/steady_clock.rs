@@ -4,7 +4,7 @@
 //! one that is set back would stop them.
 
 use pinion_types::StoreId;
-use std::collections::BTreeMap;
+use pinion_types::small_map::SmallMap;
 use std::time::Duration;
 
 /// How long a store's clock counts that was not heard of again.
@@ -51,7 +51,7 @@ impl SteadyClock {
 
 /// The wall clocks of the stores, as these have told them.
 #[derive(Clone, Debug, Default)]
-pub struct WallClocks(BTreeMap<StoreId, (u64, Duration)>);
+pub struct WallClocks(SmallMap<StoreId, (u64, Duration)>);
 
 impl WallClocks {
     /// A store's clock shows `ms` at `now`, in milliseconds since the Unix epoch.

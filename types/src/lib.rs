@@ -19,6 +19,8 @@ pub mod outcome;
 pub mod refusal;
 pub mod region;
 pub mod region_map;
+#[doc(hidden)]
+pub mod small_map;
 pub mod store_record;
 pub mod timestamp;
 pub mod txn_refusal;

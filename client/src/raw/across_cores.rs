@@ -21,8 +21,8 @@ use pinion_capnp::raw::Each;
 use pinion_capnp::{Client as Connection, ClientError, RawCall, RawReply, RawRequest};
 use pinion_runtime::{Instant, Watch, compiled_once, now};
 use pinion_types::StoreId;
+use pinion_types::small_map::SmallMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -46,7 +46,7 @@ const LIST_WAIT_MIN: Duration = Duration::from_millis(30);
 
 /// The calls that a pool's connections have in flight, for each store of many cores.
 #[derive(Default)]
-pub(crate) struct AcrossCores(RefCell<BTreeMap<StoreId, Rc<Store>>>);
+pub(crate) struct AcrossCores(RefCell<SmallMap<StoreId, Rc<Store>>>);
 
 /// The core that leads the key of a call, in a store of many cores.
 pub(crate) struct Place {

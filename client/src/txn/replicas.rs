@@ -13,9 +13,9 @@ use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{InRegion, TxnKv};
 use pinion_capnp::{ClientError, Context, ReadFrom};
 use pinion_runtime::{Instant, now, random_u64};
+use pinion_types::small_map::SmallMap;
 use pinion_types::{Refusal, StoreId, Timestamp, TxnRefusal};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(crate) struct Replicas {
     /// Makes clients choose different followers.
     salt: OnceCell<u64>,
     /// Stores that have held a read up, and when.
-    avoided: RefCell<BTreeMap<StoreId, Instant>>,
+    avoided: RefCell<SmallMap<StoreId, Instant>>,
     /// The timestamp of the latest snapshot of bounded age, and a time before it was issued.
     recent: Cell<Option<(Timestamp, Instant)>>,
 }

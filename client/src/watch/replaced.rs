@@ -5,14 +5,13 @@ use crate::{Cluster, Error, pool};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::compiled_once;
 use pinion_types::RegionId;
-use pinion_types::cold_sort::ColdCollect as _;
-use std::collections::BTreeSet;
+use pinion_types::small_map::SmallSet;
 
 /// The error for a client that reaches a store of another cluster, and none of its own.
 #[compiled_once(?Send)]
 pub(super) async fn by_another(cluster: &Cluster) -> Option<Error> {
     let known = &cluster.known;
-    let mut addresses: BTreeSet<_> = known.given.iter().copied().cold_collect();
+    let mut addresses: SmallSet<_> = known.given.iter().copied().collect();
     for store in known.stores.borrow().stores() {
         addresses.extend(known.stores.borrow().first_address(store, RegionId(0)));
     }

@@ -17,6 +17,7 @@ use pinion_capnp::watch::{
 use pinion_runtime::compiled_once;
 use pinion_runtime::random_u64;
 use pinion_runtime::time::timeout;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, LockInfo, Refusal, StoreId, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -188,7 +189,7 @@ impl<'a> Round<'a> {
         let first = (random as usize).checked_rem(located.len()).unwrap_or(0);
         located.rotate_left(first);
         let mut groups: Vec<Group> = Vec::new();
-        let mut open: BTreeMap<(StoreId, CoreId), usize> = BTreeMap::new();
+        let mut open: SmallMap<(StoreId, CoreId), usize> = SmallMap::new();
         for (index, entry) in located {
             let region = entry.region.id;
             let Some(store) = entry.target(random) else {

@@ -3,8 +3,8 @@
 
 use pinion_client::StoreId;
 use pinion_runtime::{Instant, now};
+use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// For how long a leader that has ignored a limit is remembered.
@@ -12,8 +12,8 @@ const UNLIMITED_FOR: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct Leaders {
-    silent_at: RefCell<BTreeMap<Option<StoreId>, Instant>>,
-    unlimited: RefCell<BTreeMap<Option<StoreId>, (Instant, usize)>>,
+    silent_at: RefCell<SmallMap<Option<StoreId>, Instant>>,
+    unlimited: RefCell<SmallMap<Option<StoreId>, (Instant, usize)>>,
 }
 
 impl Leaders {

@@ -11,8 +11,8 @@ use crate::placement::Placement;
 use crate::rules::Wanted;
 use crate::view::{Condition, REGION_OVERHEAD_BYTES, Store, StoreState};
 use pinion_types::key::Zone;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{RegionId, StoreId};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Regions of a store that are looked at for one operator.
@@ -36,7 +36,7 @@ const FOR_ROOM: usize = 0;
 const FOR_LEADERS: usize = 1;
 
 /// Stores that may give a region, by their place. In each place the fullest is last.
-type Givers = BTreeMap<String, Vec<StoreId>>;
+type Givers = SmallMap<String, Vec<StoreId>>;
 
 impl Planner<'_> {
     /// Moves regions away from stores that are too full.

@@ -7,8 +7,9 @@
 use super::{Rule, has_all};
 use crate::settings::Settings;
 use crate::view::ClusterView;
+use pinion_types::small_map::SmallSet;
 use pinion_types::{Region, StoreId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 type Labels = BTreeMap<String, String>;
@@ -90,7 +91,7 @@ impl RuleCheck {
             // Two racks of one name in different zones are two racks.
             let wider = self.settings.location_labels.iter().take_while(|known| *known != label);
             let kinds: Vec<&String> = wider.chain([label]).collect();
-            let places: BTreeSet<Vec<_>> = allowed()
+            let places: SmallSet<Vec<_>> = allowed()
                 .map(|labels| kinds.iter().map(|kind| labels.get(*kind)).collect())
                 .collect();
             if places.len() < wanted {

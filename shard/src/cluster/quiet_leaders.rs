@@ -12,8 +12,8 @@ use pinion_capnp::link::{ConfirmTerms, Confirmed};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
 use pinion_types::map::HashSet;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{PeerId, RegionId, Term};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Peers of one call. The other core looks at all of them without a pause.
@@ -25,7 +25,7 @@ pub(crate) struct Confirmations(HashSet<(RegionId, PeerId, Term)>);
 impl Confirmations {
     /// Asks the followers of those of `peers` that lead, and are quiet or trust no lease.
     pub(crate) async fn ask(shard: &Shard, peers: &[Rc<Peer>]) -> Self {
-        let mut by_store: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut by_store: SmallMap<_, Vec<_>> = SmallMap::new();
         let leaders = peers.iter().filter(|peer| peer.is_leader());
         for peer in leaders.filter(|peer| peer.is_asleep() || peer.needs_quorum()) {
             for member in peer.region().peers.iter().filter(|member| peer.is_reached(member.id)) {
@@ -58,7 +58,7 @@ impl Confirmations {
 /// Answers the question of another store. A core that is silent confirms nothing.
 pub(crate) async fn answer(shard: &Shard, question: &ConfirmTerms) -> Confirmed {
     let mut confirmed = vec![false; question.0.len()];
-    let mut by_core: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut by_core: SmallMap<_, Vec<_>> = SmallMap::new();
     for (place, member) in question.0.iter().enumerate() {
         confirmed[place] = is_in_term(shard, *member);
         if !confirmed[place] && shard.core_of(member.0) != shard.core() {

@@ -7,8 +7,9 @@ use crate::coordinator::named;
 use crate::core::Shard;
 use pinion_runtime::cold::join_all;
 use pinion_runtime::{Instant, now};
+use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{CoreId, RegionId, StoreId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How often core 0 asks.
@@ -20,7 +21,7 @@ const LOGGED_WRITE_MIN: Duration = Duration::from_millis(500);
 struct Condition {
     led: BTreeSet<RegionId>,
     /// Stores that do not answer the leaders on this core.
-    silent: BTreeSet<StoreId>,
+    silent: SmallSet<StoreId>,
     /// How long the disk takes for a write of the log.
     write_time: Option<Duration>,
 }
@@ -31,8 +32,8 @@ struct Seen {
     led: BTreeSet<RegionId>,
     /// Since when each store does not answer, and whether that was logged: one look may fall into a
     /// short pause.
-    silent: BTreeMap<StoreId, (Instant, bool)>,
-    slow: BTreeMap<CoreId, Instant>,
+    silent: SmallMap<StoreId, (Instant, bool)>,
+    slow: SmallMap<CoreId, Instant>,
 }
 
 impl Shard {
@@ -96,7 +97,7 @@ impl Seen {
         lines
     }
 
-    fn look_at_stores(&mut self, silent: BTreeSet<StoreId>, lines: &mut Vec<(bool, String)>) {
+    fn look_at_stores(&mut self, silent: SmallSet<StoreId>, lines: &mut Vec<(bool, String)>) {
         self.silent.retain(|store, (since, was_logged)| {
             let is_silent = silent.contains(store);
             if *was_logged && !is_silent {

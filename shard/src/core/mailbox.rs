@@ -18,9 +18,10 @@ use pinion_engine::RegionSurvey;
 use pinion_runtime::mailbox::{self, SendError, oneshot};
 use pinion_runtime::now;
 use pinion_security::Gate;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
@@ -197,7 +198,7 @@ impl NoAnswer {
 pub(crate) struct Mailbox {
     sender: mailbox::Sender<Message>,
     /// Messages for cores whose mailboxes were full, in order.
-    unsent: RefCell<BTreeMap<CoreId, VecDeque<Message>>>,
+    unsent: RefCell<SmallMap<CoreId, VecDeque<Message>>>,
     /// Calls of other cores that wait until this core has opened its regions; `None` once it has.
     set_aside: RefCell<Option<Vec<Task>>>,
 }

@@ -16,9 +16,9 @@ use pinion_capnp::link::ConfirmTerms;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, Notify, now, yield_now};
 use pinion_types::map::HashSet;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{PeerRole, RegionId, StoreId, Term};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Regions of one round at most. The other core looks at all of them without a pause.
@@ -35,10 +35,10 @@ pub(crate) struct ReadRounds {
     is_open: Cell<bool>,
     next: RefCell<Option<Round>>,
     wanted: Notify,
-    avoided_until: RefCell<BTreeMap<StoreId, Instant>>,
+    avoided_until: RefCell<SmallMap<StoreId, Instant>>,
     /// When each store has last answered, and how long its last answers took. One may be slow
     /// because a core was busy.
-    answer_times: RefCell<BTreeMap<StoreId, (Instant, [Duration; 3])>>,
+    answer_times: RefCell<SmallMap<StoreId, (Instant, [Duration; 3])>>,
     /// The regions of the next round, with their terms and the versions of their members.
     joined: RefCell<HashSet<(RegionId, Term, u64)>>,
     begun: Cell<u64>,

@@ -15,7 +15,7 @@ use crate::replica::{Peer, Sender, is_initial};
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::MessageKind;
 use pinion_types::CoreId;
-use std::collections::BTreeMap;
+use pinion_types::small_map::SmallMap;
 use std::rc::Rc;
 
 /// Peers of a core that wait for their first snapshot. A message creates no further one until some
@@ -26,7 +26,7 @@ impl Shard {
     /// Takes messages of another store. Passes those for other cores on.
     pub(crate) fn receive_messages(&self, mut messages: Vec<RegionMessage>) {
         messages.retain(|message| self.is_credible(message));
-        let mut elsewhere: BTreeMap<CoreId, Vec<RegionMessage>> = BTreeMap::new();
+        let mut elsewhere: SmallMap<CoreId, Vec<RegionMessage>> = SmallMap::new();
         for message in messages.extract_if(.., |it| self.core_of(it.region) != self.0.core) {
             elsewhere.entry(self.core_of(message.region)).or_default().push(message);
         }

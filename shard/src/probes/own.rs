@@ -10,9 +10,9 @@ use crate::transport::PROBE_EVERY;
 use pinion_runtime::{Instant, now, pause, spawn};
 use pinion_security::Gate;
 use pinion_types::health::{Cause, Fault};
+use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{CoreId, PeerRole, RegionId, StoreId};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(super) const HANGS_AFTER: Duration = Duration::from_secs(10);
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// For each store, how many of its voters are behind, and the region of one of them.
-type Behind = BTreeMap<StoreId, (usize, RegionId)>;
+type Behind = SmallMap<StoreId, (usize, RegionId)>;
 
 /// What a core has found in its last look.
 #[derive(Default)]
@@ -36,7 +36,7 @@ struct Look {
     durable: u64,
     behind: Behind,
     /// The stores with which it would have to elect leaders, and that are too far away for that.
-    far: BTreeSet<StoreId>,
+    far: SmallSet<StoreId>,
 }
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ struct CoreState {
 /// Watches the cores and the disk of a store, from core 0.
 pub(super) struct OwnFaults {
     shard: Shard,
-    cores: RefCell<BTreeMap<CoreId, CoreState>>,
+    cores: RefCell<SmallMap<CoreId, CoreState>>,
     pulse: Pulse,
     /// The store's own faults that were logged last.
     logged: RefCell<Vec<Fault>>,
@@ -98,7 +98,7 @@ impl OwnFaults {
         let of_store = |(store, (regions, first))| Fault::behind(store, regions, first);
         faults.extend(behind.into_iter().map(of_store));
         let cores = self.cores.borrow();
-        let far: BTreeSet<_> = cores.values().flat_map(|core| &core.look.far).collect();
+        let far: SmallSet<_> = cores.values().flat_map(|core| &core.look.far).collect();
         let what =
             format!("its round trip from store {} is too long for elections", self.shard.store());
         faults.extend(far.into_iter().map(|store| Fault::new(*store, Cause::Unreachable, &what)));
@@ -165,7 +165,7 @@ fn look(shard: &Shard) -> Look {
 }
 
 /// A new leader steps down unless it hears from a quorum within an election timeout.
-fn far_voters(shard: &Shard) -> BTreeSet<StoreId> {
+fn far_voters(shard: &Shard) -> SmallSet<StoreId> {
     let (raft, reachability) = (shard.0.limits.raft, shard.0.transport.reachability());
     let timeout = raft.tick.saturating_mul(u32::try_from(raft.election_ticks).unwrap_or(u32::MAX));
     let votes = |peer: &Peer, store| {

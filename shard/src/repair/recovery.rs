@@ -16,8 +16,8 @@ use crate::transport::Dialer;
 use pinion_capnp::admin::{AskStandings, Standing};
 use pinion_runtime::Instant;
 use pinion_types::map::HashMap;
+use pinion_types::small_map::SmallSet;
 use pinion_types::{PeerId, Region, RegionId, StoreId};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ const FOLLOW_ROUNDS_MAX: u32 = 20;
 #[derive(Default)]
 struct Answers {
     /// The stores that have answered.
-    stores: BTreeSet<StoreId>,
+    stores: SmallSet<StoreId>,
     /// Whether all stores have.
     is_complete: bool,
     standings: HashMap<RegionId, Vec<Standing>>,
@@ -181,7 +181,7 @@ fn standing(peer: &Peer) -> Standing {
 /// What a region should do whose peers stand like this. `answered` are the stores that have
 /// answered. A voter that such a store does not have counts as doubted: it was forgotten as a
 /// whole.
-fn course<'a>(standings: &'a [Standing], answered: &BTreeSet<StoreId>) -> Course<'a> {
+fn course<'a>(standings: &'a [Standing], answered: &SmallSet<StoreId>) -> Course<'a> {
     let latest = standings
         .iter()
         .max_by_key(|there| (there.region.epoch.conf_ver, there.last_term, there.last_index));

@@ -4,6 +4,7 @@
 use super::work::WorkCounter;
 use pinion_runtime::Notify;
 use pinion_txn::lock_queue::LockQueues;
+use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{RegionId, StoreId};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,9 +34,9 @@ pub(crate) struct Roster {
     last_number: Cell<u64>,
     /// Grows when a peer leaves, and when the liveness of a store changes.
     version: Cell<u64>,
-    stores: RefCell<BTreeMap<StoreId, StoreLiveness>>,
+    stores: RefCell<SmallMap<StoreId, StoreLiveness>>,
     /// Own epochs that must end, because a quiet follower on that store may have lost its leader.
-    revoked: RefCell<BTreeSet<(StoreId, u64)>>,
+    revoked: RefCell<SmallSet<(StoreId, u64)>>,
     locks_bytes: Cell<usize>,
     lock_queues_bytes: Rc<Cell<usize>>,
     work: RefCell<WorkCounter>,
@@ -125,7 +126,7 @@ impl Roster {
         self.revoked.borrow_mut().insert((store, own_epoch));
     }
 
-    pub(crate) fn take_revoked(&self) -> BTreeSet<(StoreId, u64)> {
+    pub(crate) fn take_revoked(&self) -> SmallSet<(StoreId, u64)> {
         self.revoked.take()
     }
 

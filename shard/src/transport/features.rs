@@ -11,9 +11,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::ClientError;
 use pinion_capnp::link::{AskFeatures, Features};
 use pinion_runtime::time::timeout;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The features of this release.
@@ -34,7 +34,7 @@ pub(super) struct KnownFeatures {
     /// The features that all stores know, as far as this core has found out.
     agreed: Cell<u64>,
     /// The last answer of each other store.
-    by_store: RefCell<BTreeMap<StoreId, u64>>,
+    by_store: RefCell<SmallMap<StoreId, u64>>,
 }
 
 impl Transport {

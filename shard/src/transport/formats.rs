@@ -5,17 +5,17 @@ use super::Transport;
 use crate::records::formats::FormatSet;
 use pinion_capnp::link::RecordFormats;
 use pinion_capnp::{ClientError, LinkClient};
+use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{CoreId, Refusal, StoreId};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(super) struct LinkFormats {
     required: Cell<FormatSet>,
     /// What each other store had recorded when the core last connected to it.
-    of_others: RefCell<BTreeMap<StoreId, FormatSet>>,
+    of_others: RefCell<SmallMap<StoreId, FormatSet>>,
     /// The stores that the log has named as too old.
-    outdated: RefCell<BTreeSet<StoreId>>,
+    outdated: RefCell<SmallSet<StoreId>>,
 }
 
 impl Transport {

@@ -3,15 +3,15 @@
 use super::{Dialer, Event, Transport};
 use futures_util::FutureExt as _;
 use pinion_capnp::{LinkBudget, LinkHello, LinkLimits, LinkSender};
+use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{Refusal, StoreId};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(crate) struct Links {
-    senders: RefCell<BTreeMap<StoreId, LinkSender>>,
+    senders: RefCell<SmallMap<StoreId, LinkSender>>,
     /// The stores that know that this store has started. Only they get links.
-    introduced: RefCell<BTreeSet<StoreId>>,
+    introduced: RefCell<SmallSet<StoreId>>,
     budget: LinkBudget,
     invalid_messages: Cell<u64>,
     lacks_frames: Cell<bool>,

@@ -9,9 +9,9 @@
 use super::{Event, Transport};
 use crate::replica::roster::{Roster, StoreLiveness};
 use pinion_capnp::link::Liveness;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Too few: a short delay wakes all regions that a store leads. Too many: idle stores cost more.
@@ -23,8 +23,8 @@ pub(super) struct FailureDetector {
     /// A random number, which is also the first epoch. This and the rest are used on core 0 only.
     life: u64,
     /// The tick of the last heartbeat, of each live store and of each core of this store.
-    stores: RefCell<BTreeMap<StoreId, usize>>,
-    cores: RefCell<BTreeMap<CoreId, usize>>,
+    stores: RefCell<SmallMap<StoreId, usize>>,
+    cores: RefCell<SmallMap<CoreId, usize>>,
 }
 
 impl FailureDetector {
@@ -46,7 +46,7 @@ impl Transport {
                 it.change_liveness(store, |state| state.own_epoch = state.own_epoch.max(epoch + 1));
             });
         }
-        for (store, _) in stores.borrow_mut().extract_if(.., |_, at| now - *at >= timeout) {
+        for (store, _) in stores.borrow_mut().take_if(|_, at| now - *at >= timeout) {
             self.change_liveness(store, |state| state.is_live = false);
         }
         now.is_multiple_of(timeout.div_ceil(HEARTBEATS_PER_TIMEOUT))

@@ -17,9 +17,9 @@ use pinion_runtime::{Instant, now, pause};
 use pinion_scheduler::Rule;
 use pinion_types::StoreId;
 use pinion_types::health::Fault;
+use pinion_types::small_map::SmallMap;
 use route::Route;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ struct Probes {
     replicas: usize,
     own_faults: Box<dyn Fn() -> Vec<Fault>>,
     /// The other stores that a task probes.
-    routes: RefCell<BTreeMap<StoreId, Rc<Route>>>,
+    routes: RefCell<SmallMap<StoreId, Rc<Route>>>,
     /// The store that has last answered as the scheduler, and when.
     scheduler: Cell<Option<(StoreId, Instant)>>,
     rules: RefCell<Vec<Rule>>,

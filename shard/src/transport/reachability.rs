@@ -9,8 +9,8 @@ use crate::replica::roster::Roster;
 use pinion_scheduler::Rule;
 use pinion_types::StoreId;
 use pinion_types::health::{Cause, Judgement};
+use pinion_types::small_map::SmallMap;
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) struct Reachability {
     /// Holds the liveness of stores, which quiet peers read too.
     roster: Rc<Roster>,
     probed: RefCell<Probed>,
-    tunnels: RefCell<BTreeMap<StoreId, Tunnel>>,
+    tunnels: RefCell<SmallMap<StoreId, Tunnel>>,
     route_changes: Rc<Cell<u64>>,
     is_withdrawn: Cell<bool>,
 }
@@ -88,9 +88,9 @@ pub(crate) struct Probed {
     /// The highest setting `replicas` of the stores that answer.
     pub(super) replicas: usize,
     /// The version of each other store, as it last told it.
-    pub(super) versions: BTreeMap<StoreId, String>,
+    pub(super) versions: SmallMap<StoreId, String>,
     /// The round trips to the stores that are far away, in coarse steps.
-    pub(super) round_trips: BTreeMap<StoreId, Duration>,
+    pub(super) round_trips: SmallMap<StoreId, Duration>,
     /// The placement rules, as the scheduler last gave them.
     pub(super) rules: Vec<Rule>,
 }

@@ -5,8 +5,8 @@
 
 use pinion_capnp::link::RegionMessage;
 use pinion_types::CoreId;
+use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -15,7 +15,7 @@ const WAITING_BYTES_MAX: u64 = 4 << 20;
 
 /// The bytes that wait for each core.
 #[derive(Default)]
-pub(crate) struct Relay(RefCell<BTreeMap<CoreId, Arc<AtomicU64>>>);
+pub(crate) struct Relay(RefCell<SmallMap<CoreId, Arc<AtomicU64>>>);
 
 /// Bytes that count as waiting until this is dropped.
 pub(crate) struct RelayPermit(Arc<AtomicU64>, u64);

@@ -4,9 +4,9 @@ use super::Transport;
 use super::links::Links;
 use pinion_capnp::dial::Endpoints;
 use pinion_runtime::{Instant, Notify, now};
+use pinion_types::small_map::SmallMap;
 use pinion_types::{StoreId, StoreRecord};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a core tries only its own port of another store.
@@ -19,7 +19,7 @@ pub(crate) struct Stores {
     own_is_removed: Cell<bool>,
     /// The names given with `--join`.
     join_list: RefCell<Vec<String>>,
-    known: RefCell<BTreeMap<StoreId, KnownStore>>,
+    known: RefCell<SmallMap<StoreId, KnownStore>>,
     added: Notify,
 }
 

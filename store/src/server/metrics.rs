@@ -6,8 +6,8 @@
 
 use pinion_security::QuotaUse;
 use pinion_shard::core::metrics::{Measured, Sample, bucket_ends};
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) fn text<'a>(
     of_store: &'a [Sample],
     cores: impl IntoIterator<Item = CoreSamples<'a>>,
 ) -> String {
-    let mut families: BTreeMap<String, Family> = BTreeMap::new();
+    let mut families: SmallMap<String, Family> = SmallMap::new();
     let mut add = |name: &str, help, kind, line: &str| {
         let name = format!("{PREFIX}{name}");
         let family =
@@ -55,7 +55,7 @@ pub(super) fn text<'a>(
         add("core_up", "1 if the core answers within a second", "gauge", &up);
         groups.push((Some(core), samples));
     }
-    let mut times: BTreeMap<_, (Vec<u64>, Duration)> = BTreeMap::new();
+    let mut times: SmallMap<_, (Vec<u64>, Duration)> = SmallMap::new();
     for (core, samples) in groups {
         for Sample { name, help, label, value } in samples {
             let labels = labels(core, *label);

@@ -7,7 +7,7 @@ use super::data_dir::PROBE_PREFIX;
 use super::permissions;
 use anyhow::{Result, bail};
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, OpenOptions};
-use std::collections::BTreeSet;
+use pinion_types::small_map::SmallSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ type Failure = (&'static str, io::Error);
 
 /// Refuses a data directory in which the store could not work. The caller holds its lock.
 pub(super) async fn try_directory(data_dir: &Path) -> Result<Abilities> {
-    let (mut devices, mut abilities) = (BTreeSet::new(), Abilities { has_links: true });
+    let (mut devices, mut abilities) = (SmallSet::new(), Abilities { has_links: true });
     let regions = pinion_engine::regions_directory(data_dir);
     for folder in permissions::check(data_dir)? {
         if !folder.metadata().is_ok_and(|metadata| devices.insert(metadata.dev())) {

@@ -11,7 +11,7 @@ use super::track::{Outage, Slice, Track, Window};
 use super::{Observed, lowest, subject, time};
 use crate::reports::SATURATED;
 use pinion_types::cold_sort::ColdSort as _;
-use std::collections::BTreeSet;
+use pinion_types::small_map::SmallSet;
 
 /// The part of a span's delay that a cause has to explain.
 const EXPLAINED_MIN: f64 = 0.25;
@@ -72,7 +72,7 @@ pub(super) fn of(observed: &Observed, span: &Span, run: Window) -> Vec<Cause> {
     let is_event = |it: &Cause| matches!(it.kind, "paused" | "client-paused" | "gone" | "election");
     causes.retain(|it| is_event(it) || (it.rank == rank && it.cost >= cost * FURTHER_MIN));
     // Stores on one machine all report the same shortage of processors.
-    let mut named = BTreeSet::new();
+    let mut named = SmallSet::new();
     causes.retain(|it| !matches!(it.kind, "stolen" | "processor") || named.insert(it.kind));
     causes[1..].cold_sort_by_key(|it| !is_event(it));
     causes.truncate(CAUSES_MAX);

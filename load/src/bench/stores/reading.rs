@@ -1,7 +1,7 @@
 //! One answer of a store to `Admin.statistics`, and the difference between two.
 
+use pinion_types::small_map::SmallMap;
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
 /// Something that calls wait for.
@@ -97,7 +97,7 @@ impl Figures {
 
 /// The pairs `name=number` of a line.
 #[derive(Clone, Default)]
-pub(super) struct Counters(BTreeMap<String, u64>);
+pub(super) struct Counters(SmallMap<String, u64>);
 
 impl Counters {
     fn parse(line: &str) -> Self {
@@ -121,7 +121,7 @@ impl Counters {
 #[derive(Clone, Default)]
 pub(super) struct Reading {
     pub(super) host: Counters,
-    pub(super) cores: BTreeMap<u32, Counters>,
+    pub(super) cores: SmallMap<u32, Counters>,
     pub(super) setup: Map<String, Value>,
 }
 

@@ -4,9 +4,8 @@ use super::reading::Reading;
 use pinion_client::{ChangeRules, ChangeSetting, Cluster, StoreId};
 use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
-use pinion_types::cold_sort::ColdCollect as _;
+use pinion_types::small_map::{SmallMap, SmallSet};
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a question to the whole cluster may take.
@@ -19,7 +18,7 @@ pub(crate) async fn describe_cluster(cluster: &Cluster) -> Value {
     let stores = join_all(records.iter().map(|record| describe_store(cluster, record.id))).await;
     let stores: Vec<_> = stores.into_iter().flatten().collect();
     let mut all = json!({ "stores": records.len(), "stores_down": records.len() - stores.len() });
-    for name in stores.iter().flat_map(Map::keys).cold_collect::<BTreeSet<_>>() {
+    for name in stores.iter().flat_map(Map::keys).collect::<SmallSet<_>>() {
         all[name] = combine(stores.iter().filter_map(|store| store.get(name)));
     }
     // A refused question would be noted in the audit log.
@@ -70,7 +69,7 @@ async fn describe_store(cluster: &Cluster, store: StoreId) -> Option<Map<String,
 
 /// The value that all stores have, or else each value with its number of stores.
 pub(super) fn combine<'a>(values: impl Iterator<Item = &'a Value>) -> Value {
-    let (mut counts, mut last) = (BTreeMap::<String, usize>::new(), &Value::Null);
+    let (mut counts, mut last) = (SmallMap::<String, usize>::new(), &Value::Null);
     for value in values {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         *counts.entry(text).or_default() += 1;

@@ -5,9 +5,9 @@ use super::reading::{Figure, Figures, Stage};
 use super::spans::{self, Column, Span};
 use super::track::{Track, Window};
 use super::{Observed, causes, time};
-use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
+use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::small_map::SmallMap;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// Stores with series over time. All others have only their means.
 pub(super) const SERIES_MAX: usize = 12;
@@ -44,7 +44,7 @@ impl Observed {
         let (marks, left_out) = self.marks(run);
         json!({
             "missing": missing,
-            "stores": stores.cold_collect::<BTreeMap<_, _>>().into_values().collect::<Value>(),
+            "stores": stores.collect::<SmallMap<_, _>>().values().cloned().collect::<Value>(),
             "throughout": causes::throughout(self, run),
             "slow_spans": spans,
             "marks": marks,
@@ -54,7 +54,7 @@ impl Observed {
 
     /// Sentences that say which part of the stores' side is missing, and why.
     fn missing(&self) -> Vec<String> {
-        let mut refusals = BTreeMap::<_, Vec<_>>::new();
+        let mut refusals = SmallMap::<_, Vec<_>>::new();
         for (id, track) in &self.stores {
             if let Some(why) = &track.refusal {
                 refusals.entry(why).or_default().push(id.to_string());
@@ -88,7 +88,7 @@ impl Observed {
     }
 
     fn series(&self, track: &Track, columns: &[Column]) -> Value {
-        let mut series = BTreeMap::<String, Vec<Value>>::new();
+        let mut series = SmallMap::<String, Vec<Value>>::new();
         for column in columns {
             let window = self.window(column.window.from, column.window.to);
             for (name, value) in means(track.sum(window), window).as_object().into_iter().flatten()
@@ -103,7 +103,7 @@ impl Observed {
     fn marks(&self, run: Window) -> (Vec<Value>, usize) {
         let mut marks: Vec<_> =
             self.tracks().flat_map(|(store, track)| marks::of(store, track, run)).collect();
-        let (all, mut counts) = (marks.len(), BTreeMap::<_, usize>::new());
+        let (all, mut counts) = (marks.len(), SmallMap::<_, usize>::new());
         marks.cold_sort_by(|a, b| b.window.length().total_cmp(&a.window.length()));
         marks.retain(|mark| {
             let count = counts.entry(mark.kind).or_default();

@@ -10,8 +10,8 @@ use pinion_runtime::time::timeout;
 use pinion_runtime::{pause, sleep};
 use pinion_scheduler::merge::{MergeError, MergePlanner, ReadyMerge};
 use pinion_scheduler::view::StoreState;
+use pinion_types::small_map::SmallSet;
 use pinion_types::{Refusal, StoreId};
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(super) struct ScheduledMerges {
     pub(super) planner: MergePlanner,
     has_read_borders: bool,
     /// The stores that have shown that they know merges.
-    known_by: BTreeSet<StoreId>,
+    known_by: SmallSet<StoreId>,
 }
 
 impl<R: SystemRegion> Coordinator<R> {

@@ -2,9 +2,10 @@
 
 use crate::records::log_positions::Doubts;
 use crate::replica::Peer;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{PeerId, RegionId, StoreId};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A store that has just learned that it may have forgotten peers does not know which ids are new.
 pub(crate) const PEERS_UNKNOWN: PeerId = PeerId(u64::MAX);
@@ -14,7 +15,7 @@ pub(crate) const PEERS_UNKNOWN: PeerId = PeerId(u64::MAX);
 pub(crate) struct DoubtedPeers {
     doubts: RefCell<Doubts>,
     /// Peers that the leaders of their regions are to replace, by the store that says so.
-    reported: RefCell<BTreeMap<StoreId, Vec<PeerId>>>,
+    reported: RefCell<SmallMap<StoreId, Vec<PeerId>>>,
     /// Peers that this store had and has forgotten. Others still send them messages.
     forgotten: RefCell<BTreeSet<PeerId>>,
 }

@@ -3,9 +3,9 @@
 use super::PEERS_UNKNOWN;
 use crate::records::log_positions::LogPositions;
 use pinion_runtime::Semaphore;
+use pinion_types::small_map::SmallSet;
 use pinion_types::{PeerId, StoreId};
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub(crate) struct Positions {
@@ -14,7 +14,7 @@ pub(crate) struct Positions {
     is_dirty: Cell<bool>,
     writer: Semaphore<1>,
     /// The stores that have restarted since they were last sent a report.
-    restarted: RefCell<BTreeSet<StoreId>>,
+    restarted: RefCell<SmallSet<StoreId>>,
     /// Peers of this store that are silent or forgotten, and wait to be replaced.
     to_replace: RefCell<Vec<PeerId>>,
 }
