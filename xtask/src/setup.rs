@@ -41,7 +41,7 @@ pub fn debian(packages: &[&str]) -> Result<()> {
     if !shell::succeeds(&mut shell::command("apt-get", ["--version"])) {
         bail!("there is no apt-get here: install what Debian has in {list}");
     }
-    // apt fails while another one runs, and the gate runs two tasks at a time.
+    // apt fails while another one runs, and the gate runs several tasks at a time.
     let turn = std::fs::File::open(workspace::root())?;
     turn.lock().context("cannot wait for another task's apt-get")?;
     let mut update = privileged("apt-get").with_context(|| format!("cannot install {list}"))?;
