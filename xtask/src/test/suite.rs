@@ -59,6 +59,8 @@ impl Suite {
         let targets = ["--test", "sim", "--color", "never"];
         simulator.args(cargo_test(&targets).get_args());
         simulator.current_dir(workspace::root()).stdin(Stdio::null());
+        // By default mimalloc returns a seed's memory to the kernel, which zeroes it for the next.
+        simulator.env("MIMALLOC_PURGE_DELAY", "10000");
         let simulator = simulator.stdout(log.try_clone()?).stderr(log).spawn();
         let mut simulator = simulator.context("cannot run `nice`")?;
         self.simulator = Some(simulator.id());
@@ -112,7 +114,13 @@ impl Suite {
     fn run_cargo(&mut self, arguments: &[&str]) -> Result<()> {
         let failed = self.results.failed();
         let each = |line: &str| self.results.add_cargo(line);
-        let has_passed = shell::watch_beside(&mut cargo_test(arguments), self.simulator, each)?;
+        let mut cargo = cargo_test(arguments);
+        if self.simulator.is_some() && std::env::var_os("RUST_TEST_THREADS").is_none() {
+            // These tests mostly wait. With one thread more, they end before the simulator does.
+            let processors = std::thread::available_parallelism()?.get();
+            cargo.env("RUST_TEST_THREADS", (processors + 1).to_string());
+        }
+        let has_passed = shell::watch_beside(&mut cargo, self.simulator, each)?;
         let command = format!("cargo xtask test {}", arguments.join(" "));
         self.results.end_step(has_passed, failed, &command);
         Ok(())
