@@ -1,7 +1,8 @@
 //! What is left of a table, for a salvage. Any part of the file may be damaged or cut off.
 //!
 //! The blocks are found by the index, or else by a [`scan`] of the file. Only a frame whose
-//! checksum matches is used. The reads block, so no core may call this.
+//! checksum matches is used. The reads block, so no core may call this. A running store has
+//! `reader/rescue.rs` instead, which judges a table by what the manifest says of it.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 mod cursor;
