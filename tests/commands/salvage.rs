@@ -19,6 +19,8 @@ const SMALL: &str = "[log]\nsegment_size = '1M'\nreplay_max = '2M'\n[limits]\nva
                      [tree]\nmemtable_size = '64K'\ncompress = false\n";
 /// The settings of a result.
 const RESULT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/config.toml");
+/// This key protects nothing.
+const KEY: &str = "AGE-SECRET-KEY-1FAZJCSERW7TLN9RLD4SCRSTU9U0TGCPVATL083J96L5CYEQ4QWTQ0JAQUW";
 
 /// Starts the store `home/store`, and founds it first if it is new.
 fn start_small(home: &Path, cores: &str) -> Server {
@@ -200,6 +202,39 @@ fn a_secure_store_stays_secure_and_keeps_its_users() {
     let store = start_result(&home.join("new"));
     assert_eq!(done(home, &store, "txn get key --certs admin"), "secret\n");
     assert!(done(home, &store, "user list --certs admin").contains("alice"));
+}
+
+#[test]
+fn a_result_can_be_encrypted_or_made_to_need_certificates() {
+    let scratch = scratch();
+    let home = scratch.path();
+    done(home, &start_small(home, "1"), "raw put key planted");
+    fs::write(home.join("key"), KEY).unwrap();
+    assert_refused(&attempt(home, "store new --key-file key"), 2, &["--backup"]);
+    assert_refused(&attempt(home, "store new --backup --secure"), 2, &["cannot be used with"]);
+    assert_refused(&attempt(home, "store new --backup --key-file small.toml"), 2, &["key file"]);
+    assert!(!home.join("new").exists());
+
+    salvage(home, "store saved --backup --key-file key");
+    let mut files = contents(&home.join("saved")).into_values().filter_map(|(_, bytes)| bytes);
+    assert!(files.all(|bytes| !bytes.windows(7).any(|it| it == b"planted")));
+
+    assert_eq!(salvage(home, "store new --secure").last().unwrap()["secure"], true);
+    let open = server(&home.join("new"), "127.0.0.1:0", &[]).output().unwrap();
+    assert_refused(&open, 3, &["has had TLS"]);
+    for line in ["authority admin", "store 1 --with-authority --certs admin --out new/certs"] {
+        let mut command = Command::new(PINION);
+        command.arg("cert").args(line.split(' ')).current_dir(home);
+        assert_refused(&command.output().unwrap(), 0, &[]);
+    }
+    let store = start_result(&home.join("new"));
+    assert_eq!(done(home, &store, "raw get key --certs admin"), "planted\n");
+
+    done(home, &store, "raw delete key --certs admin");
+    let without_key = super::backup::attempt(home, &store, "restore saved --certs admin");
+    assert_refused(&without_key, 3, &["is encrypted"]);
+    done(home, &store, "restore saved --key-file key --certs admin");
+    assert_eq!(done(home, &store, "raw get key --certs admin"), "planted\n");
 }
 
 #[test]
