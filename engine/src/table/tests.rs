@@ -10,12 +10,15 @@ use super::{
     Compression, Encoding, EntryKind, EntryRef, FRAMED_LEN_MIN, Lookup, RangeTombstone,
     ReadOptions, Table, TableId, TableMeta, TableOptions, TableWriter, hash_key,
 };
-use crate::cache::BlockCache;
+use crate::cache::{BUDGET_MIN, BlockCache, Purpose};
 use crate::error::Result;
 use crate::formats::{Format, Formats};
 use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions};
+use pinion_runtime::sim;
+use pinion_runtime::time::timeout;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// An entry with bytes of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,10 +192,10 @@ fn large_index_and_filter_give_way_when_the_cache_is_small() {
             (0..60_000).map(|key| Entry::put(format!("key{key:09}"), 1, [7; 100])).collect();
         let path = directory.join("1.sst");
         write(&path, TableOptions::default(), &entries, &[]).await;
-        let cache = BlockCache::new(crate::cache::BUDGET_MIN);
+        let cache = BlockCache::new(BUDGET_MIN);
         let mut tables = vec![open(&path, &cache).await.unwrap()];
         for taken in [60 << 10, 200 << 10] {
-            let _others = cache.reserve(crate::cache::Purpose::Index, taken);
+            let _others = cache.reserve(Purpose::Index, taken);
             let path = directory.join(format!("{taken}.sst"));
             write(&path, TableOptions::default(), &entries, &[]).await;
             tables.push(open(&path, &cache).await.unwrap());
@@ -208,6 +211,28 @@ fn large_index_and_filter_give_way_when_the_cache_is_small() {
         }
         let stats = cache.stats();
         assert!(stats.used_bytes <= stats.budget_bytes, "{stats:?}");
+    });
+}
+
+#[test]
+fn a_scan_crosses_partitions_of_the_index_while_the_cache_has_no_room() {
+    let scan = async || {
+        let entries: Vec<_> =
+            (0..2000).map(|key| Entry::put(format!("{key:060}"), 1, [7; 200])).collect();
+        let options = TableOptions { block_size_bytes: 256, ..TableOptions::default() };
+        write(Path::new("/1.sst"), options, &entries, &[]).await;
+        let cache = BlockCache::new(BUDGET_MIN);
+        let _others = cache.reserve(Purpose::Index, BUDGET_MIN);
+        let table = open(Path::new("/1.sst"), &cache).await.unwrap();
+        assert!(table.children() > 1);
+        for options in [ReadOptions::Scan, ReadOptions::Bulk] {
+            assert!(collect(&table, options).await.unwrap() == entries);
+        }
+        assert!(collect_backward(&table).await.unwrap() == entries);
+    };
+    sim::run(sim::Config::new(1), |simulation| {
+        let ended = simulation.block_on(async { timeout(Duration::from_mins(1), scan()).await });
+        ended.expect("the scans end");
     });
 }
 

@@ -2,6 +2,7 @@
 
 mod campaign;
 mod holders;
+mod keepers;
 mod lookalikes;
 mod order;
 mod tries;

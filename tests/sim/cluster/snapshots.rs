@@ -1,10 +1,11 @@
 //! Stories about what members are sent that the leader's log no longer reaches.
 
 use super::members::{SLOW_DISK, USUAL_DISK};
-use super::stories::{LOOK_EVERY, Story, tell_with};
-use crate::store::limits;
+use super::stories::{LOOK_EVERY, Story, tell_prepared, tell_with};
+use crate::store::{AMPLE_RETENTION, RETENTION, limits};
 use pinion_capnp::PeerChangeKind;
 use pinion_shard::{ShardLimits, testing};
+use pinion_types::LogIndex;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -109,6 +110,33 @@ fn a_snapshot_that_is_superseded_while_it_is_sent_is_removed() {
         story.change(new, PeerChangeKind::AddLearner).await;
         story.wait_for("another", || (story.snapshots_on(0) == 2).then_some(())).await;
         story.demand_no_snapshots_on(0).await;
+    });
+}
+
+#[test]
+fn a_received_part_of_a_snapshot_is_removed_when_the_log_has_overtaken_it() {
+    let limits =
+        ShardLimits { replicas: 0, snapshot_bytes_per_second: SLOW_BYTES_PER_SECOND, ..limits() };
+    let retain = || RETENTION.set(Some(AMPLE_RETENTION));
+    tell_prepared(1..2, limits, retain, async |story| {
+        let (stores, lone) = (&story.cluster.stores, 3);
+        let has_part = || stores[lone].host.files().iter().any(|it| it.0.contains("/incoming/"));
+        let installed = || stores[lone].shards()[0].engine().statistics().snapshots_installed;
+        story.lead_from(0).await;
+        let before = installed();
+        story.part(|place| place == lone);
+        story.fill(500).await;
+        // Only the leader lacks the entries, so the next one sends no snapshot.
+        stores[0].shards()[0].engine().log().give_up_retained(story.region, LogIndex(u64::MAX - 1));
+        story.cluster.simulation.heal_all();
+        story.wait_for("a part of a snapshot", || has_part().then_some(())).await;
+        story.cluster.cut_power(0);
+        let begun = pinion_runtime::now();
+        while has_part() {
+            assert!(begun.elapsed() < REMOVED_WITHIN, "the part stays on the disk");
+            pinion_runtime::sleep(LOOK_EVERY).await;
+        }
+        assert_eq!(installed(), before);
     });
 }
 

@@ -367,3 +367,18 @@ fn a_slow_split_makes_each_new_peer_on_one_core() {
         });
     });
 }
+
+#[test]
+fn a_store_without_the_system_region_refuses_a_second_split_at_a_border() {
+    tell_of(1..2, 0, async |story| {
+        let place = 4;
+        story.lead_from(place).await;
+        let store = story.cluster.client(place).await.with_timeout(WITHIN);
+        let split = admin::Split::raw(vec![b"m".to_vec()]);
+        store.ask(&split).await.unwrap();
+        let peers = testing::peers(&story.cluster.stores[place].shards()[0]);
+        assert!(peers.iter().all(|peer| !peer.region.contains(&[Zone::System.prefix()])));
+        let error = store.ask(&split).await.unwrap_err().to_string();
+        assert!(error.contains("begins at this key already"), "{error}");
+    });
+}
