@@ -7,8 +7,8 @@ use crate::history::{History, time_of};
 use crate::retry::{is_outage, patiently};
 use crate::{BackupId, Destination, Error};
 use pinion_client::{Cluster, Error as ClientError, Timestamp, TxnRefusal, WatchFrom, WatchRange};
+use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 /// Refuses a destination whose last changes or newest backup the cluster has lost.
 pub(crate) async fn check_newest(
@@ -28,7 +28,7 @@ pub(crate) async fn check_newest(
 
 /// The times of a destination's backups, as a follower has read them.
 #[derive(Default)]
-pub(crate) struct BackupTimes(RefCell<BTreeMap<BackupId, Timestamp>>);
+pub(crate) struct BackupTimes(RefCell<SmallMap<BackupId, Timestamp>>);
 
 impl BackupTimes {
     /// Refuses changes that would reach over a backup of a lost history. The follower's own mark
@@ -39,7 +39,7 @@ impl BackupTimes {
         destination: &Destination,
         (after, through): (Timestamp, Timestamp),
     ) -> Result<(), Error> {
-        let mut times = BTreeMap::new();
+        let mut times = SmallMap::new();
         let backups = destination.backups().await?;
         for &id in &backups {
             let known = self.0.borrow().get(&id).copied();

@@ -8,7 +8,6 @@ use crate::Error;
 use pinion_runtime::Instant;
 use pinion_types::small_map::SmallMap;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,7 +26,7 @@ pub struct Patience(Rc<RefCell<Waiting>>);
 #[derive(Debug, Default)]
 struct Waiting {
     /// For each step, by its number: why it waits, and when this note expires, if it does.
-    steps: BTreeMap<u64, (String, Option<Instant>)>,
+    steps: SmallMap<u64, (String, Option<Instant>)>,
     next: u64,
     /// The number of the last note of [`Patience::report`], for each kind of work.
     reported: SmallMap<&'static str, u64>,

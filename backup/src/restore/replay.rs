@@ -23,6 +23,7 @@ use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_types::map::HashSet;
+use pinion_types::small_map::SmallMap;
 use std::collections::BTreeMap;
 
 /// Keys of one transaction at most.
@@ -48,7 +49,7 @@ type Last<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(super) struct Replay<'a> {
     history: History<'a>,
     pub(super) chain: Vec<(Timestamp, Span)>,
-    kept: BTreeMap<Span, Kept>,
+    kept: SmallMap<Span, Kept>,
     range: KeyRange,
     pub(super) until: Timestamp,
 }
@@ -103,7 +104,7 @@ impl<'a> Replay<'a> {
         }
         let mut chain = history.chain(from);
         chain.retain(|(after, _)| *after < until);
-        let (mut kept, mut total) = (BTreeMap::new(), 0_usize);
+        let (mut kept, mut total) = (SmallMap::new(), 0_usize);
         let mut spool = Spool::new(destination.keys().clone());
         let keep = async |span: Span, bytes: Bytes| {
             total = total.saturating_add(bytes.len());

@@ -19,6 +19,7 @@ use pinion_client::{Cluster, Error, Scan};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{JoinHandle, now, random_u64, sleep, spawn};
 use pinion_types::ColumnFamily;
+use pinion_types::small_map::SmallMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
@@ -260,13 +261,13 @@ impl Shared {
     }
 
     /// The other runs that use the same records.
-    async fn users(&self) -> Result<BTreeMap<String, Presence>, Error> {
+    async fn users(&self) -> Result<SmallMap<String, Presence>, Error> {
         let mut others = self.others().await?;
         others.retain(|_, run| run.phase != Phase::Removing && self.shares(&run.key_space));
         Ok(others)
     }
 
-    async fn others(&self) -> Result<BTreeMap<String, Presence>, Error> {
+    async fn others(&self) -> Result<SmallMap<String, Presence>, Error> {
         let mut others = self.read::<Presence>(RUNS).await?;
         others.remove(&self.key());
         self.count.update(|count| count.max(others.len()));
@@ -275,7 +276,7 @@ impl Shared {
         Ok(others)
     }
 
-    async fn lists(&self) -> Result<BTreeMap<String, Left>, Error> {
+    async fn lists(&self) -> Result<SmallMap<String, Left>, Error> {
         let mut lists = self.read::<Left>(LEFT).await?;
         lists.retain(|_, left| self.shares(&left.key_space));
         self.kept.set(lists.values().map(|left| left.kept).fold(self.kept.get(), u64::max));
@@ -301,8 +302,8 @@ impl Shared {
     }
 
     /// The values that benchmarks have written under a prefix, by key.
-    async fn read<T: DeserializeOwned>(&self, prefix: &str) -> Result<BTreeMap<String, T>, Error> {
-        let (mut found, mut next) = (BTreeMap::new(), Some(prefix.as_bytes().to_vec()));
+    async fn read<T: DeserializeOwned>(&self, prefix: &str) -> Result<SmallMap<String, T>, Error> {
+        let (mut found, mut next) = (SmallMap::new(), Some(prefix.as_bytes().to_vec()));
         while let Some(start) = next {
             let end = format!("{prefix}~").into_bytes();
             let scan = Scan { family: FAMILY, start, end, limit: PAGE_KEYS, ..Scan::default() };

@@ -27,8 +27,8 @@ use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::small_map::SmallMap;
 use reading::Figure;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use track::{Track, Window};
 
@@ -43,7 +43,7 @@ pub(super) struct StoresSide {
 /// The samples that a run has taken of each store and of its own process.
 #[derive(Clone, Default)]
 pub(super) struct Observed {
-    stores: BTreeMap<u64, Track>,
+    stores: SmallMap<u64, Track>,
     client: Track,
     /// Why no store could be asked.
     failure: Option<String>,
@@ -95,7 +95,7 @@ impl Observed {
             return None;
         }
         let window = self.window(from.as_secs_f64(), to.as_secs_f64());
-        let (mut usage, mut processes) = (Usage::default(), BTreeMap::new());
+        let (mut usage, mut processes) = (Usage::default(), SmallMap::new());
         for track in self.stores.values() {
             let Some(rates) = track.rates(window) else { continue };
             // The stores of a demo share a process, and each reports all of its time.

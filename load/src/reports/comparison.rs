@@ -3,8 +3,8 @@
 use super::figures::change_percent;
 use super::{Figures, Run, differences};
 use pinion_types::cold_sort::ColdCollect as _;
+use pinion_types::small_map::SmallSet;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 
 /// At least one run, and all runs merged.
 pub(crate) struct Comparison {
@@ -35,7 +35,7 @@ impl Comparison {
     /// Merges the runs: all calls together, and by rate if a run had several rates.
     pub(crate) fn new(runs: Vec<Run>) -> Self {
         let wholes: Vec<_> = runs.iter().map(|run| &run.whole).collect();
-        let rates: BTreeSet<_> =
+        let rates: SmallSet<_> =
             runs.iter().flat_map(|run| &run.steps).map(|step| step.rate).cold_collect();
         let at_rate = |rate| {
             let parts = runs.iter().flat_map(Run::parts).filter(|part| part.rate == rate);

@@ -2,8 +2,8 @@
 
 use super::not_found::NotFound;
 use pinion_types::cold_sort::ColdCollect as _;
+use pinion_types::small_map::{SmallMap, SmallSet};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The fields that describe the load in the summaries of all versions.
 pub(super) const SETTINGS: [&str; 11] = [
@@ -63,15 +63,15 @@ pub(super) fn between(summary: &Value, other: &Value, other_name: &str) -> Vec<S
 }
 
 /// The properties that both summaries can tell, by name.
-fn properties(runs: [&Value; 2]) -> BTreeMap<String, [Value; 2]> {
-    let mut found = BTreeMap::new();
+fn properties(runs: [&Value; 2]) -> SmallMap<String, [Value; 2]> {
+    let mut found = SmallMap::new();
     let has = |name: &str| runs.iter().all(|run| !run[name].is_null());
     for setting in SETTINGS.into_iter().filter(|setting| has(setting)) {
         found.insert(setting.to_owned(), runs.map(|run| run[setting].clone()));
     }
     for (object, owner) in OBJECTS.into_iter().filter(|(object, _)| has(object)) {
         let maps = runs.iter().filter_map(|run| run[object].as_object());
-        for key in maps.flat_map(serde_json::Map::keys).cold_collect::<BTreeSet<_>>() {
+        for key in maps.flat_map(serde_json::Map::keys).cold_collect::<SmallSet<_>>() {
             found.insert(format!("{owner}{key}"), runs.map(|run| run[object][key].clone()));
         }
     }

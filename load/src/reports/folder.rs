@@ -4,8 +4,8 @@ use super::log_file::LogFile;
 use super::{Comparison, Latencies, Log, Row, Run, Step, Verdict};
 use super::{interval_log, machine, page, percentiles, shown};
 use anyhow::{Context as _, ensure};
+use pinion_types::small_map::SmallSet;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -146,7 +146,7 @@ impl Folder {
     /// Writes a file for each tag. Another tool's tag may be any text, such as `GET/users`.
     pub(super) fn write_hgrms(&self, latencies: &Latencies) -> anyhow::Result<()> {
         let plain = |c: char| if c.is_alphanumeric() || matches!(c, '-' | '.') { c } else { '_' };
-        let mut taken = BTreeSet::new();
+        let mut taken = SmallSet::new();
         for (place, (tag, histogram)) in latencies.iter().enumerate() {
             let mut name: String = tag.chars().take(FILE_NAME_CHARS_MAX).map(plain).collect();
             if !taken.insert(name.clone()) {

@@ -3,8 +3,8 @@
 
 use pinion_capnp::link::RegionMessage;
 use pinion_types::RegionId;
+use pinion_types::small_map::SmallMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 
 /// Messages that wait for one region; later ones are dropped. The sender's window bounds their
 /// bytes.
@@ -13,7 +13,7 @@ const MESSAGES_MAX: usize = 256;
 /// The regions that are leaving this core, each with the messages that wait for it.
 #[derive(Default)]
 pub(crate) struct Departures {
-    waiting: RefCell<BTreeMap<RegionId, Vec<RegionMessage>>>,
+    waiting: RefCell<SmallMap<RegionId, Vec<RegionMessage>>>,
     /// How many leaders have left.
     pub(crate) leaders: Cell<u64>,
 }

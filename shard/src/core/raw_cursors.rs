@@ -11,9 +11,9 @@ use pinion_capnp::admin::RawCursorPage;
 use pinion_engine::table::ReadOptions;
 use pinion_engine::tree::{IterOptions, TreeSnapshot};
 use pinion_runtime::{Instant, now, random_u64, should_yield, sleep, spawn, yield_now};
+use pinion_types::small_map::SmallMap;
 use pinion_types::{ColumnFamily, Term};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -26,7 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The open cursors of a core, by their numbers.
 #[derive(Clone, Default)]
-pub(crate) struct RawCursors(Rc<RefCell<BTreeMap<u64, Rc<RawCursor>>>>);
+pub(crate) struct RawCursors(Rc<RefCell<SmallMap<u64, Rc<RawCursor>>>>);
 
 /// The bounds of one page.
 #[derive(Clone, Copy)]

@@ -16,8 +16,8 @@ use pinion_scheduler::merge::SplitCause;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use pinion_types::map::HashSet;
+use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, LogIndex, Outcome, PeerId, Refusal, Region, RegionId};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Shard {
                 keys.len()
             )));
         }
-        let mut by_region: BTreeMap<(CoreId, RegionId), Vec<Vec<u8>>> = BTreeMap::new();
+        let mut by_region: SmallMap<(CoreId, RegionId), Vec<Vec<u8>>> = SmallMap::new();
         let mut kept = Vec::new();
         for key in keys {
             let stored = zone.stored_start(&key);

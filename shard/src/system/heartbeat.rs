@@ -20,8 +20,8 @@ use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::view::{Digest, Heard, RegionReport, SLOW_WRITE, StoreStatus};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, Step, StepKind, StoreReport};
+use pinion_types::small_map::SmallSet;
 use pinion_types::{CoreId, Refusal, RegionId};
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ struct News {
     /// How long the disk takes for a write of the log.
     write_time: Option<Duration>,
     /// What the core lacks.
-    shortages: BTreeSet<String>,
+    shortages: SmallSet<String>,
 }
 
 impl News {

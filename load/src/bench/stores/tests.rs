@@ -3,6 +3,7 @@
 use super::reading::Reading;
 use super::*;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 type Rises<'a> = &'a [(&'static str, u64)];

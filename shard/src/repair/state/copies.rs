@@ -1,9 +1,9 @@
 //! The requests of damaged peers for sound copies, which `driver::copies` sends and answers.
 
 use pinion_runtime::{Semaphore, SemaphorePermit};
+use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{PeerId, RegionId};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads of entries that a core does for other stores at the same time.
 const READS_MAX: usize = 16;
@@ -17,9 +17,9 @@ const ANSWER_ROUNDS_MAX: u32 = 30;
 pub(crate) struct Copies {
     /// For each region with damaged tables here: the voter that has reported sound ones, if any,
     /// and the rounds since the last answer.
-    answers: RefCell<BTreeMap<RegionId, (Option<PeerId>, u32)>>,
+    answers: RefCell<SmallMap<RegionId, (Option<PeerId>, u32)>>,
     /// The regions whose tables this core checks for another store.
-    checking: RefCell<BTreeSet<RegionId>>,
+    checking: RefCell<SmallSet<RegionId>>,
     reads: Semaphore<READS_MAX>,
 }
 

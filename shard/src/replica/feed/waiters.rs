@@ -6,6 +6,7 @@
 
 use crate::replica::Peer;
 use pinion_engine::batch::{BatchView, Operation};
+use pinion_types::small_map::SmallMap;
 use pinion_types::{ColumnFamily, LogIndex, Term};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -38,7 +39,7 @@ pub(super) struct Waiters(RefCell<Index>);
 struct Index {
     by_prefix: BTreeMap<Vec<u8>, BTreeMap<u64, Rc<Waiter>>>,
     /// How many waiters have a prefix of each length.
-    lengths: BTreeMap<usize, usize>,
+    lengths: SmallMap<usize, usize>,
     last_number: u64,
 }
 
