@@ -6,7 +6,7 @@
 
 use super::Memtable;
 use super::arena::{Position, WritePosition};
-use crate::table::EntryKind;
+use crate::table::{EntryKind, EntryRef};
 use crate::tree::{Amount, Samples};
 use pinion_runtime::{should_yield, yield_now};
 use pinion_types::ColumnFamily;
@@ -24,9 +24,24 @@ const FAMILY_SHARE: u64 = 1024;
 #[derive(Clone, Copy, Default)]
 struct Unchecked {
     amount: Amount,
+    first: Position,
     last: Position,
     /// The bytes of its earlier entries, whether they count or not.
     earlier_bytes: u64,
+}
+
+/// A pass over one family of a memtable.
+struct Pass<'a> {
+    own: &'a Memtable,
+    /// That memtable, and the newer ones of its tree.
+    memtables: &'a [Rc<Memtable>],
+    family: ColumnFamily,
+    family_bytes: u64,
+    ranges: &'a [Range<Vec<u8>>],
+    unchecked: Vec<Unchecked>,
+    next: WritePosition,
+    /// Entries that are written during the pass do not count, so that it ends.
+    last_sequence: u64,
 }
 
 /// Adds the last of `memtables` to the amounts of sorted ranges of tree keys. The others are the
@@ -38,57 +53,92 @@ pub(crate) async fn add_usage(
     amounts: &mut [Amount],
     samples: &mut Samples,
 ) {
-    let Some(memtable) = memtables.last() else { return };
-    let (cell, at) = (memtable.family(family), memtable.last_sequence());
-    let family_bytes = cell.borrow().arena.used_bytes() as u64;
-    let check = |unchecked: &mut Unchecked, amount: &mut Amount| {
-        let own = cell.borrow();
-        let (key, sequence) = own.arena.key(unchecked.last);
-        let hides = |memtable: &Rc<Memtable>| {
-            let (found, deleted) = memtable.get_head(family, key, memtable.last_sequence(), 0);
-            deleted > sequence || found.is_some_and(|found| found.sequence > sequence)
-        };
-        let part = std::mem::take(&mut unchecked.amount);
-        unchecked.earlier_bytes += part.bytes;
-        if !memtables.iter().any(hides) {
-            *amount += part;
-        }
+    let Some(own) = memtables.last() else { return };
+    let mut pass = Pass {
+        own,
+        memtables,
+        family,
+        family_bytes: own.family(family).borrow().arena.used_bytes() as u64,
+        ranges,
+        unchecked: vec![Unchecked::default(); ranges.len()],
+        next: WritePosition::default(),
+        last_sequence: own.last_sequence(),
     };
-    let (mut all, mut next) = (vec![Unchecked::default(); ranges.len()], WritePosition::default());
-    let mut step = || {
-        let own = cell.borrow();
-        for _ in 0..ENTRIES_PER_LOOK {
-            let position = own.arena.next(&mut next)?;
-            let entry = Some(own.arena.entry(position)).filter(|entry| entry.sequence <= at)?;
-            let index = ranges.partition_point(|range| *range.end <= *entry.key);
-            let is_within = ranges.get(index).is_some_and(|range| *range.start <= *entry.key);
-            if !is_within || entry.kind == EntryKind::Delete {
-                continue;
-            }
-            let (unchecked, bytes) =
-                (&mut all[index], (entry.key.len() + entry.value.len()) as u64);
-            samples.pass(bytes, entry.key);
-            unchecked.amount += Amount { bytes, keys: 1 };
-            unchecked.last = position;
-            let due = (unchecked.earlier_bytes / RANGE_SHARE).max(family_bytes / FAMILY_SHARE);
-            if unchecked.amount.bytes > due {
-                check(unchecked, &mut amounts[index]);
-                break;
-            }
-        }
-        Some(())
-    };
-    while step().is_some() {
+    while pass.step(amounts, samples).is_some() {
         if should_yield() {
             yield_now().await;
         }
     }
-    for (unchecked, amount) in all.iter_mut().zip(amounts) {
-        if unchecked.amount.keys > 0 {
-            check(unchecked, amount);
-            if should_yield() {
-                yield_now().await;
+    for (unchecked, amount) in pass.unchecked.iter().zip(amounts) {
+        pass.finish(unchecked, amount);
+        if should_yield() {
+            yield_now().await;
+        }
+    }
+}
+
+impl Pass<'_> {
+    /// Goes on up to the next lookup, or for a few entries. `None` at the end.
+    fn step(&mut self, amounts: &mut [Amount], samples: &mut Samples) -> Option<()> {
+        let arena = &self.own.family(self.family).borrow().arena;
+        let histories = self.memtables.iter().filter_map(|it| it.tombstones(self.family));
+        let histories: Vec<_> = histories.collect();
+        for _ in 0..ENTRIES_PER_LOOK {
+            let position = arena.next(&mut self.next)?;
+            let entry =
+                Some(arena.entry(position)).filter(|it| it.sequence <= self.last_sequence)?;
+            let index = self.ranges.partition_point(|range| *range.end <= *entry.key);
+            if self.ranges.get(index).is_none_or(|range| *entry.key < *range.start)
+                || entry.kind == EntryKind::Delete
+                || histories.iter().any(|it| it.span(entry.key, u64::MAX).sequence > entry.sequence)
+            {
+                continue;
+            }
+            samples.pass(amount_of(entry).bytes, entry.key);
+            let unchecked = &mut self.unchecked[index];
+            if unchecked.amount.keys == 0 {
+                unchecked.first = position;
+            }
+            unchecked.last = position;
+            unchecked.amount += amount_of(entry);
+            let due = (unchecked.earlier_bytes / RANGE_SHARE).max(self.family_bytes / FAMILY_SHARE);
+            if unchecked.amount.bytes > due {
+                let part = std::mem::take(&mut unchecked.amount);
+                unchecked.earlier_bytes += part.bytes;
+                if self.is_newest(entry) {
+                    amounts[index] += part;
+                }
+                break;
+            }
+        }
+        Some(())
+    }
+
+    /// Adds a range's last entries. The very last stands only for itself: of a key that is written
+    /// over and over, it is always the newest.
+    fn finish(&self, unchecked: &Unchecked, amount: &mut Amount) {
+        let Unchecked { amount: all, first, last, .. } = *unchecked;
+        if all.keys == 0 {
+            return;
+        }
+        let arena = &self.own.family(self.family).borrow().arena;
+        let of_last = amount_of(arena.entry(last));
+        let others = Amount { bytes: all.bytes - of_last.bytes, keys: all.keys - 1 };
+        for (position, part) in [(first, others), (last, of_last)] {
+            if part.keys > 0 && self.is_newest(arena.entry(position)) {
+                *amount += part;
             }
         }
     }
+
+    fn is_newest(&self, entry: EntryRef<'_>) -> bool {
+        self.memtables.iter().all(|memtable| {
+            let (found, _) = memtable.get_head(self.family, entry.key, memtable.last_sequence(), 0);
+            found.is_none_or(|found| found.sequence <= entry.sequence)
+        })
+    }
+}
+
+fn amount_of(entry: EntryRef<'_>) -> Amount {
+    Amount { bytes: (entry.key.len() + entry.value.len()) as u64, keys: 1 }
 }

@@ -27,6 +27,8 @@ pub struct Usage {
     pub transactional_bytes: u64,
     /// False if no replica has answered for a part of the range. That part counts as empty.
     pub is_complete: bool,
+    /// True if leaders have answered for all of the range. A follower may be behind.
+    pub is_of_leaders: bool,
 }
 
 /// Asks any store for the [`Usage`] of ranges in the whole cluster.
@@ -182,6 +184,7 @@ impl Answer for UsageReport {
             row.set_keys(usage.keys);
             row.set_transactional_bytes(usage.transactional_bytes);
             row.set_is_complete(usage.is_complete);
+            row.set_is_of_leaders(usage.is_of_leaders);
             write_range(row.init_range(), &usage.range);
         }
         let mut samples = estimate.reborrow().init_samples(list_length(self.samples.len()));
@@ -219,6 +222,7 @@ impl Answer for UsageReport {
                 keys: row.get_keys(),
                 transactional_bytes: row.get_transactional_bytes(),
                 is_complete: row.get_is_complete(),
+                is_of_leaders: row.get_is_of_leaders(),
             });
         }
         for sample in estimate.get_samples()? {

@@ -85,6 +85,7 @@ async fn of_peer(
     }
     for (part, range) in parts.iter_mut().zip(ranges) {
         part.range = range;
+        part.is_of_leaders = peer.leads();
     }
     (peer.region().epoch.version == version).then_some(parts)
 }

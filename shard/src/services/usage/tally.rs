@@ -26,6 +26,7 @@ pub(super) struct Tally {
     borders: Vec<Vec<u8>>,
     /// By the border at which their cell begins.
     amounts: Vec<Amount>,
+    has_followers: Vec<bool>,
     /// The parts of cells without an answer, sorted.
     open: Vec<Keys>,
     /// Callers' keys.
@@ -44,7 +45,9 @@ impl Tally {
         borders.cold_sort();
         borders.dedup();
         let amounts = vec![Amount::default(); borders.len()];
-        let mut tally = Self { borders, amounts, open: Vec::new(), samples: Vec::new() };
+        let has_followers = vec![false; borders.len()];
+        let mut tally =
+            Self { borders, amounts, has_followers, open: Vec::new(), samples: Vec::new() };
         let mut is_wanted = vec![false; tally.borders.len()];
         for range in ranges {
             for zone in ZONES {
@@ -69,12 +72,13 @@ impl Tally {
         let (mut parts, mut has_grown) = (report.ranges.into_iter().peekable(), false);
         for Range { mut start, end } in std::mem::take(&mut self.open) {
             while let Some(part) = parts.next_if(|part| part.range.start < end) {
-                let Usage { range, bytes, keys, .. } = part;
+                let Usage { range, bytes, keys, is_of_leaders, .. } = part;
                 if range.is_empty() || range.start < start || range.end > end {
                     continue;
                 }
                 let cell = self.cell_of(&range.start);
                 self.amounts[cell] += Amount { bytes, keys };
+                self.has_followers[cell] |= !is_of_leaders;
                 for sample in report.samples.get(within(&report.samples, &range)).unwrap_or(&[]) {
                     self.samples.extend(caller_key(sample));
                 }
@@ -105,10 +109,12 @@ impl Tally {
         let mut report = UsageReport::default();
         for range in ranges {
             let (mut usage, mut sum) = (Usage::default(), Amount::default());
-            usage.is_complete = true;
+            (usage.is_complete, usage.is_of_leaders) = (true, true);
             for zone in ZONES {
                 let (cells, before) = (self.cells(zone, &range), sum.bytes);
                 usage.is_complete &= !is_open[cells.clone()].contains(&true);
+                usage.is_of_leaders &=
+                    usage.is_complete && !self.has_followers[cells.clone()].contains(&true);
                 self.amounts[cells].iter().for_each(|amount| sum += *amount);
                 if zone == Zone::Transactional {
                     usage.transactional_bytes = sum.bytes - before;
