@@ -13,6 +13,7 @@ pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod spelling;
 pub(crate) mod txn;
+pub(crate) mod usage;
 pub(crate) mod watch;
 
 use backup::{BackupArguments, RestoreArguments};

@@ -83,6 +83,11 @@ pub(crate) enum ClusterCommand {
     /// Prints the connections of clients to all stores, the busiest first: who they are, and their
     /// calls and bytes a second over the last few seconds. `close` closes some.
     Clients(super::clients::ClientsArguments),
+    /// Prints the largest prefixes of keys with their sizes, as `du` does for folders. The sizes
+    /// are estimates for one replica. It also works on a full disk. Ends with status 1 if no
+    /// replica answers for some keys.
+    #[command(alias = "du")]
+    Usage(super::usage::UsageArguments),
     /// Shows the timestamp oracle: which store issues timestamps, up to when it may, how many it
     /// issues a second, and how far the stores' clocks are from its time.
     Tso,

@@ -39,6 +39,7 @@ mod scheduler;
 mod scrub;
 mod settings;
 mod status;
+mod usage;
 mod warnings;
 
 /// How long `status --wait` waits if nothing else is said.
@@ -64,6 +65,10 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
         }
         ClusterCommand::Scatter { start, end, hex, .. } => {
             [start, end].iter().map(|key| Notation::new(*hex).argument(key)).collect()
+        }
+        ClusterCommand::Usage(usage) => {
+            let keys = [Some(usage.prefix.clone().unwrap_or_default()), usage.delimiter.clone()];
+            keys.iter().flatten().map(|key| Notation::new(usage.hex).argument(key)).collect()
         }
         _ => Ok(Vec::new()),
     };
@@ -167,6 +172,7 @@ impl Call {
             ClusterCommand::Hot { limit } => self.hot(limit.get()).await?,
             ClusterCommand::Clients(ref arguments) => self.clients(arguments).await?,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
+            ClusterCommand::Usage(ref usage) => return self.usage(usage, &keys).await,
             ClusterCommand::Scrub { store } => self.scrub(store).await?,
             ClusterCommand::Region { .. } => {
                 for key in keys {

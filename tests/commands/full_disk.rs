@@ -54,6 +54,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     assert_refused(&refused, 3, &["disk"]);
     assert!(text(&refused.stderr).to_lowercase().contains("full"), "{}", text(&refused.stderr));
     assert!(written > 10, "{written}");
+    assert!(super::usage::rows(&server, "").starts_with("large"));
     assert_eq!(text(&server.raw(&["get", "before"]).stdout).trim(), "kept");
     assert_eq!(server.raw(&["get", "large0000"]).stdout.len(), value.len() + 1);
     // Callers make room by deleting.

@@ -54,6 +54,7 @@ mod sockets;
 mod split_check;
 mod start;
 mod txn;
+mod usage;
 mod watch;
 
 pinion_harness::supervise_tests!();

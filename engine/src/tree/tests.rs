@@ -13,6 +13,7 @@ mod promises;
 mod ranges;
 mod tails;
 mod tiers;
+mod usage;
 mod warm;
 
 use super::{

@@ -7,6 +7,7 @@ mod limit_records;
 mod lock_tries;
 mod methods;
 mod secrecy;
+mod usage;
 
 use super::stores::{Cluster, Store};
 use crate::store::{GATES, REPLICAS, WITH_GATEWAYS};
