@@ -171,6 +171,9 @@ fn open(fixture: &Path) {
         }
         // Splits by load came with merges, and are off in older clusters.
         assert_eq!(super::load::splits_raw_keys(&servers[0]), has_merges);
+        let usage = super::usage::rows(&servers[0], "");
+        let keys: usize = usage.rsplit_once("total=").unwrap().1.parse().unwrap();
+        assert!(usage.contains(' ') && keys >= expected.len() / 2, "{usage}");
         // It is not only read.
         assert!(servers[1].raw(&["put", "fresh", "new"]).status.success());
         assert_eq!(text(&servers[0].raw(&["get", "fresh"]).stdout), "new\n");

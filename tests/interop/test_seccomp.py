@@ -225,7 +225,7 @@ def administer_cluster(tour):
     left, right = (tour.field(f"cluster region {key}", "id") for key in "az")
     cluster(f"merge {left} {right}", f"explain {left}", "scatter --dry-run", "scrub 1", "recover")
     cluster(f"transfer-leader {left} 1", f"move-core {left} 1 0 --dry-run")
-    cluster(f"remove-peer {left} 2 --dry-run", "cancel-drain 2", "labels 1 zone=a")
+    cluster(f"remove-peer {left} 2 --dry-run", "cancel-drain 2", "labels 1 zone=a", "usage")
     # There is no third store, and no operator. These commands ask the cluster before they fail.
     lines = [f"add-peer {left} 3", f"move-peer {left} 1 3", "drain 2", "remove 2", "remove-store 3"]
     for line in [*lines, "cancel 999"]:
