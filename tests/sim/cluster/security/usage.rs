@@ -17,7 +17,7 @@ async fn fill(client: &Cluster, prefix: &str) {
             changes = changes.put(key.as_bytes(), &[7; 70]);
         }
     }
-    client.batch_put(raw).await.unwrap();
+    assert_eq!(client.batch(raw).await.unwrap().first_error(), None);
     client.atomic_write(changes).await.unwrap();
 }
 
