@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod lease;
+pub(crate) mod limits;
 pub(crate) mod lock;
 pub(crate) mod raw;
 pub(crate) mod salvage;
@@ -120,7 +121,7 @@ pub(crate) enum Mode {
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error in a file or from the cluster.
     Cert(CertArguments),
-    /// Manages the users of a secure cluster.
+    /// Manages the users of a secure cluster, and limits their rates.
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
     User(AccessArguments<UserCommand>),
@@ -132,6 +133,13 @@ pub(crate) enum Mode {
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
     Token(AccessArguments<TokenCommand>),
+    /// Manages quotas: how much space the keys with a prefix may take. It needs no users.
+    ///
+    /// Above a quota, writes that add data are refused, while reads and deletes go on. After the
+    /// first quota, the stores cannot go back to release 0.3.0.
+    ///
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    Quota(AccessArguments<limits::QuotaCommand>),
     /// Measures a store or cluster, and writes a report of its latencies.
     Bench(Box<BenchArguments>),
     /// Compares reports of `pinion bench`, and merges their histograms.

@@ -91,6 +91,7 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::User(arguments) => commands::access::run(arguments),
         Mode::Role(arguments) => commands::access::run(arguments),
         Mode::Token(arguments) => commands::access::run(arguments),
+        Mode::Quota(arguments) => commands::access::run(arguments),
         Mode::Bench(arguments) => pinion_load::bench::run(&arguments),
         Mode::Report(arguments) => pinion_load::report::run(&arguments),
         Mode::Inspect(arguments) => commands::inspect::run(&arguments),

@@ -1,5 +1,6 @@
 //! Options about certificates, users, roles and tokens.
 
+use super::limits::LimitArguments;
 use clap::{ArgGroup, Args, Subcommand};
 use pinion_common::connection::ConnectArguments;
 use pinion_common::units::duration;
@@ -114,7 +115,7 @@ pub(crate) struct SignArguments {
     pub(crate) allow_plain: bool,
 }
 
-/// Options of `pinion user`, `pinion role` and `pinion token`.
+/// Options of `pinion user`, `pinion role`, `pinion token` and `pinion quota`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AccessArguments<C: Subcommand> {
     /// How to reach the cluster.
@@ -153,7 +154,7 @@ pub(crate) enum UserCommand {
         #[command(flatten)]
         keys: PrefixArguments,
     },
-    /// Replaces the roles of a user.
+    /// Replaces the roles of a user. Its limit stays.
     Set {
         /// The user's name.
         name: String,
@@ -161,14 +162,20 @@ pub(crate) enum UserCommand {
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
     },
-    /// Removes a user and its tokens. Its certificates are refused until the name is used again.
+    /// Limits a user's calls and bytes a second, or gives it a low priority.
+    ///
+    /// The options replace the user's whole limit. Each store applies it to its own callers, and
+    /// never to an administrator. After the first limit, the stores cannot go back to release 0.3.0.
+    Limit(LimitArguments),
+    /// Removes a user with its tokens and its limit. Its certificates are refused until the name is
+    /// used again.
     Remove {
         /// The user's name.
         name: String,
     },
-    /// Lists the users.
+    /// Lists the users, with their roles and limits.
     List,
-    /// Says who this command connects as, and what that may do.
+    /// Says who this command connects as, what that may do, and its limit.
     Whoami,
 }
 

@@ -1,6 +1,7 @@
-//! `pinion user`, `pinion role` and `pinion token`.
+//! `pinion user`, `pinion role`, `pinion token` and `pinion quota`.
 
 pub(super) mod left;
+mod limits;
 mod tokens;
 
 use crate::cli::security::{AccessArguments, PrefixArguments, RoleCommand, UserCommand};
@@ -13,13 +14,13 @@ use pinion_common::table::Table as Columns;
 use pinion_common::text::Notation;
 use pinion_common::{exit, text};
 use pinion_security::table::{ADMIN, Change, MONITOR};
-use pinion_security::{Access, Prefixes, Rights};
+use pinion_security::{Access, Prefixes, Rights, Table, UserLimit};
 use pinion_types::key::Escaped;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-/// A subcommand of one of the three.
+/// A subcommand of one of the four.
 pub(crate) trait Command: clap::Subcommand + 'static {
     /// Does it, and prints its result.
     async fn run(self, cluster: &Cluster, connection: &ConnectArguments) -> Result<()>;
@@ -36,11 +37,11 @@ impl Command for UserCommand {
     async fn run(self, cluster: &Cluster, connection: &ConnectArguments) -> Result<()> {
         let output = connection.output;
         let (name, roles, earlier) = match self {
-            Self::Whoami => return whoami(&cluster.identity().await?, output),
+            Self::Whoami => return whoami(cluster, output).await,
             Self::List => {
-                let users = cluster.change_access(Change::None).await?.users;
-                return list_users(users.iter(), output);
+                return list_users(&cluster.change_access(Change::None).await?, None, output);
             }
+            Self::Limit(arguments) => return limits::limit_user(cluster, arguments, output).await,
             Self::Remove { name } => {
                 let table = cluster.change_access(Change::RemoveUser(name.clone())).await?;
                 removed("user", &name, output)?;
@@ -58,7 +59,8 @@ impl Command for UserCommand {
             }
         };
         let table = cluster.change_access(Change::SetUser(name.clone(), roles)).await?;
-        list_users(table.users.get_key_value(&name).into_iter(), output)?;
+        list_users(&table, Some(&name), output)?;
+        limits::note_if_ignored(&table, &name);
         left::say(cluster, left::after_new_roles(&table, &name, &earlier.unwrap_or_default()))
             .await;
         Ok(())
@@ -147,15 +149,16 @@ fn list(
     if output == Output::Plain { print(columns.text().as_bytes()) } else { Ok(()) }
 }
 
-fn list_users<'a>(
-    users: impl Iterator<Item = (&'a String, &'a BTreeSet<String>)>,
-    output: Output,
-) -> Result<()> {
+/// Prints one user, or all.
+fn list_users(table: &Table, only: Option<&str>, output: Output) -> Result<()> {
+    let users = table.users.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
     let row = |(name, roles): (&String, &BTreeSet<String>)| {
         let listed = roles.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-        (vec![name.clone(), listed], json!({ "user": name, "roles": roles }))
+        let applies = table.limit_of(name).is_some();
+        let (cell, limit) = limits::limit_row(table.limits.get(name).copied(), applies);
+        (vec![name.clone(), listed, cell], json!({ "user": name, "roles": roles, "limit": limit }))
     };
-    list(&["user", "roles"], users.map(row), output)
+    list(&["user", "roles", "limit"], users.map(row), output)
 }
 
 fn list_roles<'a>(
@@ -175,7 +178,8 @@ fn keys_row(what: &str, name: &str, keys: &Prefixes) -> (Vec<String>, Value) {
     (fields, json!({ what: name, "read": read, "write": write }))
 }
 
-fn whoami(Identity { name, rights }: &Identity, output: Output) -> Result<()> {
+async fn whoami(cluster: &Cluster, output: Output) -> Result<()> {
+    let Identity { name, rights } = &cluster.identity().await?;
     let all = Prefixes::new(Vec::new(), vec![Vec::new(); rights.has_all_keys().into()]);
     let (mut fields, mut object) = keys_row("name", name, rights.prefixes().unwrap_or(&all));
     let role = match rights {
@@ -184,5 +188,9 @@ fn whoami(Identity { name, rights }: &Identity, output: Output) -> Result<()> {
     };
     fields.push(role.unwrap_or_default().to_owned());
     object["role"] = role.into();
-    list(&["name", "read", "write", "role"], [(fields, object)].into_iter(), output)
+    let own = Some(cluster.own_limit().await?).filter(|limit| *limit != UserLimit::default());
+    let (cell, limit) = limits::limit_row(own, true);
+    fields.push(cell);
+    object["limit"] = limit;
+    list(&["name", "read", "write", "role", "limit"], [(fields, object)].into_iter(), output)
 }

@@ -4,6 +4,7 @@ mod bad_input;
 mod changes;
 mod folders;
 mod leases;
+mod limit_records;
 mod operating;
 mod reload;
 mod reports;

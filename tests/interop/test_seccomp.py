@@ -206,6 +206,8 @@ def back_up(tour):
 def administer_users(tour):
     tour.run_all("role set readers --read a", "user add app --write app/", "role list")
     tour.run_all("user set app --role readers", "user list", "user whoami", "token list")
+    tour.run_all("user limit app --calls 1k", "quota set app --prefix app/ --size 1G")
+    tour.run_all("quota list", "quota remove app")
     tour.run(f"token revoke {tour.field('token create app', 'id')}")
     tour.run_all("cert client app --out app", "cert monitor monitor --out monitor")
     # In a data directory, the folder gets that directory's owner.

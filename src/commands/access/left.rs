@@ -24,6 +24,11 @@ pub(crate) async fn say(cluster: &Cluster, notes: Vec<String>) {
     for note in notes {
         eprintln!("pinion: note: {note}");
     }
+    say_open_stores(cluster).await;
+}
+
+/// Names the stores that ask for no identity at all.
+pub(super) async fn say_open_stores(cluster: &Cluster) {
     let stores = timeout(ASK_MAX, cluster.stores()).await.and_then(Result::ok).unwrap_or_default();
     let stores = stores.iter().filter(|it| !it.addresses.is_empty()).map(|it| it.id);
     let ask = async |id| {
