@@ -86,6 +86,8 @@ fn a_quota_is_refused_while_an_older_store_is_present_or_absent() {
             }
             let client = connect_first(&cluster).await;
             let is_refused = async || {
+                // A change that is sent to a leader without power has an unknown outcome.
+                client.change_access(Change::None).await.unwrap();
                 let error = set_quota(&client, 100).await.unwrap_err();
                 let said = error.to_string();
                 assert!(matches!(error, Error::Refused(Refusal::InvalidArgument(_))), "{said}");
