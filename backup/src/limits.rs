@@ -94,7 +94,8 @@ async fn add(
     }
     Ok(left_out.first().map(|first| {
         let count = left_out.len();
-        let text = format!("{count} of the backup's {kind} are not restored, such as {first}");
+        let text =
+            format!("some of the backup's {kind} ({count}) are not restored, such as {first}");
         Omission { kind, text }
     }))
 }
