@@ -33,7 +33,7 @@ impl<'a> StoreFormats<'a> {
         self.allow(recorded);
     }
 
-    /// Adopts the accepted formats of the engine at a cluster's first start, when there is no link yet.
+    /// Adopts the engine's accepted formats at a cluster's first start, when there is no link yet.
     pub(crate) async fn found(self) -> Result<(), ShardError> {
         let formats = (self.accepted() & FormatSet::ALL) | FormatSet::NEW_CLUSTER;
         if !formats.is_empty() {

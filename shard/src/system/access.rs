@@ -1,6 +1,6 @@
 //! A store's copy of users, roles, tokens, limits and quotas. A store asks the coordinator once a
-//! second whether its copy is up to date, if it has certificates or its cluster has ever had a limit
-//! or a quota.
+//! second whether its copy is up to date, if it has certificates or its cluster has ever had a
+//! limit or a quota.
 
 use crate::cluster::formats::StoreFormats;
 use crate::cluster::system_region::ClusterCall;
