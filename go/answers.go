@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"pinion.invalid/pinion/internal/generated"
 	"pinion.invalid/pinion/internal/rpc"
@@ -34,6 +35,9 @@ const (
 	rightsChangedWords = "connect again"
 	stoppedWords       = "the store stopped during this call"
 )
+
+// The user is over its limit. The store is healthy, and has done no part of the call.
+const rateLimited = "rateLimited"
 
 type kind struct {
 	name  string
@@ -105,7 +109,7 @@ func fromRefusal(refusal any, effect effect) *Error {
 	default:
 		err = ofKind(kind{}, "the answer is newer than this client")
 	}
-	if mayBeDone(err.Kind, effect) {
+	if mayBeDone(err.Kind, effect) && err.Code != rateLimited {
 		return inDoubt(err, effect)
 	}
 	return err
@@ -130,6 +134,7 @@ func fromStoreError(refusal *generated.CommonError) *Error {
 		message = "the peer lost its region or stopped"
 	}
 	err := ofKind(storeKinds[refusal.Which], message)
+	err.retryAfter = time.Duration(refusal.ServerBusy.RetryAfterMs) * time.Millisecond
 	if refusal.Which == generated.CommonErrorIsTooLarge {
 		err.addSizes(refusal.TooLarge.Got, refusal.TooLarge.Limit)
 	}

@@ -12,6 +12,8 @@ import (
 const (
 	pauseMin = 4 * time.Millisecond
 	pauseMax = 250 * time.Millisecond
+	// A store may ask for a longer pause, but its user's limit may be raised meanwhile.
+	retryAfterMax = time.Second
 	// A try with less time would probably turn a definite refusal into an unknown outcome.
 	tryTimeMin = 50 * time.Millisecond
 	// The store gives up this much earlier than the caller, or by a twentieth of the time. Its
@@ -76,7 +78,7 @@ func (b *budget) isNear() bool { return b.left() < b.pause+2*tryTimeMin }
 // backOff pauses after a failed try. It returns the call's error if there can be no other try.
 func (b *budget) backOff(last *Error) *Error {
 	b.pause = clamp(2*b.pause, pauseMin, pauseMax)
-	pause := jitter(b.pause)
+	pause := clamp(last.retryAfter, jitter(b.pause), retryAfterMax)
 	if b.left() < pause+tryTimeMin {
 		return last.because(context.DeadlineExceeded)
 	}

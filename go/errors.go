@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 )
 
 // The classes of errors, for [errors.Is]. After any error but ErrUndetermined, an atomic write has
@@ -87,6 +88,8 @@ type Error struct {
 	class   error
 	// A context's error, ErrProtocol, or nil.
 	cause error
+	// The pause that a busy store has asked for.
+	retryAfter time.Duration
 }
 
 func (e *Error) Error() string { return "pinion: " + e.message }

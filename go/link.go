@@ -176,7 +176,7 @@ func firstRefusal(results answer) any {
 func (l *link) judge(err *Error, b *budget, began time.Duration) {
 	took, retires := rpc.Now()-began, false
 	switch {
-	case errors.Is(err, context.Canceled):
+	case errors.Is(err, context.Canceled), err.Code == rateLimited:
 	case errors.Is(err, context.DeadlineExceeded):
 		retires = took >= tellingTimeMin
 	case err.Kind == "shuttingDown", err.Kind == "notLeader", err.Kind == "undetermined":

@@ -25,6 +25,8 @@ use std::time::Duration;
 const KEYS_AT_ONCE: usize = 256;
 /// How long an answer may take beyond the time that the store was given.
 const GRACE: Duration = Duration::from_millis(500);
+/// A `serverBusy` within this time comes from load or from the user's limit. The store stays.
+const PROMPT_MAX: Duration = Duration::from_millis(750);
 
 impl Cluster {
     /// Makes a call at the hosting store, and again at others while nothing was done. `call` gets
@@ -42,7 +44,9 @@ impl Cluster {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
-            if matches!(failure, Failure::Again(..) | Failure::Final(Error::Undetermined(_))) {
+            let is_lost =
+                matches!(failure, Failure::Again(..) | Failure::Final(Error::Undetermined(_)));
+            if is_lost && !matches!(failure, Failure::Again(_, Pause::AtLeast(_))) {
                 self.known.host_turn.set(Some(turn.wrapping_add(1)));
                 self.learn_stores().await;
             }
@@ -72,11 +76,16 @@ impl Cluster {
             self.pool.forget(store, address);
             Err(ClientError::TimedOut(time))
         });
+        let is_prompt = now().since(until - time) < PROMPT_MAX.min(time * 3 / 4);
         answer.inspect(|_| retry.answered()).map_err(|error| match error {
             error if is_write && error.may_be_committed() => {
                 Failure::Final(Error::Undetermined(error))
             }
             ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
+            // A late `serverBusy` may mean that the store reaches no leader.
+            ClientError::Refused(Refusal::ServerBusy { retry_after }) if is_prompt => {
+                Failure::Again(error, Pause::AtLeast(retry_after))
+            }
             ClientError::Refused(refusal) if !may_pass(&refusal) => {
                 Failure::Final(Error::Refused(refusal))
             }

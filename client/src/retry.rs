@@ -10,6 +10,8 @@ use std::time::Duration;
 /// The first pause, and the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// A store may ask for a longer pause, but its user's limit may be raised meanwhile.
+const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long an answer may take before others are asked.
 const DOUBT_AFTER: Duration = Duration::from_secs(1);
 /// Tries in a row without a pause: each follows a refusal that said who to ask instead.
@@ -134,9 +136,9 @@ impl Retry {
                 Duration::ZERO
             }
             Pause::None | Pause::Growing => self.pause(),
-            Pause::AtLeast(least) => self.pause().max(least),
+            Pause::AtLeast(least) => self.pause().max(least.min(ASKED_PAUSE_MAX)),
         };
-        if now() + wait >= self.deadline {
+        if now() + wait + self.time_to_refuse(pause) >= self.deadline {
             return Err(Error::TimedOut { after: self.timeout, last: self.cause_of(why) });
         }
         self.cause = Some(Box::new((why, now() + wait)));
@@ -145,6 +147,14 @@ impl Retry {
             sleep(wait).await;
         }
         Ok(())
+    }
+
+    /// How long a busy store may take to refuse the next try, judged by the last one. A write
+    /// with less time would turn that refusal into an unknown outcome.
+    fn time_to_refuse(&self, pause: Pause) -> Duration {
+        let Pause::AtLeast(_) = pause else { return Duration::ZERO };
+        let sent = self.cause.as_deref().map_or(self.deadline - self.timeout, |(_, at)| *at);
+        sent.elapsed().min(DOUBT_AFTER) * 5 / 4
     }
 
     /// Why the call has run out of time. A last try that had little time left says nothing by

@@ -76,7 +76,7 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     message = _WITHOUT_DOUBT.get(kind, message).removesuffix(_OLD_DOUBT)
     exception = _CLASSES.get(kind, errors.StoreError)(message)
     exception.retryable |= error.get("retryable", False)
-    if _may_be_done(kind, effect):
+    if _may_be_done(kind, effect) and cause.get("code") != codes.RATE_LIMITED:
         exception = unanswered(exception, effect)
     exception.kind = kind
     # The `tooLarge` of txn.capnp has its text in `what`.
@@ -87,6 +87,8 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
         exception.lease = detail
     if kind == "notLeader" and isinstance(detail, dict):
         exception._leader_address = detail.get("leaderAddress", "")
+    if kind == "serverBusy" and isinstance(detail, dict):
+        exception._retry_after = detail.get("retryAfterMs", 0) / 1000
     key = detail.get("key") if isinstance(detail, dict) else detail
     exception.key = key if isinstance(key, bytes) else None
     return exception

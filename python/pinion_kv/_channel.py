@@ -12,7 +12,7 @@ import weakref
 from collections.abc import Callable
 
 from ._answers import Effect, Struct, from_error, from_exception, unanswered
-from ._codes import REMOTE, of_exception
+from ._codes import RATE_LIMITED, REMOTE, of_exception
 from ._errors import PinionError, TimedOutError, UnavailableError, UndeterminedError
 from ._questions import NEVER, Call, Questions
 from ._rpc import AbortedError, Failure
@@ -220,7 +220,7 @@ class Channel:
         if (
             error.kind in _RETIRING_KINDS
             or isinstance(error, UndeterminedError)
-            or (is_late and isinstance(error, UnavailableError))
+            or (is_late and isinstance(error, UnavailableError) and error.code != RATE_LIMITED)
         ):
             self.standing.is_retired = True
 

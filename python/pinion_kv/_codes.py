@@ -9,6 +9,8 @@ from __future__ import annotations
 # The channel puts this before the reason of an exception or an `Abort` of the store.
 REMOTE = "remote exception: "
 STOPPING = "the store is stopping; unanswered calls were not executed"
+# The user is over its limit. The store is healthy, and has done no part of the call.
+RATE_LIMITED = "rateLimited"
 _DENIED = f"{REMOTE}permission denied: "
 _RIGHTS_CHANGED = "connect again"
 _STOPPED_DURING_CALL = "the store stopped during this call"

@@ -8,10 +8,12 @@ import random
 import time
 
 from ._answers import Struct
-from ._errors import InvalidArgumentError
+from ._errors import InvalidArgumentError, PinionError
 
 _PAUSE_SECONDS_MIN = 0.004
 _PAUSE_SECONDS_MAX = 0.25
+# A store may ask for a longer pause, but its user's limit may be raised meanwhile.
+_RETRY_AFTER_SECONDS_MAX = 1.0
 # A try with less time would probably turn a definite refusal into an unknown outcome.
 TRY_SECONDS_MIN = 0.05
 _TIMEOUT_MS_MAX = 2**32 - 1
@@ -79,9 +81,11 @@ class Deadline:
         """Returns whether there is time for a pause and another try."""
         return self.seconds_left() >= self._pause + TRY_SECONDS_MIN
 
-    async def back_off(self) -> bool:
+    async def back_off(self, after: PinionError | None = None) -> bool:
         """Pauses before the next try. Returns False if there is no time for one."""
         pause = random.uniform(self._pause / 2, self._pause)
+        if after:
+            pause = max(pause, min(after._retry_after, _RETRY_AFTER_SECONDS_MAX))
         self._pause = min(2 * self._pause, _PAUSE_SECONDS_MAX)
         if self.seconds_left() < pause + TRY_SECONDS_MIN:
             return False

@@ -64,7 +64,8 @@ class LoopDriver:
             deadline = Deadline.until(end)
             if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
                 raise answer
-            work = self._stores.take_over(target, method, request, effect, deadline, bool(answer))
+            assert not isinstance(answer, dict)
+            work = self._stores.take_over(target, method, request, effect, deadline, answer)
             return await run_async(work, deadline, effect)
         finally:
             answer = None
@@ -132,7 +133,8 @@ class ThreadDriver:
             deadline = Deadline.until(end)
             if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
                 raise answer
-            work = self._stores.take_over(target, method, request, effect, deadline, bool(answer))
+            assert not isinstance(answer, dict)
+            work = self._stores.take_over(target, method, request, effect, deadline, answer)
             return await run_blocking(work, deadline, effect)
         finally:
             answer = None

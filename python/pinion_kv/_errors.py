@@ -28,6 +28,8 @@ class PinionError(Exception):
 
     _is_unimplemented = False
     _leader_address = ""
+    # The pause that a busy store has asked for, in seconds.
+    _retry_after = 0.0
 
 
 class UndeterminedError(PinionError):

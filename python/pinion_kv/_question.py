@@ -34,7 +34,7 @@ class Question:
                 return await connection.call("txn", self._method, request, Effect.READ, turn)
             except (UnavailableError, TimedOutError, ConflictError) as error:
                 is_answer = self._method == "outcome" and error.kind == "rolledBack"
-                if is_answer or not await deadline.back_off():
+                if is_answer or not await deadline.back_off(error):
                     raise
 
 

@@ -154,7 +154,7 @@ class Session:
                 return session
         self.close()
         with contextlib.suppress(TimedOutError):
-            if await self.deadline.back_off():
+            if await self.deadline.back_off(after):
                 await self._admit_retry(session, after)
                 return session
         return None

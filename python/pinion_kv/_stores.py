@@ -106,7 +106,7 @@ class Stores:
             try:
                 return await connection.call(target, method, timed, effect, deadline)
             except PinionError as error:
-                if not (error.retryable and await deadline.back_off()):
+                if not (error.retryable and await deadline.back_off(error)):
                     raise
 
     async def take_over(
@@ -116,11 +116,11 @@ class Stores:
         request: Struct,
         effect: Effect,
         deadline: Deadline,
-        is_retry: bool,
+        refusal: PinionError | None,
     ) -> Struct:
         """Makes a call for a driver that has no channel, or whose try has changed nothing."""
-        if is_retry:
-            await deadline.back_off()
+        if refusal:
+            await deadline.back_off(refusal)
         # A client that makes only one call needs only one connection.
         elif self._current and self._current.is_usable():
             self.pool.grow(self._current)

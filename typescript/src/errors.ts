@@ -13,6 +13,8 @@ export class PinionError extends Error {
   declare key?: Buffer;
   /** Nothing was changed, and the same call or a new transaction may succeed. */
   retryable = false;
+  /** The pause that a busy store has asked for. */
+  declare retryAfterMs?: number;
 }
 
 /** A write or a commit may or may not take effect. The client has not sent it again. */

@@ -127,7 +127,7 @@ export async function transact<T>(
         if (!(error instanceof PinionError && error.retryable)) throw error;
         if (await restart(attempt, hosted)) continue;
         hosted.release();
-        if (!(await dispatcher.backOff(deadline))) throw error;
+        if (!(await dispatcher.backOff(deadline, error))) throw error;
         hosted = new Hosted(dispatcher, request, deadline);
       }
     }

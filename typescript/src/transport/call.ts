@@ -107,8 +107,7 @@ export class Call<Params extends object, Results extends Answer, Value>
     const { plan } = this;
     const answer = plan.method.read(readContent(payload));
     if (answer.error) {
-      const error = failures.fromError(answer.error, plan.effect);
-      this.onError(error, failures.retryAfterMs(answer.error));
+      this.onError(failures.fromError(answer.error, plan.effect));
     } else if (answer.which === "unknown") {
       this.onError(failures.fromUnknown(plan.effect));
     } else {
@@ -186,10 +185,10 @@ export class Call<Params extends object, Results extends Answer, Value>
     if (timeoutMs >= this.tryMs) this.dispatcher.schedule.move(this, time + timeoutMs);
   }
 
-  private onError(error: PinionError, retryAfterMs = 0): void {
+  private onError(error: PinionError): void {
     this.judge(error);
     this.land();
-    this.retryOrFail(error, retryAfterMs);
+    this.retryOrFail(error);
   }
 
   private land(): void {
@@ -198,9 +197,9 @@ export class Call<Params extends object, Results extends Answer, Value>
     this.dispatcher.vacate(this.lane, this.bytes);
   }
 
-  private retryOrFail(error: PinionError, retryAfterMs = 0): void {
+  private retryOrFail(error: PinionError): void {
     const mayRetry = error.retryable && !this.lane.pin && !this.plan.isOneTry;
-    const pauseMs = mayRetry ? this.deadline.nextPauseMs(retryAfterMs) : undefined;
+    const pauseMs = mayRetry ? this.deadline.nextPauseMs(error.retryAfterMs) : undefined;
     if (pauseMs === undefined) {
       this.fail(error);
       return;

@@ -2,6 +2,8 @@ import { performance } from "node:perf_hooks";
 
 const PAUSE_MS_MIN = 4;
 const PAUSE_MS_MAX = 250;
+/** A store may ask for a longer pause, but its user's limit may be raised meanwhile. */
+const RETRY_AFTER_MS_MAX = 1000;
 /** A try with less time would probably turn a definite refusal into an unknown outcome. */
 const TRY_MS_MIN = 50;
 
@@ -36,7 +38,8 @@ export class Deadline {
   /** Returns the pause before the next try, or undefined if there is no time for one. */
   nextPauseMs(wishedMs = 0): number | undefined {
     const longestMs = Math.min(Math.max(this.pauseMs, 2 * wishedMs), PAUSE_MS_MAX);
-    const pauseMs = (longestMs * (1 + Math.random())) / 2;
+    const ownMs = (longestMs * (1 + Math.random())) / 2;
+    const pauseMs = Math.max(ownMs, Math.min(wishedMs, RETRY_AFTER_MS_MAX));
     this.pauseMs = Math.min(2 * this.pauseMs, PAUSE_MS_MAX);
     return this.leftMs() < pauseMs + TRY_MS_MIN ? undefined : pauseMs;
   }

@@ -62,8 +62,8 @@ export class Dispatcher implements StoresOwner {
   }
 
   /** Pauses before the next try. Returns false if there is no time for one. */
-  async backOff(deadline: Deadline): Promise<boolean> {
-    const pauseMs = deadline.nextPauseMs();
+  async backOff(deadline: Deadline, after?: PinionError): Promise<boolean> {
+    const pauseMs = deadline.nextPauseMs(after?.retryAfterMs);
     if (pauseMs === undefined) return false;
     await new Promise<void>((resolve, reject) => {
       const end = (error?: PinionError): void => {

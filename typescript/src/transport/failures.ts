@@ -20,6 +20,9 @@ const STOPPING = "the store is stopping; unanswered calls were not executed";
 const RIGHTS_CHANGED = "connect again";
 const STOPPED_DURING_CALL = "the store stopped during this call";
 
+/** The user is over its limit. The store is healthy, and has done no part of the call. */
+const RATE_LIMITED = "rateLimited";
+
 /** Stores of 0.3.0 and earlier send no code. Their messages begin with these words. */
 const OLD_CODES = [
   ["the first lease needs all stores", "leasesNotReady"],
@@ -73,7 +76,9 @@ export function fromError(sent: Cause, effect: Effect): PinionError {
   }
   let error = new (CLASSES[cause.which] ?? errors.StoreError)(message);
   if ("retryable" in sent && sent.retryable) error.retryable = true;
-  if (mayBeDone(cause.which, effect)) error = unanswered(error, effect);
+  if (cause.which === "serverBusy") error.retryAfterMs = cause.serverBusy.retryAfterMs;
+  const isLimited = cause.code === RATE_LIMITED;
+  if (mayBeDone(cause.which, effect) && !isLimited) error = unanswered(error, effect);
   error.kind = cause.which;
   const code = cause.code || oldCode(cause);
   if (code) error.code = code;
@@ -85,12 +90,6 @@ export function fromError(sent: Cause, effect: Effect): PinionError {
     if (cause.which === "leaseForeign") error.lease = cause.leaseForeign;
   }
   return error;
-}
-
-/** Returns how long the store wants the client to pause after this error. */
-export function retryAfterMs(sent: Cause): number {
-  const cause = sent.which === "store" ? sent.store : sent;
-  return cause.which === "serverBusy" ? cause.serverBusy.retryAfterMs : 0;
 }
 
 /** Converts a member of a union that is newer than the package. It counts like `internal`. */
@@ -141,7 +140,7 @@ export function retires(error: PinionError, isLate: boolean): boolean {
   if (error instanceof UndeterminedError || error.code === "rightsChanged") return true;
   if (RETIRING_KINDS.includes(error.kind ?? "")) return true;
   // A prompt `serverBusy` means load. A late one may mean that the store reaches no leader.
-  return isLate && error instanceof errors.UnavailableError;
+  return isLate && error instanceof errors.UnavailableError && error.code !== RATE_LIMITED;
 }
 
 function mayBeDone(kind: Cause["which"], effect: Effect): boolean {

@@ -271,7 +271,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     // A prompt refusal means load. A late one may mean that the store reaches no leader.
     kj::Duration promptMax = std::min(failoverAfter, (flight.deadline - flight.sentAt) / 2);
     bool isLate = now() - flight.sentAt > promptMax;
-    bool isUnavailable = failure.error.kind == ErrorKind::UNAVAILABLE;
+    // A store that limits the user's rate is healthy.
+    bool isUnavailable =
+        failure.error.kind == ErrorKind::UNAVAILABLE && failure.error.code != "rateLimited";
     if (failure.leavesStore || (isLate && isUnavailable)) flight.connection->retire();
   }
 
