@@ -4,6 +4,7 @@
 //! replaces it without a lock.
 
 use crate::audit::Audit;
+use crate::rates::Rates;
 use crate::tls::explain;
 use crate::{Certificate, Credentials, Digest, Error, Kind, Mode, Prefixes, Rights, Secret};
 use crate::{ExceededQuotas, ShutOut, Subject, Table, UserLimit, simulated};
@@ -65,6 +66,7 @@ struct Inner {
     generation: AtomicU64,
     plain_connections: AtomicU64,
     audit: Audit,
+    rates: Rates,
 }
 
 impl Proof {
@@ -184,6 +186,10 @@ impl Gate {
         self.0.plain_connections.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn rates(&self) -> &Rates {
+        &self.0.rates
+    }
+
     pub(crate) fn count_plain(&self) -> &AtomicU64 {
         &self.0.plain_connections
     }
@@ -194,6 +200,7 @@ impl Gate {
         if let Some(table) = table {
             self.0.exceeded.set(&table);
             self.shut_out(&ShutOut { keys: table.revoked.clone(), ..ShutOut::default() });
+            self.0.rates.update(&table, now());
             self.0.table.store(Arc::new(table));
             self.0.generation.fetch_add(1, Ordering::Release);
         }

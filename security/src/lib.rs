@@ -24,6 +24,8 @@ mod gate;
 mod limits;
 #[doc(hidden)]
 pub mod opening;
+#[doc(hidden)]
+pub mod rates;
 mod rights;
 mod secret;
 mod session;

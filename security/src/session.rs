@@ -109,6 +109,12 @@ impl Session {
         self.limit.as_ref().map(|(user, limit)| (user.as_str(), *limit))
     }
 
+    /// The store's buckets for that limit, if it has a rate.
+    #[doc(hidden)]
+    pub fn buckets(&self) -> Option<std::sync::Arc<crate::rates::Buckets>> {
+        self.gate.rates().of(self.limit()?.0)
+    }
+
     /// Adds an entry to the audit log. A store without certificates keeps none.
     pub fn record(&self, event: Event, detail: &str) {
         if self.gate.credentials().mode() != crate::Mode::Plain {

@@ -178,12 +178,7 @@ impl ReceiveBuffer {
 
     /// A reader of the first `length` bytes, which `first` found to be a message.
     pub(crate) fn reader(&self, length: usize) -> capnp::Result<MessageReader<'_>> {
-        let mut bytes = self.bytes(length);
-        let options = ReaderOptions {
-            traversal_limit_in_words: Some(length / 8 * TRAVERSAL_FACTOR + TRAVERSAL_WORDS_MIN),
-            nesting_limit: 64,
-        };
-        capnp::serialize::read_message_from_flat_slice_no_alloc(&mut bytes, options)
+        read_message(self.bytes(length))
     }
 
     /// Forgets the first `length` bytes.
@@ -192,6 +187,16 @@ impl ReceiveBuffer {
         self.start += length;
         assert!(self.start <= self.end, "only what came is taken");
     }
+}
+
+/// A reader of one whole message, which begins on a whole word.
+#[inline]
+pub(crate) fn read_message(mut bytes: &[u8]) -> capnp::Result<MessageReader<'_>> {
+    let options = ReaderOptions {
+        traversal_limit_in_words: Some(bytes.len() / 8 * TRAVERSAL_FACTOR + TRAVERSAL_WORDS_MIN),
+        nesting_limit: 64,
+    };
+    capnp::serialize::read_message_from_flat_slice_no_alloc(&mut bytes, options)
 }
 
 /// The length in bytes of the message that `bytes` begins with, header and all, once enough of the

@@ -17,6 +17,7 @@
 //! - A `Finish` cancels a read. A client's write that was delivered runs to its end: libraries send
 //!   `Finish` for every promise that the program drops.
 //! - No call begins that the connection's session has no right to (`guard`, `permits`).
+//! - A call above its user's rates waits, and is then refused (`throttle`).
 //! - Answers with data say `noFinishNeeded`, so that nothing is kept for them.
 
 mod acknowledgements;
@@ -40,6 +41,7 @@ mod presence;
 mod priority;
 mod queue;
 mod room;
+mod throttle;
 mod tickets;
 mod turns;
 mod unsent;
@@ -70,6 +72,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
+#[doc(hidden)]
+pub use throttle::HeldBack;
 pub use tickets::{Ticket, Tickets};
 
 /// What a store serves to its connections.

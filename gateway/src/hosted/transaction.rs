@@ -21,7 +21,7 @@ use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::client::scope::Scope;
-use pinion_capnp::txn::hosted::{self, Answer, Begin, Promise, Reply, Step};
+use pinion_capnp::txn::hosted::{self, Answer, Begin, Progress, Promise, Reply, Step};
 use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_client::security::Rights;
 use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
@@ -49,6 +49,7 @@ pub(super) struct Handle {
     caller: Rc<Remote>,
     /// The region of its latest change, for the line about a slow commit.
     changed: Cell<RegionId>,
+    progress: Progress,
 }
 
 /// A step, or the error of a write that could not be read.
@@ -82,17 +83,18 @@ pub(super) fn start(
 ) -> Handle {
     let ((queue, mut steps), caller) =
         (unbounded(), Remote::new(session, options.has_signs_of_life));
+    let deadline = deadline_after(options.timeout);
     let handle = Handle {
         queue,
         is_ending: Cell::new(false),
         commits: Cell::new(false),
         caller: caller.clone(),
         changed: Cell::default(),
+        progress: Progress::new(deadline),
     };
     drop(spawn(async move {
         let session = &*caller.session;
         let _charge = session.room.charge(TASK_BYTES);
-        let deadline = deadline_after(options.timeout);
         let mut next = Some((begun, None));
         while let Some((begun, footprint)) = next {
             caller.ended_as.set(None);
@@ -136,6 +138,7 @@ impl Ended {
 
 impl hosted::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
+        self.progress.note(&step);
         match step {
             Step::Commit | Step::CommitSerializable => {
                 self.commits.set(self.commits.get() | !self.is_ending.replace(true));
@@ -157,6 +160,7 @@ impl hosted::Transaction for Handle {
     }
 
     fn fail(&self, refusal: Refusal) {
+        self.progress.end();
         if !self.is_ending.replace(true) {
             drop(self.queue.unbounded_send(Err(refusal)));
         }
@@ -164,6 +168,10 @@ impl hosted::Transaction for Handle {
 
     fn ended_as(&self) -> Option<u64> {
         self.caller.ended_as.get()
+    }
+
+    fn progress(&self) -> Option<&Progress> {
+        Some(&self.progress)
     }
 }
 

@@ -456,6 +456,17 @@ impl Shard {
         let traffic = pool.traffic();
         samples.count("received_bytes_total", "Bytes that came on connections", traffic.received);
         samples.count("sent_bytes_total", "Bytes that went on connections", traffic.sent);
+        let held = pool.held_back();
+        samples.count(
+            "calls_limit_delayed_total",
+            "Calls that a user's limit slowed",
+            held.delayed,
+        );
+        samples.count(
+            "calls_limit_refused_total",
+            "Calls that a user's limit refused",
+            held.refused,
+        );
         for (reason, total) in self.0.connections.closes.totals() {
             samples.0.push(Sample {
                 name: "connections_closed_total",

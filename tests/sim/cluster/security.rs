@@ -6,6 +6,7 @@ mod leases;
 mod limit_records;
 mod lock_tries;
 mod methods;
+mod rates;
 mod secrecy;
 mod usage;
 

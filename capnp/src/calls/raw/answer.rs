@@ -5,6 +5,7 @@ use super::method::RawMethod;
 use crate::connection::rpc;
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, list_length};
+use crate::generated::common_capnp::error;
 use crate::generated::raw_capnp as schema;
 use crate::interface::{Answer, Message};
 use crate::{OperationResult, Page, Pairs, RawAnswer, RawReply, Refusal, Remaining, Results};
@@ -52,11 +53,15 @@ pub(crate) fn write_answer(
             &mismatch
         }
     };
-    write_error_answer(method, error, results);
+    write_error(error_of_answer(method, results), error);
 }
 
-fn write_error_answer(method: RawMethod, error: &Refusal, results: any_pointer::Builder<'_>) {
-    let builder = match method {
+/// Begins the error of the answer to a call of `method`.
+pub(crate) fn error_of_answer(
+    method: RawMethod,
+    results: any_pointer::Builder<'_>,
+) -> error::Builder<'_> {
+    match method {
         RawMethod::Get => results.init_as::<schema::get_answer::Builder<'_>>().init_error(),
         RawMethod::Batch => results.init_as::<schema::batch_answer::Builder<'_>>().init_error(),
         RawMethod::BatchGet => {
@@ -74,8 +79,7 @@ fn write_error_answer(method: RawMethod, error: &Refusal, results: any_pointer::
         | RawMethod::DeleteRange => {
             results.init_as::<schema::done_answer::Builder<'_>>().init_error()
         }
-    };
-    write_error(builder, error);
+    }
 }
 
 /// Writes a reply if it is of the kind that the method asks for.

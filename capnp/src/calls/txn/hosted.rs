@@ -1,7 +1,12 @@
 //! Hosted transactions: those that a store runs for its caller, by the interfaces `Txn` and
 //! `Transaction`. `wire` converts their calls and answers.
 
+mod progress;
 pub(crate) mod wire;
+
+#[doc(hidden)]
+pub use progress::Progress;
+pub(crate) use progress::Stage;
 
 use super::{Failure, FlatPage, Found, LeasedEdit, Leases, ScanKeys, TxnPage};
 use futures_util::future::LocalBoxFuture;
@@ -179,6 +184,12 @@ pub trait Transaction {
     /// How many tries of its connection had ended before its last one. `None` while it is open.
     #[doc(hidden)]
     fn ended_as(&self) -> Option<u64> {
+        None
+    }
+
+    /// How far it has come. A host that serves users with limits must keep this.
+    #[doc(hidden)]
+    fn progress(&self) -> Option<&Progress> {
         None
     }
 }

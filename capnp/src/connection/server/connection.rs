@@ -15,6 +15,7 @@ use super::pool::Membership;
 use super::priority::Priority;
 use super::queue::{QueueEnd, WRITE_BYTES_MAX};
 use super::room::AnswerRoom;
+use super::throttle::Throttle;
 use super::turns::Usage;
 use super::unsent::Unsent;
 use super::work::{Answered, Task};
@@ -75,6 +76,8 @@ pub(super) struct Connection<S, F, M, J> {
     pub(super) exports: Exports,
     pub(super) failed: FailedAnswers,
     pub(super) guard: Guard,
+    /// `None` unless the peer's user has a limit on its rates.
+    pub(super) throttle: Option<Box<Throttle>>,
     watch: Watch,
     pub(super) membership: Membership,
     /// Room for the answers that other cores send.
@@ -131,6 +134,7 @@ where
             exports: Exports::new(),
             failed: FailedAnswers::default(),
             guard: Guard::new(None),
+            throttle: None,
             watch: Watch {
                 timer: None,
                 check: now,
@@ -154,6 +158,7 @@ where
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let now = now();
         let _sight = self.guard.begin_turn(now);
+        self.review_limit();
         let membership = self.membership.check(context);
         if self.membership.update_limits(&mut self.limits) {
             self.watch.check = now;
@@ -185,6 +190,9 @@ where
             Err(error) => Poll::Ready(Err(error)),
         };
         self.membership.count_calls(self.usage.calls() - calls_before);
+        if self.throttle.is_some() {
+            self.end_limited_turn(context, now);
+        }
         if !is_link && self.membership.is_pool_tight() {
             self.receive.shrink();
             self.send.shrink();
@@ -248,7 +256,8 @@ where
 
     /// Whether all calls that have begun are answered.
     fn is_quiet(&self) -> bool {
-        self.calls_in_flight() == 0 && self.send.len() == 0 && !self.has_plain_work()
+        self.calls_in_flight() + self.waiting_bytes() + self.send.len() == 0
+            && !self.has_plain_work()
     }
 
     fn poll_rounds(
@@ -298,9 +307,10 @@ where
         now: Instant,
     ) -> Result<bool, ConnectionError> {
         self.room.presence().set_full(self.is_full(), now);
-        if self.is_at_bound() {
+        let holds_too_much = self.waiting_bytes() >= self.bytes_in_flight_max;
+        if self.is_at_bound() || holds_too_much {
             // A peer that is not read is not silent.
-            if self.has_used_allowance() {
+            if self.has_used_allowance() || holds_too_much {
                 self.room.presence().hear(now);
             }
             self.watch.held_back = now;
@@ -343,11 +353,12 @@ where
             + self.send.capacity().saturating_sub(self.unsent.bytes())
             + (self.calls.held_bytes() - uncounted)
             + self.room.bytes()
+            + self.waiting_bytes()
             + self.room.tickets().held_bytes()
             + self.plain.inbox.borrow().held_bytes()
     }
 
-    fn calls_in_flight(&self) -> usize {
+    pub(super) fn calls_in_flight(&self) -> usize {
         self.calls.len() + self.plain.inbox.borrow().len()
     }
 
@@ -356,7 +367,7 @@ where
         self.plain.has_queued() || self.plain.inbox.borrow().has_outcomes()
     }
 
-    fn is_at_bound(&self) -> bool {
+    pub(super) fn is_at_bound(&self) -> bool {
         self.is_full() || self.has_used_allowance() || self.send.len() >= self.answer_bytes_max
     }
 
@@ -374,7 +385,7 @@ where
 
     /// Handles the messages that are there whole, up to a bound. Says whether there were any.
     fn start_calls(&mut self, now: Instant) -> Result<bool, ConnectionError> {
-        let mut any = false;
+        let mut any = self.throttle.is_some() && self.start_waiting_calls(now)?;
         // The buffer goes out and back, so that readers on it and the rest of the connection are
         // apart.
         let mut receive = std::mem::take(&mut self.receive);
@@ -397,7 +408,7 @@ where
                     let handled = receive
                         .reader(length)
                         .map_err(ConnectionError::from)
-                        .and_then(|message| self.handle(&message, length, now));
+                        .and_then(|message| self.handle(&message, receive.bytes(length), now));
                     receive.take(length);
                     if let Err(error) = handled {
                         break Err(error);
@@ -510,7 +521,12 @@ where
         if !inbox.has_outcomes() {
             return;
         }
-        self.cork.answers += inbox.take_answers(&mut self.send);
+        let unsent = self.send.len();
+        let answers = inbox.take_answers(&mut self.send);
+        self.cork.answers += answers;
+        if let Some(throttle) = &mut self.throttle {
+            throttle.pay_answers(answers, self.send.len() - unsent);
+        }
         let returned = inbox.take_returned();
         drop(inbox);
         for (question, method, outcome) in returned {
@@ -528,6 +544,7 @@ where
     /// go on that other callers may wait for. Says whether there were any answers.
     fn collect_answers(&mut self, context: &mut Context<'_>, slice: TimeSlice) -> bool {
         let mut any = false;
+        let (answers, unsent) = (self.cork.answers, self.send.len());
         loop {
             // A scan that is postponed counts with its bound, which is more than its page takes.
             let room = self.answer_bytes_max + self.first_scan_bytes();
@@ -543,6 +560,9 @@ where
             if std::mem::replace(&mut any, true) && slice.is_over() {
                 break;
             }
+        }
+        if let Some(throttle) = &mut self.throttle {
+            throttle.pay_answers(self.cork.answers - answers, self.send.len() - unsent);
         }
         self.has_unpolled_write &= !self.calls.are_all_waiting();
         any

@@ -35,6 +35,7 @@ use pinion_types::StoreId;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 const NO_REDIRECT: &str = "answers go to the caller alone";
 
@@ -44,6 +45,8 @@ struct Question {
     id: u32,
     bytes: usize,
     now: Instant,
+    /// How long its user's limit has held it since then.
+    waited: Duration,
 }
 
 impl<S, F, M, J> Connection<S, F, M, J>
@@ -58,16 +61,25 @@ where
     pub(super) fn queue_message(&mut self, message: &[u8], now: Instant) -> bool {
         let Some(plain) = PlainMessage::read(message, &self.limits.request) else { return false };
         let PlainMessage { question, export, operation, timeout_ms } = plain;
-        matches!(self.exports.imported(export), Some(Target::Raw))
+        let may_start = matches!(self.exports.imported(export), Some(Target::Raw))
             && self.check_question(question).is_ok()
-            && self.queue_plain(question, (operation, Context::default(), timeout_ms), now)
+            && self.throttle.as_mut().is_none_or(|it| it.pay_plain(message.len(), now));
+        if !may_start {
+            return false;
+        }
+        let plain = (operation, Context::default(), timeout_ms);
+        let is_queued = self.queue_plain(question, plain, now);
+        if !is_queued && let Some(throttle) = &mut self.throttle {
+            throttle.undo_plain(message.len());
+        }
+        is_queued
     }
 
     /// Does what the message says. An error ends the connection.
     pub(super) fn handle(
         &mut self,
         reader: &MessageReader<'_>,
-        bytes: usize,
+        bytes: &[u8],
         now: Instant,
     ) -> Result<(), ConnectionError> {
         let root = reader.get_root::<message::Reader<'_>>()?;
@@ -80,7 +92,10 @@ where
                 if self.plain.inbox.borrow().contains(question) {
                     self.collect_plain();
                 }
-                if self.calls.finish(question) || self.plain.inbox.borrow_mut().finish(question) {
+                if self.calls.finish(question)
+                    || self.plain.inbox.borrow_mut().finish(question)
+                    || self.throttle.as_mut().is_some_and(|it| it.cancel(question))
+                {
                     self.send.push(&rpc::canceled(question));
                 } else {
                     self.failed.forget(question);
@@ -151,16 +166,51 @@ where
     fn handle_call(
         &mut self,
         call: call::Reader<'_>,
-        bytes: usize,
+        bytes: &[u8],
         now: Instant,
     ) -> Result<(), ConnectionError> {
-        let question = Question { id: call.get_question_id(), bytes, now };
-        self.check_question(question.id)?;
+        let id = call.get_question_id();
+        self.check_question(id)?;
+        let target = self.target_of(call)?;
+        if let (Some(throttle), Ok(target)) = (&mut self.throttle, &target) {
+            let room = (&mut self.send, self.bytes_in_flight_max);
+            if !throttle.admit((call, bytes), target, room, now) {
+                return Ok(());
+            }
+        }
+        let question = Question { id, bytes: bytes.len(), now, waited: Duration::ZERO };
+        self.start_call(question, call, target)
+    }
+
+    /// Starts a call that has waited for its user's limit since `arrived`.
+    pub(super) fn resume_call(
+        &mut self,
+        reader: &MessageReader<'_>,
+        target: Target,
+        bytes: usize,
+        arrived: Instant,
+    ) -> Result<(), ConnectionError> {
+        let message::Call(call) = reader.get_root::<message::Reader<'_>>()?.which()? else {
+            unreachable!("only calls wait")
+        };
+        let call = call?;
+        let id = call.get_question_id();
+        self.check_question(id)?;
+        let question = Question { id, bytes, now: arrived, waited: arrived.elapsed() };
+        self.start_call(question, call, Ok(target))
+    }
+
+    fn start_call(
+        &mut self,
+        question: Question,
+        call: call::Reader<'_>,
+        target: Result<Target, Message>,
+    ) -> Result<(), ConnectionError> {
         let method = (call.get_interface_id(), call.get_method_id());
         let params = call.get_params()?.get_content();
         let admitted = self.guard.admit(question.id, method);
         // A missing right says more than the missing capability that follows from it.
-        let (target, admitted) = match (self.target_of(call)?, admitted) {
+        let (target, admitted) = match (target, admitted) {
             (Err(_), Err(denial)) => (Err(denial), Ok(())),
             other => other,
         };
@@ -232,6 +282,7 @@ where
             (Target::Pinion, (PINION, PINION_LOGIN)) => {
                 let tried = self.guard.log_in(id, &read_call(id, params, limits)?);
                 self.room.presence().caller().identify(self.guard.session());
+                self.review_limit();
                 tried?
             }
             (Target::Pinion, (PINION, PINION_ENROLL)) => {
@@ -285,7 +336,7 @@ where
                 hosted::begin(&**host, &self.guard, &mut self.exports, id, params)?
             }
             (Target::Host(host), (TXN, method)) => {
-                hosted::single(&**host, &self.guard, id, method, params, limits)?
+                hosted::single(&**host, &self.guard, id, method, params, limits, question.waited)?
             }
             (Target::Transaction(transaction), (TRANSACTION, method)) => {
                 hosted::step(&**transaction, &self.guard, id, method, params, limits)?

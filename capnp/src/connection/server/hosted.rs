@@ -18,6 +18,7 @@ use capnp::any_pointer::Reader;
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::FutureExt as _;
 use pinion_txn::lease::LeaseCall;
+use std::time::Duration;
 
 /// A call's task. An error is its answer.
 pub(super) type Started = Result<Task, Message>;
@@ -50,6 +51,7 @@ pub(super) fn single(
     method: u16,
     params: Reader<'_>,
     limits: &RequestLimits,
+    waited: Duration,
 ) -> Started {
     let results = Results::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
     let (mut call, timeout) =
@@ -60,6 +62,7 @@ pub(super) fn single(
     } else if let Single::Line(line) = &mut call {
         line.user = guard.user();
     }
+    let timeout = timeout.map(|timeout| timeout.saturating_sub(waited));
     Ok(task(question, results, host.call_for(call, timeout, &guard.rights())))
 }
 

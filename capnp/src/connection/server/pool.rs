@@ -16,7 +16,7 @@ mod clients;
 
 use super::caller::Meter;
 use super::turns::Turns;
-use super::{AnswerRoom, CallerId, ConnectionError};
+use super::{AnswerRoom, CallerId, ConnectionError, HeldBack};
 use pinion_runtime::{Instant, now, wall_clock};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -52,6 +52,7 @@ pub struct Pool {
     /// The link that is not charged for a large message.
     exempt: Cell<Option<u64>>,
     traffic: Cell<Traffic>,
+    held_back: Cell<HeldBack>,
     turns: Rc<Turns>,
     /// When the connection began its turn that runs.
     turn_began: Cell<Instant>,
@@ -113,6 +114,7 @@ impl Pool {
             evictions: Cell::new(0),
             exempt: Cell::new(None),
             traffic: Cell::default(),
+            held_back: Cell::default(),
             turns: Rc::default(),
             turn_began: Cell::default(),
             running: Cell::new(0),
@@ -151,6 +153,12 @@ impl Pool {
     /// What the connections have carried.
     pub fn traffic(&self) -> Traffic {
         self.traffic.get()
+    }
+
+    /// The calls that users' limits have held back.
+    #[doc(hidden)]
+    pub fn held_back(&self) -> HeldBack {
+        self.held_back.get()
     }
 
     /// When the connection that runs began its turn. A call that has come in it needs no look at
@@ -318,6 +326,13 @@ impl Membership {
         self.member.meter.add_bytes(bytes);
         let traffic = self.pool.traffic.get();
         self.pool.traffic.set(Traffic { sent: traffic.sent + bytes as u64, ..traffic });
+    }
+
+    /// Notes calls that the user's limit has held back.
+    pub(super) fn count_held_back(&self, more: HeldBack) {
+        let HeldBack { delayed, refused } = self.pool.held_back.get();
+        let (delayed, refused) = (delayed + more.delayed, refused + more.refused);
+        self.pool.held_back.set(HeldBack { delayed, refused });
     }
 
     /// Notes what the connection holds now.

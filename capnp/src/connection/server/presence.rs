@@ -2,6 +2,7 @@
 //! being read.
 
 use super::Caller;
+use crate::calls::raw::Progress;
 use pinion_runtime::Instant;
 use std::cell::Cell;
 use std::time::Duration;
@@ -28,6 +29,8 @@ pub enum Weight {
 pub struct Presence {
     caller: Caller,
     heard: Cell<Option<Instant>>,
+    /// Operations of `Raw.each` that were skipped. `None` unless the peer's user has a limit.
+    skipped_parts: Cell<Option<usize>>,
     is_full: Cell<bool>,
     was_full: Cell<Option<Instant>>,
     weight: Cell<Weight>,
@@ -90,6 +93,22 @@ impl Presence {
 
     pub(super) fn set_memory_short(&self, is_short: bool) {
         self.is_memory_short.set(is_short);
+    }
+
+    pub(super) fn count_skipped_parts(&self, is_counting: bool) {
+        self.skipped_parts.update(|count| is_counting.then(|| count.unwrap_or(0)));
+    }
+
+    /// The peer will send skipped operations again, and must not pay twice. A call still costs one.
+    pub(super) fn note_skipped_parts(&self, parts: &[Progress]) {
+        if let Some(before) = self.skipped_parts.get() {
+            let skipped = parts.iter().filter(|part| **part == Progress::Skipped).count();
+            self.skipped_parts.set(Some(before + skipped.min(parts.len().saturating_sub(1))));
+        }
+    }
+
+    pub(super) fn take_skipped_parts(&self) -> usize {
+        self.skipped_parts.replace(Some(0)).unwrap_or(0)
     }
 
     pub(super) fn hear(&self, now: Instant) {

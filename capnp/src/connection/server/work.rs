@@ -272,7 +272,11 @@ where
             }
         }
         Task::Each(call) => {
-            write_answer(question, &boxed(|| services.raw.run_each(*call, &room)).await)
+            let answer = boxed(|| services.raw.run_each(*call, &room)).await;
+            if let Ok(answer) = &answer {
+                room.presence().note_skipped_parts(&answer.progress);
+            }
+            write_answer(question, &answer)
         }
         Task::Outcome(ticket) => {
             write_answer::<()>(question, &room.tickets().redeem(ticket).await.flatten())

@@ -46,10 +46,10 @@ pub(crate) const LEASE: u16 = 8;
 
 pub(crate) const TRANSACTION: u64 = transaction::Client::TYPE_ID;
 pub(crate) const GET: u16 = 0;
-const SCAN: u16 = 1;
+pub(crate) const SCAN: u16 = 1;
 pub(crate) const WRITE: u16 = 2;
-const COMMIT: u16 = 3;
-const ROLLBACK: u16 = 4;
+pub(crate) const COMMIT: u16 = 3;
+pub(crate) const ROLLBACK: u16 = 4;
 pub(crate) const LOCK: u16 = 5;
 pub(crate) const RESTART: u16 = 6;
 pub(crate) const LOCK_FREE: u16 = 7;

@@ -59,19 +59,7 @@ impl Results {
             Ok(reply) => write_reply(results, reply, None),
             Err(refusal) => {
                 let refusal = &*sight::failure(refusal);
-                let mut error = match self {
-                    Self::Get => results.init_as::<get_answer::Builder<'_>>().init_error(),
-                    Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),
-                    Self::Done => results.init_as::<done_answer::Builder<'_>>().init_error(),
-                    Self::Reserve => results.init_as::<reserve_answer::Builder<'_>>().init_error(),
-                    Self::Lease => results.init_as::<lease_answer::Builder<'_>>().init_error(),
-                    Self::Commit | Self::Outcome => {
-                        results.init_as::<commit_answer::Builder<'_>>().init_error()
-                    }
-                    Self::DeleteRange => {
-                        results.init_as::<delete_range_answer::Builder<'_>>().init_error()
-                    }
-                };
+                let mut error = self.init_error(results);
                 // The failure of these calls does not say that nothing was committed.
                 let is_of_transaction = !matches!(self, Self::Outcome | Self::Lease);
                 error.set_retryable(is_of_transaction && is_retryable(refusal));
@@ -87,6 +75,21 @@ impl Results {
             }
         }
         message
+    }
+
+    /// Begins the error of such results.
+    pub(crate) fn init_error(self, results: Builder<'_>) -> error::Builder<'_> {
+        match self {
+            Self::Get => results.init_as::<get_answer::Builder<'_>>().init_error(),
+            Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),
+            Self::Done => results.init_as::<done_answer::Builder<'_>>().init_error(),
+            Self::Reserve => results.init_as::<reserve_answer::Builder<'_>>().init_error(),
+            Self::Lease => results.init_as::<lease_answer::Builder<'_>>().init_error(),
+            Self::Commit | Self::Outcome => {
+                results.init_as::<commit_answer::Builder<'_>>().init_error()
+            }
+            Self::DeleteRange => results.init_as::<delete_range_answer::Builder<'_>>().init_error(),
+        }
     }
 
     pub(crate) fn read(self, results: Reader<'_>) -> Result<Answer, DecodeError> {

@@ -1,0 +1,171 @@
+//! Which calls count against a user's limit, and how each is refused.
+//!
+//! A user cannot call `TxnKv` for keys, nor `Link`, so neither appears here.
+
+use crate::calls::admin::{Admin, AskUsage};
+use crate::calls::raw::answer::error_of_answer;
+use crate::calls::raw::method::RawMethod;
+use crate::calls::txn::hosted::wire::{
+    ATOMIC_WRITE, COMMIT, DELETE_RANGE, GET, LEASE, LOCK, LOCK_FREE, RESTART, ROLLBACK, Results,
+    SCAN, TRANSACTION, TXN, TXN_GET, TXN_SCAN, WRITE,
+};
+use crate::calls::watch::{Next, Watch};
+use crate::connection::methods::{LOADER, LOADER_DONE, LOADER_PUT, RAW, RAW_EACH};
+use crate::connection::rpc;
+use crate::convert::millis32;
+use crate::generated::admin_capnp::usage_answer;
+use crate::generated::watch_capnp::{next_answer, next_request};
+use crate::generated::{raw_capnp as raw, txn_capnp as txn};
+use crate::interface::{Interface, MESSAGE_WORDS, Message, Method};
+use capnp::any_pointer::Reader;
+use capnp_rpc::rpc_capnp::exception;
+use std::time::Duration;
+
+/// The `code` of a `serverBusy` that a limit has caused. Clients compare it.
+const RATE_LIMITED: &str = "rateLimited";
+const ADMIN_USAGE: u16 = <AskUsage as Method<Admin>>::NUMBER;
+const WATCH_NEXT: u16 = <Next as Method<Watch>>::NUMBER;
+
+/// What a limit needs to know of a call.
+#[derive(Clone, Copy)]
+pub(super) struct Cost {
+    pub(super) kind: Kind,
+    /// Each key of a list counts as one call.
+    pub(super) calls: usize,
+    /// The caller's timeout, or 0.
+    pub(super) timeout_ms: u32,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Raw(RawMethod),
+    Each,
+    Watch,
+    Usage,
+    /// A call of `Txn`.
+    Single(Results),
+    /// A step that reads or locks keys.
+    Read(Results),
+    Write,
+    Chunk,
+    /// These cost nothing, but follow the earlier calls of their transaction or load.
+    CommitOrRestart,
+    Rollback,
+    LoadDone,
+}
+
+/// The cost of a call. `None` if no limit concerns it.
+pub(super) fn of(method: (u64, u16), params: Reader<'_>) -> capnp::Result<Option<Cost>> {
+    /// The number of keys and the timeout of a request of this type.
+    macro_rules! read {
+        (raw::$request:ident $(, $list:ident)?) => {{
+            let request: raw::$request::Reader<'_> = params.get_as()?;
+            (0 $(+ request.$list()?.len())?, request.get_timeout_ms())
+        }};
+        (txn::$request:ident $(, $list:ident)?) => {{
+            let request: txn::$request::Reader<'_> = params.get_as()?;
+            (0 $(+ request.$list()?.len())?, request.get_header()?.get_timeout_ms())
+        }};
+        ($request:ty, $list:ident) => {
+            (params.get_as::<$request>()?.$list()?.len(), 0)
+        };
+    }
+    let (kind, (keys, timeout_ms)) = match (method, RawMethod::of(method.1), Results::of(method)) {
+        ((RAW, RAW_EACH), ..) => {
+            let request: raw::raw_each_request::Reader<'_> = params.get_as()?;
+            (Kind::Each, (request.get_operations()?.len(), 0))
+        }
+        ((RAW, _), Some(method), _) => {
+            let size = match method {
+                RawMethod::Get | RawMethod::GetTtl => read!(raw::get_request),
+                RawMethod::Put => read!(raw::put_request),
+                RawMethod::Delete => read!(raw::delete_request),
+                RawMethod::Batch => read!(raw::batch_request, get_operations),
+                RawMethod::BatchGet => read!(raw::batch_get_request, get_keys),
+                RawMethod::BatchPut => read!(raw::batch_put_request, get_pairs),
+                RawMethod::BatchDelete => read!(raw::batch_delete_request, get_keys),
+                RawMethod::DeleteRange => read!(raw::delete_range_request),
+                RawMethod::Scan => read!(raw::scan_request),
+                RawMethod::CompareAndSwap => read!(raw::compare_and_swap_request),
+            };
+            (Kind::Raw(method), size)
+        }
+        ((TXN, method), _, Some(results)) => {
+            let size = match method {
+                TXN_GET => read!(txn::get_request, get_keys),
+                TXN_SCAN => read!(txn::scan_request),
+                ATOMIC_WRITE => read!(txn::atomic_write_request, get_mutations),
+                DELETE_RANGE => read!(txn::delete_range_request),
+                LEASE if !keeps_or_ends_leases(params.get_as()?) => read!(txn::lease_request),
+                _ => return Ok(None),
+            };
+            (Kind::Single(results), size)
+        }
+        // `lock` has the parameters of `get`.
+        ((TRANSACTION, GET | LOCK), ..) => {
+            (Kind::Read(Results::Get), read!(txn::transaction::get_params::Reader<'_>, get_keys))
+        }
+        ((TRANSACTION, SCAN | LOCK_FREE), ..) => (Kind::Read(Results::Scan), (1, 0)),
+        ((TRANSACTION, WRITE), ..) => {
+            (Kind::Write, read!(txn::transaction::write_params::Reader<'_>, get_mutations))
+        }
+        ((TRANSACTION, COMMIT | RESTART), ..) => (Kind::CommitOrRestart, (0, 0)),
+        ((TRANSACTION, ROLLBACK), ..) => (Kind::Rollback, (0, 0)),
+        ((LOADER, LOADER_PUT), ..) => {
+            let request: raw::bulk_loader::put_params::Reader<'_> = params.get_as()?;
+            (Kind::Chunk, (request.get_pairs()?.len(), 0))
+        }
+        ((LOADER, LOADER_DONE), ..) => (Kind::LoadDone, (0, 0)),
+        ((Watch::ID, WATCH_NEXT), ..) => {
+            (Kind::Watch, (1, params.get_as::<next_request::Reader<'_>>()?.get_timeout_ms()))
+        }
+        ((Admin::ID, ADMIN_USAGE), ..) => (Kind::Usage, (1, 0)),
+        _ => return Ok(None),
+    };
+    Ok(Some(Cost { kind, calls: keys.max(1) as usize, timeout_ms }))
+}
+
+/// Whether the call keeps a lease or a place in a lock's line, or releases them.
+fn keeps_or_ends_leases(request: txn::lease_request::Reader<'_>) -> bool {
+    use txn::lease_request::{KeepAlive, Revoke};
+    request.has_line() || matches!(request.which(), Ok(KeepAlive(_) | Revoke(_)))
+}
+
+impl Kind {
+    /// Whether a `Finish` cancels the call, as it would after its start.
+    pub(super) fn may_cancel(self) -> bool {
+        use RawMethod::{BatchGet, Get, GetTtl, Scan};
+        matches!(self, Self::Watch | Self::Raw(Get | BatchGet | Scan | GetTtl))
+    }
+
+    /// The answer `serverBusy`, with a text and a code for which `Refusal` has no fields.
+    pub(super) fn refusal(self, question: u32, text: &str, retry_after: Duration) -> Message {
+        let mut message = rpc::message(MESSAGE_WORDS);
+        let results = rpc::begin_results(&mut message, question);
+        let of_txn = |error| store_error(error, text);
+        let mut error = match self {
+            Self::Raw(method) => error_of_answer(method, results),
+            Self::Each => results.init_as::<raw::raw_each_answer::Builder<'_>>().init_error(),
+            Self::Usage => results.init_as::<usage_answer::Builder<'_>>().init_error(),
+            Self::Watch => of_txn(results.init_as::<next_answer::Builder<'_>>().init_error()),
+            Self::Single(form) | Self::Read(form) => of_txn(form.init_error(results)),
+            Self::Write => of_txn(Results::Done.init_error(results)),
+            Self::Chunk | Self::CommitOrRestart | Self::Rollback | Self::LoadDone => {
+                return rpc::exception(question, exception::Type::Overloaded, text);
+            }
+        };
+        error.set_message(text);
+        error.set_code(RATE_LIMITED);
+        error.init_server_busy().set_retry_after_ms(millis32(retry_after));
+        message
+    }
+}
+
+fn store_error<'a>(
+    mut error: txn::error::Builder<'a>,
+    text: &str,
+) -> crate::generated::common_capnp::error::Builder<'a> {
+    error.set_message(text);
+    error.set_retryable(true);
+    error.init_store()
+}

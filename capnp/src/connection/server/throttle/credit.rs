@@ -1,0 +1,215 @@
+//! One connection's share of its user's buckets.
+//!
+//! A connection spends a portion without touching the shared words, and settles at the end of its
+//! turn. Between its turns it keeps only its places in the buckets' lines.
+//!
+//! The bytes of an answer are known too late to hold its call back. So each call pays in advance
+//! for an answer like the recent ones, and the real answer corrects that.
+
+use pinion_runtime::Instant;
+use pinion_security::rates::{BURST_NS, Bucket, Buckets, PS_PER_NS, Place};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// The advance for one answer at most. A call that waits long at the store keeps its advance.
+const ADVANCE_PS_MAX: i64 = BURST_NS * PS_PER_NS;
+/// Before a user's first answer, a call expects so many bytes, and at most a quarter of a burst.
+const FIRST_ANSWER_BYTES: usize = 1 << 20;
+
+pub(super) struct Credit {
+    buckets: Arc<Buckets>,
+    calls: Account,
+    bytes: Account,
+    /// The advance of the next call.
+    expected_ps: i64,
+    has_answers: bool,
+    /// The calls without an answer, and the sum of their advances.
+    unanswered: i64,
+    advance_ps: i64,
+}
+
+/// The connection's balance in one bucket.
+struct Account {
+    price_ps: i64,
+    /// Calls pass while this is positive. Without a limit it is always 1.
+    balance_ps: i64,
+    place: Option<Place>,
+}
+
+impl Credit {
+    pub(super) fn new(buckets: Arc<Buckets>) -> Self {
+        let (calls, bytes) = (Account::new(&buckets.calls), Account::new(&buckets.bytes));
+        let expected_ps = bytes.cost(FIRST_ANSWER_BYTES).min(ADVANCE_PS_MAX / 4);
+        let (has_answers, unanswered, advance_ps) = (false, 0, 0);
+        Self { buckets, calls, bytes, expected_ps, has_answers, unanswered, advance_ps }
+    }
+
+    pub(super) fn buckets(&self) -> &Arc<Buckets> {
+        &self.buckets
+    }
+
+    /// Whether a call may pass now, whatever it costs. If not, the connection stands in line.
+    #[inline]
+    pub(super) fn is_available(&mut self, now: Instant) -> bool {
+        (self.calls.balance_ps > 0 && self.bytes.balance_ps > 0) || self.refill(now)
+    }
+
+    #[inline(never)]
+    fn refill(&mut self, now: Instant) -> bool {
+        self.calls.line_up(&self.buckets.calls, now);
+        self.bytes.line_up(&self.buckets.bytes, now);
+        if !self.wait(now).is_zero() {
+            return false;
+        }
+        self.calls.take_portion(&self.buckets.calls);
+        self.bytes.take_portion(&self.buckets.bytes);
+        if !self.has_answers
+            && let Ok(bytes @ 1..) = usize::try_from(self.buckets.answer_bytes.load(Relaxed))
+        {
+            self.expected_ps = self.bytes.cost(bytes).min(ADVANCE_PS_MAX);
+        }
+        true
+    }
+
+    /// The time until the connection's places are due.
+    pub(super) fn wait(&self, now: Instant) -> Duration {
+        self.calls.wait(&self.buckets.calls, now).max(self.bytes.wait(&self.buckets.bytes, now))
+    }
+
+    /// The rate that makes the connection wait longer, with its unit.
+    pub(super) fn tighter_rate(&self, now: Instant) -> (u64, &'static str) {
+        let Buckets { calls, bytes, .. } = &*self.buckets;
+        match bytes.rate() {
+            Some(rate) if self.bytes.wait(bytes, now) == self.wait(now) => (rate, "bytes"),
+            _ => (calls.rate().unwrap_or_default(), "calls"),
+        }
+    }
+
+    /// The time in which the rates allow so much.
+    pub(super) fn time_for(&self, calls: usize, bytes: usize) -> Duration {
+        let cost_ps = self.calls.cost(calls).max(self.bytes.cost(bytes));
+        Duration::from_nanos((cost_ps / PS_PER_NS).unsigned_abs())
+    }
+
+    /// Pays for a message of so many calls and bytes.
+    #[inline]
+    pub(super) fn pay(&mut self, calls: usize, bytes: usize) {
+        self.calls.spend(self.calls.cost(calls));
+        self.bytes.spend(self.bytes.cost(bytes).saturating_add(self.expected_ps));
+        self.unanswered += 1;
+        self.advance_ps += self.expected_ps;
+    }
+
+    /// Undoes the last payment, which was for one call.
+    pub(super) fn undo(&mut self, bytes: usize) {
+        self.refund_calls(1);
+        self.bytes.spend(-self.bytes.cost(bytes).saturating_add(self.expected_ps));
+        self.unanswered -= 1;
+        self.advance_ps -= self.expected_ps;
+    }
+
+    pub(super) fn refund_calls(&mut self, calls: usize) {
+        self.calls.spend(-self.calls.cost(calls));
+    }
+
+    /// Pays for so many answers, which have so many bytes together.
+    pub(super) fn pay_answers(&mut self, count: usize, bytes: usize) {
+        if self.bytes.price_ps == 0 || count == 0 {
+            return;
+        }
+        self.bytes.spend(self.bytes.cost(bytes));
+        self.keep_advances(self.unanswered - signed(count));
+        let average_ps = self.bytes.cost(bytes / count).min(ADVANCE_PS_MAX);
+        if std::mem::replace(&mut self.has_answers, true) {
+            self.expected_ps = self.expected_ps.midpoint(average_ps);
+        } else {
+            self.expected_ps = average_ps;
+            self.buckets.answer_bytes.store((bytes / count) as u64, Relaxed);
+        }
+    }
+
+    /// Refunds the advances of all calls but so many.
+    fn keep_advances(&mut self, calls: i64) {
+        if self.unanswered > calls.max(0) {
+            let kept_ps = self.advance_ps / self.unanswered * calls.max(0);
+            self.bytes.spend(kept_ps - self.advance_ps);
+            (self.unanswered, self.advance_ps) = (calls.max(0), kept_ps);
+        }
+    }
+
+    /// Ends a turn.
+    pub(super) fn settle(&mut self, calls_in_flight: usize, now: Instant) {
+        self.keep_advances(signed(calls_in_flight));
+        self.calls.settle(&self.buckets.calls, now);
+        self.bytes.settle(&self.buckets.bytes, now);
+    }
+}
+
+impl Drop for Credit {
+    fn drop(&mut self) {
+        self.buckets.bytes.refund((self.advance_ps / PS_PER_NS).unsigned_abs());
+        self.calls.leave_line(&self.buckets.calls);
+        self.bytes.leave_line(&self.buckets.bytes);
+    }
+}
+
+impl Account {
+    fn new(bucket: &Bucket) -> Self {
+        let price_ps = bucket.price_ps();
+        Self { price_ps, balance_ps: (price_ps == 0).into(), place: None }
+    }
+
+    #[inline]
+    fn cost(&self, units: usize) -> i64 {
+        self.price_ps.saturating_mul(signed(units))
+    }
+
+    #[inline]
+    fn spend(&mut self, cost_ps: i64) {
+        self.balance_ps = self.balance_ps.saturating_sub(cost_ps);
+    }
+
+    /// Takes a place if the balance is used up.
+    fn line_up(&mut self, bucket: &Bucket, now: Instant) {
+        if self.balance_ps <= 0 {
+            self.settle(bucket, now);
+            self.place.get_or_insert_with(|| bucket.take_place(now));
+        }
+    }
+
+    fn wait(&self, bucket: &Bucket, now: Instant) -> Duration {
+        let place = self.place.filter(|_| self.balance_ps <= 0);
+        place.map_or(Duration::ZERO, |place| bucket.wait_for(place, now))
+    }
+
+    fn take_portion(&mut self, bucket: &Bucket) {
+        if self.balance_ps <= 0 {
+            self.place = None;
+            self.balance_ps = bucket.portion_ns() * PS_PER_NS;
+        }
+    }
+
+    fn settle(&mut self, bucket: &Bucket, now: Instant) {
+        if self.price_ps == 0 {
+            return;
+        }
+        match std::mem::take(&mut self.balance_ps).div_euclid(PS_PER_NS) {
+            0 => {}
+            debt_ns @ ..0 => bucket.charge(debt_ns.unsigned_abs(), now),
+            unused_ns => bucket.refund(unused_ns.unsigned_abs()),
+        }
+    }
+
+    fn leave_line(&self, bucket: &Bucket) {
+        if self.place.is_some() {
+            bucket.refund(bucket.portion_ns().unsigned_abs());
+        }
+    }
+}
+
+/// No count or size comes near 2^63.
+#[inline]
+fn signed(count: usize) -> i64 {
+    (count as u64).cast_signed()
+}

@@ -1,0 +1,193 @@
+//! The token buckets that enforce users' rates on one store (decision 0097).
+//!
+//! All cores share a bucket without a lock. It counts in time: at 1,000 calls a second, a call
+//! costs 1 ms. This is the generic cell rate algorithm with a second word:
+//!
+//! - A connection takes a *place* at the end of the bucket's line. When the bucket's clock reaches
+//!   that place, the connection may spend one portion. So connections take turns.
+//! - What a connection spends beyond its portion sets the clock back, and what it leaves unused
+//!   sets it forward. So a debt delays all who wait, and keeps their order.
+//!
+//! Both words wrap around. Only their differences have a meaning.
+
+use crate::Table;
+use arc_swap::ArcSwap;
+use pinion_runtime::Instant;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// A bucket saves up its rate for this long. Too short: late timers and uneven callers lose part of
+/// their rate. Too long: a user's burst disturbs others.
+pub const BURST_NS: i64 = 100_000_000;
+/// A portion lasts this long, or as long as one unit. The portions of 256 cores fit into a burst.
+const PORTION_NS: i64 = 250_000;
+/// Prices are in picoseconds, because a byte may cost less than a nanosecond.
+pub const PS_PER_NS: i64 = 1000;
+const PS_PER_SECOND: u64 = 1_000_000_000_000;
+
+/// The buckets of one user. The default has no limit.
+#[derive(Debug, Default)]
+pub struct Buckets {
+    pub calls: Bucket,
+    pub bytes: Bucket,
+    /// Bytes of a recent answer, which new connections expect for theirs. 0 before the first.
+    pub answer_bytes: AtomicU64,
+}
+
+/// One rate of one user.
+#[derive(Debug, Default)]
+pub struct Bucket {
+    rate: Option<u64>,
+    price_ps: i64,
+    /// By how many nanoseconds the bucket's clock is behind the store's.
+    lag: AtomicU64,
+    /// The end of the line, by the bucket's clock.
+    tail: AtomicU64,
+}
+
+/// The time by a bucket's clock at which a portion is due.
+#[derive(Clone, Copy, Debug)]
+pub struct Place(u64);
+
+impl Bucket {
+    pub fn new(rate: Option<u64>, now: Instant) -> Self {
+        let price_ps = rate.map_or(0, |rate| PS_PER_SECOND / rate.max(1)).cast_signed();
+        let tail = AtomicU64::new(now.as_nanos().wrapping_add_signed(-BURST_NS));
+        Self { rate, price_ps, lag: AtomicU64::new(0), tail }
+    }
+
+    /// Units a second.
+    pub fn rate(&self) -> Option<u64> {
+        self.rate
+    }
+
+    /// The cost of one unit. It is 0 without a limit.
+    pub fn price_ps(&self) -> i64 {
+        self.price_ps
+    }
+
+    /// What a place is worth.
+    pub fn portion_ns(&self) -> i64 {
+        PORTION_NS.max(self.price_ps / PS_PER_NS)
+    }
+
+    /// Joins the line. The place must be spent, or [refunded](Self::refund).
+    pub fn take_place(&self, now: Instant) -> Place {
+        self.extend_line(self.portion_ns(), now)
+    }
+
+    /// The time until a place is due, unless others spend more or less than their portions.
+    pub fn wait_for(&self, place: Place, now: Instant) -> Duration {
+        let ahead_ns = place.0.wrapping_sub(self.clock(now)).cast_signed();
+        Duration::from_nanos(ahead_ns.try_into().unwrap_or(0))
+    }
+
+    /// Counts what was spent without a place.
+    pub fn charge(&self, cost_ns: u64, now: Instant) {
+        // Time in which the bucket was full must not pay for it.
+        self.extend_line(0, now);
+        self.lag.fetch_add(cost_ns, Relaxed);
+    }
+
+    /// Takes back what was not spent.
+    pub fn refund(&self, unused_ns: u64) {
+        self.lag.fetch_sub(unused_ns, Relaxed);
+    }
+
+    fn clock(&self, now: Instant) -> u64 {
+        now.as_nanos().wrapping_sub(self.lag.load(Relaxed))
+    }
+
+    /// Returns where the line has ended before.
+    fn extend_line(&self, length_ns: i64, now: Instant) -> Place {
+        let earliest = self.clock(now).wrapping_add_signed(-BURST_NS);
+        let start = |tail: u64| match tail.wrapping_sub(earliest).cast_signed() {
+            ..0 => earliest,
+            _ => tail,
+        };
+        let extend = |tail| Some(start(tail).wrapping_add_signed(length_ns));
+        let (Ok(tail) | Err(tail)) = self.tail.fetch_update(Relaxed, Relaxed, extend);
+        Place(start(tail))
+    }
+}
+
+/// The buckets of all users who have a rate, in the order of their names.
+#[derive(Default)]
+pub(crate) struct Rates(ArcSwap<Vec<(String, Arc<Buckets>)>>);
+
+impl Rates {
+    pub(crate) fn of(&self, user: &str) -> Option<Arc<Buckets>> {
+        let all = self.0.load();
+        let index = all.binary_search_by(|(name, _)| name.as_str().cmp(user)).ok()?;
+        Some(all[index].1.clone())
+    }
+
+    /// Follows a new table. A user whose rates have changed begins without debt.
+    pub(crate) fn update(&self, table: &Table, now: Instant) {
+        let mut all = Vec::new();
+        for (user, limit) in &table.limits {
+            let rates = (limit.calls_per_second, limit.bytes_per_second);
+            if rates == (None, None) {
+                continue;
+            }
+            let kept = self.of(user).filter(|old| (old.calls.rate, old.bytes.rate) == rates);
+            let new = || {
+                let (calls, bytes) = (Bucket::new(rates.0, now), Bucket::new(rates.1, now));
+                Arc::new(Buckets { calls, bytes, answer_bytes: AtomicU64::new(0) })
+            };
+            all.push((user.clone(), kept.unwrap_or_else(new)));
+        }
+        self.0.store(Arc::new(all));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::UserLimit;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn a_debt_delays_the_whole_line_and_a_refund_advances_it() {
+        // The second bucket has seen so many refunds that its words wrap around.
+        for lag in [0, 5_000_000_000_u64.wrapping_sub(u64::MAX)] {
+            let now = Instant::from_nanos(5_000_000_000);
+            let bucket = Bucket::new(Some(10), now);
+            bucket.lag.store(lag, Relaxed);
+            bucket.tail.fetch_sub(lag, Relaxed);
+            let places = [(); 4].map(|()| bucket.take_place(now));
+            let waits = || places.map(|place| bucket.wait_for(place, now).as_millis());
+            assert_eq!(waits(), [0, 0, 100, 200]);
+            bucket.charge(1_000_000_000, now);
+            assert_eq!(waits(), [900, 1000, 1100, 1200]);
+            bucket.refund(100_000_000);
+            assert_eq!(waits(), [800, 900, 1000, 1100]);
+        }
+    }
+
+    #[test]
+    fn an_idle_bucket_saves_up_one_burst() {
+        let bucket = Bucket::new(Some(1000), Instant::default());
+        let now = Instant::default() + Duration::from_hours(1);
+        bucket.charge(1_000_000_000, now);
+        assert_eq!(bucket.wait_for(bucket.take_place(now), now), 900 * MS);
+    }
+
+    #[test]
+    fn only_a_change_of_its_own_rates_gives_a_user_new_buckets() {
+        let (rates, mut table) = (Rates::default(), Table::default());
+        let mut set = |user: &str, calls, is_low| {
+            table.limits.insert(user.to_owned(), UserLimit::new(calls, None, is_low));
+            rates.update(&table, Instant::default());
+            rates.of("b")
+        };
+        let first = set("b", Some(5), false).unwrap();
+        assert!(Arc::ptr_eq(&first, &set("a", Some(1 << 53), false).unwrap()));
+        assert!(Arc::ptr_eq(&first, &set("b", Some(5), true).unwrap()));
+        assert_eq!(set("b", Some(0), true).unwrap().calls.portion_ns(), 1_000_000_000);
+        assert!(set("b", None, true).is_none());
+    }
+}
