@@ -13,6 +13,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// After so many tries that reached nobody, the region is looked up anew.
 const UNREACHED_MAX: u32 = 4;
@@ -202,10 +203,7 @@ impl Cluster {
                 self.known.cache.borrow_mut().remove(entry);
                 Pause::Growing
             }
-            Refusal::ServerBusy { retry_after } => {
-                self.known.busy.set(self.known.busy.get() + 1);
-                Pause::AtLeast(*retry_after)
-            }
+            Refusal::ServerBusy { retry_after } => self.pause_for_busy(*retry_after),
             Refusal::ShuttingDown => {
                 self.known.leaves(store);
                 entry.is_not_leader(store);
@@ -215,6 +213,16 @@ impl Cluster {
             _ => return Failure::Final(Error::Refused(refused)),
         };
         Failure::Again(refused.into(), pause)
+    }
+
+    /// Counts a `serverBusy`, and returns the pause after it.
+    pub(crate) fn pause_for_busy(&self, retry_after: Duration) -> Pause {
+        self.known.busy.update(|count| count + 1);
+        if self.waits_for_limit() {
+            Pause::ForLimit(retry_after)
+        } else {
+            Pause::AtLeast(retry_after)
+        }
     }
 
     /// Takes over regions as their leader says that they are. One that knows less than this client

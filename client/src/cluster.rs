@@ -66,6 +66,8 @@ pub(crate) struct Known {
     leaving: RefCell<SmallMap<StoreId, Instant>>,
     /// How often a store said that it was busy.
     pub(crate) busy: Cell<u64>,
+    /// See [`Cluster::set_waits_for_limit`].
+    waits_for_limit: Cell<bool>,
     pub(crate) clocks: Clocks,
     /// Tasks that remove the locks of transactions which are over.
     pub(crate) cleanups: Cell<usize>,
@@ -180,6 +182,7 @@ impl Cluster {
                 stores_asked: Cell::default(),
                 leaving: RefCell::default(),
                 busy: Cell::default(),
+                waits_for_limit: Cell::default(),
                 clocks: Clocks::default(),
                 cleanups: Cell::default(),
                 gathering: Gathering::default(),
@@ -216,6 +219,25 @@ impl Cluster {
     /// How often a store said that it was busy, and was asked again later.
     pub fn busy_count(&self) -> u64 {
         self.known.busy.get()
+    }
+
+    /// Whether the client is of a user who is no administrator.
+    #[doc(hidden)]
+    pub fn may_have_limit(&self) -> bool {
+        self.is_confined()
+    }
+
+    /// While this is set, the time in which stores answer `serverBusy` does not count towards a
+    /// call's timeout. It is for bulk work of a user who has a limit.
+    #[doc(hidden)]
+    pub fn set_waits_for_limit(&self, waits: bool) {
+        self.known.waits_for_limit.set(waits);
+    }
+
+    /// See [`Self::set_waits_for_limit`].
+    #[doc(hidden)]
+    pub fn waits_for_limit(&self) -> bool {
+        self.known.waits_for_limit.get()
     }
 
     /// The largest message that all reachable stores take, in bytes, if any of them tells it.

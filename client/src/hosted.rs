@@ -44,9 +44,9 @@ impl Cluster {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
-            let is_lost =
-                matches!(failure, Failure::Again(..) | Failure::Final(Error::Undetermined(_)));
-            if is_lost && !matches!(failure, Failure::Again(_, Pause::AtLeast(_))) {
+            if let Failure::Again(_, Pause::Growing) | Failure::Final(Error::Undetermined(_)) =
+                failure
+            {
                 self.known.host_turn.set(Some(turn.wrapping_add(1)));
                 self.learn_stores().await;
             }
@@ -84,7 +84,7 @@ impl Cluster {
             ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
             // A late `serverBusy` may mean that the store reaches no leader.
             ClientError::Refused(Refusal::ServerBusy { retry_after }) if is_prompt => {
-                Failure::Again(error, Pause::AtLeast(retry_after))
+                Failure::Again(error, self.pause_for_busy(retry_after))
             }
             ClientError::Refused(refusal) if !may_pass(&refusal) => {
                 Failure::Final(Error::Refused(refusal))

@@ -16,6 +16,8 @@ const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 const DOUBT_AFTER: Duration = Duration::from_secs(1);
 /// Tries in a row without a pause: each follows a refusal that said who to ask instead.
 const AT_ONCE_MAX: u32 = 3;
+/// Tries of a call that waits for its user's limit: an hour's worth or more, if the debt is large.
+const LIMITED_TRIES_MAX: u32 = 3600;
 /// How many times its timeout a call may spend on resolving the locks of dead transactions.
 const RECOVERY_TIMEOUTS_MAX: u32 = 5;
 
@@ -37,6 +39,8 @@ pub(crate) enum Pause {
     Growing,
     /// At least so long: the store asked for it.
     AtLeast(Duration),
+    /// The same, and the call's time begins anew afterwards.
+    ForLimit(Duration),
 }
 
 /// A call's tries.
@@ -136,8 +140,13 @@ impl Retry {
                 Duration::ZERO
             }
             Pause::None | Pause::Growing => self.pause(),
-            Pause::AtLeast(least) => self.pause().max(least.min(ASKED_PAUSE_MAX)),
+            Pause::AtLeast(least) | Pause::ForLimit(least) => {
+                self.pause().max(least.min(ASKED_PAUSE_MAX))
+            }
         };
+        if matches!(pause, Pause::ForLimit(_)) && self.tries < LIMITED_TRIES_MAX {
+            self.deadline = now() + wait + self.timeout.max(2 * DOUBT_AFTER);
+        }
         if now() + wait + self.time_to_refuse(pause) >= self.deadline {
             return Err(Error::TimedOut { after: self.timeout, last: self.cause_of(why) });
         }
@@ -152,7 +161,7 @@ impl Retry {
     /// How long a busy store may take to refuse the next try, judged by the last one. A write
     /// with less time would turn that refusal into an unknown outcome.
     fn time_to_refuse(&self, pause: Pause) -> Duration {
-        let Pause::AtLeast(_) = pause else { return Duration::ZERO };
+        let (Pause::AtLeast(_) | Pause::ForLimit(_)) = pause else { return Duration::ZERO };
         let sent = self.cause.as_deref().map_or(self.deadline - self.timeout, |(_, at)| *at);
         sent.elapsed().min(DOUBT_AFTER) * 5 / 4
     }

@@ -59,6 +59,7 @@ pub fn run(arguments: &ExportArguments, explain: Explain) -> anyhow::Result<Exit
             }
             ExportCommand::Txn { at, .. } => Source::Txn(at.snapshot(&client).await?),
         };
+        crate::limited::wait_for_limits(&client);
         let ended =
             Box::pin(plan.run(&client, &source, options, arguments.connection.output)).await;
         ended.map_err(|error| explain(error, &arguments.connection, Notation::Plain))

@@ -4,6 +4,7 @@ mod json;
 #[cfg(test)]
 mod tests;
 
+use crate::limited;
 use crate::options::export::{Existing, Format, ImportArguments, ImportCommand, ImportOptions};
 use crate::options::file::ExtraCells;
 use crate::rows::{BatchOptions, Batches, Record, Records, Table, counted};
@@ -99,6 +100,7 @@ impl Import {
     }
 
     async fn write(&mut self, client: &Cluster) -> Result<(), Failure> {
+        limited::wait_for_limits(client);
         self.batches.progress.tick();
         self.message_bytes_max = client.message_bytes_max().await.ok().flatten();
         let mut has_batch = !self.batches.batch.is_empty();
@@ -190,8 +192,10 @@ impl Import {
                     transaction.set_bulk(is_bulk);
                     put(transaction, batch, existing).await
                 };
-                let options = TxnOptions { timeout: self.timeout, ..TxnOptions::default() };
-                client.transact(options, work).await?
+                let run = async |timeout| {
+                    client.transact(TxnOptions { timeout, ..TxnOptions::default() }, &work).await
+                };
+                limited::with_enough_time(client, self.timeout, run).await?
             }
         };
         Ok(batch.len() - written)

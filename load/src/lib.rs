@@ -13,6 +13,7 @@ pub mod bench;
 pub mod export;
 #[doc(hidden)]
 pub mod import;
+mod limited;
 #[doc(hidden)]
 pub mod options;
 #[doc(hidden)]

@@ -265,5 +265,10 @@ fn the_rust_client_gets_no_unknown_outcome_from_a_limit() {
         };
         join_all((0..4).map(write)).await;
         assert_eq!(failures.get(), 8, "the errors name their cause");
+        // An import waits for the rest of the debt.
+        app.set_waits_for_limit(true);
+        let begun = now();
+        app.put(FAMILY, b"m/b", b"", None).await.unwrap();
+        assert!(begun.elapsed() > 20 * SECOND);
     });
 }
