@@ -10,6 +10,7 @@ import pytest
 from cluster import wait_until
 from pinion_kv._answers import Effect, from_error, from_exception
 from pinion_kv._client import _check_writes
+from pinion_kv._deadline import Deadline
 from proxy import Proxy
 from test_package import PATIENT, committed
 from test_package_callers import warm
@@ -216,6 +217,13 @@ def test_only_a_refusal_that_changed_nothing_is_retryable(kind, effect, expected
     error = from_error({kind: None}, effect)
     assert (type(error), error.kind) == (expected, kind)
     assert error.retryable == (expected is kv.UnavailableError)
+
+
+def test_a_users_limit_has_changed_nothing_and_its_pause_is_kept():
+    sent = {"serverBusy": {"retryAfterMs": 600}, "code": "rateLimited"}
+    error = from_error(sent, Effect.RANGE_WRITE)
+    assert (type(error), error.code) == (kv.UnavailableError, "rateLimited")
+    assert not asyncio.run(Deadline(0.5).back_off(error))
 
 
 @pytest.mark.parametrize("written", [0, 1])
