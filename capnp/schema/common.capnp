@@ -208,6 +208,8 @@ struct Error {
   #   together. Change fewer keys at once.
   # - "leasesNotReady" (`invalidArgument`): the first lease needs all stores, and one is too old or
   #   does not answer. A later try may succeed.
+  # - "rateLimited" (`serverBusy`): the user is over its limit of calls or bytes a second. No part
+  #   of the call was done, and the store is healthy.
   # - "quotaExceeded" (`diskFull`): the keys with a prefix take more space than `quota` allows.
 
   quota @28 :Text;

@@ -11,6 +11,7 @@ var (
 	MethodPinionTxn           = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 5}
 	MethodPinionWatch         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 6}
 	MethodPinionLogin         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 7}
+	MethodPinionDescribe      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 11}
 	MethodRawGet              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 0}
 	MethodRawPut              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 1}
 	MethodRawDelete           = wire.Method{Interface: 0xff6269c0561dc46c, Number: 2}
@@ -51,6 +52,8 @@ func All() []wire.Value {
 		new(PinionWatchResults),
 		new(PinionLoginParams),
 		new(PinionIdentity),
+		new(PinionDescribeParams),
+		new(PinionDescribeResults),
 		new(CommonEpoch),
 		new(CommonPeer),
 		new(CommonContext),
@@ -350,6 +353,43 @@ func (x *PinionIdentity) Decode(s wire.Struct) {
 		x.User.Read = s.Keys(1)
 		x.User.Write = s.Keys(2)
 	}
+}
+
+type PinionDescribeParams struct {
+	Name        wire.Text
+	LowPriority bool
+	StoreId     uint64
+}
+
+func (x *PinionDescribeParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 2, 1))
+}
+
+func (x *PinionDescribeParams) fill(b *wire.Builder, at int) {
+	b.Text(at+16, x.Name)
+	b.Bool(at, 0, x.LowPriority)
+	b.Uint64(at+8, x.StoreId)
+}
+
+func (x *PinionDescribeParams) Decode(s wire.Struct) {
+	*x = PinionDescribeParams{}
+	x.Name = s.Text(0)
+	x.LowPriority = s.Bool(0)
+	x.StoreId = s.Uint64(8)
+}
+
+type PinionDescribeResults struct {
+}
+
+func (x *PinionDescribeResults) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 0))
+}
+
+func (x *PinionDescribeResults) fill(b *wire.Builder, at int) {
+}
+
+func (x *PinionDescribeResults) Decode(s wire.Struct) {
+	*x = PinionDescribeResults{}
 }
 
 type CommonEpoch struct {

@@ -487,6 +487,66 @@ PINION_IDENTITY = Layout(
 )
 
 
+def read_pinion_describe_params(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10002:
+        d0, d1, p0 = _unpack_3(reader.buffer, at)
+    else:
+        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["name"] = reader.text(p0, at + 8)
+    value["lowPriority"] = bool(d0 & 0x1)
+    value["storeId"] = d1
+    return value
+
+
+def write_pinion_describe_params(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 3 * len(values)
+    for value in values:
+        d0 = d1 = p0 = 0
+        if (item := value.get("name")) is not None:
+            p0, item = wire.text(free - 3, item)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("lowPriority"):
+            d0 |= bool(item)
+        if item := value.get("storeId"):
+            if item >> 64:
+                raise wire.out_of_range("storeId", item)
+            d1 |= item
+        heads.append(_pack_3(d0, d1, p0))
+        free -= 3
+    heads += tails
+    return b"".join(heads)
+
+
+PINION_DESCRIBE_PARAMS = Layout(
+    0x10002,
+    read_pinion_describe_params,
+    write_pinion_describe_params,
+)
+
+
+def read_pinion_describe_results(reader: Reader, at: int, sizes: int) -> Struct:
+    value: Struct = {}
+    return value
+
+
+def write_pinion_describe_results(values: Sequence[Struct]) -> bytes:
+    return b""
+
+
+PINION_DESCRIBE_RESULTS = Layout(
+    0x0,
+    read_pinion_describe_results,
+    write_pinion_describe_results,
+)
+
+
 def read_admin_info_params(reader: Reader, at: int, sizes: int) -> Struct:
     value: Struct = {}
     return value
@@ -4566,6 +4626,8 @@ LAYOUTS: dict[str, Layout] = {
     "PinionWatchResults": PINION_WATCH_RESULTS,
     "PinionLoginParams": PINION_LOGIN_PARAMS,
     "PinionIdentity": PINION_IDENTITY,
+    "PinionDescribeParams": PINION_DESCRIBE_PARAMS,
+    "PinionDescribeResults": PINION_DESCRIBE_RESULTS,
     "AdminInfoParams": ADMIN_INFO_PARAMS,
     "AdminStoreInfo": ADMIN_STORE_INFO,
     "CommonEpoch": COMMON_EPOCH,
@@ -4688,6 +4750,13 @@ METHODS: dict[str, Method] = {
         7,
         PINION_LOGIN_PARAMS,
         PINION_IDENTITY,
+    ),
+    "Pinion.describe": Method(
+        "Pinion.describe",
+        0x8FDD6F11FFB7126D,
+        11,
+        PINION_DESCRIBE_PARAMS,
+        PINION_DESCRIBE_RESULTS,
     ),
     "Admin.info": Method(
         "Admin.info",

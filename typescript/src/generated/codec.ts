@@ -300,6 +300,42 @@ export const PinionIdentity: Codec<PinionIdentity> = {
   write: writePinionIdentity,
 };
 
+export interface PinionDescribeParams { name: string; lowPriority: boolean; storeId: bigint }
+
+function readPinionDescribeParams(r: StructReader): PinionDescribeParams {
+  return { name: r.text(0), lowPriority: r.bool(0), storeId: r.uint64(8) };
+}
+
+function writePinionDescribeParams(w: Writer, at: number, v: Init<PinionDescribeParams>): void {
+  w.text(at + 16, v.name);
+  w.bool(at, 0, v.lowPriority);
+  w.uint64(at + 8, v.storeId);
+}
+
+export const PinionDescribeParams: Codec<PinionDescribeParams> = {
+  dataWords: 2,
+  pointers: 1,
+  read: readPinionDescribeParams,
+  write: writePinionDescribeParams,
+};
+
+export type PinionDescribeResults = object;
+
+function readPinionDescribeResults(): PinionDescribeResults {
+  return {};
+}
+
+function writePinionDescribeResults(): void {
+  // It has no fields.
+}
+
+export const PinionDescribeResults: Codec<PinionDescribeResults> = {
+  dataWords: 0,
+  pointers: 0,
+  read: readPinionDescribeResults,
+  write: writePinionDescribeResults,
+};
+
 export interface CommonEpoch { confVer: bigint; version: bigint }
 
 function readCommonEpoch(r: StructReader): CommonEpoch {
@@ -3182,6 +3218,14 @@ export const pinionLogin: Method<Init<PinionLoginParams>, PinionIdentity> = {
   number: 7,
   params: PinionLoginParams,
   read: readPinionIdentity,
+};
+
+export const pinionDescribe: Method<Init<PinionDescribeParams>, PinionDescribeResults> = {
+  interfaceName: "Pinion",
+  interfaceId: 0x8fdd6f11ffb7126dn,
+  number: 11,
+  params: PinionDescribeParams,
+  read: readPinionDescribeResults,
 };
 
 export const rawGet: Method<Init<RawGetRequest>, RawGetAnswer> = {
