@@ -31,10 +31,11 @@ impl Client {
             };
             client.proved = Some(Rc::new(Proved { store, identity }));
         }
+        let client = credentials.step(1, client.with_interfaces()).await??;
         if let Some((name, is_low_priority)) = credentials.description() {
             client.describe(name, is_low_priority)?;
         }
-        credentials.step(1, client.with_interfaces()).await?
+        Ok(client)
     }
 
     /// Makes a call of the bootstrap object.

@@ -18,6 +18,9 @@ use std::time::Duration;
 /// How long the own store may take to accept a connection, or to answer.
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(1);
 
+/// The name of this client in the list of connections.
+const NAME: &str = "status port";
+
 /// The store, as the threads beside its cores know it.
 #[derive(Clone)]
 pub(in crate::server) struct Source {
@@ -40,13 +43,13 @@ impl Source {
     pub(in crate::server) async fn connect(&self) -> Result<(StoreId, Cluster)> {
         // The store may not reach its advertised address. Linux takes a wildcard for this machine.
         let &(store, address) = self.store.get().context("starting")?;
-        let credentials = self.gate.credentials().clone().routing();
+        let credentials = self.gate.credentials().clone().routing().with_name(NAME);
         let own = credentials.clone();
         let open = Rc::new(move |_| {
             let credentials = own.clone();
             let connecting = async move {
                 let connection = Connection::connect_with(address, &credentials).await?;
-                connection.describe_from(store, "status port", false).map(|()| connection)
+                connection.describe_from(store, NAME, false).map(|()| connection)
             };
             let late = || Err(ClientError::TimedOut(CONNECT_MAX));
             timeout(CONNECT_MAX, connecting).map(move |it| it.unwrap_or_else(late)).boxed_local()
