@@ -16,7 +16,12 @@ impl Cluster {
         closes: bool,
     ) -> Result<ClientList, Error> {
         let answer = match closes {
-            true => self.ask_store(store, &CloseClients(request.clone())).await,
+            true => {
+                // The answer may wait until thousands of connections have ended.
+                let connection = self.store_connection(store).await.map_err(Error::Failed)?;
+                let connection = connection.with_timeout(self.options.call_timeout);
+                connection.ask(&CloseClients(request.clone())).await.map_err(Error::Failed)
+            }
             false => self.ask_store(store, request).await,
         };
         let mut list = answer.map_err(|error| match error {

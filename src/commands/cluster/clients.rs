@@ -73,7 +73,7 @@ impl Call {
             let noun = if count == 1 { "connection" } else { "connections" };
             printer::line(format!("{verb} {count} {noun}").as_bytes())?;
         }
-        ensure!(is_complete, "some stores or cores have not answered: connections may stay open");
+        ensure!(is_complete, "the stores or cores above may still have such connections");
         if count == 0 {
             return Err(Failure::new(exit::NOT_FOUND, "no open connection matches").into());
         }
@@ -116,7 +116,7 @@ impl Call {
                 Err(error) => missing(&error.to_string()),
             }
         }
-        ensure!(has_answer, "no store has listed its clients");
+        ensure!(has_answer || closes, "no store has listed its clients");
         answers.list.sort_and_cut(request);
         Ok(answers)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 /// Bytes that are read and discarded at most, and at a time.
 const DISCARDED_BYTES_MAX: usize = 1 << 20;
-const PIECE_BYTES: usize = 16 << 10;
+const PIECE_BYTES: usize = 2 << 10;
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {}
 

@@ -9,7 +9,7 @@ use pinion_capnp::admin::{ClientInfo, ClientOrder, ListClients, MoveToCore};
 use pinion_capnp::txn::hosted::{Single, Step};
 use pinion_capnp::txn::{GetKeys, Header, InRegion};
 use pinion_capnp::{Client as Connection, ClientError, RawCall, RawRequest};
-use pinion_client::{ChangeSetting, Scan, Zone};
+use pinion_client::{ChangeSetting, Changes, Scan, Zone};
 use pinion_runtime::sleep;
 use pinion_txn::Key;
 use pinion_types::CoreId;
@@ -95,6 +95,7 @@ fn a_closed_client_is_told_why_and_its_id_names_no_later_one() {
         assert_eq!(put, Err(ClientError::Exception(why)));
         other.get(FAMILY, b"a").await.unwrap();
 
+        cluster.cut_power(0);
         cluster.restart(0, 2).await;
         let mut later = Vec::new();
         for _ in 0..40 {
@@ -158,13 +159,14 @@ fn a_slow_call_is_logged_with_its_caller_on_every_route() {
             let put = || store.put(FAMILY, key, b"", None);
             assert_logged(client, expected, put()).await;
             assert_logged(client, expected, join_all([put(), put()])).await;
-            assert_logged(
-                client,
-                expected,
-                store.compare_and_swap(FAMILY, key, Some(b""), b"", None),
-            )
-            .await;
         }
+        let swap = store.compare_and_swap(FAMILY, b"b", Some(b""), b"", None);
+        assert_logged(client, ("raw_write", &raw(b"b")[..], "forward"), swap).await;
+
+        let direct = client.atomic_write(Changes::default().put(b"c", b""));
+        let lines = logged_during(direct.map(|written| assert!(written.is_ok()))).await;
+        let parts = ["txn_write in region ", " log_write ", "; from 10."];
+        assert!(lines.iter().any(|it| parts.iter().all(|part| it.contains(part))), "{lines:#?}");
 
         let host = store.host().await.unwrap();
         let write = host.call(Single::AtomicWrite(vec![put("b", "")]));
