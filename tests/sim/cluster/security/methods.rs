@@ -29,8 +29,8 @@ const INTERFACES: [(&str, u64, u32); 9] = [
     ("BulkLoader", raw_capnp::bulk_loader::Client::TYPE_ID, 17),
 ];
 
-const ANYBODY: &str = "Pinion.limits Pinion.boundAnswers Pinion.login Pinion.identity Pinion.enroll \
-    Pinion.describe";
+const ANYBODY: &str = "Pinion.limits Pinion.boundAnswers Pinion.login Pinion.identity \
+    Pinion.enroll Pinion.describe";
 const USER: &str = "Pinion.admin Admin.info Admin.stores";
 const READER: &str = "Pinion.raw Pinion.txn Pinion.watch Admin.regions Admin.region Raw.get \
     Raw.batch Raw.batchGet Raw.scan Raw.getTtl Raw.each Txn.begin Txn.get Txn.scan Watch.next \
