@@ -5,6 +5,7 @@ mod callers;
 mod contention;
 mod lists;
 mod owners;
+mod priority;
 mod transactions;
 mod waits;
 
