@@ -6,11 +6,13 @@
 //! - `memory`: the peak memory of the stores under many large reads;
 //! - `rate`: the rate of large gets;
 //! - `ahead`: the bytes of other clients that travel ahead of a small get, which `relay` counts;
-//! - `instructions`: the instructions for small pipelined calls.
+//! - `instructions`: the instructions for small pipelined calls;
+//! - `priority`: a bystander beside loads of low priority, direct and forwarded.
 
 mod ahead;
 mod instructions;
 mod memory;
+mod priority;
 mod rate;
 mod reads;
 mod relay;
@@ -30,7 +32,8 @@ const EARLIER: &str = "earlier";
 pub(crate) struct ForwardingArguments {
     #[command(flatten)]
     rounds: RoundsArguments,
-    /// The parts, with commas between them. `instructions` needs Valgrind
+    /// The parts, with commas between them. `instructions` needs Valgrind, and `priority` runs only
+    /// if it is named
     #[arg(long, value_delimiter = ',', default_value = "memory,rate,ahead,instructions")]
     parts: Vec<Part>,
     #[command(flatten)]
@@ -48,6 +51,7 @@ enum Part {
     Rate,
     Ahead,
     Instructions,
+    Priority,
 }
 
 /// All parts of the benchmark run with these options and programs.
@@ -80,6 +84,7 @@ pub(super) fn run(arguments: &ForwardingArguments) -> Result<()> {
             Part::Rate => rate::run(&bench, &mut verdicts)?,
             Part::Ahead => ahead::run(&bench, &mut verdicts)?,
             Part::Instructions => instructions::run(&bench, &mut verdicts)?,
+            Part::Priority => priority::run(&bench, &mut verdicts)?,
         }
     }
     verdicts.finish("row")
