@@ -18,11 +18,12 @@ pub(super) use bursts::Bursts;
 
 use super::connection::Connection;
 use super::work::{Answered, Task};
+use crate::calls::raw::answer::raw_answer;
 use crate::client::scope::Scope;
 use crate::{LinkHello, Refusal};
 use claim::Claim;
 use futures_util::io::{AsyncRead, AsyncWrite};
-use pinion_runtime::{Semaphore, sleep};
+use pinion_runtime::{Semaphore, now, sleep};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Context;
@@ -128,12 +129,20 @@ where
         }
         let line = self.priority.line.get_or_insert_default();
         let held = claim.map(|claim| (claim, line.clone()));
+        let limit = match &task {
+            Task::Raw { method, request } => request.deadline.map(|deadline| (*method, deadline)),
+            _ => None,
+        };
         let mut call = (self.start)(question, task);
         Task::Hosted(Box::pin(async move {
             let _burst = match held {
                 Some((claim, line)) => claim.wait(line, &bursts).await,
                 None => None,
             };
+            // A write may have stood behind calls without a deadline. It must not start late.
+            if let Some((method, _)) = limit.filter(|(_, deadline)| now() >= *deadline) {
+                return Answered::Message(raw_answer(question, method, &Err(Refusal::TimedOut)));
+            }
             match needs_scope {
                 true => Scope::of_low_priority().run(call.as_mut()).await,
                 false => call.await,

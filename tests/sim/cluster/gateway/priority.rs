@@ -229,6 +229,23 @@ fn writes_of_a_key_keep_their_order_while_the_priority_changes() {
 }
 
 #[test]
+fn a_held_call_keeps_its_deadline() {
+    with_bed(async |bed| {
+        let low = bed.connect(LEADER, true).await;
+        let (hasty, large) = (low.with_timeout(80 * MS), vec![7; 128 << 10]);
+        let calls = async {
+            let patient = join_all((0..4).map(|_| low.put(FAMILY, b"large", &large, None)));
+            let (_, get, put) =
+                join!(patient, hasty.get(FAMILY, b"late"), hasty.put(FAMILY, b"late", b"", None));
+            assert_eq!(get, Ok(None));
+            assert_eq!(put, Err(Refusal::TimedOut.into()), "it may not pass the earlier writes");
+        };
+        bed.contended(calls).await;
+        assert_eq!(low.get(FAMILY, b"late").await, Ok(None));
+    });
+}
+
+#[test]
 fn a_transaction_with_locks_is_not_held() {
     with_bed(async |bed| {
         let addresses: Vec<_> = bed.cluster.stores.iter().map(Store::address).collect();
