@@ -53,7 +53,7 @@ impl Shared {
     }
 
     fn region_of_stored(&self, key: Option<&[u8]>) -> RegionId {
-        key.map(|key| self.gateway.region_of(&self.shard, key)).unwrap_or_default()
+        key.map(|key| self.gateway.of(&self.room).region_of(&self.shard, key)).unwrap_or_default()
     }
 }
 
