@@ -21,9 +21,9 @@ use super::work::{Answered, Task};
 use crate::calls::raw::answer::raw_answer;
 use crate::client::scope::Scope;
 use crate::{LinkHello, Refusal};
-use claim::Claim;
+use claim::{Claim, Lines};
 use futures_util::io::{AsyncRead, AsyncWrite};
-use pinion_runtime::{Semaphore, now, sleep};
+use pinion_runtime::{now, sleep};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Context;
@@ -39,9 +39,8 @@ pub(super) struct Priority {
     is_special: bool,
     /// Whether new calls are held in this turn.
     pub(super) is_held: bool,
-    /// Held calls wait here in their order, and the first one waits for a burst. So the
-    /// connections take turns. Each held call has a clone.
-    line: Option<Rc<Semaphore<1>>>,
+    /// Each held call has a clone.
+    lines: Option<Rc<Lines>>,
     /// The timer of a change that waits. The two priorities are forwarded over different
     /// connections, so no call starts until the earlier ones have ended.
     change: Option<Pin<Box<dyn Future<Output = ()>>>>,
@@ -50,7 +49,7 @@ pub(super) struct Priority {
 impl Priority {
     /// Whether a call waits for a burst.
     pub(super) fn has_held_calls(&self) -> bool {
-        self.line.as_ref().is_some_and(|line| Rc::strong_count(line) > 1)
+        self.lines.as_ref().is_some_and(|lines| Rc::strong_count(lines) > 1)
     }
 }
 
@@ -119,16 +118,17 @@ where
     fn with_low_priority(&mut self, question: u32, bytes: usize, mut task: Task) -> Task {
         let bursts = self.membership.turns().bursts.clone();
         bursts.lockers.note(&task);
-        let bytes = bytes.max(task.callers() * self.usage.bytes_per_call());
-        let is_held = self.priority.is_held;
-        let claim = is_held.then(|| Claim::of(&mut task, bytes, &bursts.lockers)).flatten();
+        let claim = match self.priority.is_held {
+            true => Claim::of(&mut task, bytes, self.usage.bytes_per_call(), &bursts.lockers),
+            false => None,
+        };
         // The writes of `TxnKv` have no room, by which a forwarder would know their caller.
         let needs_scope = task.takes_latches() && self.plain.service_forwards();
         if claim.is_none() && !needs_scope {
             return task;
         }
-        let line = self.priority.line.get_or_insert_default();
-        let held = claim.map(|claim| (claim, line.clone()));
+        let lines = self.priority.lines.get_or_insert_default();
+        let held = claim.map(|claim| (claim, lines.clone()));
         let limit = match &task {
             Task::Raw { method, request } => request.deadline.map(|deadline| (*method, deadline)),
             _ => None,
@@ -136,7 +136,7 @@ where
         let mut call = (self.start)(question, task);
         Task::Hosted(Box::pin(async move {
             let _burst = match held {
-                Some((claim, line)) => claim.wait(line, &bursts).await,
+                Some((claim, lines)) => claim.wait(lines, &bursts).await,
                 None => None,
             };
             // A write may have stood behind calls without a deadline. It must not start late.

@@ -1,6 +1,7 @@
 //! Which calls of low priority are held, and for how long at most.
 //!
 //! - Raw calls, loads, scans, one-phase commits, and reads of watches and cursors: [`HOLD_MAX`].
+//!   Large writes among them: [`LARGE_HOLD_MAX`].
 //! - Transactional gets, and steps that leave locks: [`STEP_HOLD_MAX`], because their transaction
 //!   may have locks elsewhere.
 //! - Steps of a transaction that is known to have locks, commits, rollbacks, keep-alives,
@@ -24,6 +25,10 @@ use std::time::Duration;
 
 /// A client doubts a store that is silent for a second.
 const HOLD_MAX: Duration = Duration::from_millis(500);
+/// A client goes on waiting for a write. With a shorter time, a few dozen batches in flight would
+/// keep a core busy. Thin clients leave a store that is silent for 3 s.
+const LARGE_HOLD_MAX: Duration = Duration::from_secs(2);
+const LARGE_WRITE_BYTES: usize = 16 << 10;
 /// Each step that is held may make an ordinary transaction wait as long for a lock.
 const STEP_HOLD_MAX: Duration = Duration::from_millis(50);
 /// A call is held for at most one part in so many of its timeout.
@@ -39,10 +44,22 @@ pub(super) struct Claim {
     bytes: usize,
     /// When it starts without a burst.
     until: Instant,
-    /// Whether it waits for the earlier calls of its connection.
-    is_in_line: bool,
+    /// The line in which it waits for earlier calls of its connection.
+    line: Option<Line>,
     /// Whether its burst lasts until it has ended.
     is_measured: bool,
+}
+
+/// The held calls of a connection wait here in their order, and the first of a line waits for a
+/// burst. So the connections take turns.
+#[derive(Default)]
+pub(super) struct Lines([Semaphore<1>; 2]);
+
+#[derive(Clone, Copy)]
+enum Line {
+    /// Raw writes, and other large ones.
+    Writes,
+    Others,
 }
 
 /// The latest transactions of low priority that have asked a core for pessimistic locks.
@@ -50,74 +67,83 @@ pub(super) struct Claim {
 pub(super) struct Lockers(RefCell<VecDeque<Timestamp>>);
 
 impl Claim {
-    /// `None` for a call that is never held. The page of a scan is made smaller.
-    pub(super) fn of(task: &mut Task, bytes: usize, lockers: &Lockers) -> Option<Self> {
+    /// `None` for a call that is never held. The page of a scan is made smaller. `usual_bytes` is
+    /// the average load of the connection's calls, with their answers.
+    pub(super) fn of(
+        task: &mut Task,
+        message_bytes: usize,
+        usual_bytes: usize,
+        lockers: &Lockers,
+    ) -> Option<Self> {
+        let is_write = task.is_raw_write() || task.takes_latches();
+        let is_large = is_write && message_bytes >= LARGE_WRITE_BYTES;
+        let longest = if is_large { LARGE_HOLD_MAX } else { HOLD_MAX };
         let mut is_measured = true;
         let hold = match task {
-            Task::Raw { request, .. } => raw_hold(request),
-            Task::Each(_) | Task::Chunk { .. } => HOLD_MAX,
+            Task::Raw { request, .. } => raw_hold(request, longest),
+            Task::Each(_) | Task::Chunk { .. } => longest,
             Task::Admin(call) if matches!(**call, AdminCall::ReadRawCursor(_)) => HOLD_MAX,
             Task::Watch(call) if matches!(**call, WatchCall::ReadPieces(_)) => HOLD_MAX,
             Task::Txn(call) => {
                 // Its time is that of the lock's owner.
                 is_measured = !matches!(**call, TxnCall::LockKeys(_));
-                txn_hold(call, lockers)?
+                txn_hold(call, longest, lockers)?
             }
             _ => return None,
         };
-        let is_in_line = hold == HOLD_MAX || task.is_raw_write();
-        Some(Self { bytes, until: now() + hold, is_in_line, is_measured })
+        let line = match hold {
+            _ if task.is_raw_write() => Some(Line::Writes),
+            LARGE_HOLD_MAX => Some(Line::Writes),
+            HOLD_MAX => Some(Line::Others),
+            _ => None,
+        };
+        let bytes = message_bytes.max(task.callers() * usual_bytes);
+        Some(Self { bytes, until: now() + hold, line, is_measured })
     }
 
     /// Waits until the call may start. The call must keep the result until it has ended.
-    pub(super) async fn wait(
-        self,
-        line: Rc<Semaphore<1>>,
-        bursts: &Rc<Bursts>,
-    ) -> Option<Rc<Burst>> {
-        let _first = if self.is_in_line { Some(line.acquire().await) } else { None };
+    pub(super) async fn wait(self, lines: Rc<Lines>, bursts: &Rc<Bursts>) -> Option<Rc<Burst>> {
+        let _first = match self.line {
+            Some(line) => Some(lines.0[line as usize].acquire().await),
+            None => None,
+        };
         bursts.join(self.bytes, self.until).await.filter(|_| self.is_measured)
     }
 }
 
-fn raw_hold(request: &mut RawRequest) -> Duration {
+fn raw_hold(request: &mut RawRequest, longest: Duration) -> Duration {
     if let RawCall::Scan(scan) = &mut request.call {
         scan.bytes_max = scan.bytes_max.min(PAGE_BYTES_MAX);
     }
-    within(HOLD_MAX, request.deadline.map(|deadline| deadline.since(now())))
+    within(longest, request.deadline.map(|deadline| deadline.since(now())))
 }
 
-fn txn_hold(call: &mut TxnCall, lockers: &Lockers) -> Option<Duration> {
+fn txn_hold(call: &mut TxnCall, longest: Duration, lockers: &Lockers) -> Option<Duration> {
+    let of_prewrite = |prewrite: &Prewrite| match prewrite.path {
+        _ if lockers.0.borrow().contains(&prewrite.start_ts) => None,
+        CommitPath::OnePhase => Some(longest),
+        _ => Some(STEP_HOLD_MAX),
+    };
     let (hold, header): (_, &Header) = match call {
         TxnCall::ScanCall(call) => {
             call.command.bytes_max = call.command.bytes_max.min(PAGE_BYTES_MAX);
             (HOLD_MAX, &call.header)
         }
-        TxnCall::AtomicWrite(call) => (HOLD_MAX, &call.header),
+        TxnCall::AtomicWrite(call) => (longest, &call.header),
         TxnCall::Get(call) => (STEP_HOLD_MAX, &call.header),
         TxnCall::GetEach(call) => (STEP_HOLD_MAX, &call.header),
         TxnCall::LockKeys(call) if !call.command.has_locks => (STEP_HOLD_MAX, &call.header),
-        TxnCall::Prewrite(call) => (prewrite_hold(&call.command, lockers)?, &call.header),
-        TxnCall::PrewriteComputed(call) => {
-            (prewrite_hold(call.command.prewrite(), lockers)?, &call.header)
-        }
+        TxnCall::Prewrite(call) => (of_prewrite(&call.command)?, &call.header),
+        TxnCall::PrewriteComputed(call) => (of_prewrite(call.command.prewrite())?, &call.header),
         TxnCall::Commands(call) => {
-            return call.commands.iter().try_fold(HOLD_MAX, |least, command| {
+            return call.commands.iter().try_fold(longest, |least, command| {
                 let SharedCommand::Prewrite(call) = command else { return None };
-                Some(least.min(within(prewrite_hold(&call.command, lockers)?, call.header.timeout)))
+                Some(least.min(within(of_prewrite(&call.command)?, call.header.timeout)))
             });
         }
         _ => return None,
     };
     Some(within(hold, header.timeout))
-}
-
-fn prewrite_hold(prewrite: &Prewrite, lockers: &Lockers) -> Option<Duration> {
-    match prewrite.path {
-        _ if lockers.0.borrow().contains(&prewrite.start_ts) => None,
-        CommitPath::OnePhase => Some(HOLD_MAX),
-        _ => Some(STEP_HOLD_MAX),
-    }
 }
 
 fn within(hold: Duration, timeout: Option<Duration>) -> Duration {
