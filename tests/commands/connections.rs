@@ -1,12 +1,13 @@
 //! `pinion cluster clients`.
 
 use super::cluster::cluster;
-use super::process::{Server, assert_refused, run, scratch, text};
+use super::process::{PINION, Server, assert_refused, run, scratch, text};
 use super::scheduler::wait_for;
 use capnp_rpc::rpc_capnp::message;
 use pinion_capnp::generated::pinion_capnp::pinion;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::process::{Command, Stdio};
 
 /// Opens a connection that gives itself a name.
 fn named(server: &Server, name: &[u8]) -> TcpStream {
@@ -68,4 +69,21 @@ fn connections_are_listed_as_text_and_closed() {
     assert!(String::from_utf8_lossy(&said).contains("an administrator has closed"));
     assert_refused(&cluster(&server, &close), 1, &["no open connection matches"]);
     assert_eq!(rows(&server, "--name many").len(), 50);
+}
+
+#[test]
+fn a_command_names_itself_and_asks_for_a_low_priority() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    let line = "bench raw --workload get --records 1 --rate 20 --duration 1m --connections 2 \
+                --low-priority --connect";
+    let mut command = Command::new(PINION);
+    command.args(line.split(' ')).arg(&server.address).env("PINION_REPORTS", "none");
+    let mut bench = command.stdout(Stdio::null()).spawn().unwrap();
+    wait_for("the benchmark's connections are not listed", || {
+        let is_low = |row: &serde_json::Value| row["is_low_priority"] == true;
+        rows(&server, "").iter().any(|row| row["name"] == "pinion bench" && is_low(row))
+    });
+    bench.kill().unwrap();
+    bench.wait().unwrap();
 }
