@@ -21,11 +21,14 @@ import (
 	"time"
 
 	"pinion.invalid/pinion/internal/generated"
+	"pinion.invalid/pinion/internal/wire"
 )
 
 const (
 	defaultTimeout  = 10 * time.Second
 	defaultFailover = 3 * time.Second
+	// A store keeps less of a client's name.
+	nameBytesMax = 256
 	// A question gives each store a share of its time, because one that hangs uses all it gets.
 	questionShare      = 4
 	questionTryTimeMin = 250 * time.Millisecond
@@ -54,6 +57,7 @@ type settings struct {
 	timeout, failover  time.Duration
 	family, certs      string
 	token, tokenSource string
+	description        generated.PinionDescribeParams
 }
 
 // WithTimeout sets the time for a call, a page of a scan or a transaction, with all retries, if its
@@ -83,6 +87,19 @@ func WithCerts(folder string) ClientOption {
 // the file "token" in the folder of certificates.
 func WithToken(token string) ClientOption {
 	return func(s *settings) { s.token, s.tokenSource = token, "the argument of WithToken" }
+}
+
+// WithName names the client's connections in "pinion cluster clients" and in the stores' logs.
+func WithName(name string) ClientOption {
+	if len(name) > nameBytesMax {
+		name = name[:nameBytesMax]
+	}
+	return func(s *settings) { s.description.Name = wire.Text(name) }
+}
+
+// WithLowPriority lets the client's calls wait while a store has other callers.
+func WithLowPriority() ClientOption {
+	return func(s *settings) { s.description.LowPriority = true }
 }
 
 var families = map[string]generated.CommonFamily{
@@ -119,7 +136,7 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.admission = newAdmission(c.ctx.Done())
 	c.stores = &stores{
-		dialer:    dialer{credentials, clamp(s.failover, 0, durationMax)},
+		dialer:    dialer{credentials, clamp(s.failover, 0, durationMax), s.description},
 		alarms:    &c.admission.alarms,
 		ctx:       c.ctx,
 		addresses: addresses,

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"pinion.invalid/pinion/internal/generated"
 	"pinion.invalid/pinion/internal/rpc"
 )
 
@@ -26,6 +27,7 @@ const (
 type dialer struct {
 	credentials *credentials
 	failover    time.Duration
+	description generated.PinionDescribeParams
 }
 
 // open returns a link to the first of a name's addresses at which a store answers.
@@ -63,7 +65,7 @@ func (d *dialer) openEndpoint(ctx context.Context, address, endpoint string) (*l
 	}
 	l := &link{address: address, endpoint: endpoint, failover: d.failover}
 	l.conn, l.pinion = rpc.NewConn(socket)
-	if failure := l.greet(ctx, token); failure != nil {
+	if failure := l.greet(ctx, token, d.description); failure != nil {
 		l.conn.Close(failure)
 		return nil, explainGreeting(failure, address, identity, hasTLS)
 	}

@@ -67,8 +67,11 @@ type link struct {
 	isRetired atomic.Bool
 }
 
-// greet asks for the store's limits, logs in if there is a token, and asks for the services.
-func (l *link) greet(ctx context.Context, token string) *rpc.Failure {
+// greet asks for the store's limits, logs in if there is a token, describes the client, and asks
+// for the services.
+func (l *link) greet(
+	ctx context.Context, token string, description generated.PinionDescribeParams,
+) *rpc.Failure {
 	call := func(call rpc.Call) *rpc.Failure {
 		call.Target, call.Deadline = l.pinion, rpc.Now()+l.failover
 		return l.conn.Do(ctx, &call)
@@ -84,6 +87,15 @@ func (l *link) greet(ctx context.Context, token string) *rpc.Failure {
 	}
 	if failure != nil {
 		return failure
+	}
+	if description != (generated.PinionDescribeParams{}) {
+		failure = call(rpc.Call{Method: generated.MethodPinionDescribe, Params: &description})
+		// Stores up to 0.3.0 refuse this call, and serve the others.
+		var refusal *rpc.Exception
+		if failure != nil && !errors.As(failure, &refusal) {
+			return failure
+		}
+		failure = nil
 	}
 	failures := make(chan *rpc.Failure, len(serviceMethods))
 	for i := range serviceMethods {

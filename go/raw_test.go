@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
@@ -175,4 +176,11 @@ func TestCloseEndsAllCallsAndGoroutines(t *testing.T) {
 	f.fails(f.Put(background, f.prefix, nil), ErrClosed)
 	<-lock.Done()
 	f.eventually(func() bool { return runtime.NumGoroutine() <= before })
+}
+
+func TestAClientGivesItsNameAndPriority(t *testing.T) {
+	f := newFixture(t, WithName("go importer"), WithLowPriority())
+	f.ok(f.Put(background, f.key("a"), nil))
+	list := exec.Command(program, "cluster", "--connect", address, "clients", "--name", "go importer")
+	f.equal(strings.Count(string(must(list.Output())), "low priority"), 1)
 }

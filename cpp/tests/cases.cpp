@@ -191,6 +191,15 @@ void impatient(Case& it) {
   }
 }
 
+void described(Case& it) {
+  pinion::Options options{PATIENCE, PATIENCE};
+  options.name = "c++ importer";
+  options.lowPriority = true;
+  pinion::Client low(*it.io.provider, {it.address}, options);
+  it.wait(low.put(it.key(0), ""));
+  Case::pause();
+}
+
 void idle(Case& it) {
   it.fill(1);
   Case::pause();
@@ -311,6 +320,7 @@ int main(int argc, char** argv) try {
   const std::map<std::string, void (*)(Case&)> cases = {
       {"arguments", arguments},
       {"combined", combined},
+      {"described", described},
       {"destroyed", destroyed},
       {"dropped", dropped},
       {"frames", frames},

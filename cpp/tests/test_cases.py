@@ -12,7 +12,7 @@ import time
 
 import pytest
 import wire
-from cluster import PATIENCE_SECONDS, Cluster, wait_until
+from cluster import PATIENCE_SECONDS, Cluster, output, wait_until
 from schemas import FILES, RPC
 from scripted import ScriptedStore
 
@@ -89,6 +89,12 @@ def raw_calls(proxy):
 def test_a_case_that_checks_itself(store, name):
     command = [f"{os.environ['OUT']}/cases", name, store]
     assert subprocess.run(command, timeout=2 * PATIENCE_SECONDS, check=False).returncode == 0
+
+
+def test_a_client_gives_its_name_and_its_priority(store, proxy):
+    command = [os.environ["PINION_SERVER"], "cluster", "--connect", store, "clients"]
+    with Case("described", proxy) as case, case.paused():
+        assert "low priority" in output(*command, "--name", "c++ importer")
 
 
 def test_the_gets_of_one_turn_go_in_batches_that_wait_briefly(proxy):

@@ -195,6 +195,8 @@ class Client:
         family: Family = "default",
         certs: Folder | None = None,
         token: str | None = None,
+        name: str = "",
+        low_priority: bool = False,
     ) -> None:
         self._inner = AsyncClient(
             addresses,
@@ -203,6 +205,8 @@ class Client:
             family=family,
             certs=certs,
             token=token,
+            name=name,
+            low_priority=low_priority,
         )
         self._inner._run = run_blocking
         self._inner._drivers.block()

@@ -84,6 +84,9 @@ class AsyncClient:
     `certs` is a folder of certificates, by default PINION_CERTS. Without one there is no TLS.
     `token` is a user's token, by default PINION_TOKEN or else the folder's file `token`.
 
+    `name` appears in `pinion cluster clients` and in the stores' logs. With `low_priority`, calls
+    wait while a store has other callers.
+
     Transactions, `atomic_write`, leases, locks and the methods with `txn` in their names use
     transactional keys, and the other methods raw keys. These are different keys, even if their
     bytes are equal.
@@ -98,8 +101,11 @@ class AsyncClient:
         family: Family = "default",
         certs: Folder | None = None,
         token: str | None = None,
+        name: str = "",
+        low_priority: bool = False,
     ) -> None:
-        self._stores = Stores(addresses, failover_after, Credentials(certs, token))
+        credentials = Credentials(certs, token, name, low_priority)
+        self._stores = Stores(addresses, failover_after, credentials)
         self._timeout = positive_seconds("timeout", timeout)
         self._family = to_family(family)
         self._renewals = Renewals(self._stores)

@@ -78,6 +78,11 @@ class Connection:
         self.channel.questions.message_bytes_max = limits["messageBytesMax"]
         if dialer.token:
             await self._log_in(dialer.token)
+        name, low_priority = self._credentials.name, self._credentials.low_priority
+        if name or low_priority:
+            # Stores up to 0.3.0 refuse this call, and serve the others.
+            description = {"name": name, "lowPriority": low_priority}
+            await self.send("pinion", "describe", description, Effect.READ)
         self.channel.probe = functools.partial(_start_probe, self.another)
 
     def detach(self) -> Channel:

@@ -18,6 +18,8 @@ Folder = str | os.PathLike[str]
 
 _FILE_BYTES_MAX = 1 << 20
 _TOKEN = re.compile(r"[!-~]{1,512}")
+# A store keeps less of a name.
+_NAME_LENGTH_MAX = 256
 _NO_TOKEN = "is no token: `pinion token create` makes one"
 
 
@@ -34,7 +36,15 @@ class Identity:
 class Credentials:
     """Takes the arguments of a client. None stands for the variable of the environment."""
 
-    def __init__(self, certs: Folder | None, token: str | None) -> None:
+    def __init__(
+        self, certs: Folder | None, token: str | None, name: str = "", low_priority: bool = False
+    ) -> None:
+        if not isinstance(name, str):
+            raise TypeError(f"a name must be str, not {type(name).__name__}")
+        if not isinstance(low_priority, bool):
+            raise TypeError(f"low_priority must be bool, not {type(low_priority).__name__}")
+        self.name = name[:_NAME_LENGTH_MAX].encode(errors="replace").decode()
+        self.low_priority = low_priority
         certs = os.environ.get("PINION_CERTS", "") if certs is None else certs
         source = "PINION_TOKEN" if token is None else "the argument `token`"
         token = os.environ.get("PINION_TOKEN", "") if token is None else token

@@ -1,6 +1,7 @@
 """The package pinion_kv on a healthy cluster."""
 
 import asyncio
+import json
 import sys
 import threading
 import time
@@ -36,6 +37,21 @@ def test_raw_keys(client, keys):
     assert client.get(keys[0].decode()) == "ä".encode()
     client.put(keys[0], "brief", ttl=0.0001)
     wait_until(lambda: client.get(keys[0]) is None)
+
+
+def test_each_connection_has_the_name_and_the_priority(cluster, keys):
+    def listed():
+        rows = map(json.loads, cluster.command("clients", "--name", "importer").splitlines())
+        return {row["id"]: row["is_low_priority"] for row in rows}
+
+    with kv.Client(cluster.addresses, name="importer", low_priority=True, **PATIENT) as low:
+        low.get(keys[0])
+        first = listed()
+        cluster.command("clients", "close", "--name", "importer")
+        low.get(keys[0])
+        second = listed()
+    assert set(first.values()) == set(second.values()) == {True}
+    assert not first.keys() & second.keys()
 
 
 def test_raw_families_are_separate(cluster, client, keys):

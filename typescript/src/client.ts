@@ -35,6 +35,10 @@ export interface ClientOptions {
   readonly certs?: string | undefined;
   /** A user's token, by default PINION_TOKEN or else the folder's file `token`. */
   readonly token?: string | undefined;
+  /** Names the client's connections in `pinion cluster clients` and in the stores' logs. */
+  readonly name?: string | undefined;
+  /** Lets the client's calls wait while a store has other callers. */
+  readonly lowPriority?: boolean | undefined;
 }
 
 export interface PutOptions extends CallOptions {
@@ -69,7 +73,7 @@ export class Client {
       throw new InvalidArgumentError(`family must be one of ${CommonFamily.join(", ")}`);
     }
     const failoverAfterMs = Math.min(silenceMs, FAILOVER_AFTER_MS_MAX);
-    const credentials = new Credentials(certs, token);
+    const credentials = new Credentials(certs, token, options.name, options.lowPriority);
     const dispatcher = new Dispatcher(addresses, credentials, failoverAfterMs, timeoutMs);
     this.#context = new Context(dispatcher, timeoutMs, CommonFamily.indexOf(family));
     this.#watches = new Watches(this.#context);

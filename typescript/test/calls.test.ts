@@ -349,3 +349,10 @@ test("a lease that its own client revokes by its id is lost at once", async () =
   await client.revokeLease(lease.id);
   assert.ok(lease.signal.aborted && lease.isLost());
 });
+
+test("a client gives its name and its priority", async () => {
+  const low = new kv.Client(store.address, { ...PATIENT, name: "importer", lowPriority: true });
+  await low.put("described", "");
+  assert.match(await store.command("cluster clients --name importer"), /low priority/);
+  low.close();
+});

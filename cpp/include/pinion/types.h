@@ -102,6 +102,10 @@ struct Options {
   kj::Duration failoverAfter = 3 * kj::SECONDS;
   // Without it, connections have no TLS.
   std::shared_ptr<Security> security{};
+  // Names the client's connections in `pinion cluster clients` and in the stores' logs.
+  std::string name{};
+  // Lets the client's calls wait while a store has other callers.
+  bool lowPriority = false;
 };
 
 }  // namespace pinion

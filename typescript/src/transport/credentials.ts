@@ -8,6 +8,8 @@ import { createSecureContext, type SecureContext } from "node:tls";
 import { InvalidArgumentError, TlsError } from "../errors";
 
 const FILE_BYTES_MAX = 1 << 20;
+/** A store keeps less of a name. */
+const NAME_LENGTH_MAX = 256;
 const TOKEN = /^[!-~]{1,512}$/;
 const NO_TOKEN = "is no token: `pinion token create` makes one";
 const PEM = /-----BEGIN CERTIFICATE-----[^-]*(-----END CERTIFICATE-----)?/g;
@@ -20,13 +22,29 @@ export interface Identity {
   readonly allowsPlain: boolean;
 }
 
+/** What a client tells each store about itself. */
+export interface Description {
+  readonly name: string;
+  readonly lowPriority: boolean;
+}
+
 export class Credentials {
+  readonly description: Description;
   readonly #folder: string;
   readonly #token: string;
   #identity: Identity | undefined;
 
   /** Takes a client's options. Undefined stands for the variable of the environment. */
-  constructor(certs: string | undefined, token: string | undefined) {
+  constructor(
+    certs: string | undefined,
+    token: string | undefined,
+    name = "",
+    lowPriority = false,
+  ) {
+    if (typeof name !== "string" || typeof lowPriority !== "boolean") {
+      throw new InvalidArgumentError("`name` must be a string, and `lowPriority` a boolean");
+    }
+    this.description = { name: name.slice(0, NAME_LENGTH_MAX), lowPriority };
     const source = token === undefined ? "PINION_TOKEN" : "the option `token`";
     certs ??= process.env.PINION_CERTS ?? "";
     token ??= process.env.PINION_TOKEN ?? "";

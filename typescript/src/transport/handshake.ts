@@ -6,7 +6,7 @@ import type { Method } from "../wire/codec";
 import type { StructReader } from "../wire/reader";
 import { type Exception, readContent, readExport } from "../wire/rpc";
 import type { Asker, Connection } from "./connection";
-import type { Identity } from "./credentials";
+import type { Description, Identity } from "./credentials";
 import { fromException } from "./failures";
 import { explainAlert, explainHandshake } from "./socket";
 
@@ -28,10 +28,11 @@ const BOOTSTRAP: Asker = {
 export async function shakeHands(
   connection: Connection,
   identity: Identity | undefined,
+  description: Description,
 ): Promise<PinionError | undefined> {
   const late: Exception = { type: "disconnected", reason: "the handshake takes too long" };
   const timer = setTimeout(() => connection.close(late), HANDSHAKE_MS_MAX).unref();
-  const failure = (await greet(connection, identity?.token)) ?? connection.end;
+  const failure = (await greet(connection, description, identity?.token)) ?? connection.end;
   clearTimeout(timer);
   if (!failure) {
     connection.isEstablished = true;
@@ -41,7 +42,11 @@ export async function shakeHands(
   return explain(connection, failure, identity);
 }
 
-async function greet(connection: Connection, token?: string): Promise<Exception | undefined> {
+async function greet(
+  connection: Connection,
+  description: Description,
+  token?: string,
+): Promise<Exception | undefined> {
   connection.bootstrap(BOOTSTRAP);
   const limits = await ask(connection, codec.pinionLimits, {}, (payload) =>
     codec.pinionLimits.read(readContent(payload)),
@@ -51,6 +56,10 @@ async function greet(connection: Connection, token?: string): Promise<Exception 
   if (token) {
     const refusal = await ask(connection, codec.pinionLogin, { token }, () => undefined);
     if (refusal) return refusal;
+  }
+  if (description.name || description.lowPriority) {
+    // Stores up to 0.3.0 refuse this call, and serve the others.
+    await ask(connection, codec.pinionDescribe, description, () => undefined);
   }
   const grants = Object.entries(GRANTS).map(async ([name, method]) => {
     const granted = await ask(connection, method, {}, readExport, true);

@@ -173,7 +173,7 @@ export class Stores implements ConnectionOwner {
       const connection = new Connection(this, endpoint, identity);
       this.connections.add(connection);
       round.connections.push(connection);
-      const failure = await shakeHands(connection, identity);
+      const failure = await shakeHands(connection, identity, this.credentials.description);
       if (!failure) return connection;
       // The store may have changed to TLS since the client fell back to a plain connection.
       if (identity !== round.identity) return new UnavailableError(failure.message);

@@ -41,6 +41,8 @@ inline constexpr unsigned SILENT_TICKS_MAX = 4;
 inline constexpr size_t BYTES_OF_TICK = size_t{1} << 20;
 // Room for the fields of a request and of the RPC protocol.
 inline constexpr size_t ENVELOPE_BYTES = 1024;
+// A store keeps less of a client's name.
+inline constexpr size_t NAME_BYTES_MAX = 256;
 
 class Connection {
  public:
@@ -71,6 +73,19 @@ class Connection {
     auto login = rpc->pinion.loginRequest();
     login.setToken(token.c_str());
     return login.send().ignoreResult();
+  }
+
+  // Stores up to 0.3.0 refuse this call, and serve the others.
+  kj::Promise<void> describe(const std::string& clientName, bool isLowPriority) {
+    if (clientName.empty() && !isLowPriority) return kj::READY_NOW;
+    auto request = rpc->pinion.describeRequest();
+    request.setName(clientName.substr(0, NAME_BYTES_MAX).c_str());
+    request.setLowPriority(isLowPriority);
+    return request.send().ignoreResult().catch_([](kj::Exception&& exception) {
+      if (exception.getType() == kj::Exception::Type::DISCONNECTED) {
+        kj::throwFatalException(kj::mv(exception));
+      }
+    });
   }
 
   // These three need an open connection.

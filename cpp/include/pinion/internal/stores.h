@@ -132,7 +132,10 @@ class Stores {
       return connection->greet().then([connection] { return connection; });
     });
     return within(options.failoverAfter, kj::mv(greeted)).then([this](const Opened& connection) {
-      return within(LOGIN_MAX, identify(*connection).then([connection] { return connection; }));
+      auto described = identify(*connection).then([this, connection] {
+        return connection->describe(options.name, options.lowPriority);
+      });
+      return within(LOGIN_MAX, described.then([connection] { return connection; }));
     });
   }
 
