@@ -82,7 +82,7 @@ fn a_command_names_itself_and_asks_for_a_low_priority() {
     let mut bench = command.stdout(Stdio::null()).spawn().unwrap();
     wait_for("the benchmark's connections are not listed", || {
         let is_low = |row: &serde_json::Value| row["is_low_priority"] == true;
-        rows(&server, "").iter().any(|row| row["name"] == "pinion bench" && is_low(row))
+        rows(&server, "--store 1").iter().any(|row| row["name"] == "pinion bench" && is_low(row))
     });
     bench.kill().unwrap();
     bench.wait().unwrap();

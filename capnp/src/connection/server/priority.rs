@@ -23,6 +23,7 @@ use crate::client::scope::Scope;
 use crate::{LinkHello, Refusal};
 use claim::{Claim, Lines};
 use futures_util::io::{AsyncRead, AsyncWrite};
+use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -135,14 +136,19 @@ where
         };
         let mut call = (self.start)(question, task);
         Task::Hosted(Box::pin(async move {
-            let _burst = match held {
-                Some((claim, lines)) => claim.wait(lines, &bursts).await,
-                None => None,
+            let _burst = match (held, limit) {
+                (None, _) => None,
+                (Some((claim, lines)), None) => claim.wait(lines, &bursts).await,
+                // A write may stand behind calls without a deadline. It must not start late.
+                (Some((claim, lines)), Some((method, deadline))) => {
+                    let burst = timeout(deadline.since(now()), claim.wait(lines, &bursts)).await;
+                    let Some(burst) = burst.filter(|_| now() < deadline) else {
+                        let late = Err(Refusal::TimedOut);
+                        return Answered::Message(raw_answer(question, method, &late));
+                    };
+                    burst
+                }
             };
-            // A write may have stood behind calls without a deadline. It must not start late.
-            if let Some((method, _)) = limit.filter(|(_, deadline)| now() >= *deadline) {
-                return Answered::Message(raw_answer(question, method, &Err(Refusal::TimedOut)));
-            }
             match needs_scope {
                 true => Scope::of_low_priority().run(call.as_mut()).await,
                 false => call.await,

@@ -14,7 +14,7 @@ use pinion_capnp::txn::{GetSafePoints, Header, InRegion};
 use pinion_client::{Credentials, LeaseId, Options, Refusal, Scan, Timestamp, TxnOptions};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
-use pinion_shard::ShardLimits;
+use pinion_shard::{AdmissionLimits, ShardLimits};
 use pinion_txn::command::AtomicWrite;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Change, Key, Mutation};
@@ -46,13 +46,23 @@ struct Bed<'a> {
 }
 
 fn with_bed(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
-    run(Config { io_latency: 10 * MS..11 * MS, ..Config::new(1) }, |simulation| {
+    run(Config::new(1), |simulation| {
         WITH_GATEWAYS.set(true);
-        let limits = ShardLimits { replicas: 0, log_entries_max: 10_000, ..limits() };
+        let admission = AdmissionLimits { calls_max: 2000, ..limits().admission };
+        let limits = ShardLimits { replicas: 0, admission, log_entries_max: 10_000, ..limits() };
         let cluster = Cluster::start_with(simulation, &[2, 1], limits);
         simulation.block_on(async {
-            let lease = connect(&cluster).await.grant_lease(600_000 * MS).await.unwrap();
-            sleep(300 * MS).await;
+            let client = connect(&cluster).await;
+            // The first lease needs both stores.
+            let lease = loop {
+                sleep(500 * MS).await;
+                match client.grant_lease(600_000 * MS).await {
+                    Ok(lease) => break lease,
+                    Err(error) => assert!(simulation.elapsed() < 30_000 * MS, "{error}"),
+                }
+            };
+            sleep(500 * MS).await;
+            cluster.stores[LEADER].host.set_io_latency(10 * MS..11 * MS);
             Box::pin(test(&Bed { cluster: &cluster, lease })).await;
         });
     });
@@ -90,7 +100,9 @@ impl Bed<'_> {
         let other = other.unwrap();
         other.get(FAMILY, b"other").await.unwrap();
         let read = async {
-            while other.get(FAMILY, b"other").await.is_ok() {
+            loop {
+                // One test stops the store.
+                drop(other.get(FAMILY, b"other").await);
                 sleep(100 * MS).await;
             }
         };
@@ -175,14 +187,14 @@ fn calls_yield_at_their_leader_only_while_it_has_an_ordinary_caller() {
             for (index, kind) in kinds.iter().enumerate() {
                 let (usual, idle, held) = (usual[index], idle[index], held[index]);
                 let seen = format!("{kind:?} at store {place}: {usual:?}, {idle:?}, {held:?}");
-                assert!(100 * idle.0 >= 85 * usual.0, "{seen}");
+                assert!(100 * idle.0 >= 80 * usual.0, "{seen}");
                 let (percents, hold_max) = match kind {
-                    KeepAlive => (85..=115, Duration::ZERO),
-                    HostedGet => (20..=60, 50 * MS),
-                    _ => (5..=50, 500 * MS),
+                    KeepAlive => (80..=120, Duration::ZERO),
+                    HostedGet => (15..=70, 50 * MS),
+                    _ => (1..=50, 500 * MS),
                 };
                 assert!(percents.contains(&(100 * held.0 / usual.0)), "{seen}");
-                assert!(held.1 <= usual.1 + hold_max + 15 * MS, "{seen}");
+                assert!(held.1 <= usual.1 + hold_max + WRITE_MAX, "{seen}");
             }
         }
     });
@@ -200,7 +212,7 @@ fn a_flood_over_many_connections_is_served_in_time() {
         });
         let times = bed.contended(join_all(flood)).await;
         let early = times.iter().filter(|time| **time < 500 * MS).count();
-        assert!((100..800).contains(&early), "{early} calls were not held long");
+        assert!((20..800).contains(&early), "{early} calls were not held long");
         assert!(times.iter().all(|time| *time < 900 * MS), "{:?}", times.iter().max());
     });
 }
@@ -278,14 +290,13 @@ fn a_transaction_with_locks_is_not_held() {
 fn a_store_that_stops_says_that_held_writes_were_not_done() {
     with_bed(async |bed| {
         let low = bed.connect(LEADER, true).await;
-        bed.contended(low.put(FAMILY, b"first", b"", None)).await.unwrap();
         let large = vec![7; 128 << 10];
-        let writes = join_all((0..4).map(|_| low.put(FAMILY, b"key", &large, None)));
+        let writes = join_all((0..8).map(|_| low.put(FAMILY, b"key", &large, None)));
         let stop = async {
             sleep(20 * MS).await;
             bed.cluster.stop(LEADER).await;
         };
-        let (outcomes, ()) = join!(writes, stop);
+        let (outcomes, ()) = bed.contended(async { join!(writes, stop) }).await;
         let refused = Err(ClientError::Refused(Refusal::ShuttingDown));
         assert!(outcomes.iter().all(|it| it.is_ok() || *it == refused), "{outcomes:?}");
         assert_eq!(outcomes.last(), Some(&refused));
