@@ -6,9 +6,10 @@
 
 use super::{Partition, Table};
 use crate::error::{Error, Result};
-use crate::table::Block;
 use crate::table::block::{Layout, Target};
 use crate::table::footer::{HEADER_LEN, Section};
+use crate::table::{Block, EntryKind};
+use crate::tree::Amount;
 use pinion_runtime::compiled_once;
 use std::ops::Range;
 
@@ -24,7 +25,7 @@ pub(crate) struct Extent {
     pub(crate) offsets: Range<u64>,
     /// Their bytes, and their share of the rest of the file.
     pub(crate) bytes: u64,
-    /// Entries other than tombstones, on the guess that all blocks have equally many.
+    /// Entries other than tombstones. Blocks that were not read are taken to have equally many.
     pub(crate) puts: u64,
 }
 
@@ -78,19 +79,28 @@ impl Table {
         }
         let [(_, from, _), (_, to, _)] = bounds;
         let rough_bytes = to.offset.saturating_sub(from.offset);
-        for (key, place, stretch) in &mut bounds {
+        // The entries of the range in the blocks that are read.
+        let mut seen = Amount::default();
+        for (side, (_, place, stretch)) in bounds.iter_mut().enumerate() {
             if let Some(stretch) = stretch.take_if(|it| it.is_large_part_of(rough_bytes)) {
-                *place = self.place_within(&stretch, &self.block_of(&stretch).await?, key);
+                let block = self.block_of(&stretch).await?;
+                let (places, amount) = self.part_of(&stretch, &block, [start, end]);
+                *place = places.get(side).copied().unwrap_or(*place);
+                seen += amount;
             }
         }
         let [(_, from, _), (_, to, _)] = bounds;
         let by_rank = |all| share(all, to.rank.saturating_sub(from.rank), ranks);
+        let (bytes, puts) =
+            (to.offset.saturating_sub(from.offset), meta.entries.saturating_sub(meta.tombstones));
+        // Blocks of large values have fewer entries than the others.
+        let puts = match share(seen.keys, bytes, seen.bytes) {
+            _ if seen.keys == 0 => by_rank(puts),
+            like_seen if seen.bytes >= bytes => like_seen,
+            like_seen => like_seen.min(by_rank(puts)),
+        };
         let other_bytes = meta.file_len.saturating_sub(last.offset - first.offset);
-        Ok(Extent {
-            offsets: from.offset..to.offset,
-            bytes: to.offset.saturating_sub(from.offset) + by_rank(other_bytes),
-            puts: by_rank(meta.entries.saturating_sub(meta.tombstones)),
-        })
+        Ok(Extent { offsets: from.offset..to.offset, bytes: bytes + by_rank(other_bytes), puts })
     }
 
     /// A tree key, or the index's short form of one, for a byte of an extent.
@@ -142,17 +152,27 @@ impl Table {
         Ok(Stretch { partition, index, section, start, ranks })
     }
 
-    /// The place of the first entry of a block that is not before `key`.
-    fn place_within(&self, stretch: &Stretch, block: &Block, key: &[u8]) -> Place {
-        let ends = self.entry_ends(stretch, block);
-        let target = Target { key, sequence: u64::MAX };
-        let layout = Layout::read(block.bytes());
-        let before = layout.map_or(0, |layout| layout.search(block.bytes(), target).0);
-        let bytes = before.checked_sub(1).and_then(|last| ends.get(last));
-        Place {
-            offset: stretch.start.offset + bytes.unwrap_or(&0),
-            rank: stretch.start.rank + share(stretch.ranks, before as u64, ends.len() as u64),
-        }
+    /// Where a range of keys begins and ends in a block, and what lies between.
+    fn part_of(&self, stretch: &Stretch, block: &Block, keys: [&[u8]; 2]) -> ([Place; 2], Amount) {
+        let (ends, bytes) = (self.entry_ends(stretch, block), block.bytes());
+        let Some(layout) = Layout::read(bytes) else {
+            return ([stretch.start; 2], Amount::default());
+        };
+        let [first, end] =
+            keys.map(|key| layout.search(bytes, Target { key, sequence: u64::MAX }).0);
+        let [from, to] = [first, end].map(|before| {
+            let bytes = before.checked_sub(1).and_then(|last| ends.get(last));
+            Place {
+                offset: stretch.start.offset + bytes.unwrap_or(&0),
+                rank: stretch.start.rank + share(stretch.ranks, before as u64, ends.len() as u64),
+            }
+        });
+        let records = (first..end).map(|index| layout.record(bytes, index));
+        let puts = records.filter(|it| it.kind() == EntryKind::Put || self.reference(it).is_some());
+        (
+            [from, to],
+            Amount { bytes: to.offset.saturating_sub(from.offset), keys: puts.count() as u64 },
+        )
     }
 
     /// For each entry of a block, the bytes of the stretch that it and the earlier ones have.

@@ -128,6 +128,7 @@ fn small_and_empty_ranges_get_nothing_of_their_neighbours() {
                 assert_eq!(fixture.usage(prefix).await, Amount::default(), "{prefix}");
             }
             assert!((100..200).contains(&fixture.usage("e").await.bytes));
+            assert_eq!((fixture.usage("b").await.keys, fixture.usage("e").await.keys), (2, 3));
             let mut samples = Samples::new(10, 100);
             fixture
                 .tree
