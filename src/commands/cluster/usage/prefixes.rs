@@ -3,12 +3,13 @@
 //! A prefix is *named* if it ends with a delimiter or with an element of a tuple. Keys without such
 //! a prefix are grouped by their common beginnings, and so are very many small named prefixes.
 
-/// Named prefixes of one level that are told apart. Beyond that, only those with one part in so
-/// many of the bytes keep their names.
-const NAMES_MAX: usize = 1024;
-/// An index shortens keys. A sample that begins all others of its group is taken for such a key,
-/// unless it has one part in so many of their bytes.
-const SHORT_KEY_SHARE: u64 = 16;
+/// A named prefix is rare if it has at most so many samples. If a level has more rare prefixes than
+/// can be told apart, they lose their names.
+const RARE_SAMPLES_MAX: usize = 3;
+const RARE_NAMES_MAX: usize = 64;
+/// Samples with less than one part in so many of a group's bytes do not decide its prefix. An index
+/// shortens keys, so they may be no keys at all.
+const MINOR_SHARE: u64 = 16;
 
 // The encoding of tuples.
 const BYTES: u8 = 0x01;
@@ -75,9 +76,9 @@ fn with_names<'a>(samples: &[&'a Sample], from: usize, delimiter: Option<&[u8]>)
     let is_same = |a: &Named<'_>, b: &Named<'_>| {
         a.1 == b.1 && a.1.is_none_or(|len| a.0.key[..len] == b.0.key[..len])
     };
-    if samples.chunk_by(is_same).filter(|same| same[0].1.is_some()).count() > NAMES_MAX {
-        let least = bytes_of(&samples) / NAMES_MAX as u64;
-        for same in samples.chunk_by_mut(is_same).filter(|same| bytes_of(same) <= least) {
+    let is_rare = |same: &[Named<'_>]| same[0].1.is_some() && same.len() <= RARE_SAMPLES_MAX;
+    if samples.chunk_by(is_same).filter(|same| is_rare(same)).count() > RARE_NAMES_MAX {
+        for same in samples.chunk_by_mut(is_same).filter(|same| is_rare(same)) {
             for (_, name) in same {
                 *name = None;
             }
@@ -90,18 +91,21 @@ fn with_names<'a>(samples: &[&'a Sample], from: usize, delimiter: Option<&[u8]>)
 fn groups<'a, 'b>(all: &'b [Named<'a>], parent_len: usize) -> Vec<Group<'a, 'b>> {
     let (mut groups, mut undivided) = (Vec::new(), vec![(all, true)]);
     while let Some((samples, is_all)) = undivided.pop() {
-        let (Some((first, name)), Some((last, _))) = (samples.first(), samples.last()) else {
+        let (Some((first, name)), Some((last, last_name))) = (samples.first(), samples.last())
+        else {
             continue;
         };
         let len = first.key.iter().zip(&last.key).take_while(|(a, b)| a == b).count();
         let (short, long) = samples.split_at(samples.partition_point(|it| it.0.key.len() == len));
-        if let Some(len) = name.filter(|name| *name <= len) {
+        let named_bytes: u64 =
+            samples.iter().filter(|it| it.1.is_some()).map(|it| it.0.bytes).sum();
+        if let Some(len) = name.or(*last_name).filter(|name| *name <= len) {
             groups.push(Group { samples, len, is_named: true });
-        } else if !short.is_empty() && bytes_of(short) < bytes_of(long) / SHORT_KEY_SHARE {
+        } else if !short.is_empty() && bytes_of(short) < bytes_of(long) / MINOR_SHARE {
             undivided.push((long, is_all));
         } else if len > parent_len
             && (!is_all || long.is_empty())
-            && samples.iter().all(|(_, name)| name.is_none())
+            && named_bytes <= bytes_of(samples) / MINOR_SHARE
         {
             groups.push(Group { samples, len, is_named: false });
         } else {
@@ -116,10 +120,11 @@ fn bytes_of(samples: &[Named<'_>]) -> u64 {
     samples.iter().map(|(sample, _)| sample.bytes).sum()
 }
 
-/// The length of the named prefix that a key begins with. A delimiter at its start does not count.
+/// The length of the named prefix that a key begins with. A delimiter at its start does not count,
+/// nor one at its end: an index may have made a `:` of a `9`.
 fn name_len(key: &[u8], delimiter: Option<&[u8]>) -> Option<usize> {
     if let Some(delimiter) = delimiter {
-        let mut ends = 1 + delimiter.len()..=key.len();
+        let mut ends = 1 + delimiter.len()..key.len();
         return ends.find(|end| !delimiter.is_empty() && key[..*end].ends_with(delimiter));
     }
     match *key.first()? {
@@ -130,7 +135,7 @@ fn name_len(key: &[u8], delimiter: Option<&[u8]>) -> Option<usize> {
             Some(1 + usize::from(code.abs_diff(ZERO))).filter(|len| *len < key.len())
         }
         _ => {
-            let len = (2..=key.len()).find(|len| matches!(key[len - 1], b'/' | b':'))?;
+            let len = (2..key.len()).find(|len| matches!(key[len - 1], b'/' | b':'))?;
             // Binary keys have these bytes by chance.
             let text = str::from_utf8(&key[..len]).ok()?;
             (!text.contains(char::is_control)).then_some(len)
@@ -154,7 +159,7 @@ mod tests {
 
     #[test]
     fn prefixes_end_at_delimiters_and_at_elements_of_tuples() {
-        let keys = ["a/b/1", "a/c/1", "a/c/2", "ab:1", "ab:2", "/etc/x/1", "a", "a__b"];
+        let keys = ["a/b/1", "a/c/1", "a/c/2", "ab:1", "ab:", "/etc/x/1", "a", "a__b"];
         assert_eq!(found(&keys, None, 1), "/etc/ a/ a__b ab:");
         assert_eq!(found(&keys, None, 3), "/etc/ /etc/x/ a/ a/b/ a/c/ a__b ab:");
         assert_eq!(found(&["a__b/1", "a__c/1", "b__1"], Some("__"), 1), "a__ b__");
@@ -168,7 +173,7 @@ mod tests {
     fn keys_without_a_delimiter_are_grouped_by_their_beginnings() {
         let mut keys: Vec<_> = (0..200).map(|number| format!("user{number:03}")).collect();
         assert_eq!(found(&keys, None, 1), "user0 user1");
-        keys.extend(["u", "order17", "order20"].map(String::from));
+        keys.extend(["u", "order17", "order1:", "order20"].map(String::from));
         assert_eq!(found(&keys, None, 1), "order user");
         let binary = [b"\0\0\x01/a", b"\0\0\x01/b", b"\0\0\x02\xff/", b"\0\0\x02a/"];
         assert_eq!(found(&binary, None, 1), r"\x00\x00\x01/ \x00\x00\x02");
@@ -177,7 +182,7 @@ mod tests {
 
     #[test]
     fn very_many_small_prefixes_are_grouped_beside_the_large_ones() {
-        let small = (0..3000).map(|number| format!("user{number}/name"));
+        let small = (0..300).map(|number| format!("user{number}/name"));
         let keys: Vec<_> = small.chain((0..50).map(|number| format!("logs/{number}"))).collect();
         assert_eq!(found(&keys, None, 1), "logs/ user");
     }
