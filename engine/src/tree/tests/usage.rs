@@ -61,7 +61,7 @@ fn the_estimate_is_within_five_percent_of_the_bytes_in_tables() {
             ("kilo", 2700 * scale, &[1000]),
             ("large", 27 * scale, &[100_000]),
             ("mixed", 2700 * scale, &[[50; 299].as_slice(), &[300_000]].concat()),
-            ("small", 12_000 * scale, &[200]),
+            ("small", 12_500 * scale, &[200]),
         ];
         for (run, formats) in [ALL, &[]].into_iter().enumerate() {
             let mut all = open(&format!("/tree/{run}"), formats, 1 << 20).await;

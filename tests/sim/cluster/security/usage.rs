@@ -12,7 +12,7 @@ async fn fill(client: &Cluster, prefix: &str) {
     let (mut raw, mut changes) = (Operations::default(), Changes::default());
     for number in 0..100 {
         let key = format!("{prefix}{number:02}");
-        raw.put(FAMILY, key.as_bytes(), &[7; 94], None);
+        raw.put(FAMILY, key.as_bytes(), &[7; 93], None);
         if number < 10 {
             changes = changes.put(key.as_bytes(), &[7; 70]);
         }
