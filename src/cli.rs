@@ -237,6 +237,7 @@ mod tests {
             include_str!("../docs/operating/failures.md"),
             include_str!("../docs/operating/running.md"),
             include_str!("../docs/operating/salvage.md"),
+            include_str!("../docs/operating/sharing.md"),
             include_str!("../docs/operating/upgrading.md"),
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),
