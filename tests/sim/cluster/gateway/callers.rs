@@ -8,7 +8,7 @@ use futures_util::{FutureExt as _, join};
 use pinion_capnp::admin::{ClientInfo, ClientOrder, ListClients, MoveToCore};
 use pinion_capnp::txn::hosted::{Single, Step};
 use pinion_capnp::txn::{GetKeys, Header, InRegion};
-use pinion_capnp::{Client as Connection, ClientError, RawCall, RawRequest};
+use pinion_capnp::{Client as Connection, ClientError, Context, RawCall, RawRequest};
 use pinion_client::{ChangeSetting, Changes, Scan, Zone};
 use pinion_runtime::sleep;
 use pinion_txn::Key;
@@ -107,6 +107,27 @@ fn a_closed_client_is_told_why_and_its_id_names_no_later_one() {
     });
 }
 
+/// A connection to the first store, in a cluster whose disks make each write slow.
+async fn slow_caller(cluster: &Cluster<'_>, client: &Client) -> Connection {
+    for (name, value) in [("slow_call_after", 15), ("balance", 0)] {
+        let change = ChangeSetting { name: name.to_owned(), value: Some(value) };
+        client.settings(change).await.unwrap();
+    }
+    let store = named(cluster, 0, "slow").await;
+    for key in keys() {
+        store.put(FAMILY, &key, b"", None).await.unwrap();
+    }
+    sleep(3 * SECOND).await;
+    cluster.stores.iter().for_each(|store| store.host.set_io_latency(20 * MS..21 * MS));
+    store
+}
+
+/// Begins calls while a store is paused for 30 ms.
+async fn while_paused<T>(store: &Store, calls: impl Future<Output = T>) -> T {
+    store.host.pause();
+    join!(calls, sleep(30 * MS).map(|()| store.host.resume())).0
+}
+
 /// Checks that a call gets a line with its caller, the region of a stored key, and a stage.
 async fn assert_logged<T>(
     client: &Client,
@@ -131,35 +152,34 @@ async fn assert_logged<T>(
 #[test]
 fn a_slow_call_is_logged_with_its_caller_on_every_route() {
     with_host(1, async |cluster, client, _| {
-        let (name, value) = ("slow_call_after".to_owned(), Some(15));
-        client.settings(ChangeSetting { name, value }).await.unwrap();
-        let store = named(cluster, 0, "slow").await;
-        for key in keys() {
-            store.put(FAMILY, &key, b"", None).await.unwrap();
-        }
-        sleep(3 * SECOND).await;
-        cluster.stores.iter().for_each(|store| store.host.set_io_latency(20 * MS..21 * MS));
+        let store = slow_caller(cluster, client).await;
         let (raw, txn) = (|key: &[u8]| Zone::Raw.stored(key), |key: &[u8]| Key::new(key));
 
-        // The first store leads `a` and `d`, on different cores.
-        for (key, core) in [(b"a", 0), (b"d", 1)] {
+        // The first store leads `a` on the connection's core, and `d` on the other one.
+        let own = ask(client, 0, false, |request| request.name = "slow".to_owned()).await[0].core;
+        for (key, core) in [(b"a", own), (b"d", CoreId(1 - own.0))] {
             let region = client.region(key).await.unwrap().region.id;
-            client
-                .move_to_core(
-                    Store::id(0),
-                    MoveToCore { region, core: CoreId(core), dry_run: false },
-                )
-                .await
-                .unwrap();
+            let call = MoveToCore { region, core, dry_run: false };
+            client.move_to_core(Store::id(0), call).await.unwrap();
             sleep(3 * SECOND).await;
             client.transfer_leader(region, Store::id(0)).await.unwrap();
         }
-        for (key, stage) in [(b"a", "log_write"), (b"d", "log_write"), (b"b", "forward")] {
+        for (key, stage) in [(b"a", "log_write"), (b"d", "forward"), (b"b", "forward")] {
             let expected = ("raw_write", &raw(key)[..], stage);
             let put = || store.put(FAMILY, key, b"", None);
             assert_logged(client, expected, put()).await;
-            assert_logged(client, expected, join_all([put(), put()])).await;
+            let pair = while_paused(&cluster.stores[0], join_all([put(), put()]));
+            assert_logged(client, expected, pair).await;
         }
+        // Calls that name their region go to the other core in a list, and not through the gateway.
+        let region = client.region(b"d").await.unwrap().region;
+        let context =
+            Context { region: region.id, epoch: Some(region.epoch), ..Context::default() };
+        let mut delete = RawRequest::new(RawCall::Delete { family: FAMILY, key: b"d".to_vec() });
+        delete.context = Some(Box::new(context));
+        let pair = join_all([store.call(&delete), store.call(&delete)]);
+        let pair = while_paused(&cluster.stores[0], pair);
+        assert_logged(client, ("raw_write", &raw(b"d")[..], "log_write"), pair).await;
         let swap = store.compare_and_swap(FAMILY, b"b", Some(b""), b"", None);
         assert_logged(client, ("raw_write", &raw(b"b")[..], "forward"), swap).await;
 
@@ -175,17 +195,12 @@ fn a_slow_call_is_logged_with_its_caller_on_every_route() {
         let commit = pipeline(&transaction, [get("b"), both("1"), Step::Commit]);
         assert_logged(client, ("txn_write", txn(b"a").stored(), "forward"), commit).await;
 
-        let stalled = async || {
-            cluster.stores[1].host.pause();
-            sleep(30 * MS).await;
-            cluster.stores[1].host.resume();
-        };
         let scan = store.scan(Scan { start: b"b".to_vec(), limit: 1, ..Scan::default() });
-        let scanning = async { join!(stalled(), scan) };
+        let scanning = while_paused(&cluster.stores[1], scan);
         assert_logged(client, ("raw_scan", &raw(b"b")[..], "forward"), scanning).await;
         let command = GetKeys { keys: vec![txn(b"b")], read_ts: None };
         let get = InRegion { header: Header::default(), command };
-        let reading = async { join!(stalled(), store.ask_txn(&get)) };
+        let reading = while_paused(&cluster.stores[1], store.ask_txn(&get));
         assert_logged(client, ("txn_read", txn(b"b").stored(), "forward"), reading).await;
     });
 }
