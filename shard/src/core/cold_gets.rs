@@ -60,6 +60,7 @@ struct Call {
     waits: Waits,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a box would cost each call an allocation")]
 enum Asker {
     Call(Call),
     /// The list's call may end before its gets.

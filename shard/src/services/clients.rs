@@ -11,15 +11,15 @@ use std::time::Duration;
 /// How long a core may take to answer.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 
-/// The connections that match. With the room of a `closer`, all but its own are closed.
+/// The connections that match. With `closed_by`, all are closed but the one with that room.
 #[compiled_once(?Send)]
 pub(super) async fn serve(
     shard: &Shard,
     request: ListClients,
-    closer: Option<&AnswerRoom>,
+    closed_by: Option<&AnswerRoom>,
 ) -> ClientList {
-    let closes = closer.is_some();
-    let own = closer.map(|room| room.presence().caller().id().number);
+    let closes = closed_by.is_some();
+    let own = closed_by.map(|room| room.presence().caller().id().number);
     let mut all = of_core(shard, &request, closes, own);
     let deadline = now() + ANSWER_MAX;
     let ask = async |core: CoreId| {

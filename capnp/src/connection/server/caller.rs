@@ -152,8 +152,8 @@ impl Caller {
     pub(super) fn report(&self, info: &mut ClientInfo) {
         self.with_names(|address, user, name| {
             info.address = address.map(|it| it.to_string()).unwrap_or_default();
-            info.user = user.to_owned();
-            info.name = name.to_owned();
+            user.clone_into(&mut info.user);
+            name.clone_into(&mut info.name);
         });
         info.is_low_priority = self.is_low_priority();
         info.calls_delayed = self.delayed.get();
