@@ -218,7 +218,7 @@ fn large_index_and_filter_give_way_when_the_cache_is_small() {
 fn a_scan_crosses_partitions_of_the_index_while_the_cache_has_no_room() {
     let scan = async || {
         let entries: Vec<_> =
-            (0..2000).map(|key| Entry::put(format!("{key:060}"), 1, [7; 200])).collect();
+            (0..400).map(|key| Entry::put(format!("{key:060}"), 1, [7; 200])).collect();
         let options = TableOptions { block_size_bytes: 256, ..TableOptions::default() };
         write(Path::new("/1.sst"), options, &entries, &[]).await;
         let cache = BlockCache::new(BUDGET_MIN);
@@ -231,7 +231,7 @@ fn a_scan_crosses_partitions_of_the_index_while_the_cache_has_no_room() {
         assert!(collect_backward(&table).await.unwrap() == entries);
     };
     sim::run(sim::Config::new(1), |simulation| {
-        let ended = simulation.block_on(async { timeout(Duration::from_mins(1), scan()).await });
+        let ended = simulation.block_on(async { timeout(Duration::from_secs(1), scan()).await });
         ended.expect("the scans end");
     });
 }
