@@ -56,7 +56,7 @@ pub(crate) enum ClientSort {
     Bytes,
     /// The store's memory for the connection.
     Memory,
-    /// Calls without an answer.
+    /// Calls that have started and have no answer. Those that wait for a limit do not count.
     InFlight,
     /// The time since it was opened.
     Age,
