@@ -87,7 +87,7 @@ pub struct IdentityArguments {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct Priority {
-    /// Lets other clients go first. While a store has any, this command gets about a tenth of its
+    /// Lets other clients go first. While a store has any, this command gets a small share of its
     /// time.
     #[arg(long = "low-priority", global = true, help_heading = CONNECTION)]
     pub is_low: bool,
