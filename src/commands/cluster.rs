@@ -158,8 +158,7 @@ impl Call {
             return Ok(status);
         }
         if let Some((region, changes)) = peer_changes(command) {
-            let info = self.cluster.change_peers(region, &changes).await?;
-            self.print(&[info])?;
+            self.print(&[self.cluster.change_peers(region, &changes).await?])?;
             return Ok(ExitCode::SUCCESS);
         }
         match *command {
@@ -175,9 +174,7 @@ impl Call {
             ClusterCommand::Usage(ref usage) => return self.usage(usage, &keys).await,
             ClusterCommand::Scrub { store } => self.scrub(store).await?,
             ClusterCommand::Region { .. } => {
-                for key in keys {
-                    self.print(&[self.cluster.region(&key).await?])?;
-                }
+                self.print(&[self.cluster.region(&keys[0]).await?])?;
             }
             ClusterCommand::TransferLeader { region, store } => {
                 let elected = self.cluster.transfer_leader(RegionId(region), StoreId(store)).await;
