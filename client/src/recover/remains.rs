@@ -185,7 +185,7 @@ fn gaps<'a>(ranges: impl Iterator<Item = &'a (Vec<u8>, Vec<u8>)>) -> Vec<(Vec<u8
 }
 
 /// The ranges of stored keys, `[start, end)`, that none of these regions has. The regions are in
-/// the order of their keys, as [`Cluster::regions`] lists them.
+/// the order of their keys, as [`crate::Cluster::regions`] lists them.
 pub fn uncovered_ranges<'a>(
     regions: impl IntoIterator<Item = &'a RegionInfo>,
 ) -> Vec<(Vec<u8>, Vec<u8>)> {
