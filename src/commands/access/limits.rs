@@ -153,7 +153,8 @@ async fn estimate(cluster: &Cluster, quotas: &BTreeMap<String, Quota>) -> Vec<Us
 fn list_quotas(quotas: &BTreeMap<String, Quota>, used: &[Usage], output: Output) -> Result<()> {
     let row = |(index, (name, quota)): (usize, (&String, &Quota))| {
         let (used, prefix) = (used.get(index), Escaped(&quota.prefix).to_string());
-        let is_exceeded = used.map(|used| used.bytes > quota.bytes_max);
+        let known = used.filter(|used| used.is_complete || used.bytes > quota.bytes_max);
+        let is_exceeded = known.map(|used| used.bytes > quota.bytes_max);
         let bytes = used.map_or("unknown".to_owned(), |used| {
             let bound = if used.is_complete { "" } else { "at least " };
             format!("{bound}{}", HumanBytes(used.bytes))
