@@ -29,7 +29,7 @@
 //! | --- | --- | --- | --- |
 //! | the queue | the calls of other ready connections | 64 calls; no timer | 0060 |
 //! | a heavy connection's turn | light connections | a round of 150 us for each | 0013 |
-//! | a low priority | the next burst, while others call | 500 ms; 2 s if large | 0098 |
+//! | a low priority | the next burst, while others call | 0.5 s; 0.9 s if large | 0098 |
 //! | a slowed writer | flushes and compactions | 5 s, then `serverBusy` | 0051 |
 //! | group commit | further commands for the same sync | 0.5 ms | 0012 |
 //! | a paced round | the region's previous commit | 10 ms | 0063 |

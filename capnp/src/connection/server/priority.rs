@@ -30,8 +30,9 @@ use std::rc::Rc;
 use std::task::Context;
 use std::time::Duration;
 
-/// How long a change of priority waits for the calls in flight.
-const CHANGE_MAX: Duration = Duration::from_secs(1);
+/// How long a change of priority waits for the calls in flight. By then a forwarded write with the
+/// default timeout has ended, however long it was held.
+const CHANGE_MAX: Duration = Duration::from_secs(11);
 
 /// A connection's state. It stays at the default if the connection never has a low priority.
 #[derive(Default)]

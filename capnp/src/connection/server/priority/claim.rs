@@ -25,9 +25,9 @@ use std::time::Duration;
 
 /// A client doubts a store that is silent for a second.
 const HOLD_MAX: Duration = Duration::from_millis(500);
-/// A client goes on waiting for a write. With a shorter time, a few dozen batches in flight would
-/// keep a core busy. Thin clients leave a store that is silent for 3 s.
-const LARGE_HOLD_MAX: Duration = Duration::from_secs(2);
+/// Too short: a few dozen batches in flight keep a core busy. Too long: a client that doubts sends
+/// later writes over a new connection, where they overtake the held one.
+const LARGE_HOLD_MAX: Duration = Duration::from_millis(900);
 const LARGE_WRITE_BYTES: usize = 16 << 10;
 /// Each step that is held may make an ordinary transaction wait as long for a lock.
 const STEP_HOLD_MAX: Duration = Duration::from_millis(50);
