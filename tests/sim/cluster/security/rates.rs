@@ -2,7 +2,7 @@
 
 mod exempt;
 
-use super::super::stores::Cluster;
+use super::super::stores::{Cluster, Store};
 use super::{FAMILY, SECOND, add_user, connect, of, set_mode};
 use crate::store::{GATES, WITH_GATEWAYS};
 use futures_util::future::join_all;
@@ -10,11 +10,13 @@ use futures_util::join;
 use pinion_capnp::{Client as Connection, ClientError, Operations, Refusal};
 use pinion_client::{Cluster as Client, Transaction, TxnOptions, WatchFrom, WatchRange};
 use pinion_runtime::sim::{Config, run};
+use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use pinion_security::table::Change;
 use pinion_security::{Kind, Mode, UserLimit};
 use pinion_shard::core::metrics::{CoreReport, Measured};
 use std::cell::Cell;
+use std::pin::pin;
 use std::time::Duration;
 
 const MS: Duration = Duration::from_millis(1);
@@ -52,7 +54,7 @@ async fn open(cluster: &Cluster<'_>, core: u16) -> Connection {
 
 /// The sum of a counter over all cores.
 fn counter(cluster: &Cluster<'_>, name: &str) -> u64 {
-    let cores = cluster.stores.iter().flat_map(|store| store.shards());
+    let cores = cluster.stores.iter().flat_map(Store::shards);
     let samples = cores.flat_map(|core| CoreReport::of(&core).samples);
     let count = |value| if let Measured::Count(count) = value { count } else { 0 };
     samples.filter(|sample| sample.name == name).map(|sample| count(sample.value)).sum()
@@ -192,16 +194,19 @@ fn a_large_value_passes_as_a_debt_which_only_a_new_limit_forgives() {
         assert!(now().since(due) < 20 * MS, "the refused calls have cost nothing");
 
         retry_after(app.get(FAMILY, b"m/b").await);
-        let (waiting, ()) = join!(app.get(FAMILY, b"m/a"), limit(admin, None, Some(50_001)));
-        waiting.unwrap();
-        let (waiting, removed) =
-            join!(app.get(FAMILY, b"m/a"), admin.change_access(Change::RemoveLimit("app".into())));
-        assert!(waiting.is_ok() && removed.is_ok());
+        let raise = Change::SetLimit("app".into(), UserLimit::new(None, Some(50_001), false));
+        for change in [raise, Change::RemoveLimit("app".into())] {
+            let mut waiting = pin!(app.get(FAMILY, b"m/a"));
+            assert!(timeout(100 * MS, waiting.as_mut()).await.is_none(), "before {change:?}");
+            admin.change_access(change).await.unwrap();
+            waiting.await.unwrap();
+        }
         assert_eq!(counter(cluster, "calls_limit_refused_total"), 3);
         assert_eq!(counter(cluster, "calls_limit_delayed_total"), 5);
 
         limit(admin, Some(1), Some(1)).await;
         admin.change_access(Change::SetUser("app".into(), ["admin".into()].into())).await.unwrap();
+        let app = open(cluster, 0).await;
         join_all((0..20).map(async |_| app.get(FAMILY, b"m/b").await.unwrap())).await;
     });
 }
