@@ -75,8 +75,11 @@ impl Round {
                 let next_mark = marks.find(|later| Reclaim::pays_within(&waste, *later));
                 return Ok(Some(Reclaimed { sequence: waste.sequence, next_mark }));
             }
+            let reclaim = Reclaim::within(tree, &waste, range, mark);
+            if reclaim.is_held_up(tree) {
+                return Ok(None);
+            }
             if is_flushed {
-                let reclaim = Reclaim::within(tree, &waste, range, mark);
                 self.compact(region, &reclaim).await?;
                 return Ok(None);
             }

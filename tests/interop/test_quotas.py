@@ -1,0 +1,54 @@
+"""An exceeded quota, as users and operators of real stores see it."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from pathlib import Path
+from urllib.request import urlopen
+
+import pinion_kv as kv
+import pytest
+from cluster import PATIENCE_SECONDS, Cluster, wait_until
+
+
+def test_a_quota_is_named_everywhere_and_lifts_after_a_deletion(tmp_path: Path) -> None:
+    with Cluster(tmp_path, stores=2) as cluster, kv.Client(cluster.addresses[1]) as client:
+
+        def run(line: str) -> subprocess.CompletedProcess[str]:
+            words = [cluster.program, *line.split(), "--connect", cluster.addresses[1]]
+            return subprocess.run(words, check=False, capture_output=True, text=True)
+
+        def is_refused() -> bool:
+            try:
+                client.put(b"shop/1", b"")
+            except kv.StoreError:
+                return True
+            return False
+
+        client.put(b"shop/large", os.urandom(8 << 20))
+        run("quota set shop --prefix shop/ --size 1M").check_returncode()
+        wait_until(is_refused)
+        for write in (
+            lambda: client.put(b"shop/1", b""),
+            lambda: client.transact(lambda txn: txn.put(b"shop/1", b"")),
+        ):
+            with pytest.raises(kv.StoreError) as raised:
+                write()
+            error = raised.value
+            assert (error.kind, error.code, error.quota) == ("diskFull", "quotaExceeded", "shop")
+            assert not error.retryable
+        for kind in "raw", "txn":
+            ended = run(f"{kind} put shop/1 value")
+            assert ended.returncode == 3
+            assert ended.stderr.startswith("pinion: quota exceeded: shop ")
+        assert "warning: the quota shop is exceeded" in run("cluster status").stdout
+        assert json.loads(run("cluster status --output json").stdout)["quotas_exceeded"] == ["shop"]
+        pages = (urlopen(f"{it.status}/metrics", timeout=PATIENCE_SECONDS) for it in cluster.servers)
+        metrics = b"".join(page.read() for page in pages)
+        assert b'pinion_quota_size_bytes{quota="shop"} 1048576\n' in metrics
+        assert b'pinion_quota_used_bytes{quota="shop"} 8' in metrics
+
+        client.delete(b"shop/large")
+        wait_until(lambda: not is_refused())
