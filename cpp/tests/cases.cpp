@@ -80,6 +80,17 @@ void ownErrors(Case& it) {
   KJ_ASSERT(it.errorOf(kj::mv(overMessage)).kind == ErrorKind::TOO_LARGE);
 }
 
+kj::Promise<void> putUntilRefused(Case& it) {
+  return it.client.put(it.key(0), "value").then([&it] { return putUntilRefused(it); });
+}
+
+// The test has set a quota of one byte for the case's prefix.
+void quota(Case& it) {
+  pinion::Error error = it.errorOf(putUntilRefused(it));
+  KJ_ASSERT(error.kind == ErrorKind::DISK_FULL);
+  KJ_ASSERT(error.code == "quotaExceeded" && error.quota == "small");
+}
+
 // A batch's answer has room for two of these values.
 void largeValues(Case& it) {
   std::string value(size_t{8} << 20, 'v');
@@ -334,6 +345,7 @@ int main(int argc, char** argv) try {
       {"own_timeout", ownTimeout},
       {"pages", pages},
       {"pending_read", pendingRead},
+      {"quota", quota},
       {"swallowed_error", swallowedError},
       {"transactions", transactions},
       {"wrapped_error", wrappedError},

@@ -97,6 +97,12 @@ def test_a_client_gives_its_name_and_its_priority(store, proxy):
         assert "low priority" in output(*command, "--name", "c++ importer")
 
 
+def test_an_exceeded_quota_is_named(store):
+    quota = ["quota", "set", "small", "--prefix", "app/1-quota/", "--size", "1"]
+    subprocess.run([os.environ["PINION_SERVER"], *quota, "--connect", store], check=True)
+    test_a_case_that_checks_itself(store, "quota")
+
+
 def test_the_gets_of_one_turn_go_in_batches_that_wait_briefly(proxy):
     with Case("combined", proxy) as case, case.paused():
         pass

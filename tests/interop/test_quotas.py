@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 from pathlib import Path
 from urllib.request import urlopen
@@ -14,7 +15,8 @@ from cluster import PATIENCE_SECONDS, Cluster, wait_until
 
 
 def test_a_quota_is_named_everywhere_and_lifts_after_a_deletion(tmp_path: Path) -> None:
-    with Cluster(tmp_path, stores=2) as cluster, kv.Client(cluster.addresses[1]) as client:
+    flags = ["--status", "127.0.0.1:0"]
+    with Cluster(tmp_path, 2, flags) as cluster, kv.Client(cluster.addresses[1]) as client:
 
         def run(line: str) -> subprocess.CompletedProcess[str]:
             words = [cluster.program, *line.split(), "--connect", cluster.addresses[1]]
@@ -44,9 +46,11 @@ def test_a_quota_is_named_everywhere_and_lifts_after_a_deletion(tmp_path: Path) 
             assert ended.returncode == 3
             assert ended.stderr.startswith("pinion: quota exceeded: shop ")
         assert "warning: the quota shop is exceeded" in run("cluster status").stdout
-        assert json.loads(run("cluster status --output json").stdout)["quotas_exceeded"] == ["shop"]
-        pages = (urlopen(f"{it.status}/metrics", timeout=PATIENCE_SECONDS) for it in cluster.servers)
-        metrics = b"".join(page.read() for page in pages)
+        status = json.loads(run("cluster status --output json").stdout)
+        assert status["quotas_exceeded"] == ["shop"]
+        logs = "".join(log.read_text() for log in tmp_path.glob("*.log"))
+        pages = re.findall(r"http://[0-9.:]+/metrics", logs)
+        metrics = b"".join(urlopen(page, timeout=PATIENCE_SECONDS).read() for page in pages)
         assert b'pinion_quota_size_bytes{quota="shop"} 1048576\n' in metrics
         assert b'pinion_quota_used_bytes{quota="shop"} 8' in metrics
 

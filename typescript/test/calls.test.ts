@@ -89,6 +89,17 @@ test("the largest values pass, and larger ones fail alone", async () => {
   await assert.rejects(client.put("k".repeat(5000), "v"), error);
 });
 
+test("an exceeded quota is named", async () => {
+  await client.put("quota/a", "value");
+  await store.command("quota set small --prefix quota/ --size 1");
+  const fill = async (): Promise<void> => {
+    const end = Date.now() + PATIENCE_MS;
+    while (Date.now() < end) await client.put("quota/a", "value");
+  };
+  await assert.rejects(fill, { kind: "diskFull", quota: "small", retryable: false });
+  await store.command("quota remove small");
+});
+
 test("bad arguments reject with InvalidArgumentError, and delete nothing", async () => {
   await client.put("kept", "v");
   const bad = undefined as never;
