@@ -99,8 +99,8 @@ impl Refusal {
     #[doc(hidden)]
     pub fn over_quota(name: &str) -> Self {
         Self::InvalidArgument(format!(
-            "{QUOTA}{name} allows no more data under its prefix; delete keys there, or raise the \
-             quota"
+            "{QUOTA}{name} allows no more data under its prefix; raise the quota, or delete keys \
+             (transactional ones count until their retention ends)"
         ))
     }
 
