@@ -66,6 +66,7 @@ pub struct Caller {
     /// Stores that run its transactions; without any, the client does.
     hosts: Vec<SocketAddr>,
     hosted_commits: u64,
+    quota_refusals: u64,
     has_large_values: bool,
     large_reads: Cell<u64>,
     /// What its last transaction has used, if the client ran that and the commit failed.
@@ -83,6 +84,7 @@ impl Caller {
             session,
             hosts: Vec::new(),
             hosted_commits: 0,
+            quota_refusals: 0,
             has_large_values: false,
             large_reads: Cell::new(0),
             footprint: None,
@@ -109,6 +111,11 @@ impl Caller {
     /// How many transactions stores have committed for it.
     pub fn hosted_commits(&self) -> u64 {
         self.hosted_commits
+    }
+
+    /// How many of its transactions a quota has refused.
+    pub fn quota_refusals(&self) -> u64 {
+        self.quota_refusals
     }
 
     /// Runs one transaction, or changes one key without.
@@ -178,6 +185,7 @@ impl Caller {
             }
             Err(_) => self.history.note(self.session, Event::Aborted, &planned),
         }
+        self.quota_refusals += u64::from(done.as_ref().is_err_and(|it| it.quota().is_some()));
         self.hosted_commits += u64::from(host.is_some() && done.is_ok());
         done.is_ok()
     }

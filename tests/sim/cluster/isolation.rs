@@ -2,13 +2,14 @@
 //! ours judges that, from what clients saw; but for phantoms, of which there is a test of ours.
 
 mod queues;
+mod sharing;
 
 use super::coverage::{Coverage, VALUES_READ};
 use super::reshaper::reshape;
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
 use crate::seeds;
-use crate::store::{REPLICAS, WITH_GATEWAYS, limits};
+use crate::store::{GATES, REPLICAS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use pinion_client::{Error, Options, Transaction, TxnOptions, TxnScan, Zone};
 use pinion_isolation::{Caller, History, Kind, Mix};
@@ -17,7 +18,7 @@ use pinion_runtime::sleep;
 use pinion_shard::ShardLimits;
 use pinion_types::CoreId;
 use pinion_workload::Random;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::AddAssign;
@@ -71,6 +72,17 @@ struct Signals {
     hosted: Cell<u64>,
     /// The large values that they read during the trouble.
     large_reads: Cell<u64>,
+    /// What has happened with limits and quotas.
+    counts: RefCell<Coverage>,
+}
+
+/// How a caller reaches the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Direct,
+    Thin,
+    /// As a user, who may have a limit. Stores run its transactions.
+    User,
 }
 
 pub(super) async fn connect(stores: &[SocketAddr]) -> pinion_client::Cluster {
@@ -83,15 +95,19 @@ pub(super) async fn connect(stores: &[SocketAddr]) -> pinion_client::Cluster {
 }
 
 async fn call(
-    is_thin: bool,
+    way: Way,
     stores: Vec<SocketAddr>,
     history: Rc<History>,
     mut random: Random,
     signals: Rc<Signals>,
 ) {
     let mut pauses = random.fork();
-    let mut caller = Caller::new(connect(&stores).await, history, random).with_large_values();
-    if is_thin {
+    let client = match way {
+        Way::User => sharing::connect_as_user(&stores).await,
+        Way::Direct | Way::Thin => connect(&stores).await,
+    };
+    let mut caller = Caller::new(client, history, random).with_large_values();
+    if way == Way::Thin {
         caller = caller.through(stores);
     }
     while !signals.ends.get() {
@@ -100,6 +116,8 @@ async fn call(
     }
     signals.hosted.update(|count| count + caller.hosted_commits());
     signals.large_reads.update(|count| count + caller.large_reads());
+    let refused = if way == Way::Direct { sharing::REFUSED } else { sharing::REFUSED_HOSTED };
+    signals.counts.borrow_mut().add(refused, caller.quota_refusals());
     while !signals.is_calm.get() {
         sleep(LOOK_EVERY).await;
     }
@@ -119,27 +137,29 @@ async fn split(stores: Vec<SocketAddr>, history: Rc<History>, signals: Rc<Signal
 }
 
 /// Runs callers on a host of their own, amid all kinds of trouble, until they have done enough.
-/// Returns how many transactions stores have committed for them, and their large reads.
+/// Returns what they have counted.
 async fn let_loose(
     cluster: &Cluster<'_>,
     clients: &Host,
     history: &Rc<History>,
     mut random: Random,
-) -> (u64, u64) {
+) -> Rc<Signals> {
     let stores: Vec<_> = cluster.stores.iter().map(Store::address).collect();
     let signals = Rc::new(Signals::default());
-    let mut tasks: Vec<_> = (0..CALLERS)
-        .map(|number| {
-            let caller = call(
-                number < THIN_CALLERS,
-                stores.clone(),
-                history.clone(),
-                random.fork(),
-                signals.clone(),
-            );
-            clients.spawn_core(CoreId(number), caller)
-        })
-        .collect();
+    let mut start = |number, way| {
+        let caller = call(way, stores.clone(), history.clone(), random.fork(), signals.clone());
+        clients.spawn_core(CoreId(number), caller)
+    };
+    let way_of = |number| if number < THIN_CALLERS { Way::Thin } else { Way::Direct };
+    let mut tasks: Vec<_> = (0..CALLERS).map(|number| start(number, way_of(number))).collect();
+    if GATES.with_borrow(Option::is_some) {
+        sharing::add_user(cluster).await;
+        tasks.push(start(CALLERS + 2, Way::User));
+        let changes = sharing::administer(stores.clone(), random.fork(), signals.clone());
+        tasks.push(clients.spawn_core(CoreId(CALLERS + 3), changes));
+        let bursts = sharing::read_in_bursts(stores.clone(), signals.clone());
+        tasks.push(clients.spawn_core(CoreId(CALLERS + 4), bursts));
+    }
     let (keys, told) = (history.clone(), signals.clone());
     let (border, ends) = (move |_: &mut Random| keys.middle(), move || told.ends.get());
     let reshaper = reshape(stores.clone(), Zone::Transactional, random.fork(), border, ends);
@@ -158,7 +178,7 @@ async fn let_loose(
     for ended in join_all(tasks).await {
         ended.expect("the clients' host is up");
     }
-    (signals.hosted.get(), signals.large_reads.get())
+    signals
 }
 
 /// Troubles stores, links and machines until `ends` is set.
@@ -188,8 +208,15 @@ fn play(seed: u64) -> Reached {
     play_mix(Mix::Plain, seed)
 }
 
+/// Half of the seeds have limits and quotas, and all with `PINION_SIM_LIMITS=1`.
 fn play_mix(mix: Mix, seed: u64) -> Reached {
+    let is_asked = seeds::from_environment("PINION_SIM_LIMITS") == Some(1);
+    play_with(mix, seed, is_asked || matches!(seed % 4, 1 | 2))
+}
+
+fn play_with(mix: Mix, seed: u64, has_limits: bool) -> Reached {
     run(Config::new(seed), |simulation| {
+        GATES.set(has_limits.then(Vec::new));
         crate::store::choose_retention(seed);
         let mut random = Random::new(seed);
         let mut any_cores = || u16::try_from(1 + random.below(CORES_MAX)).unwrap();
@@ -204,23 +231,23 @@ fn play_mix(mix: Mix, seed: u64) -> Reached {
         let clients = simulation.add_host("clients");
         let kind = if seed.is_multiple_of(2) { Kind::Lists } else { Kind::Registers };
         let history = History::of(mix, kind, "isolation");
-        let (hosted, large_reads) =
-            simulation.block_on(let_loose(&cluster, &clients, &history, random));
+        let signals = simulation.block_on(let_loose(&cluster, &clients, &history, random));
         let transcript = history.transcript();
         let judged = match transcript.judge() {
             Ok(judged) => judged,
             Err(violation) => panic!("{violation}\nof this history:\n{}", transcript.lines),
         };
+        let mut reshaped = signals.counts.take();
+        sharing::count_held_back(&cluster, &mut reshaped);
         (0..STORES).for_each(|place| cluster.end_life(place));
-        let mut reshaped = Coverage::default();
         reshaped.add_reshapings(&cluster);
         reshaped.add_value_records(&cluster);
-        reshaped.add(VALUES_READ, large_reads);
+        reshaped.add(VALUES_READ, signals.large_reads.get());
         Reached {
             reshaped,
             seeds: 1,
             committed: history.committed(),
-            hosted,
+            hosted: signals.hosted.get(),
             with_write_skew: u64::from(judged.has_write_skew),
             undecided: u64::from(!judged.is_decided),
         }
@@ -241,6 +268,7 @@ fn transactions_are_isolated_in_all_kinds_of_trouble() {
     print!("{}", reached.reshaped);
     if reached.seeds >= MANY {
         reached.reshaped.demand_value_records();
+        sharing::demand_all(&reached.reshaped);
     }
     assert!(reached.seeds < MANY || reached.reshaped.get("merges") > 0, "nothing was merged");
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
@@ -256,6 +284,7 @@ fn locked_and_serializable_transactions_hold_in_all_kinds_of_trouble() {
     println!("{} seeds: {} transactions committed", reached.seeds, reached.committed);
     if reached.seeds >= MANY {
         reached.reshaped.demand_value_records();
+        sharing::demand_all(&reached.reshaped);
     }
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
@@ -265,7 +294,7 @@ fn locked_and_serializable_transactions_hold_in_all_kinds_of_trouble() {
 #[test]
 fn a_split_takes_over_an_empty_peer_that_has_just_moved_in() {
     seeds::log_if_asked();
-    assert!(play(137).committed > 0);
+    assert!(play_with(Mix::Plain, 137, false).committed > 0);
 }
 
 /// Keys that are there at any moment.
