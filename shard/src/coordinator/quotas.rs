@@ -72,7 +72,7 @@ impl<R: SystemRegion> Coordinator<R> {
         let mut measured = Vec::new();
         for ((name, quota), usage) in table.quotas.iter().zip(estimates) {
             // A follower may be far behind.
-            let (bytes, is_complete) = (usage.bytes, usage.is_complete);
+            let (bytes, is_complete) = (usage.bytes, usage.is_of_leaders);
             measured.push(QuotaUse {
                 name: name.clone(),
                 quota: quota.clone(),
