@@ -89,10 +89,10 @@ impl<R: SystemRegion> Coordinator<R> {
                 let size = quota.bytes_max;
                 match (before.contains(name), table.exceeded.contains(name)) {
                     (false, true) => {
-                        log::warn!("the quota {name} is exceeded: {bytes} of {size} bytes")
+                        log::warn!("the quota {name} is exceeded: {bytes} of {size} bytes");
                     }
                     (true, false) => {
-                        log::info!("the quota {name} has room again: {bytes} of {size} bytes")
+                        log::info!("the quota {name} has room again: {bytes} of {size} bytes");
                     }
                     _ => {}
                 }

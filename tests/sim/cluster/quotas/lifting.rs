@@ -80,7 +80,7 @@ impl Way {
         }
         match self {
             Self::DeleteRange => {
-                client.delete_range(FAMILY, &key(0), &key(KEYS / 5)).await.unwrap()
+                client.delete_range(FAMILY, &key(0), &key(KEYS / 5)).await.unwrap();
             }
             // The safe points follow within a few twentieths of the retention.
             _ if self.is_transactional() => sleep(RETENTION + RETENTION / 4).await,
