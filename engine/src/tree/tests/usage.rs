@@ -65,7 +65,9 @@ fn the_estimate_is_within_five_percent_of_the_bytes_in_tables() {
         ];
         for (run, formats) in [ALL, &[]].into_iter().enumerate() {
             let mut all = open(&format!("/tree/{run}"), formats, 1 << 20).await;
-            kinds.iter().for_each(|(prefix, count, lens)| all.fill(prefix, *count, lens));
+            for (prefix, count, lens) in kinds {
+                all.fill(prefix, count, lens);
+            }
             all.settle().await;
             for (prefix, count, lens) in kinds {
                 let mut alone = open(&format!("/tree/{run}{prefix}"), formats, 1 << 20).await;
