@@ -50,6 +50,8 @@ pub(crate) struct Retry {
     pub(crate) timeout: Duration,
     /// When the call is over.
     pub(crate) deadline: Instant,
+    /// When the first try began.
+    begun: Instant,
     /// Tries that failed so far.
     pub(crate) tries: u32,
     /// Tries that took so long that others were asked.
@@ -68,14 +70,20 @@ pub(crate) struct Retry {
 impl Retry {
     pub(crate) fn new(timeout: Duration) -> Self {
         let extension = timeout.saturating_mul(RECOVERY_TIMEOUTS_MAX);
-        Self { extension, ..Self::until(timeout, now() + timeout) }
+        let begun = now();
+        Self { extension, ..Self::between(timeout, begun, begun + timeout) }
     }
 
     /// Tries of a call that is part of something which may take `timeout`, and ends at `deadline`.
     pub(crate) fn until(timeout: Duration, deadline: Instant) -> Self {
+        Self::between(timeout, now(), deadline)
+    }
+
+    fn between(timeout: Duration, begun: Instant, deadline: Instant) -> Self {
         Self {
             timeout,
             deadline,
+            begun,
             tries: 0,
             doubts: Cell::new(0),
             at_once: 0,
@@ -162,7 +170,7 @@ impl Retry {
     /// with less time would turn that refusal into an unknown outcome.
     fn time_to_refuse(&self, pause: Pause) -> Duration {
         let (Pause::AtLeast(_) | Pause::ForLimit(_)) = pause else { return Duration::ZERO };
-        let sent = self.cause.as_deref().map_or(self.deadline - self.timeout, |(_, at)| *at);
+        let sent = self.cause.as_deref().map_or(self.begun, |(_, at)| *at);
         sent.elapsed().min(DOUBT_AFTER) * 5 / 4
     }
 
@@ -190,5 +198,24 @@ impl Retry {
         self.pauses += 1;
         let micros = u64::try_from(whole.as_micros() / 2).unwrap_or(u64::MAX).max(1);
         whole / 2 + Duration::from_micros(random_u64() % micros)
+    }
+}
+
+#[cfg(all(test, feature = "sim"))]
+mod tests {
+    use super::*;
+    use pinion_runtime::sim;
+
+    #[test]
+    fn a_busy_store_does_not_end_a_call_whose_caller_has_set_a_near_deadline() {
+        let tried = sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let mut retry = Retry::until(Duration::from_secs(10), now() + DOUBT_AFTER);
+                let retry_after = Duration::from_millis(20);
+                let busy = Refusal::ServerBusy { retry_after }.into();
+                retry.after(Failure::Again(busy, Pause::AtLeast(retry_after))).await
+            })
+        });
+        assert!(tried.is_ok(), "{tried:?}");
     }
 }

@@ -17,8 +17,10 @@ pub(crate) fn wait_for_limits(client: &Cluster) {
     let client = client.clone();
     drop(spawn(async move {
         loop {
-            let limit = client.own_limit().await.unwrap_or_default();
-            client.set_waits_for_limit(limit.calls_per_second.or(limit.bytes_per_second).is_some());
+            if let Ok(limit) = client.own_limit().await {
+                let rate = limit.calls_per_second.or(limit.bytes_per_second);
+                client.set_waits_for_limit(rate.is_some());
+            }
             sleep(ASK_EVERY).await;
         }
     }));
