@@ -3,6 +3,9 @@
 //! Hot path. What must not happen here for each call: a system call, a task switch, a timer, a copy
 //! of the message.
 
+mod plain;
+mod watch;
+
 use super::ConnectionError;
 use super::acknowledgements::Acknowledgements;
 use super::calls::Calls;
@@ -10,31 +13,28 @@ use super::cork::Cork;
 use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
 use super::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX, Guard};
-use super::inbox::Returned;
 use super::pool::Membership;
 use super::priority::Priority;
-use super::queue::{QueueEnd, WRITE_BYTES_MAX};
+use super::queue::QueueEnd;
 use super::room::AnswerRoom;
 use super::throttle::Throttle;
 use super::turns::Usage;
 use super::unsent::Unsent;
 use super::work::{Answered, Task};
-use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::raw::request::request_words;
 use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::{Limits, LinkHello, Operation, OperationKind, Refusal};
+use crate::{Limits, LinkHello, Refusal};
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::io::{AsyncRead, AsyncWrite};
-use pinion_runtime::{Instant, TimeSlice, now, sleep};
+use pinion_runtime::{Instant, TimeSlice, now};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use watch::Watch;
 
 /// Calls that wait long for locks may take so many eighths of a connection's calls in flight.
 const WAITERS_EIGHTHS_MAX: usize = 7;
@@ -45,14 +45,6 @@ const ANSWERS_PART: usize = 4;
 
 /// How often a turn goes round at most before other tasks of the core get theirs.
 const ROUNDS_MAX: usize = 16;
-/// How often the watch looks at least and at most.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How often it looks while the peer has yet to log in, or while the connection is ending.
-const PAUSE_PROVISIONAL: Duration = Duration::from_millis(500);
-/// How long a peer may send nothing in the middle of a large message. Too short: a network that
-/// pauses cuts uploads. Too long: peers that are gone keep the memory of the connections.
-const STALL_MAX: Duration = Duration::from_secs(10);
 /// The answer to a call that is still in flight when the pool closes.
 const GIVEN_UP: &str = "the store stopped during this call; it may have been executed";
 
@@ -88,19 +80,6 @@ pub(super) struct Connection<S, F, M, J> {
     acknowledgements: Acknowledgements,
     cork: Cork,
     ended: bool,
-}
-
-/// Ends connections that nothing happens on.
-struct Watch {
-    /// Set to wake the task at `check`.
-    timer: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    check: Instant,
-    /// When something last came.
-    received: Instant,
-    /// When the connection last did not read because of a bound.
-    held_back: Instant,
-    /// Since when the peer has taken nothing of what there is for it.
-    unsent_since: Option<Instant>,
 }
 
 impl<S, F, M, J> Connection<S, F, M, J>
@@ -459,87 +438,6 @@ where
         }
     }
 
-    /// Queues a raw get, put or delete. Returns `false` if it needs an ordinary call.
-    #[inline]
-    pub(super) fn queue_plain(
-        &mut self,
-        question: u32,
-        (operation, context, timeout_ms): (Operation<'_>, crate::Context, u32),
-        now: Instant,
-    ) -> bool {
-        if !matches!(operation.kind, OperationKind::Get) {
-            if self.has_unpolled_write || operation.size_bytes() > WRITE_BYTES_MAX {
-                return false;
-            }
-            self.cork.is_reading = false;
-        } else if self.room.limits_later_answers() {
-            // The queue does not keep a call's limit.
-            return false;
-        }
-        let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
-        let is_first = !self.plain.has_queued();
-        if self.priority.is_held
-            || !self.guard.admits_plain(operation)
-            || !self.plain.push(question, (context, operation), deadline)
-        {
-            return false;
-        }
-        if is_first {
-            self.membership.called(self.watch.received);
-        }
-        self.usage.add_call(true);
-        if self.plain.is_full() {
-            self.collect_plain();
-        }
-        true
-    }
-
-    /// Whether the turn should end now, so that other connections add their calls to the queue. A
-    /// light connection must not queue behind heavy ones.
-    fn waits_for_others(&self, now: Instant) -> bool {
-        self.plain.has_queued()
-            && !self.ended
-            && !self.membership.turns().is_contended(now)
-            && self.plain.waits_for_others()
-    }
-
-    /// Tells the inbox how many bytes of answers it may take, and the calls how loaded the
-    /// connection is.
-    fn offer_room(&self) {
-        let room_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
-        self.plain.inbox.borrow_mut().room_bytes = room_bytes;
-        self.room.presence().set_load(self.usage.weight(), self.calls_in_flight());
-    }
-
-    /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
-    pub(super) fn collect_plain(&mut self) {
-        self.offer_room();
-        self.plain.run();
-        let mut inbox = self.plain.inbox.borrow_mut();
-        self.cork.forwarded = inbox.forwarded;
-        self.cork.on_disk = inbox.on_disk;
-        if !inbox.has_outcomes() {
-            return;
-        }
-        let unsent = self.send.len();
-        let answers = inbox.take_answers(&mut self.send);
-        self.cork.answers += answers;
-        if let Some(throttle) = &mut self.throttle {
-            throttle.pay_answers(answers, self.send.len() - unsent);
-        }
-        let returned = inbox.take_returned();
-        drop(inbox);
-        for (question, method, outcome) in returned {
-            match outcome {
-                Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
-                Returned::Call(request) => {
-                    let bytes = request_words(&request) * 8;
-                    self.start_counted(question, bytes, Task::Raw { method, request });
-                }
-            }
-        }
-    }
-
     /// Writes the answers of calls that are done to the send buffer. Without room there, only calls
     /// go on that other callers may wait for. Says whether there were any answers.
     fn collect_answers(&mut self, context: &mut Context<'_>, slice: TimeSlice) -> bool {
@@ -623,69 +521,11 @@ where
         (self.stream, self.send)
     }
 
-    /// Gives memory back that a connection without calls does not need.
-    fn rest(&mut self) {
-        self.calls.shrink(0);
-        self.plain.inbox.borrow_mut().reset();
-        self.receive.shrink();
-        self.send = SendBuffer::default();
-        self.report_held();
-    }
-
     /// Tells the pool what the connection holds.
     fn report_held(&self) {
         match self.exports.has_link() {
             true => self.membership.hold_as_link(self.held_bytes()),
             false => self.membership.hold(self.held_bytes()),
         }
-    }
-
-    /// How much longer the peer may pause, if it is sending a large message.
-    fn until_stalled(&self, now: Instant) -> Option<Duration> {
-        let waits_since = self.watch.received.max(self.watch.held_back);
-        self.receive.holds_much().then(|| (waits_since + STALL_MAX).since(now))
-    }
-
-    /// Ends the connection when nothing has happened for too long.
-    fn poll_watch(
-        &mut self,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) -> Poll<Result<(), ConnectionError>> {
-        let is_provisional = self.guard.is_anonymous() || self.guard.ending_since().is_some();
-        let is_far = is_provisional && self.watch.check.since(now) > PAUSE_PROVISIONAL;
-        if now < self.watch.check && !is_far {
-            return Poll::Pending;
-        }
-        if self.guard.is_overdue(now) {
-            self.say_why(context, &ConnectionError::NoLogin);
-            return Poll::Ready(Err(ConnectionError::NoLogin));
-        }
-        let (write, idle) = (self.limits.write_timeout, self.limits.idle_timeout);
-        if self.watch.unsent_since.is_some_and(|since| now.since(since) >= write) {
-            return Poll::Ready(Err(ConnectionError::SlowReader(write)));
-        }
-        self.unsent.expire(now, write);
-        let until_stalled = self.until_stalled(now).unwrap_or(Duration::MAX);
-        if until_stalled.is_zero() {
-            self.say_why(context, &ConnectionError::Stalled(STALL_MAX));
-            return Poll::Ready(Err(ConnectionError::Stalled(STALL_MAX)));
-        }
-        let is_quiet = self.is_quiet();
-        if is_quiet && !idle.is_zero() && now.since(self.watch.received) >= idle {
-            return Poll::Ready(Err(ConnectionError::Idle(idle)));
-        }
-        if is_quiet {
-            self.rest();
-        }
-        let shorter = if idle.is_zero() { write } else { write.min(idle) };
-        let longest = if is_provisional { PAUSE_PROVISIONAL } else { PAUSE_MAX };
-        let pause = (shorter / 4).min(until_stalled).clamp(PAUSE_MIN, longest);
-        self.watch.check = now + pause;
-        let timer = self.watch.timer.insert(Box::pin(sleep(pause)));
-        if timer.as_mut().poll(context).is_ready() {
-            context.waker().wake_by_ref();
-        }
-        Poll::Pending
     }
 }

@@ -1,0 +1,101 @@
+//! A connection's use of the core's queue of plain calls. It is on the hot path.
+
+use super::{Answered, Connection, Task};
+use crate::calls::raw::answer::raw_answer;
+use crate::calls::raw::request::request_words;
+use crate::connection::server::inbox::Returned;
+use crate::connection::server::queue::WRITE_BYTES_MAX;
+use crate::{LinkHello, Operation, OperationKind, Refusal};
+use futures_util::io::{AsyncRead, AsyncWrite};
+use pinion_runtime::Instant;
+use std::pin::Pin;
+use std::time::Duration;
+
+impl<S, F, M, J> Connection<S, F, M, J>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    F: Future<Output = Answered> + 'static,
+    M: Fn(u32, Task) -> Pin<Box<F>>,
+    J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
+{
+    /// Queues a raw get, put or delete. Returns `false` if it needs an ordinary call.
+    #[inline]
+    pub(in crate::connection::server) fn queue_plain(
+        &mut self,
+        question: u32,
+        (operation, context, timeout_ms): (Operation<'_>, crate::Context, u32),
+        now: Instant,
+    ) -> bool {
+        if !matches!(operation.kind, OperationKind::Get) {
+            if self.has_unpolled_write || operation.size_bytes() > WRITE_BYTES_MAX {
+                return false;
+            }
+            self.cork.is_reading = false;
+        } else if self.room.limits_later_answers() {
+            // The queue does not keep a call's limit.
+            return false;
+        }
+        let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
+        let is_first = !self.plain.has_queued();
+        if self.priority.is_held
+            || !self.guard.admits_plain(operation)
+            || !self.plain.push(question, (context, operation), deadline)
+        {
+            return false;
+        }
+        if is_first {
+            self.membership.called(self.watch.received);
+        }
+        self.usage.add_call(true);
+        if self.plain.is_full() {
+            self.collect_plain();
+        }
+        true
+    }
+
+    /// Whether the turn should end now, so that other connections add their calls to the queue. A
+    /// light connection must not queue behind heavy ones.
+    pub(super) fn waits_for_others(&self, now: Instant) -> bool {
+        self.plain.has_queued()
+            && !self.ended
+            && !self.membership.turns().is_contended(now)
+            && self.plain.waits_for_others()
+    }
+
+    /// Tells the inbox how many bytes of answers it may take, and the calls how loaded the
+    /// connection is.
+    pub(super) fn offer_room(&self) {
+        let room_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
+        self.plain.inbox.borrow_mut().room_bytes = room_bytes;
+        self.room.presence().set_load(self.usage.weight(), self.calls_in_flight());
+    }
+
+    /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
+    pub(in crate::connection::server) fn collect_plain(&mut self) {
+        self.offer_room();
+        self.plain.run();
+        let mut inbox = self.plain.inbox.borrow_mut();
+        self.cork.forwarded = inbox.forwarded;
+        self.cork.on_disk = inbox.on_disk;
+        if !inbox.has_outcomes() {
+            return;
+        }
+        let unsent = self.send.len();
+        let answers = inbox.take_answers(&mut self.send);
+        self.cork.answers += answers;
+        if let Some(throttle) = &mut self.throttle {
+            throttle.pay_answers(answers, self.send.len() - unsent);
+        }
+        let returned = inbox.take_returned();
+        drop(inbox);
+        for (question, method, outcome) in returned {
+            match outcome {
+                Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
+                Returned::Call(request) => {
+                    let bytes = request_words(&request) * 8;
+                    self.start_counted(question, bytes, Task::Raw { method, request });
+                }
+            }
+        }
+    }
+}
