@@ -10,7 +10,7 @@ use futures_util::future::{Either, select};
 use futures_util::join;
 use pinion_backup::{CreateOptions, Destination, RestoreOptions, create, restore};
 use pinion_client::lease_record::Record;
-use pinion_client::{At, LeaseId, Transaction, Zone};
+use pinion_client::{At, ChangeSetting, LeaseId, Transaction, Zone};
 use pinion_runtime::{now, random_u64, sleep};
 use std::pin::pin;
 use std::time::Duration;
@@ -125,6 +125,10 @@ fn a_new_keeper_deletes_no_keys_of_a_restored_lease() {
 #[test]
 fn a_slow_revocation_deletes_no_keys_of_a_restored_lease() {
     play("a_slow_revocation_deletes_no_keys", async |client, owner, saved| {
+        // A new leader would not know the obstacle's lock.
+        let no_balance = ChangeSetting { name: "balance".to_owned(), value: Some(0) };
+        client.settings(no_balance).await.unwrap();
+        sleep(SECOND).await;
         // The revocation stands still from the end of the lease until the restore is over.
         let ended = pin!(saved.wait_for_grant(client, false));
         let obstacle = saved.hold_up_deletion(client).await;
