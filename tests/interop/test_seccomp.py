@@ -232,7 +232,8 @@ def administer_cluster(tour):
     lines = [f"add-peer {left} 3", f"move-peer {left} 1 3", "drain 2", "remove 2", "remove-store 3"]
     for line in [*lines, "cancel 999"]:
         tour.run(f"cluster {line}", status=3)
-    cluster("settings")
+    cluster("settings", "clients")
+    tour.run("cluster clients close --name nobody", status=1)
     for line in ["cluster reload", "config reload --data-dir 1"]:
         # The stores have no file.
         tour.run(line, status=2)
