@@ -1,7 +1,7 @@
 //! Connections of low priority (decision 0098).
 //!
 //! While an ordinary caller is active on any core of the store, their calls start in
-//! [bursts](bursts). A *held* call is a call in flight whose future first waits for a burst. So the
+//! [bursts]. A *held* call is a call in flight whose future first waits for a burst. So the
 //! connection goes on reading, and calls that are never held ([`claim`]) pass the held ones.
 //!
 //! Invariants:
