@@ -68,7 +68,7 @@ impl Bucket {
         self.price_ps
     }
 
-    /// What a place is worth.
+    /// The time of the rate that a connection may spend when its place in line is due.
     pub fn portion_ns(&self) -> i64 {
         PORTION_NS.max(self.price_ps / PS_PER_NS)
     }

@@ -62,7 +62,7 @@ pub(crate) enum ClientSort {
     Age,
 }
 
-/// What `pinion cluster clients` can change.
+/// The subcommands of `pinion cluster clients`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ClientsChange {
     /// Closes a connection, or all of a user, a name or an address, and prints them. Their writes

@@ -161,7 +161,7 @@ fn accept_limits() -> AcceptLimits {
     }
 }
 
-/// What a reload gives a store, where nothing else is said.
+/// The limits that a reload sets, unless a test changes them.
 pub(crate) fn live_limits() -> pinion_shard::core::live::LiveLimits {
     pinion_shard::core::live::LiveLimits {
         admission: limits().admission,

@@ -167,7 +167,7 @@ fn region_of(standings: &[Standing], broken: &[PeerId]) -> Option<RegionRemains>
     })
 }
 
-/// What ranges in the order of their first keys leave out, divided where a zone ends.
+/// Returns the gaps between `ranges`, which must be sorted by their starts. No gap spans two zones.
 fn gaps<'a>(ranges: impl Iterator<Item = &'a (Vec<u8>, Vec<u8>)>) -> Vec<(Vec<u8>, Vec<u8>)> {
     let all = (Vec::new(), Vec::new());
     let mut gaps = uncovered(&all, ranges.map(|(start, end)| (start, end)));

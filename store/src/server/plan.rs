@@ -180,8 +180,8 @@ fn admission(config: &Config, message_bytes_max: usize) -> AdmissionLimits {
     }
 }
 
-/// What a reload gives each core. The limit on messages stays that of the start, because clients
-/// ask for it only when they connect.
+/// Returns a core's limits after a reload. The limit on messages stays that of the start, because
+/// clients ask for it only when they connect.
 pub(super) fn live(started: &Config, config: &Config) -> LiveLimits {
     let message_bytes_max = message_bytes_max(started);
     LiveLimits {

@@ -35,7 +35,7 @@ const NEAR_ALONE: f64 = 1.5;
 /// Microseconds of the bystander's [`CALLS`].
 type Latencies = [Vec<f64>; 2];
 
-/// What was measured in all rounds of a load, without the flag or with it.
+/// The figures of all rounds of one load, either with `--low-priority` or without it.
 #[derive(Default)]
 struct Side {
     latencies: Latencies,

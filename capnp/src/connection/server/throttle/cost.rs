@@ -26,7 +26,7 @@ const RATE_LIMITED: &str = "rateLimited";
 const ADMIN_USAGE: u16 = <AskUsage as Method<Admin>>::NUMBER;
 const WATCH_NEXT: u16 = <Next as Method<Watch>>::NUMBER;
 
-/// What a limit needs to know of a call.
+/// The throttle charges a call, and decides how long it may wait, by these facts.
 #[derive(Clone, Copy)]
 pub(super) struct Cost {
     pub(super) kind: Kind,
