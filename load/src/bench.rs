@@ -82,6 +82,9 @@ pub fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         print_operations(&plan, count)?;
         return Ok(ExitCode::SUCCESS);
     }
+    if plan::draws_seed(arguments) {
+        say(format!("this run has --seed {}", plan.options.seed));
+    }
     interrupt::listen().context("cannot receive signals")?;
     let ended = run_checked(plan);
     if interrupt::has_arrived() {

@@ -35,6 +35,8 @@ const LOAD_CONNECTIONS: usize = 8;
 const FILE_BYTES_MAX: usize = 1 << 20;
 /// Characters of a workload's name that go into the name of a folder.
 const NAME_CHARS_MAX: usize = 40;
+/// A drawn seed is below this, so that every reader of JSON keeps it exact.
+const SEED_END: u64 = 1 << 53;
 
 /// All that decides the calls of a measurement.
 #[derive(Clone)]
@@ -97,6 +99,9 @@ struct Described {
 
 impl Plan {
     pub(super) fn new(mut options: BenchOptions, interface: Interface) -> anyhow::Result<Self> {
+        if draws_seed(&options) {
+            options.seed = pinion_runtime::random_u64() % SEED_END;
+        }
         let file =
             options.workload_file.as_deref().map(|path| read(path, interface)).transpose()?;
         let (has_file, file) = (file.is_some(), file.unwrap_or_default());
@@ -287,6 +292,12 @@ impl Described {
         }
         self.duration.is_some() || options.operations.is_none() && options.trace.is_none()
     }
+}
+
+/// Whether the run needs a seed of its own, because other runs may have filled the stores' caches.
+pub(super) fn draws_seed(options: &BenchOptions) -> bool {
+    let is_shared = options.connect.is_some() || options.rounds.against.is_some();
+    is_shared && !options.given.has("seed") && options.print_operations.is_none()
 }
 
 /// Reads a workload's file. It is TOML if its name says so, or if it has a mix.

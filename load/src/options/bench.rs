@@ -1,5 +1,6 @@
 //! Options of `pinion bench`.
 
+use super::count::count;
 use super::rounds::RoundsOptions;
 use crate::reports::{Condition, Limit, Unit};
 use clap::parser::ValueSource;
@@ -94,8 +95,8 @@ pub(crate) struct BenchOptions {
     /// overwrites and deletes them. By default a trace gets a prefix that no key has.
     #[arg(long, value_name = "PREFIX", requires = "trace")]
     pub(crate) key_prefix: Option<String>,
-    /// How many records there are, or `load` writes.
-    #[arg(long, default_value_t = 100_000, value_name = "N")]
+    /// How many records there are, or `load` writes, such as 1M.
+    #[arg(long, default_value_t = 100_000, value_parser = count::<u64>, value_name = "N")]
     pub(crate) records: u64,
     /// Bytes of a value.
     #[arg(long, default_value = "100", value_parser = size, value_name = "BYTES")]
@@ -105,7 +106,7 @@ pub(crate) struct BenchOptions {
     #[arg(long, default_value = "10s", value_parser = duration, value_name = "TIME")]
     pub(crate) duration: Duration,
     /// Ends after so many operations, or after --duration if that is given and comes first.
-    #[arg(long, value_name = "N", conflicts_with = "find_rate")]
+    #[arg(long, value_parser = count::<u64>, value_name = "N", conflicts_with = "find_rate")]
     pub(crate) operations: Option<u64>,
     /// How long to run before measuring.
     #[arg(long, default_value = "0s", value_parser = duration, value_name = "TIME")]
@@ -116,20 +117,20 @@ pub(crate) struct BenchOptions {
     pub(crate) threads: usize,
     /// How many connections, of all threads together. With `--find-rate`, the default is one for
     /// each thread.
-    #[arg(long, default_value_t = 50, value_name = "C")]
+    #[arg(long, default_value_t = 50, value_parser = count::<usize>, value_name = "C")]
     pub(crate) connections: usize,
     /// How many calls each connection has outstanding. If it is not given, a run with a rate has
     /// as many as the rate needs.
-    #[arg(long, default_value_t = 1, value_name = "D")]
+    #[arg(long, default_value_t = 1, value_parser = count::<usize>, value_name = "D")]
     pub(crate) depth: usize,
     /// How many operations go in one call, or in one transaction. It is lowered to fit a call.
-    #[arg(long, default_value_t = 1, value_name = "B")]
+    #[arg(long, default_value_t = 1, value_parser = count::<usize>, value_name = "B")]
     pub(crate) batch: usize,
     /// Operations a second to send, whether or not earlier ones were answered; latency then counts
-    /// from the moment that each was planned for. Several rates, with commas between them, share
+    /// from the moment that each was planned for. Several rates, such as 5k,10k,20k, share
     /// the duration equally. Operations that are not sent by the end count as missed. Without it,
     /// each answer is followed by the next call.
-    #[arg(long, value_name = "R,...", value_delimiter = ',')]
+    #[arg(long, value_parser = count::<u64>, value_name = "R,...", value_delimiter = ',')]
     pub(crate) rate: Vec<u64>,
     /// Finds the highest rate that keeps a limit, such as 'p99<2ms' or 'read.p50<300us,max<1s'.
     /// The status is 1 if no rate keeps it.
@@ -138,7 +139,8 @@ pub(crate) struct BenchOptions {
     /// Which records are chosen.
     #[arg(long, value_enum, default_value = "zipfian")]
     pub(crate) distribution: Distribution,
-    /// Seed of all random choices.
+    /// Seed of all random choices. Without it, a run on an existing cluster draws a new seed, so
+    /// that it does not find the last run's keys in the cache.
     #[arg(long, default_value_t = 1, value_name = "S")]
     pub(crate) seed: u64,
     /// Makes the changes of an operation by one call, without a transaction: all or nothing, in one
@@ -162,7 +164,7 @@ pub(crate) struct BenchOptions {
     pub(crate) serializable: bool,
     /// Prints the first N operations, one in a line, and runs none. Another system can then be
     /// given the same sequence.
-    #[arg(long, value_name = "N", conflicts_with = "batch")]
+    #[arg(long, value_parser = count::<usize>, value_name = "N", conflicts_with = "batch")]
     pub(crate) print_operations: Option<usize>,
     /// Does not write the records first; they are there already.
     #[arg(long)]

@@ -59,7 +59,7 @@ fn wrong_options(arguments: &BenchOptions, interface: Interface) -> Option<&'sta
         return Some("--serializable and --workload add are for `pinion bench txn`");
     }
     if arguments.rate.contains(&0) {
-        return Some("a rate is at least 1");
+        return Some("a rate is at least 1; a comma separates rates, so write 10,000 as 10k");
     }
     if arguments.rate.len() > 1 && arguments.workload == Workload::Load {
         return Some("nobody knows how long `load` takes: give it one rate");
