@@ -1,4 +1,4 @@
-//! The mix, sizes and skew of the requests that a run has sent.
+//! The mix, sizes and skew of the requests that were answered.
 
 use super::amounts::Amounts;
 use super::real;
@@ -16,9 +16,37 @@ pub(super) struct Achieved {
     values_with_ttl: u64,
     key_bytes: u64,
     value_bytes: u64,
-    scan_pairs: u64,
+    pub(super) found: Found,
     ttl_seconds: f64,
     pub(super) ranks: Ranks,
+}
+
+/// What reads and scans have returned.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Found {
+    /// Operations that found nothing.
+    pub(super) absent: u64,
+    scan_pairs: u64,
+    values: u64,
+    value_bytes: u64,
+}
+
+impl Found {
+    pub(super) fn note_read(&mut self, value: Option<&[u8]>) {
+        self.absent += u64::from(value.is_none());
+        self.values += u64::from(value.is_some());
+        self.value_bytes += value.unwrap_or_default().len() as u64;
+    }
+
+    pub(super) fn note_scan(&mut self, pairs: usize) {
+        self.absent += u64::from(pairs == 0);
+        self.scan_pairs += pairs as u64;
+    }
+
+    /// The mean bytes of the values that reads have found.
+    pub(super) fn value_size(&self) -> Option<u64> {
+        self.value_bytes.checked_div(self.values)
+    }
 }
 
 /// The ranks that were drawn, as far as the estimate of a Zipf exponent needs them.
@@ -43,9 +71,6 @@ impl Achieved {
                     self.ttl_seconds += ttl.as_secs_f64();
                 }
             }
-            Request::Scan(_, pairs) => {
-                self.scan_pairs = self.scan_pairs.saturating_add(*pairs as u64);
-            }
             _ => {}
         }
     }
@@ -58,10 +83,18 @@ impl Achieved {
         self.values_with_ttl += other.values_with_ttl;
         self.key_bytes += other.key_bytes;
         self.value_bytes += other.value_bytes;
-        self.scan_pairs = self.scan_pairs.saturating_add(other.scan_pairs);
+        self.found.absent += other.found.absent;
+        self.found.scan_pairs += other.found.scan_pairs;
+        self.found.values += other.found.values;
+        self.found.value_bytes += other.found.value_bytes;
         self.ttl_seconds += other.ttl_seconds;
         self.ranks.count += other.ranks.count;
         self.ranks.logarithms += other.ranks.logarithms;
+    }
+
+    /// The mean bytes of the written values.
+    pub(super) fn value_size(&self) -> Option<u64> {
+        self.value_bytes.checked_div(self.values)
     }
 
     /// Shares and means; null where the run has no such requests.
@@ -74,7 +107,8 @@ impl Achieved {
             "mix": mix,
             "key_size_bytes": mean(real(self.key_bytes), all),
             "value_size_bytes": mean(real(self.value_bytes), self.values),
-            "scan_length": mean(real(self.scan_pairs), self.kinds[Kind::Scan.index()]),
+            "read_size_bytes": mean(real(self.found.value_bytes), self.found.values),
+            "scan_length": mean(real(self.found.scan_pairs), self.kinds[Kind::Scan.index()]),
             "ttl_seconds": mean(self.ttl_seconds, self.values_with_ttl),
             "zipf_exponent": self.ranks.exponent(records).map(rounded),
         })

@@ -1,5 +1,6 @@
 //! Turns requests into the calls of the client, and makes them on a connection.
 
+use super::achieved::{Achieved, Found};
 use super::plan::Plan;
 use super::request::{Key, Request, Value};
 use super::shape::Kind;
@@ -53,6 +54,8 @@ pub(super) struct Call {
     pub(super) reads: u64,
     /// The record to acknowledge to the generator after the answer.
     pub(super) inserts: Option<u64>,
+    /// The requests, to be counted if the call is answered.
+    pub(super) achieved: Achieved,
     pub(super) work: Work,
 }
 
@@ -73,9 +76,11 @@ impl Call {
     /// Returns `None` if there is no request.
     pub(super) fn new(requests: impl Iterator<Item = Request>, mode: &Mode) -> Option<Self> {
         let (mut operations, mut reads) = (0, 0);
+        let mut achieved = Achieved::default();
         let requests = requests.inspect(|request| {
             operations += 1;
-            reads += u64::from(request.kind().can_find_nothing());
+            reads += u64::from(request.kind().can_find_nothing() || request.kind() == Kind::Scan);
+            achieved.note(request);
         });
         let mut requests = requests.peekable();
         let first = requests.peek()?.kind();
@@ -98,7 +103,7 @@ impl Call {
             Kind::Add => Kind::Update,
             kind => kind,
         };
-        Some(Self { kind, operations, reads, inserts: None, work })
+        Some(Self { kind, operations, reads, inserts: None, achieved, work })
     }
 }
 
@@ -173,14 +178,14 @@ impl Connection {
         self.snapshot.take();
     }
 
-    /// Returns how many keys were not there, and counts the tries of a transaction.
+    /// Returns what the call has read, and counts the tries of a transaction.
     pub(super) async fn make(
         &self,
         work: Work,
         mode: &Mode,
         sent: Instant,
         tries: &Cell<u64>,
-    ) -> Result<u64, Error> {
+    ) -> Result<Found, Error> {
         // An open loop copies this future for each call, so its large parts are boxed.
         let client = &self.client;
         match (work, &self.thin) {
@@ -191,39 +196,52 @@ impl Connection {
             (Work::Transaction(steps), None) => {
                 Box::pin(transaction::run(client, &steps, mode, tries)).await
             }
-            (Work::Changes(changes), Some(thin)) => thin.atomic_write(changes).await.map(|_| 0),
+            (Work::Changes(changes), Some(thin)) => thin.atomic_write(changes).await.map(nothing),
             (Work::Changes(changes), None) => {
-                Box::pin(client.atomic_write(changes)).await.map(|_| 0)
+                Box::pin(client.atomic_write(changes)).await.map(nothing)
             }
-            (Work::Timestamps(count), _) => client.timestamps(count).await.map(|_| 0),
+            (Work::Timestamps(count), _) => client.timestamps(count).await.map(nothing),
             (Work::Gets(keys), _) => transaction::get(client, &self.snapshot, &keys, sent).await,
         }
     }
 
-    async fn make_raw(&self, calls: Vec<RawCall>) -> Result<u64, Error> {
-        let mut absent = 0;
+    async fn make_raw(&self, calls: Vec<RawCall>) -> Result<Found, Error> {
+        let mut found = Found::default();
         for call in calls {
             let is_write = call.is_write();
             let reply = match &self.thin {
                 Some(thin) => thin.call(call).await?,
                 None => self.client.call(call).await?,
             };
-            absent += not_found(&reply, is_write)?;
+            note_reply(&mut found, &reply, is_write)?;
         }
-        Ok(absent)
+        Ok(found)
     }
 }
 
-fn not_found(reply: &RawReply, is_write: bool) -> Result<u64, Error> {
-    let RawReply::Results(results) = reply else {
-        return Ok(matches!(reply, RawReply::Value(None)).into());
-    };
-    if is_write {
-        Error::check_writes(results)?;
+/// The result of a call that reads no key.
+fn nothing<T>(_: T) -> Found {
+    Found::default()
+}
+
+fn note_reply(found: &mut Found, reply: &RawReply, is_write: bool) -> Result<(), Error> {
+    match reply {
+        RawReply::Value(value) => found.note_read(value.as_deref()),
+        RawReply::Page(page) => found.note_scan(page.pairs.len()),
+        RawReply::Results(results) => {
+            if is_write {
+                Error::check_writes(results)?;
+            }
+            for result in results.iter() {
+                match result {
+                    OperationResult::Error(error) => return Err(error.clone().into()),
+                    OperationResult::NotFound => found.note_read(None),
+                    OperationResult::Value(value) => found.note_read(Some(value)),
+                    OperationResult::Done => {}
+                }
+            }
+        }
+        _ => {}
     }
-    results.iter().try_fold(0, |absent, result| match result {
-        OperationResult::Error(error) => Err(error.clone().into()),
-        OperationResult::NotFound => Ok(absent + 1),
-        _ => Ok(absent),
-    })
+    Ok(())
 }

@@ -240,9 +240,10 @@ impl Bench {
         ensure!(!interrupt::has_arrived(), NOT_MEASURED);
         let (operations, elapsed) = (outcome.whole().operations, outcome.elapsed);
         let value_size = plan.options.value_size;
+        let loaded_size = outcome.achieved.value_size().unwrap_or(value_size);
         say(match plan.trace {
             Some(_) => format!("loaded {operations} keys that the trace reads in {elapsed:.2?}"),
-            None => format!("loaded {operations} records of {value_size} B in {elapsed:.2?}"),
+            None => format!("loaded {operations} records of {loaded_size} B in {elapsed:.2?}"),
         });
         let Some(sample) = self.records.existing_below(records).min() else { return Ok(()) };
         say(format!("{existing} records exist already: the run uses them, and they stay"));

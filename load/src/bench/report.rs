@@ -78,7 +78,11 @@ impl<'a> Report<'a> {
         let neighbours = self.outcome.neighbours.filter(|count| *count > 0);
         let shared =
             neighbours.map(|it| format!("Other benchmarks used the cluster, {it} at most."));
-        absent.into_iter().chain(shared).collect()
+        let sizes = &self.plan.shape.value_size;
+        let other_size = (self.outcome.achieved.found.value_size())
+            .filter(|it| self.plan.trace.is_none() && !(sizes.min()..=sizes.max()).contains(it))
+            .map(|it| format!("Reads found {it} B on average, not the size that was asked for."));
+        [absent, shared, other_size].into_iter().flatten().collect()
     }
 
     /// The exit status. A search overloads the stores on purpose, so its calls may fail.

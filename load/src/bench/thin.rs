@@ -1,5 +1,6 @@
 //! `--through-store`: the calls of a client that knows no regions.
 
+use super::achieved::Found;
 use super::call::Mode;
 use super::request::Request;
 use super::transaction::{scan, with_balance};
@@ -28,14 +29,13 @@ pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<T
     Err(failure)
 }
 
-/// Lets the store run steps as one transaction, again while others are in its way. Returns how
-/// many keys were not there.
+/// Lets the store run steps as one transaction, again while others are in its way.
 pub(super) async fn run(
     client: &ThinClient,
     steps: &[Request],
     mode: &Mode,
     tries: &Cell<u64>,
-) -> Result<u64, Error> {
+) -> Result<Found, Error> {
     let deadline = now() + mode.timeout;
     let begin = || client.begin_with(|options| options.is_serializable = mode.is_serializable);
     let mut transaction = begin()?;
@@ -57,30 +57,33 @@ async fn try_once(
     transaction: &ThinTransaction<'_>,
     steps: &[Request],
     mode: &Mode,
-) -> Result<u64, Error> {
-    let mut not_found = 0;
+) -> Result<Found, Error> {
+    let mut found = Found::default();
     for step in steps {
         match step {
-            Request::Read(key) => not_found += u64::from(transaction.get([key]).await? == [None]),
-            Request::Scan(key, limit) => _ = transaction.scan(scan(key, *limit, mode)).await?,
+            Request::Read(key) => found.note_read(transaction.get([key]).await?[0].as_deref()),
+            Request::Scan(key, limit) => {
+                found.note_scan(transaction.scan(scan(key, *limit, mode)).await?.len());
+            }
             Request::Update(key, value) | Request::Insert(key, value) => {
                 transaction.put(key, value.bytes());
             }
             Request::ReadModifyWrite(key, value) => {
-                not_found += u64::from(transaction.get([key]).await? == [None]);
+                found.note_read(transaction.get([key]).await?[0].as_deref());
                 transaction.put(key, value.bytes());
             }
             Request::Add(key) => transaction.compute(key, Operation::add(1)),
             Request::Delete(_) | Request::Timestamp => unreachable!("it is refused before"),
             Request::Transfer(from, to) => {
                 let [Some(source), Some(target)] = transaction.get([from, to]).await? else {
-                    not_found += 1;
+                    found.note_read(None);
                     continue;
                 };
+                found.note_read(Some(&target));
                 transaction.put(from, &with_balance(&source, |balance| balance.wrapping_sub(1)));
                 transaction.put(to, &with_balance(&target, |balance| balance.wrapping_add(1)));
             }
         }
     }
-    transaction.try_commit().await.map(|_| not_found)
+    transaction.try_commit().await.map(|_| found)
 }

@@ -1,5 +1,6 @@
 //! What the workloads are as transactions.
 
+use super::achieved::Found;
 use super::call::Mode;
 use super::request::Request;
 use pinion_client::{
@@ -15,30 +16,38 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
 /// Bytes of a value that are a balance.
 const BALANCE_BYTES: usize = 8;
 
-/// Does one request. Returns whether it found the keys that it read.
-async fn play(request: &Request, transaction: &Transaction, mode: &Mode) -> Result<bool, Error> {
+/// Does one request, and notes what it has read.
+async fn play(
+    request: &Request,
+    transaction: &Transaction,
+    mode: &Mode,
+    found: &mut Found,
+) -> Result<(), Error> {
     match request {
-        Request::Read(key) => return Ok(transaction.get(key).await?.is_some()),
-        Request::Scan(key, limit) => _ = transaction.scan(scan(key, *limit, mode)).await?,
+        Request::Read(key) => found.note_read(transaction.get(key).await?.as_deref()),
+        Request::Scan(key, limit) => {
+            found.note_scan(transaction.scan(scan(key, *limit, mode)).await?.len());
+        }
         Request::Update(key, value) | Request::Insert(key, value) => {
             transaction.put(key, value.bytes())?;
         }
         Request::ReadModifyWrite(key, value) => {
-            let is_found = transaction.get(key).await?.is_some();
-            return transaction.put(key, value.bytes()).map(|()| is_found);
+            found.note_read(transaction.get(key).await?.as_deref());
+            transaction.put(key, value.bytes())?;
         }
         Request::Delete(key) => transaction.delete(key)?,
         Request::Add(key) => transaction.compute(key, Operation::add(1))?,
         Request::Transfer(from, to) => {
             let (source, target) =
                 futures_util::try_join!(transaction.get(from), transaction.get(to))?;
-            let (Some(source), Some(target)) = (source, target) else { return Ok(false) };
+            found.note_read(source.as_deref().and(target.as_deref()));
+            let (Some(source), Some(target)) = (source, target) else { return Ok(()) };
             transaction.put(from, &with_balance(&source, |balance| balance.wrapping_sub(1)))?;
             transaction.put(to, &with_balance(&target, |balance| balance.wrapping_add(1)))?;
         }
         Request::Timestamp => unreachable!("it is no step of a transaction"),
     }
-    Ok(true)
+    Ok(())
 }
 
 /// A scan that stays within the keys of the run.
@@ -67,13 +76,13 @@ pub(super) fn changes(requests: impl Iterator<Item = Request>) -> Changes {
     })
 }
 
-/// Reads keys from a snapshot, which is made anew when it is old. How many keys were not there.
+/// Reads keys from a snapshot, which is made anew when it is old.
 pub(super) async fn get(
     client: &Cluster,
     snapshot: &RefCell<Option<(Instant, Rc<Snapshot>)>>,
     keys: &[Vec<u8>],
     now: Instant,
-) -> Result<u64, Error> {
+) -> Result<Found, Error> {
     let known = snapshot.borrow().clone();
     let present = match known {
         Some((made, present)) if now.since(made) < SNAPSHOT_AGE_MAX => present,
@@ -83,27 +92,29 @@ pub(super) async fn get(
             fresh
         }
     };
-    if let [only] = keys {
-        return Ok(present.get(only).await?.is_none().into());
+    let mut found = Found::default();
+    match keys {
+        [only] => found.note_read(present.get(only).await?.as_deref()),
+        _ => present.batch_get(keys).await?.iter().for_each(|it| found.note_read(it.as_deref())),
     }
-    Ok(present.batch_get(keys).await?.iter().filter(|value| value.is_none()).count() as u64)
+    Ok(found)
 }
 
-/// Runs steps as one transaction, again while others are in its way. How many keys were not there.
+/// Runs steps as one transaction, again while others are in its way.
 pub(super) async fn run(
     client: &Cluster,
     steps: &[Request],
     mode: &Mode,
     tries: &Cell<u64>,
-) -> Result<u64, Error> {
+) -> Result<Found, Error> {
     let work = async |transaction: &Transaction| {
         tries.update(|tries| tries + 1);
         transaction.set_serializable(mode.is_serializable);
-        let mut not_found = 0;
+        let mut found = Found::default();
         for step in steps {
-            not_found += u64::from(!play(step, transaction, mode).await?);
+            play(step, transaction, mode, &mut found).await?;
         }
-        Ok(not_found)
+        Ok(found)
     };
     client.transact(options(mode.timeout), work).await
 }

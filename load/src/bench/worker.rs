@@ -128,21 +128,18 @@ impl Run {
         if self.is_stopped() {
             return None;
         }
-        let (counts, achieved) = (planned >= self.begin, &mut self.outcome.borrow_mut().achieved);
-        let requests = requests.inspect(|request| {
-            if counts {
-                achieved.note(request);
-                self.operations_left.update(|left| left - 1);
-            }
-        });
-        Call::new(requests, &self.mode)
+        let call = Call::new(requests, &self.mode)?;
+        if planned >= self.begin {
+            self.operations_left.update(|left| left - call.operations);
+        }
+        Some(call)
     }
 
     /// Makes a call and counts it. Returns when and how it ended.
     pub(super) async fn make(
         &self,
         connection: usize,
-        call: Call,
+        mut call: Call,
         planned: Instant,
         sent: Instant,
     ) -> (Instant, Ending) {
@@ -160,10 +157,12 @@ impl Run {
             let step = outcome.step_at(planned.since(self.begin));
             step.note_call(in_flight, sent.since(planned), done.since(self.begin));
             step.retries += tries.get().saturating_sub(1);
-            if let Ok(not_found) = &answer {
+            if let Ok(found) = &answer {
                 step.operations += call.operations;
                 step.reads += call.reads;
-                step.not_found += not_found;
+                step.not_found += found.absent;
+                call.achieved.found = *found;
+                outcome.achieved.merge(&call.achieved);
             }
             if let Some(meter) = &mut *self.meter.borrow_mut() {
                 meter.note(answer.is_ok().then_some(call.kind), Times { planned, sent, done });

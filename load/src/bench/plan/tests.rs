@@ -3,7 +3,7 @@
 use super::super::achieved::Achieved;
 use super::super::records::Records;
 use super::super::share::Share;
-use super::super::workload::Generator;
+use super::super::workload::{Action, Generator};
 use super::*;
 use crate::options::bench::BenchTarget;
 use clap::Parser as _;
@@ -72,6 +72,9 @@ fn assert_achieves(plan: &Plan, expected: &[(&str, f64)]) {
     for _ in 0..50_000 {
         let action = generator.next().unwrap();
         achieved.note(&generator.request(action));
+        if let Action::Scan(_, pairs) = action {
+            achieved.found.note_scan(pairs);
+        }
     }
     achieved.ranks = generator.ranks;
     let achieved = achieved.json(plan.options.records);
