@@ -7,13 +7,14 @@ use super::meter::Meter;
 use super::outcome::Outcome;
 use super::pacer::Pacer;
 use super::plan::Plan;
+use super::random::{Random, mix};
 use super::records::Records;
 use super::schedule::Schedule;
 use super::share::Share;
 use super::trace::Replay;
 use super::worker::{Run, work};
 use super::workload::Generator;
-use crate::options::bench::BenchOptions;
+use crate::options::bench::{Arrivals, BenchOptions};
 use anyhow::Context as _;
 use pinion_client::Cluster;
 use pinion_runtime::cold::join_all;
@@ -39,6 +40,8 @@ struct Prepared {
     connections: Rc<[Connection]>,
     generator: Rc<RefCell<Generator>>,
     replay: Option<Replay>,
+    /// Separate from the generator's numbers, so that `--arrivals` does not change the keys.
+    arrivals: Random,
 }
 
 /// What a prepared thread needs to start its calls.
@@ -84,7 +87,9 @@ impl Caller {
             or_signal(replay.fill()).await;
         }
         let generator = Rc::new(RefCell::new(Generator::new(&plan, records, share)));
-        self.prepared.set(Some(Prepared { connections: connections.into(), generator, replay }));
+        let arrivals = Random(mix(share.seed(plan.options.seed)));
+        let connections = connections.into();
+        self.prepared.set(Some(Prepared { connections, generator, replay, arrivals }));
         Ok(())
     }
 
@@ -102,11 +107,15 @@ impl Caller {
         let sampler = Sampler::start(starts.collect());
         let step = step.unwrap_or(Duration::MAX);
         let mut schedule = Schedule::new(&options.rate, options.batch, options.warmup, step, share);
+        if options.arrivals == Arrivals::Random {
+            schedule.randomize(&mut prepared.arrivals);
+        }
+        let schedule = Rc::new(RefCell::new(schedule));
         let calls = async {
             if let Some(replay) = prepared.replay.take() {
                 Pacer::new(&run).replay(replay).await;
             } else if run.plan.is_open_loop() {
-                Pacer::new(&run).follow(&mut schedule).await;
+                Pacer::new(&run).follow(&schedule).await;
             } else {
                 sleep(run.start.since(now())).await;
                 let connections = (0..options.depth).flat_map(|_| 0..run.connections.len());
@@ -119,7 +128,7 @@ impl Caller {
         if or_signal(calls).await.is_none() {
             run.stop().await;
         }
-        let mut outcome = run.take_outcome(&schedule)?;
+        let mut outcome = run.take_outcome(&schedule.borrow())?;
         outcome.busy = self.cluster().busy_count() - busy;
         for (step, client) in outcome.steps.iter_mut().zip(sampler.finish()) {
             step.client = client;

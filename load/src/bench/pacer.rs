@@ -2,6 +2,9 @@
 //!
 //! A call takes one of `connections` × `depth` slots. If none is free and the user gave no depth,
 //! it starts without one, within the bounds below. Otherwise it waits, which counts as latency.
+//!
+//! A task whose call is answered goes on with the next call if that is overdue. So an overloaded
+//! open loop works like a closed one, and costs about as much.
 
 use super::call::Call;
 use super::key_order::{KeyOrder, Turn};
@@ -53,6 +56,16 @@ struct Flight {
     last: Ending,
     fatal_in_a_row: usize,
     pacer: Option<Waker>,
+    /// While the pacer waits for room: the time up to which that wait has been counted.
+    full_since: Option<Instant>,
+}
+
+/// A call's share of the [`Flight`].
+#[derive(Clone, Copy)]
+struct Permit {
+    connection: usize,
+    is_slot: bool,
+    bytes: u64,
 }
 
 impl Pacer {
@@ -75,21 +88,22 @@ impl Pacer {
     }
 
     /// Makes the workload's calls at the times of a schedule.
-    pub(super) async fn follow(mut self, schedule: &mut Schedule) {
+    pub(super) async fn follow(mut self, schedule: &Rc<RefCell<Schedule>>) {
         let run = self.run.clone();
         let pairs = whole(run.plan.shape.scan_length.mean());
-        while let Some((asked, time)) = self.room().await {
+        while let Some(time) = self.room().await {
             let has_failed = self.flight.borrow().last != Ending::Answered;
-            let Some(due) = schedule.take(time.since(run.start), has_failed) else { break };
+            let due = schedule.borrow_mut().take(time.since(run.start), has_failed);
+            let Some(due) = due else { break };
             let planned = run.start + due;
-            self.wait(planned, asked, time).await;
+            self.wait(planned, time).await;
             let Some(call) = run.draw(planned) else { break };
-            let values = if call.kind == Kind::Scan { pairs } else { call.operations };
-            self.start(call, planned, values.saturating_mul(run.plan.options.value_size), None);
+            self.start_drawn(call, planned, pairs, schedule.clone());
         }
         self.until(|flight| flight.calls == 0).await;
         // The throughput of a low rate would be too high without the time after its last call.
-        if let Some(end) = run.end.filter(|_| schedule.missed(Duration::MAX).last() == Some(0)) {
+        let is_complete = schedule.borrow().missed(Duration::MAX).last() == Some(0);
+        if let Some(end) = run.end.filter(|_| is_complete) {
             sleep(end.since(now())).await;
         }
     }
@@ -100,7 +114,7 @@ impl Pacer {
         let is_paced = run.plan.is_open_loop();
         let deadline = run.end.map(|end| if is_paced { end + CATCH_UP_MAX } else { end });
         let mut entries = Vec::new();
-        while let Some((asked, time)) = self.room().await {
+        while let Some(time) = self.room().await {
             if deadline.is_some_and(|deadline| time >= deadline) {
                 break;
             }
@@ -112,11 +126,11 @@ impl Pacer {
             }
             let Some(first) = entries.first() else { break };
             let planned = if is_paced { run.start + first.time } else { run.start.max(now()) };
-            self.wait(planned, asked, now()).await;
+            self.wait(planned, now()).await;
             let turn = order.enter(first.hash, !matches!(first.kind, Kind::Read | Kind::Scan));
             let requests = entries.drain(..).map(|it| it.request(&mut run.generator.borrow_mut()));
             let Some(call) = run.call_of(requests, planned) else { break };
-            self.start(call, planned, bytes, Some(turn));
+            self.start_in_turn(call, planned, bytes, turn);
         }
         self.until(|flight| flight.calls == 0).await;
         let mut outcome = run.outcome.borrow_mut();
@@ -126,20 +140,18 @@ impl Pacer {
         outcome.bad_input = replay.error;
     }
 
-    /// Waits until another call may start. Returns when the wait began and ended, or `None` if the
-    /// cluster cannot be reached.
-    async fn room(&self) -> Option<(Instant, Instant)> {
+    /// Waits until another call may start. Returns the time, or `None` if the cluster cannot be
+    /// reached.
+    async fn room(&self) -> Option<Instant> {
         let has_room = |flight: &Flight| {
             !flight.free.is_empty()
                 || flight.calls < self.calls_max && flight.bytes < BYTES_IN_FLIGHT_MAX
         };
-        let asked = now();
-        let mut time = asked;
         if !has_room(&self.flight.borrow()) {
+            self.flight.borrow_mut().full_since = Some(now());
             self.until(has_room).await;
-            time = now();
         }
-        (self.flight.borrow().fatal_in_a_row < self.slots).then_some((asked, time))
+        (self.flight.borrow().fatal_in_a_row < self.slots).then(now)
     }
 
     async fn until(&self, holds: impl Fn(&Flight) -> bool) {
@@ -154,17 +166,14 @@ impl Pacer {
         .await;
     }
 
-    /// Waits until a call is due, which has waited for room from `asked` until `time`.
-    async fn wait(&mut self, planned: Instant, asked: Instant, time: Instant) {
+    /// Waits until a call is due. It has had room since `time`.
+    async fn wait(&mut self, planned: Instant, time: Instant) {
+        self.flight.borrow_mut().note_held(&self.run, planned, time);
+        self.flight.borrow_mut().full_since = None;
         if time < planned {
             self.timer.wait(planned, || self.flight.borrow().calls > 0).await;
             self.burst_start = now();
             return;
-        }
-        if asked < time {
-            let begin = self.run.begin;
-            let held = time.since(asked.max(planned).max(begin));
-            self.run.outcome.borrow_mut().step_at(planned.since(begin)).held += held;
         }
         if time.since(self.burst_start) > BURST_MAX {
             after_ready_tasks().await;
@@ -172,8 +181,8 @@ impl Pacer {
         }
     }
 
-    fn start(&mut self, call: Call, planned: Instant, bytes: u64, mut turn: Option<Turn>) {
-        let (mut flight, bytes) = (self.flight.borrow_mut(), bytes.min(BYTES_IN_FLIGHT_MAX));
+    fn admit(&mut self, bytes: u64) -> Permit {
+        let mut flight = self.flight.borrow_mut();
         flight.calls += 1;
         flight.bytes += bytes;
         let slot = flight.free.pop_front();
@@ -181,12 +190,51 @@ impl Pacer {
             self.without_slot += 1;
             self.without_slot / CALLS_TOGETHER % self.run.connections.len()
         });
+        Permit { connection, is_slot: slot.is_some(), bytes }
+    }
+
+    /// Starts a task that makes this call, and then further ones while they are overdue.
+    fn start_drawn(
+        &mut self,
+        mut call: Call,
+        mut planned: Instant,
+        scan_pairs: u64,
+        schedule: Rc<RefCell<Schedule>>,
+    ) {
+        let mut permit = self.admit(bytes_of(&call, &self.run, scan_pairs));
+        let run = self.run.clone();
+        let flight = self.flight.clone();
+        drop(spawn(async move {
+            let mut time = now();
+            let mut ending = Ending::Answered;
+            while !run.is_stopped() {
+                (time, ending) = run.make(permit.connection, call, planned, time).await;
+                let mut flight = flight.borrow_mut();
+                let other_bytes = flight.bytes - permit.bytes;
+                // `Flight::end` must see each failure, and the first answer after one.
+                let is_healthy = ending == Ending::Answered && flight.last == ending;
+                if !is_healthy || !permit.is_slot && other_bytes >= BYTES_IN_FLIGHT_MAX {
+                    break;
+                }
+                let due = schedule.borrow_mut().take_overdue(time.since(run.start));
+                let Some(due) = due else { break };
+                planned = run.start + due;
+                let Some(next) = run.draw(planned) else { break };
+                call = next;
+                permit.bytes = bytes_of(&call, &run, scan_pairs);
+                flight.bytes = other_bytes + permit.bytes;
+                flight.note_held(&run, planned, time);
+            }
+            flight.borrow_mut().end(permit, ending);
+        }));
+    }
+
+    /// Starts a task that makes a trace's call after the earlier calls of its key.
+    fn start_in_turn(&mut self, call: Call, planned: Instant, bytes: u64, mut turn: Turn) {
+        let permit = self.admit(bytes.min(BYTES_IN_FLIGHT_MAX));
         let (run, flight) = (self.run.clone(), self.flight.clone());
         drop(spawn(async move {
-            let has_waited = match &mut turn {
-                Some(turn) => turn.wait().await,
-                None => false,
-            };
+            let has_waited = turn.wait().await;
             let (sent, last) = (now(), flight.borrow().last);
             // The calls that wait for one key would outlast the run, or time out one by one.
             let is_over = last == Ending::Fatal || run.end.is_some_and(|it| sent > it + LATE_MAX);
@@ -196,18 +244,31 @@ impl Pacer {
                 run.outcome.borrow_mut().steps[0].missed += u64::from(run.plan.is_open_loop());
                 last
             } else {
-                run.make(connection, call, planned, sent).await.1
+                run.make(permit.connection, call, planned, sent).await.1
             };
-            flight.borrow_mut().end(slot, bytes, ending);
+            flight.borrow_mut().end(permit, ending);
         }));
     }
 }
 
+/// About the bytes of values that a drawn call carries.
+fn bytes_of(call: &Call, run: &Run, scan_pairs: u64) -> u64 {
+    let values = if call.kind == Kind::Scan { scan_pairs } else { call.operations };
+    values.saturating_mul(run.plan.options.value_size).min(BYTES_IN_FLIGHT_MAX)
+}
+
 impl Flight {
-    fn end(&mut self, slot: Option<usize>, bytes: u64, ending: Ending) {
-        self.free.extend(slot);
+    /// Counts how long a call that starts at `time` was held back for lack of room.
+    fn note_held(&mut self, run: &Run, planned: Instant, time: Instant) {
+        let Some(since) = &mut self.full_since else { return };
+        let held = time.since(std::mem::replace(since, time).max(planned).max(run.begin));
+        run.outcome.borrow_mut().step_at(planned.since(run.begin)).held += held;
+    }
+
+    fn end(&mut self, permit: Permit, ending: Ending) {
+        self.free.extend(permit.is_slot.then_some(permit.connection));
         self.calls -= 1;
-        self.bytes -= bytes;
+        self.bytes -= permit.bytes;
         self.last = ending;
         self.fatal_in_a_row = if ending == Ending::Fatal { self.fatal_in_a_row + 1 } else { 0 };
         if let Some(pacer) = self.pacer.take() {

@@ -9,7 +9,7 @@ use super::keys::Keys;
 use super::shape::{Kind, Shape};
 use super::trace::Trace;
 use super::{Interface, length, say, whole};
-use crate::options::bench::{BenchOptions, Workload};
+use crate::options::bench::{Arrivals, BenchOptions, Workload};
 use anyhow::{Context as _, bail, ensure};
 use pinion_capnp::limits::KEY_BYTES_MAX;
 use pinion_common::lines::Lines;
@@ -215,6 +215,9 @@ impl Plan {
             ("batch", json!(options.batch)),
             ("rate", if is_search { json!([]) } else { json!(options.rate) }),
             ("find_rate", json!(options.find_rate.as_ref().map(|limit| &limit.text))),
+            // These two are null by default, like the options that a summary lacks.
+            ("arrivals", json!((options.arrivals == Arrivals::Random).then_some("random"))),
+            ("low_priority", json!(options.priority.is_low.then_some(true))),
             ("one_call", json!(options.one_call)),
             ("across", json!(options.across)),
             ("snapshot", json!(options.snapshot)),

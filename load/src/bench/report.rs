@@ -4,6 +4,7 @@ use super::outcome::{Outcome, Tally};
 use super::plan::Plan;
 use super::schedule::LATE_MAX;
 use super::{Interface, bottleneck, real, say};
+use crate::options::bench::Arrivals;
 use crate::reports::{FAILED, NAMED, SERVICE, Step, all, brief, full, micros};
 use hdrhistogram::Histogram;
 use pinion_common::exit;
@@ -143,6 +144,9 @@ impl<'a> Report<'a> {
 
     /// Whether the operations took longer than their rate allows.
     fn ran_over(&self) -> bool {
+        if self.plan.options.arrivals == Arrivals::Random {
+            return false;
+        }
         let last_calls = (self.plan.options.batch * self.plan.options.threads) as u64;
         let seconds = self.outcome.elapsed.saturating_sub(LATE_MAX).as_secs_f64();
         self.whole

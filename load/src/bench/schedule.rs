@@ -5,7 +5,9 @@
 //! does not delay the next one. All times count from the run's start.
 //!
 //! Threads take the planned calls in turn, so the times are the same for any number of threads.
+//! With random arrivals each thread has a Poisson process of its own, and their sum is one too.
 
+use super::random::Random;
 use super::share::Share;
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ pub(super) struct Schedule {
     catch_up_start: Option<Duration>,
 }
 
-/// Calls at equal distances.
+/// The calls of one rate.
 struct Part {
     start: Duration,
     end: Duration,
@@ -35,6 +37,10 @@ struct Part {
     calls: u64,
     /// Calls that were taken.
     taken: u64,
+    /// Nanoseconds from the start to the next call.
+    next: f64,
+    /// The source of the gaps between calls, unless they are equal.
+    gaps: Option<Random>,
 }
 
 #[expect(
@@ -46,13 +52,32 @@ struct Part {
 impl Part {
     fn new(rate: u64, batch: usize, start: Duration, end: Duration, share: Share) -> Self {
         let interval = 1e9 * batch as f64 / rate as f64;
-        let part = Self { start, end, interval, share, calls: 0, taken: 0 };
+        let next = share.item(0) as f64 * interval;
+        let part = Self { start, end, interval, share, calls: 0, taken: 0, next, gaps: None };
         Self { calls: part.due_before(end), ..part }
     }
 
     fn next_due(&self) -> Duration {
-        self.start
-            + Duration::from_nanos((self.share.item(self.taken) as f64 * self.interval) as u64)
+        self.start + Duration::from_nanos(self.next as u64)
+    }
+
+    fn has_next(&self) -> bool {
+        if self.gaps.is_some() { self.next_due() < self.end } else { self.taken < self.calls }
+    }
+
+    fn advance(&mut self) {
+        let mean = self.interval * self.share.count as f64;
+        self.taken += 1;
+        self.next = match &mut self.gaps {
+            Some(gaps) => self.next - (1.0 - gaps.fraction()).ln() * mean,
+            None => self.share.item(self.taken) as f64 * self.interval,
+        };
+    }
+
+    /// The calls between two times that were not taken. Of random ones, it is the expected number.
+    fn missed(&self, from: Duration, to: Duration) -> u64 {
+        let taken = if self.gaps.is_some() { self.due_before(self.next_due()) } else { self.taken };
+        self.due_before(to).saturating_sub(taken.max(self.due_before(from)))
     }
 
     fn due_before(&self, time: Duration) -> u64 {
@@ -81,6 +106,24 @@ impl Schedule {
         Self { parts, current: 0, warmup, catch_up_start: None }
     }
 
+    /// Makes the gaps between calls exponentially distributed.
+    pub(super) fn randomize(&mut self, seeds: &mut Random) {
+        for part in &mut self.parts {
+            part.gaps = Some(Random(seeds.next()));
+        }
+    }
+
+    /// Takes the next call if it is overdue. [`Self::take`] handles the end of a rate.
+    pub(super) fn take_overdue(&mut self, now: Duration) -> Option<Duration> {
+        let part = self.parts.get_mut(self.current)?;
+        let due = part.next_due();
+        let is_overdue = due <= now && now < part.end && part.has_next();
+        is_overdue.then(|| {
+            part.advance();
+            due
+        })
+    }
+
     /// Takes the next call and returns when it is due; `None` at the run's end. `has_failed` says
     /// that the last call failed: catching up could then take another timeout.
     pub(super) fn take(&mut self, now: Duration, has_failed: bool) -> Option<Duration> {
@@ -95,8 +138,8 @@ impl Schedule {
             } else {
                 now < due + LATE_MAX
             };
-            if is_in_time && part.taken < part.calls {
-                part.taken += 1;
+            if is_in_time && part.has_next() {
+                part.advance();
                 return Some(due);
             }
             self.current += 1;
@@ -105,9 +148,7 @@ impl Schedule {
 
     /// For each rate, the calls that were due between the warm-up and `end` and were not taken.
     pub(super) fn missed(&self, end: Duration) -> impl Iterator<Item = u64> {
-        self.parts.iter().map(move |part| {
-            part.due_before(end).saturating_sub(part.taken.max(part.due_before(self.warmup)))
-        })
+        self.parts.iter().map(move |part| part.missed(self.warmup, end))
     }
 }
 
@@ -147,6 +188,19 @@ mod tests {
             (0..3).flat_map(|index| times(Share { index, count: 3 })).collect();
         together.sort_unstable();
         assert_eq!(together, times(Share::WHOLE).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn random_arrivals_keep_the_rate_with_exponential_gaps() {
+        let half = Share { index: 1, count: 2 };
+        let mut schedule = Schedule::new(&[2000], 1, Duration::ZERO, 20 * SECOND, half);
+        schedule.randomize(&mut Random(1));
+        let due: Vec<_> = std::iter::from_fn(|| schedule.take_overdue(10 * SECOND)).collect();
+        let long_gaps = due.windows(2).filter(|two| two[1] > two[0] + SECOND / 1000).count();
+        assert!(due.len().abs_diff(10_000) < 300 && long_gaps.abs_diff(3679) < 150);
+        assert!(schedule.missed(Duration::MAX).sum::<u64>().abs_diff(10_000) < 10);
+        while schedule.take(Duration::ZERO, false).is_some() {}
+        assert_eq!(schedule.missed(Duration::MAX).sum::<u64>(), 0);
     }
 
     #[test]

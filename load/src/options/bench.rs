@@ -132,6 +132,9 @@ pub(crate) struct BenchOptions {
     /// each answer is followed by the next call.
     #[arg(long, value_parser = count::<u64>, value_name = "R,...", value_delimiter = ',')]
     pub(crate) rate: Vec<u64>,
+    /// How the calls of --rate and --find-rate are spread over time.
+    #[arg(long, value_enum, default_value = "even", conflicts_with = "trace")]
+    pub(crate) arrivals: Arrivals,
     /// Finds the highest rate that keeps a limit, such as 'p99<2ms' or 'read.p50<300us,max<1s'.
     /// The status is 1 if no rate keeps it.
     #[arg(long, value_name = "LIMIT", conflicts_with = "rate")]
@@ -323,4 +326,14 @@ pub(crate) enum Distribution {
     Uniform,
     /// Four of five operations choose among a fifth of the records.
     Hotspot,
+}
+
+/// When the calls of an open loop are due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Arrivals {
+    /// At equal intervals.
+    Even,
+    /// At random times, as from many independent users: a Poisson process.
+    #[value(alias = "poisson")]
+    Random,
 }

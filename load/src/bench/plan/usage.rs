@@ -3,7 +3,7 @@
 use super::super::Interface;
 use super::super::shape::Kind;
 use super::Plan;
-use crate::options::bench::{BenchOptions, Workload};
+use crate::options::bench::{Arrivals, BenchOptions, Workload};
 
 /// Connections at most.
 const CONNECTIONS_MAX: usize = 4096;
@@ -91,6 +91,12 @@ fn wrong_for_workload(plan: &Plan) -> Option<&'static str> {
     }
     if plan.is_load() && (options.find_rate.is_some() || options.operations.is_some()) {
         return Some("`load` writes every record once: it takes no --find-rate or --operations");
+    }
+    if options.arrivals == Arrivals::Random
+        && options.rate.is_empty()
+        && options.find_rate.is_none()
+    {
+        return Some("--arrivals needs --rate or --find-rate");
     }
     if options.operations.is_some_and(|count| count == 0 || options.rate.len() > 1) {
         return Some("--operations is at least 1, and goes with one rate at most");
