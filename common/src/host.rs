@@ -57,7 +57,7 @@ impl Witness {
         let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
         format!(
             "host life={} process={} clock_us={} process_us={} paused_us={} resumed_us={} \
-             stolen_us={}",
+             stolen_us={} throttled_us={}",
             self.life,
             *PROCESS,
             now().since(Instant::default()).as_micros(),
@@ -65,6 +65,7 @@ impl Witness {
             self.paused.as_micros(),
             self.resumed.since(Instant::default()).as_micros(),
             stolen_us(&stat).unwrap_or(0),
+            pinion_runtime::machine::throttling().time.as_micros(),
         )
     }
 }

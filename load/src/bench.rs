@@ -25,6 +25,7 @@ mod bottleneck;
 mod call;
 mod caller;
 mod cleanup;
+mod descriptors;
 mod interrupt;
 mod key_order;
 mod keys;
@@ -140,7 +141,11 @@ fn prepare(
     };
     let arguments = &plan.options;
     // Each connection has a socket for each core. If the limit stays too low, the calls say so.
-    let _ = raise_open_files();
+    let files = raise_open_files().unwrap_or(u64::MAX);
+    let connections = arguments.connections;
+    if connections >= length(files) {
+        say(format!("pinion: {connections} connections exceed the limit of {files} open files"));
+    }
     let cpu = |thread| arguments.cpu.map(|first| first.saturating_add(thread));
     let cpus = (0..arguments.threads).map(cpu).collect();
     let config = MachineConfig { cpus, ..MachineConfig::unpinned(1) };

@@ -1,8 +1,10 @@
 //! The processor time of client and stores, and which part limited a step.
 
 use super::outcome::Tally;
-use super::real;
-use crate::reports::{FAILED, SATURATED};
+use super::plan::Plan;
+use super::stores::THROTTLED_SHARE_MIN;
+use super::{descriptors, real};
+use crate::reports::{FAILED, SATURATED, SERVICE};
 use pinion_runtime::usage::{Usage, UsageMeter};
 use pinion_runtime::{Instant, now, sleep, spawn};
 use serde_json::{Value, json};
@@ -16,6 +18,11 @@ const CROWDED: f64 = 0.2;
 const BEHIND_PARTS: u32 = 10;
 /// A busy client that sends most calls so late has a backlog, even if it reaches the rate.
 const BACKLOG_MIN: Duration = Duration::from_millis(1);
+/// A quota that throttles for this share of the time limits the rate, and not only the tail.
+const THROTTLED: f64 = 0.1;
+
+/// A part that limits a step, as a word and as a sentence.
+type Named = (&'static str, &'static str);
 
 /// The client's load in a step.
 #[derive(Clone, Copy, Default)]
@@ -26,6 +33,8 @@ pub(super) struct ClientUsage {
     pub(super) busy: f64,
     /// The largest share of the time that one thread waited for a processor.
     waiting: f64,
+    /// The share of the time in which a quota held the process back.
+    pub(super) throttled: f64,
 }
 
 impl ClientUsage {
@@ -59,7 +68,7 @@ impl Sampler {
         let usage = |&Usage { elapsed, busy, processor, .. }: &Usage| {
             let share = |time: Duration| time.div_duration_f64(elapsed).min(1.0);
             let waiting = share(busy.saturating_sub(processor));
-            ClientUsage { processor, busy: share(processor), waiting }
+            ClientUsage { processor, busy: share(processor), waiting, throttled: 0.0 }
         };
         // The first reading covers the time before the first step.
         self.0.borrow().1.iter().skip(1).map(usage).collect()
@@ -71,12 +80,12 @@ impl Sampler {
     }
 }
 
-/// The `processor` of a step. `grows` says that the calls in flight were free to grow.
-pub(super) fn json(step: &Tally, grows: bool) -> Value {
+/// The `processor` of a step.
+pub(super) fn json(step: &Tally, plan: &Plan) -> Value {
     let each = |time: Duration| {
         (step.operations > 0).then(|| time.as_secs_f64() * 1e6 / real(step.operations))
     };
-    let (limit, advice) = limit(step, grows);
+    let (limit, advice) = limit(step, plan);
     json!({
         "client_us_per_operation": each(step.client.processor),
         "stores_us_per_operation": step.stores.and_then(|stores| each(stores.processor)),
@@ -99,8 +108,47 @@ fn median_lateness(step: &Tally) -> Duration {
     Duration::from_nanos(step.lateness.as_ref().map_or(0, |it| it.value_at_quantile(0.5)))
 }
 
-/// The part that limited a step, as a word and as a sentence.
-pub(super) fn limit(step: &Tally, grows: bool) -> (&'static str, &'static str) {
+/// The share of their time that a trace's calls spent behind earlier calls of their keys.
+pub(super) fn order_share(step: &Tally) -> f64 {
+    let is_open = step.lateness.is_some();
+    let calls = step.latencies.iter().filter(|(tag, _)| tag.ends_with(SERVICE) == is_open);
+    let seconds: f64 = calls.map(|(_, it)| it.mean() * real(it.len()) / 1e9).sum();
+    let waits = step.order_waits.as_secs_f64();
+    // A service time lacks the wait, and the latency of a closed loop has it.
+    waits / if is_open { seconds + waits } else { seconds.max(waits) }.max(f64::EPSILON)
+}
+
+/// The part that limited a step.
+pub(super) fn limit(step: &Tally, plan: &Plan) -> Named {
+    let resource = saturated(step, plan.grows());
+    let stores = step.stores.unwrap_or_default();
+    let is_limited = resource.0 != "none" || step.is_kept == Some(false);
+    let throttled_min = if step.is_kept == Some(false) { THROTTLED_SHARE_MIN } else { THROTTLED };
+    let threads = plan.options.threads;
+    if step.lacks_descriptors {
+        ("descriptors", descriptors::ADVICE)
+    } else if stores.throttled >= throttled_min {
+        ("quota", "A processor quota throttled a store: raise or remove its CPU limit.")
+    } else if step.client.throttled >= throttled_min {
+        ("quota", "A processor quota throttled the client: raise or remove its CPU limit.")
+    } else if !is_limited || step.latencies.contains_key(FAILED) {
+        resource
+    } else if order_share(step) > 0.5 && stores.busiest_core < SATURATED {
+        ("key-order", "The replay keeps each key's requests in order, so hot keys held it back.")
+    } else if step.starved > step.length() / 2 {
+        ("trace", "The client waited for the trace's lines, which one thread reads.")
+    } else if threads > plan.processors && matches!(resource.0, "client" | "machine") {
+        ("client", "The client has more threads than processors: lower --threads.")
+    } else if threads == plan.processors && resource.0 == "client" {
+        ("client", "The client was always busy, and has no processor for another thread.")
+    } else {
+        resource
+    }
+}
+
+/// The limit as far as processors, disks and calls in flight show it. `grows` says that the calls
+/// in flight were free to grow.
+fn saturated(step: &Tally, grows: bool) -> Named {
     let ClientUsage { busy, waiting, .. } = step.client;
     let (core, disk) = step.stores.map_or((0.0, 0.0), |it| (it.busiest_core, it.busiest_disk));
     let is_closed = step.lateness.is_none();
@@ -141,7 +189,27 @@ mod tests {
         let mut step = Tally::default();
         (step.end, step.client.busy) = (Duration::from_secs(2), 0.99);
         step.lateness.insert(crate::reports::histogram()).record(4_000_000).unwrap();
-        assert_eq!(limit(&step, true).0, "client");
+        assert_eq!(saturated(&step, true).0, "client");
+    }
+
+    #[test]
+    fn quotas_and_the_tools_own_limits_are_named() {
+        let mut plan = crate::bench::plan::tests::plan("raw --threads 4").unwrap();
+        let mut advice = |processors, change: fn(&mut Tally)| {
+            let mut step = Tally::default();
+            change(&mut step);
+            plan.processors = processors;
+            limit(&step, &plan).1
+        };
+        assert!(advice(8, |it| it.client.busy = 1.0).contains("raise --threads"));
+        assert!(advice(4, |it| it.client.busy = 1.0).contains("no processor for another"));
+        assert!(advice(2, |it| it.client.waiting = 0.9).contains("lower --threads"));
+        assert!(advice(8, |it| it.client.throttled = 0.5).contains("throttled the client"));
+        assert!(
+            advice(8, |it| it.stores.get_or_insert_default().throttled = 0.5).contains("store")
+        );
+        assert!(advice(8, |it| it.starved = Duration::MAX).contains("trace's lines"));
+        assert!(advice(8, |it| it.order_waits = Duration::MAX).contains("in order"));
     }
 
     #[test]
@@ -158,11 +226,11 @@ mod tests {
             let (mut step, processor) = (Tally::default(), Duration::ZERO);
             (step.missed, step.held) = (missed, Duration::from_secs(missed));
             step.lateness = Some(crate::reports::histogram());
-            step.client = ClientUsage { processor, busy, waiting };
-            step.stores = Some(Usage { processor, busiest_core, busiest_disk });
-            assert_eq!(limit(&step, grows).0, expected);
+            step.client = ClientUsage { processor, busy, waiting, throttled: 0.0 };
+            step.stores = Some(Usage { processor, busiest_core, busiest_disk, throttled: 0.0 });
+            assert_eq!(saturated(&step, grows).0, expected);
             step.latencies.insert(FAILED.to_owned(), crate::reports::histogram());
-            assert_eq!(limit(&step, grows).0, "stores");
+            assert_eq!(saturated(&step, grows).0, "stores");
         }
     }
 }

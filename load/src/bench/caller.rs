@@ -28,6 +28,8 @@ use std::time::Duration;
 
 /// How long an open loop waits for its sockets before it starts.
 const OPEN_MAX: Duration = Duration::from_secs(2);
+/// The time in which the tasks of dropped connections close their sockets.
+const CLOSING: Duration = Duration::from_millis(200);
 
 /// The state that a thread keeps between steps.
 #[derive(Default)]
@@ -136,6 +138,13 @@ impl Caller {
         let records = prepared.generator.borrow_mut().take_records();
         self.prepared.set(Some(prepared));
         Ok((outcome, records))
+    }
+
+    /// Closes the connections of the measurement.
+    pub(super) async fn disconnect(self: Rc<Self>, (): ()) -> anyhow::Result<()> {
+        self.prepared.take();
+        sleep(CLOSING).await;
+        Ok(())
     }
 
     pub(super) async fn finish_cleanups(self: Rc<Self>, (): ()) -> anyhow::Result<()> {

@@ -49,6 +49,12 @@ pub(super) struct Tally {
     pub(super) calls_in_flight_max: u64,
     /// How long a thread held due calls back, because it had too many in flight.
     pub(super) held: Duration,
+    /// How long a trace's calls have waited for earlier calls of their keys, added up.
+    pub(super) order_waits: Duration,
+    /// How long a thread waited for lines of a trace that were due.
+    pub(super) starved: Duration,
+    /// Whether a call failed while the client could open no socket.
+    pub(super) lacks_descriptors: bool,
     /// Nanoseconds from when a call was due until it was sent, in an open loop.
     pub(super) lateness: Option<Histogram<u64>>,
     pub(super) latencies: Latencies,
@@ -162,6 +168,9 @@ impl Tally {
         self.retries += other.retries;
         self.missed = self.missed.saturating_add(other.missed);
         self.calls_in_flight_max = self.calls_in_flight_max.max(other.calls_in_flight_max);
+        self.order_waits += other.order_waits;
+        self.starved = self.starved.max(other.starved);
+        self.lacks_descriptors |= other.lacks_descriptors;
         self.held = self.held.max(other.held);
         if let (Some(all), Some(part)) = (&mut self.lateness, &other.lateness) {
             all.add(part).expect("both have the same bounds");

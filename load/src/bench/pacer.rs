@@ -126,7 +126,10 @@ impl Pacer {
             }
             let Some(first) = entries.first() else { break };
             let planned = if is_paced { run.start + first.time } else { run.start.max(now()) };
-            self.wait(planned, now()).await;
+            let read = now();
+            let due = if is_paced { planned.max(time) } else { time };
+            run.outcome.borrow_mut().steps[0].starved += read.since(due.max(run.begin));
+            self.wait(planned, read).await;
             let turn = order.enter(first.hash, !matches!(first.kind, Kind::Read | Kind::Scan));
             let requests = entries.drain(..).map(|it| it.request(&mut run.generator.borrow_mut()));
             let Some(call) = run.call_of(requests, planned) else { break };
@@ -234,8 +237,11 @@ impl Pacer {
         let permit = self.admit(bytes.min(BYTES_IN_FLIGHT_MAX));
         let (run, flight) = (self.run.clone(), self.flight.clone());
         drop(spawn(async move {
+            let queued = now();
             let has_waited = turn.wait().await;
-            let (sent, last) = (now(), flight.borrow().last);
+            let sent = if has_waited { now() } else { queued };
+            run.outcome.borrow_mut().steps[0].order_waits += sent.since(queued.max(run.begin));
+            let last = flight.borrow().last;
             // The calls that wait for one key would outlast the run, or time out one by one.
             let is_over = last == Ending::Fatal || run.end.is_some_and(|it| sent > it + LATE_MAX);
             let ending = if run.is_stopped() {

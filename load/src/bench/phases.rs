@@ -12,7 +12,7 @@ use super::report::Report;
 use super::shape::Kind;
 use super::stores::{self, StoresSide};
 use super::threads::Threads;
-use super::{Interface, cleanup, length, say, search};
+use super::{Interface, cleanup, descriptors, length, say, search};
 use crate::reports::{Folder, Log, Progress, Recorder, describe_machine};
 use anyhow::{Context as _, bail, ensure};
 use pinion_capnp::limits::SMALL_TXN_VALUE_BYTES_MAX;
@@ -70,11 +70,19 @@ impl Bench {
     ) -> anyhow::Result<T> {
         let mut bench = or_signal(Self::connect(threads, plan)).await.context(NOT_MEASURED)??;
         let measured = work(&mut bench).await;
+        if bench.free_descriptors().await && measured.is_err() {
+            say(descriptors::ADVICE);
+        }
         let removed = bench.clean_up(plan).await;
         if let (Err(_), Err(error)) = (&measured, &removed) {
             say(format!("pinion: {error:#}"));
         }
         measured.and_then(|status| removed.map(|()| status))
+    }
+
+    /// Closes the connections if they leave no descriptor for the report and the cleanup.
+    async fn free_descriptors(&self) -> bool {
+        descriptors::are_exhausted() && self.threads.each(Caller::disconnect, |_| ()).await.is_ok()
     }
 
     async fn connect(threads: Threads, plan: &Plan) -> anyhow::Result<Self> {
@@ -205,9 +213,11 @@ impl Bench {
             bail!(outcome.bad_input.unwrap_or_else(|| NOT_MEASURED.to_owned()));
         }
 
+        self.free_descriptors().await;
         let observed = side.observed(self.origin).await;
         for step in &mut outcome.steps {
             step.stores = observed.usage(step.start, step.end);
+            step.client.throttled = observed.client_throttled(step.start, step.end);
         }
         let side = observed.json(&folder.map(Folder::timeline).unwrap_or_default());
         let report = Report::new(&plan, &outcome);

@@ -51,6 +51,8 @@ pub(super) struct Plan {
     /// Whether the run ends after `options.duration` at the latest.
     pub(super) is_timed: bool,
     pub(super) largest: Largest,
+    /// The processors that the client may use.
+    pub(super) processors: usize,
 }
 
 /// The largest key and value of a file, each in bytes and with the place that asks for it.
@@ -125,7 +127,9 @@ impl Plan {
             largest.value.0 = 0;
         }
         options.value_size = whole(shape.value_size.mean().round());
-        let mut plan = Self { options, interface, shape, keys, trace: None, is_timed, largest };
+        let processors = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
+        let mut plan =
+            Self { options, interface, shape, keys, trace: None, is_timed, largest, processors };
         if let Some(wrong) = usage::wrong(&plan) {
             bail!(wrong);
         }

@@ -15,6 +15,8 @@ use std::io::{self, Write};
 
 /// A run warns if one in so many of its reads found nothing.
 const NOT_FOUND_ONE_IN: u64 = 100;
+/// A replay warns if its order of keys makes up so much of the calls' time.
+const ORDER_PERCENT_MIN: f64 = 20.0;
 /// The columns of the table of rates: each title, where a step has the figure, and its decimals.
 const COLUMNS: [(&str, &str, usize); 12] = [
     ("rate", "/rate", 0),
@@ -83,7 +85,18 @@ impl<'a> Report<'a> {
         let other_size = (self.outcome.achieved.found.value_size())
             .filter(|it| self.plan.trace.is_none() && !(sizes.min()..=sizes.max()).contains(it))
             .map(|it| format!("Reads found {it} B on average, not the size that was asked for."));
-        [absent, shared, other_size].into_iter().flatten().collect()
+        let waits = bottleneck::order_share(&self.whole) * 100.0;
+        let order = (waits >= ORDER_PERCENT_MIN).then(|| {
+            format!(
+                "Calls spent {waits:.0}% of their time waiting to keep the order of their keys."
+            )
+        });
+        let threads = self.plan.options.threads;
+        let processors = self.plan.processors;
+        let crowded = (threads > processors).then(|| {
+            format!("The client has {threads} threads, and processors for {processors} of them.")
+        });
+        [absent, shared, other_size, order, crowded].into_iter().flatten().collect()
     }
 
     /// The exit status. A search overloads the stores on purpose, so its calls may fail.
@@ -133,7 +146,7 @@ impl<'a> Report<'a> {
                 0 => return None,
                 missed => format!("{missed} were due and not sent"),
             };
-            let advice = bottleneck::limit(step, self.plan.grows()).1;
+            let advice = bottleneck::limit(step, self.plan).1;
             Some(match step.rate {
                 Some(rate) => format!("the rate of {rate} operations/s: {how}. {advice}"),
                 None => format!("the pace of the trace: {how}. {advice}"),
@@ -190,7 +203,7 @@ impl<'a> Report<'a> {
             writeln!(out, "achieved: {}", listed(&self.outcome.achieved.json(options.records)))?;
         }
         let step = self.telling_step();
-        let (limit, advice) = bottleneck::limit(step, self.plan.grows());
+        let (limit, advice) = bottleneck::limit(step, self.plan);
         let at = step.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
         writeln!(out, "limit{at}: {limit}. {advice}")?;
         if let Some((limit, rate)) = options.find_rate.as_ref().zip(self.found()) {
@@ -218,7 +231,7 @@ impl<'a> Report<'a> {
             }
             writeln!(out, " {:>9.1}", micros(histogram.max()))?;
         }
-        let processor = bottleneck::json(&self.whole, self.plan.grows());
+        let processor = bottleneck::json(&self.whole, self.plan);
         let [client, stores] = ["client", "stores"].map(|side| {
             let time = processor[format!("{side}_us_per_operation")].as_f64();
             match time.zip(processor[format!("{side}_busy")].as_f64()) {
@@ -248,7 +261,7 @@ impl<'a> Report<'a> {
                 }
             }
             let verdict = if step.is_kept == Some(false) { " (too slow)" } else { "" };
-            writeln!(out, " {}{verdict}", bottleneck::limit(step, self.plan.grows()).0)?;
+            writeln!(out, " {}{verdict}", bottleneck::limit(step, self.plan).0)?;
         }
         Ok(())
     }
@@ -273,7 +286,7 @@ impl<'a> Report<'a> {
             "latency_us": brief(&calls),
             "latency_us_by_kind": kinds,
             "lateness_us": step.lateness.as_ref().map(brief),
-            "processor": bottleneck::json(step, self.plan.grows()),
+            "processor": bottleneck::json(step, self.plan),
             "keeps_limit": step.is_kept,
         })
     }
@@ -322,7 +335,7 @@ impl<'a> Report<'a> {
             "latency_us": latencies,
             "service_time_us": service_times,
             "lateness_us": whole.lateness.as_ref().map(brief),
-            "processor": bottleneck::json(self.telling_step(), plan.grows()),
+            "processor": bottleneck::json(self.telling_step(), plan),
         });
         summary["warnings"] = self.warnings().into();
         if !options.rate.is_empty() {

@@ -6,7 +6,7 @@ use super::own_cluster::OwnCluster;
 use super::phases::{Bench, Recording};
 use super::plan::Plan;
 use super::report::Report;
-use super::{interrupt, prepare, say, threads};
+use super::{descriptors, interrupt, prepare, say, threads};
 use crate::reports::{Latencies, Round};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pinion_runtime::wall_clock;
@@ -105,6 +105,9 @@ async fn serve(
             say(format!("pinion: a call failed: {error}"));
         }
         let whole = outcome.whole();
+        if whole.lacks_descriptors {
+            say(descriptors::ADVICE);
+        }
         // A whole report would take a good part of a round's time.
         let summary = json!({
             "seconds": outcome.elapsed.as_secs_f64(),

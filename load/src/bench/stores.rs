@@ -34,6 +34,8 @@ use track::{Track, Window};
 
 /// How long a run waits for the sampler, which may still be connecting.
 const SAMPLER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A quota that holds a process back for this share of the time shows in the 99th percentile.
+pub(super) const THROTTLED_SHARE_MIN: f64 = 0.01;
 
 /// Watches the stores until it is dropped. No failure of it ends a run.
 pub(super) struct StoresSide {
@@ -60,6 +62,8 @@ pub(super) struct Usage {
     pub(super) busiest_core: f64,
     /// The share of the time in which a core waited for a write of its log, or for reads.
     pub(super) busiest_disk: f64,
+    /// The largest share of the time in which a quota held a store back.
+    pub(super) throttled: f64,
 }
 
 impl StoresSide {
@@ -101,12 +105,19 @@ impl Observed {
             // The stores of a demo share a process, and each reports all of its time.
             processes.insert(track.process(), rates[Figure::Process]);
             usage.busiest_core = usage.busiest_core.max(rates[Figure::Running]).min(1.0);
+            usage.throttled = usage.throttled.max(rates[Figure::Throttled]);
             let disk = rates[Figure::Syncing].max(rates[Figure::Reading]);
             usage.busiest_disk = usage.busiest_disk.max(disk).min(1.0);
         }
         let processor = processes.values().sum::<f64>() * window.length();
         usage.processor = Duration::try_from_secs_f64(processor).ok()?;
         (!processes.is_empty()).then_some(usage)
+    }
+
+    /// The share of the time between two times in which a quota held the client back.
+    pub(super) fn client_throttled(&self, from: Duration, to: Duration) -> f64 {
+        let rates = self.client.rates(self.window(from.as_secs_f64(), to.as_secs_f64()));
+        rates.unwrap_or_default()[Figure::Throttled]
     }
 
     fn window(&self, from: f64, to: f64) -> Window {

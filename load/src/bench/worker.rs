@@ -3,6 +3,7 @@
 
 use super::call::{Call, Connection, Mode};
 use super::caller::Start;
+use super::descriptors;
 use super::meter::{Meter, Times};
 use super::outcome::{Outcome, error_kind};
 use super::plan::Plan;
@@ -168,10 +169,13 @@ impl Run {
                 meter.note(answer.is_ok().then_some(call.kind), Times { planned, sent, done });
             }
         }
-        (done, answer.map_or_else(|error| self.note_error(error, done), |_| Ending::Answered))
+        (
+            done,
+            answer.map_or_else(|error| self.note_error(error, planned, done), |_| Ending::Answered),
+        )
     }
 
-    fn note_error(&self, error: Error, done: Instant) -> Ending {
+    fn note_error(&self, error: Error, planned: Instant, done: Instant) -> Ending {
         let ending = match error {
             Error::Refused(_)
             | Error::Undetermined(_)
@@ -182,6 +186,10 @@ impl Run {
         };
         let mut outcome = self.outcome.borrow_mut();
         *outcome.errors.entry(error_kind(&error)).or_default() += 1;
+        if !matches!(error, Error::Refused(_) | Error::Txn(_)) {
+            let step = outcome.step_at(planned.since(self.begin));
+            step.lacks_descriptors = step.lacks_descriptors || descriptors::are_exhausted();
+        }
         outcome.first_error.get_or_insert((done, error));
         if let Some(has_failed) = &self.has_failed {
             has_failed.store(true, Ordering::Relaxed);

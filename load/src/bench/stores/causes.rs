@@ -8,7 +8,7 @@ use super::marks::{Mark, SLOW_SYNC_MIN, STOLEN_SHARE_MIN, lost_to_syncs, sentenc
 use super::reading::{Figure, Stage};
 use super::spans::Span;
 use super::track::{Outage, Slice, Track, Window};
-use super::{Observed, lowest, subject, time};
+use super::{Observed, THROTTLED_SHARE_MIN, lowest, subject, time};
 use crate::reports::SATURATED;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::small_map::SmallSet;
@@ -89,6 +89,7 @@ pub(super) fn throughout(observed: &Observed, run: Window) -> Vec<String> {
     };
     let mut sentences = Vec::new();
     for (figure, least) in [
+        (Figure::Throttled, THROTTLED_SHARE_MIN),
         (Figure::Stolen, STOLEN_SHARE_MIN),
         (Figure::Runnable, USUAL_SHARE_MAX),
         (Figure::Slowed, USUAL_SHARE_MAX),
@@ -151,6 +152,9 @@ impl Inquiry<'_> {
     }
 
     fn processors(&mut self) {
+        let throttled = self.total(|slice| slice.figures[Figure::Throttled]);
+        let text = sentence(self.store, Figure::Throttled, throttled);
+        self.offer(Rank::Origin, "throttled", throttled, text);
         for (kind, figure) in [("stolen", Figure::Stolen), ("processor", Figure::Runnable)] {
             let text = sentence(self.store, figure, self.total(|slice| slice.figures[figure]));
             self.offer(Rank::Origin, kind, self.excess(figure), text);

@@ -2,7 +2,7 @@
 
 use super::reading::{Figure, Stage};
 use super::track::{Outage, Slice, Track, Window};
-use super::{subject, time};
+use super::{THROTTLED_SHARE_MIN, subject, time};
 
 /// A smaller share of stolen time gets no mark: even a quiet host takes a little.
 pub(super) const STOLEN_SHARE_MIN: f64 = 0.1;
@@ -43,6 +43,7 @@ pub(super) fn of(store: Option<u64>, track: &Track, run: Window) -> Vec<Mark> {
         ("election", Figure::Elections, 0.0),
         ("split", Figure::Splits, 0.0),
         ("slowed", Figure::Slowed, 0.0),
+        ("throttled", Figure::Throttled, THROTTLED_SHARE_MIN),
         ("stolen", Figure::Stolen, STOLEN_SHARE_MIN),
     ] {
         let is_marked = |slice: &Slice| slice.figures[figure] > share_min * slice.window.length();
@@ -74,6 +75,7 @@ pub(super) fn sentence(store: Option<u64>, figure: Figure, amount: f64) -> Strin
         Figure::Slowed => {
             format!("{who} slowed writers for {length}, because flushes or compactions were behind")
         }
+        Figure::Throttled => format!("a processor quota throttled {who} for {length}"),
         Figure::Stolen => format!("the host stole {length} from each processor of {who}"),
         _ => format!("{who} waited {length} for a processor that other threads had"),
     }
@@ -93,7 +95,8 @@ pub(super) fn slow_disk(store: Option<u64>, track: &Track, window: Window, usual
 pub(super) fn lost_to_syncs(Slice { figures, .. }: &Slice, usual: f64) -> f64 {
     let usual_share = figures.mean(Stage::Sync).map_or(0.0, |mean| usual / mean);
     let elsewhere = figures[Figure::Running] + figures[Figure::Runnable] + figures[Figure::Stolen];
-    let lost = figures[Figure::Syncing] * (1.0 - usual_share) - elsewhere;
+    let lost =
+        figures[Figure::Syncing] * (1.0 - usual_share) - elsewhere - figures[Figure::Throttled];
     if usual_share < 0.5 { lost.max(0.0) } else { 0.0 }
 }
 

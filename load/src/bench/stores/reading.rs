@@ -48,6 +48,8 @@ pub(super) enum Figure {
     // Times of the process and its machine.
     Process,
     Stolen,
+    /// Held back by a control group's quota of processor time.
+    Throttled,
     Paused,
 }
 
@@ -146,8 +148,10 @@ impl Reading {
         for (it, name) in [(Process, "process_us"), (Stolen, "stolen_us"), (Paused, "paused_us")] {
             figures[it] = self.host.since(&before.host, name);
         }
+        let mut running = 0.0;
         for (core, now) in &self.cores {
             let Some(before) = before.cores.get(core) else { continue };
+            running += now.since(before, "running_us");
             for (it, name) in [(Calls, "calls"), (Elections, "elections"), (Splits, "splits")] {
                 figures[it] += now.since(before, name);
             }
@@ -164,6 +168,15 @@ impl Reading {
                 *count += now.since(before, name);
                 *seconds += now.since(before, &format!("{name}_us"));
             }
+        }
+        // The kernel adds up the throttled time of all processors that had work.
+        let busy_cores = (running / figures[Figure::Running]).max(1.0);
+        let throttled = self.host.since(&before.host, "throttled_us");
+        let elapsed = self.host.since(&before.host, "clock_us");
+        figures[Figure::Throttled] = (throttled / busy_cores).min(elapsed);
+        // Some kernels also show that time as a wait for a processor, and others as a pause.
+        for it in [Figure::Runnable, Paused] {
+            figures[it] = (figures[it] - throttled).max(0.0);
         }
         figures
     }

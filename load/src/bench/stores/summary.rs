@@ -16,7 +16,8 @@ const MARKS_MAX: usize = 100;
 /// Slow spans that the terminal names.
 const LINES_MAX: usize = 3;
 /// The marks that the terminal names if there is no slow span.
-const FAULTS: [&str; 6] = ["paused", "client-paused", "gone", "silent", "disk", "slowed"];
+const FAULTS: [&str; 7] =
+    ["paused", "client-paused", "gone", "silent", "disk", "slowed", "throttled"];
 
 impl Observed {
     /// The stores' side for the columns of the client's timeline. Without one it has no spans.
@@ -134,6 +135,7 @@ fn means(sum: Option<Figures>, window: Window) -> Value {
         ("core_busy", share(Figure::Running)),
         ("core_waiting", share(Figure::Runnable)),
         ("stolen", share(Figure::Stolen)),
+        ("throttled", share(Figure::Throttled)),
     ];
     waits.into_iter().chain(shares).collect()
 }

@@ -15,9 +15,10 @@ const FURTHER_STAGES = [
   ["apply_us", "To be applied", time],
   ["core_waiting", "Without a processor", share],
   ["stolen", "Stolen by the host", share],
+  ["throttled", "Throttled by a quota", share],
 ];
 // The marks that are red.
-const FAULTS = ["paused", "client-paused", "gone", "silent", "disk", "slowed"];
+const FAULTS = ["paused", "client-paused", "gone", "silent", "disk", "slowed", "throttled"];
 const STAGE_HEIGHT = 130;
 const LANE_HEIGHT = 20;
 const SPANS_NOTICED_MAX = 3;
