@@ -2,7 +2,9 @@
 //! histograms, and checks them against limits.
 
 use crate::options::bench::ReportArguments;
-use crate::reports::{Comparison, Folder, NAMED, Row, Run, Verdict, all, micros, sum};
+use crate::reports::{
+    Comparison, Folder, NAMED, Row, Run, Verdict, all, has_enough, latency_text, sum,
+};
 use pinion_common::failure::Failure;
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
@@ -109,7 +111,7 @@ fn print(out: &mut impl Write, rows: &[Row<'_>], output: Output) -> std::io::Res
             changes.get_or_insert_with(table).row(change_fields(row));
         }
     }
-    write!(out, "latency in us, of all answered calls\n{}", latencies.text())?;
+    write!(out, "latency of all answered calls\n{}", latencies.text())?;
     write!(out, "\nthroughput and errors\n{}", counts.text())?;
     if let Some(changes) = changes {
         write!(out, "\nchange against {}\n{}", text::name(&rows[0].name), changes.text())?;
@@ -133,10 +135,9 @@ fn search_fields(row: &Row<'_>) -> Vec<String> {
 
 fn latency_fields(row: &Row<'_>) -> Vec<String> {
     let calls = all(&row.figures.latencies);
-    let figure = |nanos| (!calls.is_empty()).then(|| format!("{:.1}", micros(nanos)));
     let mut figures = vec![Some(calls.len().to_string())];
-    figures.extend(NAMED.map(|(_, quantile)| figure(calls.value_at_quantile(quantile))));
-    figures.push(figure(calls.max()));
+    figures.extend(NAMED.map(|(name, _)| Some(latency_text(&calls, name))));
+    figures.push(Some(latency_text(&calls, "max")));
     fields(row, figures)
 }
 
@@ -148,7 +149,12 @@ fn count_fields(row: &Row<'_>, has_not_found: bool) -> Vec<String> {
 }
 
 fn change_fields(row: &Row<'_>) -> Vec<String> {
-    fields(row, CHANGES.map(|name| row.changes[name].as_f64().map(|by| format!("{by:+.1}%"))))
+    let change = |name| {
+        row.changes[name]
+            .as_f64()
+            .filter(|_| name == CHANGES[0] || has_enough(row.compared_calls, name))
+    };
+    fields(row, CHANGES.map(|name| change(name).map(|by| format!("{by:+.1}%"))))
 }
 
 /// The row's name and its figures, with a dash for each that is not known.

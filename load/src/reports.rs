@@ -19,6 +19,7 @@
     reason = "the benchmark's own files, written where no core waits for them"
 )]
 
+mod cells;
 mod comparison;
 mod composed;
 mod condition;
@@ -41,6 +42,7 @@ mod sum;
 mod timeline;
 mod verdict;
 
+pub(crate) use cells::{has_enough, latency_text, short_count, time_text};
 pub(crate) use comparison::{Comparison, Row};
 pub(crate) use condition::Condition;
 pub(crate) use figures::Figures;

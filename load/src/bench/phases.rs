@@ -28,6 +28,9 @@ use std::time::Duration;
 
 /// The time in which the recorder and the threads get ready, so that the first calls are not late.
 const START_AFTER: Duration = Duration::from_millis(2);
+/// The variables that belong to a run's command. None of them holds a secret.
+const VARIABLES: [&str; 5] =
+    ["PINION_CONNECT", "PINION_CLUSTER_ID", "PINION_CERTS", "PINION_TIMEOUT", "PINION_BENCH_KEEP"];
 pub(super) const NOT_MEASURED: &str = "interrupted before anything was measured";
 
 /// Runs all phases.
@@ -180,6 +183,8 @@ impl Bench {
         summary["interface"] = summary["options"]["interface"].clone();
         let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
         summary["command"] = ["pinion".to_owned()].into_iter().chain(words).collect();
+        let variable = |name| Some((name, std::env::var(name).ok()?));
+        summary["environment"] = VARIABLES.into_iter().filter_map(variable).collect();
         let started = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + started);
         summary["started"] = started.to_string().into();
         summary["machine"] = describe_machine();

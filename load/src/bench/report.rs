@@ -1,15 +1,16 @@
 //! What a run came to, for people and as JSON.
 
+mod plain;
+
 use super::outcome::{Outcome, Tally};
 use super::plan::Plan;
 use super::schedule::LATE_MAX;
-use super::{Interface, bottleneck, real, say};
+use super::{bottleneck, real, say};
 use crate::options::bench::Arrivals;
-use crate::reports::{FAILED, NAMED, SERVICE, Step, all, brief, full, micros};
+use crate::reports::{FAILED, SERVICE, Step, all, brief, full};
 use hdrhistogram::Histogram;
 use pinion_common::exit;
 use pinion_common::printer::Output;
-use pinion_types::cold_sort::ColdSort as _;
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 
@@ -17,21 +18,6 @@ use std::io::{self, Write};
 const NOT_FOUND_ONE_IN: u64 = 100;
 /// A replay warns if its order of keys makes up so much of the calls' time.
 const ORDER_PERCENT_MIN: f64 = 20.0;
-/// The columns of the table of rates: each title, where a step has the figure, and its decimals.
-const COLUMNS: [(&str, &str, usize); 12] = [
-    ("rate", "/rate", 0),
-    ("reached", "/operations_per_second", 0),
-    ("p50", "/latency_us/p50", 1),
-    ("p99", "/latency_us/p99", 1),
-    ("p99.9", "/latency_us/p99.9", 1),
-    ("max", "/latency_us/max", 1),
-    ("late p50", "/lateness_us/p50", 1),
-    ("in flight", "/calls_in_flight_max", 0),
-    ("missed", "/missed", 0),
-    ("errors", "/errors", 0),
-    ("client", "/processor/client_us_per_operation", 1),
-    ("stores", "/processor/stores_us_per_operation", 1),
-];
 
 /// An outcome with what was asked for.
 pub(super) struct Report<'a> {
@@ -171,101 +157,6 @@ impl<'a> Report<'a> {
         real(self.whole.operations) / self.outcome.elapsed.as_secs_f64().max(f64::EPSILON)
     }
 
-    fn write_plain(&self, out: &mut impl Write) -> io::Result<()> {
-        let Outcome { elapsed, busy, .. } = self.outcome;
-        let Tally { operations, not_found, retries, .. } = self.whole;
-        let options = &self.plan.options;
-        write!(out, "workload {}: ", pinion_common::text::name(&self.plan.shape.name))?;
-        match options.rate.len() {
-            ..=1 => write!(out, "{:.0} operations/s, {operations}", self.rate())?,
-            rates => write!(out, "{rates} rates, {operations} operations")?,
-        }
-        let errors = self.outcome.error_count();
-        write!(
-            out,
-            " in {elapsed:.2?}; {not_found} not found, {busy} times busy, {errors} errors"
-        )?;
-        if self.plan.interface == Interface::Txn {
-            write!(out, ", {retries} retries")?;
-        }
-        if let missed @ 1.. = self.whole.missed {
-            write!(out, ", {missed} missed")?;
-        }
-        writeln!(out, "{}", if self.outcome.is_interrupted { "; interrupted" } else { "" })?;
-        for (kind, count) in &self.outcome.errors {
-            writeln!(out, "{kind}: {count}")?;
-        }
-        match options.rate.len() {
-            ..=1 => self.write_kinds(out)?,
-            _ => self.write_rates(out)?,
-        }
-        if options.workload_file.is_some() || options.trace.is_some() {
-            writeln!(out, "achieved: {}", listed(&self.outcome.achieved.json(options.records)))?;
-        }
-        let step = self.telling_step();
-        let (limit, advice) = bottleneck::limit(step, self.plan);
-        let at = step.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
-        writeln!(out, "limit{at}: {limit}. {advice}")?;
-        if let Some((limit, rate)) = options.find_rate.as_ref().zip(self.found()) {
-            let with = format!("with --connections {}", options.connections);
-            writeln!(
-                out,
-                "the highest rate that keeps {}: {rate} operations/s, {with}",
-                limit.text
-            )?;
-        }
-        Ok(())
-    }
-
-    fn write_kinds(&self, out: &mut impl Write) -> io::Result<()> {
-        write!(out, "{:<26}{:>10}", "latency in us", "calls")?;
-        for (name, _) in NAMED {
-            write!(out, "{name:>10}")?;
-        }
-        writeln!(out, "{:>10}", "max")?;
-        let kinds = self.whole.latencies.iter().map(|(tag, histogram)| (tag.as_str(), histogram));
-        for (tag, histogram) in kinds.chain(self.whole.lateness.iter().map(|it| ("lateness", it))) {
-            write!(out, "{tag:<26}{:>10}", histogram.len())?;
-            for (_, quantile) in NAMED {
-                write!(out, " {:>9.1}", micros(histogram.value_at_quantile(quantile)))?;
-            }
-            writeln!(out, " {:>9.1}", micros(histogram.max()))?;
-        }
-        let processor = bottleneck::json(&self.whole, self.plan);
-        let [client, stores] = ["client", "stores"].map(|side| {
-            let time = processor[format!("{side}_us_per_operation")].as_f64();
-            match time.zip(processor[format!("{side}_busy")].as_f64()) {
-                Some((time, busy)) => format!("{time:.1} us ({:.0} % busy)", busy * 100.0),
-                None => "unknown".to_owned(),
-            }
-        });
-        writeln!(out, "processor time for an operation: client {client}, stores {stores}")
-    }
-
-    fn write_rates(&self, out: &mut impl Write) -> io::Result<()> {
-        writeln!(out, "times in us; client and stores: processor time for an operation")?;
-        for (title, ..) in COLUMNS {
-            write!(out, "{title:>9} ")?;
-        }
-        writeln!(out, " limit")?;
-        let mut steps: Vec<_> = self.outcome.steps.iter().collect();
-        if self.plan.options.find_rate.is_some() {
-            steps.cold_sort_by_key(|step| step.rate);
-        }
-        for step in steps {
-            let figures = self.step_json(step);
-            for (_, place, decimals) in COLUMNS {
-                match figures.pointer(place).and_then(Value::as_f64) {
-                    Some(figure) => write!(out, "{figure:>9.decimals$} ")?,
-                    None => write!(out, "{:>9} ", "-")?,
-                }
-            }
-            let verdict = if step.is_kept == Some(false) { " (too slow)" } else { "" };
-            writeln!(out, " {}{verdict}", bottleneck::limit(step, self.plan).0)?;
-        }
-        Ok(())
-    }
-
     fn step_json(&self, step: &Tally) -> Value {
         let calls = all(&step.latencies);
         let kinds: Value = step.latencies.iter().map(|(tag, it)| (tag, brief(it))).collect();
@@ -346,13 +237,4 @@ impl<'a> Report<'a> {
         }
         summary
     }
-}
-
-/// The numbers of an object and of the objects in it, each with its name.
-fn listed(object: &Value) -> String {
-    let fields = object.as_object().into_iter().flatten().filter_map(|(name, value)| match value {
-        Value::Object(_) => Some(listed(value)),
-        _ => value.as_f64().map(|number| format!("{name} {number}")),
-    });
-    fields.collect::<Vec<_>>().join(", ")
 }

@@ -1,7 +1,7 @@
 //! Runs side by side. The first run is the baseline of the others.
 
 use super::figures::change_percent;
-use super::{Figures, Run, differences};
+use super::{Figures, Run, all, differences};
 use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::small_map::SmallSet;
 use serde_json::{Value, json};
@@ -23,6 +23,8 @@ pub(crate) struct Row<'a> {
     pub(crate) figures: &'a Figures,
     /// Per cent against the baseline, by name of the figure; null if nothing corresponds there.
     pub(crate) changes: Value,
+    /// The answered calls of this row or of the baseline's, whichever has fewer.
+    pub(crate) compared_calls: u64,
     /// Reads that found nothing, if the run tells them.
     pub(crate) not_found: Option<u64>,
     /// The `limit`, the `rate` and its `change_percent` of a search; otherwise null.
@@ -100,10 +102,12 @@ impl Comparison {
 
 impl<'a> Row<'a> {
     fn new(run: &'a Run, baseline: Option<&Run>) -> Self {
+        let calls = |figures: &Figures| all(&figures.latencies).len();
         let row = |figures: &'a Figures, before: Option<&Figures>| Self {
             name: run.name_of(figures),
             figures,
             changes: before.map(|before| figures.changes(before)).into(),
+            compared_calls: before.map_or(0, calls).min(calls(figures)),
             not_found: run.summary["not_found"].as_u64(),
             search: Value::Null,
             steps: Vec::new(),
@@ -142,6 +146,7 @@ impl<'a> Row<'a> {
             "not_found": self.not_found,
             "search": self.search,
             "change_percent": self.changes,
+            "compared_calls": self.compared_calls,
             "latency_us": figures.latencies_json(),
             "steps": self.steps.iter().map(Self::json).collect::<Vec<_>>(),
         })

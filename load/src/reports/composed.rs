@@ -13,8 +13,8 @@ use std::time::Duration;
 const COUNTS: [&str; 7] =
     ["operations", "reads", "not_found", "retries", "busy", "errors", "missed"];
 /// The fields of a description that hold for the whole, beside the settings.
-const DESCRIBED: [&str; 6] =
-    ["command", "started", "stores", "seed", "key_choice", "other_value_size_bytes"];
+const DESCRIBED: [&str; 7] =
+    ["command", "environment", "started", "stores", "seed", "key_choice", "other_value_size_bytes"];
 
 pub(super) struct Composed {
     /// The description and the counts.

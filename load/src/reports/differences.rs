@@ -21,7 +21,8 @@ pub(super) const SETTINGS: [&str; 11] = [
 ];
 /// The objects of which every key is compared, each with the words before a key's name.
 pub(super) const OBJECTS: [(&str, &str); 3] =
-    [("options", ""), ("cluster", "the cluster's "), ("machine", "the client's ")];
+    [("options", ""), ("cluster", CLUSTER), ("machine", "the client's ")];
+const CLUSTER: &str = "the cluster's ";
 /// Flags that the summaries of earlier versions have only in their command.
 const FLAGS: [&str; 5] = ["--one-call", "--across", "--snapshot", "--through-store", "--no-load"];
 
@@ -52,14 +53,30 @@ pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
     own.into_iter().flatten().chain(between(summary, baseline, "the baseline")).collect()
 }
 
-/// A sentence for each property in which a summary differs from another.
+/// A sentence for each property in which a summary differs from another. One further sentence
+/// covers the settings of a cluster that only one of them has, as each release adds some.
 pub(super) fn between(summary: &Value, other: &Value, other_name: &str) -> Vec<String> {
-    let differing = properties([summary, other]).into_iter().filter(|(_, [a, b])| a != b);
     let text = |value: Value| if value.is_null() { "not given".into() } else { value.to_string() };
-    let differences = differing.map(|(name, [ours, theirs])| {
-        format!("{name} is {}, but {} in {other_name}", text(ours), text(theirs))
-    });
-    differences.collect()
+    let mut sentences = Vec::new();
+    let mut unknown = Vec::new();
+    for (name, [ours, theirs]) in properties([summary, other]) {
+        match name.strip_prefix(CLUSTER) {
+            _ if ours == theirs => {}
+            Some(setting) if ours.is_null() || theirs.is_null() => unknown.push(setting.to_owned()),
+            _ => sentences.push(format!(
+                "{name} is {}, but {} in {other_name}",
+                text(ours),
+                text(theirs)
+            )),
+        }
+    }
+    if let Some(first) = unknown.first() {
+        let count = unknown.len();
+        sentences.push(format!(
+            "settings that only one cluster reports are not compared: {count}, such as {first}"
+        ));
+    }
+    sentences
 }
 
 /// The properties that both summaries can tell, by name.
@@ -114,6 +131,7 @@ mod tests {
             (json!({ "batch": 2, "options": { "batch": 2 } }), "batch is 2, but 1"),
             (json!({ "options": { "batch": 1, "new": 5 } }), "new is 5, but not given"),
             (json!({ "cluster": { "filesystem": "tmpfs" } }), "filesystem is \"tmpfs\""),
+            (json!({ "cluster": { "a": 1, "b": 2 } }), "not compared: 3, such as a"),
             (json!({ "machine": { "kernel": "7" } }), "the client's kernel"),
             (json!({ "serializable": true }), "serializable is true"),
             (json!({ "command": ["--one-call"] }), "--one-call is true"),

@@ -6,7 +6,8 @@ function aligned(runs, values) {
   const starts = [...new Set(runs.flatMap((run) => run.timeline.start_seconds))];
   starts.sort((a, b) => a - b);
   const series = runs.map((run) => {
-    const own = new Map(run.timeline.start_seconds.map((start, at) => [start, values(run)?.[at]]));
+    const column = values(run);
+    const own = new Map(run.timeline.start_seconds.map((start, at) => [start, column?.[at]]));
     return { name: run.name, values: starts.map((start) => own.get(start)) };
   });
   return [starts, series];
@@ -32,7 +33,7 @@ function sectionChanges(rows) {
     change(row.change_percent?.operations_per_second),
     ...shown.flatMap((which) => [
       row.steps.length > 0 ? "" : figure(row.latency_us.all, which),
-      change(row.change_percent?.[which]),
+      hasEnough(row.compared_calls, which) ? change(row.change_percent?.[which]) : "",
     ]),
   ]);
   const compared = ["operations a second", ...shown].flatMap((name) => [name, "change"]);
@@ -70,11 +71,11 @@ function showComparison({ name, runs, rows, warnings, verdict }) {
   sectionLimits(runs);
 
   const latency = section("Latency over time", "Of all answered calls in each interval.");
-  let overTime;
+  let place;
   const choosePercentile = choices(latency, OVER_TIME, (which) => {
-    drawOverTime(overTime, ...aligned(runs, (run) => run.timeline.kinds.all?.[which]), "µs");
+    drawOverTime(place, ...aligned(runs, (run) => overTime(run.timeline, "all", which)), "µs");
   });
-  overTime = plot(latency);
+  place = plot(latency);
   choosePercentile("p99");
 
   const rate = aligned(runs, (run) => run.timeline.kinds.all?.calls_per_second);

@@ -15,9 +15,29 @@ function time(us) {
   return digits(us / 1e6) + " s";
 }
 
-// A histogram without calls has no percentiles.
+// Whether a percentile has a call beyond it. Otherwise it only repeats the slowest call.
+function hasEnough(calls, which) {
+  const needed = which.startsWith("p") ? 100 / (100 - which.slice(1)) : 1;
+  return Math.round(calls) >= Math.round(needed);
+}
+
 function figure(latency, which) {
-  return time(latency.calls > 0 ? latency[which] : null);
+  return time(hasEnough(latency.calls, which) ? latency[which] : null);
+}
+
+// A percentile of each interval that has enough calls for it.
+function overTime({ kinds, seconds }, kind, which) {
+  const calls = (at) => kinds[kind].calls_per_second[at] * seconds[at];
+  return kinds[kind]?.[which].map((us, at) => (hasEnough(calls(at), which) ? us : null));
+}
+
+// A run's command as a POSIX shell reads it.
+function commandOf({ command, environment }) {
+  const quoted = (word) =>
+    (/^[\w@%+:,./-][\w@%+=:,./-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+  const variables = Object.entries(environment ?? {})
+    .map(([name, value]) => `${quoted(name)}=${quoted(value)}`);
+  return [...variables, ...command.map(quoted)].join(" ");
 }
 
 function count(number) {

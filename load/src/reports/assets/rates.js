@@ -67,23 +67,27 @@ function rateTiles(run) {
   ]);
 }
 
+function keptText({ keeps_limit: isKept, start_seconds: from, end_seconds: to }) {
+  return isKept ? `for ${seconds(to - from)}` : isKept === false ? "no" : "–";
+}
+
 function sectionRates(run) {
   const found = run.search?.rate;
   const text = "Each point is one rate. Latency counts from when a call was due." +
-    (found ? " The dashed line is the rate that the search found." : "");
+    (found ? " The dashed line is the rate that the search confirmed." : "");
   const made = section("Latency against throughput", text);
   const steps = ratesOf(run);
-  const measured = steps.filter((step) => step.latency_us.calls > 0);
-  const points = (name) => measured.map((step) => [step.answered, step.latency_us[name]]);
+  const points = (name) => steps.filter((step) => hasEnough(step.latency_us.calls, name))
+    .map((step) => [step.answered, step.latency_us[name]]);
   drawRates(plot(made), AT_RATE.map((name) => ({ name, points: points(name) })), "--series", found);
   const rows = steps.map((step) => [
-    step.rate === found && step.keeps_limit ? element("b", {}, count(found)) : count(step.rate),
+    step.confirmation && step.keeps_limit ? element("b", {}, count(found)) : count(step.rate),
     count(step.answered),
     lost(step.errors),
     lost(step.missed),
     ...PERCENTILES.map((which) => figure(step.latency_us, which)),
     step.processor?.limit ?? "–",
-    ...(run.search ? [{ true: "yes", false: "no" }[step.keeps_limit] ?? "–"] : []),
+    ...(run.search ? [keptText(step)] : []),
   ]);
   const headings = ["planned a second", "answered", "errors", "missed", ...PERCENTILES, "limit"];
   made.append(table(run.search ? [...headings, run.search.limit] : headings, rows));
@@ -98,7 +102,8 @@ function sectionComparedRates(runs, rows) {
     ` ${name} keeps ${limit} ${rate ? `up to ${count(rate)} a second` : "at no rate"}.`);
   const made = section("Latency against throughput", "Each point is one rate." + searches.join(""));
   const points = (row, which) => partsOf(row)
-    .filter((part) => part.latency_us.all.calls > 0 && part.operations_per_second != null)
+    .filter((part) => hasEnough(part.latency_us.all.calls, which))
+    .filter((part) => part.operations_per_second != null)
     .sort((a, b) => a.rate - b.rate)
     .map((part) => [part.operations_per_second, part.latency_us.all[which]]);
   let place;

@@ -63,7 +63,9 @@ function sectionRounds(report, names, { rate, sides, verdict, reasons, change_pe
     "p50 and p99 are those of a typical round. Throughput and mean count every call.";
   const made = section(verdict ? `${load}: ${verdict}` : load, text);
   if (reasons?.length) made.append(element("ul", {}, ...reasons.map((r) => element("li", {}, r))));
-  const rows = roundFigures().map(([key, label, shown]) => {
+  const inRound = Math.min(...sides.map((side) => side.latency_us.calls / side.count));
+  const known = roundFigures().filter(([key]) => key !== "p99" || hasEnough(inRound, key));
+  const rows = known.map(([key, label, shown]) => {
     const row = [label, ...sides.map((side) => withInterval(side.figures[key], shown))];
     if (!changes) return row;
     const bar = intervalBar(changes[key], shown === time ? 1 : -1, report.margin_percent);
@@ -71,7 +73,7 @@ function sectionRounds(report, names, { rate, sides, verdict, reasons, change_pe
   });
   const compared = changes ? ["change", "worse to the right; the margin is dashed"] : [];
   made.append(table(["figure", ...names, ...compared], rows));
-  const figures = [...roundFigures(), ["max", "max", time]];
+  const figures = [...known, ["max", "max", time]];
   let place;
   const choose = choices(made, figures.map(([, label]) => label), (chosen) =>
     drawRounds(place, names, sides, figures.find(([, label]) => label === chosen)),
@@ -98,7 +100,7 @@ function showRounds(report) {
   main.replaceChildren(
     element("h1", {}, report.verdict ? `${report.name}: ${report.verdict}` : report.name),
     element("p", {}, facts.filter(Boolean).join(". ") + "."),
-    element("code", {}, runs[0].command.join(" ")),
+    element("code", {}, commandOf(runs[0])),
   );
   notices("Warnings", report.warnings);
   report.rounds.forEach((rate) => sectionRounds(report, names, rate));

@@ -5,7 +5,8 @@ function runTiles(run) {
   const all = run.latency_us.all;
   const shown = [
     ["operations a second", count(run.operations_per_second)],
-    ...["p50", "p99", "p99.9", "max"].map((name) => [name, figure(all, name)]),
+    ...["p50", "p99", "p99.9", "max"].filter((name) => hasEnough(all.calls, name))
+      .map((name) => [name, figure(all, name)]),
     ["errors", count(run.errors), run.errors > 0],
   ];
   tiles(shown);
@@ -49,12 +50,12 @@ function sectionPercentiles(run) {
 }
 
 function sectionOverTime(run) {
-  const { start_seconds: starts, kinds } = run.timeline;
+  const { start_seconds: starts } = run.timeline;
   const made = section("Latency over time", "Percentiles of the calls answered in each interval.");
   const names = kindsOf(run);
   let place;
   const choose = choices(made, names, (kind) => {
-    const series = OVER_TIME.map((name) => ({ name, values: kinds[kind][name] }));
+    const series = OVER_TIME.map((name) => ({ name, values: overTime(run.timeline, kind, name) }));
     series.palette = "--ramp";
     drawOverTime(place, starts, series, "µs");
   });
@@ -105,7 +106,7 @@ function showRun(run) {
   main.replaceChildren(
     element("h1", {}, run.name),
     element("p", {}, run.started.replace("T", " ").replace("Z", " UTC")),
-    element("code", {}, run.command.join(" ")),
+    element("code", {}, commandOf(run)),
   );
   if (hasRates(run)) rateTiles(run);
   else runTiles(run);

@@ -68,7 +68,8 @@ function sectionDifferences(runs) {
     ...more(run, "options", ""), ...settings(run),
     ...more(run, "cluster", "cluster: "), ...machine(run),
   ]));
-  const names = [...new Set(all.flatMap((one) => [...one.keys()]))];
+  const names = [...new Set(all.flatMap((one) => [...one.keys()]))]
+    .filter((name) => !name.startsWith("cluster: ") || all.every((one) => one.has(name)));
   const lines = names.map((name) => [name, ...all.map((one) => one.get(name) ?? "")]);
   const differ = lines.filter(([, first, ...others]) => others.some((other) => other !== first));
   if (differ.length > 0) {
@@ -77,5 +78,5 @@ function sectionDifferences(runs) {
     made.append(table(["setting", ...runs.map((run) => run.name)], rows));
   }
   const commands = section("Commands");
-  runs.forEach((run) => commands.append(element("code", {}, run.command.join(" "))));
+  runs.forEach((run) => commands.append(element("code", {}, commandOf(run))));
 }

@@ -142,7 +142,7 @@ function showStoresSide(host, run) {
     : element("p", {}, "No part of the run was much slower than the rest."));
   if (stores.length === 0) return drawMarks(host, run);
 
-  const client = OVER_TIME.map((name) => ({ name, values: run.timeline.kinds.all?.[name] }));
+  const client = OVER_TIME.map((name) => ({ name, values: overTime(run.timeline, "all", name) }));
   drawStage(host, run, "At the client", client, time, true);
   drawMarks(host, run);
   const drawn = stores.filter((store) => store.series);

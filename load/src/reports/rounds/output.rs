@@ -2,7 +2,9 @@
 
 use super::estimate::Estimate;
 use super::{Answer, Figure, Look, Rounds, SIDES, Series};
-use crate::reports::{Folder, SATURATED, brief, differences};
+use crate::reports::{
+    Folder, SATURATED, brief, differences, has_enough, latency_text, short_count, time_text,
+};
 use pinion_common::table::Table;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -86,7 +88,7 @@ impl Rounds {
         for (step, rate) in self.rates.iter().enumerate() {
             let load = rate.map_or("closed loop".to_owned(), |rate| format!("at {rate}/s"));
             let count = self.at(step)[0].samples.len();
-            writeln!(out, "{load}: {count} rounds, {confidence}% intervals, latency in us")?;
+            writeln!(out, "{load}: {count} rounds, {confidence}% intervals")?;
             write!(out, "{}", self.table(step, look).text())?;
             if let Some(judgement) = self.judge(step, look) {
                 if self.rates.len() > 1 {
@@ -109,17 +111,19 @@ impl Rounds {
             Some(it) => format!("{} ({} to {})", number(it.value), number(it.low), number(it.high)),
             None => "-".to_owned(),
         };
-        for figure in Figure::ALL {
+        let in_round = series.iter().map(|it| it.calls.len() / it.samples.len().max(1) as u64);
+        let in_round = in_round.min().unwrap_or(0).max(1);
+        for figure in Figure::ALL.into_iter().filter(|it| has_enough(in_round, it.names().0)) {
+            let number = if matches!(figure, Figure::Throughput) { short_count } else { time_text };
             let mut row = vec![figure.names().1.to_owned()];
             let levels = series.iter().map(|series| figure.level(series, look));
-            row.extend(levels.map(|level| text(level, |it| format!("{it:.0}"))));
+            row.extend(levels.map(|level| text(level, number)));
             let change = pairs.as_ref().map(|pairs| figure.change(pairs, look));
             row.extend(change.map(|change| text(change, |it| format!("{it:+.1}%"))));
             table.row(row);
         }
-        let pooled: Vec<_> = series.iter().map(|series| brief(&series.calls)).collect();
         for name in ["p99", "p99.9", "max"] {
-            let fields = pooled.iter().map(|it| format!("{:.0}", it[name].as_f64().unwrap_or(0.0)));
+            let fields = series.iter().map(|series| latency_text(&series.calls, name));
             table.row(std::iter::once(format!("{name} of all calls")).chain(fields).collect());
         }
         table
