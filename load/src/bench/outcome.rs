@@ -62,6 +62,8 @@ pub(super) struct Tally {
     pub(super) stores: Option<Usage>,
     /// Whether the step kept the limit of a search.
     pub(super) is_kept: Option<bool>,
+    /// Whether the step is one of the long runs at the end of a search.
+    pub(super) is_confirmation: bool,
 }
 
 impl Outcome {

@@ -49,6 +49,7 @@ impl<'a> Report<'a> {
             say(format!("pinion: {error}"));
         }
         match &self.plan.options.find_rate {
+            Some(_) if self.outcome.is_interrupted => say("pinion: no rate was confirmed"),
             Some(limit) if self.found().is_none() => {
                 say(format!("pinion: no rate that was tried keeps {}", limit.text));
             }
@@ -103,17 +104,17 @@ impl<'a> Report<'a> {
         self.outcome.steps.iter().filter_map(step).collect()
     }
 
-    /// The highest rate that kept the limit of a search.
+    /// The rate that a search has confirmed.
     fn found(&self) -> Option<u64> {
-        let kept = self.outcome.steps.iter().filter(|step| step.is_kept == Some(true));
-        kept.filter_map(|step| step.rate).max()
+        let last = self.outcome.steps.last()?;
+        last.rate.filter(|_| last.is_confirmation && last.is_kept == Some(true))
     }
 
     /// The step that tells what limited the run: that of the highest rate, or in a search the next
-    /// one above the result.
+    /// one above the result that failed.
     fn telling_step(&self) -> &Tally {
         let (steps, found) = (self.outcome.steps.iter(), self.found());
-        let above = steps.clone().filter(|step| step.is_kept.is_some() && step.rate > found);
+        let above = steps.clone().filter(|step| step.is_kept == Some(false) && step.rate > found);
         let step = above.min_by_key(|step| step.rate).or(steps.max_by_key(|step| step.rate));
         step.unwrap_or(&self.whole)
     }
@@ -179,6 +180,7 @@ impl<'a> Report<'a> {
             "lateness_us": step.lateness.as_ref().map(brief),
             "processor": bottleneck::json(step, self.plan),
             "keeps_limit": step.is_kept,
+            "confirmation": step.is_confirmation,
         })
     }
 

@@ -3,6 +3,9 @@
 //! Noise can make a good rate fail, but it cannot make a bad rate pass. So the search trusts only
 //! the probes that pass. It tries multiples of the best rate so far, a smaller one after each
 //! failure, and then the larger ones again. A bisection would never recover from one hiccup.
+//!
+//! A short probe may be lucky, and may see no flush. So only a rate that keeps the limit in a long
+//! run is a result.
 
 use super::bottleneck::is_behind;
 use super::interrupt::or_signal;
@@ -33,7 +36,14 @@ const WARMUP_PARTS: u32 = 10;
 /// The same for the pause in which the stores catch up after a probe that overloaded them.
 const PAUSE_PARTS: u32 = 2;
 /// No probe begins after the time of so many, or of so many default ones if those are longer.
-const TIME_IN_PROBES_MAX: u32 = 29;
+const TIME_IN_PROBES_MAX: u32 = 20;
+/// A confirmation lasts as long as so many probes.
+const CONFIRMATION_PROBES: u32 = 10;
+/// It is no longer than this, unless a probe is.
+const CONFIRMATION_MAX: Duration = Duration::from_mins(5);
+/// The shares of the best probe's rate that are confirmed, until one keeps the limit. The best of
+/// many probes is at the very edge, so even the first share leaves a margin.
+const CONFIRMED_SHARES: [f64; 6] = [0.8, 0.6, 0.4, 0.25, 0.12, 0.05];
 
 pub(super) struct Search {
     limit: Limit,
@@ -64,7 +74,7 @@ impl Search {
         Ok(Some(Self { limit, rates: Rates::new(all.per_second(all.operations) / 2.0, lowest) }))
     }
 
-    /// Returns the probes as the steps of one outcome, and gives `plan` their rates.
+    /// Returns all measurements as the steps of one outcome, and gives `plan` their rates.
     pub(super) async fn run(
         mut self,
         bench: &mut Bench,
@@ -75,7 +85,17 @@ impl Search {
         let length = plan.options.duration;
         probe.options.warmup = length / WARMUP_PARTS;
         let time_max = length.max(PROBE).saturating_mul(TIME_IN_PROBES_MAX);
-        while let Some(rate) = self.rates.next().filter(|_| origin.elapsed() < time_max) {
+        let mut shares = CONFIRMED_SHARES.into_iter();
+        loop {
+            let probed = self.rates.next().filter(|_| origin.elapsed() < time_max);
+            let to_confirm = || Some(rounded(real(self.rates.best?) * shares.next()?));
+            let Some(rate) = probed.or_else(to_confirm) else { break };
+            let is_confirmation = probed.is_none();
+            if is_confirmation {
+                probe.options.duration =
+                    length.saturating_mul(CONFIRMATION_PROBES).min(CONFIRMATION_MAX).max(length);
+                say(format!("confirming {rate} operations/s for {:.0?}", probe.options.duration));
+            }
             probe.options.rate = vec![rate];
             let log = log.as_ref().map(Log::try_clone).transpose()?;
             let outcome = bench.measure(&probe, Recording { log, origin: Some(origin) }).await?;
@@ -85,9 +105,14 @@ impl Search {
             let is_overloaded = has_errors || is_behind(step);
             let is_kept = !is_overloaded && self.limit.is_kept(&step.latencies) == Some(true);
             step.is_kept = Some(is_kept);
-            self.rates.note(rate, is_kept);
+            step.is_confirmation = is_confirmation;
             let verb = if is_kept { "keep" } else { "do not keep" };
             say(format!("{rate} operations/s {verb} {}", self.limit.text));
+            if !is_confirmation {
+                self.rates.note(rate, is_kept);
+            } else if is_kept {
+                break;
+            }
             if is_overloaded {
                 or_signal(sleep(length / PAUSE_PARTS)).await;
             }
@@ -95,6 +120,13 @@ impl Search {
         plan.options.rate = all.steps.iter().filter_map(|step| step.rate).collect();
         Ok(all)
     }
+}
+
+/// Three digits are more than a probe can tell.
+fn rounded(rate: f64) -> u64 {
+    let rate = whole(rate.ceil());
+    let unit = 10_u64.pow(rate.ilog10().saturating_sub(2));
+    rate / unit * unit
 }
 
 /// Chooses the rate of each probe.
@@ -119,10 +151,7 @@ impl Rates {
             Some(best) => real(best) * FACTORS[self.factor],
             None => (self.first / real(1 << self.failures)).max(self.lowest),
         };
-        // Three digits are more than a probe can tell.
-        let rate = whole(rate.ceil());
-        let unit = 10_u64.pow(rate.ilog10().saturating_sub(2));
-        (self.probes < PROBES_MAX && self.failures < FAILURES_MAX).then_some(rate / unit * unit)
+        (self.probes < PROBES_MAX && self.failures < FAILURES_MAX).then(|| rounded(rate))
     }
 
     fn note(&mut self, rate: u64, is_kept: bool) {
