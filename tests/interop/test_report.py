@@ -133,8 +133,11 @@ def test_the_plots_show_what_the_summary_says(run_folder, tmp_path):
     over_time = columns_of(elements, "start (s)")
     timeline = summary["timeline"]
     assert over_time["start"] == timeline["start_seconds"] == [0, 1, 2, 3]
-    for name in ["p50", "p99", "p99.9", "max"]:
-        assert over_time[name] == timeline["kinds"]["all"][name]
+    calls = map(sum, timeline["heat"]["calls"])
+    for second, count in enumerate(calls):
+        for name, needed in [("p50", 2), ("p99", 100), ("p99.9", 1000), ("max", 1)]:
+            latency = timeline["kinds"]["all"][name][second]
+            assert over_time[name][second] == (latency if count >= needed else None)
     assert sum(map(sum, timeline["heat"]["calls"])) == summary["latency_us"]["all"]["calls"]
 
 
@@ -161,6 +164,21 @@ def test_causes_and_marks_stay_text(run_folder, tmp_path):
     elements, said = open_page(tmp_path / "shown" / "index.html", tmp_path / "profile")
     assert said == [] and "<i>" not in elements
     assert elements.count("&lt;i&gt;paused") == 3
+
+
+def test_the_command_can_be_pasted_and_thin_percentiles_are_left_out(run_folder, tmp_path):
+    words = ["pinion", "--find-rate", "p99<2ms", "", "it's  $HOME", "~", "*"]
+    summary = summary_of(run_folder) | {"command": words, "environment": {"PINION_CERTS": "a b"}}
+    shutil.copytree(run_folder, tmp_path / "run")
+    (tmp_path / "run" / "summary.json").write_text(json.dumps(summary))
+    assert report(tmp_path, "run", "--name", "shown").returncode == 0
+    elements, _ = open_page(tmp_path / "shown" / "index.html", tmp_path / "profile")
+    command = html.unescape(re.search("<code>(.*?)</code>", elements)[1])
+    pasted = subprocess.check_output(["sh", "-c", f"printf '%s\\n' {command}"], text=True)
+    assert pasted.splitlines() == ["PINION_CERTS=a b", *words]
+    heading, *rows = next(it for it in Tables(elements).tables if "p99.99" in it[0])
+    for row in rows:
+        assert [row[heading.index(name)].endswith("s") for name in ["p99", "p99.99"]] == [1, 0]
 
 
 def test_runs_are_compared_and_merged(run_folder, tmp_path):

@@ -2,6 +2,7 @@
 
 mod comparing;
 mod files;
+mod flattery;
 mod rates;
 mod threads;
 

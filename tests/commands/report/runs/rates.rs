@@ -34,7 +34,7 @@ fn calls_in_flight_grow_within_bounds_unless_a_depth_is_given() {
 }
 
 #[test]
-fn a_search_reports_its_probes_and_the_best_of_them() {
+fn a_search_reports_its_probes_and_the_rate_that_it_confirmed() {
     let stage = Stage::new();
     let search = |limit: &str| {
         let words = format!("{READS} --depth 1 --duration 60ms --find-rate {limit}");
@@ -44,6 +44,8 @@ fn a_search_reports_its_probes_and_the_best_of_them() {
     let printed = first_line(&done);
     let steps = printed["steps"].as_array().unwrap();
     let kept = steps.iter().filter(|step| step["keeps_limit"] == true);
+    let kept =
+        kept.filter(|step| step["confirmation"] == true && step["seconds"].as_f64() > Some(0.59));
     let best = kept.filter_map(|step| step["rate"].as_u64()).max();
     assert_eq!((printed["search"]["rate"].as_u64(), done.status.success()), (best, best.is_some()));
     let reported = stage.json("report found");
