@@ -130,12 +130,10 @@ fn a_timer_beside_a_new_connection_fires_once_its_time_is_over() {
 
 /// The kernel counts for the whole machine, so this waits for a moment with few other waiters.
 #[test]
-#[ignore = "needs io_uring"]
+#[ignore = "needs io_uring and NO_IOWAIT"]
 fn idle_cores_do_not_count_as_waiting_for_the_disk() {
     const CORES: usize = 16;
-    if !io_uring::IoUring::new(1).unwrap().params().is_feature_no_iowait() {
-        return eprintln!("left out: this kernel counts every sleep on a ring");
-    }
+    assert!(io_uring::IoUring::new(1).unwrap().params().is_feature_no_iowait());
     let waiting_threads = || {
         let stat = std::fs::read_to_string("/proc/stat").unwrap();
         let count = stat.lines().find_map(|line| line.strip_prefix("procs_blocked "));

@@ -10,13 +10,15 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 12] = [
-    ("io_uring", io_uring),
+const NEEDS: [Need; 14] = [
+    ("io_uring", || io_uring_features().map(drop)),
+    ("NO_IOWAIT", no_iowait),
     ("root", root),
     ("mounts", mounts),
     ("btrfs", btrfs),
     ("a full proc", full_proc),
     ("goldens", goldens),
+    ("workloads", workloads),
     // The profile `dev` has too much for the bound on an idle store's memory.
     ("small code", || Ok(())),
     ("Python", || setup::python(super::released::REQUIREMENTS).map(drop)),
@@ -36,11 +38,27 @@ impl Machine {
         let Some(needs) = parse(reason) else {
             return Some(format!("ignored for no known need: {reason:?}"));
         };
+        self.first_unmet(needs)
+    }
+
+    fn first_unmet(&mut self, needs: Vec<Need>) -> Option<String> {
         needs.into_iter().find_map(|(name, set_up)| {
             let why = || set_up().err().map(|error| format!("no {name}: {error:#}"));
             self.0.entry(name).or_insert_with(why).clone()
         })
     }
+
+    /// Whether the machine meets all needs of a test with this reason, apart from `optional`.
+    pub(super) fn meets_all_but(&mut self, reason: &str, optional: &[String]) -> bool {
+        let Some(mut needs) = parse(reason) else { return false };
+        needs.retain(|(name, _)| !optional.iter().any(|other| other == name));
+        self.first_unmet(needs).is_none()
+    }
+}
+
+/// The names of all needs.
+pub(super) fn names() -> [&'static str; NEEDS.len()] {
+    NEEDS.map(|(name, _)| name)
 }
 
 /// Whether an attribute `#[ignore …]` names only known needs.
@@ -53,16 +71,25 @@ fn parse(reason: &str) -> Option<Vec<Need>> {
     names.map(|name| NEEDS.into_iter().find(|(known, _)| *known == name)).collect()
 }
 
-fn io_uring() -> Result<()> {
+/// Makes a ring, and returns the field `features` of its parameters.
+fn io_uring_features() -> Result<u32> {
+    const FEATURES_INDEX: usize = 5;
     // glommio needs so much.
     let lockable = getrlimit(Resource::Memlock).current;
     ensure!(lockable.is_none_or(|bytes| bytes >= 512 << 10), "`ulimit -l` is below 512");
-    let mut parameters = [0_u64; 15];
+    let mut parameters = [0_u32; 30];
     // SAFETY: the array has the size of `io_uring_params`, and lives through the call.
     let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 1, parameters.as_mut_ptr()) };
     ensure!(ring >= 0, "the kernel refuses it: {}", std::io::Error::last_os_error());
     // SAFETY: the descriptor is new, and has no other owner.
     drop(unsafe { OwnedFd::from_raw_fd(ring.try_into()?) });
+    Ok(parameters[FEATURES_INDEX])
+}
+
+fn no_iowait() -> Result<()> {
+    const IORING_FEAT_NO_IOWAIT: u32 = 1 << 17;
+    let has_feature = io_uring_features()? & IORING_FEAT_NO_IOWAIT != 0;
+    ensure!(has_feature, "this kernel counts every sleep on a ring as a wait for the disk");
     Ok(())
 }
 
@@ -95,13 +122,30 @@ fn full_proc() -> Result<()> {
 }
 
 pub(super) fn goldens() -> Result<()> {
-    let paths = std::env::var_os("PINION_RAFT_GOLDENS");
+    let paths = std::env::var_os("PINION_RAFT_GOLDENS").filter(|paths| !paths.is_empty());
     paths.map(drop).context("PINION_RAFT_GOLDENS does not name the test scripts of etcd's raft")
+}
+
+fn workloads() -> Result<()> {
+    let folder = std::env::var_os("PINION_YCSB_WORKLOADS").filter(|folder| !folder.is_empty());
+    folder.map(drop).context("PINION_YCSB_WORKLOADS does not name a folder with YCSB's workloads")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_optional_need_excuses_no_other() {
+        let unmet = || Some("no".to_owned());
+        let mut machine = Machine([("root", None), ("goldens", unmet()), ("age", unmet())].into());
+        let optional = ["goldens".to_owned()];
+        assert!(machine.meets_all_but("needs goldens and root", &optional));
+        assert!(!machine.meets_all_but("needs goldens", &[]));
+        for reason in ["needs age", "needs goldens and age", "needs goldens and luck", ""] {
+            assert!(!machine.meets_all_but(reason, &optional), "{reason}");
+        }
+    }
 
     #[test]
     fn a_test_runs_only_if_all_its_needs_are_known_and_met() {

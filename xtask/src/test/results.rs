@@ -14,6 +14,8 @@ pub(super) struct Results {
     ignored_count: u64,
     /// The tests that did not run, by the cause.
     left_out: BTreeMap<String, Vec<String>>,
+    /// How many of them lack only optional needs.
+    excused: usize,
     /// The failed tests of the binary that is running.
     pending: Vec<String>,
     /// Whether the lines being read are libtest's list of failed tests.
@@ -83,13 +85,19 @@ impl Results {
         self.left_out.entry(why).or_default().push(test.to_owned());
     }
 
+    /// Lists a test as left out, although the run still counts as complete.
+    pub(super) fn excuse(&mut self, test: &str, why: String) {
+        self.leave_out(test, why);
+        self.excused += 1;
+    }
+
     /// The number of tests that have passed or failed.
     pub(super) fn ran(&self) -> u64 {
         self.passed + self.failed() as u64
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.left_out.is_empty()
+        self.left_out.values().flatten().count() == self.excused
     }
 
     /// A step that has failed counts as a failure, unless it has added one to `failed_before`.
@@ -203,6 +211,18 @@ mod tests {
             assert!(results.take_ignored().is_empty() && !results.is_complete());
             assert!(results.to_string().ends_with("1 passed, 0 failed, 1 skipped"), "{results}");
         }
+    }
+
+    /// .ci/run finds the list by this form.
+    #[test]
+    fn an_excused_test_is_listed_and_excuses_no_other() {
+        let mut results = Results::default();
+        results.excuse("a::one", "no goldens".to_owned());
+        assert!(results.is_complete());
+        let expected = "\nLeft out (no goldens):\n  a::one\n0 passed, 0 failed, 1 skipped";
+        assert_eq!(results.to_string(), expected);
+        results.leave_out("a::two", "no goldens".to_owned());
+        assert!(!results.is_complete());
     }
 
     #[test]

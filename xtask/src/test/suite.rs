@@ -3,7 +3,7 @@
 //! Tests with real processes mostly wait for timers, and the simulator only computes. So it runs
 //! beside them at the lowest priority, and takes the processor time that they leave.
 
-use super::needs::Machine;
+use super::needs::{self, Machine};
 use super::results::Results;
 use super::{clients, released};
 use crate::{shell, workspace};
@@ -18,6 +18,9 @@ pub(crate) struct TestArguments {
     /// Fail if the machine does not allow some test
     #[arg(long)]
     complete: bool,
+    /// With --complete, only list the tests that lack this need; may be repeated
+    #[arg(long, value_name = "NEED", requires = "complete", value_parser = needs::names())]
+    optional: Vec<String>,
     /// Passed on to cargo test
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
@@ -25,8 +28,8 @@ pub(crate) struct TestArguments {
 
 /// Every test of the workspace and, unless arguments select some, those of tests/clients and
 /// tests/released, and each benchmark once. A failure does not end the run.
-pub(crate) fn run(TestArguments { complete, arguments }: &TestArguments) -> Result<()> {
-    let mut suite = Suite::default();
+pub(crate) fn run(TestArguments { complete, optional, arguments }: &TestArguments) -> Result<()> {
+    let mut suite = Suite { optional: optional.clone(), ..Suite::default() };
     match arguments.is_empty() {
         true => suite.run_all()?,
         false => suite.run_selected(&arguments.iter().map(String::as_str).collect::<Vec<_>>())?,
@@ -43,6 +46,8 @@ pub(crate) fn run(TestArguments { complete, arguments }: &TestArguments) -> Resu
 struct Suite {
     results: Results,
     machine: Machine,
+    /// The needs that a complete run may lack.
+    optional: Vec<String>,
     /// The process that runs the simulator's tests meanwhile.
     simulator: Option<u32>,
 }
@@ -93,6 +98,9 @@ impl Suite {
         let mut allowed = Vec::new();
         for (name, reason) in &ignored {
             match self.machine.lacks(reason) {
+                Some(why) if self.machine.meets_all_but(reason, &self.optional) => {
+                    self.results.excuse(name, why);
+                }
                 Some(why) => self.results.leave_out(name, why),
                 None => allowed.push(name.as_str()),
             }

@@ -12,10 +12,9 @@ impl Stage {
 }
 
 #[test]
+#[ignore = "needs workloads"]
 fn the_files_of_ycsb_run_as_they_are() {
-    let Ok(folder) = std::env::var("PINION_YCSB_WORKLOADS") else {
-        return eprintln!("not run: PINION_YCSB_WORKLOADS names no folder with YCSB's workloads");
-    };
+    let folder = std::env::var("PINION_YCSB_WORKLOADS").expect("PINION_YCSB_WORKLOADS is set");
     let stage = Stage::new();
     for name in ["a", "b", "c", "d", "e", "f", "_template"] {
         let is_template = name == "_template";
