@@ -5,6 +5,7 @@
 //!
 //! Paths start at the root of the repository.
 
+pub(crate) mod commands;
 pub(crate) mod links;
 mod settings;
 
@@ -87,16 +88,31 @@ fn is_fence(line: &str) -> bool {
     line.trim_start().starts_with(FENCE)
 }
 
-fn is_page(path: &Path) -> bool {
+/// Makes plain text safe for Markdown. Text between backticks stays code.
+pub(crate) fn escape(text: &str) -> String {
+    let mut escaped = String::new();
+    let mut is_code = false;
+    for (offset, character) in text.char_indices() {
+        if character == '`' && (is_code || text[offset + 1..].contains('`')) {
+            is_code = !is_code;
+        } else if !is_code && "\\`*<[&~".contains(character) {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
+}
+
+pub(crate) fn is_page(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "md")
 }
 
-fn read(root: &Path, path: &Path) -> Result<String> {
+pub(crate) fn read(root: &Path, path: &Path) -> Result<String> {
     std::fs::read_to_string(root.join(path)).with_context(|| path.display().to_string())
 }
 
 /// The number of the line that has the byte at `offset`, counted from 1.
-fn line_at(text: &str, offset: usize) -> usize {
+pub(crate) fn line_at(text: &str, offset: usize) -> usize {
     text[..offset].matches('\n').count() + 1
 }
 

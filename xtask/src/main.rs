@@ -19,6 +19,7 @@ mod package;
 mod planted;
 mod python;
 mod s3;
+mod site;
 mod test;
 mod torture;
 
@@ -64,6 +65,14 @@ enum Task {
         /// Only compare: fails when a checked-in file is out of date
         #[arg(long)]
         check: bool,
+    },
+    /// Generate docs/commands.md from the program's help
+    Commands(docs::commands::CommandsArguments),
+    /// Build the manual as a site, in target/site, and check its links
+    Docs {
+        /// Leave out the references of the clients' APIs, which take most of the time
+        #[arg(long)]
+        no_apis: bool,
     },
     /// Make data directories as this version writes them, for later versions to open
     Fixture(fixture::FixtureArguments),
@@ -170,6 +179,8 @@ fn run(task: Task) -> Result<()> {
         Task::Dist => dist::run(),
         Task::Package(arguments) => package::run(&arguments),
         Task::Codegen { check } => codegen::run(check),
+        Task::Commands(arguments) => docs::commands::run(&arguments),
+        Task::Docs { no_apis } => site::run(no_apis),
         Task::Fixture(arguments) => fixture::make(&arguments),
         Task::Sim(arguments) => test::sim(&arguments),
         Task::Explore(arguments) => test::explore(&arguments),

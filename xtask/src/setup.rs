@@ -78,7 +78,21 @@ pub fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
     if installed(name) {
         return Ok(name.into());
     }
-    if let Some(prefix) = conda(name) {
+    install_cargo_tool(name, name, version)
+}
+
+/// As [`cargo_tool`], but only `version` will do.
+#[doc(hidden)]
+pub fn pinned_cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
+    let printed = shell::output(&mut shell::command(name, ["--version"])).unwrap_or_default();
+    if printed.split_whitespace().any(|word| word.trim_start_matches('v') == version) {
+        return Ok(name.into());
+    }
+    install_cargo_tool(name, &format!("{name}={version}"), version)
+}
+
+fn install_cargo_tool(name: &str, conda_package: &str, version: &str) -> Result<PathBuf> {
+    if let Some(prefix) = conda(conda_package) {
         return Ok(prefix.join("bin").join(name));
     }
     let root = std::path::absolute(workspace::target().join("tools"))?;

@@ -8,7 +8,7 @@ pub(crate) mod suite;
 
 pub(crate) use released::{ReleasedArguments, released};
 
-use crate::{setup, shell, workspace};
+use crate::{setup, shell, site, workspace};
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
@@ -208,6 +208,8 @@ pub(crate) fn interop(tested: bool, conda_capnp: bool) -> Result<()> {
     if conda_capnp {
         let prefix = setup::conda("capnproto").context("--conda-capnp needs that package")?;
         pytest.env("CAPNP_PREFIX", prefix).args(["-m", "cpp"]);
+    } else {
+        pytest.env("PINION_SITE", site::build("site-tested", site::Apis::LeftOut)?);
     }
     shell::run(&mut pytest)
 }

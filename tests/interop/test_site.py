@@ -1,0 +1,99 @@
+"""The manual's site in a browser. PINION_SITE names the folder that `cargo xtask docs` builds."""
+
+import html
+import json
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from test_report import open_page
+
+PHONE_PIXELS = 360
+FIRST_RESULTS = {
+    "TTL": "docs/concepts.html",
+    "backup": "docs/operating/backups.html",
+    "slow": "docs/operating/slow.html",
+}
+
+# Returns the addresses that each word finds.
+SEARCH = """async (page, words) => {
+  const found = {};
+  for (const word of words) {
+    const header = page.getElementById("mdbook-searchresults-header");
+    const bar = page.getElementById("mdbook-searchbar");
+    if (!bar.value) page.getElementById("mdbook-search-toggle").click();
+    bar.value = word;
+    while (!header.textContent.includes(word)) {
+      bar.dispatchEvent(new KeyboardEvent("keyup"));
+      await new Promise((resolve) => setTimeout(resolve, 10));
+    }
+    const links = page.querySelectorAll("#mdbook-searchresults a");
+    found[word] = [...links].map((link) => link.getAttribute("href").split("?")[0]);
+  }
+  return found;
+}"""
+
+# Returns the pages that scroll sideways. All have one theme, so only their content is exchanged.
+FIND_WIDE = """async (page, contents) => {
+  const base = page.head.appendChild(page.createElement("base"));
+  const boxes = [page.documentElement, page.getElementById("mdbook-content")];
+  const wide = [];
+  for (const [address, content] of Object.entries(contents)) {
+    base.href = address;
+    page.querySelector("main").innerHTML = content;
+    // The theme's scripts do this when a page loads.
+    for (const code of page.querySelectorAll("code")) code.classList.add("hljs");
+    page.defaultView.fitTables();
+    for (const image of page.images) {
+      if (!image.complete) await new Promise((resolve) => (image.onload = resolve));
+    }
+    // Only code and tables of figures may scroll within a page.
+    const tables = page.querySelectorAll(".table-wrapper:not(:has(th[style*=right]))");
+    if ([...boxes, ...tables].some((box) => box.scrollWidth > box.clientWidth)) wide.push(address);
+  }
+  return wide;
+}"""
+
+
+@pytest.fixture
+def site() -> Path:
+    return Path(os.environ["PINION_SITE"]).resolve()
+
+
+def call_on_phone(site: Path, folder: Path, function: str, argument: object) -> Any:
+    """Calls a JavaScript function with the front page, in a frame as narrow as a phone."""
+    (folder / "call.js").write_text(
+        f"""onload = async () => {{
+          const result = await ({function})(frames[0].document, {json.dumps(argument)});
+          document.querySelector("output").textContent = JSON.stringify(result);
+        }};"""
+    )
+    frame = f'<iframe src="{site.as_uri()}/index.html" width={PHONE_PIXELS} height=700></iframe>'
+    page = folder / "phone.html"
+    page.write_text(f'<!doctype html><script src="call.js"></script>{frame}<output></output>')
+    flags = ["--allow-file-access-from-files", "--virtual-time-budget=60000"]
+    elements, said = open_page(page, folder / "profile", *flags)
+    result = re.search("<output>(.+)</output>", elements)
+    assert result, said
+    return json.loads(html.unescape(result[1]))
+
+
+def test_the_search_finds_the_right_page_first(site: Path, tmp_path: Path) -> None:
+    found = call_on_phone(site, tmp_path, SEARCH, list(FIRST_RESULTS))
+    assert {word: pages[0] for word, pages in found.items()} == FIRST_RESULTS, found
+    unwanted = ("docs/decisions/", "docs/commands.html", "generated/")
+    assert [page for pages in found.values() for page in pages if page.startswith(unwanted)] == []
+
+
+def test_no_page_is_wider_than_a_phone(site: Path, tmp_path: Path) -> None:
+    contents = {}
+    for page in site.rglob("*.html"):
+        text = page.read_text(encoding="utf-8")
+        if 'id="mdbook-content"' in text:
+            contents[page.as_uri()] = text.partition("<main>")[2].rpartition("</main>")[0]
+    assert "<table>" in contents[(site / "docs/limits.html").as_uri()]
+    # This one shows that the measurement finds a wide page.
+    contents["control"] = f'<p style="width: {PHONE_PIXELS + 1}px">wide</p>'
+    assert call_on_phone(site, tmp_path, FIND_WIDE, contents) == ["control"]
