@@ -87,6 +87,11 @@ def test_the_search_finds_the_right_page_first(site: Path, tmp_path: Path) -> No
     assert [page for pages in found.values() for page in pages if page.startswith(unwanted)] == []
 
 
+def test_a_search_in_the_address_has_the_same_order(site: Path, tmp_path: Path) -> None:
+    elements, _ = open_page(f"{site.as_uri()}/index.html?search=backup", tmp_path)
+    assert re.findall(r'href="([^"]*)\?highlight=', elements)[0] == FIRST_RESULTS["backup"]
+
+
 def test_no_page_is_wider_than_a_phone(site: Path, tmp_path: Path) -> None:
     contents = {}
     for page in site.rglob("*.html"):

@@ -41,7 +41,8 @@ pub(crate) fn build(name: &str, apis: Apis) -> Result<PathBuf> {
     let pages = work.path().join("src");
     api::add(&mut book, &pages, apis)?;
     book.write(&pages)?;
-    for file in ["book.toml", "site.css", "tables.js"] {
+    fs::create_dir(work.path().join("theme"))?;
+    for file in ["book.toml", "site.css", "tables.js", "theme/head.hbs"] {
         fs::copy(workspace::root().join("xtask/site").join(file), work.path().join(file))?;
     }
     let site = target.join(name);
