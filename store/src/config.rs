@@ -91,7 +91,7 @@ pub struct Config {
     pub cpus: Cpus,
     /// How the cores do their input and output. Default `auto`: io_uring, or `portable` where the
     /// kernel refuses it. `uring` does not start there. `portable` uses epoll and a few threads for
-    /// files; it takes more processor time, and also works on file systems without direct I/O.
+    /// files; it also works on file systems without direct I/O.
     #[serde(deserialize_with = "spelling::choice")]
     pub io: Io,
     /// Whether a thread may interrupt other busy processes while they delay the log's writes.
@@ -463,7 +463,7 @@ pub enum Io {
     Auto,
     /// io_uring; an error where the kernel refuses it.
     Uring,
-    /// epoll, and threads for files. It takes more processor time, and needs no direct I/O.
+    /// epoll, and threads for files. It needs no direct I/O.
     Portable,
 }
 
