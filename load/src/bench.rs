@@ -13,7 +13,7 @@
 //! | part | modules |
 //! | --- | --- |
 //! | workload | `plan` reads flags and files; `workload` or `trace` gives requests to `call` |
-//! | pacing | `worker` in a closed loop; `pacer`, `schedule` and `timer` in an open one; `search` |
+//! | pacing | `worker` in a closed loop; `pacer`, `schedule`, `timer` and `window` in an open one; `search` |
 //! | recording | `meter` for latencies, `outcome` and `achieved` for counts |
 //! | report | `report` and `bottleneck` |
 //!
@@ -52,6 +52,7 @@ mod timer;
 mod trace;
 mod transaction;
 mod turns;
+mod window;
 mod worker;
 mod workload;
 
@@ -150,7 +151,7 @@ fn prepare(
     let cpus = (0..arguments.threads).map(cpu).collect();
     let config = MachineConfig { cpus, ..MachineConfig::unpinned(1) };
     if Io::Portable.check(&config).is_ok() && Io::Uring.check(&config).is_err() {
-        say("io_uring is not available, so the client uses epoll and takes more processor time");
+        say("io_uring is not available, so the client uses epoll");
     }
     Ok((own, config))
 }

@@ -13,6 +13,7 @@ use super::schedule::{CATCH_UP_MAX, LATE_MAX, Schedule};
 use super::shape::Kind;
 use super::timer::Timer;
 use super::trace::Replay;
+use super::window::Window;
 use super::worker::{Ending, Run};
 use super::{Interface, whole};
 use pinion_runtime::task::after_ready_tasks;
@@ -30,8 +31,8 @@ const CALLS_IN_FLIGHT_MAX: usize = 4096;
 const TRANSACTIONS_IN_FLIGHT_MAX: usize = 1024;
 /// Bytes of values in flight to which a thread grows.
 const BYTES_IN_FLIGHT_MAX: u64 = 32 << 20;
-/// So many calls without a slot take the same connection, so that they can share a message.
-const CALLS_TOGETHER: usize = 32;
+/// So many calls of a backlog take the same connection, so that they can share a message.
+const CALLS_TOGETHER: usize = 128;
 /// How long the pacer starts overdue calls before it lets them run.
 const BURST_MAX: Duration = Duration::from_micros(200);
 
@@ -39,9 +40,6 @@ pub(super) struct Pacer {
     run: Rc<Run>,
     flight: Rc<RefCell<Flight>>,
     slots: usize,
-    /// The calls in flight up to which a call needs no slot.
-    calls_max: usize,
-    without_slot: usize,
     timer: Timer,
     burst_start: Instant,
 }
@@ -49,6 +47,10 @@ pub(super) struct Pacer {
 /// The calls in flight.
 #[derive(Default)]
 struct Flight {
+    /// The calls in flight up to which a call needs no slot.
+    window: Window,
+    /// The calls that have not used a slot's connection.
+    shared: usize,
     /// The connection of each free slot.
     free: VecDeque<usize>,
     calls: usize,
@@ -63,8 +65,7 @@ struct Flight {
 /// A call's share of the [`Flight`].
 #[derive(Clone, Copy)]
 struct Permit {
-    connection: usize,
-    is_slot: bool,
+    slot: Option<usize>,
     bytes: u64,
 }
 
@@ -72,16 +73,16 @@ impl Pacer {
     pub(super) fn new(run: &Rc<Run>) -> Self {
         let free: VecDeque<_> =
             (0..run.plan.options.depth).flat_map(|_| 0..run.connections.len()).collect();
+        let slots = free.len();
+        let window = Window::new(match run.plan.interface {
+            _ if !run.plan.grows() => 0,
+            Interface::Raw => CALLS_IN_FLIGHT_MAX,
+            Interface::Txn => TRANSACTIONS_IN_FLIGHT_MAX,
+        });
         Self {
             run: run.clone(),
-            slots: free.len(),
-            flight: Rc::new(RefCell::new(Flight { free, ..Flight::default() })),
-            calls_max: match run.plan.interface {
-                _ if !run.plan.grows() => 0,
-                Interface::Raw => CALLS_IN_FLIGHT_MAX,
-                Interface::Txn => TRANSACTIONS_IN_FLIGHT_MAX,
-            },
-            without_slot: 0,
+            slots,
+            flight: Rc::new(RefCell::new(Flight { window, free, ..Flight::default() })),
             timer: Timer::new(),
             burst_start: now(),
         }
@@ -148,7 +149,7 @@ impl Pacer {
     async fn room(&self) -> Option<Instant> {
         let has_room = |flight: &Flight| {
             !flight.free.is_empty()
-                || flight.calls < self.calls_max && flight.bytes < BYTES_IN_FLIGHT_MAX
+                || flight.calls < flight.window.calls() && flight.bytes < BYTES_IN_FLIGHT_MAX
         };
         if !has_room(&self.flight.borrow()) {
             self.flight.borrow_mut().full_since = Some(now());
@@ -184,21 +185,16 @@ impl Pacer {
         }
     }
 
-    fn admit(&mut self, bytes: u64) -> Permit {
+    fn admit(&self, bytes: u64) -> Permit {
         let mut flight = self.flight.borrow_mut();
         flight.calls += 1;
         flight.bytes += bytes;
-        let slot = flight.free.pop_front();
-        let connection = slot.unwrap_or_else(|| {
-            self.without_slot += 1;
-            self.without_slot / CALLS_TOGETHER % self.run.connections.len()
-        });
-        Permit { connection, is_slot: slot.is_some(), bytes }
+        Permit { slot: flight.free.pop_front(), bytes }
     }
 
     /// Starts a task that makes this call, and then further ones while they are overdue.
     fn start_drawn(
-        &mut self,
+        &self,
         mut call: Call,
         mut planned: Instant,
         scan_pairs: u64,
@@ -211,12 +207,15 @@ impl Pacer {
             let mut time = now();
             let mut ending = Ending::Answered;
             while !run.is_stopped() {
-                (time, ending) = run.make(permit.connection, call, planned, time).await;
+                let connection = flight.borrow_mut().route(&run, permit, planned, time);
+                (time, ending) = run.make(connection, call, planned, time).await;
                 let mut flight = flight.borrow_mut();
                 let other_bytes = flight.bytes - permit.bytes;
                 // `Flight::end` must see each failure, and the first answer after one.
                 let is_healthy = ending == Ending::Answered && flight.last == ending;
-                if !is_healthy || !permit.is_slot && other_bytes >= BYTES_IN_FLIGHT_MAX {
+                let fits =
+                    flight.calls <= flight.window.calls() && other_bytes < BYTES_IN_FLIGHT_MAX;
+                if !is_healthy || permit.slot.is_none() && !fits {
                     break;
                 }
                 let due = schedule.borrow_mut().take_overdue(time.since(run.start));
@@ -233,7 +232,7 @@ impl Pacer {
     }
 
     /// Starts a task that makes a trace's call after the earlier calls of its key.
-    fn start_in_turn(&mut self, call: Call, planned: Instant, bytes: u64, mut turn: Turn) {
+    fn start_in_turn(&self, call: Call, planned: Instant, bytes: u64, mut turn: Turn) {
         let permit = self.admit(bytes.min(BYTES_IN_FLIGHT_MAX));
         let (run, flight) = (self.run.clone(), self.flight.clone());
         drop(spawn(async move {
@@ -250,7 +249,8 @@ impl Pacer {
                 run.outcome.borrow_mut().steps[0].missed += u64::from(run.plan.is_open_loop());
                 last
             } else {
-                run.make(permit.connection, call, planned, sent).await.1
+                let connection = flight.borrow_mut().route(&run, permit, planned, sent);
+                run.make(connection, call, planned, sent).await.1
             };
             flight.borrow_mut().end(permit, ending);
         }));
@@ -264,6 +264,21 @@ fn bytes_of(call: &Call, run: &Run, scan_pairs: u64) -> u64 {
 }
 
 impl Flight {
+    /// The connection of a call that starts at `time`. Late calls share one unless the user gave a
+    /// depth: with a packet for each, the client would never catch up.
+    fn route(&mut self, run: &Run, permit: Permit, planned: Instant, time: Instant) -> usize {
+        let before = self.window.calls();
+        self.window.note(planned, time);
+        if let Some(pacer) = self.pacer.take_if(|_| self.window.calls() > before) {
+            pacer.wake();
+        }
+        let is_late = self.window.calls() > 0 && time.since(planned) > BURST_MAX;
+        permit.slot.filter(|_| !is_late).unwrap_or_else(|| {
+            self.shared += 1;
+            self.shared / CALLS_TOGETHER % run.connections.len()
+        })
+    }
+
     /// Counts how long a call that starts at `time` was held back for lack of room.
     fn note_held(&mut self, run: &Run, planned: Instant, time: Instant) {
         let Some(since) = &mut self.full_since else { return };
@@ -272,7 +287,7 @@ impl Flight {
     }
 
     fn end(&mut self, permit: Permit, ending: Ending) {
-        self.free.extend(permit.is_slot.then_some(permit.connection));
+        self.free.extend(permit.slot);
         self.calls -= 1;
         self.bytes -= permit.bytes;
         self.last = ending;

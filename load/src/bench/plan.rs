@@ -274,13 +274,13 @@ impl Described {
         if let Some(count) = self.connections.filter(|_| !given.has("connections")) {
             options.connections = length(count);
         }
+        // Each thread needs a connection.
+        if !given.has("connections") {
+            options.connections = options.connections.max(options.threads);
+        }
         if options.find_rate.is_some() {
             if !given.has("duration") {
                 options.duration = super::search::PROBE;
-            }
-            // With a packet for each call, the search would find the client's limit.
-            if !(given.has("connections") || given.has("depth") || options.through_store) {
-                options.connections = options.threads.max(1);
             }
             return true;
         }

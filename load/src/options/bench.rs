@@ -115,8 +115,7 @@ pub(crate) struct BenchOptions {
     /// load, and give one report.
     #[arg(long, default_value_t = 1, value_name = "N", conflicts_with = "print_operations")]
     pub(crate) threads: usize,
-    /// How many connections, of all threads together. With `--find-rate`, the default is one for
-    /// each thread.
+    /// How many connections, of all threads together. The default is raised to --threads.
     #[arg(long, default_value_t = 50, value_parser = count::<usize>, value_name = "C")]
     pub(crate) connections: usize,
     /// How many calls each connection has outstanding. If it is not given, a run with a rate has
@@ -136,7 +135,7 @@ pub(crate) struct BenchOptions {
     #[arg(long, value_enum, default_value = "even", conflicts_with = "trace")]
     pub(crate) arrivals: Arrivals,
     /// Finds the highest rate that keeps a limit, such as 'p99<2ms' or 'read.p50<300us,max<1s'.
-    /// The status is 1 if no rate keeps it.
+    /// A run of ten times --duration confirms it. The status is 1 if no rate keeps it.
     #[arg(long, value_name = "LIMIT", conflicts_with = "rate")]
     pub(crate) find_rate: Option<Limit>,
     /// Which records are chosen.

@@ -127,10 +127,14 @@ fn properties_are_read_as_java_reads_them() {
 }
 
 #[test]
-fn a_search_takes_one_connection_a_thread_unless_the_calls_in_flight_are_given() {
-    let connections =
-        |more| plan(&format!("raw --find-rate p99<2ms {more}")).unwrap().options.connections;
-    assert_eq!(["--threads 3", "--connections 7", "--depth 2"].map(connections), [3, 7, 50]);
+fn a_search_has_the_connections_of_a_run_at_its_rate() {
+    for pace in ["--find-rate p99<2ms", "--rate 10k"] {
+        let connections = |more| plan(&format!("raw {pace} {more}")).unwrap().options.connections;
+        assert_eq!(
+            ["--threads 3", "--connections 7", "--threads 64"].map(connections),
+            [50, 7, 64]
+        );
+    }
 }
 
 #[test]

@@ -27,7 +27,7 @@ function figure(latency, which) {
 
 // A percentile of each interval that has enough calls for it.
 function overTime({ kinds, seconds }, kind, which) {
-  const calls = (at) => kinds[kind].calls_per_second[at] * seconds[at];
+  const calls = (at) => Math.max(1, kinds[kind].calls_per_second[at] * seconds[at]);
   return kinds[kind]?.[which].map((us, at) => (hasEnough(calls(at), which) ? us : null));
 }
 

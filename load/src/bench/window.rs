@@ -1,0 +1,69 @@
+//! Bounds the calls in flight of an open loop that has a backlog.
+//!
+//! More calls help only while the thread waits for answers. Once it is always busy, thousands of
+//! them overflow the processor's cache, and each costs twice as much. Latency counts from when a
+//! call was due, so the bound hides no delay.
+
+use pinion_runtime::usage::UsageMeter;
+use pinion_runtime::{Instant, now};
+use std::time::Duration;
+
+/// Fewer calls would share fewer messages, and save nothing in the cache.
+const CALLS_MIN: usize = 256;
+/// How often the bound changes, and the age of a backlog from which it does.
+const PERIOD: Duration = Duration::from_millis(10);
+/// A thread that is busy for this share of a period has not waited for answers.
+const ALWAYS_BUSY: f64 = 0.97;
+
+#[derive(Default)]
+pub(super) struct Window {
+    calls: usize,
+    calls_max: usize,
+    /// The start of the period; `None` without a backlog.
+    period: Option<(Instant, UsageMeter)>,
+}
+
+impl Window {
+    pub(super) fn new(calls_max: usize) -> Self {
+        Self { calls: calls_max, calls_max, period: None }
+    }
+
+    pub(super) fn calls(&self) -> usize {
+        self.calls
+    }
+
+    /// Notes a call that starts at `time`.
+    pub(super) fn note(&mut self, planned: Instant, time: Instant) {
+        if time.since(planned) < PERIOD {
+            *self = Self::new(self.calls_max);
+            return;
+        }
+        let (start, meter) = self.period.get_or_insert_with(|| (now(), UsageMeter::begin()));
+        if time.since(*start) >= PERIOD {
+            *start = now();
+            let usage = meter.read(0);
+            self.adapt(usage.busy.div_duration_f64(usage.elapsed));
+        }
+    }
+
+    fn adapt(&mut self, busy: f64) {
+        let calls = if busy >= ALWAYS_BUSY { self.calls * 2 / 3 } else { self.calls * 3 / 2 };
+        self.calls = calls.max(CALLS_MIN).min(self.calls_max);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_window_is_small_only_while_a_busy_thread_has_a_backlog() {
+        let mut window = Window::new(4096);
+        for (busy, calls) in [(1.0, CALLS_MIN), (0.5, 4096), (1.0, CALLS_MIN)] {
+            (0..10).for_each(|_| window.adapt(busy));
+            assert_eq!(window.calls(), calls);
+        }
+        window.note(Instant::default(), Instant::default());
+        assert_eq!(window.calls(), 4096);
+    }
+}
