@@ -268,7 +268,7 @@ impl Flight {
     /// depth: with a packet for each, the client would never catch up.
     fn route(&mut self, run: &Run, permit: Permit, planned: Instant, time: Instant) -> usize {
         let before = self.window.calls();
-        self.window.note(planned, time);
+        self.window.note(planned, time, self.calls);
         if let Some(pacer) = self.pacer.take_if(|_| self.window.calls() > before) {
             pacer.wake();
         }

@@ -4,6 +4,7 @@
 //! them overflow the processor's cache, and each costs twice as much. Latency counts from when a
 //! call was due, so the bound hides no delay.
 
+use super::{length, real, whole};
 use pinion_runtime::usage::UsageMeter;
 use pinion_runtime::{Instant, now};
 use std::time::Duration;
@@ -14,6 +15,8 @@ const CALLS_MIN: usize = 256;
 const PERIOD: Duration = Duration::from_millis(10);
 /// A thread that is busy for this share of a period has not waited for answers.
 const ALWAYS_BUSY: f64 = 0.97;
+/// Below this share, the bound grows in proportion.
+const MOSTLY_BUSY: f64 = 0.9;
 
 #[derive(Default)]
 pub(super) struct Window {
@@ -33,7 +36,7 @@ impl Window {
     }
 
     /// Notes a call that starts at `time`.
-    pub(super) fn note(&mut self, planned: Instant, time: Instant) {
+    pub(super) fn note(&mut self, planned: Instant, time: Instant, in_flight: usize) {
         if time.since(planned) < PERIOD {
             *self = Self::new(self.calls_max);
             return;
@@ -42,12 +45,17 @@ impl Window {
         if time.since(*start) >= PERIOD {
             *start = now();
             let usage = meter.read(0);
-            self.adapt(usage.busy.div_duration_f64(usage.elapsed));
+            self.adapt(usage.busy.div_duration_f64(usage.elapsed), in_flight);
         }
     }
 
-    fn adapt(&mut self, busy: f64) {
-        let calls = if busy >= ALWAYS_BUSY { self.calls * 2 / 3 } else { self.calls * 3 / 2 };
+    /// The steps are small, because each one ends or starts tasks and leaves a gap in the calls.
+    fn adapt(&mut self, busy: f64, in_flight: usize) {
+        let calls = match busy {
+            ALWAYS_BUSY.. => self.calls.min(in_flight) * 15 / 16,
+            MOSTLY_BUSY.. => self.calls,
+            _ => length(whole(real(self.calls as u64) * MOSTLY_BUSY / busy)).min(2 * self.calls),
+        };
         self.calls = calls.max(CALLS_MIN).min(self.calls_max);
     }
 }
@@ -60,10 +68,10 @@ mod tests {
     fn the_window_is_small_only_while_a_busy_thread_has_a_backlog() {
         let mut window = Window::new(4096);
         for (busy, calls) in [(1.0, CALLS_MIN), (0.5, 4096), (1.0, CALLS_MIN)] {
-            (0..10).for_each(|_| window.adapt(busy));
+            (0..50).for_each(|_| window.adapt(busy, 4096));
             assert_eq!(window.calls(), calls);
         }
-        window.note(Instant::default(), Instant::default());
+        window.note(Instant::default(), Instant::default(), 1);
         assert_eq!(window.calls(), 4096);
     }
 }
