@@ -1,14 +1,18 @@
 //! `pinion import`: writes the pairs of a file, batch after batch.
 
+mod documents;
 mod json;
+mod objects;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use crate::limited;
 use crate::options::export::{Existing, Format, ImportArguments, ImportCommand, ImportOptions};
 use crate::options::file::ExtraCells;
 use crate::rows::{BatchOptions, Batches, Record, Records, Table, counted};
 use anyhow::ensure;
+use documents::Documents;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use json::JsonLines;
 use pinion_capnp::limits::{ENTRY_BYTES_MAX, RequestLimits};
@@ -20,7 +24,7 @@ use pinion_common::connection::{block_on, finish_cleanups};
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
 use pinion_common::printer::{Output, json_line, line};
-use pinion_common::text::Notation;
+use pinion_common::text::{Notation, excerpt};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashSet;
 use serde_json::json;
@@ -63,6 +67,8 @@ struct Import {
     message_bytes_max: Option<usize>,
     /// The last line of any batch that was sent. One that was halved may be written in part.
     sent_line: u64,
+    /// The line of the last pair that is written. An array may have further documents there.
+    written_line: Option<u64>,
 }
 
 impl Import {
@@ -75,7 +81,7 @@ impl Import {
             ttl != Some(Duration::ZERO),
             "with --ttl 0 the keys would expire at once; without --ttl they live for ever"
         );
-        let format = Format::choose(options.format, &options.input.file)?;
+        let format = options.chosen_format()?;
         let is_raw = family.is_some();
         let batch = BatchOptions {
             family: family.unwrap_or(ColumnFamily::Default),
@@ -96,6 +102,7 @@ impl Import {
             skipped: 0,
             message_bytes_max: None,
             sent_line: 0,
+            written_line: None,
         })
     }
 
@@ -107,6 +114,7 @@ impl Import {
         while has_batch {
             let sent = self.send_fitting(client).await;
             self.skipped += sent.map_err(|error| self.explain(&error))? as u64;
+            self.written_line = self.batches.lines.last().copied();
             has_batch = self.batches.advance().map_err(|error| {
                 Failure::new(exit::USAGE, format!("{error:#}; {}", self.so_far()))
             })?;
@@ -204,9 +212,13 @@ impl Import {
     /// Adds to a batch's error the line that caused it, what is written, and how to go on.
     fn explain(&self, error: &Error) -> Failure {
         let (name, lines) = (self.options.input.name(), &self.batches.lines);
-        let culprit = self.batches.culprit(error);
+        let culprit = self.batches.refused_key(error);
         let mut parts = vec![match culprit {
-            Some(line) => format!("line {line} of {name}: {error}"),
+            // One line may have all documents.
+            Some((line, key)) if self.options.key_field.is_some() => {
+                format!("line {line} of {name}: document {}: {error}", excerpt(key))
+            }
+            Some((line, _)) => format!("line {line} of {name}: {error}"),
             None => error.to_string(),
         }];
         let outcome = match self.family {
@@ -221,7 +233,8 @@ impl Import {
             None => "are not written",
         };
         let last = if self.family.is_some() { self.sent_line } else { lines[lines.len() - 1] };
-        parts.push(format!("lines {} to {last} {outcome}", lines[0]));
+        let rest = if self.written_line == Some(lines[0]) { "further documents of " } else { "" };
+        parts.push(format!("{rest}lines {} to {last} {outcome}", lines[0]));
         parts.extend((self.batches.written > 0).then(|| self.so_far()));
         // A store closes the connection on a message that is too long.
         if matches!(error, Error::Undetermined(_) | Error::Failed(_)) {
@@ -237,6 +250,11 @@ impl Import {
 
     fn so_far(&self) -> String {
         let (pairs, line) = (counted(self.imported(), "pair"), self.batches.lines[0]);
+        if self.written_line == Some(line) {
+            return format!(
+                "{pairs} written, up to a part of line {line}; --from-line {line} repeats that line"
+            );
+        }
         format!("{pairs} written before line {line}; --from-line {line} continues there")
     }
 
@@ -270,6 +288,9 @@ fn parse(
     options: &ImportOptions,
 ) -> anyhow::Result<Box<dyn Records>> {
     let (file, notation) = (&options.input, Notation::new(options.hex));
+    if let Some(key_field) = &options.key_field {
+        return Ok(Box::new(Documents::new(input, file, key_field, notation)?));
+    }
     Ok(match format {
         Format::Jsonl => Box::new(JsonLines::new(input, file, notation)?),
         table => Box::new(Table::new(input, file, table == Format::Csv, notation)?),

@@ -1,6 +1,7 @@
 //! `pinion export` and `pinion import`.
 
 mod batches;
+mod documents;
 mod saved_files;
 
 use crate::cluster::cluster;

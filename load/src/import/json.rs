@@ -9,6 +9,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use std::io::Read;
 
+const DOCUMENTS: &str = "pass --key-field NAME to store each whole document under its field NAME";
+
 /// The pairs of a file with one object a line.
 pub(super) struct JsonLines {
     lines: Lines,
@@ -23,13 +25,17 @@ impl JsonLines {
         options: &FileArguments,
         notation: Notation,
     ) -> anyhow::Result<Self> {
-        let FileArguments { separator, quotes, no_quotes, header, no_header, .. } = *options;
-        ensure!(
-            separator.is_none() && !(quotes || no_quotes || header || no_header),
-            "JSON Lines have no separator, quotes or header; for a table, pass --format csv or tsv"
-        );
+        refuse_table_options(options)?;
         let lines = Lines::new(input, &options.name())?;
         Ok(Self { lines, options: options.clone(), notation, warnings: Warnings::default() })
+    }
+
+    fn read_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+        // A large array is often one line, and too long to read as such.
+        self.lines.read().map_err(|error| match self.lines.number {
+            0 => anyhow!("{error:#}; if it is an array, {DOCUMENTS}"),
+            _ => error,
+        })
     }
 
     fn parse(&mut self, line: &[u8]) -> anyhow::Result<Record> {
@@ -59,15 +65,16 @@ impl JsonLines {
                 None if self.options.extra_cells == Some(ExtraCells::Ignore) => false,
                 None => bail!(
                     "the field {} is not `key`, `value` or `ttl_ms`; pass --extra-cells ignore to \
-                     leave it out",
+                     leave it out, or {DOCUMENTS}",
                     excerpt(name.as_bytes())
                 ),
             };
             ensure!(!is_repeated, "the field {} is repeated", excerpt(name.as_bytes()));
         }
+        let missing = |name| format!("the object has no field `{name}`; {DOCUMENTS}");
         Ok(Record {
-            key: checked_key(key.context("the object has no field `key`")?)?,
-            value: value.context("the object has no field `value`")?,
+            key: checked_key(key.with_context(|| missing("key"))?)?,
+            value: value.with_context(|| missing("value"))?,
             ttl: ttl.flatten(),
         })
     }
@@ -105,7 +112,7 @@ impl JsonLines {
 
 impl Records for JsonLines {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
-        while let Some(line) = self.lines.read()? {
+        while let Some(line) = self.read_line()? {
             let number = self.lines.number;
             if number > self.options.skip_lines && !line.trim_ascii().is_empty() {
                 let record = self.parse(&line).with_context(|| self.lines.place(number))?;
@@ -121,26 +128,40 @@ impl Records for JsonLines {
     }
 }
 
+pub(super) fn refuse_table_options(options: &FileArguments) -> anyhow::Result<()> {
+    let FileArguments { separator, quotes, no_quotes, header, no_header, .. } = *options;
+    ensure!(
+        separator.is_none() && !(quotes || no_quotes || header || no_header),
+        "JSON Lines have no separator, quotes or header; for a table, pass --format csv or tsv"
+    );
+    Ok(())
+}
+
 /// The fields of the object that a line has.
 fn fields(line: &[u8]) -> anyhow::Result<Vec<(String, Json<'_>)>> {
     let advice = match line.trim_ascii() {
-        [b'[', ..] => "`jq -c '.[]'` turns an array into one object a line",
-        [b'{'] => "`jq -c .` puts each object on one line",
-        [b'{', ..] => "",
-        _ => "for a table, pass --format csv or tsv",
+        [b'[', ..] => {
+            format!("{DOCUMENTS}, or turn an array of pairs into lines with `jq -c '.[]'`")
+        }
+        [b'{'] => format!("{DOCUMENTS}, or put each pair on one line with `jq -c .`"),
+        [b'{', ..] => String::new(),
+        _ => "for a table, pass --format csv or tsv".to_owned(),
     };
     ensure!(advice.is_empty(), "{} is not a JSON object; {advice}", excerpt(line));
     let text =
         str::from_utf8(line).ok().context("the text is not UTF-8; save the file as UTF-8")?;
-    split(text).with_context(|| {
-        let error = text.parse::<Value>().err().map(|it| it.to_string()).unwrap_or_default();
+    split(text, take_json).with_context(|| {
+        let error = text.parse::<Value>().err();
+        let is_open = error.as_ref().is_some_and(serde_json::Error::is_eof);
+        let advice = if is_open { "; documents of several lines need --key-field" } else { "" };
+        let error = error.map(|it| it.to_string()).unwrap_or_default();
         let message = error.replace(" at line 1 column ", " at column ");
-        format!("{} is not valid JSON: {}", excerpt(line), printable(message.as_bytes()))
+        format!("{} is not valid JSON: {}{advice}", excerpt(line), printable(message.as_bytes()))
     })
 }
 
 /// The value of a field.
-enum Json<'a> {
+pub(super) enum Json<'a> {
     String(String),
     /// Anything else, as it is written.
     Other(&'a str),
@@ -148,16 +169,24 @@ enum Json<'a> {
 
 impl Json<'_> {
     /// Whether it is an object, an array, or a number with a fraction or an exponent.
-    fn is_document(&self) -> bool {
+    pub(super) fn is_document(&self) -> bool {
         let Self::Other(text) = self else { return false };
         let is_whole = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
         !(is_whole || matches!(*text, "true" | "false" | "null"))
     }
 }
 
+/// The fields of an object, each as it is written; `None` for any other text.
+pub(super) fn spelled_fields(text: &str) -> Option<Vec<(String, &str)>> {
+    split(text, |rest| Some(take::<IgnoredAny>(rest)?.1))
+}
+
 /// The fields of an object; `None` if it is malformed. A map would drop a repeated field in
 /// silence, and would keep neither the spelling of numbers nor the order within a document.
-fn split(text: &str) -> Option<Vec<(String, Json<'_>)>> {
+fn split<'a, T>(
+    text: &'a str,
+    take_value: fn(&mut &'a str) -> Option<T>,
+) -> Option<Vec<(String, T)>> {
     let (mut fields, mut rest) = (Vec::new(), after('{', text)?);
     loop {
         if let Some(end) = after('}', rest) {
@@ -168,17 +197,20 @@ fn split(text: &str) -> Option<Vec<(String, Json<'_>)>> {
         }
         let (name, _) = take(&mut rest)?;
         rest = after(':', rest)?;
-        let value = match rest.starts_with('"') {
-            true => Json::String(take(&mut rest)?.0),
-            false => Json::Other(take::<IgnoredAny>(&mut rest)?.1),
-        };
-        fields.push((name, value));
+        fields.push((name, take_value(&mut rest)?));
     }
+}
+
+fn take_json<'a>(text: &mut &'a str) -> Option<Json<'a>> {
+    if text.starts_with('"') {
+        return Some(Json::String(take(text)?.0));
+    }
+    Some(Json::Other(take::<IgnoredAny>(text)?.1))
 }
 
 /// The text after a mark of punctuation and the spaces around it.
 fn after(mark: char, text: &str) -> Option<&str> {
-    const SPACES: [char; 2] = [' ', '\t'];
+    const SPACES: [char; 4] = [' ', '\t', '\r', '\n'];
     Some(text.trim_start_matches(SPACES).strip_prefix(mark)?.trim_start_matches(SPACES))
 }
 

@@ -1,5 +1,7 @@
 //! Files as an export, people and spreadsheets write them.
 
+mod documents;
+
 use super::*;
 use crate::export::Encoder;
 use clap::Parser;
@@ -12,10 +14,10 @@ struct Command {
 }
 
 /// `arguments` begin with the file's name.
-fn records(text: &str, arguments: &str) -> anyhow::Result<Vec<Record>> {
+fn records(text: &(impl AsRef<[u8]> + ?Sized), arguments: &str) -> anyhow::Result<Vec<Record>> {
     let options = Command::parse_from(format!("import {arguments}").split_whitespace()).options;
-    let format = Format::choose(options.format, &options.input.file)?;
-    let mut records = parse(Box::new(Cursor::new(text.to_owned())), format, &options)?;
+    let format = options.chosen_format()?;
+    let mut records = parse(Box::new(Cursor::new(text.as_ref().to_vec())), format, &options)?;
     let read = std::iter::from_fn(|| records.record().transpose());
     let read = read.map(|found| found.map(|(_, record)| record)).collect::<Result<_, _>>()?;
     records.settle().map(|()| read)

@@ -112,6 +112,10 @@ pub(crate) struct ImportOptions {
     /// The format. By default the file's extension chooses it, and `-` has JSON Lines.
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
+    /// Reads JSON documents, which follow each other or stand in an array. This field is the key,
+    /// and the whole document is the value. `user.id` names a field of an inner object.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) key_field: Option<String>,
     /// What happens to keys that exist in the cluster.
     #[arg(long, value_enum, default_value = "replace", value_name = "ACTION")]
     pub(crate) existing: Existing,
@@ -127,6 +131,21 @@ pub(crate) struct ImportOptions {
     /// The file, and how it is written.
     #[command(flatten)]
     pub(crate) input: FileArguments,
+}
+
+impl ImportOptions {
+    /// The file's format. Documents are JSON whatever the file's name is.
+    pub(crate) fn chosen_format(&self) -> anyhow::Result<Format> {
+        let file = &self.input.file;
+        let is_json = file.extension().is_some_and(|end| end.eq_ignore_ascii_case("json"));
+        match Format::choose(self.format, file) {
+            Err(_) if is_json || self.key_field.is_some() => Ok(Format::Jsonl),
+            Ok(Format::Csv | Format::Tsv) if self.key_field.is_some() => bail!(
+                "--key-field is for JSON documents; a table has the columns `key` and `value`"
+            ),
+            chosen => chosen,
+        }
+    }
 }
 
 /// The column family of raw keys.

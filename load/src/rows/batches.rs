@@ -155,12 +155,17 @@ impl Batches {
 
     /// The line of the key or value that a store refused for its size.
     pub(crate) fn culprit(&self, error: &Error) -> Option<u64> {
+        self.refused_key(error).map(|(line, _)| line)
+    }
+
+    /// The same line, and the key of that pair.
+    pub(crate) fn refused_key(&self, error: &Error) -> Option<(u64, &[u8])> {
         let (Error::Refused(Refusal::TooLarge { got, .. })
         | Error::Txn(TxnRefusal::TooLarge { got, .. })) = error
         else {
             return None;
         };
-        let index = self.batch.iter().position(|put| {
+        let (put, line) = self.batch.iter().zip(&self.lines).find(|(put, _)| {
             let OperationKind::Put { value, .. } = put.kind else { return false };
             let refused = match error.code() {
                 Some(ErrorCode::KeyTooLarge) => put.key,
@@ -169,7 +174,7 @@ impl Batches {
             };
             refused.len() as u64 == *got
         })?;
-        Some(self.lines[index])
+        Some((*line, put.key))
     }
 
     fn read_batch(&mut self) -> anyhow::Result<()> {
