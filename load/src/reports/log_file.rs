@@ -6,6 +6,7 @@
 //! memory. The library's parser is not used: it refuses times without a fraction, and blank lines.
 
 mod encoding;
+mod overlap;
 #[cfg(test)]
 mod tests;
 mod tool;
@@ -14,9 +15,11 @@ use super::Latencies;
 use super::interval_log::Interval;
 use super::recorder::add;
 use anyhow::{Context as _, bail, ensure};
+use hdrhistogram::Histogram;
+use overlap::Quota;
 use pinion_common::lines::Lines;
 use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
@@ -34,6 +37,8 @@ const EPOCH_SECONDS_MAX: f64 = 1e11;
 pub(super) struct LogFile {
     name: String,
     entries: Vec<Entry>,
+    /// By tag, if tags have some of their calls in common.
+    quotas: BTreeMap<String, Quota>,
     /// The unit of the values, if the log tells it.
     pub(super) unit: Option<Unit>,
     /// Whether `pinion bench` wrote the log. Only then is every failed call in it.
@@ -89,7 +94,15 @@ impl LogFile {
                 (entry.start, entry.length) = (0.0, 0.0);
             }
         }
-        Ok(Self { name, entries, unit: tool.unit(), is_ours, started })
+        let mut quotas = BTreeMap::<_, Quota>::new();
+        if matches!(tool, Tool::Ycsb(_)) && entries.iter().any(|it| it.tag == overlap::WHOLE) {
+            for entry in &entries {
+                let calls = entry.decode(Unit::Us, &name)?.len();
+                quotas.entry(entry.tag.clone()).or_default().logged += calls;
+            }
+            overlap::settle(&mut quotas);
+        }
+        Ok(Self { name, entries, quotas, unit: tool.unit(), is_ours, started })
     }
 
     /// The end of the last interval; 0 if the log has no times.
@@ -103,11 +116,14 @@ impl LogFile {
 
     /// Decodes one interval after the other, with latencies in nanoseconds.
     pub(super) fn intervals(&self, unit: Unit) -> impl Iterator<Item = anyhow::Result<Interval>> {
+        let mut quotas = self.quotas.clone();
         self.groups().map(move |group| {
             let mut histograms = Latencies::new();
             for entry in group {
-                let part = encoding::decode(&entry.encoded, unit)
-                    .with_context(|| format!("line {} of {}", entry.line, self.name))?;
+                let mut part = entry.decode(unit, &self.name)?;
+                if let Some(quota) = quotas.get_mut(&entry.tag) {
+                    part = quota.thin(&part)?;
+                }
                 if !part.is_empty() {
                     add(&mut histograms, &entry.tag, &part);
                 }
@@ -129,6 +145,11 @@ impl LogFile {
 }
 
 impl Entry {
+    fn decode(&self, unit: Unit, name: &str) -> anyhow::Result<Histogram<u64>> {
+        encoding::decode(&self.encoded, unit)
+            .with_context(|| format!("line {} of {name}", self.line))
+    }
+
     fn parse(text: &str, line: u64, default_tag: &str) -> anyhow::Result<Self> {
         let mut fields = text.split(',').map(|field| field.trim().trim_matches('"')).peekable();
         let tag = fields.next_if(|field| field.starts_with("Tag="));

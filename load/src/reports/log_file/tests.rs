@@ -90,6 +90,22 @@ fn ycsb_logs_have_microseconds_and_may_be_joined() {
 }
 
 #[test]
+fn an_operation_of_ycsb_counts_once() {
+    let file =
+        |it| format!("#[Logging for: {it}]\n0,1,0,@\n#[Logging for: Intended-{it}]\n0,1,0,@\n");
+    for (operations, expected) in [
+        ("READ READ READ UPDATE READ-MODIFY-WRITE VERIFY", 30),
+        ("READ READ UPDATE-FAILED READ-MODIFY-WRITE", 10),
+        ("READ-MODIFY-WRITE", 10),
+        ("READ READ-NOT_FOUND", 10),
+    ] {
+        let mut intervals = read(&operations.split(' ').map(file).collect::<String>()).unwrap();
+        let found = Latencies::from_iter(intervals.remove(0).histograms);
+        assert_eq!(all(&found).len(), expected, "{operations}");
+    }
+}
+
+#[test]
 fn older_encodings_and_that_of_go_are_read() {
     let mut go = ten_calls();
     go[11] = 1;

@@ -90,19 +90,24 @@ impl Tool {
     }
 }
 
-/// `Intended-READ` counts from when a call was due. `CLEANUP` is the end of a thread, not a call.
+/// `Intended-READ` counts from when a call was due. `CLEANUP` is the end of a thread, and `VERIFY`
+/// the check of a read's result. A failed call may have its status, as in `READ-NOT_FOUND`.
 fn ycsb_kind(tag: &str, tags: &BTreeSet<String>) -> Option<String> {
     let operation = tag.strip_prefix("Intended-").unwrap_or(tag);
-    let kind = if operation.ends_with("-FAILED") { FAILED } else { operation };
+    let kind = match operation.rsplit_once('-') {
+        Some((kind, "OK" | "BATCHED_OK")) => kind,
+        Some((_, "FAILED") | ("READ" | "UPDATE" | "INSERT" | "SCAN" | "DELETE", _)) => FAILED,
+        _ => operation,
+    };
     let suffix = if tags.contains(&format!("Intended-{tag}")) { SERVICE } else { "" };
-    (operation != "CLEANUP").then(|| format!("{}{suffix}", kind.to_lowercase()))
+    (!matches!(kind, "CLEANUP" | "VERIFY")).then(|| format!("{}{suffix}", kind.to_lowercase()))
 }
 
 /// `-st` is the service time. A fixed rate adds the response time `-rt` and the wait `-wt`.
 fn cassandra_stress_kind(tag: &str, tags: &BTreeSet<String>) -> Option<String> {
     let has = |kind: &str, suffix: &str| tags.contains(&format!("{kind}-{suffix}"));
     match tag.rsplit_once('-') {
-        Some((kind, "wt")) if has(kind, "st") => None,
+        Some((kind, "wt")) if has(kind, "st") || has(kind, "rt") => None,
         Some((kind, "st")) if has(kind, "rt") => Some(format!("{}{SERVICE}", kind.to_lowercase())),
         Some((kind, "st" | "rt")) => Some(kind.to_lowercase()),
         _ => Some(tag.to_owned()),
