@@ -170,7 +170,7 @@ fn a_wrong_line_is_named_with_its_cause() {
         ("mix.read = 1\nzipf = nan", "no number"),
         ("mix.read = 1\nttl = 5", "only raw keys"),
         ("mix.read = 1\nmix.read = 1", "duplicate"),
-        ("\nreadproportion=1", "updateproportion=0.05 by default: the shares add up to 1.05"),
+        ("readproportion=0\nupdateproportion=0", "all proportions are 0"),
         ("readproportion=0.5\nupdateproprotion=0.5", "unknown property `updateproprotion`"),
         ("\nrecordcount=1,000", "not a whole number"),
         ("\nfieldlength=100000000", "over the limit"),

@@ -17,10 +17,15 @@ const IGNORED: &str = "clientbuffering columnfamily core_workload_insertion_retr
     exporter exportfile fieldlengthhistogram fieldnameprefix hosts insertcount insertstart label \
     latencytrackederrors maxscanrate measurementtype port readallfields readallfieldsbyname \
     reportlatencyforeacherror scanoptimelimit status table writeallfields zeropadding";
+/// The properties that change the work, apart from the proportions.
+const CORE: &str = "fieldcount fieldlength fieldlengthdistribution hotspotdatafraction \
+    hotspotopnfraction insertorder maxexecutiontime maxscanlength minfieldlength minscanlength \
+    operationcount recordcount requestdistribution scanlengthdistribution target \
+    threadcount workload";
 /// The values of such properties that say what a run does anyway.
 const AS_WE_DO: [(&str, &str); 3] =
     [("readallfields", "true"), ("writeallfields", "true"), ("insertstart", "0")];
-/// The shares, with their defaults.
+/// The weights, with their defaults.
 const PROPORTIONS: [(&str, Kind, f64); 6] = [
     ("readproportion", Kind::Read, 0.95),
     ("updateproportion", Kind::Update, 0.05),
@@ -41,6 +46,7 @@ struct Properties<'a> {
 pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
     let mut properties = Properties { name, left: split(text), line: 1 };
     ensure!(!properties.left.is_empty(), "{name} has no properties of a workload");
+    let count = properties.left.len();
     properties.take("workload", "CoreWorkload, the only class that is supported", |class| {
         (class.ends_with("CoreWorkload") || class == "core").then_some(())
     })?;
@@ -67,17 +73,20 @@ pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
 
     let (mut shares, mut named) = (Vec::new(), Vec::new());
     for (key, kind, default) in PROPORTIONS {
-        let given = properties.number(key, 100.0)?;
+        let given = properties.number(key, 1e15)?;
         let part = given.unwrap_or(default);
         let source = if given.is_some() { "" } else { " by default" };
         named.extend((part > 0.0).then(|| format!("{key}={part}{source}")));
         shares.push((kind, part));
     }
-    // A misspelled proportion is the cause of shares that do not add up, so it is named first.
-    let ignored = properties.ignored()?;
-    shape
-        .set_mix(shares)
-        .with_context(|| format!("{}: {}", properties.place(), named.join(", ")))?;
+    // Without any property of the core, the file is probably no workload.
+    let ignored = properties.ignored(properties.left.len() < count)?;
+    let total: f64 = shares.iter().map(|(_, part)| part).sum();
+    ensure!(total > 0.0, "{}: all proportions are 0", properties.place());
+    if shape.set_mix(shares.clone()).is_err() {
+        shape.set_mix(shares.into_iter().map(|(kind, part)| (kind, part / total)).collect())?;
+        say(format!("pinion: the proportions are weights, as in YCSB: {}", named.join(", ")));
+    }
     if !ignored.is_empty() {
         say(format!("pinion: these properties of {name} do not apply: {}", ignored.join(", ")));
     }
@@ -151,11 +160,12 @@ impl Properties<'_> {
         })
     }
 
-    /// The names of the properties that are left. Fails for the first one that YCSB does not have.
-    fn ignored(&self) -> anyhow::Result<Vec<String>> {
+    /// The names of the properties that are left. Fails for one that looks like a mistake.
+    fn ignored(&self, has_core: bool) -> anyhow::Result<Vec<String>> {
         let is_known = |key: &str| {
             key.contains('.') && key.starts_with(char::is_alphabetic)
                 || IGNORED.split(' ').any(|known| known == key)
+                || has_core && may_be_of_binding(key)
         };
         let unknown = self.left.iter().filter(|(key, _)| !is_known(key));
         if let Some((key, (line, _))) = unknown.min_by_key(|(_, (line, _))| *line) {
@@ -164,6 +174,19 @@ impl Properties<'_> {
         let named = self.left.iter().filter(|(key, (_, value))| !AS_WE_DO.contains(&(key, value)));
         Ok(named.map(|(key, _)| printable(key.as_bytes())).collect())
     }
+}
+
+/// Bindings choose their names freely, so only a name that resembles one of the core is refused.
+fn may_be_of_binding(key: &str) -> bool {
+    let word = key.to_lowercase().replace(['_', '-'], "");
+    let resembles = |core: &str| {
+        strsim::osa_distance(&word, core) <= (core.len() / 4).min(3)
+            || word.len() > 5 && core.starts_with(word.trim_end_matches('s'))
+    };
+    word.starts_with(char::is_alphabetic)
+        && word.chars().all(char::is_alphanumeric)
+        && !(word.ends_with("proportion") || word.ends_with("distribution"))
+        && !CORE.split(' ').chain(PROPORTIONS.map(|(name, ..)| name)).any(resembles)
 }
 
 /// Splits text as `java.util.Properties` does. The last value of a key counts.
