@@ -14,6 +14,7 @@ mod tests;
 mod warnings;
 
 pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
+pub(super) use quotes::unquote;
 pub(super) use record::{Record, Title};
 pub(super) use table::Table;
 pub(super) use warnings::Warnings;

@@ -1,10 +1,13 @@
 //! Replays a trace in constant memory: a thread reads it, and deals its requests to the threads of
 //! the run by their keys.
 //!
-//! A file is read up to three times: to check it, to load the keys that it reads before it writes
+//! A file is read several times: to check it, to load the keys that it reads before it writes
 //! them, and to replay it. A pipe is only replayed.
 
+mod header;
+mod layout;
 mod reader;
+mod time;
 
 use super::keys::DIGITS;
 use super::plan::{Largest, Plan};
@@ -19,6 +22,7 @@ use pinion_common::text::{after, excerpt};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now};
 use pinion_types::ColumnFamily;
+use pinion_types::map::HashSet;
 use reader::Reader;
 use serde_json::{Value, json};
 use std::hash::{BuildHasher as _, RandomState};
@@ -31,8 +35,8 @@ const CHUNK_BYTES_MAX: usize = 32 << 10;
 const CHUNKS_MAX: usize = 256;
 /// Bytes of the requests of one second that are held to spread them evenly.
 const SECOND_BYTES_MAX: usize = 32 << 20;
-/// Keys that the load remembers. It writes a key again that it has forgotten.
-const KNOWN_KEYS_MAX: usize = 1 << 22;
+/// Keys that the load remembers at a time. They take 38 MB.
+const KNOWN_KEYS_MAX: usize = 3_600_000;
 /// The check says that it is at work after so many requests.
 const SILENT_REQUESTS_MAX: u64 = 5_000_000;
 
@@ -109,9 +113,12 @@ impl Trace {
             return Ok((trace, Largest::default()));
         }
         let mut last = Duration::ZERO;
+        let (mut reads, mut misses) = (0, 0);
         let largest = trace.clone().read(|entry, _| {
             trace.requests += 1;
             trace.dealt[length(entry.hash) % options.threads] += 1;
+            reads += u64::from(entry.kind == Kind::Read);
+            misses += u64::from(entry.kind == Kind::Read && entry.size == 0);
             last = entry.time;
             let fields =
                 [entry.hash, entry.size, entry.kind as u64, entry.ttl.as_secs(), last.as_secs()];
@@ -121,7 +128,8 @@ impl Trace {
             }
             true
         })?;
-        eprintln!("the trace has {} requests in {last:.2?}", trace.requests);
+        let misses = format!("{misses} of its {reads} reads have no value");
+        eprintln!("the trace has {} requests in {last:.2?}; {misses}", trace.requests);
         ensure!(
             speed.is_infinite() || last.div_f64(speed) >= options.warmup,
             "the trace ends within --warmup"
@@ -150,17 +158,8 @@ impl Trace {
             let sent = threads.iter().zip(chunks).map(|(to, it)| to.send(Ok(std::mem::take(it))));
             sent.flatten().count() > 0
         };
-        let mut known = vec![0; if is_load { KNOWN_KEYS_MAX } else { 0 }];
         let (mut bytes, mut has_warned) = (0, false);
-        let read = self.read(|mut entry, may_pause| {
-            if is_load {
-                let slot = &mut known[length(entry.hash) % KNOWN_KEYS_MAX];
-                let is_first = std::mem::replace(slot, entry.hash) != entry.hash;
-                if !(is_first && entry.kind.can_find_nothing() && entry.size > 0) {
-                    return true;
-                }
-                (entry.kind, entry.ttl) = (Kind::Insert, Duration::ZERO);
-            }
+        let take = |mut entry: Entry, may_pause: bool| {
             if interface == Interface::Txn
                 && !std::mem::take(&mut entry.ttl).is_zero()
                 && !std::mem::replace(&mut has_warned, true)
@@ -175,18 +174,59 @@ impl Trace {
             }
             bytes = 0;
             send(&mut chunks)
-        });
+        };
+        let read =
+            if is_load { self.read_load(KNOWN_KEYS_MAX, take) } else { self.read(take).map(drop) };
         send(&mut chunks);
         if let Err(error) = read {
             let _ = threads[0].send(Err(format!("{error:#}")));
         }
     }
 
+    /// Gives `take` an insert for each key whose first request found a value. Whenever it knows
+    /// `keys_max` keys, it leaves half of their hashes to a further pass over the file.
+    fn read_load(
+        &self,
+        keys_max: usize,
+        mut take: impl FnMut(Entry, bool) -> bool,
+    ) -> anyhow::Result<()> {
+        // Each pass has a range of hashes, and the requests that earlier passes handled for it.
+        let mut passes = vec![(0, u64::MAX, 0)];
+        let mut goes_on = true;
+        while goes_on && let Some((low, mut high, handled)) = passes.pop() {
+            let mut known = HashSet::default();
+            let mut position = 0_u64;
+            self.read(|entry, _| {
+                position += 1;
+                // Padding makes another key. A scan does not tell whether its start exists.
+                let hash = entry.hash ^ mix(entry.key.len() as u64);
+                if entry.kind == Kind::Scan || !(low..=high).contains(&hash) || !known.insert(hash)
+                {
+                    return true;
+                }
+                if position > handled && entry.kind.can_find_nothing() && entry.size > 0 {
+                    goes_on =
+                        take(Entry { kind: Kind::Insert, ttl: Duration::ZERO, ..entry }, false);
+                }
+                if known.len() >= keys_max {
+                    let middle = u64::midpoint(low, high);
+                    passes.push((middle + 1, high, position.max(handled)));
+                    high = middle;
+                    // `retain` would leave tombstones, which make the table grow.
+                    let kept: Vec<_> = known.drain().filter(|hash| *hash <= high).collect();
+                    known.extend(kept);
+                }
+                goes_on
+            })?;
+        }
+        Ok(())
+    }
+
     /// Gives the requests to `take` until that returns false. Requests whose time is a whole number
     /// are spread evenly over their second, which is all that Twitter's traces tell. `take` is also
     /// told whether a pipe may pause after the request.
     fn read(&self, mut take: impl FnMut(Entry, bool) -> bool) -> anyhow::Result<Largest> {
-        let mut reader = Reader::open(&self.path, &self.prefix)?;
+        let mut reader = Reader::open(&self.path, &self.prefix, self.requests == 0)?;
         let (mut held, mut bytes, mut from) = (Vec::<Entry>::new(), 0, Duration::ZERO);
         loop {
             let next = reader.next();

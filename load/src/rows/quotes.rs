@@ -43,7 +43,7 @@ pub(super) fn content(text: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Appends `text` up to the closing quote to `cell`, and returns the position after that quote.
-fn unquote(text: &[u8], cell: &mut Vec<u8>) -> Option<usize> {
+pub(crate) fn unquote(text: &[u8], cell: &mut Vec<u8>) -> Option<usize> {
     let mut bytes = text.iter().enumerate().peekable();
     while let Some((index, &byte)) = bytes.next() {
         if byte == b'"' && bytes.next_if(|(_, next)| **next == b'"').is_none() {

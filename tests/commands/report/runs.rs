@@ -4,6 +4,7 @@ mod comparing;
 mod files;
 mod flattery;
 mod rates;
+mod saved_files;
 mod threads;
 
 use crate::process::{PINION, Server, assert_refused, run, scratch, text};

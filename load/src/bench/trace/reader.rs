@@ -1,30 +1,26 @@
-//! Reads the lines of a trace. The separator after the first time tells the format.
-//!
-//! | format | line |
-//! | --- | --- |
-//! | Twitter's | `SECONDS,KEY,KEY SIZE,VALUE SIZE,CLIENT,OPERATION,TTL` |
-//! | plain | `SECONDS OPERATION KEY [SIZE [TTL]]` |
+//! Reads the requests of a trace. docs/workloads.md describes the formats.
 
-use super::super::length;
 use super::super::plan::Largest;
 use super::super::shape::Kind;
+use super::super::{length, say};
 use super::Entry;
-use anyhow::{Context as _, bail, ensure};
+use super::header::{Column, Header};
+use super::layout::{Fields, Layout};
+use anyhow::{Context as _, ensure};
 use pinion_common::lines::Lines;
-use pinion_common::text::{Notation, excerpt};
-use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::io::{Cursor, Read};
 use std::path::Path;
 use std::time::Duration;
 
-/// Seconds of a time at most. Larger times are milliseconds since 1970, or a finer unit.
-const SECONDS_MAX: u64 = 100_000_000_000;
-
 pub(super) struct Reader {
     pub(super) lines: Lines,
     prefix: Vec<u8>,
-    is_twitter: Option<bool>,
+    header: Header,
+    layout: Option<Layout>,
+    /// Only the first reading of a file prints notices.
+    is_first: bool,
+    time_form: Option<&'static str>,
     /// The times of the first and the latest request.
     times: Option<(Duration, Duration)>,
     /// A second while all times were whole numbers, and then zero.
@@ -32,26 +28,18 @@ pub(super) struct Reader {
     pub(super) largest: Largest,
 }
 
-/// The fields of a line.
-struct Fields<'a> {
-    time: &'a [u8],
-    kind: Kind,
-    key: Cow<'a, [u8]>,
-    /// A shorter key is padded to this size, because Twitter's keys are anonymized.
-    key_size: u64,
-    size: u64,
-    ttl: &'a [u8],
-}
-
 impl Reader {
-    pub(super) fn open(path: &Path, prefix: &[u8]) -> anyhow::Result<Self> {
+    pub(super) fn open(path: &Path, prefix: &[u8], is_first: bool) -> anyhow::Result<Self> {
         let name = if path == "-" { "standard input".into() } else { path.to_string_lossy() };
         let name = pinion_common::text::name(&name);
         let input = unpacked(path).with_context(|| format!("cannot read {name}"))?;
         Ok(Self {
             lines: Lines::new(input, &name)?,
             prefix: prefix.to_vec(),
-            is_twitter: None,
+            header: Header::default(),
+            layout: None,
+            is_first,
+            time_form: None,
             times: None,
             resolution: Duration::from_secs(1),
             largest: Largest::default(),
@@ -60,10 +48,8 @@ impl Reader {
 
     pub(super) fn next(&mut self) -> anyhow::Result<Option<Entry>> {
         while let Some(line) = self.lines.read()? {
-            let line = line.trim_ascii();
-            let is_blank = line.iter().all(|byte| *byte == b',') || is_comment(line);
-            if !(is_blank || self.times.is_none() && has_titles(line)) {
-                return self.parse(line).map(Some).with_context(|| self.place());
+            if !self.skips(&line) {
+                return self.parse(&line).map(Some).with_context(|| self.place());
             }
         }
         ensure!(self.times.is_some(), "{}: the trace ends without a request", self.place());
@@ -74,20 +60,46 @@ impl Reader {
         self.lines.place(self.lines.number.max(1))
     }
 
+    /// Whether the line has no request. It takes note of a header, which joined files repeat.
+    fn skips(&mut self, line: &[u8]) -> bool {
+        // Below a header, the first cell may be a key that looks like a comment or a title.
+        let is_time_first = self.header.columns.iter().skip(1).all(|it| *it != Column::Time);
+        let is_comment =
+            is_comment(line.trim_ascii()) && (is_time_first || line.starts_with(b"# "));
+        let is_blank = line.iter().all(|byte| b",;\t\x0c ".contains(byte));
+        if is_comment || is_blank || line == self.header.line {
+            return true;
+        }
+        if self.layout.is_some() || !is_time_first {
+            return false;
+        }
+        let Some(header) = Header::parse(line) else { return line.starts_with(b"sep=") };
+        if self.header.check().is_err() {
+            self.header = header;
+        }
+        true
+    }
+
     fn parse(&mut self, line: &[u8]) -> anyhow::Result<Entry> {
-        let is_twitter = *self.is_twitter.get_or_insert_with(|| {
-            line.iter().find(|byte| !b"0123456789.\" ".contains(byte)) == Some(&b',')
-        });
-        let Fields { time, kind, key, key_size, size, ttl } =
-            if is_twitter { twitter(line) } else { plain(line) }?;
-        if time.contains(&b'.') {
+        let layout = match &mut self.layout {
+            Some(layout) => layout,
+            none => none.insert(Layout::detect(&self.header, line)?),
+        };
+        let Fields { time, time_form, has_fraction, kind, key, key_size, size, ttl } =
+            layout.read(line)?;
+        if std::mem::take(&mut self.is_first) && !self.header.unknown.is_empty() {
+            let fate =
+                if layout.columns == self.header.columns { "ignored" } else { "read by position" };
+            say(format!("pinion: unknown columns are {fate}: {}", self.header.unknown.join(", ")));
+        }
+        if has_fraction {
             self.resolution = Duration::ZERO;
         }
-        let (time, ttl) = (seconds(time, "time")?, seconds(ttl, "time to live")?);
+        let form = *self.time_form.get_or_insert(time_form);
+        ensure!(time_form == form, "the time is {time_form}, but the first one is {form}");
         let (first, latest) = self.times.unwrap_or((time, time));
         ensure!(time >= latest, "the trace is not sorted by time: {time:?} follows {latest:?}");
         self.times = Some((first, time));
-        ensure!(!key.is_empty(), "the key is empty");
         let key_size = key_size.max((self.prefix.len() + key.len()) as u64);
         let value_size = if matches!(kind, Kind::Scan | Kind::Delete) { 0 } else { size };
         self.largest.note(key_size, value_size, || self.lines.place(self.lines.number))?;
@@ -105,79 +117,8 @@ impl Reader {
 
 /// A row that begins with the error of a spreadsheet, such as `#N/A` or `#REF!`, is no comment.
 fn is_comment(line: &[u8]) -> bool {
-    let first = line.split(|byte| b",\t ".contains(byte)).next().unwrap_or_default();
+    let first = line.split(|byte| b",;|\t ".contains(byte)).next().unwrap_or_default();
     line.starts_with(b"#") && !matches!(first, b"#N/A" | [_, b'A'..=b'Z', .., b'!' | b'?'])
-}
-
-fn has_titles(line: &[u8]) -> bool {
-    let line = line.strip_prefix(b"\"").unwrap_or(line).to_ascii_lowercase();
-    line.starts_with(b"time") || line.starts_with(b"second")
-}
-
-fn twitter(line: &[u8]) -> anyhow::Result<Fields<'_>> {
-    const CUT: &str = "the line is cut: it needs seconds, key, key size, value size, client, \
-                       operation and time to live";
-    // A key may have commas, so the fields after it are counted from the end.
-    let (time, rest) = line.split_at(line.iter().position(|byte| *byte == b',').context(CUT)?);
-    let mut fields = rest[1..].rsplitn(6, |byte| *byte == b',').map(cell);
-    let [Some(ttl @ [_, ..]), Some(operation), _, Some(size), Some(key_size), Some(key)] =
-        std::array::from_fn(|_| fields.next())
-    else {
-        bail!(CUT)
-    };
-    let kind = match &operation.to_ascii_lowercase()[..] {
-        b"get" | b"gets" => Kind::Read,
-        b"set" | b"add" | b"replace" | b"cas" => Kind::Update,
-        b"append" | b"prepend" | b"incr" | b"decr" => Kind::ReadModifyWrite,
-        b"delete" => Kind::Delete,
-        _ => bail!("{} is no operation of memcached", excerpt(operation)),
-    };
-    let (key_size, size) = (number(key_size, "key size")?, number(size, "value size")?);
-    Ok(Fields { time: cell(time), kind, key: key.into(), key_size, size, ttl })
-}
-
-/// A field without the spaces and quotes that a spreadsheet puts around it.
-fn cell(field: &[u8]) -> &[u8] {
-    match field.trim_ascii() {
-        [b'"', quoted @ .., b'"'] => quoted,
-        bare => bare,
-    }
-}
-
-fn plain(line: &[u8]) -> anyhow::Result<Fields<'_>> {
-    let mut fields = line.split(u8::is_ascii_whitespace).filter(|field| !field.is_empty());
-    let [Some(time), Some(operation), Some(key), size, ttl, None] =
-        std::array::from_fn(|_| fields.next())
-    else {
-        bail!(
-            "{} is cut, or is neither `SECONDS OPERATION KEY [SIZE [TTL]]` nor Twitter's seven \
-             fields with commas",
-            excerpt(line)
-        )
-    };
-    let kind = Kind::named(&operation.to_ascii_lowercase()).with_context(|| {
-        format!("{} is no operation; there are {}", excerpt(operation), Kind::IN_FILES)
-    })?;
-    let size = match size {
-        Some(size) => number(size, "size")?,
-        None if matches!(kind, Kind::Read | Kind::Delete) => 0,
-        None => bail!("the line is cut: {} needs a size", excerpt(operation)),
-    };
-    ensure!(kind != Kind::Scan || size > 0, "a scan reads at least one pair");
-    let key = Notation::Escaped.field(key)?.into();
-    Ok(Fields { time, kind, key, key_size: 0, size, ttl: ttl.unwrap_or(b"0") })
-}
-
-fn number(field: &[u8], what: &str) -> anyhow::Result<u64> {
-    let number = str::from_utf8(field).ok().and_then(|text| text.parse().ok());
-    number.with_context(|| format!("the {what} {} is no whole number", excerpt(field)))
-}
-
-fn seconds(field: &[u8], what: &str) -> anyhow::Result<Duration> {
-    let number = str::from_utf8(field).ok().and_then(|text| text.parse().ok());
-    (number.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
-        .filter(|time| time.as_secs() < SECONDS_MAX)
-        .with_context(|| format!("the {what} {} is no number of seconds", excerpt(field)))
 }
 
 /// Opens a file or standard input, and unpacks it if its first bytes ask for that.

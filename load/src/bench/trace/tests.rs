@@ -66,10 +66,24 @@ fn a_wrong_line_is_named_with_its_cause() {
 
 #[test]
 fn any_text_is_read_or_refused_with_a_line() {
-    for text in mutations(TWITTER).chain(mutations(PLAIN)) {
+    let table = "key;time;op\n\"a\";2030-01-31 14:05:00,5+01:00;get\n";
+    for text in [TWITTER, PLAIN, table].into_iter().flat_map(mutations) {
         match read(text.as_bytes(), "") {
             Ok(requests) => assert!(!requests.is_empty(), "{text}"),
             Err(error) => assert!(error.starts_with("line "), "{text}: {error}"),
         }
     }
+}
+
+#[test]
+fn the_load_has_each_key_once_however_few_it_can_remember() {
+    let line = |it| format!("0 get {} {}\n", it % 100, if it < 100 { it % 2 * it } else { 1 });
+    let text: String = (0..300).map(line).collect();
+    let (plan, _file) = with_file("raw --trace", text.as_bytes()).unwrap();
+    let mut loads = [0; 100];
+    let read = plan.trace.unwrap().read_load(8, |entry, _| {
+        loads[super::length(entry.size)] += 1;
+        true
+    });
+    assert_eq!((read.ok(), loads), (Some(()), std::array::from_fn(|size| size % 2)));
 }
