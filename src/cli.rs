@@ -238,6 +238,7 @@ mod tests {
             include_str!("../docs/operating/running.md"),
             include_str!("../docs/operating/salvage.md"),
             include_str!("../docs/operating/sharing.md"),
+            include_str!("../docs/operating/slow.md"),
             include_str!("../docs/operating/upgrading.md"),
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),
@@ -249,6 +250,9 @@ mod tests {
         let mut commands = 0;
         for line in documents.iter().flat_map(|document| document.lines()) {
             let command = line.split(" #").next().unwrap_or_default().trim_end_matches([' ', '&']);
+            // A prompt's line may also have the syntax of a shell.
+            let typed = command.strip_prefix("$ ").filter(|it| !it.contains(['|', '>', '\'', '"']));
+            let command = typed.unwrap_or(command);
             if command.starts_with("pinion ") {
                 let parsed = Cli::try_parse_from(command.split_whitespace());
                 assert!(parsed.is_ok(), "{command}: {:?}", parsed.err());

@@ -1,4 +1,4 @@
-//! The client's limit on open files. Calls that fail for lack of a socket are not the stores' fault.
+//! The client's limit on open files. A lack of sockets is not the stores' fault.
 
 use rustix::io::Errno;
 

@@ -36,7 +36,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 /// Characters of a workload's name that go into the name of a folder.
 const NAME_CHARS_MAX: usize = 40;
 /// A drawn seed is below this, so that every reader of JSON keeps it exact.
-const SEED_END: u64 = 1 << 53;
+pub(super) const SEED_END: u64 = 1 << 53;
 
 /// All that decides the calls of a measurement.
 #[derive(Clone)]

@@ -51,7 +51,9 @@ impl<'a> Report<'a> {
         match &self.plan.options.find_rate {
             Some(_) if self.outcome.is_interrupted => say("pinion: no rate was confirmed"),
             Some(limit) if self.found().is_none() => {
-                say(format!("pinion: no rate that was tried keeps {}", limit.text));
+                let is_late = self.outcome.steps.iter().any(|step| step.is_confirmation);
+                let how = if is_late { " in a long run" } else { "" };
+                say(format!("pinion: no rate that was tried keeps {}{how}", limit.text));
             }
             Some(_) => {}
             None => self.missed_rates().iter().for_each(|how| say(format!("pinion: missed {how}"))),
@@ -144,10 +146,12 @@ impl<'a> Report<'a> {
 
     /// Whether the operations took longer than their rate allows.
     fn ran_over(&self) -> bool {
-        if self.plan.options.arrivals == Arrivals::Random {
-            return false;
+        let options = &self.plan.options;
+        let mut last_calls = (options.batch * options.threads) as u64;
+        if options.arrivals == Arrivals::Random {
+            // Four standard deviations of the slowest thread's count.
+            last_calls += 4 * last_calls.saturating_mul(self.whole.operations).isqrt();
         }
-        let last_calls = (self.plan.options.batch * self.plan.options.threads) as u64;
         let seconds = self.outcome.elapsed.saturating_sub(LATE_MAX).as_secs_f64();
         self.whole
             .rate

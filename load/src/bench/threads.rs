@@ -32,7 +32,8 @@ pub(super) fn run<T: Send + 'static>(
         }
         Some(lead(Threads::gather(&announced, count).await?).await)
     };
-    let results = machine::run(config, thread).context("cannot start the client")?;
+    let results = machine::run(config, thread)
+        .with_context(|| format!("cannot start the client with --threads {count}"))?;
     results.into_iter().flatten().next().context("the client's threads did not start in time")?
 }
 

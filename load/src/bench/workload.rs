@@ -4,7 +4,7 @@
 
 use super::achieved::Ranks;
 use super::keys::Keys;
-use super::plan::Plan;
+use super::plan::{Plan, SEED_END};
 use super::random::{Random, Zipf, Zipfian, mix};
 use super::records::Records;
 use super::request::{Request, Value, Values};
@@ -79,7 +79,7 @@ pub(super) struct Generator {
     updates_create: bool,
     zipfian: Zipfian,
     zipf: Zipf,
-    /// The choices that `Choice::Sequential` has made.
+    /// The position of `Choice::Sequential`. A small seed starts it at 0, a drawn one anywhere.
     sequence: u64,
     /// The ranks that `Choice::Zipf` has drawn.
     pub(super) ranks: Ranks,
@@ -111,7 +111,9 @@ impl Generator {
             known,
             zipfian: Zipfian::new(if shape.prefers_latest { records } else { SCRAMBLED_ITEMS }),
             zipf: Zipf::new(records, if let Choice::Zipf(it) = shape.choice { it } else { 0.0 }),
-            sequence: 0,
+            sequence: whole(
+                real(options.seed % SEED_END) / real(SEED_END) * real(records / share.count),
+            ),
             ranks: Ranks::default(),
             values: Values::new(largest, shape.compressibility, &mut random),
             random,
@@ -311,6 +313,12 @@ mod tests {
         };
         assert_eq!(actions(1), actions(1));
         assert_ne!(actions(1), actions(2));
+    }
+
+    #[test]
+    fn the_seed_chooses_where_a_sequence_starts() {
+        let start = |seed: u64| generator(&format!("--records 1000 --seed {seed}")).sequence;
+        assert_eq!([1, 777, SEED_END / 2].map(start), [0, 0, 500]);
     }
 
     #[test]

@@ -30,6 +30,10 @@ const FLAGS: [&str; 5] = ["--one-call", "--across", "--snapshot", "--through-sto
 pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
     let count = |name: &str| summary[name].as_u64().filter(|count| *count > 0);
     let shares = NotFound::of(summary).zip(NotFound::of(baseline));
+    let confirms = |run: &Value| {
+        run["search"].is_object().then(|| run["steps"][0]["confirmation"].is_boolean())
+    };
+    let searches_differ = confirms(summary).zip(confirms(baseline)).is_some_and(|(a, b)| a != b);
     let is_skewed =
         |run: &Value| matches!(run["distribution"].as_str(), Some("zipfian" | "hotspot"));
     let has_other_keys = is_skewed(summary)
@@ -48,6 +52,7 @@ pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
         (summary["interrupted"] == true).then(|| "it was interrupted".to_owned()),
         (summary["other_value_size_bytes"].as_u64())
             .map(|it| format!("it used existing records of {it} B, not of its --value-size")),
+        searches_differ.then(|| "only one search confirmed its rate, which lowers it".to_owned()),
         has_other_keys.then(|| other_keys.to_owned()),
     ];
     own.into_iter().flatten().chain(between(summary, baseline, "the baseline")).collect()

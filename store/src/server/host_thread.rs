@@ -92,10 +92,12 @@ fn answer(questions: &flume::Receiver<Message>, mut setup: Value) {
 
 /// A flat object with the properties of the store that change its work.
 fn setup(config: &Config) -> Value {
+    let quota = pinion_runtime::machine::processor_quota_millis();
     let mut setup = json!({
         "filesystem": host::filesystem(&config.data_dir),
         "memory": format!("{}M", config.memory.0 >> 20),
         "pinned": config.cpus != Cpus::None,
+        "processor_quota": quota.map_or("none".to_owned(), |millis| format!("{millis}m")),
         "ticker": config.ticker,
         "build": if cfg!(debug_assertions) { "debug" } else { "release" },
     });

@@ -176,7 +176,7 @@ impl Reading {
         figures[Figure::Throttled] = (throttled / busy_cores).min(elapsed);
         // Some kernels also show that time as a wait for a processor, and others as a pause.
         for it in [Figure::Runnable, Paused] {
-            figures[it] = (figures[it] - throttled).max(0.0);
+            figures[it] = (figures[it] - figures[Figure::Throttled]).max(0.0);
         }
         figures
     }

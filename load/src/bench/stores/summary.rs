@@ -163,6 +163,7 @@ pub(crate) fn lines(side: &Value) -> Vec<String> {
     }
     if spans.is_empty() {
         let faults = list("marks").filter(|mark| FAULTS.iter().any(|kind| mark["kind"] == *kind));
+        let faults = faults.filter(|mark| !lasting.iter().any(|text| mark["text"] == *text));
         lines.extend(faults.take(LINES_MAX).filter_map(|mark| {
             Some(format!("at {:.1} s {}", number(mark, "start_seconds"), mark["text"].as_str()?))
         }));

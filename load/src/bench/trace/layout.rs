@@ -74,8 +74,9 @@ impl Layout {
 
     pub(super) fn read<'a>(&self, line: &'a [u8]) -> anyhow::Result<Fields<'a>> {
         let cells = || self.fields(self.split(line, self.separator, true)?);
-        // Below a header, a space between tabs belongs to its cell.
-        if self.has_words && self.has_header && self.separator == b'\t' && line.contains(&b' ') {
+        // Below a header, a space between tabs belongs to its cell, and a cell may be empty.
+        let has_cells = || line.contains(&b' ') || line.windows(2).any(|two| two == b"\t\t");
+        if self.has_words && self.has_header && self.separator == b'\t' && has_cells() {
             return cells().or_else(|_| self.first_try(line));
         }
         let may_retry = self.has_words || self.has_header;

@@ -82,6 +82,8 @@ fn tables_fit_a_terminal_and_leave_out_thin_percentiles() {
     assert!(plain.lines().all(|line| line.len() <= 80), "{plain}");
     let row = plain.lines().find(|line| line.starts_with("90 ")).unwrap();
     let times = row.split_whitespace().skip(2).take(4).map(|cell| cell.ends_with('s'));
-    assert!(times.eq([true, false, false, true]), "{plain}");
-    assert!(stage.json("report run")["steps"][0]["latency_us"]["all"]["p99.9"].is_number());
+    let figures = &stage.json("report run")["steps"][0]["latency_us"]["all"];
+    let calls = figures["calls"].as_u64().unwrap();
+    assert!(times.eq([2, 100, 1000, 1].map(|needed| calls >= needed)), "{plain}");
+    assert!(figures["p99.9"].is_number());
 }

@@ -19,6 +19,8 @@ fn a_trace_means_the_same_in_each_form() {
         assert_refused(&done, 0, &["2 requests in 1.50s"]);
         first_line(&done)["options"]["trace_checksum"].as_str().unwrap().to_owned()
     };
+    let with_gap = "time\top\tkey\tsize\tttl\n0\tget\ta\t\t60\n1.5\tget\tb";
+    assert_eq!(checksum(with_gap), checksum("0 get a 0 60\n1.5 get b"));
     let expected = checksum("0 put a 10 60\n1.5 get b,\\x20c");
     for text in [
         "0, put, a, 10.0, 60\n,,,,\n1.5,GET,\"b, c\",,",
