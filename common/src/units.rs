@@ -17,6 +17,19 @@ pub fn size(text: &str) -> Result<u64, String> {
     text.parse().map(|Size(bytes)| bytes)
 }
 
+/// A whole number: `5000`, `10k`, `1.5M`. Unlike in a size, a suffix is a power of 1,000.
+pub fn count<T: std::str::FromStr>(text: &str) -> Result<T, &'static str> {
+    let spelled = text.trim().replace('_', "");
+    let (number, zeros) = match spelled.strip_suffix(['k', 'K']) {
+        Some(number) => (number, 3),
+        None => spelled.strip_suffix('M').map_or((spelled.as_str(), 0), |number| (number, 6)),
+    };
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits = format!("{whole}{fraction:0<zeros$}");
+    let is_whole = !whole.is_empty() && fraction.len() <= zeros;
+    digits.parse().ok().filter(|_| is_whole).ok_or("write a whole number, such as 500, 1.5k or 2M")
+}
+
 /// A length of time: `500ms`, `1.5s`, `1h30m`, `7d`; a bare number is seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let refused = || format!("`{text}` is no duration; write 10s, say, with ms, s, m, h or d");
@@ -40,6 +53,14 @@ mod tests {
         assert_eq!(size("512M"), Ok(512 << 20));
         assert_eq!(size("2GiB"), Ok(2 << 30));
         assert!(size("12 parsecs").is_err() && size("M").is_err() && size("99999999999T").is_err());
+    }
+
+    #[test]
+    fn counts_with_a_suffix_are_exact() {
+        for number in (0..40).map(|power| 3_u64.pow(power)) {
+            assert_eq!(count(&format!("{}.{:03}k", number / 1000, number % 1000)), Ok(number));
+        }
+        assert!(count::<u16>("1M").is_err() && count::<u64>("1.000").is_err());
     }
 
     #[test]

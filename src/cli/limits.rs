@@ -57,15 +57,7 @@ fn bytes_per_second(text: &str) -> Result<u64, String> {
 
 /// A whole number, where `k` stands for a thousand and `M` for a million: `1500`, `1.5k`, `2M/s`.
 fn calls_per_second(text: &str) -> Result<u64, String> {
-    let spelled = text.strip_suffix("/s").unwrap_or(text).trim().replace('_', "");
-    let (number, zeros) = match spelled.strip_suffix(['k', 'K']) {
-        Some(number) => (number, 3),
-        None => spelled.strip_suffix('M').map_or((spelled.as_str(), 0), |number| (number, 6)),
-    };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits = format!("{whole}{fraction:0<zeros$}");
-    let is_whole = !whole.is_empty() && fraction.len() <= zeros;
-    digits.parse().ok().filter(|_| is_whole).ok_or_else(|| {
+    pinion_common::units::count(text.strip_suffix("/s").unwrap_or(text)).map_err(|_| {
         format!("{text:?} is not a number of calls: write a whole one, such as 500, 1.5k or 2M")
     })
 }

@@ -1,13 +1,12 @@
 //! Options of `pinion bench`.
 
-use super::count::count;
 use super::rounds::RoundsOptions;
 use crate::reports::{Condition, Limit, Unit};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, ValueEnum};
 use pinion_common::connection::{ClusterId, ConnectArguments, IdentityArguments, Priority};
 use pinion_common::printer::Output;
-use pinion_common::units::{duration, size};
+use pinion_common::units::{count, duration, size};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use std::process::Command;
 #[test]
 fn each_run_on_a_cluster_draws_a_seed_that_repeats_it() {
     let stage = Stage::new();
-    let puts = "bench raw --workload put --distribution uniform --records 1G --operations 5 \
+    let puts = "bench raw --workload put --distribution uniform --records 1000M --operations 5 \
         --no-load --keep --connections 1";
     let done = stage.command(puts).output().unwrap();
     let seed = first_line(&done)["seed"].as_u64().unwrap();
@@ -77,7 +77,7 @@ fn a_client_without_descriptors_says_so_and_cleans_up() {
 #[test]
 fn tables_fit_a_terminal_and_leave_out_thin_percentiles() {
     let stage = Stage::new();
-    let words = "bench raw --records 9 --rate 90,1G --arrivals random --duration 1s --name run";
+    let words = "bench raw --records 9 --rate 90,1000M --arrivals random --duration 1s --name run";
     let plain = text(&stage.command(&format!("{words} --output plain")).output().unwrap().stdout);
     assert!(plain.lines().all(|line| line.len() <= 80), "{plain}");
     let row = plain.lines().find(|line| line.starts_with("90 ")).unwrap();
