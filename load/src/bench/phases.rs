@@ -224,7 +224,7 @@ impl Bench {
             step.stores = observed.usage(step.start, step.end);
             step.client.throttled = observed.client_throttled(step.start, step.end);
         }
-        let side = observed.json(&folder.map(Folder::timeline).unwrap_or_default());
+        let mut side = observed.json(&folder.map(Folder::timeline).unwrap_or_default());
         let report = Report::new(&plan, &outcome);
         let written = folder.map(|folder| {
             let mut summary = report.json();
@@ -236,6 +236,10 @@ impl Bench {
         });
         // The figures are printed even if their files cannot be written.
         report.print()?;
+        if plan.options.find_rate.is_some() {
+            // A search causes its slow spans itself.
+            side["slow_spans"].take();
+        }
         stores::lines(&side).into_iter().for_each(say);
         written.transpose()?;
         Ok(report.status().into())

@@ -142,6 +142,10 @@ fn flags_override_a_file_even_with_their_default_values() {
     let flags = "raw --records 100000 --value-size 100 --duration 10s --connections 50 \
                  --distribution zipfian --workload a";
     assert_eq!(described(flags, YCSB).unwrap().json(), plan("raw").unwrap().json());
+    assert_eq!(
+        described("raw", "records = '2M'\nmix.read = 1").unwrap().options.records,
+        2_000_000
+    );
     let key = |flags| described(flags, TOML).unwrap().keys.key(7).to_vec();
     assert_eq!(key("raw --workload load"), key("raw"));
 }

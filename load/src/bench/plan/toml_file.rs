@@ -182,7 +182,8 @@ fn number(value: &Value, max: f64) -> anyhow::Result<f64> {
 }
 
 fn count(value: &Value) -> anyhow::Result<u64> {
-    spelled(value).parse().ok().filter(|count| *count > 0).context("write a whole number from 1 on")
+    let count = pinion_common::units::count(&spelled(value)).ok();
+    count.filter(|count| *count > 0).context("write a whole number from 1 on")
 }
 
 fn bytes(value: &Value) -> anyhow::Result<u64> {

@@ -15,7 +15,8 @@ function ratesOf(run) {
 }
 
 // Each curve has points [throughput, latency]. An overloaded cluster answers less at a higher rate,
-// and uPlot cannot draw a line that turns back, so a hook joins the points.
+// and uPlot cannot draw a line that turns back, so a hook joins the points. A third element leaves a
+// point out of the line, as for a search's failed probes.
 function drawRates(place, curves, palette, found) {
   const x = [...new Set(curves.flatMap(({ points }) => points.map(([at]) => at)))];
   x.sort((a, b) => a - b);
@@ -31,7 +32,8 @@ function drawRates(place, curves, palette, found) {
     u.ctx.save();
     u.ctx.lineWidth = 2 * devicePixelRatio;
     curves.forEach(({ points }, at) => {
-      if (u.series[at + 1].show) line(u.series[at + 1].stroke(), points);
+      const joined = points.filter(([, , isAlone]) => !isAlone);
+      if (u.series[at + 1].show) line(u.series[at + 1].stroke(), joined);
     });
     u.ctx.setLineDash([6, 5]);
     if (found) line(colours("--text-2")[0], [[found, u.scales.y.min], [found, u.scales.y.max]]);
@@ -78,7 +80,7 @@ function sectionRates(run) {
   const made = section("Latency against throughput", text);
   const steps = ratesOf(run);
   const points = (name) => steps.filter((step) => hasEnough(step.latency_us.calls, name))
-    .map((step) => [step.answered, step.latency_us[name]]);
+    .map((step) => [step.answered, step.latency_us[name], step.keeps_limit === false]);
   drawRates(plot(made), AT_RATE.map((name) => ({ name, points: points(name) })), "--series", found);
   const rows = steps.map((step) => [
     step.confirmation && step.keeps_limit ? element("b", {}, count(found)) : count(step.rate),

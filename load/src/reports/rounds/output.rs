@@ -117,7 +117,11 @@ impl Rounds {
             let number = if matches!(figure, Figure::Throughput) { short_count } else { time_text };
             let mut row = vec![figure.names().1.to_owned()];
             let levels = series.iter().map(|series| figure.level(series, look));
-            row.extend(levels.map(|level| text(level, number)));
+            // Three intervals do not fit 80 columns, and the verdict comes from that of the change.
+            row.extend(levels.map(|level| match level {
+                Some(level) if pairs.is_some() => number(level.value),
+                _ => text(level, number),
+            }));
             let change = pairs.as_ref().map(|pairs| figure.change(pairs, look));
             row.extend(change.map(|change| text(change, |it| format!("{it:+.1}%"))));
             table.row(row);
