@@ -15,8 +15,8 @@ function ratesOf(run) {
 }
 
 // Each curve has points [throughput, latency]. An overloaded cluster answers less at a higher rate,
-// and uPlot cannot draw a line that turns back, so a hook joins the points. A third element leaves a
-// point out of the line, as for a search's failed probes.
+// and uPlot cannot draw a line that turns back, so a hook joins the points. A third element leaves
+// a point out of the line, as for a search's failed probes.
 function drawRates(place, curves, palette, found) {
   const x = [...new Set(curves.flatMap(({ points }) => points.map(([at]) => at)))];
   x.sort((a, b) => a - b);
