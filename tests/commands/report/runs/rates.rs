@@ -17,7 +17,8 @@ fn each_rate_has_its_figures_and_the_warm_up_has_none() {
     assert_eq!([0, 1].map(|step| printed["steps"][step]["rate"].clone()), [311, 733]);
     assert!(printed["steps"][1]["processor"]["client_busy"].as_f64() > Some(0.0));
     let plain = text(&stage.command(&format!("{words} --output plain")).output().unwrap().stdout);
-    let rates = plain.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok());
+    let rows = plain.lines().skip_while(|line| !line.starts_with("rate "));
+    let rates = rows.filter_map(|line| line.split_whitespace().next()?.parse().ok());
     assert_eq!(rates.collect::<Vec<u64>>(), [311, 733], "{plain}");
 }
 
