@@ -13,7 +13,7 @@
 //! | part | modules |
 //! | --- | --- |
 //! | workload | `plan` reads flags and files; `workload` or `trace` gives requests to `call` |
-//! | pacing | `worker` in a closed loop; `pacer`, `schedule`, `timer` and `window` in an open one; `search` |
+//! | pacing | `worker` (closed loop); `pacer`, `schedule`, `timer`, `window` (open); `search` |
 //! | recording | `meter` for latencies, `outcome` and `achieved` for counts |
 //! | report | `report` and `bottleneck` |
 //!

@@ -21,7 +21,7 @@ pub(super) struct Achieved {
     pub(super) ranks: Ranks,
 }
 
-/// What reads and scans have returned.
+/// Counts the values and pairs that reads and scans return.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Found {
     /// Operations that found nothing.

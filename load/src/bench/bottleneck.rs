@@ -20,6 +20,8 @@ const BEHIND_PARTS: u32 = 10;
 const BACKLOG_MIN: Duration = Duration::from_millis(1);
 /// A quota that throttles for this share of the time limits the rate, and not only the tail.
 const THROTTLED: f64 = 0.1;
+/// The order of keys limits a replay if it takes more than this share of the calls' time.
+const ORDER_SHARE_MIN: f64 = 0.5;
 
 /// A part that limits a step, as a word and as a sentence.
 type Named = (&'static str, &'static str);
@@ -133,7 +135,7 @@ pub(super) fn limit(step: &Tally, plan: &Plan) -> Named {
         ("quota", "A processor quota throttled the client: raise or remove its CPU limit.")
     } else if !is_limited || step.latencies.contains_key(FAILED) {
         resource
-    } else if order_share(step) > 0.5 && stores.busiest_core < SATURATED {
+    } else if order_share(step) > ORDER_SHARE_MIN && stores.busiest_core < SATURATED {
         ("key-order", "The replay keeps each key's requests in order, so hot keys held it back.")
     } else if step.starved > step.length() / 2 {
         ("trace", "The client waited for the trace's lines, which one thread reads.")

@@ -17,6 +17,8 @@ const PERIOD: Duration = Duration::from_millis(10);
 const ALWAYS_BUSY: f64 = 0.97;
 /// Below this share, the bound grows in proportion.
 const MOSTLY_BUSY: f64 = 0.9;
+/// The bound shrinks by one part in so many.
+const SHRINK_PARTS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Window {
@@ -52,7 +54,7 @@ impl Window {
     /// The steps are small, because each one ends or starts tasks and leaves a gap in the calls.
     fn adapt(&mut self, busy: f64, in_flight: usize) {
         let calls = match busy {
-            ALWAYS_BUSY.. => self.calls.min(in_flight) * 15 / 16,
+            ALWAYS_BUSY.. => self.calls.min(in_flight) * (SHRINK_PARTS - 1) / SHRINK_PARTS,
             MOSTLY_BUSY.. => self.calls,
             _ => length(whole(real(self.calls as u64) * MOSTLY_BUSY / busy)).min(2 * self.calls),
         };
