@@ -76,6 +76,7 @@ impl<R: SystemRegion> Coordinator<R> {
         if self.transport().credentials().mode() == Mode::Tls {
             return Ok(());
         }
+        self.refresh_stores().await?;
         self.transport().require_feature(Features::USERS).await.map_err(|store| {
             let store = self.transport().with_version(store);
             Refusal::invalid(format!(

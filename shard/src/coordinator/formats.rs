@@ -108,7 +108,7 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     async fn accepted_by_each(&self) -> Result<Vec<(StoreId, FormatSet)>, Refusal> {
-        self.region.learn_stores(&self.store_records().await?);
+        self.refresh_stores().await?;
         let mut accepted = self.transport().accepted_formats().await;
         accepted.push((self.store(), self.region.accepted_formats()));
         Ok(accepted)

@@ -25,6 +25,13 @@ impl<R: SystemRegion> Coordinator<R> {
         Ok(entries.into_iter().map(record).collect())
     }
 
+    /// Brings this core's copy of the list up to date, before a decision that needs all stores.
+    /// After a restart or an election, the copy may lack the store that joined last.
+    pub(super) async fn refresh_stores(&self) -> Result<(), Refusal> {
+        self.region.learn_stores(&Box::pin(self.store_records()).await?);
+        Ok(())
+    }
+
     /// Adds a store to the cluster. A store that asks again with the same token gets the same id.
     /// One with a certificate gets the id of that, or nothing.
     pub(crate) async fn enter(

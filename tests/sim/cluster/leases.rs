@@ -1,6 +1,7 @@
 //! Leases and the outcomes of commits, step by step. `campaign` plays them amid all faults.
 
 mod campaign;
+mod first;
 mod holders;
 mod keepers;
 mod lookalikes;

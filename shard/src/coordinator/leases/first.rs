@@ -33,6 +33,7 @@ pub(super) async fn begin(
     coordinator: &Coordinator<impl SystemRegion>,
     call: LeaseCall,
 ) -> Result<(), Refusal> {
+    coordinator.refresh_stores().await?;
     coordinator.transport().require_feature(Features::LEASES).await.map_err(|store| {
         let store = coordinator.transport().with_version(store);
         let why = "is of an earlier release, or does not answer";
