@@ -102,7 +102,8 @@ pub(crate) enum Mode {
     Region(RegionArguments),
     /// Shows a cluster's stores and regions, and changes who keeps and who leads them.
     ///
-    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
+    /// the change was made.
     Cluster(ClusterArguments),
     /// Shows a cluster live: stores, cores, regions by load, calls and a heat map of the keys.
     ///
@@ -123,22 +124,26 @@ pub(crate) enum Mode {
     Cert(CertArguments),
     /// Manages the users of a secure cluster, and limits their rates.
     ///
-    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
+    /// the change was made.
     User(AccessArguments<UserCommand>),
     /// Manages roles: which prefixes of keys may be read and written.
     ///
-    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
+    /// the change was made.
     Role(AccessArguments<RoleCommand>),
     /// Manages the tokens with which users log in and new stores join.
     ///
-    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
+    /// the change was made.
     Token(AccessArguments<TokenCommand>),
     /// Manages quotas: how much space the keys with a prefix may take. It needs no users.
     ///
     /// Above a quota, writes that add data are refused, while reads and deletes go on. After the
     /// first quota, the stores cannot go back to release 0.3.0.
     ///
-    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
+    /// the change was made.
     Quota(AccessArguments<limits::QuotaCommand>),
     /// Measures a store or cluster, and writes a report of its latencies.
     Bench(Box<BenchArguments>),

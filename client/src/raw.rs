@@ -25,7 +25,7 @@ impl Cluster {
         }
     }
 
-    /// Writes a key, for ever or for a time.
+    /// Writes a key. With a `ttl`, it expires after that time.
     pub async fn put(
         &self,
         family: ColumnFamily,

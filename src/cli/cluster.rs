@@ -197,8 +197,8 @@ pub(crate) enum ClusterCommand {
         /// and let the regions go on that damage has stopped. The cluster keeps its id.
         #[arg(long, requires = "yes", group = "loss")]
         damaged: bool,
-        /// Do it. The cluster gets a new id, so that the lost stores can't disturb it if they come
-        /// back.
+        /// Do it. With `--lost` the cluster gets a new id, so that the lost stores can't disturb it
+        /// if they come back.
         #[arg(long, requires = "loss")]
         yes: bool,
     },

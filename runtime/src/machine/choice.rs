@@ -19,8 +19,8 @@ pub enum Io {
     Auto,
     /// io_uring, through glommio.
     Uring,
-    /// epoll for sockets, and a few threads for files. It takes more processor time. It also works
-    /// on file systems without direct I/O.
+    /// epoll for sockets, and a few threads for files. It also works on file systems without direct
+    /// I/O.
     Portable,
 }
 

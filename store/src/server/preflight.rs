@@ -87,8 +87,8 @@ fn choose_backend(config: &Config, machine: &MachineConfig, files_max: u64) -> R
         }
     };
     log::warn!(
-        "falling back to portable I/O (epoll, and threads for files), which is as durable but \
-         costs more processor time, because {refusal}"
+        "falling back to portable I/O (epoll, and threads for files), which is as durable, \
+         because {refusal}"
     );
     Ok(Io::Portable)
 }

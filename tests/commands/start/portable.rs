@@ -70,7 +70,7 @@ fn a_demo_without_io_uring_is_a_cluster_and_says_what_that_costs() {
     assert_eq!(printed(&["raw", "--connect", &addresses[2], "get", "greeting"]), "hello\n");
     let said = || fs::read_to_string(&log).unwrap();
     assert!(until(|| said().contains(FALLBACK)), "{}", said());
-    assert!(said().contains("more processor time") && said().contains("seccomp"), "{}", said());
+    assert!(said().contains("is as durable") && said().contains("seccomp"), "{}", said());
     let pid = rustix::process::Pid::from_child(&demo);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
     assert!(demo.wait().unwrap().success());
