@@ -38,12 +38,14 @@ impl Found {
         self.value_bytes += value.unwrap_or_default().len() as u64;
     }
 
-    pub(super) fn note_scan(&mut self, pairs: usize) {
-        self.absent += u64::from(pairs == 0);
-        self.scan_pairs += pairs as u64;
+    pub(super) fn note_scan<K>(&mut self, pairs: impl IntoIterator<Item = (K, impl AsRef<[u8]>)>) {
+        let before = self.values;
+        pairs.into_iter().for_each(|(_, value)| self.note_read(Some(value.as_ref())));
+        self.absent += u64::from(self.values == before);
+        self.scan_pairs += self.values - before;
     }
 
-    /// The mean bytes of the values that reads have found.
+    /// The mean bytes of the values that reads and scans have found.
     pub(super) fn value_size(&self) -> Option<u64> {
         self.value_bytes.checked_div(self.values)
     }

@@ -120,6 +120,12 @@ pub(super) fn order_share(step: &Tally) -> f64 {
     waits / if is_open { seconds + waits } else { seconds.max(waits) }.max(f64::EPSILON)
 }
 
+/// Whether one slow answer explains most of the backlog. A hot key's grows from many answers.
+fn has_stalled(step: &Tally) -> bool {
+    let services = step.latencies.iter().filter(|(tag, _)| tag.ends_with(SERVICE));
+    services.map(|(_, it)| it.max()).max() > step.lateness.as_ref().map(|it| it.max() / 2)
+}
+
 /// The part that limited a step.
 pub(super) fn limit(step: &Tally, plan: &Plan) -> Named {
     let resource = saturated(step, plan.grows());
@@ -127,6 +133,7 @@ pub(super) fn limit(step: &Tally, plan: &Plan) -> Named {
     let is_limited = resource.0 != "none" || step.is_kept == Some(false);
     let throttled_min = if step.is_kept == Some(false) { THROTTLED_SHARE_MIN } else { THROTTLED };
     let threads = plan.options.threads;
+    let is_held_in_order = order_share(step) > ORDER_SHARE_MIN && !has_stalled(step);
     if step.lacks_descriptors {
         ("descriptors", descriptors::ADVICE)
     } else if stores.throttled >= throttled_min {
@@ -135,7 +142,7 @@ pub(super) fn limit(step: &Tally, plan: &Plan) -> Named {
         ("quota", "A processor quota throttled the client: raise or remove its CPU limit.")
     } else if !is_limited || step.latencies.contains_key(FAILED) {
         resource
-    } else if order_share(step) > ORDER_SHARE_MIN && stores.busiest_core < SATURATED {
+    } else if is_held_in_order && stores.busiest_core < SATURATED {
         ("key-order", "The replay keeps each key's requests in order, so hot keys held it back.")
     } else if step.starved > step.length() / 2 {
         ("trace", "The client waited for the trace's lines, which one thread reads.")
@@ -212,6 +219,19 @@ mod tests {
         );
         assert!(advice(8, |it| it.starved = Duration::MAX).contains("trace's lines"));
         assert!(advice(8, |it| it.order_waits = Duration::MAX).contains("in order"));
+    }
+
+    #[test]
+    fn a_stall_of_the_stores_is_not_blamed_on_hot_keys() {
+        let plan = crate::bench::plan::tests::plan("raw --rate 9").unwrap();
+        for (service, expected) in [(10, "key-order"), (1000, "stores")] {
+            let (mut step, mut calls) = (Tally::default(), crate::reports::histogram());
+            (step.missed, step.order_waits) = (1, Duration::MAX);
+            step.lateness.insert(calls.clone()).record(1000).unwrap();
+            calls.record(service).unwrap();
+            step.latencies.insert(format!("update{SERVICE}"), calls);
+            assert_eq!(limit(&step, &plan).0, expected);
+        }
     }
 
     #[test]

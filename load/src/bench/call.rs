@@ -227,7 +227,7 @@ fn nothing<T>(_: T) -> Found {
 fn note_reply(found: &mut Found, reply: &RawReply, is_write: bool) -> Result<(), Error> {
     match reply {
         RawReply::Value(value) => found.note_read(value.as_deref()),
-        RawReply::Page(page) => found.note_scan(page.pairs.len()),
+        RawReply::Page(page) => found.note_scan(page.pairs.iter()),
         RawReply::Results(results) => {
             if is_write {
                 Error::check_writes(results)?;

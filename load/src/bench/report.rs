@@ -23,7 +23,7 @@ const ORDER_PERCENT_MIN: f64 = 20.0;
 pub(super) struct Report<'a> {
     plan: &'a Plan,
     outcome: &'a Outcome,
-    whole: Tally,
+    pub(super) whole: Tally,
 }
 
 impl<'a> Report<'a> {
@@ -62,7 +62,7 @@ impl<'a> Report<'a> {
     }
 
     /// The reasons why the figures of a run that went well may mislead.
-    fn warnings(&self) -> Vec<String> {
+    pub(super) fn warnings(&self) -> Vec<String> {
         let Tally { reads, not_found, .. } = self.whole;
         let absent = (not_found > reads / NOT_FOUND_ONE_IN).then(|| {
             format!("{not_found} of {reads} reads found nothing, and such reads are cheap.")

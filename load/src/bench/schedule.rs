@@ -110,6 +110,9 @@ impl Schedule {
     pub(super) fn randomize(&mut self, seeds: &mut Random) {
         for part in &mut self.parts {
             part.gaps = Some(Random(seeds.next()));
+            // A gap comes first, or each rate would have a call too many.
+            part.next = 0.0;
+            part.advance();
         }
     }
 
@@ -201,6 +204,14 @@ mod tests {
         assert!(schedule.missed(Duration::MAX).sum::<u64>().abs_diff(10_000) < 10);
         while schedule.take(Duration::ZERO, false).is_some() {}
         assert_eq!(schedule.missed(Duration::MAX).sum::<u64>(), 0);
+    }
+
+    #[test]
+    fn random_arrivals_add_no_call_to_short_steps() {
+        let mut schedule = Schedule::new(&[2; 500], 1, Duration::ZERO, SECOND, Share::WHOLE);
+        schedule.randomize(&mut Random(1));
+        let calls = std::iter::from_fn(|| schedule.take(Duration::ZERO, false)).count();
+        assert!(calls.abs_diff(1000) < 100, "{calls}");
     }
 
     #[test]

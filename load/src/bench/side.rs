@@ -104,7 +104,8 @@ async fn serve(
         if let Some((_, error)) = &outcome.first_error {
             say(format!("pinion: a call failed: {error}"));
         }
-        let whole = outcome.whole();
+        let report = Report::new(&plan, &outcome);
+        let (warnings, whole) = (report.warnings(), report.whole);
         if whole.lacks_descriptors {
             say(descriptors::ADVICE);
         }
@@ -122,6 +123,7 @@ async fn serve(
             "client_busy": whole.client.busy,
             "removes": plan.shape.removes(),
             "neighbours": outcome.neighbours,
+            "warnings": warnings,
         });
         round = Round { summary, latencies: whole.latencies };
     }

@@ -63,7 +63,7 @@ async fn try_once(
         match step {
             Request::Read(key) => found.note_read(transaction.get([key]).await?[0].as_deref()),
             Request::Scan(key, limit) => {
-                found.note_scan(transaction.scan(scan(key, *limit, mode)).await?.len());
+                found.note_scan(transaction.scan(scan(key, *limit, mode)).await?);
             }
             Request::Update(key, value) | Request::Insert(key, value) => {
                 transaction.put(key, value.bytes());

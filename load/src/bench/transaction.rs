@@ -26,7 +26,7 @@ async fn play(
     match request {
         Request::Read(key) => found.note_read(transaction.get(key).await?.as_deref()),
         Request::Scan(key, limit) => {
-            found.note_scan(transaction.scan(scan(key, *limit, mode)).await?.len());
+            found.note_scan(transaction.scan(scan(key, *limit, mode)).await?);
         }
         Request::Update(key, value) | Request::Insert(key, value) => {
             transaction.put(key, value.bytes())?;

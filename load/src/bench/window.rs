@@ -24,13 +24,15 @@ const SHRINK_PARTS: usize = 16;
 pub(super) struct Window {
     calls: usize,
     calls_max: usize,
-    /// The start of the period; `None` without a backlog.
+    /// The start of the period. Reading the meter takes system calls, so only a late call does it.
     period: Option<(Instant, UsageMeter)>,
+    /// Whether a call of the period was on time.
+    has_caught_up: bool,
 }
 
 impl Window {
     pub(super) fn new(calls_max: usize) -> Self {
-        Self { calls: calls_max, calls_max, period: None }
+        Self { calls: calls_max, calls_max, ..Self::default() }
     }
 
     pub(super) fn calls(&self) -> usize {
@@ -40,14 +42,17 @@ impl Window {
     /// Notes a call that starts at `time`.
     pub(super) fn note(&mut self, planned: Instant, time: Instant, in_flight: usize) {
         if time.since(planned) < PERIOD {
-            *self = Self::new(self.calls_max);
+            self.calls = self.calls_max;
+            self.has_caught_up = self.period.is_some();
             return;
         }
         let (start, meter) = self.period.get_or_insert_with(|| (now(), UsageMeter::begin()));
         if time.since(*start) >= PERIOD {
             *start = now();
             let usage = meter.read(0);
-            self.adapt(usage.busy.div_duration_f64(usage.elapsed), in_flight);
+            if !std::mem::take(&mut self.has_caught_up) {
+                self.adapt(usage.busy.div_duration_f64(usage.elapsed), in_flight);
+            }
         }
     }
 
@@ -75,5 +80,15 @@ mod tests {
         }
         window.note(Instant::default(), Instant::default(), 1);
         assert_eq!(window.calls(), 4096);
+    }
+
+    #[test]
+    fn late_calls_among_punctual_ones_share_a_reading_of_the_meter() {
+        let (mut window, early) = (Window::new(4096), Instant::default());
+        let starts = [early, early + PERIOD, early].map(|planned| {
+            window.note(planned, early + PERIOD, 1);
+            window.period.as_ref().map(|it| it.0)
+        });
+        assert!(starts[0].is_some() && starts == [starts[0]; 3]);
     }
 }

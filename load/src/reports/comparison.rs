@@ -90,6 +90,14 @@ impl Comparison {
             }
             warnings.extend(found.iter().map(|text| format!("{}: {text}", run.name())));
         }
+        let logs = runs.iter().filter(|run| run.summary["batch"].is_null());
+        let has_only = |tag: &str| {
+            logs.clone().any(|run| run.whole.latencies.keys().map(String::as_str).eq([tag]))
+        };
+        if has_only("read-modify-write") && (has_only("read") || has_only("update")) {
+            let text = "merged: YCSB's files repeat operations; join those of one run with `cat`";
+            warnings.push(text.to_owned());
+        }
         if let ([first, parts @ .., _], true) = (&self.runs[..], self.has_sum) {
             for part in parts {
                 let found = differences::between(&part.summary, &first.summary, first.name());

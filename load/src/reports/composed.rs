@@ -63,6 +63,9 @@ impl Composed {
         add_counts(&mut self.fields["errors_by_kind"], errors, kinds);
         let neighbours = self.fields["neighbours"].as_u64().max(summary["neighbours"].as_u64());
         self.fields["neighbours"] = neighbours.into();
+        if let warnings @ [_, ..] = &super::differences::carried(summary)[..] {
+            self.fields["warnings"] = warnings.into();
+        }
     }
 
     /// Adds those counts of a rate that the log does not have.

@@ -25,6 +25,16 @@ pub(super) const OBJECTS: [(&str, &str); 3] =
 const CLUSTER: &str = "the cluster's ";
 /// Flags that the summaries of earlier versions have only in their command.
 const FLAGS: [&str; 5] = ["--one-call", "--across", "--snapshot", "--through-store", "--no-load"];
+/// The beginnings of a run's own warnings that its counts do not give.
+const CARRIED: [&str; 3] = ["Reads found", "Calls spent", "The client has"];
+
+/// The warnings of a run that also hold for a comparison or a sum with it.
+pub(super) fn carried(summary: &Value) -> Vec<String> {
+    let all = summary["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    // Rounds put the name of their only side first.
+    let all = all.map(|it| it.trim_start_matches("run: "));
+    all.filter(|it| CARRIED.iter().any(|start| it.starts_with(start))).map(Into::into).collect()
+}
 
 /// The reasons why the figures of a summary may mislead.
 pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
@@ -40,7 +50,15 @@ pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
         && is_skewed(baseline)
         && summary["key_choice"] != baseline["key_choice"];
     let other_keys = "the baseline is from a version of pinion that chooses keys differently";
+    let mut steps = summary["steps"].as_array().into_iter().flatten();
+    let was_throttled = steps.any(|step| step["processor"]["limit"] == "quota");
+    // Rounds do not watch the stores, and know only the setting, such as `500m on 2, none on 1`.
+    let quota = summary["cluster"]["processor_quota"].as_str().filter(|quota| {
+        summary["in_rounds"] == true && quota.split(' ').any(|word| word.ends_with('m'))
+    });
     let own = [
+        was_throttled.then(|| "a processor quota limited it".to_owned()),
+        quota.map(|it| format!("a processor quota ({it}) may have throttled its stores")),
         count("errors").map(|it| format!("{it} calls failed, and are not among its latencies")),
         // A search overloads the stores on purpose.
         count("missed")
@@ -55,7 +73,8 @@ pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
         searches_differ.then(|| "only one search confirmed its rate, which lowers it".to_owned()),
         has_other_keys.then(|| other_keys.to_owned()),
     ];
-    own.into_iter().flatten().chain(between(summary, baseline, "the baseline")).collect()
+    let own = own.into_iter().flatten().chain(carried(summary));
+    own.chain(between(summary, baseline, "the baseline")).collect()
 }
 
 /// A sentence for each property in which a summary differs from another. One further sentence
@@ -146,6 +165,23 @@ mod tests {
             let found = warnings(&summary, &baseline);
             assert!(found.len() == 1 && found[0].contains(said), "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_quota_is_named_even_if_both_runs_have_it() {
+        let rounds = |quota| json!({ "in_rounds": true, "cluster": { "processor_quota": quota } });
+        let run = |limit| json!({ "steps": [{ "processor": { "limit": limit } }] });
+        let all = [rounds("none on 2, 500m on 1"), rounds("none"), run("quota"), run("stores")];
+        let named = all.map(|it| warnings(&it, &it).concat().contains("a processor quota"));
+        assert_eq!(named, [true, false, true, false]);
+    }
+
+    #[test]
+    fn the_same_misses_are_no_change_from_a_version_that_did_not_count_scans() {
+        let mut old = json!({ "operations": 1000, "not_found": 250, "reads": 1000 });
+        let new = old.clone();
+        (old["reads"], old["achieved"]) = (500.into(), json!({ "scan_length": 9 }));
+        assert_eq!(warnings(&new, &old), ["250 reads found nothing"]);
     }
 
     #[test]

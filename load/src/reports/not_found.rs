@@ -15,15 +15,20 @@ pub(super) struct NotFound {
     operations: u64,
     /// Earlier versions do not count them.
     reads: Option<u64>,
+    /// Release 0.3.0 does not count scans as reads.
+    lacks_scans: bool,
 }
 
 impl NotFound {
     /// The counts of a run's summary. A log alone has none.
     pub(super) fn of(summary: &Value) -> Option<Self> {
+        let achieved = &summary["achieved"];
         Some(Self {
             count: summary["not_found"].as_u64()?,
             operations: summary["operations"].as_u64()?,
             reads: summary["reads"].as_u64(),
+            lacks_scans: achieved["scan_length"].is_number()
+                && achieved.get("read_size_bytes").is_none(),
         })
     }
 
@@ -36,8 +41,8 @@ impl NotFound {
     /// A sentence, if the share differs from the baseline's by more than chance.
     pub(super) fn change_from(self, baseline: Self) -> Option<String> {
         let (totals, noun) = match baseline.reads.zip(self.reads) {
-            Some(reads) => (reads, "reads"),
-            None => ((baseline.operations, self.operations), "operations"),
+            Some(reads) if self.lacks_scans == baseline.lacks_scans => (reads, "reads"),
+            _ => ((baseline.operations, self.operations), "operations"),
         };
         let (before, after) =
             (totals.0.max(baseline.count) as f64, totals.1.max(self.count) as f64);

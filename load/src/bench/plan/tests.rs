@@ -73,7 +73,7 @@ fn assert_achieves(plan: &Plan, expected: &[(&str, f64)]) {
         let action = generator.next().unwrap();
         achieved.note(&generator.request(action));
         if let Action::Scan(_, pairs) = action {
-            achieved.found.note_scan(pairs);
+            achieved.found.note_scan(vec![((), ""); pairs]);
         }
     }
     achieved.ranks = generator.ranks;

@@ -16,14 +16,17 @@ const TITLES: [(Column, &str); 7] = [
     (Column::Client, "client clientid"),
 ];
 /// The endings of a title, and how many such units a second has.
-const UNITS: [(f64, &str); 4] = [
+const UNITS: [(f64, &str); 5] = [
+    (1.0 / 86_400.0, "days"),
     (1.0, " s sec secs seconds utc b bytes"),
     (1e3, "ms msec millis milliseconds"),
     (1e6, "us µs usec micros microseconds"),
     (1e9, "ns nsec nanos nanoseconds"),
 ];
+/// Words of titles that mean neither a size nor a time to live, wherever they stand.
+const RESULTS: &str = "latency elapsed status result hit thread note comment";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
     Time,
     Operation,
@@ -67,10 +70,11 @@ impl Header {
             let word = title.replace(|c: char| !c.is_alphanumeric(), "");
             let known = TITLES.iter().find_map(|(column, names)| {
                 let mut endings = names.split(' ').filter_map(|name| word.strip_prefix(name));
-                let unit = |end| UNITS.iter().find(|(_, all)| all.split(' ').any(|it| it == end));
-                Some((*column, endings.find_map(unit)?.0))
+                Some((*column, endings.find_map(unit)?))
             });
-            let (column, unit) = known.unwrap_or((Column::Unknown, 1.0));
+            let ending = title.rsplit(|c: char| !c.is_alphanumeric()).find(|it| !it.is_empty());
+            let unknown = (Column::Unknown, ending.and_then(unit).unwrap_or(1.0));
+            let (column, unit) = known.unwrap_or(unknown);
             if column == Column::Unknown && !word.is_empty() {
                 header.unknown.push(excerpt(title.trim().as_bytes()));
             }
@@ -102,7 +106,18 @@ impl Header {
         columns.all(|(index, it)| *it == Column::Unknown || format.get(index) == Some(it))
     }
 
-    pub(super) fn in_second(&self, column: Column) -> f64 {
-        self.columns.iter().position(|it| *it == column).map_or(1.0, |index| self.units[index])
+    pub(super) fn has_results(&self) -> bool {
+        self.unknown.iter().any(|title| RESULTS.split(' ').any(|word| title.contains(word)))
     }
+
+    /// Without a known title, the time is the first column.
+    pub(super) fn in_second(&self, column: Column) -> f64 {
+        let index = self.columns.iter().position(|it| *it == column);
+        let index = index.or((column == Column::Time).then_some(0));
+        index.and_then(|index| self.units.get(index).copied()).unwrap_or(1.0)
+    }
+}
+
+fn unit(ending: &str) -> Option<f64> {
+    UNITS.iter().find(|(_, all)| all.split(' ').any(|it| it == ending)).map(|it| it.0)
 }

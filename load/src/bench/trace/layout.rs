@@ -56,6 +56,7 @@ impl Layout {
         // In these two forms, a column with an unknown title has the meaning of its position.
         let mut layouts = vec![new(TWITTER, b',', false), new(PLAIN, space, true)];
         layouts.retain(|layout| !is_titled || header.agrees_with(&layout.columns));
+        layouts.retain(|layout| !(is_titled && layout.has_words && header.has_results()));
         let mut formats = if is_titled { vec![&header.columns[..]] } else { vec![TWITTER, PLAIN] };
         formats.retain(|format| header.agrees_with(format));
         layouts.extend(formats.iter().flat_map(|it| SEPARATORS.map(|mark| new(it, mark, false))));
@@ -75,12 +76,26 @@ impl Layout {
     pub(super) fn read<'a>(&self, line: &'a [u8]) -> anyhow::Result<Fields<'a>> {
         let cells = || self.fields(self.split(line, self.separator, true)?);
         // Below a header, a space between tabs belongs to its cell, and a cell may be empty.
-        let has_cells = || line.contains(&b' ') || line.windows(2).any(|two| two == b"\t\t");
-        if self.has_words && self.has_header && self.separator == b'\t' && has_cells() {
+        if self.has_header && self.has_two_readings(line) {
             return cells().or_else(|_| self.first_try(line));
         }
         let may_retry = self.has_words || self.has_header;
         self.first_try(line).or_else(|error| if may_retry { cells() } else { Err(error) })
+    }
+
+    fn has_two_readings(&self, line: &[u8]) -> bool {
+        let has_cells = || line.contains(&b' ') || line.windows(2).any(|two| two == b"\t\t");
+        self.has_words && self.separator == b'\t' && has_cells()
+    }
+
+    /// Whether the line is read as words, although its tabs alone give another key or size.
+    pub(super) fn shifts(&self, line: &[u8]) -> bool {
+        let cells = self.has_two_readings(line).then(|| self.split(line, b'\t', false));
+        let Some(Ok(cells)) = cells else { return false };
+        let differs = |words: Cells<'_>| words[..2] == cells[..2] && words != cells;
+        self.split(line, b' ', false).is_ok_and(differs)
+            && self.first_try(line).is_ok()
+            && !(self.has_header && self.fields(cells).is_ok())
     }
 
     fn first_try<'a>(&self, line: &'a [u8]) -> anyhow::Result<Fields<'a>> {

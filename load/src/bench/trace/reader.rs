@@ -10,16 +10,20 @@ use anyhow::{Context as _, ensure};
 use pinion_common::lines::Lines;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::io::{Cursor, Read};
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
+
+/// A spreadsheet saves the dates of this century as these numbers of days.
+const SPREADSHEET_DATES: Range<u64> = 36_526..73_051;
 
 pub(super) struct Reader {
     pub(super) lines: Lines,
     prefix: Vec<u8>,
     header: Header,
     layout: Option<Layout>,
-    /// Only the first reading of a file prints notices.
-    is_first: bool,
+    /// Only the first reading of a file prints notices, each once.
+    tells: bool,
     time_form: Option<&'static str>,
     /// The times of the first and the latest request.
     times: Option<(Duration, Duration)>,
@@ -38,7 +42,7 @@ impl Reader {
             prefix: prefix.to_vec(),
             header: Header::default(),
             layout: None,
-            is_first,
+            tells: is_first,
             time_form: None,
             times: None,
             resolution: Duration::from_secs(1),
@@ -87,10 +91,14 @@ impl Reader {
         };
         let Fields { time, time_form, has_fraction, kind, key, key_size, size, ttl } =
             layout.read(line)?;
-        if std::mem::take(&mut self.is_first) && !self.header.unknown.is_empty() {
-            let fate =
-                if layout.columns == self.header.columns { "ignored" } else { "read by position" };
-            say(format!("pinion: unknown columns are {fate}: {}", self.header.unknown.join(", ")));
+        if self.tells && self.times.is_none() {
+            tell_guesses(&self.header, layout, time);
+        }
+        if self.tells && layout.shifts(line) {
+            let notice =
+                "spaces and repeated tabs count as one separator; use commas to avoid that";
+            say(format!("pinion: {}: {notice}", self.place()));
+            self.tells = false;
         }
         if has_fraction {
             self.resolution = Duration::ZERO;
@@ -112,6 +120,18 @@ impl Reader {
         full.resize(length(key_size), b' ');
         let time = time.saturating_sub(first);
         Ok(Entry { time, kind, hash: hasher.finish(), key: full, size, ttl })
+    }
+}
+
+/// Says what the header and the first time leave open.
+fn tell_guesses(header: &Header, layout: &Layout, time: Duration) {
+    if header.in_second(Column::Time) <= 1.0 && SPREADSHEET_DATES.contains(&time.as_secs()) {
+        say("pinion: times count as seconds; give a spreadsheet's dates the title `time_days`");
+    }
+    if !header.unknown.is_empty() {
+        let by_position = format!("read by position, as in {:?}", layout.columns);
+        let fate = if layout.columns == header.columns { "ignored" } else { &by_position };
+        say(format!("pinion: unknown columns are {fate}: {}", header.unknown.join(", ")));
     }
 }
 

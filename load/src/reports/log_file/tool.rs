@@ -100,7 +100,8 @@ fn ycsb_kind(tag: &str, tags: &BTreeSet<String>) -> Option<String> {
         _ => operation,
     };
     let suffix = if tags.contains(&format!("Intended-{tag}")) { SERVICE } else { "" };
-    (!matches!(kind, "CLEANUP" | "VERIFY")).then(|| format!("{}{suffix}", kind.to_lowercase()))
+    let is_part = kind == "VERIFY" && !tags.iter().all(|tag| tag.contains(kind));
+    (kind != "CLEANUP" && !is_part).then(|| format!("{}{suffix}", kind.to_lowercase()))
 }
 
 /// `-st` is the service time. A fixed rate adds the response time `-rt` and the wait `-wt`.

@@ -6,6 +6,7 @@
 use super::estimate::{Estimate, Look};
 use super::{Figure, ROUNDS_IN_TURN, SIDES, Sample, Series};
 use crate::reports::figures::change_percent;
+use crate::reports::has_enough;
 
 /// Fewer pairs of rounds say too little about their own noise.
 const PAIRS_MIN: usize = 8;
@@ -77,7 +78,9 @@ impl Judgement {
             if low > margin {
                 losses.push(format!("{name} is worse by {low:.1}% to {high:.1}%"));
             } else if is_open {
-                doubts.push(format!("{name} may be worse by up to {high:.1}%"));
+                let is_thin = !has_enough(sides[1].calls.len() / pairs.len() as u64, name);
+                let why = if is_thin { "; a round has too few calls for it" } else { "" };
+                doubts.push(format!("{name} may be worse by up to {high:.1}%{why}"));
             } else if figure.loss(&settled, look).is_some_and(is_likely) {
                 doubts.push(format!(
                     "{name} is worse late in each turn, so the candidate may leave work behind \

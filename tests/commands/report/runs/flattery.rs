@@ -42,6 +42,16 @@ fn scans_and_reads_count_what_they_return() {
     let reads = stage.json("bench raw --workload c --records 1 --operations 9 --no-load");
     assert_eq!(reads["achieved"]["read_size_bytes"], 7.0);
     assert!(reads["warnings"].to_string().contains("found 7 B"));
+    for (name, more) in [("scans", "scan --operations 9"), ("rounds", "c --rounds 2 --duration 1s")]
+    {
+        let words = format!("bench raw --records 1 --no-load --name {name} --workload {more}");
+        assert!(stage.json(&words)["warnings"].to_string().contains("found 7 B"), "{name}");
+        assert_refused(
+            &stage.command(&format!("report {name}")).output().unwrap(),
+            0,
+            &["found 7 B"],
+        );
+    }
 }
 
 #[test]
@@ -53,6 +63,42 @@ fn a_replay_says_that_the_order_of_a_hot_key_held_it_back() {
         stage.json("bench raw --trace trace")["warnings"].to_string().contains("order")
     };
     assert_eq!([1, 200].map(is_told), [true, false]);
+}
+
+#[test]
+fn a_trace_is_read_by_its_titles_and_a_guess_gets_a_notice() {
+    let stage = Stage::new();
+    for (lines, operations, ttl, notice) in [
+        ("time,op,key\n47514.5,get,a\n47514.51,get,b", 2, None, "`time_days`"),
+        ("time_days,op,key\n47514.5,get,a\n47514.51,get,b", 1, None, ""),
+        ("elapsed_ms,op,key\n0,get,a\n100,get,b", 2, None, "by position"),
+        ("time\top\tkey\tsize\tlatency_ms\n0\tset\ta\t4\t9", 1, None, "ignored"),
+        ("time\top\tkey\tsize\texpiry\n0\tset\ta\t4\t9", 1, Some(9.0), "Size, Ttl]"),
+        ("0\tset\titem 7\t9", 1, Some(9.0), "line 1 of trace: spaces"),
+        ("time\top\tkey\tsize\n0\tset\titem 7\t9", 1, None, ""),
+    ] {
+        std::fs::write(stage.directory.path().join("trace"), lines).unwrap();
+        let done = stage.command("bench raw --trace trace --duration 1m").output().unwrap();
+        assert_refused(&done, 0, &[notice]);
+        assert_eq!(text(&done.stderr).contains("pinion: "), !notice.is_empty(), "{done:?}");
+        assert_eq!(first_line(&done)["operations"], operations, "{lines}");
+        assert_eq!(first_line(&done)["achieved"]["ttl_seconds"].as_f64(), ttl, "{lines}");
+    }
+}
+
+#[test]
+fn the_files_of_one_run_of_ycsb_are_not_merged_in_silence() {
+    let stage = Stage::new();
+    let calls = "HISTFAAAACR4nJNpmSzMwMDAwgABzFCaEURYzzrFYP8BInCc8QI/AGElBcQ=";
+    for tag in ["READ", "VERIFY", "READ-MODIFY-WRITE"] {
+        let log = format!("#[Logging for: {tag}]\n0.0,1.0,0.1,{calls}\n");
+        std::fs::write(stage.directory.path().join(tag), log).unwrap();
+    }
+    for (other, is_told) in [("VERIFY", false), ("READ-MODIFY-WRITE", true)] {
+        let done = stage.command(&format!("report READ {other}")).output().unwrap();
+        assert_refused(&done, 0, &[]);
+        assert_eq!(text(&done.stderr).contains("`cat`"), is_told, "{done:?}");
+    }
 }
 
 #[test]
