@@ -53,7 +53,11 @@ fn a_store_without_its_data_directory_can_be_backed_up_and_does_not_stop_with_0(
     let server = Server::start(&directory, &["--config", &settings]);
     assert!(server.raw(&["put", "key", "kept"]).status.success());
     fs::remove_dir_all(&directory).unwrap();
-    assert!(until(|| cluster(&server, "status").status.code() == Some(1)));
+    // The status can be 1 for another cause before the store has checked its files.
+    assert!(until(|| {
+        let status = cluster(&server, "status");
+        status.status.code() == Some(1) && text(&status.stdout).contains("1: the data directory")
+    }));
     let refused = server.raw(&["put", "key", "lost"]);
     assert!(text(&refused.stderr).contains("the data directory"), "{}", text(&refused.stderr));
     done(home.path(), &server, "backup create saved");
