@@ -22,6 +22,8 @@ const BACKLOG_MIN: Duration = Duration::from_millis(1);
 const THROTTLED: f64 = 0.1;
 /// The order of keys limits a replay if it takes more than this share of the calls' time.
 const ORDER_SHARE_MIN: f64 = 0.5;
+/// An answer is a stall if it takes more than one part in so many of the greatest lateness.
+const STALL_PARTS: u64 = 2;
 
 /// A part that limits a step, as a word and as a sentence.
 type Named = (&'static str, &'static str);
@@ -123,7 +125,7 @@ pub(super) fn order_share(step: &Tally) -> f64 {
 /// Whether one slow answer explains most of the backlog. A hot key's grows from many answers.
 fn has_stalled(step: &Tally) -> bool {
     let services = step.latencies.iter().filter(|(tag, _)| tag.ends_with(SERVICE));
-    services.map(|(_, it)| it.max()).max() > step.lateness.as_ref().map(|it| it.max() / 2)
+    services.map(|(_, it)| it.max()).max() > step.lateness.as_ref().map(|it| it.max() / STALL_PARTS)
 }
 
 /// The part that limited a step.

@@ -50,7 +50,7 @@ pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
         && is_skewed(baseline)
         && summary["key_choice"] != baseline["key_choice"];
     let other_keys = "the baseline is from a version of pinion that chooses keys differently";
-    let mut steps = summary["steps"].as_array().into_iter().flatten();
+    let mut steps = summary["steps"].as_array().into_iter().flatten().chain([summary]);
     let was_throttled = steps.any(|step| step["processor"]["limit"] == "quota");
     // Rounds do not watch the stores, and know only the setting, such as `500m on 2, none on 1`.
     let quota = summary["cluster"]["processor_quota"].as_str().filter(|quota| {
@@ -174,6 +174,8 @@ mod tests {
         let all = [rounds("none on 2, 500m on 1"), rounds("none"), run("quota"), run("stores")];
         let named = all.map(|it| warnings(&it, &it).concat().contains("a processor quota"));
         assert_eq!(named, [true, false, true, false]);
+        let closed = json!({ "processor": { "limit": "quota" } });
+        assert_eq!(warnings(&closed, &closed), ["a processor quota limited it"]);
     }
 
     #[test]

@@ -53,7 +53,7 @@ fn a_store_and_the_command_line_work_without_io_uring() {
 }
 
 #[test]
-fn a_demo_without_io_uring_is_a_cluster_and_says_what_that_costs() {
+fn a_demo_without_io_uring_is_a_cluster_and_says_why() {
     let home = scratch();
     let log = home.path().join("log");
     let mut demo = without_io_uring(Command::new(PINION));

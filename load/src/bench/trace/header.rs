@@ -23,8 +23,10 @@ const UNITS: [(f64, &str); 5] = [
     (1e6, "us µs usec micros microseconds"),
     (1e9, "ns nsec nanos nanoseconds"),
 ];
-/// Words of titles that mean neither a size nor a time to live, wherever they stand.
+/// Words of titles that mean neither a size nor a time to live.
 const RESULTS: &str = "latency elapsed status result hit thread note comment";
+/// With one of these words, such a title may mean one after all, as in `result_size`.
+const AMOUNTS: &str = "size bytes len ttl expir count pairs rows results hits";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
@@ -106,8 +108,11 @@ impl Header {
         columns.all(|(index, it)| *it == Column::Unknown || format.get(index) == Some(it))
     }
 
+    /// Whether there are unknown titles, and all of them name results.
     pub(super) fn has_results(&self) -> bool {
-        self.unknown.iter().any(|title| RESULTS.split(' ').any(|word| title.contains(word)))
+        let has = |title: &str, words: &str| words.split(' ').any(|word| title.contains(word));
+        !self.unknown.is_empty()
+            && self.unknown.iter().all(|title| has(title, RESULTS) && !has(title, AMOUNTS))
     }
 
     /// Without a known title, the time is the first column.

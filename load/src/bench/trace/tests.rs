@@ -46,6 +46,15 @@ fn plain_requests_keep_their_times() {
 }
 
 #[test]
+fn only_columns_of_results_lose_the_meaning_of_their_position() {
+    for (titles, ttl) in [("result_size ttl", "9s"), ("sz hit_ttl", "9s"), ("size latency", "0ns")]
+    {
+        let text = format!("time op key {titles}\n0 put a 4 9\n");
+        assert_eq!(read(text.as_bytes(), "").unwrap(), [format!("0ns update 'a' 4 {ttl}")]);
+    }
+}
+
+#[test]
 fn a_wrong_line_is_named_with_its_cause() {
     for (text, cause) in [
         ("5,a,1,1,1,get,0\n5,a,1,1", "cut"),
