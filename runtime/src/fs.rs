@@ -313,6 +313,35 @@ pub async fn hard_link(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Resu
     }
 }
 
+/// Whether the file system reports further names of a file, as after `cp -al`. Some never do, so
+/// this cannot protect a file that the store itself has linked. A simulated disk reports none.
+#[doc(hidden)]
+pub async fn has_other_names(path: &Path) -> io::Result<bool> {
+    dispatch! {
+        real => os::fs::has_other_names(path.to_owned()).await,
+        simulated => Ok(false),
+    }
+}
+
+/// Makes an empty file under a provisional name. A leftover of that name is removed and not cut,
+/// because it may have another name in a copy of the directory. A simulated disk has no such copy.
+#[doc(hidden)]
+#[crate::compiled_once(?Send)]
+pub async fn create_provisional(path: &Path) -> io::Result<File> {
+    dispatch! {
+        real => {
+            let options = OpenOptions::write().create_new();
+            match options.open(path).await {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                opened => return opened,
+            }
+            remove_file(path).await?;
+            options.open(path).await
+        },
+        simulated => OpenOptions::write().create().truncate().open(path).await,
+    }
+}
+
 /// Whether [`hard_link`] has failed because there can be no such link, so that a copy has to do.
 #[doc(hidden)]
 pub fn is_link_refusal(error: &io::Error) -> bool {
@@ -342,12 +371,13 @@ pub async fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
     }
 }
 
-/// Removes a file that nobody has open, the large one a part at a time: a file system that tells
-/// the device of every freed block lets synced writes wait for it, some milliseconds for 64 MiB at
-/// once. A crash on the way leaves a shorter file. A file with other names loses this one only.
+/// Removes a file's name, and frees a large file a part at a time: a file system that tells the
+/// device of every freed block lets synced writes wait for it, some milliseconds for 64 MiB at
+/// once. Other names and open descriptors keep the whole content. A power cut on the way may bring
+/// the name back with a shorter file.
 pub async fn remove_large_file(path: impl AsRef<Path>) -> io::Result<()> {
     dispatch! {
-        real => os::fs::remove_large_file(path.as_ref().to_owned()).await,
+        real => os::removal::remove_large_file(path.as_ref().to_owned()).await,
         simulated(here) => simulated::remove_file(here, path.as_ref()).await,
     }
 }
@@ -421,7 +451,7 @@ pub async fn write_atomically(path: impl AsRef<Path>, bytes: &[u8]) -> io::Resul
     let path = path.as_ref();
     let mut provisional = path.as_os_str().to_owned();
     provisional.push(".new");
-    let file = OpenOptions::write().create().truncate().open(&provisional).await?;
+    let file = create_provisional(Path::new(&provisional)).await?;
     if !bytes.is_empty() {
         let mut buffer = Buffer::zeroed(bytes.len().next_multiple_of(ALIGNMENT));
         buffer[..bytes.len()].copy_from_slice(bytes);

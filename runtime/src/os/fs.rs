@@ -8,12 +8,6 @@ use crate::fs::DirEntry;
 use pinion_types::cold_sort::ColdSort as _;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// Bytes of a large file that are given back to the file system at a time, and the pause before the
-/// next. A file system that discards freed blocks keeps the disk busy meanwhile.
-const REMOVED_AT_ONCE_BYTES: u64 = 1 << 20;
-const REMOVE_PAUSE: Duration = Duration::from_millis(2);
 
 /// A lock file that is held.
 #[derive(Debug)]
@@ -91,50 +85,10 @@ pub(crate) async fn remove_file(path: PathBuf) -> io::Result<()> {
 }
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
-pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
-    check_anchor(&path).await?;
-    let mut opened = None;
-    loop {
-        let (path, file) = (path.clone(), opened.take());
-        let bytes = if super::pacing::is_hurried() { u64::MAX } else { REMOVED_AT_ONCE_BYTES };
-        opened = blocking(move || remove_part(&path, file, bytes)).await?;
-        if opened.is_none() {
-            return Ok(());
-        }
-        crate::sleep(REMOVE_PAUSE).await;
-    }
-}
-
-/// Cuts a part off the end of a large file, or removes what is left of it; `None` when it is gone.
-///
-/// The file stays open from one part to the next, because another file may get its name meanwhile.
-/// It is closed here and not on the core's thread: to close a removed file frees its blocks.
-fn remove_part(
-    path: &Path,
-    opened: Option<std::fs::File>,
-    bytes: u64,
-) -> io::Result<Option<std::fs::File>> {
+pub(crate) async fn has_other_names(path: PathBuf) -> io::Result<bool> {
     use std::os::unix::fs::MetadataExt;
-    let file = match opened {
-        Some(file) => file,
-        None => match std::fs::OpenOptions::new().write(true).open(path) {
-            // The file is read-only or another user's. Its removal needs only the directory.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                return std::fs::remove_file(path).map(|()| None);
-            }
-            opened => opened?,
-        },
-    };
-    let (metadata, named) = (file.metadata()?, std::fs::symlink_metadata(path)?);
-    if (named.dev(), named.ino()) != (metadata.dev(), metadata.ino()) {
-        return Ok(None);
-    }
-    if metadata.nlink() > 1 || metadata.len() <= bytes {
-        std::fs::remove_file(path)?;
-        return Ok(None);
-    }
-    file.set_len(metadata.len() - bytes)?;
-    Ok(Some(file))
+    // An open makes NFS ask its server, where a look at the name may be answered from a cache.
+    blocking(move || Ok(std::fs::File::open(path)?.metadata()?.nlink() > 1)).await
 }
 
 #[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]

@@ -12,4 +12,5 @@ pub(crate) mod net;
 pub(crate) mod pacing;
 pub(crate) mod process;
 pub(crate) mod random;
+pub(crate) mod removal;
 pub(crate) mod time;

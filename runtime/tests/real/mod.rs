@@ -21,6 +21,7 @@ macro_rules! on_both_machines {
 }
 
 mod files;
+mod shared_files;
 mod sockets;
 mod tasks;
 
