@@ -59,7 +59,7 @@ impl Linker {
             log::info!("copying tables to {}, as a link fails: {refusal}", directory.display());
         }
         let unfinished = directory.join(UNFINISHED_COPY);
-        if let Err(error) = copy(from, &unfinished).await {
+        if let Err(error) = copy(from, &unfinished, table.meta.file_len).await {
             // The file may not exist; ignore the error.
             drop(fs::remove_file(&unfinished).await);
             return Err(error);
@@ -73,10 +73,14 @@ pub(crate) fn file_bytes(tables: &[TableRef]) -> u64 {
     tables.iter().fold(0, |sum, table| sum.saturating_add(table.meta.file_len))
 }
 
-/// Makes a durable copy of a file.
-async fn copy(from: &Path, to: &Path) -> io::Result<()> {
+/// Makes a durable copy of a file that was written with `written_len` bytes.
+async fn copy(from: &Path, to: &Path, written_len: u64) -> io::Result<()> {
     let source = OpenOptions::read().open(from).await?;
-    let len = source.len().await?;
+    let mut len = source.len().await?;
+    // The source may be removed afterwards, so a read must confirm that it has lost its end.
+    if len < written_len && !source.read_at(written_len - 1, 1).await?.is_empty() {
+        len = written_len;
+    }
     // A write of an abandoned attempt may still be under way, so its file is not used again.
     match fs::remove_file(to).await {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -196,10 +200,26 @@ mod tests {
                         sleep(REREAD_PAUSE).await;
                     }
                 };
-                join(copy(Path::new("/from"), Path::new("/to")), faults).await.0?;
+                let copying = copy(Path::new("/from"), Path::new("/to"), CONTENT.len() as u64);
+                join(copying, faults).await.0?;
                 host.file_content("/to")
             })
         })
+    }
+
+    #[test]
+    fn a_copy_is_short_only_if_its_source_really_is() {
+        let home = tempfile::tempdir().unwrap();
+        let test = async move {
+            // The files of /proc report a length of 0.
+            let whole = home.path().join("whole");
+            copy(Path::new("/proc/version"), &whole, 5).await.unwrap();
+            assert_eq!(fs::read(&whole).await.unwrap(), b"Linux");
+            let short = home.path().join("short");
+            copy(&whole, &short, 10_000).await.unwrap();
+            assert_eq!(fs::read(&short).await.unwrap(), b"Linux");
+        };
+        pinion_runtime::machine::Io::Portable.block_on(test).unwrap();
     }
 
     #[test]
