@@ -102,7 +102,7 @@ pub(crate) async fn copy_back(
 
 async fn copy(from: &File, path: &Path, is_overwritten: bool) -> io::Result<()> {
     let (len, _hurry) = (from.stat()?.len, fs::Hurry::begin());
-    let to = OpenOptions::write().create().truncate().open(path).await?;
+    let to = fs::create_provisional(path).await?;
     if is_overwritten {
         fs::avoid_copy_on_write(path).await;
     }

@@ -241,7 +241,8 @@ async fn find_files(
     directory: &Path,
     description: &SnapshotDescription,
 ) -> Result<Vec<Receiving>, Error> {
-    let entries = fs::read_dir(directory).await.map_err(|source| Error::io(directory, source))?;
+    let entries = remove_shared_parts(directory).await;
+    let entries = entries.map_err(|source| Error::io(directory, source))?;
     let len_of = |name: &str| {
         let place = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).ok()?;
         entries.get(place).map(|entry| entry.len)
@@ -264,6 +265,21 @@ async fn find_files(
         }
     };
     Ok(description.files().into_iter().map(receiving).collect())
+}
+
+/// Removes the partial tables that have another name: a copy of the data directory may have
+/// completed such a file, and use it. Returns the remaining entries, sorted.
+async fn remove_shared_parts(directory: &Path) -> std::io::Result<Vec<fs::DirEntry>> {
+    let mut kept = Vec::new();
+    for entry in fs::read_dir(directory).await? {
+        let path = directory.join(&entry.name);
+        if path.extension().is_some_and(|it| it == "part") && fs::has_other_names(&path).await? {
+            fs::remove_file(&path).await?;
+        } else {
+            kept.push(entry);
+        }
+    }
+    Ok(kept)
 }
 
 impl IncomingSnapshot {
@@ -515,5 +531,26 @@ impl Receiving {
             .map_err(|source| Error::io(path, source))?;
         self.open = Some(file.clone());
         Ok(file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partial_table_with_another_name_is_not_continued() {
+        let home = tempfile::tempdir().unwrap();
+        pinion_runtime::machine::block_on(async move {
+            let shared = home.path().join(part_name(1));
+            fs::write_atomically(&shared, b"shared").await.unwrap();
+            fs::write_atomically(home.path().join(part_name(2)), b"own").await.unwrap();
+            fs::hard_link(&shared, home.path().join(table_file_name(3))).await.unwrap();
+            let kept = remove_shared_parts(home.path()).await.unwrap();
+            assert_eq!(kept, fs::read_dir(home.path()).await.unwrap());
+            let names: Vec<_> = kept.into_iter().map(|entry| entry.name).collect();
+            assert_eq!(names, [part_name(2), table_file_name(3)]);
+        })
+        .unwrap();
     }
 }

@@ -9,7 +9,7 @@
 //!    group is: see [`mend`](super::mend) and [`gaps`].
 //! 4. Records are taken in by stream and sequence, and then the runs of the archive.
 //! 5. A new segment with a higher epoch is begun before anything is appended; the last one, if no
-//!    group that counts is in it.
+//!    group that counts is in it and it has no other name.
 //!
 //! Only the last step changes files, so a start can take it when it knows that it will go on.
 
@@ -261,8 +261,9 @@ impl Unbegun {
             }
             segments.borrow_mut().live[position].file = file;
         }
-        if self.is_spare_ready {
-            let number = segments.borrow().last_number + 1;
+        let number = segments.borrow().last_number + 1;
+        // The next spare takes the name of one that is shared.
+        if self.is_spare_ready && !log.is_shared(number).await? {
             let path = segments.borrow().path_of(number);
             let file = reopen(&path, config.data_sync).await?;
             let mut segments = segments.borrow_mut();
@@ -279,7 +280,13 @@ impl Log {
     async fn begin_epoch(&self, first_group: u64) -> Result<(), Error> {
         // A start that nothing was written after leaves a segment that can be begun again: if its
         // new header is torn, it counts for nothing, as before.
-        let mut empty = self.0.segments.borrow_mut().take_unused();
+        let last = self.0.segments.borrow().live.back().map(|last| last.number);
+        let mut empty = None;
+        if let Some(last) = last
+            && !self.is_shared(last).await?
+        {
+            empty = self.0.segments.borrow_mut().take_unused();
+        }
         if empty.is_none() && self.0.segments.borrow().spare.is_none() {
             self.make_first_spare().await?;
         }
@@ -292,6 +299,12 @@ impl Log {
         file.write_at(block, 0).await.map_err(|source| Error::io(&path, source))?;
         self.prepare_spare();
         Ok(())
+    }
+
+    /// Whether a segment's file also belongs to a copy of the data directory.
+    async fn is_shared(&self, number: u64) -> Result<bool, Error> {
+        let path = self.0.segments.borrow().path_of(number);
+        fs::has_other_names(&path).await.map_err(|source| Error::io(&path, source))
     }
 }
 

@@ -4,6 +4,9 @@
 //! a dead one is taken; then it gets its number by a rename, and the directory is synced before
 //! anything of the new number is written. Its header is written when the log comes to it, at the
 //! same time as its first group, and the group is not acknowledged before the header is durable.
+//!
+//! A file that has another name is never begun. It is also a segment of a copy of the data
+//! directory (`cp -al`), whose log would be overwritten.
 
 use super::format::{BLOCK, segment_name};
 use super::watch::Losses;
@@ -471,15 +474,15 @@ impl Log {
         };
         let path = directory.join(segment_name(number));
         let failed = |source| Error::io(&path, source);
-        match dead {
-            Some(dead) => self.rename_dead(dead, &path).await.map_err(failed)?,
-            None => {
-                let provisional = directory.join(PROVISIONAL);
-                self.fill(&provisional, bytes).await?;
-                fs::rename(&provisional, &path).await.map_err(failed)?;
-            }
+        if let Some(dead) = dead {
+            self.rename_dead(dead, &path).await.map_err(failed)?;
         }
-        if dead.is_some() && fs::avoid_copy_on_write(&path).await {
+        let is_reused = dead.is_some() && !fs::has_other_names(&path).await.map_err(failed)?;
+        if !is_reused {
+            let provisional = directory.join(PROVISIONAL);
+            self.fill(&provisional, bytes).await?;
+            fs::rename(&provisional, &path).await.map_err(failed)?;
+        } else if fs::avoid_copy_on_write(&path).await {
             self.renew(&directory, &path, bytes).await;
         }
         fs::sync_dir(&directory).await.map_err(|source| Error::io(&directory, source))?;
@@ -487,8 +490,8 @@ impl Log {
         let mut segments = self.0.segments.borrow_mut();
         if dead.is_some() {
             segments.dead.pop_front();
-            self.0.segments_reused.update(|count| count + 1);
         }
+        self.0.segments_reused.update(|count| count + u64::from(is_reused));
         segments.is_awaited = false;
         segments.last_number = number;
         segments.spare = Some(Spare { number, file, size: bytes });
@@ -572,7 +575,7 @@ impl Log {
     }
 
     async fn write_zeros(&self, path: &Path, bytes: u64) -> std::io::Result<()> {
-        let file = OpenOptions::write().create().truncate().open(path).await?;
+        let file = fs::create_provisional(path).await?;
         fs::avoid_copy_on_write(path).await;
         file.allocate(bytes).await?;
         let (mut offset, mut zeros) = (0, None);

@@ -1,6 +1,7 @@
 //! The log on real files: what was acknowledged is found again, and damage is named.
 
 mod commits;
+mod linked_copies;
 mod shortages;
 
 use super::*;

@@ -12,7 +12,7 @@ use crate::log::slots::Place;
 use crate::log::stream::Stream;
 use crate::log::{Durability, Log, Record, State};
 use pinion_runtime::compiled_once;
-use pinion_runtime::fs::{self, Buffer, OpenOptions};
+use pinion_runtime::fs::{self, Buffer};
 use pinion_types::{LogIndex, RegionId};
 use std::path::Path;
 use std::rc::Rc;
@@ -241,7 +241,7 @@ impl Log {
 
 async fn write_durably(directory: &Path, path: &Path, content: &[u8]) -> std::io::Result<()> {
     let provisional = directory.join(PROVISIONAL);
-    let file = OpenOptions::write().create().truncate().open(&provisional).await?;
+    let file = fs::create_provisional(&provisional).await?;
     file.allocate(content.len() as u64).await?;
     for (piece, offset) in content.chunks(IO_BYTES).zip((0..).step_by(IO_BYTES)) {
         let mut buffer = Buffer::new(piece.len());
