@@ -10,6 +10,7 @@ use pinion_engine::table::TableMeta;
 use pinion_types::RegionId;
 use std::collections::BTreeMap;
 use std::fs::Metadata;
+use std::hash::{DefaultHasher, Hasher as _};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -37,11 +38,17 @@ pub(super) struct Folder {
 /// The properties that tell a table from any other of its store.
 type Identity = (Vec<u8>, Vec<u8>, [u64; 5]);
 
+/// A file's device, inode number and length, and a hash of its last bytes.
+type Inode = [u64; 4];
+
+/// Bytes at the end of a table that tell it from another one with the same inode number.
+const TAIL_BYTES: u64 = 4096;
+
 #[derive(Default)]
 pub(super) struct Tables {
     pub(super) all: Vec<Rc<Remains>>,
     pub(super) folders: Vec<Folder>,
-    by_inode: BTreeMap<(u64, u64), usize>,
+    by_inode: BTreeMap<Inode, usize>,
     /// Those without damage.
     sound: BTreeMap<Identity, usize>,
 }
@@ -84,8 +91,13 @@ impl Tables {
     }
 
     fn add(&mut self, path: PathBuf, file: &Metadata) -> anyhow::Result<usize> {
-        let inode = (file.dev(), file.ino());
-        // Some file systems make their inode numbers up, so these count only for linked files.
+        // Some file systems make their inode numbers up, so these count only for linked files
+        // that end alike.
+        let tail_bytes = file.len().min(TAIL_BYTES);
+        let tail = source::read_at(&path, file.len() - tail_bytes, usize::try_from(tail_bytes)?)?;
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&tail);
+        let inode = [file.dev(), file.ino(), file.len(), hasher.finish()];
         if let Some(place) = self.by_inode.get(&inode).filter(|_| file.nlink() > 1) {
             return Ok(*place);
         }
@@ -151,4 +163,22 @@ pub(super) fn entries(
         }
     }
     Ok(readable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_files_with_one_inode_number_are_both_read() {
+        let home = tempfile::tempdir().unwrap();
+        let [first, link, second] = ["first", "link", "second"].map(|it| home.path().join(it));
+        std::fs::write(&first, [1; 100]).unwrap();
+        std::fs::hard_link(&first, &link).unwrap();
+        std::fs::write(&second, [2; 100]).unwrap();
+        let metadata = first.metadata().unwrap();
+        let mut tables = Tables::default();
+        let places = [first, link, second].map(|path| tables.add(path, &metadata).unwrap());
+        assert_eq!(places, [0, 0, 1]);
+    }
 }
