@@ -67,6 +67,10 @@ pub(crate) enum ClusterCommand {
         /// Wait until nothing is wrong, for as long as `--timeout` says.
         #[arg(long)]
         wait: bool,
+        /// Count it as wrong if the cluster has fewer stores. With `--wait`, also wait for the
+        /// first store to accept connections.
+        #[arg(long, value_name = "N")]
+        stores: Option<std::num::NonZeroUsize>,
     },
     /// Prints the stores: id, whether it can be reached, regions, regions that it leads, cores,
     /// addresses, labels.

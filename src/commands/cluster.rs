@@ -82,11 +82,9 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
     let timeout = arguments.timeout.filter(|_| !is_status);
     let command = async move {
         let begun = pinion_runtime::now();
-        let cluster =
-            connect(&arguments.connect, arguments.cluster, &arguments.identity, arguments.timeout)
-                .await?;
+        let (cluster, waited) = reach(&arguments).await?;
         let deadline = timeout.map(|timeout| begun + timeout);
-        let timeout = arguments.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        let timeout = arguments.timeout.unwrap_or(DEFAULT_TIMEOUT).saturating_sub(waited);
         let call = Call {
             cluster,
             output: arguments.output,
@@ -114,6 +112,27 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
             )
         })?
     })
+}
+
+/// Connects to the cluster. Also returns how long it has waited for a store to start, which only
+/// `status --wait --stores` does.
+async fn reach(arguments: &ClusterArguments) -> anyhow::Result<(Cluster, Duration)> {
+    let ClusterArguments { connect: addresses, cluster, identity, timeout, .. } = arguments;
+    let waits = matches!(arguments.command, ClusterCommand::Status { wait: true, stores: Some(_) });
+    let begun = pinion_runtime::now();
+    let mut waited = Duration::ZERO;
+    loop {
+        let error = match connect(addresses, *cluster, identity, *timeout).await {
+            Ok(cluster) => return Ok((cluster, waited)),
+            Err(error) => error,
+        };
+        let is_away = matches!(error.downcast_ref::<Error>(), Some(Error::Unreachable { .. }));
+        if !waits || !is_away || begun.elapsed() >= timeout.unwrap_or(DEFAULT_TIMEOUT) {
+            return Err(error);
+        }
+        pinion_runtime::sleep(status::LOOK_EVERY).await;
+        waited = begun.elapsed();
+    }
 }
 
 /// Asks how far a long operation is, and asks again while the scheduler moves to another store.
@@ -165,7 +184,7 @@ impl Call {
             ClusterCommand::AddPeer { .. }
             | ClusterCommand::RemovePeer { .. }
             | ClusterCommand::MovePeer { .. } => {}
-            ClusterCommand::Status { wait } => return self.status(wait).await,
+            ClusterCommand::Status { wait, stores } => return self.status(wait, stores).await,
             ClusterCommand::Stores => self.stores().await?,
             ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
             ClusterCommand::Hot { limit } => self.hot(limit.get()).await?,

@@ -1,10 +1,38 @@
 //! What `pinion cluster` says and refuses while stores are dead or have left.
 
 use super::cluster::{cluster, put_in_term, region, three, three_with, wait_until};
-use super::process::{Server, assert_refused, scratch, text};
+use super::process::{Server, assert_refused, run, scratch, text};
 use super::scheduler::wait_for;
+use pinion_harness::server::free_port;
 use serde_json::json;
 use std::time::{Duration, Instant};
+
+#[test]
+fn status_waits_for_the_number_of_stores_that_it_is_given() {
+    let home = scratch();
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let wait = |timeout: &str| {
+        let status = ["cluster", "status", "--wait", "--stores", "3"];
+        run(&[&status[..], &["--connect", &address, "--timeout", timeout]].concat())
+    };
+    assert_refused(&wait("100ms"), 3, &[&address]);
+    std::thread::scope(|scope| {
+        // It begins before any store listens.
+        let waiter = scope.spawn(|| wait("60s"));
+        let first = Server::start_at(&home.path().join("1"), &address, &[]);
+        assert!(cluster(&first, "status --wait --stores 1 --timeout 60s").status.success());
+        for (output, expected) in [("table", "only 1 of 3 stores"), ("json", r#""well":false"#)] {
+            let status = cluster(&first, &format!("status --stores 3 --output {output}"));
+            assert_eq!(status.status.code(), Some(1));
+            assert!(text(&status.stdout).contains(expected), "{}", text(&status.stdout));
+        }
+        let join = |name: &str| Server::start(&home.path().join(name), &["--join", &address]);
+        let _others = [join("2"), join("3")];
+        let status = waiter.join().unwrap();
+        assert!(status.status.success(), "{}{}", text(&status.stdout), text(&status.stderr));
+        assert!(text(&status.stdout).contains("stores   3\n"), "{}", text(&status.stdout));
+    });
+}
 
 #[test]
 fn a_voter_on_a_lost_disk_does_not_count() {

@@ -6,40 +6,55 @@ use crate::commands::region;
 use pinion_common::exit;
 use pinion_store::health::{Health, clocks, restores};
 use serde_json::{Value, json};
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// How often to look again while somebody waits.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Call {
     /// Says how the cluster is, and waits until it is well if that is asked for.
-    pub(super) async fn status(&self, wait: bool) -> anyhow::Result<ExitCode> {
+    pub(super) async fn status(
+        &self,
+        wait: bool,
+        stores: Option<NonZeroUsize>,
+    ) -> anyhow::Result<ExitCode> {
         self.cluster.check_is_monitor()?;
+        let stores_min = stores.map_or(0, NonZeroUsize::get);
+        let is_well = |health: &Health| health.is_well() && health.stores >= stores_min;
         let begun = pinion_runtime::now();
         let mut health = Health::of(&self.cluster, self.timeout).await?;
-        while wait && !health.is_well() && begun.elapsed() < self.timeout {
+        while wait && !is_well(&health) && begun.elapsed() < self.timeout {
             pinion_runtime::sleep(LOOK_EVERY).await;
             health =
                 Health::of(&self.cluster, self.timeout.saturating_sub(begun.elapsed())).await?;
         }
         match self.output {
-            ClusterOutput::Json => say(&json(&health))?,
-            ClusterOutput::Table => say(&health.lines().join("\n"))?,
+            ClusterOutput::Json => say(&json(&health, is_well(&health)))?,
+            ClusterOutput::Table => say(&lines(&health, stores_min).join("\n"))?,
         }
-        let code = if health.is_well() { 0 } else { exit::NOT_FOUND };
+        let code = if is_well(&health) { 0 } else { exit::NOT_FOUND };
         Ok(ExitCode::from(code))
     }
 }
 
-fn json(health: &Health) -> Value {
+fn lines(health: &Health, stores_min: usize) -> Vec<String> {
+    let mut lines = health.lines();
+    if health.stores < stores_min {
+        lines.push(format!("the cluster has only {} of {stores_min} stores", health.stores));
+    }
+    lines
+}
+
+fn json(health: &Health, is_well: bool) -> Value {
     let Health { regions, down, leaderless, waiting, damaged, few, .. } = health;
     let faults = health.verdict.faults.iter().map(
         |fault| json!({ "store": fault.store.0, "cause": fault.cause.name(), "what": fault.what }),
     );
     json!({
         "cluster": format!("{:016x}", health.cluster),
-        "well": health.is_well(),
+        "well": is_well,
         "stores": health.stores,
         "stores_down": down,
         "stores_that_may_be_lost": health.verdict.stores_that_may_be_lost,
