@@ -1,7 +1,7 @@
 /** Installs the package as a user does, from the files that a fresh checkout has. */
 
 import assert from "node:assert/strict";
-import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { test } from "node:test";
 import { setFlagsFromString } from "node:v8";
@@ -38,10 +38,18 @@ function npm(folder: string, ...words: string[]): Promise<string> {
   return run("npm", [...words, "--no-audit", "--no-fund", "--no-update-notifier"], folder, env);
 }
 
-async function install(project: string, source: string): Promise<void> {
-  mkdirSync(project);
-  writeFileSync(join(project, "package.json"), "{}");
-  await npm(project, "install", source);
+/** Runs the manual's commands, up to its first `npm install`. */
+async function followManual(project: string, checkout: string): Promise<void> {
+  const page = readFileSync(join(PACKAGE, "../docs/clients/typescript.md"), "utf8");
+  const lines = /```sh\n(.*?npm install[^\n]*)/s.exec(page)?.[1].split("\n");
+  assert.ok(lines);
+  for (const line of lines) {
+    const [program, ...words] = line.replace(/ *#.*/, "").split(" ");
+    assert.equal(program, "npm");
+    const filled = words.map((word) => (word === "/path/to/pinion/typescript" ? checkout : word));
+    // npm 12 runs no script of a dependency. With this flag, npm 11 does the same.
+    await npm(project, ...filled, "--ignore-scripts");
+  }
 }
 
 /** Compiles a program, and returns the errors in it and in the package's declarations. */
@@ -70,8 +78,16 @@ test("it installs from a checkout and from a packed file, for import and require
   const [checkout, linked, packed] = ["checkout", "linked", "packed"].map((it) => join(home, it));
   const filter = (file: string): boolean => !PRODUCTS.includes(basename(file));
   cpSync(PACKAGE, checkout, { recursive: true, filter });
-  await install(linked, checkout);
-  await install(packed, join(checkout, (await npm(checkout, "pack", "--silent")).trim()));
+  for (const project of [linked, packed]) {
+    mkdirSync(project);
+    writeFileSync(join(project, "package.json"), "{}");
+  }
+  await followManual(linked, checkout);
+  await run(process.execPath, ["-e", "require('pinion-kv')"], linked);
+  // Where npm runs `prepare` itself, no other command is needed.
+  rmSync(join(checkout, "dist"), { recursive: true });
+  const file = await npm(checkout, "pack", "--silent", "--ignore-scripts=false");
+  await npm(packed, "install", join(checkout, file.trim()));
   const installed = readdirSync(join(packed, "node_modules")).filter((it) => !it.startsWith("."));
   assert.deepEqual(installed, ["pinion-kv"]);
 
