@@ -2,6 +2,7 @@
 #
 #   docker compose run --rm store-1 init    # once: founds the cluster
 #   docker compose up --detach
+#   docker compose exec store-1 pinion cluster --timeout 60s status --wait --stores 3
 #
 # No start founds a cluster by itself: a store that has lost its volume would found a second one.
 
@@ -23,8 +24,8 @@ x-store: &store
     - no-new-privileges:true
     # Docker's default profile refuses io_uring. Without this line the stores use portable I/O.
     - seccomp=./seccomp.json
-  ulimits:
-    memlock: -1
+  # There is no `ulimits`: an engine without root may not raise `memlock`, and would start nothing.
+  # The usual 8 MiB are enough for io_uring. Below 512 KiB the stores use portable I/O.
 
 # These stores have no certificates, so the ports are published to this machine alone.
 services:

@@ -57,17 +57,24 @@ def compile_filter(profile):
     # The profile refuses this call on purpose: it cannot see the flags.
     rules.add_rule(pyseccomp.ERRNO(profile["defaultErrnoRet"]), "clone3")
     for group in profile["syscalls"]:
+        if group["action"] == "SCMP_ACT_ERRNO":
+            # The listener gives the same answer, and reports the call.
+            assert group["errnoRet"] == profile["defaultErrnoRet"]
+            continue
         assert group["action"] == "SCMP_ACT_ALLOW"
-        conditions = [
-            pyseccomp.Arg(it["index"], COMPARISONS[it["op"]], it["value"], it.get("valueTwo", 0))
-            for it in group.get("args", [])
-        ]
         for name in group["names"]:
-            rules.add_rule(pyseccomp.ALLOW, name, *conditions)
+            rules.add_rule(pyseccomp.ALLOW, name, *conditions(group))
     with tempfile.TemporaryFile() as file:
         rules.export_bpf(file)
         file.seek(0)
         return file.read()
+
+
+def conditions(group):
+    return [
+        pyseccomp.Arg(it["index"], COMPARISONS[it["op"]], it["value"], it.get("valueTwo", 0))
+        for it in group.get("args", [])
+    ]
 
 
 def load(code):
