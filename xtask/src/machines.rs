@@ -7,6 +7,8 @@ mod builds;
 mod debian;
 mod guest;
 mod kernel;
+#[cfg(test)]
+mod other_systems;
 mod qemu;
 mod rust_std;
 mod storage;
