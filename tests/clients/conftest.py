@@ -8,11 +8,23 @@ PINION_SEED     the seed of the codecs' test.
 
 from collections import defaultdict
 from concurrent.futures import Future, ThreadPoolExecutor
+from importlib.metadata import distributions
 
 import pytest
-from language import selected
+from language import FOLDER, selected
 from player import play
 from worlds import WORLDS
+
+# `import capnp` would also find the crate's folder.
+HAS_PYCAPNP = any(distributions(name="pycapnp"))
+# The beginnings of the names of the tests that cannot run. xtask lists them too.
+LEFT_OUT = () if HAS_PYCAPNP else tuple((FOLDER / "needs_pycapnp.txt").read_text().split())
+
+collect_ignore = [name for name in LEFT_OUT if name.endswith(".py")]
+
+
+def pytest_report_header():
+    return [f"left out without pycapnp: {name}*" for name in LEFT_OUT]
 
 
 @pytest.fixture(scope="session")
@@ -27,8 +39,11 @@ def built(builds, language):
     builds[language.name].result()
 
 
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
     """The tests that only wait for the background come last."""
+    left_out = [it for it in items if f"{it.path.name}::{it.name}".startswith(LEFT_OUT)]
+    config.hook.pytest_deselected(items=left_out)
+    items[:] = [it for it in items if it not in left_out]
     items.sort(key=lambda item: item.originalname in ("test_scenario", "test_own_tests"))
 
 

@@ -14,7 +14,6 @@ from cluster import PATIENCE_SECONDS, Cluster, wait_until
 from driver import Driver, data_of
 from language import language
 from proxy import Proxy
-from scripted import ScriptedStore
 from secure import Home
 
 # A store can advertise another host, but no other port. With its proxy at this host, even a client
@@ -169,10 +168,17 @@ class Proxied(World):
         return [self.proxy.requests.count(data_of(player.encode(text)))]
 
 
+def _scripted_store(*addresses):
+    # This module needs pycapnp, and the other worlds run without it.
+    from scripted import ScriptedStore
+
+    return ScriptedStore(*addresses)
+
+
 class Overloaded(Proxied):
     """One store that takes few calls at a time, behind a proxy."""
 
-    proxy_type = ScriptedStore
+    proxy_type = staticmethod(_scripted_store)
 
     def _flags(self, directory):
         (directory / "pinion.toml").write_text("[limits]\ninflight_calls_max = 16\n")
@@ -195,7 +201,7 @@ class Overloaded(Proxied):
 class Scripted(Proxied):
     """One store behind a proxy that changes its answers."""
 
-    proxy_type = ScriptedStore
+    proxy_type = staticmethod(_scripted_store)
 
     def check(self, player):
         fault = self.proxy.script(player.prefix).fault

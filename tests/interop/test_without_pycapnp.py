@@ -1,0 +1,38 @@
+"""The package and the clients' suite on a Python for which pycapnp has no wheel."""
+
+import sys
+from pathlib import Path
+
+import pytest
+from cluster import output
+from conftest import ROOT
+from hatchling.builders.wheel import WheelBuilder
+from packaging.requirements import Requirement
+
+
+@pytest.mark.parametrize(
+    ("version", "has_wheel"), [("3.10", True), ("3.14", True), ("3.15", False)]
+)
+def test_pycapnp_is_installed_only_where_it_has_a_wheel(version: str, has_wheel: bool) -> None:
+    def installs(lines: list[str]) -> bool:
+        [marker] = [it.marker for it in map(Requirement, lines) if it.name == "pycapnp"]
+        return marker is None or marker.evaluate({"python_version": version})
+
+    package = WheelBuilder(str(ROOT / "python")).metadata.core
+    assert installs(package.dependencies) == has_wheel
+    assert installs(package.optional_dependencies["capnp"])
+    for suite in "clients", "released":
+        lines = (ROOT / "tests" / suite / "requirements.txt").read_text().splitlines()
+        assert installs([it for it in lines if not it.startswith("#")]) == has_wheel
+
+
+def test_the_suite_keeps_every_language_and_names_what_it_leaves_out(tmp_path: Path) -> None:
+    for package in Path(pytest.__file__).parents[1].iterdir():
+        if "capnp" not in package.name:
+            (tmp_path / package.name).symlink_to(package)
+    collect = ["-SBm", "pytest", "--collect-only", "-p", "no:cacheprovider", "tests/clients"]
+    printed = output(sys.executable, *collect, cwd=ROOT, env={"PYTHONPATH": str(tmp_path)})
+    assert "left out without pycapnp: test_codec.py" in printed
+    assert "test_scenario[scripted-" not in printed
+    for adapter in ROOT.glob("tests/clients/*/adapter.toml"):
+        assert f"-{adapter.parent.name}]" in printed
