@@ -1,9 +1,12 @@
 //! Installing what a task needs, on Debian and as root; elsewhere the task says what is missing.
 
 use crate::{shell, workspace};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+/// The oldest Python that the client and the pinned packages support.
+const PYTHON_MIN: &str = "3.10";
 
 /// Debian's packages, each with a script that succeeds if the machine has what it brings.
 const PROBES: &[(&str, &str)] = &[
@@ -113,6 +116,20 @@ fn version_number(printed: &str) -> Option<&str> {
     printed.split([' ', '=', '\n']).find(is_number)
 }
 
+/// Fails if a program has printed a version before `oldest`. A program that prints none is
+/// accepted: it was probably built from recent source.
+#[doc(hidden)]
+pub fn check_version(printed: &str, oldest: &str) -> Result<()> {
+    let numbers = |version: &str| -> Vec<u64> {
+        version.split('.').map_while(|number| number.parse().ok()).collect()
+    };
+    let mut words = printed.split(|it: char| !it.is_ascii_digit() && it != '.');
+    if let Some(found) = words.find(|word| numbers(word).len() > 1) {
+        ensure!(numbers(found) >= numbers(oldest), "version {found} is older than {oldest}");
+    }
+    Ok(())
+}
+
 /// A package without a probe has a program of its own name, or only dpkg knows it.
 fn installed(package: &str) -> bool {
     let usual = r#"command -v "$0" || dpkg-query -Wf '${db:Status-Status}' "$0" | grep ^installed"#;
@@ -146,10 +163,13 @@ pub fn python(requirements: &str) -> Result<PathBuf> {
         .with_context(|| format!("cannot read {}", requirements.display()))?;
     let interpreter = folder.join("bin/python");
     let stamp = folder.join("requirements.txt");
-    if std::fs::read_to_string(&stamp).is_ok_and(|made| made == wanted) {
+    // After an upgrade of the system's Python, the environment no longer finds its packages.
+    let has_pip = || shell::succeeds(Command::new(&interpreter).args(["-c", "import pip"]));
+    if std::fs::read_to_string(&stamp).is_ok_and(|made| made == wanted) && has_pip() {
         return Ok(interpreter);
     }
     debian(&["python3-venv"])?;
+    check_version(&version(Path::new("python3"))?, PYTHON_MIN).context("python3")?;
     let mut venv = shell::command("python3", ["-m", "venv", "--clear"]);
     shell::run(venv.arg(&folder))?;
     let mut pip = Command::new(&interpreter);
@@ -166,6 +186,23 @@ mod tests {
     #[test]
     fn a_program_counts_whoever_has_installed_it() {
         assert!(installed("sh") && !installed("pinion-has-no-such-package"));
+    }
+
+    #[test]
+    fn versions_are_compared_by_their_numbers() {
+        for (printed, oldest, is_enough) in [
+            ("go version go1.18.10 linux/amd64", "1.19", false),
+            ("go version go1.19 linux/amd64", "1.19", true),
+            ("Python 3.9.2", "3.10", false),
+            ("Python 3.15.0rc1", "3.10", true),
+            ("v16.20.2", "18", false),
+            ("x86_64-linux-gnu-g++ (GCC) 8.5.0", "9", false),
+            ("Cap'n Proto version 0.10.4", "0.9.2", true),
+            ("OpenSSL 1.1.1w  11 Sep 2023", "3", false),
+            ("(devel)", "1", true),
+        ] {
+            assert_eq!(check_version(printed, oldest).is_ok(), is_enough, "{printed}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A language is a folder of tests/clients with an adapter.toml. This module sets up what the
 //! language needs, and pytest builds its adapter and runs the tests.
 
+use super::needs;
 use super::released::python_with_store;
 use super::results::Results;
 use crate::{setup, shell, workspace};
@@ -69,6 +70,7 @@ pub(super) fn run_allowed(
             return Ok(());
         }
     };
+    list_tests_without_pycapnp(&python, names, results)?;
     let mut allowed = Vec::new();
     for language in Language::load(names)? {
         match language.set_up("needs", &python) {
@@ -88,6 +90,27 @@ pub(super) fn run_allowed(
     let each = |line: &str| results.add_pytest(line, COMMAND);
     let has_passed = shell::watch_beside(&mut pytest, beside, each)?;
     results.end_step(has_passed, failed, COMMAND);
+    Ok(())
+}
+
+/// Sets up what the language in this folder of tests/clients needs, or says why it cannot.
+pub(super) fn set_up_language(name: &str) -> Result<()> {
+    Language::read(name)?.set_up("needs", Path::new("python3"))
+}
+
+/// Lists the tests that conftest.py leaves out if `python` has no pycapnp.
+fn list_tests_without_pycapnp(
+    python: &Path,
+    names: &[String],
+    results: &mut Results,
+) -> Result<()> {
+    let Err(why) = needs::pycapnp(python) else { return Ok(()) };
+    // A run of named languages is incomplete only if it lacks one of them.
+    let add = if names.is_empty() { Results::leave_out } else { Results::excuse };
+    let path = workspace::root().join(FOLDER).join("needs_pycapnp.txt");
+    for tests in std::fs::read_to_string(path)?.lines() {
+        add(results, &format!("{FOLDER}/{tests}*"), format!("no pycapnp: {why}"));
+    }
     Ok(())
 }
 
@@ -130,10 +153,16 @@ impl Language {
                 text.with_context(|| format!("a need of {} has no `{field}`", self.name))
             };
             let (what, probe) = (text("what")?, text("probe")?);
-            let mut command = self.shell(probe, python)?;
-            if !shell::succeeds(&mut command) {
-                setup::debian(&texts(need, "debian")).with_context(|| format!("no {what}"))?;
-                ensure!(shell::succeeds(&mut command), "no {what}: `{probe}` fails");
+            let check = || {
+                let output = self.shell(probe, python)?.output()?;
+                ensure!(output.status.success(), "no {what}: `{probe}` fails");
+                let Ok(oldest) = text("version") else { return Ok(()) };
+                setup::check_version(&String::from_utf8_lossy(&output.stdout), oldest)
+                    .with_context(|| format!("{what} is too old"))
+            };
+            if let Err(why) = check() {
+                setup::debian(&texts(need, "debian")).with_context(|| format!("{why:#}"))?;
+                check()?;
             }
         }
         Ok(())
@@ -183,6 +212,23 @@ mod tests {
         };
         with_probe("$PYTHON").unwrap();
         assert_eq!(with_probe("false").unwrap_err().to_string(), "no compiler: `false` fails");
+    }
+
+    #[test]
+    fn every_need_refuses_an_old_version() {
+        for language in Language::load(&[]).unwrap() {
+            for need in ["needs", "lint_needs"].iter().flat_map(|it| list(&language.settings, it)) {
+                let oldest = need["version"].as_str().unwrap();
+                let text = format!(
+                    "needs = [{{ what = 'it', probe = 'echo 0.1', version = '{oldest}' }}]"
+                );
+                let settings = toml::from_str(&text).unwrap();
+                let old = Language { name: language.name.clone(), settings };
+                let error = old.set_up("needs", Path::new("true")).unwrap_err();
+                let expected = format!("it is too old: version 0.1 is older than {oldest}");
+                assert_eq!(format!("{error:#}"), expected);
+            }
+        }
     }
 
     #[test]

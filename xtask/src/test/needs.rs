@@ -1,16 +1,19 @@
 //! What a test may need of the machine. Such a test has `#[ignore = "needs mounts and io_uring"]`,
 //! so plain `cargo test` lists it as ignored, and `cargo xtask test` runs it where it can.
 
+use super::clients;
 use crate::{setup, shell};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::os::fd::{FromRawFd as _, OwnedFd};
+use std::path::Path;
+use std::process::Command;
 
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 14] = [
+const NEEDS: [Need; 17] = [
     ("io_uring", || io_uring_features().map(drop)),
     ("NO_IOWAIT", no_iowait),
     ("root", root),
@@ -22,10 +25,13 @@ const NEEDS: [Need; 14] = [
     // The profile `dev` has too much for the bound on an idle store's memory.
     ("small code", || Ok(())),
     ("Python", || setup::python(super::released::REQUIREMENTS).map(drop)),
-    ("capnp", || setup::debian(&["capnproto"])),
-    ("openssl", || setup::debian(&["openssl"])),
-    ("age", || setup::debian(&["age"]).or_else(|why| setup::conda("age").map(drop).ok_or(why))),
-    ("C++", || setup::debian(super::CPP_PACKAGES)),
+    ("pycapnp", || pycapnp(&setup::python(super::released::REQUIREMENTS)?)),
+    ("capnp", || program("capnproto", ["capnp", "--version"], "0.9.2")),
+    ("openssl", || program("openssl", ["openssl", "version"], "3")),
+    ("age", age),
+    ("C++", || clients::set_up_language("cpp")),
+    ("Go", || clients::set_up_language("go")),
+    ("TypeScript", || clients::set_up_language("typescript")),
 ];
 
 /// The needs that have been tried, each with the reason if it is not met.
@@ -69,6 +75,24 @@ pub(crate) fn are_named_by(attribute: &str) -> bool {
 fn parse(reason: &str) -> Option<Vec<Need>> {
     let names = reason.strip_prefix("needs ")?.split(" and ");
     names.map(|name| NEEDS.into_iter().find(|(known, _)| *known == name)).collect()
+}
+
+/// Sets up a program of Debian's `package`, and checks the version that it prints for `argument`.
+fn program(package: &str, [name, argument]: [&str; 2], oldest: &str) -> Result<()> {
+    setup::debian(&[package])?;
+    setup::check_version(&shell::output(&mut shell::command(name, [argument]))?, oldest)
+}
+
+fn age() -> Result<()> {
+    program("age", ["age", "--version"], "1")
+        .or_else(|why| setup::conda("age").map(drop).ok_or(why))
+}
+
+/// The requirements of the tests install pycapnp only where it has a wheel.
+pub(super) fn pycapnp(python: &Path) -> Result<()> {
+    let probe = ["-c", "import importlib.metadata as it; it.version('pycapnp')"];
+    ensure!(shell::succeeds(Command::new(python).args(probe)), "it has no wheel for this Python");
+    Ok(())
 }
 
 /// Makes a ring, and returns the field `features` of its parameters.
