@@ -99,6 +99,13 @@ class Connection:
         """Returns whether new calls and transactions should use this connection."""
         return self._pump is not None and self.channel.is_usable()
 
+    def inherit_standing(self, previous: Connection) -> bool:
+        """Shares the standing of a connection to the same store. Returns False for another one."""
+        is_same_store = self._endpoint == previous._endpoint
+        if is_same_store:
+            self.channel.standing = previous.channel.standing
+        return is_same_store
+
     def close(self, reason: str = "the connection is closed") -> None:
         """Closes the connection, which fails its calls and rolls back its transactions."""
         self.spares.stop()
@@ -161,7 +168,16 @@ class Connection:
             while reads and reads[0].question < 0:
                 reads.popleft()
             reads.append(call)
-        if isinstance(answer := await reply, PinionError):
+        try:
+            answer = await reply
+        except asyncio.CancelledError:
+            is_in_flight = call.question >= 0 and self.channel.is_usable()
+            if is_in_flight and target == "raw" and effect is not Effect.READ:
+                # The end of this task tells a `Relay` that no call can overtake the write.
+                call.waiter = reply = asyncio.Future()
+                await reply
+            raise
+        if isinstance(answer, PinionError):
             raise answer
         return answer
 

@@ -2,11 +2,15 @@
 
 A driver makes the first try of a call, on a channel from the client's pool. If it has no channel,
 or the call must be sent again, the I/O thread takes over. So the rules for retries stand once.
+
+A loop's raw calls reach the store in the order of their starts, because their first tries are on
+one connection at a time. Only a failure moves them to another connection while some are in flight.
 """
 
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import time
 import weakref
@@ -19,6 +23,7 @@ from ._gate import Gate
 from ._network import reserve_in_children
 from ._pump import Pump
 from ._questions import Call, Waiter
+from ._relay import Relay
 from ._stores import Stores
 from ._thread import check_caller, run_async, run_blocking
 
@@ -38,6 +43,7 @@ class LoopDriver:
         self._stores = stores
         self.loop = loop
         self._pump: Pump | None = None
+        self._relay = Relay(loop, self.gate)
         self._process = os.getpid()
         self._can_drive = True
 
@@ -65,6 +71,11 @@ class LoopDriver:
             if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
                 raise answer
             assert not isinstance(answer, dict)
+            if answer is None and target == "raw":
+                first_try = functools.partial(
+                    self._stores.take_over, target, method, request, effect, deadline, None
+                )
+                return await self._relay.run(first_try, deadline, effect)
             work = self._stores.take_over(target, method, request, effect, deadline, answer)
             return await run_async(work, deadline, effect)
         finally:
@@ -88,8 +99,12 @@ class LoopDriver:
         # A retired channel closes itself after its last answer.
         self._pump = None
         # A forked child shares its parent's loop with it.
-        can_drive = self._can_drive and self._process == os.getpid()
-        if can_drive and (channel := self._stores.pool.take()):
+        if not self._can_drive or self._process != os.getpid():
+            return None
+        if self._relay.is_busy():
+            if self._stores.pool.has_idle():
+                self._relay.drain()
+        elif channel := self._stores.pool.take():
             try:
                 self._pump = Pump(self.loop, channel, owner=self)
                 reserve_in_children(channel.stream.socket)

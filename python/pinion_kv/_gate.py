@@ -1,4 +1,7 @@
-"""Bounds the calls that one event loop has in flight. A call that waits is not yet encoded."""
+"""Bounds the calls that one event loop has in flight. A call that waits is not yet encoded.
+
+Calls pass in the order of their arrival.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,8 @@ _BYTES_MAX = 16 << 20
 # Looking at all waiters takes a tenth of this for each, so deadlines cost little in a long queue.
 _LATENESS_SECONDS_FOR_WAITER = 1e-6
 _LATENESS_SECONDS_MIN = 0.025
+# The share of a waiter's remaining time that a pause may take.
+_PAUSE_SHARE_MAX = 1 / 4
 
 
 class Gate:
@@ -27,7 +32,11 @@ class Gate:
         self._bytes = 0
         # Each with its bytes and its deadline.
         self._waiters: deque[tuple[asyncio.Future[None], int, float]] = deque()
-        self._is_admitting = False
+        # Whether callers wait because of the bounds, and not only to keep their order.
+        self._is_crowded = False
+        self._admission: asyncio.Handle | None = None
+        self._paused_until = 0.0
+        self._pause_timer: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
 
@@ -37,6 +46,8 @@ class Gate:
         self._waiters.append((turn, size, end))
         if end < self._timer_at:
             self._expire_at(end)
+            if self._paused_until:
+                self.pause(self._paused_until - time.monotonic())
         self._admit_soon()
         return turn
 
@@ -44,7 +55,7 @@ class Gate:
         self._calls += 1
         self._bytes += size
         if self._calls >= self._calls_max or self._bytes >= _BYTES_MAX:
-            self.is_full = True
+            self.is_full = self._is_crowded = True
 
     def leave(self, size: int) -> None:
         self._calls -= 1
@@ -52,17 +63,36 @@ class Gate:
         if self.is_full:
             self._admit_soon()
 
+    def pause(self, seconds: float) -> None:
+        """Makes further callers wait until `resume`, but for at most `seconds`."""
+        now = time.monotonic()
+        seconds = min(seconds, (self._timer_at - now) * _PAUSE_SHARE_MAX)
+        if self._pause_timer:
+            self._pause_timer.cancel()
+        self._pause_timer = self._loop.call_later(seconds, self.resume)
+        self._paused_until = now + seconds
+        self.is_full = True
+
+    def resume(self) -> None:
+        if self._pause_timer:
+            self._paused_until = 0.0
+            self._admit_soon()
+            self._pause_timer.cancel()
+            self._pause_timer = None
+
     def _admit_soon(self) -> None:
         # The garbage collector ends the calls of a closed loop.
-        if not self._is_admitting and not self._loop.is_closed():
-            self._loop.call_soon(self._admit)
-            self._is_admitting = True
+        if not self._admission and not self._loop.is_closed():
+            self._admission = self._loop.call_soon(self._admit)
 
     def _admit(self) -> None:
         """Wakes the waiters that fit. They have entered or given up when this runs again."""
-        self._is_admitting = False
+        self._admission = None
+        now = time.monotonic()
+        if now < self._paused_until:
+            return
         calls, size = self._calls, self._bytes
-        too_late = time.monotonic() + TRY_SECONDS_MIN
+        too_late = now + TRY_SECONDS_MIN if self._is_crowded else now
         while self._waiters and calls < self._calls_max and size < _BYTES_MAX:
             turn, more, end = self._waiters.popleft()
             if end < too_late:
@@ -71,8 +101,11 @@ class Gate:
                 turn.set_result(None)
                 calls += 1
                 size += more
-        self.is_full = bool(self._waiters) or calls >= self._calls_max or size >= _BYTES_MAX
-        if calls > self._calls:
+        self._is_crowded = calls >= self._calls_max or size >= _BYTES_MAX
+        has_woken = calls > self._calls
+        # A new caller may run before the woken ones, and must not pass them.
+        self.is_full = self._is_crowded or has_woken
+        if has_woken:
             self._admit_soon()
 
     def _expire_at(self, end: float) -> None:
@@ -91,7 +124,11 @@ class Gate:
         if self._waiters:
             lateness = _LATENESS_SECONDS_MIN + _LATENESS_SECONDS_FOR_WAITER * len(self._waiters)
             self._expire_at(max(min(end for _, _, end in self._waiters), now + lateness))
-        self._admit()
+        # An exception such as `KeyboardInterrupt` can make the loop drop the callback.
+        if self._admission:
+            self._admission.cancel()
+            self._admission = None
+        self._admit_soon()
 
 
 def _expire(turn: asyncio.Future[None]) -> None:

@@ -29,6 +29,14 @@ class Pool:
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._opening: asyncio.Task[None] | None = None
 
+    def has_idle(self) -> bool:
+        """Returns whether `take` would find a channel now. Any thread may call this."""
+        return any(channel.is_usable() for channel in self._idle.copy())
+
+    def serves_a_loop(self) -> bool:
+        """Returns whether an event loop drives a usable channel. Runs on the I/O thread."""
+        return any(channel.on_close and channel.is_usable() for channel in self._channels)
+
     def take(self) -> Channel | None:
         """Returns a usable channel, if one is idle. Any thread may call this."""
         while self._idle:
@@ -56,7 +64,7 @@ class Pool:
         # After a fork the task belongs to the parent's loop.
         if task and not task.done() and task.get_loop() is asyncio.get_running_loop():
             return
-        if not self._idle and sum(each.is_usable() for each in self._channels) < _CHANNELS_MAX:
+        if not self.has_idle() and sum(each.is_usable() for each in self._channels) < _CHANNELS_MAX:
             self._opening = spawn(self._open(beside))
 
     def close(self, reason: str) -> None:

@@ -6,8 +6,9 @@ import asyncio
 import os
 import weakref
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Coroutine, Iterable
 from contextlib import ExitStack
+from typing import Any
 
 from ._admission import Admission
 from ._answers import Effect, Struct
@@ -47,7 +48,7 @@ class Stores:
         self._failover_after = positive_seconds("failover_after", failover_after)
         self._current: Connection | None = None
         self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
-        self._connecting: asyncio.Task[None] | None = None
+        self._connecting: _Attempt | None = None
         self._failures: dict[tuple[str, int], PinionError] = {}
         # By process: a forked child must not wait behind its parent's calls.
         self._admissions: defaultdict[int, Admission] = defaultdict(Admission)
@@ -76,6 +77,8 @@ class Stores:
 
     async def connection(self, deadline: Deadline) -> Connection:
         """Returns a usable connection. Concurrent callers share one attempt to connect."""
+        if self._connecting and self._connecting.is_waking():
+            await self._connecting.follow_waiters()
         is_retry = False
         while not self._is_closed:
             if self._current and self._current.is_usable():
@@ -85,13 +88,9 @@ class Stores:
             if is_retry and not await deadline.back_off():
                 failures = "; ".join(map(str, self._failures.values())) or "no answer in time"
                 raise UnavailableError(f"cannot reach a store: {failures}")
-            task = self._connecting
-            # After a fork the task belongs to the parent's loop.
-            if not task or task.done() or task.get_loop() is not asyncio.get_running_loop():
-                task = self._connecting = spawn(self._connect(deadline))
-            await asyncio.wait([task], timeout=deadline.seconds_left())
-            if task.done():
-                task.result()
+            if not (self._connecting and self._connecting.is_running()):
+                self._connecting = _Attempt(self._connect(deadline))
+            await self._connecting.wait(deadline)
             is_retry = True
         raise ClosedError("the client is closed")
 
@@ -165,9 +164,17 @@ class Stores:
         # Even the last address gets more than half of the caller's time.
         turn = deadline.seconds_left() / (2 * len(self._addresses) + 1)
         head_start = min(self._failover_after * _HEAD_START_SHARE, turn)
-        if won := await race(self._addresses, lambda it: self._open(it, head_start), head_start):
-            self._retire()
-            address, self._current = won
+        addresses = self._addresses
+        # A store closes this thread's connection when it is idle. If a loop then had to change
+        # its channel, new calls could overtake those in flight. The present store is the last.
+        if self.pool.serves_a_loop():
+            addresses = addresses[-1:] + addresses[:-1]
+        if won := await race(addresses, lambda it: self._open(it, head_start), head_start):
+            address, connection = won
+            previous = self._current if self.pool.serves_a_loop() else None
+            if not (previous and connection.inherit_standing(previous)):
+                self._retire()
+            self._current = connection
             self._current.spares.order()
             following = self._addresses.index(address) + 1
             self._addresses = self._addresses[following:] + self._addresses[:following]
@@ -188,6 +195,52 @@ class Stores:
         connection = Connection(endpoint, self._failover_after, self._credentials)
         self._connections.add(connection)
         return connection
+
+
+class _Attempt:
+    """An attempt to connect. Its waiters go on in the order of their arrival."""
+
+    def __init__(self, connect: Coroutine[Any, Any, None]) -> None:
+        # The keys are an ordered set. A waiter removes its event when it runs again.
+        self._waiters: dict[asyncio.Event, None] = {}
+        self._followers = 0
+        self._task = spawn(self._run(connect))
+
+    def is_running(self) -> bool:
+        # After a fork the task belongs to the parent's loop.
+        return not self._task.done() and self._task.get_loop() is asyncio.get_running_loop()
+
+    def is_waking(self) -> bool:
+        """Returns whether the attempt has ended, and some of its callers have yet to run."""
+        return bool(self._waiters or self._followers) and self._task.done()
+
+    async def wait(self, deadline: Deadline) -> None:
+        """Waits for the end of the attempt or for the deadline."""
+        woken = asyncio.Event()
+        timer = asyncio.get_running_loop().call_later(deadline.seconds_left(), woken.set)
+        self._waiters[woken] = None
+        try:
+            await woken.wait()
+        finally:
+            del self._waiters[woken]
+            timer.cancel()
+        if self._task.done():
+            self._task.result()
+
+    async def follow_waiters(self) -> None:
+        """Lets the earlier callers run first. All of them are in the loop's queue."""
+        self._followers += 1
+        try:
+            await asyncio.sleep(0)
+        finally:
+            self._followers -= 1
+
+    async def _run(self, connect: Coroutine[Any, Any, None]) -> None:
+        try:
+            await connect
+        finally:
+            for woken in self._waiters:
+                woken.set()
 
 
 def _parse(address: str) -> tuple[str, int]:
