@@ -54,7 +54,7 @@ from ._operations import (
 from ._transaction import AsyncTransaction
 from ._watch import AsyncWatch, Batch, Event
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "SCHEMA_DIR",
