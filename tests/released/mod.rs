@@ -10,6 +10,8 @@ mod release_4adc09a;
 mod release_4b7f6818;
 #[path = "8dab5aec/rust/mod.rs"]
 mod release_8dab5aec;
+#[path = "d930cb9d/rust/mod.rs"]
+mod release_d930cb9d;
 #[path = "dee9144e/rust/mod.rs"]
 mod release_dee9144e;
 #[path = "f10d6480/rust/mod.rs"]

@@ -115,5 +115,7 @@ LISTS = {
     "output-regions": sessions.regions,
     "output-security": sessions.security,
     "output-leases": sessions.leases,
+    "output-sharing": sessions.sharing,
+    "output-maintenance": sessions.maintenance,
     "python": python_api.facts,
 }

@@ -22,6 +22,14 @@ def facts(_home: Path) -> Iterator[str]:
         yield name
         if inspect.isclass(item := getattr(package, name)):
             yield from of_class(name, item)
+    tuples = importlib.import_module(f"{PACKAGE.name}.tuple")
+    for name in tuples.__all__:
+        yield f"tuple.{name}"
+        item = getattr(tuples, name)
+        if inspect.isfunction(item):
+            yield from of_function(f"tuple.{name}", item)
+        elif inspect.isclass(item):
+            yield from of_class(f"tuple.{name}", item)
 
 
 def of_class(name: str, item: type) -> Iterator[str]:

@@ -6,10 +6,13 @@ import tempfile
 from pathlib import Path
 
 from offers import LISTS
-from program import RELEASES, SCHEMAS
+from program import RELEASES, ROOT, SCHEMAS
 from python_api import PACKAGE
 
 RUNS = 3
+# The sources of the clients for Go, TypeScript and C++.
+LIBRARIES = ["go", "typescript/src", "cpp/include"]
+MANIFESTS = ["typescript/package.json", "typescript/tsconfig.build.json"]
 
 
 def steady_facts(observe):
@@ -23,6 +26,15 @@ def steady_facts(observe):
     return sorted(runs[0])
 
 
+def copy_libraries(folder: Path) -> None:
+    for library in LIBRARIES:
+        shutil.copytree(
+            ROOT / library, folder / library, ignore=shutil.ignore_patterns("*_test.go")
+        )
+    for manifest in MANIFESTS:
+        shutil.copy(ROOT / manifest, folder / manifest)
+
+
 def main(release):
     folder = RELEASES / release
     if folder.exists():
@@ -32,6 +44,7 @@ def main(release):
     package = folder / "python" / PACKAGE.name
     shutil.copytree(PACKAGE, package, ignore=shutil.ignore_patterns("schema", "__pycache__"))
     (package / "schema").symlink_to("../../schema")
+    copy_libraries(folder)
     (folder / "offers").mkdir()
     for name, facts in lists.items():
         (folder / f"offers/{name}.txt").write_text("".join(f"{fact}\n" for fact in facts))

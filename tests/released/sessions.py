@@ -21,10 +21,10 @@ UNSTEADY = {"leader_store", "learners", "operator", "peers_pending", "shortages"
 UNSTEADY |= {"processor", "system"}
 # The same in the views of the load.
 UNSTEADY_LOAD = {"busy", "columns", "hot_key", "hot_key_percent", "kinds", "latency_us"}
-UNSTEADY_LOAD |= {"load", "notices", "operators", "rate", "scheduler", "timeline"}
+UNSTEADY_LOAD |= {"clients", "load", "notices", "operators", "rate", "scheduler", "timeline"}
 # The same in the reports of benchmarks.
 UNSTEADY_BENCH = {"filesystem", "high", "low", "marks", "missing", "slow_spans", "warnings"}
-UNSTEADY_BENCH |= {"stores_side.stores", "throughout", "zipf_exponent"}
+UNSTEADY_BENCH |= {"read_size_bytes", "stores_side.stores", "throughout", "zipf_exponent"}
 
 
 def fields(value, path="", unsteady=UNSTEADY):
@@ -279,6 +279,9 @@ def import_files_of_other_programs(session: Session) -> None:
         (session.home / name).write_text(content)
         session.json(f"import raw {name}")
     session.plain("raw scan --prefix i/")
+    (session.home / "orders.jsonl").write_text('{"id": "order/1", "total": 5}\n')
+    session.json("import raw orders.jsonl --key-field id --low-priority")
+    session.plain("raw scan --prefix order/")
 
 
 def compute(session):
@@ -447,6 +450,74 @@ def security(home):
         wait_for("the audit log", lambda: audit.exists() and "\n" in audit.read_text())
         session.note("audit.log", json.loads(audit.read_text().splitlines()[0]))
     return session.facts
+
+
+def sharing(home: Path) -> set[str]:
+    """`user limit`, `quota`, `cluster usage` and `cluster clients`."""
+    with secure_store(home) as store:
+        session = Session(home, store)
+        session.connect += ["--certs", "admin"]
+        session.json("user add app --write app/")
+        session.json("token create app --out app")
+        session.json("user limit app --calls 10k --bytes 1G --low-priority")
+        session.json("user list")
+        exceed_quota(session)
+        as_app = Session(home, store)
+        as_app.json("user whoami --certs app")
+        close_connections(session, store)
+        session.json("user limit app --remove")
+        session.json("user limit nobody --calls 1")
+    return session.facts | as_app.facts
+
+
+def exceed_quota(session: Session) -> None:
+    session.plain("raw put app/raw 1")
+    session.plain("txn put app/txn 1")
+    session.json("cluster usage")
+    session.json("cluster usage app/ --delimiter / --depth 2 --limit 5")
+    session.json("quota set small --prefix app/ --size 1")
+    wait_for("the quota", lambda: session.run("raw put app/raw 2").returncode)
+    for line in ["raw put app/raw 3", "txn put app/txn 3", "txn get app/txn", "raw delete app/no"]:
+        session.plain(line)
+    for line in ["list", "set small --size 0", "remove small", "remove none"]:
+        session.json(f"quota {line}")
+
+
+def close_connections(session: Session, store: Store) -> None:
+    def are_named(connections: list[dict]) -> bool:
+        """A client gives its name after it has logged in."""
+        return all(connection["name"] for connection in connections)
+
+    command = [PINION, "watch", "app/key", "--connect", store.address, "--certs", "app"]
+    with subprocess.Popen(command, cwd=session.home, env=ENVIRONMENT) as watcher:
+        try:
+            session.json("cluster clients --user app --sort age", until=are_named)
+            session.json("cluster clients close --user app", until=len)
+        finally:
+            watcher.kill()
+
+
+def maintenance(home: Path) -> set[str]:
+    """Reloads of settings, and `salvage`."""
+    config = home / "store.toml"
+    config.write_text("")
+    local = Session(home)
+    with Store(home / "store", "--config", config) as store:
+        session = Session(home, store)
+        # The first setting is live, and the second needs a restart.
+        config.write_text('log_level = "warn"\nstatus_keys = true\n')
+        local.json("config reload --data-dir store --dry-run")
+        preview_and_run(session, "reload")
+        session.json("cluster settings")
+        config.write_text("unknown = 1\n")
+        local.json("config reload --data-dir store")
+        session.json("cluster reload 1")
+    unpack(ROOT / "tests/fixtures/4b7f6818.fixture", home)
+    local.json("salvage 1 whole")
+    local.json("salvage 1 whole --backup")
+    shutil.rmtree(home / "1/cores")
+    local.json("salvage 1 tables --backup")
+    return session.facts | local.facts
 
 
 def stopped_store(home):

@@ -1,11 +1,16 @@
-"""Clients of earlier releases in Python and C++, against a store of today."""
+"""Clients of earlier releases in Python, Go, TypeScript and C++, against a store of today."""
 
 import subprocess
 import sys
+from collections.abc import Iterator
+from pathlib import Path
 
+import builds
 import pytest
-from program import PATIENCE_SECONDS, RELEASES, ROOT, SCHEMAS, Store, printed
+from program import PATIENCE_SECONDS, RELEASES, ROOT, SCHEMAS, Store, printed, run, wait_for
 from sessions import secure_store
+
+each_library = pytest.mark.parametrize("library", ["released", "current"])
 
 
 def each_client(name):
@@ -51,3 +56,59 @@ def test_cpp_client_compiles_with_the_current_schemas_and_runs(client, tmp_path)
     subprocess.run(build + libraries, cwd=tmp_path, check=True)
     with Store(tmp_path / "store") as store:
         assert_runs(tmp_path / "client", store.address)
+
+
+@pytest.fixture
+def arguments(tmp_path: Path) -> Iterator[list[str]]:
+    """ADDRESS ADMIN_CERTS APP_CERTS of a secure store.
+
+    The user `app` has a token and a limit, and may write the prefix `app/`. The quota `full` of the
+    prefix `full/` is exceeded.
+    """
+    with secure_store(tmp_path) as store:
+        admin = ["--connect", store.address, "--certs", tmp_path / "admin"]
+        printed("raw", "put", "full/key", "value", *admin)
+        printed("quota", "set", "full", "--prefix", "full/", "--size", "1", *admin)
+        printed("user", "add", "app", "--write", "app/", *admin)
+        printed("user", "limit", "app", "--calls", "1k", *admin)
+        printed("token", "create", "app", "--out", tmp_path / "app", *admin)
+        wait_for("the quota", lambda: run("raw", "put", "full/key", "value", *admin).returncode)
+        yield [store.address, str(tmp_path / "admin"), str(tmp_path / "app")]
+
+
+def tree_of(library: str, client: Path) -> Path:
+    return ROOT if library == "current" else client.parent
+
+
+@each_client("python_client.py")
+@each_library
+def test_python_client_of_the_library_runs(
+    client: Path, library: str, arguments: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(tree_of(library, client) / "python"))
+    assert_runs(sys.executable, client, *arguments)
+
+
+@each_client("go_client")
+@each_library
+def test_go_client_compiles_and_runs(
+    client: Path, library: str, arguments: list[str], tmp_path: Path
+) -> None:
+    assert_runs(builds.go(client, tree_of(library, client), tmp_path / "project"), *arguments)
+
+
+@each_client("typescript_client.mts")
+@each_library
+def test_typescript_client_compiles_and_runs(
+    client: Path, library: str, arguments: list[str], tmp_path: Path
+) -> None:
+    script = builds.typescript(client, tree_of(library, client), tmp_path / "project")
+    assert_runs("node", script, *arguments)
+
+
+@each_client("cpp_client.cpp")
+@each_library
+def test_cpp_client_of_the_library_compiles_and_runs(
+    client: Path, library: str, arguments: list[str]
+) -> None:
+    assert_runs(builds.cpp(client, tree_of(library, client)), *arguments)

@@ -1,0 +1,122 @@
+// A client of a Pinion cluster, on the promises of KJ. docs/clients/cpp.md is its manual.
+//
+// The names in `pinion::internal` may change in any release.
+#pragma once
+
+#include "cursor.h"
+#include "error.h"
+#include "internal/raw.h"
+#include "internal/sources.h"
+#include "internal/tries.h"
+#include "transaction.h"
+#include "types.h"
+
+namespace pinion {
+
+// A client connects at its first call, and belongs to the thread of its event loop. Its copies
+// share the connection, which closes when the last copy, scan, watch or transaction has gone.
+//
+// Calls run concurrently while the thread waits for any promise. A failed call's exception carries
+// an `Error`, which `errorOf` returns. Dropping a promise cancels its call; a write that was
+// already sent may still take effect.
+//
+// `transact` and `snapshot` use transactional keys, and the other calls raw keys. These are
+// different keys, even if their bytes are equal.
+class Client {
+ public:
+  // `addresses` are stores as HOST:PORT. Throws if one of them or an option is invalid.
+  Client(kj::AsyncIoProvider& io, const std::vector<std::string>& addresses, Options options = {})
+      : timeout(checked("timeout", options.timeout)) {
+    options.failoverAfter = checked("failoverAfter", options.failoverAfter);
+    dispatcher = std::make_shared<internal::Dispatcher>(io, addresses, options);
+  }
+
+  // Returns a copy whose calls have another timeout.
+  Client withTimeout(kj::Duration other) const {
+    Client copy = *this;
+    copy.timeout = checked("timeout", other);
+    return copy;
+  }
+
+  // The gets that are started before the event loop runs out of work share one request.
+  kj::Promise<Value> get(Bytes key) const {
+    return dispatcher->start<Value, internal::Get>(deadline(), std::move(key));
+  }
+
+  // Writes a key durably. With `ttl` the key expires after that time.
+  kj::Promise<void> put(Bytes key, Bytes value, std::optional<kj::Duration> ttl = {}) const {
+    return kj::evalNow([&] {
+      uint64_t ttlMs = internal::toTtlMs(ttl);
+      return internal::put(*dispatcher, deadline(), std::move(key), std::move(value), ttlMs);
+    });
+  }
+
+  // Removes a key, if it is there.
+  kj::Promise<void> remove(Bytes key) const {
+    return internal::remove(*dispatcher, deadline(), std::move(key));
+  }
+
+  // Writes a key if it has the expected value, or is absent as expected. Returns whether it has.
+  kj::Promise<bool> compareAndSwap(Bytes key, Value expected, Bytes value) const {
+    return internal::compareAndSwap(*dispatcher, deadline(), std::move(key), std::move(expected),
+                                    std::move(value));
+  }
+
+  // Reads a range page by page, each within the timeout. The pages are not one snapshot.
+  Scan scan(Range range, ScanOptions options = {}) const {
+    using internal::ScanSource;
+    return Scan(std::make_shared<ScanSource>(dispatcher, timeout, std::move(range), options));
+  }
+
+  // Begins a watch, which sees every change after this promise has ended, also across failovers.
+  kj::Promise<Watch> watch(Range range) const {
+    auto source = std::make_shared<internal::WatchSource>(dispatcher, timeout, std::move(range));
+    return source->fetch().then([source] { return Watch(source); });
+  }
+
+  // Reads up to 256 transactional keys from one snapshot.
+  kj::Promise<Values> snapshot(std::vector<std::string> keys) const {
+    return internal::readSnapshot(*dispatcher, deadline(), std::move(keys));
+  }
+
+  // Runs `function(Transaction&)`, waits for the promise that it may return, commits, and returns
+  // the function's result. An exception of the function rolls the transaction back.
+  //
+  // The function runs again after a conflict or the loss of a store, so it should have no other
+  // effects. If a commit gets no answer, the client asks for its outcome. The error is
+  // `UNDETERMINED` only if no store can tell in time.
+  template <typename Function>
+  auto transact(Function function, Isolation isolation = Isolation::SNAPSHOT) const
+      -> kj::PromiseForResult<Function, Transaction&> {
+    using Promise = kj::PromiseForResult<Function, Transaction&>;
+    using Result = decltype(std::declval<Promise>().wait(std::declval<kj::WaitScope&>()));
+    auto run = [function = std::move(function)](Transaction& transaction) mutable {
+      return kj::evalLater([&] { return function(transaction); });
+    };
+    if constexpr (std::is_void_v<Result>) {
+      return internal::Tries::run(dispatcher, deadline(), isolation, std::move(run));
+    } else {
+      auto last = std::make_shared<std::optional<Result>>();
+      auto keep = [run = std::move(run), last](Transaction& transaction) mutable {
+        return run(transaction).then([last](Result result) { last->emplace(std::move(result)); });
+      };
+      auto committed = internal::Tries::run(dispatcher, deadline(), isolation, std::move(keep));
+      return committed.then([last] { return std::move(**last); });
+    }
+  }
+
+ private:
+  static kj::Duration checked(const std::string& name, kj::Duration time) {
+    if (time < 1 * kj::MILLISECONDS) {
+      internal::fail(ErrorKind::INVALID_ARGUMENT, name + " must be at least a millisecond");
+    }
+    return std::min(time, internal::TIMEOUT_MAX);
+  }
+
+  internal::Deadline deadline() const { return internal::Deadline(timeout); }
+
+  kj::Duration timeout;
+  std::shared_ptr<internal::Dispatcher> dispatcher;
+};
+
+}  // namespace pinion

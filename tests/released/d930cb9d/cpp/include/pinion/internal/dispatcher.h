@@ -1,0 +1,359 @@
+// Sends a client's calls, repeats those that may be repeated, and ends them at their deadlines.
+//
+// All decisions are made in `turn`, which runs when the event loop has nothing else to do. So the
+// calls that were started together go out together, and no timer delays them. A client has one
+// timer for all calls. A call is sent only on a connection that has already answered.
+#pragma once
+
+#include "gets.h"
+#include "stores.h"
+
+#include <list>
+
+namespace pinion::internal {
+
+class Dispatcher final : private kj::TaskSet::ErrorHandler {
+ public:
+  Dispatcher(kj::AsyncIoProvider& io, const std::vector<std::string>& addresses,
+             const Options& options)
+      : timer(io.getTimer()),
+        failoverAfter(options.failoverAfter),
+        stores(io, addresses, options) {}
+
+  ~Dispatcher() noexcept(false) {
+    Error closed{ErrorKind::CLOSED, "the client was destroyed"};
+    while (Call* call = firstOf(sent)) call->reject(unanswered(closed, call->plan.effect).error);
+    while (Call* call = firstOf(paused)) call->reject(closed);
+    for (Lane lane : LANES) rejectWaiting(lane, closed);
+    for (const auto& connection : connections) connection->close("the client was destroyed");
+  }
+
+  // Starts a call of a subclass of `CallFor<Result>`, whose constructor gets the arguments.
+  template <typename Result, typename Subclass, typename... Arguments>
+  kj::Promise<Result> start(Arguments&&... arguments) {
+    return kj::newAdaptedPromise<Result, Started<Subclass>>(*this,
+                                                            std::forward<Arguments>(arguments)...);
+  }
+
+  // Starts a call. For each try, `send(connection, plan)` sends the request. `read(answer)` makes
+  // the result of an answer that is no error.
+  template <typename Result, typename Send, typename Read>
+  kj::Promise<Result> call(Plan plan, Send send, Read read) {
+    return start<Result, Simple<Result, Send, Read>>(kj::mv(plan), kj::mv(send), kj::mv(read));
+  }
+
+  kj::Promise<void> sleepUntil(kj::TimePoint time) { return timer.atTime(time); }
+
+  // The store has taken the flight's bytes, so they no longer hold up the calls of its lane.
+  void releaseBytes(Flight& flight) {
+    flight.connection->load(flight.lane).bytes -= std::exchange(flight.bytes, 0);
+    wake();
+  }
+
+ private:
+  // The store answers at the deadline, and its answer may say that a write was not done.
+  static constexpr kj::Duration GRACE = 250 * kj::MILLISECONDS;
+  // After this time without a look at the sockets, the loop takes one before the next turn.
+  static constexpr kj::Duration UNPOLLED_MAX = 10 * kj::MILLISECONDS;
+
+  template <typename Subclass>
+  struct Started final : Subclass {
+    template <typename Fulfiller, typename... Arguments>
+    Started(Fulfiller& fulfiller, Dispatcher& dispatcher, Arguments&&... arguments)
+        : Subclass(fulfiller, std::forward<Arguments>(arguments)...) {
+      dispatcher.enqueue(*this);
+      dispatcher.wake();
+    }
+
+    // The subclass may own the last reference to the dispatcher, which ends the calls that it has.
+    ~Started() noexcept(false) override { this->leave(); }
+  };
+
+  template <typename Result, typename Send, typename Read>
+  class Simple : public CallFor<Result> {
+   public:
+    Simple(kj::PromiseFulfiller<Result>& fulfiller, Plan plan, Send send, Read read)
+        : CallFor<Result>(fulfiller, kj::mv(plan)), sender(kj::mv(send)), reader(kj::mv(read)) {}
+
+    kj::Promise<void> send(Flight& flight) override {
+      return this->await(flight, sender(*flight.connection, this->plan), reader);
+    }
+
+   private:
+    Send sender;
+    Read reader;
+  };
+
+  static Call* firstOf(const Schedule& schedule) {
+    return schedule.empty() ? nullptr : schedule.begin()->second;
+  }
+
+  static Call* firstDue(const Schedule& schedule, kj::TimePoint time) {
+    return schedule.empty() || schedule.begin()->first > time ? nullptr : firstOf(schedule);
+  }
+
+  Schedule& waitingIn(Lane lane) { return waiting.at(static_cast<size_t>(lane)); }
+
+  void enqueue(Call& call) {
+    call.moveTo(waitingIn(call.plan.lane), call.plan.deadline.lastStart());
+  }
+
+  void rejectWaiting(Lane lane, const Error& error) {
+    while (Call* call = firstOf(waitingIn(lane))) call->reject(error);
+  }
+
+  void wake() {
+    if (std::exchange(isAwake, true)) return;
+    // The latest `evalLast` runs first. The delay puts this one before the stream's flush of an
+    // answer's `Finish`, so that the next call shares that system call.
+    tasks.add(kj::evalLater([this] { return kj::evalLast([this] { pollAndTurn(); }); }));
+  }
+
+  void pollAndTurn() {
+    if (now() - timer.now() <= UNPOLLED_MAX) return turn();
+    // The program was busy. Answers may have arrived, or the store may have closed the connection,
+    // and a write that is sent there would be undetermined for no reason.
+    auto polled = timer.atTime(timer.now());
+    tasks.add(polled.then([this] { return kj::evalLast([this] { turn(); }); }));
+  }
+
+  void turn() {
+    isAwake = false;
+    kj::TimePoint time = now();
+    if (time >= nextTick) tick(time);
+    expire(time);
+    for (Lane lane : LANES) dispatch(lane, time);
+    setAlarm();
+  }
+
+  // Closes the connections that are silent, or retired and unused.
+  void tick(kj::TimePoint time) {
+    nextTick = time + failoverAfter / SILENT_TICKS_MAX;
+    for (const auto& connection : connections) {
+      bool isInUse = false;
+      for (const Flight& flight : flights) {
+        if (flight.connection != connection) continue;
+        bool isTransaction = flight.lane == Lane::TRANSACTIONS;
+        // If the callers have gone, nothing else notices that the request is overdue.
+        if (!isTransaction && time > flight.deadline + GRACE) connection->retire();
+        isInUse = isInUse || isTransaction || hasCaller(flight);
+      }
+      connection->tick();
+      if (!connection->isUsable() && !isInUse) connection->close("the connection is closed");
+    }
+    connections.remove_if([](const auto& connection) { return connection->whyClosed(); });
+  }
+
+  static bool hasCaller(const Flight& flight) {
+    return std::any_of(flight.calls.begin(), flight.calls.end(), [](Call* call) { return call; });
+  }
+
+  void expire(kj::TimePoint time) {
+    while (Call* call = firstDue(paused, time)) enqueue(*call);
+    while (Call* call = firstDue(sent, time)) {
+      call->connection().retire();
+      Error late{ErrorKind::TIMED_OUT, call->connection().name() + " did not answer in time"};
+      call->reject(unanswered(late, call->plan.effect).error);
+    }
+    for (Lane lane : LANES) {
+      while (Call* call = firstDue(waitingIn(lane), time)) {
+        std::string why = call->plan.pinned ? "" : stores.describeErrors();
+        if (why.empty()) {
+          call->reject({ErrorKind::TIMED_OUT, "the time ran out before a store took the call"});
+        } else {
+          call->reject({ErrorKind::UNAVAILABLE, "cannot reach a store: " + why});
+        }
+      }
+    }
+  }
+
+  void dispatch(Lane lane, kj::TimePoint time) {
+    while (Call* call = firstOf(waitingIn(lane))) {
+      const Plan& plan = call->plan;
+      auto connection = plan.pinned ? plan.pinned : stores.current();
+      if (!connection) return connect();
+      if (!connection->isOpen()) {
+        call->reject({ErrorKind::UNAVAILABLE, connection->name() + ": the connection was lost"});
+      } else if (plan.bytes > connection->payloadBytesMax()) {
+        auto message = kj::str("the call has ", plan.bytes, " bytes, and the store's limit is ",
+                               connection->payloadBytesMax());
+        call->reject({ErrorKind::TOO_LARGE, message.cStr()});
+      } else if (lane == Lane::GETS && !startsBatch(*connection)) {
+        call->plan.lane = Lane::READS;
+        enqueue(*call);
+      } else if (connection->hasRoom(lane, plan.bytes)) {
+        flights.push_front({connection, lane, plan.effect, 0, time, plan.deadline.end()});
+        fill(flights.front());
+        launch(flights.begin());
+      } else {
+        return;
+      }
+    }
+  }
+
+  static size_t batchBytesMax(const Connection& connection) {
+    return std::min(BATCH_BYTES_MAX, connection.payloadBytesMax());
+  }
+
+  bool startsBatch(const Connection& connection) {
+    const Schedule& gets = waitingIn(Lane::GETS);
+    if (gets.size() < 2) return false;
+    size_t bytes = firstOf(gets)->plan.bytes + std::next(gets.begin())->second->plan.bytes;
+    return bytes <= batchBytesMax(connection);
+  }
+
+  // Puts the lane's first call into the flight, and as many further gets as a batch takes.
+  void fill(Flight& flight) {
+    const Schedule& queue = waitingIn(flight.lane);
+    size_t callsMax = std::min(queue.size(), flight.lane == Lane::GETS ? BATCH_KEYS_MAX : 1);
+    size_t bytesMax = batchBytesMax(*flight.connection);
+    flight.calls.reserve(callsMax);
+    while (flight.calls.size() < callsMax) {
+      Call& call = *firstOf(queue);
+      if (!flight.calls.empty() && flight.bytes + call.plan.bytes > bytesMax) return;
+      flight.bytes += call.plan.bytes;
+      flight.deadline = std::max(flight.deadline, call.plan.deadline.end());
+      call.moveTo(sent, call.plan.deadline.end() + GRACE);
+      call.board(flight);
+    }
+  }
+
+  void launch(std::list<Flight>::iterator flight) {
+    Connection::Load& load = flight->connection->load(flight->lane);
+    load.requests++;
+    load.bytes += flight->bytes;
+    auto answered = kj::evalNow([&] { return flight->calls.front()->send(*flight); });
+    tasks.add(answered.then([this, flight] { land(flight); },
+                            [this, flight](kj::Exception&& exception) {
+                              refuseAll(*flight, exception);
+                              land(flight);
+                            }));
+  }
+
+  static void refuseAll(Flight& flight, const kj::Exception& exception) {
+    Connection& connection = *flight.connection;
+    Failure failure = failureOf(exception, flight.effect, connection.name());
+    bool isDisconnected = exception.getType() == kj::Exception::Type::DISCONNECTED;
+    if (isDisconnected && connection.whyClosed() != nullptr) {
+      std::string message = connection.name() + ": " + connection.whyClosed();
+      failure = unanswered({ErrorKind::UNAVAILABLE, message}, flight.effect);
+    }
+    if (isDisconnected || failure.leavesStore) connection.retire();
+    flight.refusals.clear();
+    for (size_t index = 0; index < flight.calls.size(); index++) {
+      flight.refusals.emplace_back(index, failure);
+    }
+  }
+
+  void land(std::list<Flight>::iterator flight) {
+    for (const auto& [index, failure] : flight->refusals) {
+      Call* call = flight->calls[index];
+      bool isBatch = flight->calls.size() > 1;
+      // A get that goes again alone will show whether the store or the batch was at fault.
+      bool goesAlone = isBatch && call != nullptr &&
+                       now() + failure.retryAfter < call->plan.deadline.lastStart();
+      if (!goesAlone) judgeStore(*flight, failure);
+      if (call == nullptr) continue;
+      if (isBatch) {
+        sendAlone(*call, failure);
+      } else if (failure.mayRepeat && !call->plan.pinned) {
+        repeatLater(*call, failure);
+      } else {
+        call->reject(failure.error);
+      }
+    }
+    flight->connection->load(flight->lane).requests--;
+    releaseBytes(*flight);
+    flights.erase(flight);
+  }
+
+  void judgeStore(const Flight& flight, const Failure& failure) const {
+    // A prompt refusal means load. A late one may mean that the store reaches no leader.
+    kj::Duration promptMax = std::min(failoverAfter, (flight.deadline - flight.sentAt) / 2);
+    bool isLate = now() - flight.sentAt > promptMax;
+    // A store that limits the user's rate is healthy.
+    bool isUnavailable =
+        failure.error.kind == ErrorKind::UNAVAILABLE && failure.error.code != "rateLimited";
+    if (failure.leavesStore || (isLate && isUnavailable)) flight.connection->retire();
+  }
+
+  // The error of a batch may be another key's, or may come from the batch's short time.
+  void sendAlone(Call& get, const Failure& failure) {
+    get.plan.lane = Lane::READS;
+    if (failure.retryAfter > 0 * kj::SECONDS) return repeatLater(get, failure);
+    enqueue(get);
+  }
+
+  void repeatLater(Call& call, const Failure& failure) {
+    auto start = call.plan.deadline.nextTry(failure.retryAfter);
+    if (!start) return call.reject(failure.error);
+    call.moveTo(paused, *start);
+  }
+
+  void connect() {
+    if (std::exchange(isConnecting, true)) return;
+    auto ended = stores.connect().then([this](const std::shared_ptr<Connection>& connection) {
+      if (connection) {
+        connections.push_back(connection);
+        connectBackoff = {};
+      } else if (auto refusal = stores.refusal()) {
+        for (Lane lane : LANES) {
+          if (lane != Lane::TRANSACTION_CALLS) rejectWaiting(lane, *refusal);
+        }
+      }
+      // A store that ends each connection at once must not make the client spin.
+      if (connection) wake();
+      return timer.atTime(now() + connectBackoff.next());
+    });
+    tasks.add(ended.then([this] {
+      isConnecting = false;
+      wake();
+    }));
+  }
+
+  // An alarm that comes too early costs one idle turn, so only an earlier time replaces it.
+  void setAlarm() {
+    std::optional<kj::TimePoint> earliest;
+    auto consider = [&](kj::TimePoint time) { earliest = std::min(earliest.value_or(time), time); };
+    bool hasRetired = connections.size() > (stores.current() ? 1U : 0U);
+    if (!flights.empty() || hasRetired) consider(nextTick);
+    if (!paused.empty()) consider(paused.begin()->first);
+    if (!sent.empty()) consider(sent.begin()->first);
+    for (const Schedule& queue : waiting) {
+      if (!queue.empty()) consider(queue.begin()->first);
+    }
+    if (!earliest || (alarmTime && *alarmTime <= *earliest)) return;
+    alarmTime = earliest;
+    auto rung = timer.atTime(*earliest).then([this] {
+      alarmTime.reset();
+      wake();
+    });
+    alarm = rung.eagerlyEvaluate(nullptr);
+  }
+
+  // Tasks handle the errors of stores themselves, so this is a defect or a lack of memory.
+  void taskFailed(kj::Exception&& exception) override { KJ_LOG(ERROR, exception); }
+
+  kj::Timer& timer;
+  kj::Duration failoverAfter;
+  Stores stores;
+  // The current connection, and retired ones that are still in use.
+  std::list<std::shared_ptr<Connection>> connections;
+  // By lane: the calls that wait for a connection or for room, by their last start.
+  std::array<Schedule, LANES.size()> waiting;
+  // The calls that wait for their next try, by its start.
+  Schedule paused;
+  // The calls in flight, by the end of their grace.
+  Schedule sent;
+  std::list<Flight> flights;
+  Backoff connectBackoff;
+  kj::TimePoint nextTick = now();
+  std::optional<kj::TimePoint> alarmTime;
+  bool isAwake = false;
+  bool isConnecting = false;
+  // Declared last, so that the promises are cancelled before what they use is freed.
+  kj::Promise<void> alarm = nullptr;
+  kj::TaskSet tasks{*this};
+};
+
+}  // namespace pinion::internal

@@ -1,0 +1,153 @@
+// The rules for failed calls: whether a write may be done, whether to repeat the call, and whether
+// to leave the store. They follow the tables of errors in docs/clients/your-own.md.
+#pragma once
+
+#include "../error.h"
+#include "pinion.capnp.h"
+
+#include <kj/time.h>
+
+#include <algorithm>
+
+namespace pinion::internal {
+
+// What a call changes. The meaning of its errors depends on that.
+enum class Effect { READ, RAW_WRITE, COMMIT };
+
+struct Failure {
+  Error error;
+  // Nothing was changed, and the same call may succeed.
+  bool mayRepeat = false;
+  // The store is stopping or may be cut off from the others, so later calls go to the next one.
+  bool leavesStore = false;
+  // Above zero if the store is busy.
+  kj::Duration retryAfter = 0 * kj::SECONDS;
+};
+
+// The library puts this before the reason of an exception or an `Abort` of the store.
+inline constexpr std::string_view REMOTE = "remote exception: ";
+inline constexpr std::string_view ROLLED_BACK = "rolledBack";
+inline constexpr uint32_t RETRY_AFTER_MS_MAX = 1000;
+
+inline std::string toString(capnp::Text::Reader text) { return {text.cStr(), text.size()}; }
+
+// The failure of a call that was sent, and whose outcome is unknown.
+inline Failure unanswered(Error cause, Effect effect) {
+  if (effect == Effect::READ) {
+    bool mayRepeat = cause.kind == ErrorKind::UNAVAILABLE || cause.kind == ErrorKind::TIMED_OUT;
+    return {std::move(cause), mayRepeat, mayRepeat};
+  }
+  std::string what = effect == Effect::COMMIT ? "the commit" : "the write";
+  cause.kind = ErrorKind::UNDETERMINED;
+  cause.message = what + " may or may not take effect: " + cause.message;
+  return {std::move(cause), false, true};
+}
+
+inline Failure failureOf(::Error::Reader refusal, Effect effect) {
+  auto error = [&](ErrorKind kind) {
+    return Error{kind, toString(refusal.getMessage()), toString(refusal.getCode())};
+  };
+  switch (refusal.which()) {
+    case ::Error::SERVER_BUSY: {
+      uint32_t afterMs = refusal.getServerBusy().getRetryAfterMs();
+      afterMs = std::clamp<uint32_t>(afterMs, 1, RETRY_AFTER_MS_MAX);
+      return {error(ErrorKind::UNAVAILABLE), true, false, afterMs * kj::MILLISECONDS};
+    }
+    case ::Error::NOT_LEADER:
+    case ::Error::SHUTTING_DOWN:
+      return {error(ErrorKind::UNAVAILABLE), true, true};
+    case ::Error::EPOCH_NOT_MATCH:
+    case ::Error::KEY_NOT_IN_REGION:
+    case ::Error::REGION_NOT_FOUND:
+    case ::Error::STALE_COMMAND:
+    case ::Error::STORE_NOT_MATCH:
+      return {error(ErrorKind::UNAVAILABLE), true};
+    case ::Error::BATCH_SPANS_REGIONS:
+    case ::Error::INVALID_ARGUMENT:
+      return {error(ErrorKind::INVALID_ARGUMENT)};
+    case ::Error::TOO_LARGE:
+      return {error(ErrorKind::TOO_LARGE)};
+    case ::Error::DISK_FULL: {
+      Error full = error(ErrorKind::DISK_FULL);
+      full.quota = toString(refusal.getQuota());
+      return {std::move(full)};
+    }
+    case ::Error::CLUSTER_NOT_MATCH:
+      return {error(ErrorKind::FAILED)};
+    case ::Error::TIMED_OUT:
+      if (effect == Effect::COMMIT) return {error(ErrorKind::TIMED_OUT), false, true};
+      return unanswered(error(ErrorKind::TIMED_OUT), effect);
+    case ::Error::UNDETERMINED:
+      return unanswered(error(ErrorKind::UNAVAILABLE), effect);
+    default:
+      return unanswered(error(ErrorKind::FAILED), effect);
+  }
+}
+
+inline Failure failureOf(pinion_txn::Error::Reader refusal, Effect effect) {
+  using Refusal = pinion_txn::Error;
+  auto error = [&](ErrorKind kind) {
+    return Error{kind, toString(refusal.getMessage()), toString(refusal.getCode())};
+  };
+  switch (refusal.which()) {
+    case Refusal::STORE: {
+      Failure failure = failureOf(refusal.getStore(), effect);
+      bool isDefinite = failure.error.kind != ErrorKind::UNDETERMINED;
+      if (isDefinite && refusal.getRetryable()) failure.error.kind = ErrorKind::UNAVAILABLE;
+      return failure;
+    }
+    case Refusal::CONFLICT:
+    case Refusal::DEADLOCK:
+    case Refusal::LOCKED:
+    case Refusal::REFRESH_FAILED:
+      return {error(ErrorKind::CONFLICT), true};
+    case Refusal::ROLLED_BACK:
+      return {{ErrorKind::CONFLICT, "the transaction is rolled back", std::string(ROLLED_BACK)}};
+    case Refusal::TOO_LARGE:
+      return {error(ErrorKind::TOO_LARGE)};
+    case Refusal::COMMIT_TS_TOO_LOW:
+    case Refusal::CONDITION_FAILED:
+    case Refusal::FROM_FUTURE:
+    case Refusal::LEASE_ENDED:
+    case Refusal::LEASE_FOREIGN:
+    case Refusal::LOCK_NOT_FOUND:
+    case Refusal::NOT_A_NUMBER:
+    case Refusal::OUT_OF_BOUNDS:
+    case Refusal::TOO_OLD:
+      return {error(refusal.getRetryable() ? ErrorKind::UNAVAILABLE : ErrorKind::FAILED)};
+    default:
+      return unanswered(error(ErrorKind::FAILED), effect);
+  }
+}
+
+inline bool isDenial(const kj::Exception& exception) {
+  return startsWith(descriptionOf(exception), std::string(REMOTE) + "permission denied: ");
+}
+
+// Converts an exception of the store, of the connection, or of reading an answer.
+inline Failure failureOf(const kj::Exception& exception, Effect effect, const std::string& store) {
+  if (auto own = errorOf(exception)) return {*own};
+  std::string_view reason = descriptionOf(exception);
+  bool isRemote = startsWith(reason, REMOTE);
+  if (isRemote) reason.remove_prefix(REMOTE.size());
+  std::string message = store + ": " + std::string(reason);
+  if (isDenial(exception)) return {{ErrorKind::PERMISSION_DENIED, message}};
+  switch (exception.getType()) {
+    case kj::Exception::Type::DISCONNECTED:
+      if (isRemote && reason == "the store is stopping; unanswered calls were not executed") {
+        return {{ErrorKind::UNAVAILABLE, message}, true, true};
+      }
+      return unanswered({ErrorKind::UNAVAILABLE, message}, effect);
+    case kj::Exception::Type::OVERLOADED:
+      if (!isRemote) return unanswered({ErrorKind::UNAVAILABLE, message}, effect);
+      return {{ErrorKind::UNAVAILABLE, message}, true, endsWith(reason, "connect again")};
+    case kj::Exception::Type::UNIMPLEMENTED:
+      if (!isRemote) break;
+      return {{ErrorKind::FAILED, "the store is too old for this call: " + message}};
+    default:
+      break;
+  }
+  return unanswered({ErrorKind::FAILED, message}, effect);
+}
+
+}  // namespace pinion::internal

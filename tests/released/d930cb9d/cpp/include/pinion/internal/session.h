@@ -1,0 +1,219 @@
+// The calls of transactional keys: a transaction at one store, a snapshot read, and the question
+// for a commit's outcome.
+#pragma once
+
+#include "dispatcher.h"
+
+namespace pinion::internal {
+
+// The changes of a transaction, by key. An absent value removes the key.
+using Changes = std::map<std::string, std::optional<Bytes>, std::less<>>;
+using Keys = std::vector<std::string>;
+
+// What a key or a change adds to a request beside its bytes.
+inline constexpr size_t ITEM_BYTES = 64;
+
+inline size_t bytesOf(const Keys& keys) {
+  size_t bytes = 0;
+  for (const auto& key : keys) bytes += key.size() + ITEM_BYTES;
+  return bytes;
+}
+
+inline void setKeys(capnp::List<capnp::Data>::Builder list, const Keys& keys) {
+  for (size_t index = 0; index < keys.size(); index++) list.set(index, toData(keys[index]));
+}
+
+inline Values toValues(pinion_txn::GetAnswer::Reader answer, size_t count) {
+  expect(answer.isResults());
+  auto results = answer.getResults();
+  expect(results.size() == count);
+  Values values;
+  for (auto found : results) values.push_back(toValue(found));
+  return values;
+}
+
+inline void readCommit(pinion_txn::CommitAnswer::Reader answer) {
+  expect(answer.isCommittedTs() && answer.getCommittedTs() != 0);
+}
+
+inline kj::Promise<Values> readSnapshot(Dispatcher& dispatcher, Deadline deadline, Keys keys) {
+  Plan plan{Lane::READS, Effect::READ, deadline, bytesOf(keys)};
+  auto read = [count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
+    return toValues(answer, count);
+  };
+  auto send = [keys = kj::mv(keys)](Connection& to, const Plan& plan) {
+    auto request = to.txn().getRequest(plan.sizeHint());
+    request.initHeader().setTimeoutMs(plan.timeoutMs());
+    setKeys(request.initKeys(keys.size()), keys);
+    return request.send().dropPipeline();
+  };
+  return dispatcher.call<Values>(kj::mv(plan), kj::mv(send), read);
+}
+
+// Succeeds if the transaction is committed. The code `ROLLED_BACK` says that it never will be.
+inline kj::Promise<void> askOutcome(Dispatcher& dispatcher, kj::Duration timeout, uint64_t startTs,
+                                    std::string key) {
+  // A store that is cut off from the others uses all the time that it gets.
+  kj::Duration tryMax = std::min(timeout / 4, 3 * kj::SECONDS);
+  Plan plan{Lane::READS, Effect::READ, Deadline(timeout), key.size(), tryMax};
+  auto send = [startTs, key = kj::mv(key)](Connection& to, const Plan& plan) {
+    auto request = to.txn().outcomeRequest(plan.sizeHint());
+    request.initHeader().setTimeoutMs(plan.timeoutMs());
+    request.setStartTs(startTs);
+    request.setKey(toData(key));
+    return request.send().dropPipeline();
+  };
+  return dispatcher.call<void>(kj::mv(plan), kj::mv(send), readCommit);
+}
+
+// A transaction at one store. It begins there with its first call, and is rolled back when the
+// last reference to it goes.
+class Session : public std::enable_shared_from_this<Session> {
+ public:
+  // One of the transactions that a connection may have open.
+  struct Permit {
+    std::shared_ptr<Connection> connection;
+    kj::Own<kj::PromiseFulfiller<void>> release;
+  };
+
+  // Waits for a connection and for a permit.
+  static kj::Promise<std::shared_ptr<Session>> open(std::shared_ptr<Dispatcher> dispatcher,
+                                                    Deadline deadline, Isolation isolation) {
+    auto admitted = dispatcher->start<Permit, Admission>(deadline);
+    return admitted.then([dispatcher = kj::mv(dispatcher), deadline, isolation](Permit permit) {
+      return std::make_shared<Session>(dispatcher, kj::mv(permit), deadline, isolation);
+    });
+  }
+
+  Session(std::shared_ptr<Dispatcher> dispatcher, Permit permit, Deadline deadline,
+          Isolation isolation)
+      : dispatcher(kj::mv(dispatcher)),
+        permit(kj::mv(permit)),
+        deadline(deadline),
+        isolation(isolation) {}
+
+  ~Session() { permit.release->fulfill(); }
+
+  bool isUsable() const { return permit.connection->isUsable(); }
+
+  // Of the present try. It is 0 before the first read, and from a store that lacks `Txn.outcome`.
+  uint64_t startTs() const { return knownStartTs; }
+
+  kj::Promise<Values> get(Keys keys) {
+    Plan plan = planFor(Effect::READ, bytesOf(keys));
+    auto read = [this, count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
+      knownStartTs = answer.getStartTs();
+      return toValues(answer, count);
+    };
+    auto send = [self = shared_from_this(), keys = kj::mv(keys)](Connection&, const Plan& plan) {
+      auto request = self->transaction().getRequest(plan.sizeHint());
+      setKeys(request.initKeys(keys.size()), keys);
+      return request.send().dropPipeline();
+    };
+    return dispatcher->call<Values>(kj::mv(plan), kj::mv(send), read);
+  }
+
+  // The changes and the commit are one call here, so that a commit never goes without its changes.
+  kj::Promise<void> commit(Changes changes) {
+    size_t bytes = 0;
+    for (const auto& [key, value] : changes) {
+      bytes += key.size() + (value ? value->size() : 0) + ITEM_BYTES;
+    }
+    return dispatcher->start<void, Commit>(planFor(Effect::COMMIT, bytes), shared_from_this(),
+                                           kj::mv(changes));
+  }
+
+  // Begins the next try, which first waits in line for the keys of the earlier ones.
+  kj::Promise<void> restart() {
+    auto send = [self = shared_from_this()](Connection&, const Plan& plan) {
+      return self->transaction().restartRequest(plan.sizeHint()).send().dropPipeline();
+    };
+    auto read = [this](pinion_txn::DoneAnswer::Reader answer) {
+      expect(answer.isDone());
+      knownStartTs = 0;
+    };
+    return dispatcher->call<void>(planFor(Effect::READ, 0), kj::mv(send), read);
+  }
+
+ private:
+  static constexpr kj::Duration TRANSACTION_MAX = 10 * kj::MINUTES;
+
+  // Sends nothing. Its flight lasts as long as the permit.
+  class Admission : public CallFor<Permit> {
+   public:
+    Admission(kj::PromiseFulfiller<Permit>& fulfiller, Deadline deadline)
+        : CallFor(fulfiller, {Lane::TRANSACTIONS, Effect::READ, deadline, 0}) {}
+
+    kj::Promise<void> send(Flight& flight) override {
+      auto [released, release] = kj::newPromiseAndFulfiller<void>();
+      fulfill(Permit{flight.connection, kj::mv(release)});
+      // The caller may drop the permit before it becomes a session.
+      return released.catch_([](kj::Exception&& /*dropped*/) {});
+    }
+  };
+
+  class Commit : public CallFor<void> {
+   public:
+    Commit(kj::PromiseFulfiller<void>& fulfiller, Plan plan, std::shared_ptr<Session> session,
+           Changes changes)
+        : CallFor(fulfiller, kj::mv(plan)), session(kj::mv(session)), changes(kj::mv(changes)) {}
+
+    kj::Promise<void> send(Flight& flight) override {
+      auto written = session->write(changes, plan);
+      auto sent = session->transaction().commitRequest(capnp::MessageSize{4, 0}).send();
+      // The commit may wait for a lock, whose owner needs room for its own calls.
+      auto committed = written.then(
+          [&dispatcher = *session->dispatcher, &flight, answer = sent.dropPipeline()]() mutable {
+            dispatcher.releaseBytes(flight);
+            return kj::mv(answer);
+          });
+      return await(flight, kj::mv(committed), readCommit);
+    }
+
+   private:
+    std::shared_ptr<Session> session;
+    Changes changes;
+  };
+
+  Plan planFor(Effect effect, size_t bytes) const {
+    return {Lane::TRANSACTION_CALLS, effect, deadline, bytes, TIMEOUT_MAX, permit.connection};
+  }
+
+  pinion_txn::Transaction::Client& transaction() {
+    if (!capability.get()) {
+      auto request = permit.connection->txn().beginRequest(capnp::MessageSize{8, 0});
+      request.setTimeoutMs(deadline.timeoutMs(TRANSACTION_MAX));
+      request.setSerializable(isolation == Isolation::SERIALIZABLE);
+      capability = kj::heap(request.send().getTransaction());
+    }
+    return *capability;
+  }
+
+  // The commit repeats the error of a failed write, except for a denial.
+  kj::Promise<void> write(const Changes& changes, const Plan& plan) {
+    auto request = transaction().writeRequest(plan.sizeHint());
+    auto mutations = request.initMutations(changes.size());
+    size_t index = 0;
+    for (const auto& [key, value] : changes) {
+      auto mutation = mutations[index++];
+      mutation.setKey(toData(key));
+      if (value) {
+        mutation.setPut(toData(value->view()));
+      } else {
+        mutation.setDelete();
+      }
+    }
+    return request.send().ignoreResult().catch_([](kj::Exception&& exception) {
+      if (isDenial(exception)) kj::throwFatalException(kj::mv(exception));
+    });
+  }
+
+  std::shared_ptr<Dispatcher> dispatcher;
+  Permit permit;
+  Deadline deadline;
+  Isolation isolation;
+  kj::Own<pinion_txn::Transaction::Client> capability;
+  uint64_t knownStartTs = 0;
+};
+
+}  // namespace pinion::internal

@@ -1,0 +1,113 @@
+// The calls of a raw scan and of a raw watch. Each call names its position, so any store serves it.
+#pragma once
+
+#include "../cursor.h"
+#include "dispatcher.h"
+
+namespace pinion::internal {
+
+class ScanSource final : public Source<Pair> {
+ public:
+  ScanSource(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, Range range,
+             ScanOptions options)
+      : dispatcher(kj::mv(dispatcher)), timeout(timeout), rest(kj::mv(range)), options(options) {}
+
+  kj::Promise<void> fetch() override {
+    if (options.pagePairsMax == 0) {
+      return toException({ErrorKind::INVALID_ARGUMENT, "pagePairsMax must be positive"});
+    }
+    auto send = [this](Connection& to, const Plan& plan) {
+      auto request = to.raw().scanRequest(plan.sizeHint());
+      request.setStart(toData(rest.start));
+      request.setEnd(toData(rest.end));
+      request.setLimit(options.pagePairsMax);
+      request.setReverse(options.reverse);
+      request.setKeysOnly(options.keysOnly);
+      request.setTimeoutMs(plan.timeoutMs());
+      return request.send().dropPipeline();
+    };
+    Plan plan{Lane::READS, Effect::READ, Deadline(timeout), rest.start.size() + rest.end.size()};
+    return dispatcher->call<void>(plan, send, [this](ScanAnswer::Reader answer) { read(answer); });
+  }
+
+ private:
+  void read(ScanAnswer::Reader answer) {
+    expect(answer.isPage());
+    std::vector<Pair> pairs;
+    for (auto pair : answer.getPage().getPairs()) {
+      pairs.push_back({toString(pair.getKey()), toString(pair.getValue())});
+      expect(!pairs.back().key.empty());
+    }
+    std::string resumeKey = toString(answer.getPage().getResumeKey());
+    // A scan that does not advance would never end.
+    bool advances = options.reverse ? rest.end.empty() || resumeKey < rest.end
+                                    : resumeKey > rest.start;
+    expect(resumeKey.empty() || advances);
+    items = std::move(pairs);
+    hasEnded = resumeKey.empty();
+    (options.reverse ? rest.end : rest.start) = std::move(resumeKey);
+  }
+
+  std::shared_ptr<Dispatcher> dispatcher;
+  kj::Duration timeout;
+  Range rest;
+  ScanOptions options;
+};
+
+class WatchSource final : public Source<Event> {
+ public:
+  WatchSource(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, Range range)
+      : dispatcher(kj::mv(dispatcher)), timeout(timeout), range(kj::mv(range)) {}
+
+  // The first call begins the watch, and does not wait for changes.
+  kj::Promise<void> fetch() override {
+    auto send = [this](Connection& to, const Plan& plan) {
+      auto request = to.watch().nextRequest(plan.sizeHint());
+      request.initKeys().setRaw(Family::DEFAULT);
+      request.setStart(toData(range.start));
+      request.setEnd(toData(range.end));
+      if (position) request.setPosition(toData(*position));
+      request.setWaitMs(std::min(plan.timeoutMs() / 2, WAIT_MS_MAX));
+      request.setTimeoutMs(plan.timeoutMs());
+      return request.send().dropPipeline();
+    };
+    size_t bytes = range.start.size() + range.end.size() + (position ? position->size() : 0);
+    Plan plan{position ? Lane::WATCHES : Lane::READS, Effect::READ, Deadline(timeout), bytes};
+    auto reader = [this](pinion_watch::NextAnswer::Reader answer) { read(answer); };
+    return dispatcher->call<void>(plan, send, reader);
+  }
+
+ private:
+  static constexpr uint32_t WAIT_MS_MAX = 1000;
+
+  void read(pinion_watch::NextAnswer::Reader answer) {
+    if (answer.isLost()) {
+      fail(ErrorKind::WATCH_LOST,
+           "the stores no longer have the changes after this position: begin a new watch, and scan "
+           "the range again");
+    }
+    expect(answer.isBatch());
+    std::vector<Event> events;
+    for (auto event : answer.getBatch().getEvents()) events.push_back(toEvent(event));
+    position = toString(answer.getBatch().getPosition());
+    items = std::move(events);
+  }
+
+  static Event toEvent(pinion_watch::Event::Reader event) {
+    std::string key = toString(event.getKey());
+    if (event.isDeleteRange()) {
+      return {Event::Kind::REMOVE_RANGE, std::move(key), "", toString(event.getDeleteRange())};
+    }
+    expect(!key.empty());
+    if (event.isPut()) return {Event::Kind::PUT, std::move(key), toString(event.getPut())};
+    expect(event.isDelete());
+    return {Event::Kind::REMOVE, std::move(key)};
+  }
+
+  std::shared_ptr<Dispatcher> dispatcher;
+  kj::Duration timeout;
+  Range range;
+  std::optional<std::string> position;
+};
+
+}  // namespace pinion::internal

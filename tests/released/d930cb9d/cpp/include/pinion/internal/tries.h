@@ -1,0 +1,116 @@
+// Runs a transaction's function until it commits. The function runs again only when the earlier try
+// is known to have committed nothing.
+#pragma once
+
+#include "../transaction.h"
+
+#include <kj/function.h>
+
+namespace pinion::internal {
+
+class Tries {
+ public:
+  using Function = kj::Function<kj::Promise<void>(Transaction&)>;
+
+  static kj::Promise<void> run(std::shared_ptr<Dispatcher> dispatcher, Deadline deadline,
+                               Isolation isolation, Function function) {
+    auto tries = kj::heap<Tries>(kj::mv(dispatcher), deadline, isolation, kj::mv(function));
+    auto ended = tries->begin();
+    // The transaction frees its locks when it ends, and not only when the caller takes the result.
+    return ended.attach(kj::mv(tries)).eagerlyEvaluate(nullptr);
+  }
+
+  Tries(std::shared_ptr<Dispatcher> dispatcher, Deadline deadline, Isolation isolation,
+        Function function)
+      : dispatcher(kj::mv(dispatcher)),
+        deadline(deadline),
+        isolation(isolation),
+        function(kj::mv(function)) {}
+
+ private:
+  // A store that hangs takes all of a transaction's time, although others can tell the outcome.
+  static constexpr kj::Duration ASK_MIN = 2 * kj::SECONDS;
+
+  kj::Promise<void> begin() {
+    auto opened = Session::open(dispatcher, deadline, isolation);
+    return opened.then([this](std::shared_ptr<Session> session) { return tryAt(kj::mv(session)); });
+  }
+
+  kj::Promise<void> tryAt(std::shared_ptr<Session> session) {
+    transaction.reset(new Transaction(kj::mv(session)));
+    auto ran = kj::evalNow([this] { return function(*transaction); });
+    auto committed = ran.then([this] { return learnStartAndCommit(); });
+    return committed.catch_([this](kj::Exception&& exception) { return retry(kj::mv(exception)); });
+  }
+
+  kj::Promise<void> learnStartAndCommit() {
+    const Reads& reads = *transaction->reads;
+    if (reads.failure) return kj::cp(*reads.failure);
+    if (reads.pending > 0) {
+      fail(ErrorKind::INVALID_ARGUMENT,
+           "the transaction's function has ended before one of its reads: return that promise");
+    }
+    if (transaction->changes.empty()) return kj::READY_NOW;
+    if (transaction->session->startTs() != 0) return commit();
+    return transaction->session->get({}).then([this](const Values& /*none*/) { return commit(); });
+  }
+
+  kj::Promise<void> commit() {
+    std::string key = transaction->changes.begin()->first;
+    auto committed = transaction->session->commit(std::move(transaction->changes));
+    return committed.catch_([this, key](kj::Exception&& exception) -> kj::Promise<void> {
+      uint64_t startTs = transaction->session->startTs();
+      if (!is(exception, ErrorKind::UNDETERMINED) || startTs == 0) return kj::mv(exception);
+      transaction.reset();
+      return findOut(startTs, key, kj::mv(exception));
+    });
+  }
+
+  kj::Promise<void> findOut(uint64_t startTs, const std::string& key, kj::Exception doubt) {
+    auto asked = askOutcome(*dispatcher, std::max(deadline.left(), ASK_MIN), startTs, key);
+    return asked.catch_([doubt = kj::mv(doubt)](kj::Exception&& exception) -> kj::Promise<void> {
+      auto error = errorOf(exception);
+      if (!error || error->code != ROLLED_BACK) return kj::cp(doubt);
+      return toException({ErrorKind::UNAVAILABLE, "the commit was lost, and has changed nothing"});
+    });
+  }
+
+  kj::Promise<void> retry(kj::Exception thrown) {
+    auto session = transaction ? transaction->session : nullptr;
+    auto failedRead = transaction ? transaction->reads->failure : std::nullopt;
+    transaction.reset();
+    // The function may have made an error of its own from that of the read.
+    bool isWrapped = failedRead && allowsRetry(*failedRead) && !errorOf(thrown);
+    kj::Exception cause = kj::mv(isWrapped ? *failedRead : thrown);
+    if (!allowsRetry(cause)) return cause;
+    bool isConflict = is(cause, ErrorKind::CONFLICT);
+    if (!isConflict || !session || !session->isUsable()) return beginLater(kj::mv(cause));
+    // The store may be too old for a restart, or the wait for the keys may fail.
+    return session->restart().then(
+        [this, session] { return tryAt(session); },
+        [this, cause = kj::mv(cause)](kj::Exception&& /*failure*/) { return beginLater(cause); });
+  }
+
+  kj::Promise<void> beginLater(kj::Exception cause) {
+    auto start = deadline.nextTry();
+    if (!start) return cause;
+    return dispatcher->sleepUntil(*start).then([this] { return begin(); });
+  }
+
+  static bool allowsRetry(const kj::Exception& exception) {
+    return is(exception, ErrorKind::CONFLICT) || is(exception, ErrorKind::UNAVAILABLE);
+  }
+
+  static bool is(const kj::Exception& exception, ErrorKind kind) {
+    auto error = errorOf(exception);
+    return error && error->kind == kind;
+  }
+
+  std::shared_ptr<Dispatcher> dispatcher;
+  Deadline deadline;
+  Isolation isolation;
+  Function function;
+  std::unique_ptr<Transaction> transaction;
+};
+
+}  // namespace pinion::internal

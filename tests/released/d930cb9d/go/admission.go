@@ -1,0 +1,137 @@
+package pinion
+
+// Callers wait here before they encode anything, so a crowd of them takes little memory. Calls that
+// can wait for each other have separate gates.
+
+import (
+	"context"
+	"hash/maphash"
+	"sync"
+	"time"
+
+	"pinion.invalid/pinion/internal/rpc"
+)
+
+const (
+	// A store stops reading from a connection that has 1,024 calls in flight.
+	plainCallsMax   = 512
+	atomicWritesMax = 128
+	watchCallsMax   = 256
+	// A store takes 1,024 open transactions from a connection.
+	transactionsMax = 1000
+	// A crowd of retries slows down the owner of their key. Keys share this many gates.
+	retryGates       = 64
+	retriesOfGateMax = 16
+
+	// A waiter with less time than this, or than a quarter of what it had, gives up. Its answer
+	// would probably be late.
+	admittedTimeMin = 100 * time.Millisecond
+	alarmStep       = 10 * time.Millisecond
+)
+
+// A gate admits a bounded number of callers in the order of their arrival. A nil gate admits all.
+type gate chan struct{}
+
+func (g gate) leave() {
+	if g != nil {
+		<-g
+	}
+}
+
+type admission struct {
+	plain, atomicWrites, watches, transactions gate
+
+	retries [retryGates]gate
+	seed    maphash.Seed
+	alarms  alarms
+	closed  <-chan struct{}
+}
+
+func newAdmission(closed <-chan struct{}) *admission {
+	a := &admission{
+		plain:        make(gate, plainCallsMax),
+		atomicWrites: make(gate, atomicWritesMax),
+		watches:      make(gate, watchCallsMax),
+		transactions: make(gate, transactionsMax),
+		seed:         maphash.MakeSeed(),
+		closed:       closed,
+	}
+	for i := range a.retries {
+		a.retries[i] = make(gate, retriesOfGateMax)
+	}
+	return a
+}
+
+func (a *admission) retriesOf(key string) gate {
+	return a.retries[maphash.String(a.seed, key)%retryGates]
+}
+
+// All waiters share these errors, because there may be millions of them.
+var (
+	errLateInLine     = ended(context.DeadlineExceeded, "behind the client's other calls")
+	errCanceledInLine = ended(context.Canceled, "behind the client's other calls")
+	errClientClosed   = newError(ErrClosed, "the client is closed")
+)
+
+// enter waits for a gate. Unless it fails, the caller must leave the gate.
+func (a *admission) enter(g gate, b *budget) *Error {
+	if g == nil {
+		return nil
+	}
+	select {
+	case g <- struct{}{}:
+		return nil
+	default:
+		return a.wait(g, b)
+	}
+}
+
+func (a *admission) wait(g gate, b *budget) *Error {
+	latest := b.deadline - clamp(b.left()/4, 0, admittedTimeMin)
+	select {
+	case g <- struct{}{}:
+		if rpc.Now() < latest {
+			return nil
+		}
+		g.leave()
+	case <-a.alarms.of(b):
+	case <-b.ctx.Done():
+		if b.ctx.Err() == context.Canceled {
+			return errCanceledInLine
+		}
+	case <-a.closed:
+		return errClientClosed
+	}
+	return errLateInLine
+}
+
+// alarms gives the callers whose deadlines are close together one timer.
+type alarms struct {
+	mu     sync.Mutex
+	byStep map[time.Duration]chan struct{}
+}
+
+// of returns a channel that is closed soon after the deadline, or nil if the context ends then.
+func (a *alarms) of(b *budget) <-chan struct{} {
+	if deadline, ok := b.ctx.Deadline(); ok && time.Until(deadline) < b.left()+alarmStep {
+		return nil
+	}
+	step := b.deadline/alarmStep + 1
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if alarm, ok := a.byStep[step]; ok {
+		return alarm
+	}
+	if a.byStep == nil {
+		a.byStep = map[time.Duration]chan struct{}{}
+	}
+	alarm := make(chan struct{})
+	a.byStep[step] = alarm
+	time.AfterFunc(step*alarmStep-rpc.Now(), func() {
+		a.mu.Lock()
+		delete(a.byStep, step)
+		a.mu.Unlock()
+		close(alarm)
+	})
+	return alarm
+}

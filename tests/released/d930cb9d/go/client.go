@@ -1,0 +1,223 @@
+// Package pinion is a client of Pinion, a distributed transactional key-value store.
+//
+// A [Client] sends everything to one store, which routes it, and fails over to the next address.
+// Goroutines should share one client, because their calls then share system calls.
+//
+// Keys are strings of any bytes. Values are slices: nil stands for an absent key, and an empty
+// value is not nil. The client keeps no slice of the caller's after a call has returned.
+//
+// Raw and transactional keys are different keys, even if their bytes are equal. [Client.Get],
+// [Client.Put], batches, [Client.Scan] and [Client.Watch] use raw keys. Transactions, snapshots,
+// atomic writes, leases and locks use transactional ones.
+//
+// A call retries until its context's deadline, or for the client's timeout if there is none. It
+// never repeats a write whose outcome is unknown, and returns [ErrUndetermined] instead.
+package pinion
+
+import (
+	"context"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"pinion.invalid/pinion/internal/generated"
+	"pinion.invalid/pinion/internal/wire"
+)
+
+const (
+	defaultTimeout  = 10 * time.Second
+	defaultFailover = 3 * time.Second
+	// A store keeps less of a client's name.
+	nameBytesMax = 256
+	// A question gives each store a share of its time, because one that hangs uses all it gets.
+	questionShare      = 4
+	questionTryTimeMin = 250 * time.Millisecond
+	questionTryTimeMax = 3 * time.Second
+)
+
+// A Client is a client of one cluster. It is safe for concurrent use.
+type Client struct {
+	timeout   time.Duration
+	family    generated.CommonFamily
+	stores    *stores
+	admission *admission
+	renewals  *renewals
+	lines     *lines
+	// The number of calls of Watcher.Next that are under way.
+	polls atomic.Int64
+	// Ends when the client is closed.
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+// A ClientOption is a setting for [New].
+type ClientOption func(*settings)
+
+type settings struct {
+	timeout, failover  time.Duration
+	family, certs      string
+	token, tokenSource string
+	description        generated.PinionDescribeParams
+}
+
+// WithTimeout sets the time for a call, a page of a scan or a transaction, with all retries, if its
+// context has no deadline. The default is 10 s.
+func WithTimeout(timeout time.Duration) ClientOption {
+	return func(s *settings) { s.timeout = timeout }
+}
+
+// WithFailoverAfter sets how long a store may be silent before the client leaves it. The default is
+// 3 s. It must exceed the time that the largest request takes to arrive.
+func WithFailoverAfter(silence time.Duration) ClientOption {
+	return func(s *settings) { s.failover = silence }
+}
+
+// WithFamily sets the column family of raw keys: "default", "lock" or "write".
+func WithFamily(family string) ClientOption {
+	return func(s *settings) { s.family = family }
+}
+
+// WithCerts sets the folder of certificates. The default is the variable PINION_CERTS. Without a
+// folder there is no TLS. The client reads the folder again for each new connection.
+func WithCerts(folder string) ClientOption {
+	return func(s *settings) { s.certs = folder }
+}
+
+// WithToken sets a user's token, which needs TLS. The default is the variable PINION_TOKEN, or else
+// the file "token" in the folder of certificates.
+func WithToken(token string) ClientOption {
+	return func(s *settings) { s.token, s.tokenSource = token, "the argument of WithToken" }
+}
+
+// WithName names the client's connections in "pinion cluster clients" and in the stores' logs.
+func WithName(name string) ClientOption {
+	if len(name) > nameBytesMax {
+		name = name[:nameBytesMax]
+	}
+	return func(s *settings) { s.description.Name = wire.Text(name) }
+}
+
+// WithLowPriority lets the client's calls wait while a store has other callers.
+func WithLowPriority() ClientOption {
+	return func(s *settings) { s.description.LowPriority = true }
+}
+
+var families = map[string]generated.CommonFamily{
+	"default": generated.CommonFamilyDefault,
+	"lock":    generated.CommonFamilyLock,
+	"write":   generated.CommonFamilyWrite,
+}
+
+// New returns a client of the stores at the addresses. An element is HOST:PORT, or several with
+// commas between them. The client connects at its first call.
+func New(addresses []string, opts ...ClientOption) (*Client, error) {
+	s := settings{timeout: defaultTimeout, failover: defaultFailover, family: "default"}
+	s.certs = os.Getenv("PINION_CERTS")
+	s.token, s.tokenSource = os.Getenv("PINION_TOKEN"), "PINION_TOKEN"
+	for _, option := range opts {
+		option(&s)
+	}
+	family, ok := families[s.family]
+	if !ok {
+		return nil, invalid(`the family must be "default", "lock" or "write", not %q`, s.family)
+	}
+	if s.timeout <= 0 || s.failover <= 0 {
+		return nil, invalid("the times of WithTimeout and WithFailoverAfter must be positive")
+	}
+	addresses, err := parseAddresses(addresses)
+	if err != nil {
+		return nil, err
+	}
+	credentials, err := newCredentials(s.certs, s.token, s.tokenSource)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{timeout: clamp(s.timeout, 0, durationMax), family: family}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.admission = newAdmission(c.ctx.Done())
+	c.stores = &stores{
+		dialer:    dialer{credentials, clamp(s.failover, 0, durationMax), s.description},
+		alarms:    &c.admission.alarms,
+		ctx:       c.ctx,
+		addresses: addresses,
+		links:     map[*link]struct{}{},
+	}
+	c.renewals = newRenewals(c)
+	c.lines = &lines{client: c, byName: map[string]*line{}}
+	return c, nil
+}
+
+// Close ends the connections. Calls in flight fail, and open transactions are rolled back. Leases
+// and locks that are still held are lost, and end after their time to live. It returns nil.
+func (c *Client) Close() error {
+	c.renewals.awaitRevocations()
+	c.cancel()
+	c.stores.close()
+	c.renewals.loseAll()
+	return nil
+}
+
+// do makes a call with a budget of its own.
+func (c *Client) do(ctx context.Context, g gate, r *request) *Error {
+	b := newBudget(ctx, c.timeout)
+	return c.call(&b, g, r)
+}
+
+// call repeats a request only after errors that say that nothing was changed.
+func (c *Client) call(b *budget, g gate, r *request) *Error {
+	if err := c.admission.enter(g, b); err != nil {
+		return err
+	}
+	defer g.leave()
+	for isFirst := true; ; isFirst = false {
+		l, err := c.stores.link(b)
+		if err != nil {
+			return err
+		}
+		if err = l.callService(b, r); err == nil {
+			return nil
+		}
+		// A store has its own bound on a call's time, which may be less than the caller's.
+		if !err.Retryable && (!err.Is(ErrTimedOut) || b.isNear()) {
+			return err
+		}
+		// The first try may have met a connection that had just ended.
+		if isFirst && !l.isUsable() && r.effect == reads {
+			continue
+		}
+		if err = b.backOff(err); err != nil {
+			return err
+		}
+	}
+}
+
+// ask makes a call that may always be repeated, at one store after another. It returns how often it
+// has tried to send the call.
+func (c *Client) ask(b *budget, g gate, r *request) (tries int, err *Error) {
+	if err := c.admission.enter(g, b); err != nil {
+		return 0, err
+	}
+	defer g.leave()
+	share := tryTime(b.left())
+	for {
+		var l *link
+		if l, err = c.stores.link(b); err != nil {
+			return tries, err
+		}
+		tries++
+		try := b.within(share)
+		err = l.callService(&try, r)
+		asksOutcome := r.method == generated.MethodTxnOutcome
+		if !err.isTransient() || asksOutcome && err.Kind == "rolledBack" {
+			return tries, err
+		}
+		if err = b.backOff(err); err != nil {
+			return tries, err
+		}
+	}
+}
+
+// tryTime returns how long a question waits for one store before it goes to the next.
+func tryTime(left time.Duration) time.Duration {
+	return clamp(left/questionShare, questionTryTimeMin, questionTryTimeMax)
+}

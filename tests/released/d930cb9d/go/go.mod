@@ -1,0 +1,3 @@
+module pinion.invalid/pinion
+
+go 1.19

@@ -1,0 +1,92 @@
+package pinion
+
+import (
+	"context"
+	"time"
+)
+
+// A Lease is kept alive in the background until it is lost or revoked, or the client is closed.
+//
+// A program may be paused between any check and its next step. So let each transaction that depends
+// on the lease write [OpDemandLease].
+type Lease struct {
+	client *Client
+	id     LeaseID
+	ttl    time.Duration
+	done   chan struct{}
+
+	// The mutex of the client's renewals guards the rest.
+
+	// The lease lives for its time to live from this value of bootTime.
+	since      time.Duration
+	isRenewing bool
+	// The lock that the lease holds, or nil; when its key is next read; and whether it is now.
+	claim     *claim
+	readDue   time.Duration
+	isReading bool
+}
+
+// HoldLease grants a lease of a second to 30 days, and keeps it alive. The context bounds only the
+// grant. Choose a time to live that outlasts a failover, such as 10 s.
+func (c *Client) HoldLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
+	b := newBudget(ctx, c.timeout)
+	lease, err := c.hold(&b, ttl)
+	return lease, err.public()
+}
+
+func (c *Client) hold(b *budget, ttl time.Duration) (*Lease, *Error) {
+	if err := c.admission.enter(c.admission.plain, b); err != nil {
+		return nil, err
+	}
+	defer c.admission.plain.leave()
+	since := bootTime()
+	id, err := c.grant(b, nil, ttl)
+	// The grant may have waited for an election.
+	if err == nil && bootTime()-since > ttl/dueShare {
+		since = bootTime()
+		_, err = c.askLease(b, nil, keepAliveRequest(uint64(id)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	lease := &Lease{client: c, id: id, ttl: ttl, done: make(chan struct{}), since: since}
+	c.renewals.add(lease)
+	return lease, nil
+}
+
+// ID returns the lease's id.
+func (l *Lease) ID() LeaseID { return l.id }
+
+// Done returns a channel that is closed when the lease has ended, or may have because no keep-alive
+// was answered in time. A lock's lease is also lost soon after its key was deleted or overwritten.
+func (l *Lease) Done() <-chan struct{} {
+	l.isLost()
+	return l.done
+}
+
+// Revoke ends the lease and deletes its keys. [ErrLeaseEnded] says that it had ended before. The
+// keep-alives stop even if the call fails.
+func (l *Lease) Revoke(ctx context.Context) error {
+	_, err := l.end(ctx, false)
+	return err.public()
+}
+
+func (l *Lease) end(ctx context.Context, isRepeated bool) (*LeaseInfo, *Error) {
+	c := l.client
+	c.renewals.lose(l)
+	b := newBudget(ctx, c.timeout)
+	info, err := c.revoke(&b, c.admission.atomicWrites, l.id, isRepeated)
+	if err != nil && ctx.Err() != nil {
+		// A deferred call often gets a context that has ended. Others need not wait for the expiry.
+		c.renewals.abandon(l)
+	}
+	return info, err
+}
+
+// isLost reads the clock, so its answer is right even just after a pause of the process.
+func (l *Lease) isLost() bool {
+	r := l.client.renewals
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.isLost(l, bootTime())
+}

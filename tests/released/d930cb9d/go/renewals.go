@@ -1,0 +1,295 @@
+package pinion
+
+// Keeps held leases alive, and reads the keys of held locks, in shared calls. These calls pass no
+// gate, so a crowd of other calls does not delay them.
+
+import (
+	"sort"
+	"sync"
+	"time"
+
+	"pinion.invalid/pinion/internal/generated"
+)
+
+const (
+	// A lease is due after a third of its time to live. After a sixth it joins the call of others.
+	dueShare  = 3
+	joinShare = 6
+	// Timers stand still while the machine is suspended, so the clock is read this often.
+	renewalTick    = 50 * time.Millisecond
+	renewalTimeMax = 30 * time.Second
+	// The keys of locks are read so often. A lock joins after half that time.
+	claimReadPeriod  = time.Second
+	claimReadTimeMax = 5 * time.Second
+	// Checks of claims, and revocations of abandoned leases, that run at once.
+	choresMax = 16
+	// How long the news of a lost lock waits for the revocation that stops its transactions, and
+	// how long Close waits for the revocations of abandoned leases.
+	revocationWaitMax = 500 * time.Millisecond
+)
+
+type renewals struct {
+	client *Client
+	checks gate
+
+	mu sync.Mutex
+	// A lease that is not here is lost, and its channel is closed.
+	held      map[*Lease]struct{}
+	isRunning bool
+	// The leases to revoke, and the number of goroutines that do that.
+	abandoned []*Lease
+	revokers  int
+}
+
+func newRenewals(c *Client) *renewals {
+	return &renewals{client: c, checks: make(gate, choresMax), held: map[*Lease]struct{}{}}
+}
+
+func (r *renewals) add(lease *Lease) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.held[lease] = struct{}{}
+	if !r.isRunning {
+		r.isRunning = true
+		go r.run()
+	}
+}
+
+// addClaim makes a lease lost when the key of its lock leaves it.
+func (r *renewals) addClaim(lease *Lease, claim *claim) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	lease.claim, lease.readDue = claim, bootTime()+claimReadPeriod
+}
+
+func (r *renewals) lose(lease *Lease) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remove(lease)
+}
+
+func (r *renewals) loseAll() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for lease := range r.held {
+		r.remove(lease)
+	}
+}
+
+// remove needs the mutex.
+func (r *renewals) remove(lease *Lease) {
+	if _, isHeld := r.held[lease]; isHeld {
+		delete(r.held, lease)
+		close(lease.done)
+	}
+}
+
+// isLost needs the mutex. Once it has returned true, a late keep-alive changes nothing.
+func (r *renewals) isLost(lease *Lease, now time.Duration) bool {
+	if now >= lease.since+lease.ttl || r.client.ctx.Err() != nil {
+		r.remove(lease)
+	}
+	_, isHeld := r.held[lease]
+	return !isHeld
+}
+
+func (r *renewals) run() {
+	ticker := time.NewTicker(renewalTick)
+	defer ticker.Stop()
+	for range ticker.C {
+		if !r.startDue() {
+			return
+		}
+	}
+}
+
+// startDue starts the calls that are due, and reports whether any lease is still held.
+func (r *renewals) startDue() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var toRenew, toRead []*Lease
+	now, renews, reads := bootTime(), false, false
+	for lease := range r.held {
+		if r.isLost(lease, now) {
+			continue
+		}
+		if age := now - lease.since; !lease.isRenewing && age >= lease.ttl/joinShare {
+			toRenew = append(toRenew, lease)
+			renews = renews || age >= lease.ttl/dueShare
+		}
+		if lease.claim != nil && !lease.isReading && now >= lease.readDue-claimReadPeriod/2 {
+			toRead = append(toRead, lease)
+			reads = reads || now >= lease.readDue
+		}
+	}
+	if renews {
+		r.startRenewals(toRenew, now)
+	}
+	if reads {
+		r.startReads(toRead)
+	}
+	r.isRunning = len(r.held) > 0
+	return r.isRunning
+}
+
+func (r *renewals) startRenewals(leases []*Lease, now time.Duration) {
+	for _, part := range parts(leases, leasesAtOnceMax) {
+		left, timeout := durationMax, renewalTimeMax
+		for _, lease := range part {
+			lease.isRenewing = true
+			left = clamp(lease.since+lease.ttl-now, 0, left)
+			timeout = clamp(lease.ttl, 0, timeout)
+		}
+		go r.renew(part, tryTime(left), timeout)
+	}
+}
+
+// renew sends one keep-alive. If that fails, the leases are still due at the next tick.
+func (r *renewals) renew(leases []*Lease, patience, timeout time.Duration) {
+	var once sync.Once
+	allowNext := func() { once.Do(func() { r.endRenewal(leases) }) }
+	defer allowNext()
+	b := budgetWithin(r.client.ctx, timeout)
+	l, err := r.client.stores.link(&b)
+	if err != nil {
+		return
+	}
+	// The store may be cut off, or only slow. So the next store is asked, and either answer counts.
+	impatience := time.AfterFunc(patience, func() {
+		l.isRetired.Store(true)
+		allowNext()
+	})
+	defer impatience.Stop()
+	ids := make([]uint64, len(leases))
+	for i, lease := range leases {
+		ids[i] = uint64(lease.id)
+	}
+	var results generated.TxnLeaseAnswer
+	sent := bootTime()
+	err = l.callService(&b, leaseRequest(keepAliveRequest(ids...), &results))
+	if err == nil && len(results.Leases) == len(leases) {
+		r.noteStates(leases, results.Leases, sent)
+	}
+}
+
+func (r *renewals) noteStates(leases []*Lease, states []generated.TxnLease, sent time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := bootTime()
+	for i, lease := range leases {
+		if states[i].Which != generated.TxnLeaseIsAlive {
+			r.remove(lease)
+		} else if !r.isLost(lease, now) && sent > lease.since {
+			lease.since = sent
+		}
+	}
+}
+
+func (r *renewals) endRenewal(leases []*Lease) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, lease := range leases {
+		lease.isRenewing = false
+	}
+}
+
+func (r *renewals) startReads(leases []*Lease) {
+	// A region that is away delays only the reads that have a key of it.
+	sort.Slice(leases, func(i, j int) bool { return leases[i].claim.name < leases[j].claim.name })
+	for _, lease := range leases {
+		lease.isReading = true
+	}
+	for _, part := range parts(leases, getKeysMax) {
+		go r.readClaims(part)
+	}
+}
+
+func (r *renewals) readClaims(leases []*Lease) {
+	names := make([]string, len(leases))
+	for i, lease := range leases {
+		names[i] = lease.claim.name
+	}
+	b := budgetWithin(r.client.ctx, claimReadTimeMax)
+	versions, _ := readClaimed(r.client, &b, names, 0)
+	var checks sync.WaitGroup
+	for i := range versions {
+		if !leases[i].claim.isUnchanged(&versions[i]) {
+			checks.Add(1)
+			go func(lease *Lease, b budget) {
+				defer checks.Done()
+				r.check(lease, &b)
+			}(leases[i], b)
+		}
+	}
+	checks.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, lease := range leases {
+		lease.isReading, lease.readDue = false, bootTime()+claimReadPeriod
+	}
+}
+
+// check revokes a lease if its lock is lost.
+func (r *renewals) check(lease *Lease, b *budget) *Error {
+	if err := r.client.admission.enter(r.checks, b); err != nil {
+		return err
+	}
+	holds, err := lease.claim.holds(r.client, b)
+	r.checks.leave()
+	if err != nil || holds || lease.isLost() {
+		return err
+	}
+	revocation := budgetWithin(r.client.ctx, revocationWaitMax)
+	if _, err := r.client.revoke(&revocation, nil, lease.id, false); err != nil {
+		r.abandon(lease)
+	}
+	r.lose(lease)
+	return nil
+}
+
+// abandon revokes a lease in the background.
+func (r *renewals) abandon(lease *Lease) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remove(lease)
+	r.abandoned = append(r.abandoned, lease)
+	if r.revokers < choresMax {
+		r.revokers++
+		go r.revokeAbandoned()
+	}
+}
+
+func (r *renewals) revokeAbandoned() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.abandoned) > 0 {
+		lease := r.abandoned[0]
+		r.abandoned = r.abandoned[1:]
+		r.mu.Unlock()
+		// If this fails, the lease expires.
+		b := budgetWithin(r.client.ctx, lease.ttl)
+		r.client.revoke(&b, nil, lease.id, false)
+		r.mu.Lock()
+	}
+	r.revokers--
+}
+
+// awaitRevocations lets a program that gives up a lock and exits leave nothing behind.
+func (r *renewals) awaitRevocations() {
+	for end := bootTime() + revocationWaitMax; bootTime() < end; time.Sleep(pauseMin) {
+		r.mu.Lock()
+		isIdle := r.revokers == 0
+		r.mu.Unlock()
+		if isIdle {
+			return
+		}
+	}
+}
+
+// parts divides a slice into slices of at most this size.
+func parts[T any](all []T, size int) (divided [][]T) {
+	for first := 0; first < len(all); first += size {
+		divided = append(divided, all[first:clamp(first+size, 0, len(all))])
+	}
+	return divided
+}

@@ -1,0 +1,273 @@
+package pinion
+
+// The calls of a transaction. Begin is pipelined with the first call, and buffered writes with the
+// next read or the commit.
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+
+	"pinion.invalid/pinion/internal/generated"
+	"pinion.invalid/pinion/internal/rpc"
+	"pinion.invalid/pinion/internal/wire"
+)
+
+const (
+	// The store's limit for a transaction's life.
+	txnTimeoutMsMax = 600_000
+	// A write ends with the mutation that reaches one of these.
+	writeMutationsMax = 1024
+	writeBytesMax     = 512 << 10
+)
+
+// A session is what the attempts of a transaction share. One attempt at a time uses it.
+type session struct {
+	client *Client
+	budget budget
+	begin  generated.TxnBeginRequest
+	// The store's transaction. The link is nil if there is none.
+	link   *link
+	target rpc.Target
+	// The store may still work on a call that was given up.
+	hasAbandonedCall bool
+	// The gates that the session is within.
+	admitted, retrying gate
+}
+
+func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Error) {
+	o, err := parseOptions(call, txnOptions|replicasOption, opts)
+	if err != nil {
+		return nil, err
+	}
+	if c.ctx.Err() != nil {
+		return nil, errClientClosed
+	}
+	if err := c.admission.enter(c.admission.transactions, &b); err != nil {
+		return nil, err
+	}
+	s := &session{client: c, budget: b, begin: o.begin, admitted: c.admission.transactions}
+	s.begin.FromReplica, s.begin.SignsOfLife = o.has(replicasOption), true
+	return s, nil
+}
+
+// open begins the store's transaction if there is none.
+func (s *session) open() *Error {
+	if s.link != nil {
+		return nil
+	}
+	l, err := s.client.stores.link(&s.budget)
+	if err != nil {
+		return err
+	}
+	if err := l.refusals[txnService]; err != nil {
+		return err
+	}
+	s.begin.TimeoutMs = uint32(clamp(int64(s.budget.timeoutMs(rpc.Now())), 1, txnTimeoutMsMax))
+	target, failure := l.conn.Open(s.budget.ctx, &rpc.Call{
+		Target: l.services[txnService], Method: generated.MethodTxnBegin, Params: &s.begin,
+		Deadline: s.budget.deadline,
+	})
+	if failure != nil {
+		return fromFailure(failure, l.address, reads)
+	}
+	s.link, s.target = l, target
+	return nil
+}
+
+func (s *session) call(
+	method wire.Method, effect effect, params wire.Value, results answer,
+) *Error {
+	r := request{effect: effect, method: method, params: params, results: results}
+	err := s.link.call(&s.budget, s.target, &r)
+	if err != nil && effect == reads && err.Kind == "" && err.cause != nil {
+		s.hasAbandonedCall = true
+	}
+	return err
+}
+
+// release drops the store's transaction, which is rolled back unless its commit has arrived.
+func (s *session) release() {
+	if s.link == nil {
+		return
+	}
+	if s.hasAbandonedCall {
+		// A call that waits for a lock would keep the transaction alive.
+		s.link.conn.Ping(s.target, generated.MethodTransactionRollback)
+	}
+	s.link.conn.Release(s.target)
+	s.link, s.hasAbandonedCall = nil, false
+}
+
+func (s *session) close() {
+	s.release()
+	s.admitted.leave()
+	s.retrying.leave()
+	s.admitted, s.retrying = nil, nil
+}
+
+// prepareRetry returns nil when the next attempt may begin, or else the transaction's error.
+func (s *session) prepareRetry(after *Error) *Error {
+	if after.Is(ErrConflict) && s.retrying == nil {
+		retries := s.client.admission.retriesOf(after.Key)
+		if err := s.client.admission.enter(retries, &s.budget); err.isAny(ErrTimedOut) {
+			return after.because(context.DeadlineExceeded)
+		} else if err != nil {
+			return err
+		}
+		s.retrying = retries
+	}
+	// The store may be too old for a restart, or the wait for the keys may fail.
+	if s.link != nil && after.Is(ErrConflict) && !s.budget.isNear() && s.restart() == nil {
+		return nil
+	}
+	s.release()
+	if errors.Is(s.budget.ctx.Err(), context.Canceled) {
+		return ended(context.Canceled, "after this error: "+after.message)
+	}
+	return s.budget.backOff(after)
+}
+
+// restart asks again after giving way in line, because the store still has the keys and the age.
+func (s *session) restart() *Error {
+	for {
+		err := s.call(generated.MethodTransactionRestart, reads, nil, new(generated.TxnDoneAnswer))
+		if err == nil || err.Kind != "locked" {
+			return err
+		}
+		if err = s.budget.backOff(err); err != nil {
+			return err
+		}
+	}
+}
+
+// An attemptState is what one attempt has done so far.
+type attemptState struct {
+	session *session
+	unsent  []generated.TxnMutation
+	name    TxnName
+	// The timestamp of the snapshot, once a read has returned it.
+	readTs     uint64
+	hasWritten bool
+	// Some mutations could not be sent, so the attempt must not commit.
+	hasLostWrites bool
+	// Only the answer to a denied write says why the later calls are refused.
+	denial atomic.Pointer[Error]
+}
+
+func (a *attemptState) buffer(mutation generated.TxnMutation) {
+	if a.name.Key == "" && mutation.Which != generated.TxnMutationIsCheck {
+		a.name.Key = mutation.Key
+	}
+	detach(&mutation)
+	a.unsent = append(a.unsent, mutation)
+}
+
+func (a *attemptState) get(keys []string, locks bool) ([]generated.TxnFound, *Error) {
+	var results generated.TxnGetAnswer
+	var err *Error
+	if locks {
+		params := &generated.TransactionLockParams{Keys: keys}
+		err = a.call(generated.MethodTransactionLock, reads, params, &results)
+	} else {
+		params := &generated.TransactionGetParams{Keys: keys}
+		err = a.call(generated.MethodTransactionGet, reads, params, &results)
+	}
+	if err != nil {
+		return nil, err
+	}
+	a.readTs, a.name.Start = results.ReadTs, Timestamp(results.StartTs)
+	return results.Results, checkFound(results.Results, len(keys))
+}
+
+func (a *attemptState) scan(
+	params *generated.TxnScanRequest, page *generated.TxnScanAnswer,
+) *Error {
+	err := a.call(generated.MethodTransactionScan, reads, params, page)
+	if err == nil {
+		a.readTs, a.name.Start = page.ReadTs, Timestamp(page.StartTs)
+	}
+	return err
+}
+
+// learnStart takes a round trip if no read has brought the attempt's start.
+func (a *attemptState) learnStart() (err *Error) {
+	if a.readTs == 0 {
+		_, err = a.get(nil, false)
+	}
+	return err
+}
+
+func (a *attemptState) commit() (Timestamp, *Error) {
+	effect := commits
+	if !a.hasWritten && len(a.unsent) == 0 {
+		if a.readTs != 0 {
+			return Timestamp(a.readTs), nil
+		}
+		effect = reads
+	}
+	if a.name.Key != "" {
+		if err := a.learnStart(); err != nil {
+			return 0, err
+		}
+	}
+	var results generated.TxnCommitAnswer
+	err := a.call(generated.MethodTransactionCommit, effect, nil, &results)
+	if err == nil {
+		return Timestamp(results.CommittedTs), nil
+	}
+	if err.Is(ErrUndetermined) && a.name.isKnown() {
+		err.Txn = a.name
+	}
+	return 0, err
+}
+
+func (a *attemptState) call(
+	method wire.Method, effect effect, params wire.Value, results answer,
+) *Error {
+	if err := a.session.budget.check(rpc.Now()); err != nil {
+		return err
+	}
+	if err := a.session.open(); err != nil {
+		return err
+	}
+	for len(a.unsent) > 0 {
+		if err := a.write(); err != nil {
+			a.hasLostWrites = true
+			return err
+		}
+	}
+	err := a.session.call(method, effect, params, results)
+	if denial := a.denial.Load(); denial != nil && err.isAny(ErrInvalidArgument) {
+		return denial
+	}
+	return err
+}
+
+// write sends some of the buffered mutations. If the store refuses them, it refuses the commit.
+func (a *attemptState) write() *Error {
+	count, size := 0, 0
+	for count < len(a.unsent) && count < writeMutationsMax && size < writeBytesMax {
+		size += sizeOf(&a.unsent[count])
+		count++
+	}
+	s := a.session
+	failure := s.link.conn.Send(s.budget.ctx, &rpc.Call{
+		Target:   s.target,
+		Method:   generated.MethodTransactionWrite,
+		Params:   &generated.TransactionWriteParams{Mutations: a.unsent[:count]},
+		Deadline: s.budget.deadline,
+	}, a.noteDenial)
+	if failure != nil {
+		return fromFailure(failure, s.link.address, reads)
+	}
+	a.unsent, a.hasWritten = a.unsent[count:], true
+	return nil
+}
+
+func (a *attemptState) noteDenial(exception *rpc.Exception) {
+	if strings.HasPrefix(exception.Reason, deniedWords) {
+		a.denial.CompareAndSwap(nil, newError(ErrPermissionDenied, "%s", exception.Reason))
+	}
+}

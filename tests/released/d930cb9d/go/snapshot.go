@@ -1,0 +1,227 @@
+package pinion
+
+// The calls on transactional keys that need no transaction.
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync/atomic"
+
+	"pinion.invalid/pinion/internal/generated"
+	"pinion.invalid/pinion/internal/wire"
+)
+
+// The store's limit for one get or lock.
+const getKeysMax = 256
+
+// A Timestamp orders commits and snapshots.
+type Timestamp uint64
+
+// A Snapshot reads transactional keys as they were at one timestamp, which its first read takes.
+// It holds nothing at the store, and works until the retention has passed. It is safe for
+// concurrent use.
+type Snapshot struct {
+	client  *Client
+	options *options
+	err     *Error
+	at      atomic.Uint64
+}
+
+// Snapshot returns a snapshot. It takes [AtTimestamp], [WithAgeMax] and [WithReplicas].
+func (c *Client) Snapshot(opts ...Option) *Snapshot {
+	s := &Snapshot{client: c}
+	s.options, s.err = parseOptions("Snapshot", atOption|ageOption|replicasOption, opts)
+	if s.err == nil {
+		s.at.Store(uint64(s.options.timestamp))
+	}
+	return s
+}
+
+// Timestamp returns the snapshot's timestamp, or 0 before its first read.
+func (s *Snapshot) Timestamp() Timestamp { return Timestamp(s.at.Load()) }
+
+// Get returns the value of a key, or nil if it is absent.
+func (s *Snapshot) Get(ctx context.Context, key string) ([]byte, error) {
+	return first(s.BatchGet(ctx, key))
+}
+
+// BatchGet returns the values of keys in their order, with one round trip for 256 keys.
+func (s *Snapshot) BatchGet(ctx context.Context, keys ...string) ([][]byte, error) {
+	b := newBudget(ctx, s.client.timeout)
+	return getInParts(keys, func(part []string) (found []generated.TxnFound, err *Error) {
+		err = s.read(func(at uint64, ageMaxMs uint32) (uint64, *Error) {
+			params := &generated.TxnGetRequest{Keys: part, ReadTs: at, AgeMaxMs: ageMaxMs}
+			params.FromReplica = s.options.has(replicasOption)
+			results, err := s.client.readVersions(&b, s.client.admission.plain, params)
+			found = results.Results
+			return results.ReadTs, err
+		})
+		return found, err
+	})
+}
+
+// Scan iterates over a range. It takes [WithLimit], [WithReverse] and [WithKeysOnly].
+func (s *Snapshot) Scan(ctx context.Context, keys Range, opts ...Option) *Iterator {
+	return newIterator(keys, opts, func(q pageQuery) ([]KeyValue, string, error) {
+		var results generated.TxnScanAnswer
+		err := s.read(func(at uint64, ageMaxMs uint32) (uint64, *Error) {
+			params := q.txnRequest()
+			params.ReadTs, params.AgeMaxMs = at, ageMaxMs
+			params.FromReplica = s.options.has(replicasOption)
+			r := txnRequest(generated.MethodTxnScan, reads, params, &params.Header, &results)
+			err := s.client.do(ctx, s.client.admission.plain, r)
+			return results.ReadTs, err
+		})
+		return pairsOf(&results), results.Page.ResumeKey, err.public()
+	})
+}
+
+// read makes a call, and repeats it if a concurrent first read has taken another timestamp.
+func (s *Snapshot) read(call func(at uint64, ageMaxMs uint32) (uint64, *Error)) *Error {
+	if s.err != nil {
+		return s.err
+	}
+	if s.at.Load() == 0 {
+		at, err := call(0, uint32(clamp(s.options.age.Milliseconds(), 0, math.MaxUint32)))
+		if err != nil || s.at.CompareAndSwap(0, at) {
+			return err
+		}
+	}
+	_, err := call(s.at.Load(), 0)
+	return err
+}
+
+// AtomicWrite changes transactional keys of any regions in one round trip, if all conditions hold.
+// It returns the timestamp of the commit.
+func (c *Client) AtomicWrite(ctx context.Context, ops ...Op) (Timestamp, error) {
+	b := newBudget(ctx, c.timeout)
+	if err := c.admission.enter(c.admission.atomicWrites, &b); err != nil {
+		return 0, err
+	}
+	defer c.admission.atomicWrites.leave()
+	params := &generated.TxnAtomicWriteRequest{Mutations: make([]generated.TxnMutation, len(ops))}
+	for i := range ops {
+		var err *Error
+		if params.Mutations[i], err = ops[i].toMutation(); err != nil {
+			return 0, err
+		}
+	}
+	var results generated.TxnCommitAnswer
+	r := txnRequest(generated.MethodTxnAtomicWrite, commits, params, &params.Header, &results)
+	if err := c.call(&b, nil, r); err != nil {
+		return 0, err
+	}
+	return Timestamp(results.CommittedTs), nil
+}
+
+// TxnDeleteRange removes the transactional keys of a range, and returns how many there were. It is
+// not atomic: each page is one transaction, and earlier pages stay removed after an error.
+func (c *Client) TxnDeleteRange(ctx context.Context, keys Range) (deleted uint64, err error) {
+	if err := keys.check(); err != nil {
+		return 0, err
+	}
+	for !keys.isEmpty() {
+		params := &generated.TxnDeleteRangeRequest{Start: keys.Start, End: keys.End}
+		var results generated.TxnDeleteRangeAnswer
+		r := txnRequest(generated.MethodTxnDeleteRange, commits, params, &params.Header, &results)
+		if err := c.do(ctx, c.admission.atomicWrites, r); err != nil {
+			return deleted, inPart(err, deleted)
+		}
+		deleted += results.Page.Deleted
+		if results.Page.ResumeKey == "" {
+			break
+		}
+		if results.Page.ResumeKey <= keys.Start && results.Page.Deleted == 0 {
+			return deleted, inPart(errNoProgress, deleted)
+		}
+		keys.Start = results.Page.ResumeKey
+	}
+	return deleted, nil
+}
+
+func inPart(err *Error, deleted uint64) *Error {
+	if deleted == 0 {
+		return err
+	}
+	copied := *err
+	copied.Retryable = false
+	copied.message = fmt.Sprintf("the range is removed in part (%d keys): %s", deleted, err.message)
+	return &copied
+}
+
+// readVersions makes the call Txn.get. Unless it fails, there is a result for each key.
+func (c *Client) readVersions(
+	b *budget, g gate, params *generated.TxnGetRequest,
+) (*generated.TxnGetAnswer, *Error) {
+	results := new(generated.TxnGetAnswer)
+	r := txnRequest(generated.MethodTxnGet, reads, params, &params.Header, results)
+	if err := c.call(b, g, r); err != nil {
+		return results, err
+	}
+	return results, checkFound(results.Results, len(params.Keys))
+}
+
+func checkFound(results []generated.TxnFound, count int) *Error {
+	for i := range results {
+		if which := results[i].Which; which > generated.TxnFoundIsValue {
+			return fromRefusal(wire.UnknownMember(which), reads)
+		}
+	}
+	return wrongCount(len(results), count, reads)
+}
+
+// txnRequest returns a request for the service Txn, and gives its parameters their header.
+func txnRequest(
+	method wire.Method, effect effect, params wire.Value, header **generated.TxnHeader,
+	results answer,
+) *request {
+	*header = new(generated.TxnHeader)
+	return &request{txnService, effect, method, params, results, &(*header).TimeoutMs}
+}
+
+// getInParts reads keys in calls that the store's limits allow.
+func getInParts(
+	keys []string, get func([]string) ([]generated.TxnFound, *Error),
+) ([][]byte, error) {
+	values := make([][]byte, 0, len(keys))
+	for len(values) < len(keys) {
+		part := keys[len(values):clamp(len(values)+getKeysMax, 0, len(keys))]
+		found, err := get(part)
+		if err != nil {
+			return nil, err
+		}
+		for i := range found {
+			values = append(values, valueOf(&found[i]))
+		}
+	}
+	return values, nil
+}
+
+func valueOf(found *generated.TxnFound) []byte {
+	if found.Which != generated.TxnFoundIsValue {
+		return nil
+	}
+	return present(found.Value)
+}
+
+func first(values [][]byte, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
+	}
+	return values[0], nil
+}
+
+func (q pageQuery) txnRequest() *generated.TxnScanRequest {
+	return &generated.TxnScanRequest{
+		Start: q.Start, End: q.End, Limit: q.limit, Reverse: q.reverse, KeysOnly: q.keysOnly,
+	}
+}
+
+func pairsOf(results *generated.TxnScanAnswer) []KeyValue {
+	pairs := make([]KeyValue, len(results.Page.Pairs))
+	for i, pair := range results.Page.Pairs {
+		pairs[i] = KeyValue{pair.Key, pair.Value}
+	}
+	return pairs
+}

@@ -1,0 +1,206 @@
+package pinion
+
+import (
+	"context"
+	"sort"
+	"sync"
+	"time"
+
+	"pinion.invalid/pinion/internal/generated"
+)
+
+// A Txn is one attempt of a transaction, from [Client.Transact] or [Client.Begin], whose context
+// bounds all of its calls. Its first read takes the snapshot, and reads see its own writes.
+//
+// Writes are sent with the next read or the commit, which also reports their errors. After a failed
+// read the transaction commits nothing, unless the error was about that read's arguments or rights.
+// Concurrent calls run one after the other.
+type Txn struct {
+	mu sync.Mutex
+	attemptState
+	// Why later calls fail, or nil.
+	failure  *Error
+	hasEnded bool
+	// Closed at the end of a transaction from Begin. It is nil within Transact.
+	ended chan struct{}
+}
+
+var errTxnEnded = newError(ErrClosed, "the transaction has ended")
+
+// Begin begins a transaction that is not retried, and that does not ask for the outcome of a lost
+// commit. It is rolled back when the context ends. The options are those of [Client.Transact].
+func (c *Client) Begin(ctx context.Context, opts ...Option) (*Txn, error) {
+	s, err := c.newSession(newBudget(ctx, c.timeout), "Begin", opts)
+	if err != nil {
+		return nil, err
+	}
+	tx := &Txn{attemptState: attemptState{session: s}, ended: make(chan struct{})}
+	go tx.endWith(ctx, s.budget.left())
+	return tx, nil
+}
+
+// endWith frees the locks and the admission of a transaction that its caller never ends.
+func (tx *Txn) endWith(ctx context.Context, left time.Duration) {
+	timer := time.NewTimer(left)
+	defer timer.Stop()
+	var err *Error
+	select {
+	case <-tx.ended:
+		return
+	case <-tx.session.client.ctx.Done():
+		err = errClientClosed
+	case <-ctx.Done():
+		err = ended(ctx.Err(), "during the transaction")
+	case <-timer.C:
+		err = ended(context.DeadlineExceeded, "during the transaction")
+	}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.fail(err)
+	tx.session.close()
+}
+
+// Get returns the value of a key, or nil if it is absent.
+func (tx *Txn) Get(key string) ([]byte, error) { return first(tx.BatchGet(key)) }
+
+// BatchGet returns the values of keys in their order, with one round trip for 256 keys.
+func (tx *Txn) BatchGet(keys ...string) ([][]byte, error) { return tx.get(keys, false) }
+
+// Lock waits in line for keys, and returns their newest values in their order.
+func (tx *Txn) Lock(keys ...string) ([][]byte, error) {
+	// In key order, so that two such calls cannot deadlock.
+	ordered := append([]string{}, keys...)
+	sort.Strings(ordered)
+	locked, err := tx.get(ordered, true)
+	if err != nil {
+		return nil, err
+	}
+	values := make([][]byte, len(keys))
+	for i, key := range keys {
+		values[i] = locked[sort.SearchStrings(ordered, key)]
+	}
+	return values, nil
+}
+
+func (tx *Txn) get(keys []string, locks bool) ([][]byte, error) {
+	return getInParts(keys, func(part []string) (found []generated.TxnFound, err *Error) {
+		err = tx.read(func() (err *Error) {
+			found, err = tx.attemptState.get(part, locks)
+			return err
+		})
+		return found, err
+	})
+}
+
+// Scan iterates over a range, before the transaction ends. It takes [WithLimit], [WithReverse] and
+// [WithKeysOnly].
+func (tx *Txn) Scan(keys Range, opts ...Option) *Iterator {
+	return newIterator(keys, opts, func(q pageQuery) ([]KeyValue, string, error) {
+		var results generated.TxnScanAnswer
+		err := tx.read(func() *Error { return tx.scan(q.txnRequest(), &results) })
+		return pairsOf(&results), results.Page.ResumeKey, err.public()
+	})
+}
+
+func (tx *Txn) read(call func() *Error) *Error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if err := tx.check(); err != nil {
+		return err
+	}
+	err := call()
+	// The store knows whether a transaction can go on after a read that it has found wrong.
+	if err != nil && (tx.hasLostWrites || !err.isAny(ErrInvalidArgument, ErrPermissionDenied)) {
+		tx.fail(err)
+	}
+	return err
+}
+
+// Put writes a key. The options are those of [OpPut].
+func (tx *Txn) Put(key string, value []byte, opts ...Option) {
+	tx.Write(OpPut(key, value, opts...))
+}
+
+// Delete removes a key. It takes a condition.
+func (tx *Txn) Delete(key string, opts ...Option) { tx.Write(OpDelete(key, opts...)) }
+
+// Write adds changes to the transaction. After its end, they have no effect.
+func (tx *Txn) Write(ops ...Op) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	for i := 0; i < len(ops) && tx.check() == nil; i++ {
+		if mutation, err := ops[i].toMutation(); err != nil {
+			tx.fail(err)
+		} else {
+			tx.buffer(mutation)
+		}
+	}
+}
+
+// Name returns the name of this attempt for [Client.Outcome]. The attempt must have changed a key.
+func (tx *Txn) Name() (name TxnName, err error) {
+	err = tx.read(func() *Error {
+		if tx.name.Key == "" {
+			return invalid("a transaction has no name before it changes a key")
+		}
+		err := tx.learnStart()
+		name = tx.name
+		return err
+	}).public()
+	if err == nil && !name.isKnown() {
+		return TxnName{}, newError(ErrStore, "the store is too old to name a transaction")
+	}
+	return name, err
+}
+
+// Commit commits a transaction from [Client.Begin], and returns its timestamp. The transaction ends
+// even if this fails. Within [Client.Transact], return nil from the function instead.
+func (tx *Txn) Commit() (Timestamp, error) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended == nil && !tx.hasEnded {
+		tx.fail(invalid("Transact commits when its function returns nil: do not call Commit"))
+		return 0, tx.failure
+	}
+	defer tx.end()
+	if err := tx.check(); err != nil {
+		return 0, err
+	}
+	committed, err := tx.commit()
+	return committed, err.public()
+}
+
+// Rollback gives the transaction up, without waiting for the store. It does nothing after the end.
+func (tx *Txn) Rollback() {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.end()
+}
+
+func (tx *Txn) end() {
+	if tx.hasEnded {
+		return
+	}
+	tx.hasEnded = true
+	tx.session.close()
+	if tx.ended != nil {
+		close(tx.ended)
+	}
+}
+
+func (tx *Txn) check() *Error {
+	if tx.hasEnded {
+		return errTxnEnded
+	}
+	return tx.failure
+}
+
+// fail notes the first error, and frees the locks unless the store can restart the transaction.
+func (tx *Txn) fail(err *Error) {
+	if tx.failure == nil {
+		tx.failure = err
+	}
+	if tx.ended != nil || !err.Is(ErrConflict) {
+		tx.session.release()
+	}
+}

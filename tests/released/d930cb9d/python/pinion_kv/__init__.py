@@ -1,0 +1,114 @@
+"""Client of Pinion, a distributed transactional key-value store.
+
+`Client` blocks, and `AsyncClient` has the same methods for asyncio.
+"""
+
+from ._blocking import Client, Election, Lease, Lock, Transaction, Watch
+from ._client import AsyncClient
+from ._connection import SCHEMA_DIR
+from ._election import AsyncElection, Leader
+from ._errors import (
+    BatchSpansRegionsError,
+    ClosedError,
+    ConditionFailedError,
+    ConflictError,
+    DeadlockError,
+    InvalidArgumentError,
+    LeaseEndedError,
+    LeaseError,
+    LeaseForeignError,
+    LockHeldError,
+    NotANumberError,
+    OutOfBoundsError,
+    PermissionDeniedError,
+    PinionError,
+    StoreError,
+    TimedOutError,
+    TlsError,
+    TooLargeError,
+    TooOldError,
+    UnavailableError,
+    UndeterminedError,
+    WatchLostError,
+)
+from ._lease import AsyncLease
+from ._lease_calls import LeaseInfo
+from ._lock import AsyncLock
+from ._name import TransactionName
+from ._operations import (
+    Absent,
+    Add,
+    Append,
+    Check,
+    Condition,
+    Delete,
+    DemandLease,
+    Equals,
+    Exists,
+    Get,
+    Max,
+    Min,
+    Put,
+    UnchangedSince,
+)
+from ._transaction import AsyncTransaction
+from ._watch import AsyncWatch, Batch, Event
+
+__version__ = "0.4.0"
+
+__all__ = [
+    "SCHEMA_DIR",
+    "Absent",
+    "Add",
+    "Append",
+    "AsyncClient",
+    "AsyncElection",
+    "AsyncLease",
+    "AsyncLock",
+    "AsyncTransaction",
+    "AsyncWatch",
+    "Batch",
+    "BatchSpansRegionsError",
+    "Check",
+    "Client",
+    "ClosedError",
+    "Condition",
+    "ConditionFailedError",
+    "ConflictError",
+    "DeadlockError",
+    "Delete",
+    "DemandLease",
+    "Election",
+    "Equals",
+    "Event",
+    "Exists",
+    "Get",
+    "InvalidArgumentError",
+    "Leader",
+    "Lease",
+    "LeaseEndedError",
+    "LeaseError",
+    "LeaseForeignError",
+    "LeaseInfo",
+    "Lock",
+    "LockHeldError",
+    "Max",
+    "Min",
+    "NotANumberError",
+    "OutOfBoundsError",
+    "PermissionDeniedError",
+    "PinionError",
+    "Put",
+    "StoreError",
+    "TimedOutError",
+    "TlsError",
+    "TooLargeError",
+    "TooOldError",
+    "Transaction",
+    "TransactionName",
+    "UnavailableError",
+    "UnchangedSince",
+    "UndeterminedError",
+    "Watch",
+    "WatchLostError",
+]

@@ -1,0 +1,623 @@
+"""The client's methods. The blocking client shares them, with its own driver and `Runner`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import math
+import time
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, TypeVar
+
+from . import _lease_calls as lease_calls
+from ._answers import Effect, Struct
+from ._batch import run_batch
+from ._credentials import Credentials, Folder
+from ._deadline import Deadline, positive_seconds
+from ._drivers import Drivers
+from ._election import AsyncElection
+from ._errors import (
+    InvalidArgumentError,
+    LeaseError,
+    PinionError,
+    UndeterminedError,
+    WatchLostError,
+)
+from ._functions import call_async
+from ._lease import AsyncLease, hold
+from ._lease_calls import LeaseInfo
+from ._line import Lines
+from ._load import bulk_load
+from ._lock import TTL_SECONDS, AsyncLock
+from ._name import TransactionName
+from ._operations import (
+    Change,
+    Data,
+    Delete,
+    Family,
+    Get,
+    LeaseRef,
+    Put,
+    to_bytes,
+    to_family,
+    to_keys,
+    to_lease_id,
+    to_mutation,
+    to_operation,
+    to_ttl_ms,
+    to_whole,
+    written_bytes,
+)
+from ._past import timestamp_ago, to_snapshot
+from ._question import ask_outcome
+from ._renewals import Renewals
+from ._scan import scan_pages, to_bounds
+from ._session import Session
+from ._stores import Stores
+from ._thread import Runner, call_soon, run_async
+from ._transaction import AsyncTransaction
+from ._waiter import Waiter
+from ._watch import AsyncWatch, Polls
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+T = TypeVar("T")
+Key = TypeVar("Key", bound=Data)
+
+TIMEOUT_SECONDS = 10.0
+FAILOVER_SECONDS = 3.0
+_WAIT_MS_MAX = 1000
+# Looking up a member of an enum is slow in Python 3.10 and 3.11.
+_READ = Effect.READ
+_RAW_WRITE = Effect.RAW_WRITE
+
+
+class AsyncClient:
+    """A client of a cluster, for asyncio. It connects at its first call.
+
+    `addresses` are stores as HOST:PORT, in a list or separated by commas. `timeout` is the default
+    time for a call or a transaction with all its retries. The client leaves a store that answers
+    nothing for `failover_after`. Times are in seconds. `family` is the column family of raw keys.
+
+    `certs` is a folder of certificates, by default PINION_CERTS. Without one there is no TLS.
+    `token` is a user's token, by default PINION_TOKEN or else the folder's file `token`.
+
+    `name` appears in `pinion cluster clients` and in the stores' logs. With `low_priority`, calls
+    wait while a store has other callers.
+
+    Transactions, `atomic_write`, leases, locks and the methods with `txn` in their names use
+    transactional keys, and the other methods raw keys. These are different keys, even if their
+    bytes are equal.
+    """
+
+    def __init__(
+        self,
+        addresses: str | Iterable[str],
+        *,
+        timeout: float = TIMEOUT_SECONDS,
+        failover_after: float = FAILOVER_SECONDS,
+        family: Family = "default",
+        certs: Folder | None = None,
+        token: str | None = None,
+        name: str = "",
+        low_priority: bool = False,
+    ) -> None:
+        credentials = Credentials(certs, token, name, low_priority)
+        self._stores = Stores(addresses, failover_after, credentials)
+        self._timeout = positive_seconds("timeout", timeout)
+        self._family = to_family(family)
+        self._renewals = Renewals(self._stores)
+        self._lines = Lines(self._stores, self._timeout)
+        self._drivers = Drivers(self._stores)
+        self._run: Runner = run_async
+
+    def __del__(self) -> None:
+        # The constructor may have failed.
+        if hasattr(self, "_stores"):
+            self._stores.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the connections. Calls in flight fail, and open transactions are rolled back.
+
+        Leases that are still held are lost, and end after their time to live.
+        """
+        self._stores.close()
+        call_soon(self._renewals.close)
+        # Waits until the I/O thread has closed them, which is not possible in every finalizer.
+        with contextlib.suppress(PinionError):
+            await self._run(asyncio.sleep(0), self._deadline(None))
+
+    async def get(self, key: Data, *, timeout: float | None = None) -> bytes | None:
+        """Returns a raw key's value, or None."""
+        key = to_bytes(key)
+        end = self._end(timeout)
+        driver = self._drivers.current()
+        # Unlike `_call`, this builds no request before its turn, which saves memory in a burst.
+        if driver.gate.is_full:
+            await driver.gate.wait(0, end)
+        request = {"key": key, "family": self._family}
+        return (await driver.call("raw", "get", request, _READ, end)).get("value")
+
+    async def get_ttl(self, key: Data, *, timeout: float | None = None) -> float | None:
+        """Returns the seconds that a raw key has left: `math.inf` without end, None if absent."""
+        answer = await self._raw("getTtl", {"key": to_bytes(key)}, Effect.READ, timeout)
+        if "remainingMs" in answer:
+            return int(answer["remainingMs"]) / 1000
+        return math.inf if "forever" in answer else None
+
+    async def put(
+        self, key: Data, value: Data, *, ttl: float | None = None, timeout: float | None = None
+    ) -> None:
+        """Writes a raw key durably. With `ttl` the key expires after so many seconds."""
+        key = to_bytes(key)
+        end = self._end(timeout)
+        driver = self._drivers.current()
+        if driver.gate.is_full:
+            # Text is encoded after the wait, so that waiting puts can share it.
+            value = value if isinstance(value, str) else to_bytes(value)
+            await driver.gate.wait(len(value), end)
+        value = to_bytes(value)
+        request: Struct = {"key": key, "value": value, "family": self._family}
+        if ttl is not None:
+            request["ttlMs"] = to_ttl_ms(ttl)
+        await driver.call("raw", "put", request, _RAW_WRITE, end, len(value))
+
+    async def delete(self, key: Data, *, timeout: float | None = None) -> None:
+        """Removes a raw key, if it is there."""
+        await self._raw("delete", {"key": to_bytes(key)}, Effect.RAW_WRITE, timeout)
+
+    async def delete_range(self, start: Data, end: Data, *, timeout: float | None = None) -> None:
+        """Removes the raw keys of `[start, end)`, region by region. An empty `end` is no end."""
+        request = {"start": to_bytes(start), "end": to_bytes(end)}
+        await self._raw("deleteRange", request, Effect.RANGE_WRITE, timeout)
+
+    async def compare_and_swap(
+        self,
+        key: Data,
+        expected: Data | None,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Writes a raw key if its value is `expected` (None: absent). Returns whether it did."""
+        request = {
+            "key": to_bytes(key),
+            "expected": {"absent": None} if expected is None else {"value": to_bytes(expected)},
+            "value": to_bytes(value),
+            "ttlMs": to_ttl_ms(ttl),
+        }
+        answer = await self._raw("compareAndSwap", request, Effect.RAW_WRITE, timeout)
+        return bool(answer["outcome"]["swapped"])
+
+    async def batch(
+        self,
+        operations: Iterable[Get | Put | Delete],
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> list[bytes | PinionError | None]:
+        """Runs operations on raw keys. Returns a value, None or an exception for each of them.
+
+        A region's reads come before its writes, which are atomic. Regions fail independently.
+        """
+        ttl_ms = to_ttl_ms(ttl)
+        encoded = [to_operation(operation, self._family, ttl_ms) for operation in operations]
+        deadline = self._deadline(timeout)
+        return await run_batch(
+            encoded,
+            lambda request, effect: self._call("raw", "batch", request, effect, deadline.end),
+            lambda: self._run(deadline.back_off(), deadline),
+        )
+
+    async def batch_get(
+        self, keys: Iterable[Data], *, timeout: float | None = None
+    ) -> list[bytes | None]:
+        """Returns the values of raw keys in their order, from one snapshot for each region."""
+        return _values(await self.batch(map(Get, to_keys(keys)), timeout=timeout))
+
+    async def batch_put(
+        self,
+        pairs: Mapping[Key, Data] | Iterable[tuple[Data, Data]],
+        *,
+        per_region: bool = False,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Writes raw keys of one region atomically.
+
+        With `per_region` the keys may be in any regions, and some may be written despite an error.
+        """
+        items = pairs.items() if isinstance(pairs, Mapping) else pairs
+        if per_region:
+            puts = [Put(key, value) for key, value in items]
+            _check_writes(await self.batch(puts, ttl=ttl, timeout=timeout))
+        elif encoded := [{"key": to_bytes(key), "value": to_bytes(value)} for key, value in items]:
+            request = {"pairs": encoded, "ttlMs": to_ttl_ms(ttl)}
+            await self._raw("batchPut", request, Effect.RAW_WRITE, timeout)
+
+    async def batch_delete(
+        self, keys: Iterable[Data], *, per_region: bool = False, timeout: float | None = None
+    ) -> None:
+        """Removes raw keys of one region atomically. `per_region` is as in `batch_put`."""
+        if per_region:
+            _check_writes(await self.batch(map(Delete, to_keys(keys)), timeout=timeout))
+        elif encoded := to_keys(keys):
+            await self._raw("batchDelete", {"keys": encoded}, Effect.RAW_WRITE, timeout)
+
+    async def bulk_load(
+        self,
+        pairs: Mapping[Key, Data] | Iterable[tuple[Data, Data]] | AsyncIterable[tuple[Data, Data]],
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Writes any number of raw keys in their order, and returns how many there were.
+
+        It reads `pairs` as it sends them, in chunks that each have their own `timeout`. The load
+        is not atomic: after an error, any part of it may be written.
+        """
+        request = {"family": self._family, "ttlMs": to_ttl_ms(ttl)}
+        new_deadline = functools.partial(self._deadline, timeout)
+        return await bulk_load(self._stores, self._run, new_deadline, request, pairs)
+
+    def scan(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Iterates over the raw keys of `[start, end)` that begin with `prefix`, with their values.
+
+        An empty `end` is no end. `keys_only` leaves the values empty. Pages are read as they are
+        needed, each with its own snapshot and its own `timeout`.
+        """
+
+        async def read_page(request: Struct) -> Struct:
+            return await self._raw("scan", request, Effect.READ, timeout)
+
+        return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+
+    async def atomic_write(self, changes: Iterable[Change], *, timeout: float | None = None) -> int:
+        """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
+        mutations, deadline = list(map(to_mutation, changes)), self._deadline(timeout)
+        gate = self._drivers.current().transactions
+        if gate.is_full:
+            await gate.wait(0, deadline.end)
+        gate.enter(0)
+        try:
+            write = self._stores.atomic_write(mutations, deadline)
+            return await self._run(write, deadline, Effect.COMMIT)
+        finally:
+            gate.leave(0)
+
+    async def txn_get(
+        self,
+        keys: Iterable[Data],
+        *,
+        at: int | None = None,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> list[bytes | None]:
+        """Reads up to 256 transactional keys from one snapshot.
+
+        The snapshot is that of the timestamp `at`, or else of now. It may be `age_max` old.
+        """
+        request = {"keys": to_keys(keys), **to_snapshot(at, age_max, from_replicas)}
+        answer = await self._call("txn", "get", request, Effect.READ, self._end(timeout))
+        return [found.get("value") for found in answer["results"]]
+
+    def txn_scan(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        at: int | None = None,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Like `scan` for transactional keys. All pages have one snapshot, as in `txn_get`."""
+        snapshot = to_snapshot(at, age_max, from_replicas)
+
+        async def read_page(request: Struct) -> Struct:
+            request.update(snapshot)
+            answer = await self._call("txn", "scan", request, Effect.READ, self._end(timeout))
+            snapshot.update(readTs=answer["readTs"], ageMaxMs=0)
+            return answer
+
+        return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+
+    async def timestamp(self, *, ago: float = 0, timeout: float | None = None) -> int:
+        """Returns the timestamp of the transactional keys as they are, or were `ago` seconds ago.
+
+        With `ago`, the user needs the right to all keys.
+        """
+        deadline = self._deadline(timeout)
+        if ago == 0:
+            answer = await self._call("txn", "get", {"keys": []}, Effect.READ, deadline.end)
+            return int(answer["readTs"])
+        question = timestamp_ago(self._stores, positive_seconds("ago", ago), deadline)
+        return await self._run(question, deadline)
+
+    async def txn_delete_range(
+        self, start: Data, end: Data, *, timeout: float | None = None
+    ) -> int:
+        """Removes the transactional keys of `[start, end)`, and returns how many there were.
+
+        This is not atomic. Each page is one transaction, with its own `timeout`, and earlier pages
+        stay removed after an error. An empty `end` is no end.
+        """
+        request, deleted = {"start": to_bytes(start), "end": to_bytes(end)}, 0
+        while True:
+            try:
+                until = self._end(timeout)
+                answer = await self._call("txn", "deleteRange", request, Effect.COMMIT, until)
+            except PinionError as error:
+                if deleted:
+                    error.retryable = False
+                    error.args = (f"the range is removed in part ({deleted} keys): {error}",)
+                raise
+            page = answer["page"]
+            deleted += int(page["deleted"])
+            if not page.get("resumeKey"):
+                return deleted
+            request["start"] = page["resumeKey"]
+
+    async def watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        position: bytes | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch:
+        """Begins to watch a raw key, or those of `[start, end)` that begin with `prefix`.
+
+        The watch delivers all changes after this call, or after an earlier watch's `position`.
+        """
+        keys = {"keys": {"raw": self._family}, **_watched(key, start, end, prefix)}
+        begin = {"now": None} if position is None else {"position": position}
+        return await self._watch(keys, begin, timeout)
+
+    async def txn_watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        after: int | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch:
+        """Like `watch` for transactional keys. `after` is a timestamp within the retention."""
+        keys = {"keys": {"transactional": None}, **_watched(key, start, end, prefix)}
+        return await self._watch(
+            keys, {"now": None} if after is None else {"afterTs": to_whole(after)}, timeout
+        )
+
+    async def _watch(self, keys: Struct, begin: Struct, timeout: float | None) -> AsyncWatch:
+        polls = Polls()
+
+        async def ask(place: Struct) -> Struct:
+            deadline = self._deadline(timeout)
+            request = {**keys, **place, "waitMs": min(deadline.timeout_ms() // 2, _WAIT_MS_MAX)}
+            call = functools.partial(
+                self._stores.call, "watch", "next", request, Effect.READ, deadline
+            )
+            try:
+                return await self._run(polls.run(call), deadline)
+            except PinionError as error:
+                if error.kind != "tooOld":
+                    raise
+                raise WatchLostError(str(error)) from None
+
+        if "position" in begin:
+            return AsyncWatch(ask, {"batch": {**begin, "mark": 0}}, polls)
+        return AsyncWatch(ask, await ask(begin), polls)
+
+    def begin(
+        self,
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncTransaction:
+        """Begins a transaction that is not retried. The options are those of `transact`."""
+        options = _begin_options(strict, serializable, pessimistic, from_replicas)
+        session = Session(self._stores, self._deadline(timeout), options)
+        return AsyncTransaction(session, self._run, self)
+
+    async def transact(
+        self,
+        function: Callable[[AsyncTransaction], Awaitable[T]],
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> T:
+        """Runs `function` in a transaction, commits, and returns the function's result.
+
+        The function runs again after a conflict or the loss of a store, so it should have no other
+        effects. After a conflict the store first waits in line for the keys that were used. If a
+        commit gets no answer, the client asks for its outcome. It raises `UndeterminedError` only
+        if no store can tell in time.
+
+        With `strict` the commit's timestamp is above those of all commits that ended before it
+        began. With `serializable` the commit fails if anything that was read has changed. With
+        `pessimistic` each get locks its keys. With `from_replicas` followers answer the reads.
+        """
+        options = _begin_options(strict, serializable, pessimistic, from_replicas)
+        session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
+        gate = self._drivers.current().transactions
+        if gate.is_full:
+            await gate.wait(0, session.deadline.end)
+        gate.enter(0)
+        try:
+            while True:
+                try:
+                    async with AsyncTransaction(session, self._run, self) as transaction:
+                        return await call_async(function, transaction)
+                except PinionError as error:
+                    # The function may have committed by itself, and failed in another call.
+                    if not error.retryable or session.may_be_committed:
+                        raise
+                    following = await self._run(session.next_try(error), session.deadline)
+                    if not following:
+                        raise
+                    session = following
+        finally:
+            session.close_soon()
+            gate.leave(0)
+
+    async def outcome(
+        self, name: TransactionName | str, *, timeout: float | None = None
+    ) -> int | None:
+        """Returns the timestamp of a transaction's commit, or None if it will never have one.
+
+        The question bars a commit that has not arrived, so it takes the right to write the name's
+        key. No exception says anything about the transaction, not even `TooOldError`.
+        """
+        parsed = name if isinstance(name, TransactionName) else TransactionName.parse(name)
+        deadline = self._deadline(timeout)
+        return await self._run(ask_outcome(self._stores, parsed, deadline), deadline)
+
+    async def grant_lease(self, ttl: float, *, timeout: float | None = None) -> int:
+        """Returns the id of a new lease of a second to 30 days, which the caller keeps alive."""
+        deadline = self._deadline(timeout)
+        return await self._run(lease_calls.grant(self._stores, ttl, deadline), deadline)
+
+    async def keep_alive(
+        self, ids: Iterable[LeaseRef], *, timeout: float | None = None
+    ) -> list[LeaseInfo | LeaseError]:
+        """Prolongs leases, and returns a description or an exception for each of them.
+
+        Each that lives has its time to live from when this call began, unless it is revoked.
+        """
+        numbers, deadline = list(map(to_lease_id, ids)), self._deadline(timeout)
+        return await self._run(lease_calls.keep_alive(self._stores, numbers, deadline), deadline)
+
+    async def revoke_lease(self, lease: LeaseRef, *, timeout: float | None = None) -> None:
+        """Ends a lease and deletes its keys. It may be repeated after `UndeterminedError`."""
+        deadline = self._deadline(timeout)
+        call = lease_calls.revoke(self._stores, to_lease_id(lease), deadline)
+        await self._run(call, deadline, Effect.RAW_WRITE)
+
+    async def describe_lease(self, lease: LeaseRef, *, timeout: float | None = None) -> LeaseInfo:
+        """Returns a lease with its keys, or raises a `LeaseError`."""
+        number, deadline = to_lease_id(lease), self._deadline(timeout)
+        return await self._run(lease_calls.describe(self._stores, number, deadline), deadline)
+
+    async def lease_of(self, key: Data, *, timeout: float | None = None) -> LeaseInfo | None:
+        """Returns the lease to which a key belongs. It may take a call for each of `leases`."""
+        name, deadline = to_bytes(key), self._deadline(timeout)
+        return await self._run(lease_calls.find(self._stores, name, deadline), deadline)
+
+    async def leases(self, *, timeout: float | None = None) -> list[LeaseInfo]:
+        """Returns the user's leases without their keys. An administrator gets all leases."""
+        deadline = self._deadline(timeout)
+        return await self._run(lease_calls.list_all(self._stores, deadline), deadline)
+
+    async def hold_lease(self, ttl: float, *, timeout: float | None = None) -> AsyncLease:
+        """Grants a lease, and keeps it alive in the background. Dropping the result revokes it."""
+        if self._renewals.is_inherited():
+            self._renewals = Renewals(self._stores)
+        return await hold(self, self._renewals, ttl, timeout)
+
+    async def lock(
+        self, name: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None, value: Data = b""
+    ) -> AsyncLock:
+        """Waits until the transactional key `name` is absent, and puts it with a new held lease.
+
+        It raises `LockHeldError` after `wait`: 0 makes one try, and None waits for ever. Waiters
+        are served in the order of their arrival, and outlast times in which the cluster is away.
+        With a `wait`, the cluster may also be away at first. Dropping the result releases the lock.
+        """
+        return await Waiter(self, to_bytes(name), ttl, wait).acquire(to_bytes(value))
+
+    def election(self, name: Data) -> AsyncElection:
+        """Returns the election whose leader holds the lock `name`."""
+        return AsyncElection(self, to_bytes(name))
+
+    def _deadline(self, timeout: float | None) -> Deadline:
+        return Deadline(self._timeout if timeout is None else timeout)
+
+    def _end(self, timeout: float | None) -> float:
+        """Returns the monotonic time of a call's deadline."""
+        seconds = self._timeout if timeout is None else positive_seconds("timeout", timeout)
+        return time.monotonic() + seconds
+
+    def _raw(
+        self, method: str, request: Struct, effect: Effect, timeout: float | None
+    ) -> Awaitable[Struct]:
+        request["family"] = self._family
+        return self._call("raw", method, request, effect, self._end(timeout))
+
+    async def _call(
+        self, target: str, method: str, request: Struct, effect: Effect, end: float
+    ) -> Struct:
+        size = 0 if effect is Effect.READ else written_bytes(request)
+        driver = self._drivers.current()
+        if driver.gate.is_full:
+            await driver.gate.wait(size, end)
+        return await driver.call(target, method, request, effect, end, size)
+
+
+def _watched(key: Data | None, start: Data, end: Data, prefix: Data) -> Struct:
+    """Returns the bounds of a watch."""
+    if key is not None and (start or end or prefix or not key):
+        raise InvalidArgumentError("a watch needs a key that is not empty, or else a range")
+    if key is not None:
+        return {"start": to_bytes(key), "end": to_bytes(key) + b"\0"}
+    if (bounds := to_bounds(start, end, prefix)) is None:
+        raise InvalidArgumentError("the range to watch is empty")
+    return bounds
+
+
+def _begin_options(strict: bool, serializable: bool, pessimistic: bool, replicas: bool) -> Struct:
+    return {
+        "strict": bool(strict),
+        "serializable": bool(serializable),
+        "pessimistic": bool(pessimistic),
+        "fromReplica": bool(replicas),
+    }
+
+
+def _check_writes(results: list[bytes | PinionError | None]) -> None:
+    """Raises one of the errors of a batch of writes. It is not retryable if a part was written."""
+    try:
+        _values(results)
+    except PinionError as error:
+        error.retryable &= None not in results
+        raise
+
+
+def _values(results: list[bytes | PinionError | None]) -> list[bytes | None]:
+    """Returns a batch's values, or raises one of its errors: an unknown outcome first."""
+    if errors := [result for result in results if isinstance(result, PinionError)]:
+        raise max(errors, key=lambda error: isinstance(error, UndeterminedError))
+    return [result for result in results if not isinstance(result, PinionError)]

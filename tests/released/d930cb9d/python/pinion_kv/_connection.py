@@ -1,0 +1,222 @@
+"""A connection on the I/O thread: its opening, and its transactions with their heartbeats."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import itertools
+import time
+from collections import deque
+from pathlib import Path
+
+from ._answers import Effect, Struct
+from ._channel import Answer, Channel
+from ._credentials import Credentials
+from ._deadline import Deadline
+from ._errors import (
+    ClosedError,
+    PermissionDeniedError,
+    PinionError,
+    TimedOutError,
+    UnavailableError,
+)
+from ._network import Endpoint
+from ._pump import Pump
+from ._questions import NEVER, Call
+from ._spares import Spares
+from ._thread import call_soon, spawn
+from ._tls import Dialer
+
+SCHEMA_DIR = Path(__file__).parent / "schema"
+"""The folder of Pinion's schemas. Their import path is its subfolder `include`."""
+
+# A store frees the locks of a connection that has sent nothing for 3 s.
+_SIGN_OF_LIFE_SECONDS = 0.5
+_RESERVE_TIMEOUT_MS = 2000
+
+Reply = asyncio.Future[Struct | PinionError]
+
+
+class Connection:
+    """Sends calls to capabilities by name: "raw", "txn", "watch", or what `begin` has returned."""
+
+    channel: Channel
+
+    def __init__(self, endpoint: Endpoint, failover_after: float, credentials: Credentials) -> None:
+        self.spares = Spares(self._reserve)
+        # False once the store is known to be too old for `Txn.reserve` and `Txn.outcome`.
+        self.has_outcomes = True
+        self.another = functools.partial(Connection, endpoint, failover_after, credentials)
+        self._credentials = credentials
+        self._endpoint = endpoint
+        self._name = f"{endpoint.host}:{endpoint.port}"
+        self._failover_after = failover_after
+        self._pump: Pump | None = None
+        # The open transactions and loads, each with the reads that may still be unanswered.
+        self._held: dict[str, deque[Call]] = {}
+        self._numbers = itertools.count()
+        self._shows_life = False
+
+    async def open(self) -> None:
+        """Connects, and waits for the store's first answer. Must not be cancelled."""
+        identity = self._credentials.reload()
+        dialer = Dialer(self._endpoint, identity, self._failover_after)
+        try:
+            stream = await dialer.connect()
+        except (OSError, UnicodeError, asyncio.TimeoutError) as error:
+            raise UnavailableError(f"{self._name}: {str(error) or 'no answer'}") from None
+        self.channel = Channel(stream, self._name, self._failover_after)
+        self._pump = Pump(asyncio.get_running_loop(), self.channel)
+        limits = await self.send("pinion", "limits", {}, Effect.READ)
+        if isinstance(limits, PinionError):
+            self.close()
+            # A store may have changed to TLS since the client fell back to a plain connection.
+            if isinstance(limits, PermissionDeniedError) and (dialer.has_tls or not identity):
+                advice = "" if identity else ", or with `certs` in Python"
+                raise PermissionDeniedError(f"{self._name}: {limits}{advice}")
+            raise dialer.explain_loss(str(limits), stream.failure)
+        self.channel.questions.message_bytes_max = limits["messageBytesMax"]
+        if dialer.token:
+            await self._log_in(dialer.token)
+        name, low_priority = self._credentials.name, self._credentials.low_priority
+        if name or low_priority:
+            # Stores up to 0.3.0 refuse this call, and serve the others.
+            description = {"name": name, "lowPriority": low_priority}
+            await self.send("pinion", "describe", description, Effect.READ)
+        self.channel.probe = functools.partial(_start_probe, self.another)
+
+    def detach(self) -> Channel:
+        """Returns the channel, for another thread to drive."""
+        if self._pump:
+            self._pump.detach()
+            self._pump = None
+        # This object waits for the garbage collector, and a channel that a caller loses must not.
+        channel = self.channel
+        del self.channel
+        return channel
+
+    def is_usable(self) -> bool:
+        """Returns whether new calls and transactions should use this connection."""
+        return self._pump is not None and self.channel.is_usable()
+
+    def close(self, reason: str = "the connection is closed") -> None:
+        """Closes the connection, which fails its calls and rolls back its transactions."""
+        self.spares.stop()
+        if self._pump:
+            self.channel.close(reason)
+
+    def begin(self, request: Struct) -> str:
+        """Begins a transaction without waiting for the store. Returns its capability's name."""
+        name = self.hold("Transaction", "txn", "begin", {**request, "signsOfLife": True})
+        if not self._shows_life:
+            self._shows_life = True
+            spawn(self._show_life())
+        return name
+
+    def hold(self, interface: str, target: str, method: str, request: Struct) -> str:
+        """Asks for a capability, and returns the name for its calls and for `release`."""
+        pump = self._open_pump()
+        name = f"{interface} {next(self._numbers)}"
+        if refusal := self.channel.questions.open(name, interface, target, method, request):
+            raise refusal
+        self._held[name] = deque()
+        self.channel.holders = len(self._held)
+        pump.flush_soon()
+        return name
+
+    def release(self, name: str) -> None:
+        """Drops a capability. The store rolls a transaction back unless it has its commit."""
+        if not (self._pump and self.channel.is_open):
+            return
+        # Unanswered calls keep the transaction alive, and one may be waiting for a lock.
+        if reads := [call for call in self._held.pop(name, ()) if call.question >= 0]:
+            rollback = Call(None, Effect.READ, 0, NEVER)
+            if not self.channel.start(rollback, name, "rollback", {}):
+                reads.append(rollback)
+            for call in reads:
+                self.channel.questions.cancel(call)
+                if call.waiter and not call.waiter.done():
+                    call.waiter.set_result(ClosedError("the transaction has ended"))
+        self.channel.holders = len(self._held)
+        self.channel.questions.release(name)
+        self._pump.flush_soon()
+
+    def send(self, target: str, method: str, request: Struct, effect: Effect) -> Reply:
+        """Sends a call without a deadline. If this raises, nothing was sent."""
+        reply: Reply = asyncio.Future()
+        self._start(Call(reply, effect, 0, NEVER), target, method, request)
+        return reply
+
+    async def call(
+        self, target: str, method: str, request: Struct, effect: Effect, deadline: Deadline
+    ) -> Struct:
+        """Sends a call once, and returns its answer or raises its error."""
+        if deadline.seconds_left() <= 0:
+            raise TimedOutError("the deadline has passed")
+        reply: Reply = asyncio.Future()
+        call = Call(reply, effect, time.monotonic(), deadline.end)
+        call.margin = deadline.margin()
+        self._start(call, target, method, request)
+        if effect is Effect.READ and (reads := self._held.get(target)) is not None:
+            while reads and reads[0].question < 0:
+                reads.popleft()
+            reads.append(call)
+        if isinstance(answer := await reply, PinionError):
+            raise answer
+        return answer
+
+    def _start(self, call: Call, target: str, method: str, request: Struct) -> None:
+        if refusal := self._open_pump().send(call, target, method, request):
+            raise refusal
+
+    def _open_pump(self) -> Pump:
+        if self._pump and self.channel.is_open:
+            return self._pump
+        raise UnavailableError(f"{self._name}: {self.channel.end_reason}")
+
+    async def _log_in(self, token: str) -> None:
+        answer = await self.send("pinion", "login", {"token": token}, Effect.READ)
+        if isinstance(answer, PinionError):
+            self.close()
+            if isinstance(answer, PermissionDeniedError):
+                raise PermissionDeniedError(f"{self._name}: {answer}")
+            raise UnavailableError(str(answer))
+
+    async def _reserve(self) -> int:
+        """Returns a start timestamp, or 0."""
+        if not (self.has_outcomes and self.is_usable()):
+            return 0
+        request = {"header": {"timeoutMs": _RESERVE_TIMEOUT_MS}}
+        try:
+            answer = await self.send("txn", "reserve", request, Effect.READ)
+        except PinionError:
+            return 0
+        if isinstance(answer, PinionError):
+            self.has_outcomes &= not answer._is_unimplemented
+            return 0
+        return int(answer["startTs"])
+
+    async def _show_life(self) -> None:
+        """Pings the store while transactions are open, so that they keep their locks."""
+        await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
+        while self._held and self._pump and self.channel.is_open:
+            self.channel.ping()
+            self._pump.flush_soon()
+            await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
+        self._shows_life = False
+
+
+def _start_probe(connect: functools.partial[Connection], answer: Answer) -> None:
+    """Finds out whether a store answers on a new connection. Any thread may call this."""
+
+    async def probe() -> None:
+        second = connect()
+        try:
+            await second.open()
+        except PinionError as error:
+            answer.set_result(error)
+        else:
+            second.close()
+            answer.set_result({})
+
+    call_soon(lambda: spawn(probe()))

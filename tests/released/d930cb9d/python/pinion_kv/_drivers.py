@@ -1,0 +1,243 @@
+"""Runs the calls that hold nothing in the store on the caller's own loop or thread.
+
+A driver makes the first try of a call, on a channel from the client's pool. If it has no channel,
+or the call must be sent again, the I/O thread takes over. So the rules for retries stand once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+import weakref
+
+from ._answers import Effect, Struct, unanswered
+from ._channel import Answer, Channel
+from ._deadline import Deadline, set_timeout
+from ._errors import PinionError, TimedOutError, UnavailableError
+from ._gate import Gate
+from ._network import reserve_in_children
+from ._pump import Pump
+from ._questions import Call, Waiter
+from ._stores import Stores
+from ._thread import check_caller, run_async, run_blocking
+
+# A store stops reading a connection at 1,024 calls, and would then not answer a ping.
+_CALLS_MAX = 1000
+# These may wait for each other's locks, so their bound only guards the memory.
+_TRANSACTIONS_MAX = 16_384
+_READ = Effect.READ
+
+
+class LoopDriver:
+    """The driver of one event loop. It keeps its channel until the loop is closed or freed."""
+
+    def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
+        self.gate = Gate(loop, _CALLS_MAX)
+        self.transactions = Gate(loop, _TRANSACTIONS_MAX)
+        self._stores = stores
+        self.loop = loop
+        self._pump: Pump | None = None
+        self._process = os.getpid()
+        self._can_drive = True
+
+    async def call(
+        self, target: str, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+    ) -> Struct:
+        """Makes a call of about `size` bytes, for which the caller has waited at the gate."""
+        self.gate.enter(size)
+        answer: Struct | PinionError | None = None
+        try:
+            pump = self._pump
+            if not (pump and pump.channel.is_usable()):
+                pump = self._replace_pump()
+            if pump and not pump.channel.questions.calls:
+                pump = pump if _survived_pause(pump, effect) else None
+            if pump:
+                reply = self.loop.create_future()
+                call = _timed_call(reply, target, request, effect, end)
+                answer = pump.send(call, target, method, request) or await reply
+                if isinstance(answer, dict):
+                    return answer
+                # The error's traceback will have this frame, which must not refer to the error.
+                del reply, call
+            deadline = Deadline.until(end)
+            if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
+                raise answer
+            assert not isinstance(answer, dict)
+            work = self._stores.take_over(target, method, request, effect, deadline, answer)
+            return await run_async(work, deadline, effect)
+        finally:
+            answer = None
+            self.gate.leave(size)
+
+    def give_back(self) -> None:
+        """Returns the channel of a closed loop to the pool."""
+        pump, self._pump = self._pump, None
+        if pump and pump.channel.is_open:
+            channel = pump.channel
+            pump.detach()
+            # The futures of its calls cannot be completed any more.
+            for call in channel.questions.calls.values():
+                call.waiter = None
+            if channel.questions.unsent:
+                channel.close()
+            self._stores.pool.put_back(channel)
+
+    def _replace_pump(self) -> Pump | None:
+        # A retired channel closes itself after its last answer.
+        self._pump = None
+        # A forked child shares its parent's loop with it.
+        can_drive = self._can_drive and self._process == os.getpid()
+        if can_drive and (channel := self._stores.pool.take()):
+            try:
+                self._pump = Pump(self.loop, channel, owner=self)
+                reserve_in_children(channel.stream.socket)
+            except NotImplementedError:
+                self._can_drive = False
+                self._stores.pool.put_back(channel)
+        return self._pump
+
+
+class _OpenGate:
+    is_full = False
+
+    def wait(self, size: int, end: float) -> asyncio.Future[None]:
+        raise AssertionError("the blocking client has no queue")
+
+    def enter(self, size: int) -> None:
+        pass
+
+    def leave(self, size: int) -> None:
+        pass
+
+
+class ThreadDriver:
+    """The driver of all blocking callers. Its coroutines never suspend."""
+
+    gate = transactions = _OpenGate()
+
+    def __init__(self, stores: Stores) -> None:
+        self._stores = stores
+
+    async def call(
+        self, target: str, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+    ) -> Struct:
+        check_caller()
+        answer: Struct | PinionError | None = None
+        try:
+            if channel := self._stores.pool.take():
+                answer = self._exchange(channel, target, method, request, effect, end)
+                if isinstance(answer, dict):
+                    return answer
+            deadline = Deadline.until(end)
+            if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
+                raise answer
+            assert not isinstance(answer, dict)
+            work = self._stores.take_over(target, method, request, effect, deadline, answer)
+            return await run_blocking(work, deadline, effect)
+        finally:
+            answer = None
+
+    def _exchange(
+        self,
+        channel: Channel,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        end: float,
+    ) -> Struct | PinionError | None:
+        """Sends a call and waits for its answer. Returns None if the channel had ended."""
+        stream = channel.stream
+        answer = Answer()
+        call = _timed_call(answer, target, request, effect, end)
+        # An exception of a signal handler can leave the channel in any state, except in a wait.
+        is_sound = False
+        try:
+            if effect is not _READ and stream.wait(0):
+                channel.catch_up()
+                if not channel.is_usable():
+                    return None
+            channel.resume(call.began)
+            answer.result = channel.start(call, target, method, request)
+            while answer.result is None:
+                channel.flush()
+                if not channel.is_open:
+                    # Unless the channel has ended the call, a signal handler has forked.
+                    forked = UnavailableError("the process has forked")
+                    return answer.result or unanswered(forked, effect)
+                is_sound = True
+                stream.wait(channel.wake_at - time.monotonic(), bool(stream.unsent))
+                is_sound = False
+                if (now := time.monotonic()) >= channel.wake_at:
+                    channel.tick(now)
+                else:
+                    channel.receive()
+            is_sound = True
+            return answer.result
+        finally:
+            call.waiter = None
+            if is_sound:
+                self._stores.pool.put_back(channel)
+            else:
+                channel.close()
+
+
+def _survived_pause(pump: Pump, effect: Effect) -> bool:
+    """Returns whether an idle channel can take a call. Its loop may have been stopped."""
+    # C code can fork without Python's handlers, as uWSGI does.
+    if pump.channel.process != os.getpid():
+        pump.channel.disown()
+    elif effect is not _READ:
+        pump.catch_up()
+    return pump.channel.is_usable()
+
+
+def _may_retry(error: PinionError, deadline: Deadline) -> bool:
+    return error.retryable and deadline.allows_retry()
+
+
+def _timed_call(waiter: Waiter, target: str, request: Struct, effect: Effect, end: float) -> Call:
+    now = time.monotonic()
+    if end <= now:
+        raise TimedOutError("the deadline has passed")
+    set_timeout(target, request, end - now)
+    return Call(waiter, effect, now, end)
+
+
+Driver = LoopDriver | ThreadDriver
+
+
+class Drivers:
+    """The drivers of one client."""
+
+    def __init__(self, stores: Stores) -> None:
+        self._stores = stores
+        # By the id of their loops, which keep them alive. A program may drop a loop unclosed.
+        self._of_loops: weakref.WeakValueDictionary[int, LoopDriver] = weakref.WeakValueDictionary()
+        self._of_recent_loops: dict[asyncio.AbstractEventLoop, LoopDriver] = {}
+        self._of_threads: ThreadDriver | None = None
+
+    def block(self) -> None:
+        """Makes this the blocking client's."""
+        self._of_threads = ThreadDriver(self._stores)
+
+    def current(self) -> Driver:
+        if self._of_threads:
+            return self._of_threads
+        loop = asyncio.get_running_loop()
+        return self._of_recent_loops.get(loop) or self._add(loop)
+
+    def _add(self, loop: asyncio.AbstractEventLoop) -> LoopDriver:
+        # Other threads may do the same, so each step is one operation on a dict.
+        for reference in self._of_loops.valuerefs():
+            old = reference()
+            if old and old.loop.is_closed() and self._of_loops.pop(id(old.loop), None):
+                old.give_back()
+        for other in list(self._of_recent_loops):
+            if not other.is_running():
+                self._of_recent_loops.pop(other, None)
+        driver = self._of_loops.get(id(loop)) or LoopDriver(self._stores, loop)
+        self._of_loops[id(loop)] = self._of_recent_loops[loop] = driver
+        return driver

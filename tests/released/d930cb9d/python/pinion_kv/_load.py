@@ -1,0 +1,119 @@
+"""A bulk load: a stream of raw writes with a few chunks in flight."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping
+from typing import Any
+
+from ._answers import Effect, Struct
+from ._connection import Connection
+from ._deadline import Deadline
+from ._errors import PermissionDeniedError, PinionError, UndeterminedError
+from ._operations import Data, to_bytes
+from ._stores import Stores
+from ._thread import Runner, call_soon, spawn
+
+Pairs = Mapping[Any, Data] | Iterable[tuple[Data, Data]]
+
+# A chunk ends before the pair that would exceed one of these.
+_CHUNK_BYTES_MAX = 512 << 10
+_CHUNK_PAIRS_MAX = 8192
+_CHUNKS_IN_FLIGHT_MAX = 4
+
+
+async def bulk_load(
+    stores: Stores,
+    run: Runner,
+    new_deadline: Callable[[], Deadline],
+    request: Struct,
+    pairs: Pairs | AsyncIterable[tuple[Data, Data]],
+) -> int:
+    """Reads the pairs on the caller's thread, and returns how many were written."""
+    load = _Load(stores, request)
+    chunk: list[Struct] = []
+    size = 0
+
+    async def add(key: Data, value: Data) -> None:
+        nonlocal chunk, size
+        pair = {"key": to_bytes(key), "value": to_bytes(value)}
+        more = len(pair["key"]) + len(pair["value"])
+        if chunk and (size + more > _CHUNK_BYTES_MAX or len(chunk) == _CHUNK_PAIRS_MAX):
+            deadline = new_deadline()
+            await run(load.put(chunk, deadline), deadline, Effect.RAW_WRITE)
+            chunk, size = [], 0
+        chunk.append(pair)
+        size += more
+
+    try:
+        if isinstance(pairs, AsyncIterable):
+            async for key, value in pairs:
+                await add(key, value)
+        else:
+            for key, value in pairs.items() if isinstance(pairs, Mapping) else pairs:
+                await add(key, value)
+        deadline = new_deadline()
+        return await run(load.finish(chunk, deadline), deadline, Effect.RAW_WRITE) if chunk else 0
+    finally:
+        call_soon(load.close)
+
+
+class _Load:
+    """The calls of one load. The methods run on the I/O thread, and never send a chunk again."""
+
+    def __init__(self, stores: Stores, request: Struct) -> None:
+        self._stores = stores
+        self._request = request
+        self._connection: Connection | None = None
+        self._name = ""
+        self._chunks: deque[asyncio.Task[PinionError | None]] = deque()
+
+    async def put(self, pairs: list[Struct], deadline: Deadline) -> None:
+        if not self._connection:
+            # Unlike a chunk, this is retried if the store has gone or the user's rights are new.
+            await self._stores.call("pinion", "limits", {}, Effect.READ, deadline)
+            connection = await self._stores.connection(deadline)
+            self._name = connection.hold("BulkLoader", "raw", "bulkLoad", self._request)
+            self._connection = connection
+        if len(self._chunks) == _CHUNKS_IN_FLIGHT_MAX and (error := await self._chunks.popleft()):
+            await self._end(self._connection, error, deadline)
+        self._chunks.append(spawn(self._send(self._connection, pairs, deadline)))
+
+    async def finish(self, last: list[Struct], deadline: Deadline) -> int:
+        await self.put(last, deadline)
+        assert self._connection
+        error: PinionError | None = None
+        while self._chunks and not error:
+            error = await self._chunks.popleft()
+        return await self._end(self._connection, error, deadline)
+
+    def close(self) -> None:
+        if self._connection:
+            self._connection.release(self._name)
+
+    async def _send(
+        self, connection: Connection, pairs: list[Struct], deadline: Deadline
+    ) -> PinionError | None:
+        try:
+            await connection.call(self._name, "put", {"pairs": pairs}, Effect.RAW_WRITE, deadline)
+        except PinionError as error:
+            return error
+        return None
+
+    async def _end(
+        self, connection: Connection, failure: PinionError | None, deadline: Deadline
+    ) -> int:
+        """Asks for the result. If a chunk has failed, only the store's answer may say why."""
+        try:
+            answer = await connection.call(self._name, "done", {}, Effect.RAW_WRITE, deadline)
+        except PinionError as error:
+            if not failure or (error.kind and not isinstance(failure, PermissionDeniedError)):
+                failure = error
+        else:
+            if not failure:
+                return int(answer["pairs"])
+        failure.retryable = False
+        if not isinstance(failure, UndeterminedError):
+            failure.args = (f"the load has ended, and may be done in part: {failure}",)
+        raise failure

@@ -1,0 +1,50 @@
+"""Reads a range page by page, for raw and transactional keys alike."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from ._answers import Struct
+from ._errors import InvalidArgumentError
+from ._operations import Data, to_bytes, to_whole
+
+# Pages double, so a caller who stops early fetches little in vain. The store bounds their bytes.
+_FIRST_PAGE_PAIRS = 1024
+_PAGE_PAIRS_MAX = 8192
+
+
+async def scan_pages(
+    read_page: Callable[[Struct], Awaitable[Struct]],
+    bounds: Struct | None,
+    limit: int | None,
+    reverse: bool,
+    keys_only: bool,
+) -> AsyncIterator[tuple[bytes, bytes]]:
+    """Yields the pairs within `bounds`, and reads a page only when it is needed."""
+    left = sys.maxsize if limit is None else to_whole(limit)
+    if left < 0:
+        raise InvalidArgumentError(f"limit must not be negative, and is {limit}")
+    page_pairs = _FIRST_PAGE_PAIRS
+    while bounds and left > 0:
+        options = {"limit": min(left, page_pairs), "reverse": reverse, "keysOnly": keys_only}
+        page = (await read_page({**bounds, **options}))["page"]
+        for pair in page.get("pairs", []):
+            left -= 1
+            yield pair.get("key", b""), pair.get("value", b"")
+        if not page.get("resumeKey"):
+            return
+        bounds["end" if reverse else "start"] = page["resumeKey"]
+        page_pairs = min(2 * page_pairs, _PAGE_PAIRS_MAX)
+
+
+def to_bounds(start: Data, end: Data, prefix: Data) -> Struct | None:
+    """Returns the part of `[start, end)` whose keys have the prefix, or None if there is none."""
+    start, end, prefix = to_bytes(start), to_bytes(end), to_bytes(prefix)
+    if end and start > end:
+        raise InvalidArgumentError("start must not be after end, also in a reverse scan")
+    start = max(start, prefix)
+    if stem := prefix.rstrip(b"\xff"):
+        after = stem[:-1] + bytes([stem[-1] + 1])
+        end = min(end, after) if end else after
+    return None if end and start >= end else {"start": start, "end": end}

@@ -1,0 +1,268 @@
+"""The calls of one transaction. The methods run on the I/O thread.
+
+`begin` is pipelined with the first call, and buffered writes with the next read or the commit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from collections.abc import Collection
+
+from ._answers import Effect, Struct
+from ._connection import Connection, Reply
+from ._deadline import Deadline
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PinionError,
+    StoreError,
+    TimedOutError,
+    UnavailableError,
+    UndeterminedError,
+)
+from ._name import TransactionName
+from ._operations import size_of
+from ._question import ask_outcome
+from ._stores import Stores
+from ._thread import call_soon
+
+# The store's limits for a transaction's life and for one `get`.
+_TIMEOUT_MS_MAX = 600_000
+_GET_KEYS_MAX = 256
+# A `write` ends with the mutation that reaches one of these.
+_WRITE_MUTATIONS_MAX = 1024
+_WRITE_BYTES_MAX = 512 * 1024
+# A store that hangs or is cut off takes all of a transaction's time, although others can answer.
+_ASK_SECONDS_MIN = 2.0
+
+
+class Session:
+    """One try of a transaction at one store. The caller's thread adds mutations with `buffer`.
+
+    `options` are fields of a `BeginRequest`. If it `may_restart`, the store keeps the transaction
+    after a conflict, until `next_try` or `close`, and a commit in doubt asks for its outcome.
+    """
+
+    def __init__(
+        self, stores: Stores, deadline: Deadline, options: Struct, may_restart: bool = False
+    ) -> None:
+        self._unsent: deque[Struct] = deque()
+        self.may_be_committed = False
+        self.is_pessimistic = bool(options["pessimistic"])
+        self._stores = stores
+        self.deadline = deadline
+        self._options = options
+        self._may_restart = may_restart
+        self._connection: Connection | None = None
+        self._target = ""
+        self._read_ts = 0
+        self._start_ts: int | None = None
+        self._changed_key = b""
+        self._has_written = False
+        self._is_released = False
+        self._is_committed = False
+        self._denial = ""
+        self._retry_turn: contextlib.ExitStack | None = None
+
+    def buffer(self, mutation: Struct) -> None:
+        if not (self._changed_key or "check" in mutation):
+            self._changed_key = mutation.get("key", b"")
+        self._unsent.append(mutation)
+
+    def known_name(self) -> TransactionName | None:
+        if self._start_ts and self._changed_key:
+            return TransactionName(self._start_ts, self._changed_key)
+        return None
+
+    async def name(self) -> TransactionName:
+        if not self._changed_key:
+            raise InvalidArgumentError("a transaction has no name before it changes a key")
+        await self._learn_start()
+        if not (name := self.known_name()):
+            raise StoreError("the store is too old to name a transaction")
+        return name
+
+    async def read(self, method: str, request: Struct) -> Struct:
+        answer = await self._call(method, request, Effect.READ)
+        self._read_ts, self._start_ts = answer["readTs"], answer["startTs"]
+        return answer
+
+    async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
+        values: list[bytes | None] = []
+        locked = keys if method == "lock" or self.is_pessimistic else []
+        with await self._turn([{"key": key} for key in locked]):
+            for first in range(0, len(keys), _GET_KEYS_MAX):
+                answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
+                values += [found.get("value") for found in answer["results"]]
+        return values
+
+    async def lock(self, keys: list[bytes]) -> list[bytes | None]:
+        # In key order, so that two such calls cannot deadlock.
+        ordered = sorted(set(keys))
+        values = dict(zip(ordered, await self.get(ordered, "lock"), strict=True))
+        return [values[key] for key in keys]
+
+    async def commit(self) -> int:
+        self._check_open()
+        effect = Effect.COMMIT if self._has_written or self._unsent else Effect.READ
+        if effect is Effect.READ and self._read_ts:
+            return self._end_committed(self._read_ts)
+        with await self._turn(self._unsent):
+            if self._changed_key:
+                await self._learn_start()
+            self.may_be_committed = True
+            try:
+                commit_ts = await self._commit(effect)
+            except PinionError as error:
+                self.may_be_committed = isinstance(error, UndeterminedError)
+                raise
+        return self._end_committed(commit_ts)
+
+    def end_after_conflict(self) -> None:
+        self._is_released = True
+        if not self._may_restart:
+            self.close()
+
+    def close(self) -> None:
+        """Makes the store drop the transaction and free its locks."""
+        self._is_released = True
+        if self._retry_turn:
+            self._retry_turn.close()
+            self._retry_turn = None
+        if self._connection:
+            self._connection.release(self._target)
+            self._connection = None
+
+    def close_soon(self) -> None:
+        """Has the I/O thread close the session, unless its commit has. Any thread may call this."""
+        if not self._is_committed:
+            call_soon(self.close)
+
+    async def next_try(self, after: PinionError) -> Session | None:
+        """Returns the session of the next try, or None if there is no time for one."""
+        session = Session(self._stores, self.deadline, self._options, may_restart=True)
+        if self._connection and isinstance(after, ConflictError) and not self.deadline.is_near():
+            # The store may be too old for this, or the wait for the keys may fail.
+            with contextlib.suppress(PinionError):
+                await self._admit_retry(session, after)
+                await self._restart(self._connection)
+                # Both sessions can close it: a cancelled caller never gets the new one.
+                session._connection, session._target = self._connection, self._target
+                return session
+        self.close()
+        with contextlib.suppress(TimedOutError):
+            if await self.deadline.back_off(after):
+                await self._admit_retry(session, after)
+                return session
+        return None
+
+    def _end_committed(self, commit_ts: int) -> int:
+        self.close()
+        self._is_committed = True
+        return commit_ts
+
+    async def _restart(self, connection: Connection) -> None:
+        """Restarts again after giving way in line: the store still has the keys and the age."""
+        while True:
+            try:
+                await connection.call(self._target, "restart", {}, Effect.READ, self.deadline)
+            except ConflictError as error:
+                if error.kind != "locked" or not await self.deadline.back_off():
+                    raise
+            else:
+                return
+
+    async def _admit_retry(self, following: Session, after: PinionError) -> None:
+        """Takes a turn for a whole try. Retries after errors without a key share one line."""
+        if not self._retry_turn:
+            self._retry_turn = await self._stores.turn([{"key": after.key or b""}], self.deadline)
+        following._retry_turn = self._retry_turn
+
+    async def _turn(self, mutations: Collection[Struct]) -> contextlib.ExitStack:
+        """Admits a call that may wait for keys. A transaction that has begun may own them."""
+        if not mutations or self._connection or self._retry_turn:
+            return contextlib.ExitStack()
+        return await self._stores.turn(mutations, self.deadline)
+
+    async def _commit(self, effect: Effect) -> int:
+        try:
+            return int((await self._call("commit", {}, effect))["committedTs"])
+        except UndeterminedError as doubt:
+            if not self._may_restart:
+                raise
+            self.close()
+            # A transaction that changes nothing can run again in any case.
+            if self._changed_key and (commit_ts := await self._find_out(doubt)):
+                return commit_ts
+            failure = TimedOutError if self.deadline.is_near() else UnavailableError
+            cause = str(doubt).partition(": ")[2]
+            raise failure(f"the transaction has changed nothing: {cause}") from None
+
+    async def _find_out(self, doubt: UndeterminedError) -> int | None:
+        """Returns the outcome of the commit, or raises `doubt`."""
+        if not (name := self.known_name()):
+            raise doubt
+        deadline = Deadline(max(self.deadline.seconds_left(), _ASK_SECONDS_MIN))
+        try:
+            return await ask_outcome(self._stores, name, deadline)
+        except PinionError as error:
+            raise doubt from error
+
+    async def _learn_start(self) -> None:
+        """Takes a round trip if no read has brought the start, and there is no spare one."""
+        connection = await self._begin(with_spare=True)
+        if self._start_ts is None and connection.has_outcomes:
+            await self.read("get", {"keys": []})
+
+    async def _begin(self, with_spare: bool = False) -> Connection:
+        self._check_open()
+        connection = self._connection or await self._stores.connection(self.deadline)
+        self._check_open()
+        # A concurrent read may have begun the transaction in the meantime.
+        if not self._connection:
+            timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
+            request = {"timeoutMs": timeout_ms, **self._options}
+            if with_spare and (spare := connection.spares.take()):
+                self._start_ts = request["startTs"] = spare
+            self._target = connection.begin(request)
+            self._connection = connection
+        return self._connection
+
+    async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
+        connection = await self._begin()
+        while self._unsent:
+            self._write(connection)
+        try:
+            return await connection.call(self._target, method, request, effect, self.deadline)
+        except InvalidArgumentError:
+            # Only the answer to a denied write says why the later calls are refused.
+            if self._denial:
+                raise PermissionDeniedError(self._denial) from None
+            raise
+
+    def _check_open(self) -> None:
+        if self._is_released:
+            raise ClosedError("the transaction has ended")
+
+    def _write(self, connection: Connection) -> None:
+        """Sends some of `_unsent`. If the store refuses them, it also refuses the commit."""
+        mutations: list[Struct] = []
+        size = 0
+        while self._unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
+            mutations.append(self._unsent.popleft())
+            size += size_of(mutations[-1])
+        try:
+            sent = connection.send(self._target, "write", {"mutations": mutations}, Effect.READ)
+        except Exception:
+            # A caller who ignores the error must not commit without these.
+            self._unsent.extendleft(reversed(mutations))
+            raise
+        sent.add_done_callback(self._note_denial)
+        self._has_written = True
+
+    def _note_denial(self, write: Reply) -> None:
+        if isinstance(answer := write.result(), PermissionDeniedError):
+            self._denial = self._denial or str(answer)

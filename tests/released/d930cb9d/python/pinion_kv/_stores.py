@@ -1,0 +1,197 @@
+"""Fail-over between a client's stores, and retries. The methods run on the I/O thread."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import weakref
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from contextlib import ExitStack
+
+from ._admission import Admission
+from ._answers import Effect, Struct
+from ._connection import Connection
+from ._credentials import Credentials
+from ._deadline import Deadline, positive_seconds, set_timeout
+from ._errors import (
+    ClosedError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PinionError,
+    TlsError,
+    UnavailableError,
+)
+from ._network import Endpoint
+from ._operations import size_of
+from ._pool import Pool
+from ._race import open_first, race
+from ._thread import call_soon, spawn
+
+# The share of `failover_after` for which a store is tried alone: 0.25 s by default.
+_HEAD_START_SHARE = 1 / 12
+
+
+class Stores:
+    """Uses one store until it fails, and then the next one of the list."""
+
+    def __init__(
+        self, addresses: str | Iterable[str], failover_after: float, credentials: Credentials
+    ) -> None:
+        self.pool = Pool()
+        self._credentials = credentials
+        self._listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
+        self._addresses = [_parse(address) for address in self._listed]
+        if not self._addresses:
+            raise InvalidArgumentError("a client needs the address of at least one store")
+        self._failover_after = positive_seconds("failover_after", failover_after)
+        self._current: Connection | None = None
+        self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
+        self._connecting: asyncio.Task[None] | None = None
+        self._failures: dict[tuple[str, int], PinionError] = {}
+        # By process: a forked child must not wait behind its parent's calls.
+        self._admissions: defaultdict[int, Admission] = defaultdict(Admission)
+        self._is_closed = False
+
+    def close(self) -> None:
+        """Refuses new calls, and has the connections closed. Any thread may call this."""
+        self._is_closed = True
+        self._retire()
+        call_soon(self._close_connections)
+
+    def others(self, first: str, skipped: int) -> Stores:
+        """Returns the same stores with connections of their own.
+
+        They begin with `first` if it is given, and go on `skipped` places after the present store.
+        """
+        if self._is_closed:
+            raise ClosedError("the client is closed")
+        others = Stores(self._listed, self._failover_after, self._credentials)
+        # The present store is the last of the list.
+        start = (skipped - 1) % len(self._addresses)
+        others._addresses = self._addresses[start:] + self._addresses[:start]
+        if first:
+            others._addresses.insert(0, _parse(first))
+        return others
+
+    async def connection(self, deadline: Deadline) -> Connection:
+        """Returns a usable connection. Concurrent callers share one attempt to connect."""
+        is_retry = False
+        while not self._is_closed:
+            if self._current and self._current.is_usable():
+                return self._current
+            if is_retry and (refusal := self._refusal()):
+                raise refusal
+            if is_retry and not await deadline.back_off():
+                failures = "; ".join(map(str, self._failures.values())) or "no answer in time"
+                raise UnavailableError(f"cannot reach a store: {failures}")
+            task = self._connecting
+            # After a fork the task belongs to the parent's loop.
+            if not task or task.done() or task.get_loop() is not asyncio.get_running_loop():
+                task = self._connecting = spawn(self._connect(deadline))
+            await asyncio.wait([task], timeout=deadline.seconds_left())
+            if task.done():
+                task.result()
+            is_retry = True
+        raise ClosedError("the client is closed")
+
+    async def call(
+        self, target: str, method: str, request: Struct, effect: Effect, deadline: Deadline
+    ) -> Struct:
+        """Makes a call, and repeats it only after errors that say that nothing was changed."""
+        while True:
+            connection = await self.connection(deadline)
+            timed = request.copy()
+            set_timeout(target, timed, deadline.seconds_left())
+            try:
+                return await connection.call(target, method, timed, effect, deadline)
+            except PinionError as error:
+                if not (error.retryable and await deadline.back_off(error)):
+                    raise
+
+    async def take_over(
+        self,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        deadline: Deadline,
+        refusal: PinionError | None,
+    ) -> Struct:
+        """Makes a call for a driver that has no channel, or whose try has changed nothing."""
+        if refusal:
+            await deadline.back_off(refusal)
+        # A client that makes only one call needs only one connection.
+        elif self._current and self._current.is_usable():
+            self.pool.grow(self._current)
+        return await self.call(target, method, request, effect, deadline)
+
+    async def turn(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
+        """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
+        keys = (mutation["key"] for mutation in mutations if "key" in mutation)
+        size = sum(map(size_of, mutations))
+        return await self._admissions[os.getpid()].turn(keys, size, deadline)
+
+    async def atomic_write(self, mutations: list[Struct], deadline: Deadline) -> int:
+        request = {"mutations": mutations}
+        with await self.turn(mutations, deadline):
+            answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
+        return int(answer["committedTs"])
+
+    def _retire(self) -> None:
+        if current := self._current:
+            current.channel.standing.is_retired = True
+
+    def _close_connections(self) -> None:
+        for connection in self._connections:
+            connection.close("the client is closed")
+        self.pool.close("the client is closed")
+
+    def _refusal(self) -> PinionError | None:
+        """Returns the error of the latest attempt to connect, if another one would not help."""
+        failures = [self._failures.get(address) for address in self._addresses]
+        for failure in failures:
+            if isinstance(failure, PermissionDeniedError):
+                return PermissionDeniedError(str(failure))
+        if all(isinstance(failure, TlsError) for failure in failures):
+            return TlsError("; ".join(dict.fromkeys(map(str, failures))))
+        return None
+
+    async def _connect(self, deadline: Deadline) -> None:
+        """Tries each address once."""
+        self._failures = {
+            address: failure for address, failure in self._failures.items() if failure.retryable
+        }
+        # Even the last address gets more than half of the caller's time.
+        turn = deadline.seconds_left() / (2 * len(self._addresses) + 1)
+        head_start = min(self._failover_after * _HEAD_START_SHARE, turn)
+        if won := await race(self._addresses, lambda it: self._open(it, head_start), head_start):
+            self._retire()
+            address, self._current = won
+            self._current.spares.order()
+            following = self._addresses.index(address) + 1
+            self._addresses = self._addresses[following:] + self._addresses[:following]
+            self._failures.clear()
+
+    async def _open(self, address: tuple[str, int], head_start: float) -> Connection | None:
+        if self._is_closed:
+            return None
+        opened = await open_first(*address, self._failover_after, self._new_connection, head_start)
+        if isinstance(opened, PinionError):
+            self._failures[address] = opened
+            return None
+        if self._is_closed:
+            opened.close()
+        return opened if opened.is_usable() else None
+
+    def _new_connection(self, endpoint: Endpoint) -> Connection:
+        connection = Connection(endpoint, self._failover_after, self._credentials)
+        self._connections.add(connection)
+        return connection
+
+
+def _parse(address: str) -> tuple[str, int]:
+    host, _, port = str(address).strip().rpartition(":")
+    if not host or "/" in host or not port.isdecimal() or not 0 < int(port) < 2**16:
+        raise InvalidArgumentError(f"{address!r} is not an address of the form HOST:PORT")
+    return host.strip("[]"), int(port)

@@ -1,0 +1,196 @@
+"""A transaction as its caller sees it."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from ._answers import Effect, Struct
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    InvalidArgumentError,
+    PinionError,
+    UndeterminedError,
+)
+from ._name import TransactionName
+from ._operations import (
+    Check,
+    Computed,
+    Condition,
+    Data,
+    Delete,
+    DemandLease,
+    LeaseRef,
+    Put,
+    to_keys,
+    to_mutation,
+    to_whole,
+)
+from ._scan import scan_pages, to_bounds
+from ._session import Session
+from ._thread import Runner, call_soon
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+T = TypeVar("T")
+
+_LOCK_FREE_MAX = 256
+
+
+class AsyncTransaction:
+    """A transaction, from `AsyncClient.transact` or `AsyncClient.begin`.
+
+    Its first read takes the snapshot. Reads see the transaction's own writes. As a context manager
+    it commits at the end of the block, or rolls back after an exception.
+    """
+
+    def __init__(self, session: Session, run: Runner, client: object) -> None:
+        self._session = session
+        self._run = run
+        # A client closes its connections when it is freed.
+        self._client = client
+        self._has_ended = False
+        self._process = os.getpid()
+
+    def __del__(self) -> None:
+        # `weakref.finalize` does nothing in the `atexit` handlers that run after its own.
+        # `_has_ended` stays false, so that a commit in a later finalizer fails and is not skipped.
+        if not self._has_ended:
+            call_soon(self._session.close)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is None and not self._has_ended:
+            await self.commit()
+        elif kind and issubclass(kind, ConflictError) and not self._has_ended:
+            self._has_ended = True
+            call_soon(self._session.end_after_conflict)
+        else:
+            self.rollback()
+
+    async def get(self, key: Data) -> bytes | None:
+        """Returns a key's value, or None."""
+        return (await self.batch_get([key]))[0]
+
+    async def batch_get(self, keys: Iterable[Data]) -> list[bytes | None]:
+        """Returns the values in the order of the keys, with one round trip for 256 keys."""
+        read = self._active().get(to_keys(keys))
+        if self._session.is_pessimistic:
+            return await self._wait_for_locks(read)
+        return await self._run(read, self._session.deadline)
+
+    async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
+        """Waits in line for keys, and returns their newest values. An error ends the try."""
+        return await self._wait_for_locks(self._active().lock(to_keys(keys)))
+
+    async def lock_free(
+        self, start: Data = b"", end: Data = b"", *, prefix: Data = b"", limit: int = 1
+    ) -> list[tuple[bytes, bytes]]:
+        """Locks the first `limit` keys of a range that nobody has locked, and returns the pairs.
+
+        It does not wait in line, so there may be fewer or none. An error ends the try.
+        """
+        session = self._active()
+        if not 1 <= limit <= _LOCK_FREE_MAX:
+            raise InvalidArgumentError(f"limit must be from 1 to {_LOCK_FREE_MAX}, not {limit}")
+        if (bounds := to_bounds(start, end, prefix)) is None:
+            return []
+        request = {**bounds, "limit": to_whole(limit)}
+        answer = await self._wait_for_locks(session.read("lockFree", request))
+        pairs = answer["page"].get("pairs", [])
+        return [(pair.get("key", b""), pair.get("value", b"")) for pair in pairs]
+
+    def scan(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Iterates over a range, like the client's `scan`. Use it before the transaction ends."""
+        return scan_pages(self._page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+
+    def put(
+        self,
+        key: Data,
+        value: Data,
+        condition: Condition | None = None,
+        *,
+        lease: LeaseRef | None = None,
+    ) -> None:
+        """Buffers a write. The commit checks the condition against what others have committed.
+
+        With `lease` the key is deleted when that lease ends, unless the key has changed since.
+        """
+        self._active().buffer(to_mutation(Put(key, value, condition, lease)))
+
+    def delete(self, key: Data, condition: Condition | None = None) -> None:
+        """Buffers the removal of a key."""
+        self._active().buffer(to_mutation(Delete(key, condition)))
+
+    def check(self, key: Data, condition: Condition | None = None) -> None:
+        """Makes the commit fail if another transaction changes a key that this one has read."""
+        self._active().buffer(to_mutation(Check(key, condition)))
+
+    def compute(self, change: Computed) -> None:
+        """Buffers an `Add`, `Append`, `Max` or `Min`. A key that is not read causes no conflict."""
+        self._active().buffer(to_mutation(change))
+
+    def demand_lease(self, lease: LeaseRef) -> None:
+        """Makes the commit fail with a `LeaseError` unless the lease lives and is the caller's."""
+        self._active().buffer(to_mutation(DemandLease(lease)))
+
+    async def name(self) -> TransactionName:
+        """Returns the name of this try for the client's `outcome`. Change a key first."""
+        return await self._run(self._active().name(), self._session.deadline)
+
+    async def commit(self) -> int:
+        """Commits, and returns the timestamp. The transaction ends even if this fails."""
+        session = self._active()
+        end: Callable[[], None] = session.close_soon
+        try:
+            self._has_ended = True
+            return await self._run(session.commit(), session.deadline, Effect.COMMIT)
+        except ConflictError:
+            end = functools.partial(call_soon, session.end_after_conflict)
+            raise
+        except UndeterminedError as error:
+            error.name = session.known_name()
+            raise
+        finally:
+            end()
+
+    def rollback(self) -> None:
+        """Gives the transaction up, without waiting. Does nothing if it has ended."""
+        if not self._has_ended:
+            self._has_ended = True
+            call_soon(self._session.close)
+
+    async def _wait_for_locks(self, read: Coroutine[Any, Any, T]) -> T:
+        try:
+            return await self._run(read, self._session.deadline)
+        except BaseException as error:
+            # The caller was cancelled or interrupted. `_has_ended` stays false, so that a block
+            # that ignores this fails at its commit.
+            if not isinstance(error, PinionError) and not self._has_ended:
+                call_soon(self._session.close)
+            raise
+
+    async def _page(self, request: Struct) -> Struct:
+        return await self._run(self._active().read("scan", request), self._session.deadline)
+
+    def _active(self) -> Session:
+        if self._has_ended:
+            raise ClosedError("the transaction has ended")
+        if self._process != os.getpid():
+            raise ClosedError("the transaction began before a fork, and belongs to the parent")
+        return self._session

@@ -1,0 +1,1 @@
+"""What `cargo xtask codegen` writes from the schemas."""

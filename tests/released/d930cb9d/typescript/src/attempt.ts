@@ -1,0 +1,228 @@
+/**
+ * One try of a transaction. `begin` is pipelined with the first call, and buffered writes with the
+ * next read or the commit. Calls are queued before any `await`, so they keep the caller's order.
+ */
+
+import { type Data, toBuffer } from "./arguments";
+import { type Mutation, sizeOf } from "./changes";
+import * as errors from "./errors";
+import { ConflictError, type PinionError, UndeterminedError } from "./errors";
+import * as codec from "./generated/codec";
+import { askOutcome, transactionName } from "./question";
+import type { Page, PageRequest } from "./range";
+import { foundValues } from "./snapshots";
+import { type Answer, Call, call, type Plan, plan, type Success } from "./transport/call";
+import { Deadline } from "./transport/deadline";
+import type { Dispatcher } from "./transport/dispatcher";
+import type { Hosted } from "./transport/hosted";
+
+/** The store's limit for one `get` or `lock`. */
+const GET_KEYS_MAX = 256;
+/** A `write` ends with the mutation that reaches one of these. */
+const WRITE_MUTATIONS_MAX = 1024;
+const WRITE_BYTES_MAX = 512 << 10;
+/** A store that hangs takes all of a transaction's time, although others can tell its outcome. */
+const ASK_MS_MIN = 2000;
+
+const GET = plan(codec.transactionGet, "read", withValues);
+const LOCK = plan(codec.transactionLock, "read", withValues);
+const SCAN = plan(codec.transactionScan, "read", (answer) => answer);
+/** Only the commit changes keys. */
+const WRITE = plan(codec.transactionWrite, "read", () => undefined);
+const COMMIT = plan(codec.transactionCommit, "commit", () => undefined);
+const RESTART = plan(codec.transactionRestart, "read", () => undefined);
+
+export class Attempt {
+  /** Whether the store has ended this try because of another transaction. */
+  hasConflict = false;
+  private unsent: Mutation[] = [];
+  private hasWritten = false;
+  private state: "open" | "committing" | "ended" = "open";
+  private readonly pendingReads = new Set<Promise<unknown>>();
+  private changedKey: Buffer | undefined;
+  /** It is 0 if the store is too old to tell. */
+  private startTs: bigint | undefined;
+  private denial: PinionError | undefined;
+
+  constructor(
+    private readonly dispatcher: Dispatcher,
+    private readonly hosted: Hosted,
+  ) {}
+
+  buffer(mutations: readonly Mutation[]): void {
+    this.checkOpen();
+    for (const mutation of mutations) {
+      if (!this.changedKey && mutation.which !== "check" && mutation.key?.length) {
+        this.changedKey = toBuffer("a key", mutation.key);
+      }
+      this.unsent.push(mutation);
+    }
+  }
+
+  async get(keys: readonly Data[], mode: "get" | "lock"): Promise<(Buffer | null)[]> {
+    this.checkOpen();
+    const reads = [];
+    for (let first = 0; first < keys.length; first += GET_KEYS_MAX) {
+      const request = { keys: keys.slice(first, first + GET_KEYS_MAX) };
+      reads.push(this.read(mode === "get" ? GET : LOCK, request));
+    }
+    return (await Promise.all(reads)).flatMap((read) => read.values);
+  }
+
+  async scan(request: PageRequest): Promise<Page> {
+    this.checkOpen();
+    return (await this.read(SCAN, request)).page;
+  }
+
+  async name(): Promise<string> {
+    this.checkOpen();
+    if (!this.changedKey) {
+      throw new errors.InvalidArgumentError("a transaction has no name before it changes a key");
+    }
+    if (this.startTs === undefined) await this.read(GET, { keys: [] });
+    const name = this.knownName();
+    if (!name) throw new errors.StoreError("the store is too old to name a transaction");
+    return name;
+  }
+
+  async commit(): Promise<void> {
+    this.state = "committing";
+    if (!this.hasWritten && this.unsent.length === 0) {
+      // What was read is from one snapshot, however the transaction has fared since.
+      if (this.hosted.lane.failure instanceof errors.AbortError) throw this.hosted.lane.failure;
+      return;
+    }
+    // If the function has forgotten an `await`, more of its writes may follow these reads.
+    if (this.pendingReads.size > 0) await Promise.all(this.pendingReads);
+    if (this.changedKey && this.startTs === undefined) await this.read(GET, { keys: [] });
+    try {
+      await this.call(COMMIT, {});
+    } catch (error) {
+      if (!(error instanceof UndeterminedError)) throw error;
+      this.hosted.release();
+      await this.settle(error);
+    }
+  }
+
+  /** Refuses the caller's later calls, which must not reach the next try. */
+  end(): void {
+    this.state = "ended";
+  }
+
+  /** Begins the next try at the store, which first waits in line for the keys of this one. */
+  async restart(): Promise<void> {
+    const { dispatcher, hosted } = this;
+    for (;;) {
+      try {
+        await call(dispatcher, hosted.lane, RESTART, {}, hosted.deadline);
+        return;
+      } catch (error) {
+        // The transaction has given way in line. The store still has its keys and its age.
+        const hasGivenWay = error instanceof ConflictError && error.kind === "locked";
+        if (!hasGivenWay || !(await dispatcher.backOff(hosted.deadline))) throw error;
+      }
+    }
+  }
+
+  /** Returns if the commit in doubt has succeeded. */
+  private async settle(doubt: UndeterminedError): Promise<void> {
+    const { deadline } = this.hosted;
+    // A transaction that changes nothing can run again in any case.
+    if (this.changedKey) {
+      const name = this.knownName();
+      if (!name) throw doubt;
+      doubt.transactionName = name;
+      const patience = new Deadline(Math.max(deadline.leftMs(), ASK_MS_MIN), deadline.signal);
+      const commitTs = await askOutcome(this.dispatcher, name, patience).catch(() => {
+        throw doubt;
+      });
+      if (commitTs !== null) return;
+    }
+    const failure = deadline.isNear() ? errors.TimedOutError : errors.UnavailableError;
+    const reason = doubt.cause instanceof Error ? doubt.cause.message : "";
+    throw new failure(`the transaction has changed nothing: ${reason}`, { cause: doubt.cause });
+  }
+
+  private knownName(): string | undefined {
+    const { startTs, changedKey } = this;
+    return startTs && changedKey ? transactionName(startTs, changedKey) : undefined;
+  }
+
+  private checkOpen(): void {
+    if (this.state === "open") return;
+    if (this.state === "committing") {
+      // This stops the commit, unless it was sent.
+      const why = "the transaction was used after its function had returned: await each read";
+      this.hosted.lane.close(new errors.InvalidArgumentError(why));
+    }
+    throw new errors.ClosedError("the transaction has ended");
+  }
+
+  private async read<Params extends object, Results extends Answer, T extends { startTs: bigint }>(
+    plan: Plan<Params, Results, T>,
+    params: NoInfer<Params>,
+  ): Promise<T> {
+    const read = this.call(plan, params);
+    this.pendingReads.add(read);
+    try {
+      const answer = await read;
+      this.startTs = answer.startTs;
+      return answer;
+    } finally {
+      this.pendingReads.delete(read);
+    }
+  }
+
+  private async call<Params extends object, Results extends Answer, Value>(
+    plan: Plan<Params, Results, Value>,
+    params: NoInfer<Params>,
+  ): Promise<Value> {
+    const { dispatcher, hosted } = this;
+    hosted.begin();
+    this.sendWrites();
+    try {
+      return await call(dispatcher, hosted.lane, plan, params, hosted.deadline);
+    } catch (error) {
+      if (error instanceof ConflictError) this.hasConflict = true;
+      // Only the answer to a denied write says why the later calls are refused.
+      throw this.denial && error instanceof errors.InvalidArgumentError ? this.denial : error;
+    }
+  }
+
+  private sendWrites(): void {
+    let mutations: Mutation[] = [];
+    let size = 0;
+    for (const mutation of this.unsent) {
+      mutations.push(mutation);
+      size += sizeOf(mutation);
+      if (mutations.length === WRITE_MUTATIONS_MAX || size >= WRITE_BYTES_MAX) {
+        this.write(mutations);
+        mutations = [];
+        size = 0;
+      }
+    }
+    if (mutations.length > 0) this.write(mutations);
+    this.unsent = [];
+  }
+
+  /** If the store refuses the write, it also refuses the commit. */
+  private write(mutations: Mutation[]): void {
+    const { lane, deadline } = this.hosted;
+    const onError = (error: PinionError): void => {
+      // The store knows nothing of this write, so no commit may follow it.
+      if (!write.wasSent) lane.close(error);
+      if (error instanceof errors.PermissionDeniedError) this.denial ??= error;
+    };
+    const onDone = (): undefined => undefined;
+    const write = new Call(this.dispatcher, lane, WRITE, { mutations }, deadline, onDone, onError);
+    this.hasWritten = true;
+    write.start();
+  }
+}
+
+function withValues(
+  { results, startTs }: Success<codec.TxnGetAnswer>,
+  { keys }: { keys?: readonly Data[] },
+): { values: (Buffer | null)[]; startTs: bigint } {
+  return { values: foundValues(results, keys), startTs };
+}

@@ -1,0 +1,305 @@
+import { type CallOptions, checkData, checkDuration, checkObject, type Data } from "./arguments";
+import { type LeaseRef, toArray, toKeys, toLeaseId, toTtl, wrong } from "./arguments";
+import { type Change, toMutation } from "./changes";
+import { Context } from "./context";
+import { InvalidArgumentError } from "./errors";
+import { CommonFamily } from "./generated/codec";
+import { hold, type Lease } from "./lease";
+import { describe, type LeaseInfo, revoke } from "./lease-calls";
+import { askOutcome } from "./question";
+import { type Pair, type Range, type ScanOptions, scanPages, toBounds } from "./range";
+import { checkUnconditional, type Operation, type OperationResult } from "./raw";
+import { plans as raw, runBatch, valuesOf } from "./raw";
+import { Renewals } from "./renewals";
+import { type SnapshotOptions, toSnapshot, plans as txn } from "./snapshots";
+import { transact, type Transaction, type TransactionOptions } from "./transaction";
+import { call } from "./transport/call";
+import { Credentials } from "./transport/credentials";
+import { Dispatcher } from "./transport/dispatcher";
+import { type TxnWatchOptions, type Watch, type Watched, Watches } from "./watch";
+import type { WatchOptions } from "./watch";
+
+const TIMEOUT_MS = 10_000;
+const FAILOVER_AFTER_MS = 3000;
+/** Node's timers take no more. */
+const FAILOVER_AFTER_MS_MAX = 2 ** 31 - 1;
+
+export interface ClientOptions {
+  /** The time for a call, a page of a scan or a transaction, with all retries: 10 s by default. */
+  readonly timeoutMs?: number | undefined;
+  /** How long a store may be silent before the client leaves it: 3 s by default. */
+  readonly failoverAfterMs?: number | undefined;
+  /** The column family of raw keys. */
+  readonly family?: "default" | "lock" | "write" | undefined;
+  /** A folder of certificates, by default PINION_CERTS. Without one there is no TLS. */
+  readonly certs?: string | undefined;
+  /** A user's token, by default PINION_TOKEN or else the folder's file `token`. */
+  readonly token?: string | undefined;
+  /** Names the client's connections in `pinion cluster clients` and in the stores' logs. */
+  readonly name?: string | undefined;
+  /** Lets the client's calls wait while a store has other callers. */
+  readonly lowPriority?: boolean | undefined;
+}
+
+export interface PutOptions extends CallOptions {
+  /** The key expires after so many milliseconds. */
+  readonly ttlMs?: number | undefined;
+}
+
+export interface BatchOptions extends CallOptions {
+  /** The keys may be in any regions, and some regions may be written despite an error. */
+  readonly perRegion?: boolean | undefined;
+}
+
+/**
+ * A client of a cluster. It connects at its first call, and keeps the process alive only while a
+ * call is pending.
+ *
+ * Transactions, `atomicWrite`, leases and the methods that begin with `txn` use transactional keys,
+ * and the other methods raw keys. These are different keys, even if their bytes are equal.
+ */
+export class Client {
+  readonly #context: Context;
+  readonly #watches: Watches;
+  readonly #renewals: Renewals;
+
+  /** `addresses` are stores of one cluster as HOST:PORT, in a list or separated by commas. */
+  constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
+    const { certs, token, family = "default" } = checkObject("the options", options);
+    const timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? TIMEOUT_MS);
+    const silenceMs = options.failoverAfterMs ?? FAILOVER_AFTER_MS;
+    checkDuration("failoverAfterMs", silenceMs);
+    if (!CommonFamily.includes(family)) {
+      throw new InvalidArgumentError(`family must be one of ${CommonFamily.join(", ")}`);
+    }
+    const failoverAfterMs = Math.min(silenceMs, FAILOVER_AFTER_MS_MAX);
+    const credentials = new Credentials(certs, token, options.name, options.lowPriority);
+    const dispatcher = new Dispatcher(addresses, credentials, failoverAfterMs, timeoutMs);
+    this.#context = new Context(dispatcher, timeoutMs, CommonFamily.indexOf(family));
+    this.#watches = new Watches(this.#context);
+    this.#renewals = new Renewals(dispatcher);
+  }
+
+  /** Fails the pending calls, and rolls transactions back. Leases end after their time to live. */
+  close(): void {
+    this.#context.dispatcher.close();
+    this.#renewals.close();
+  }
+
+  /** Returns a raw key's value, or null. */
+  get(key: Data, options?: CallOptions): Promise<Buffer | null> {
+    // An async function would cost `get` and `put` a second promise.
+    try {
+      const context = this.#context;
+      const request = { key: checkData("a key", key), family: context.family, timeoutMs: 0 };
+      return context.call(raw.get, request, context.deadline(options));
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  /** Writes a raw key durably. */
+  put(key: Data, value: Data, options?: PutOptions): Promise<void> {
+    try {
+      checkUnconditional(options);
+      const context = this.#context;
+      const request = {
+        key: checkData("a key", key),
+        value: checkData("a value", value),
+        family: context.family,
+        ttlMs: toTtl(options?.ttlMs),
+        timeoutMs: 0,
+      };
+      return context.call(raw.put, request, context.deadline(options));
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  /** Removes a raw key, if it is there. */
+  async delete(key: Data, options?: CallOptions): Promise<void> {
+    checkUnconditional(options);
+    const context = this.#context;
+    const request = { key: checkData("a key", key), family: context.family };
+    await context.call(raw.delete, request, context.deadline(options));
+  }
+
+  /** Writes a raw key if its value is `expected` (null: absent). Returns whether it did. */
+  async compareAndSwap(
+    key: Data,
+    expected: Data | null,
+    value: Data,
+    options?: PutOptions,
+  ): Promise<boolean> {
+    const context = this.#context;
+    const request = {
+      key: checkData("a key", key),
+      expected:
+        expected === null
+          ? ({ which: "absent" } as const)
+          : ({ which: "value", value: checkData("expected", expected) } as const),
+      value: checkData("a value", value),
+      family: context.family,
+      ttlMs: toTtl(options?.ttlMs),
+    };
+    return context.call(raw.compareAndSwap, request, context.deadline(options));
+  }
+
+  /** Returns the milliseconds that a raw key still lives: Infinity for ever, null if absent. */
+  async ttl(key: Data, options?: CallOptions): Promise<number | null> {
+    const context = this.#context;
+    const request = { key: checkData("a key", key), family: context.family };
+    return context.call(raw.ttl, request, context.deadline(options));
+  }
+
+  /** Removes the raw keys of a range, region by region. `{ prefix: "" }` means all keys. */
+  async deleteRange(range: Range, options?: CallOptions): Promise<void> {
+    const context = this.#context;
+    const bounds = toBounds(range);
+    const given = Object.values(range);
+    if (given.length === 0 || given.some((bound) => bound === undefined || bound === null)) {
+      throw new InvalidArgumentError("the bounds of a range to delete must not be missing");
+    }
+    const deadline = context.deadline(options);
+    if (!bounds) return;
+    await context.call(raw.deleteRange, { ...bounds, family: context.family }, deadline);
+  }
+
+  /**
+   * Runs operations on raw keys, and returns a result for each. A region's reads come before its
+   * writes, which are atomic. Regions fail independently.
+   */
+  async batch(operations: Iterable<Operation>, options?: PutOptions): Promise<OperationResult[]> {
+    const context = this.#context;
+    const listed = toArray("operations", operations);
+    return runBatch(context, listed, toTtl(options?.ttlMs), context.deadline(options));
+  }
+
+  /** Returns the values of raw keys in their order, from one snapshot for each region. */
+  async batchGet(keys: Iterable<Data>, options?: CallOptions): Promise<(Buffer | null)[]> {
+    const gets = toKeys(keys).map((key) => ({ type: "get", key }) as const);
+    return valuesOf(await this.batch(gets, options), false);
+  }
+
+  /** Writes raw keys of one region atomically, or any keys with `perRegion`. */
+  async batchPut(
+    entries: Iterable<readonly [key: Data, value: Data]>,
+    options?: BatchOptions & PutOptions,
+  ): Promise<void> {
+    const context = this.#context;
+    const pairs = toArray("entries", entries).map((entry) => {
+      if (!Array.isArray(entry)) throw wrong("an entry", "[key, value]", entry);
+      return { key: checkData("a key", entry[0]), value: checkData("a value", entry[1]) };
+    });
+    if (options?.perRegion) {
+      const puts = pairs.map((pair) => ({ type: "put", ...pair }) as const);
+      valuesOf(await this.batch(puts, options), true);
+    } else if (pairs.length > 0) {
+      const request = { pairs, family: context.family, ttlMs: toTtl(options?.ttlMs) };
+      await context.call(raw.batchPut, request, context.deadline(options));
+    }
+  }
+
+  /** Removes raw keys of one region atomically, or any keys with `perRegion`. */
+  async batchDelete(keys: Iterable<Data>, options?: BatchOptions): Promise<void> {
+    const context = this.#context;
+    const request = { keys: toKeys(keys), family: context.family };
+    if (options?.perRegion) {
+      const deletes = request.keys.map((key) => ({ type: "delete", key }) as const);
+      valuesOf(await this.batch(deletes, options), true);
+    } else if (request.keys.length > 0) {
+      await context.call(raw.batchDelete, request, context.deadline(options));
+    }
+  }
+
+  /** Iterates over raw keys. Pages are read as needed, each with its own snapshot and timeout. */
+  scan(
+    range: Range,
+    options: ScanOptions & CallOptions = {},
+  ): AsyncGenerator<Pair, void, undefined> {
+    const context = this.#context;
+    return scanPages(range, options, (request) =>
+      context.call(raw.scan, { ...request, family: context.family }, context.deadline(options)),
+    );
+  }
+
+  /** Begins to watch raw keys. The watch delivers all changes after this call has returned. */
+  watch(watched: Watched, options: WatchOptions = {}): Promise<Watch> {
+    return this.#watches.raw(watched, options);
+  }
+
+  /**
+   * Runs a function in a transaction, commits, and returns the function's result.
+   *
+   * The function runs again after a conflict or the loss of a store, so it should have no other
+   * effects. If it throws, the transaction is rolled back. If a commit gets no answer, the client
+   * asks for its outcome, and throws `UndeterminedError` only if no store can tell in time.
+   */
+  transact<T>(
+    run: (transaction: Transaction) => T | PromiseLike<T>,
+    options: TransactionOptions = {},
+  ): Promise<T> {
+    return transact(this.#context, run, options);
+  }
+
+  /**
+   * Returns the timestamp of a transaction's commit, or null if it will never have one. The
+   * question bars a commit that has not arrived. No error says anything about the transaction.
+   */
+  async outcome(transactionName: string, options?: CallOptions): Promise<bigint | null> {
+    return askOutcome(this.#context.dispatcher, transactionName, this.#context.deadline(options));
+  }
+
+  /** Changes transactional keys if all conditions hold. Returns the commit's timestamp. */
+  async atomicWrite(changes: Iterable<Change>, options?: CallOptions): Promise<bigint> {
+    const { dispatcher } = this.#context;
+    const mutations = toArray("changes", changes).map((change) => toMutation(change, checkData));
+    const deadline = this.#context.deadline(options);
+    const lane = dispatcher.lanes.atomicWrites;
+    return call(dispatcher, lane, txn.atomicWrite, { mutations }, deadline);
+  }
+
+  /** Reads up to 256 transactional keys from one snapshot. */
+  async txnGet(keys: Iterable<Data>, options: SnapshotOptions = {}): Promise<(Buffer | null)[]> {
+    const deadline = this.#context.deadline(options);
+    return this.#context.call(txn.get, { keys: toKeys(keys), ...toSnapshot(options) }, deadline);
+  }
+
+  /** Iterates over transactional keys. All pages are from one snapshot. */
+  txnScan(
+    range: Range,
+    options: ScanOptions & SnapshotOptions = {},
+  ): AsyncGenerator<Pair, void, undefined> {
+    const context = this.#context;
+    let pinned: { readTs: bigint; ageMaxMs: number } | undefined;
+    return scanPages(range, options, async (bounds) => {
+      const request = { ...bounds, ...toSnapshot(options), ...pinned };
+      const { page, readTs } = await context.call(txn.scan, request, context.deadline(options));
+      pinned ??= { readTs, ageMaxMs: 0 };
+      return page;
+    });
+  }
+
+  /** Like `watch` for transactional keys. */
+  txnWatch(watched: Watched, options: TxnWatchOptions = {}): Promise<Watch> {
+    return this.#watches.transactional(watched, options);
+  }
+
+  /** Gets a lease of a second to 30 days, and keeps it alive in the background. */
+  lease(ttlMs: number, options?: CallOptions): Promise<Lease> {
+    return hold(this.#context, this.#renewals, ttlMs, options);
+  }
+
+  /** Returns a lease with its keys, or throws a `LeaseError`. */
+  async describeLease(lease: LeaseRef, options?: CallOptions): Promise<LeaseInfo> {
+    return describe(this.#context.dispatcher, toLeaseId(lease), this.#context.deadline(options));
+  }
+
+  /** Ends any lease of the user, and deletes its keys. It may always be repeated. */
+  async revokeLease(lease: LeaseRef, options?: CallOptions): Promise<void> {
+    const id = toLeaseId(lease);
+    const deadline = this.#context.deadline(options);
+    this.#renewals.giveUp(id);
+    await revoke(this.#context.dispatcher, id, deadline);
+  }
+}

@@ -1,0 +1,27 @@
+import { type CallOptions, deadlineOf } from "./arguments";
+import { type Answer, call, type Plan } from "./transport/call";
+import type { Deadline } from "./transport/deadline";
+import type { Dispatcher } from "./transport/dispatcher";
+
+/** What the features of one client share. */
+export class Context {
+  /** `family` is the number of the column family of raw keys. */
+  constructor(
+    readonly dispatcher: Dispatcher,
+    readonly timeoutMs: number,
+    readonly family: number,
+  ) {}
+
+  deadline(options: CallOptions | undefined): Deadline {
+    return deadlineOf(options, this.timeoutMs);
+  }
+
+  /** Makes a call in the lane of ordinary calls. */
+  call<Params extends object, Results extends Answer, Value>(
+    plan: Plan<Params, Results, Value>,
+    params: NoInfer<Params>,
+    deadline: Deadline,
+  ): Promise<Value> {
+    return call(this.dispatcher, this.dispatcher.lanes.calls, plan, params, deadline);
+  }
+}

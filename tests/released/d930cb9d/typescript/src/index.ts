@@ -1,0 +1,14 @@
+/** The client of Pinion. Begin with `Client`. */
+
+export type { CallOptions, Data, LeaseRef } from "./arguments";
+export type { Change, Condition } from "./changes";
+export { type BatchOptions, Client, type ClientOptions, type PutOptions } from "./client";
+export * from "./errors";
+export type { Lease } from "./lease";
+export type { LeaseInfo } from "./lease-calls";
+export type { Pair, Range, ScanOptions } from "./range";
+export type { Operation, OperationResult } from "./raw";
+export type { SnapshotOptions } from "./snapshots";
+export type { Transaction, TransactionOptions } from "./transaction";
+export * as tuple from "./tuple";
+export type { TxnWatchOptions, Watch, Watched, WatchEvent, WatchOptions } from "./watch";

@@ -1,0 +1,117 @@
+/** The forms of the call `Txn.lease`. */
+
+import { wrong } from "./arguments";
+import * as errors from "./errors";
+import { LeaseError, PinionError } from "./errors";
+import * as codec from "./generated/codec";
+import { Question } from "./question";
+import { plan } from "./transport/call";
+import type { Deadline } from "./transport/deadline";
+import type { Dispatcher } from "./transport/dispatcher";
+
+/** The store's limits. */
+export const KEEP_ALIVE_IDS_MAX = 4096;
+const TTL_MS_MIN = 1000;
+const TTL_MS_MAX = 30 * 24 * 3600 * 1000;
+
+/** A lease that lives. */
+export interface LeaseInfo {
+  readonly id: bigint;
+  readonly ttlMs: number;
+  /** It lives at least so long without a keep-alive. */
+  readonly leftMs: number;
+  /** The user who has asked for it; empty for an administrator. */
+  readonly owner: string;
+  readonly keys: Buffer[];
+}
+
+const LEASE = plan(
+  codec.txnLease,
+  "read",
+  ({ leases }, request) => {
+    const count = request.which === "keepAlive" ? request.keepAlive?.length : 1;
+    if (leases.length !== count) throw new errors.ProtocolError("an answer lacks leases");
+    return leases.map(toState);
+  },
+  true,
+);
+
+/** @internal */
+export async function grant(
+  dispatcher: Dispatcher,
+  ttlMs: number,
+  deadline: Deadline,
+): Promise<bigint> {
+  if (!(typeof ttlMs === "number" && ttlMs >= TTL_MS_MIN && ttlMs <= TTL_MS_MAX)) {
+    throw wrong("a lease's ttlMs", "from a second to 30 days", ttlMs);
+  }
+  const question = new Question(dispatcher, LEASE, { which: "grant", grant: Math.ceil(ttlMs) });
+  return only(await question.ask(deadline)).id;
+}
+
+/** @internal */
+export function keepAlive(
+  dispatcher: Dispatcher,
+  ids: bigint[],
+  deadline: Deadline,
+): Promise<(LeaseInfo | LeaseError)[]> {
+  const request = { which: "keepAlive", keepAlive: ids } as const;
+  return new Question(dispatcher, LEASE, request, dispatcher.lanes.renewals).ask(deadline);
+}
+
+/** @internal */
+export async function describe(
+  dispatcher: Dispatcher,
+  id: bigint,
+  deadline: Deadline,
+): Promise<LeaseInfo> {
+  const question = new Question(dispatcher, LEASE, { which: "describe", describe: id });
+  return only(await question.ask(deadline));
+}
+
+/** @internal */
+export async function revoke(
+  dispatcher: Dispatcher,
+  id: bigint,
+  deadline: Deadline,
+): Promise<void> {
+  const question = new Question(dispatcher, LEASE, { which: "revoke", revoke: id });
+  try {
+    only(await question.ask(deadline));
+  } catch (error) {
+    if (!(error instanceof PinionError)) throw error;
+    // A try without an answer may have ended the lease.
+    if (error.kind === "leaseEnded" && question.tries > 1) return;
+    const refusals = [errors.PermissionDeniedError, errors.InvalidArgumentError];
+    const refusedTries = refusals.some((refusal) => error instanceof refusal) ? 1 : 0;
+    if (error instanceof LeaseError || question.tries <= refusedTries) throw error;
+    const doubt = `lease ${id} may or may not be revoked, and its keys may still be there`;
+    throw new errors.UndeterminedError(`${doubt}: ${error.message}`, { cause: error });
+  }
+}
+
+/** @internal Returns the one lease of an answer, or throws its error. */
+export function only([state]: (LeaseInfo | LeaseError)[]): LeaseInfo {
+  if (state instanceof LeaseError) throw state;
+  return state;
+}
+
+/** @internal */
+export function leaseError(id: bigint, why: string, kind = "leaseEnded"): LeaseError {
+  return Object.assign(new LeaseError(`lease ${id} ${why}`), { kind, lease: id });
+}
+
+function toState(lease: codec.TxnLease): LeaseInfo | LeaseError {
+  switch (lease.which) {
+    case "alive": {
+      const { ttlMs, leftMs, owner, keys } = lease.alive;
+      return { id: lease.id, ttlMs, leftMs, owner, keys };
+    }
+    case "ended":
+      return leaseError(lease.id, "has ended, or was never granted");
+    case "foreign":
+      return leaseError(lease.id, "is another user's", "leaseForeign");
+    case "unknown":
+      throw new errors.ProtocolError("the state of a lease is unknown");
+  }
+}

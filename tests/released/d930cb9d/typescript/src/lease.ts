@@ -1,0 +1,61 @@
+/** A held lease as its caller sees it. */
+
+import type { CallOptions } from "./arguments";
+import type { Context } from "./context";
+import { grant, keepAlive, only, revoke } from "./lease-calls";
+import { clock, DUE_SHARE, Held, type Renewals } from "./renewals";
+
+/**
+ * A lease that the client keeps alive until it is lost or revoked, or the client is closed.
+ *
+ * A program may be paused between any check and its next step. So let each transaction that
+ * depends on the lease make the change "demandLease".
+ */
+export class Lease {
+  readonly id: bigint;
+  /** It is aborted when the lease is lost or revoked. Its `reason` is a `LeaseError`. */
+  readonly signal: AbortSignal;
+  readonly #context: Context;
+  readonly #renewals: Renewals;
+  readonly #held: Held;
+
+  /** @internal */
+  constructor(context: Context, renewals: Renewals, held: Held) {
+    this.id = held.id;
+    this.signal = held.controller.signal;
+    this.#context = context;
+    this.#renewals = renewals;
+    this.#held = held;
+    renewals.add(held);
+  }
+
+  /** Returns whether it has ended, or may have because no keep-alive was answered in time. */
+  isLost(): boolean {
+    return this.#renewals.check(this.#held, clock());
+  }
+
+  /** Ends it and deletes its keys. A `LeaseError` says that it had ended before. */
+  async revoke(options?: CallOptions): Promise<void> {
+    const deadline = this.#context.deadline(options);
+    this.#renewals.giveUp(this.id);
+    await revoke(this.#context.dispatcher, this.id, deadline);
+  }
+}
+
+/** @internal */
+export async function hold(
+  context: Context,
+  renewals: Renewals,
+  ttlMs: number,
+  options: CallOptions | undefined,
+): Promise<Lease> {
+  const deadline = context.deadline(options);
+  let since = clock();
+  const id = await grant(context.dispatcher, ttlMs, deadline);
+  // The grant may have waited for an election.
+  if (clock() - since > ttlMs * DUE_SHARE) {
+    since = clock();
+    only(await keepAlive(context.dispatcher, [id], deadline));
+  }
+  return new Lease(context, renewals, new Held(id, ttlMs, since));
+}

@@ -1,0 +1,104 @@
+/** Ranges of keys, and their reading page by page, for raw and transactional keys alike. */
+
+import { checkObject, type Data, toBuffer, wrong } from "./arguments";
+import { InvalidArgumentError, ProtocolError } from "./errors";
+
+/** Pages double, so a caller who stops early fetches little in vain. */
+const FIRST_PAGE_PAIRS = 1024;
+const PAGE_PAIRS_MAX = 8192;
+
+/** The keys from `start` to before `end` that begin with `prefix`. An empty `end` is no end. */
+export interface Range {
+  readonly start?: Data | undefined;
+  readonly end?: Data | undefined;
+  readonly prefix?: Data | undefined;
+}
+
+export interface ScanOptions {
+  /** The number of pairs at most. */
+  readonly limit?: number | undefined;
+  /** Begins with the last key of the range. */
+  readonly reverse?: boolean | undefined;
+  /** Leaves the values empty. */
+  readonly keysOnly?: boolean | undefined;
+}
+
+export interface Pair {
+  readonly key: Buffer;
+  readonly value: Buffer;
+}
+
+/** @internal */
+export interface Bounds {
+  start: Buffer;
+  end: Buffer;
+}
+
+/** @internal */
+export type PageRequest = Bounds & { limit: number; reverse: boolean; keysOnly: boolean };
+
+/** @internal */
+export interface Page {
+  readonly pairs: readonly Pair[];
+  readonly resumeKey: Buffer;
+}
+
+/** @internal Returns undefined if the range has no keys. */
+export function toBounds(range: Range): Bounds | undefined {
+  // A misspelt name, or a key in place of a range, must not mean all keys.
+  const names = ["start", "end", "prefix"];
+  const isRange = !ArrayBuffer.isView(checkObject("a range", range));
+  if (!isRange || Object.keys(range).some((name) => !names.includes(name))) {
+    throw new InvalidArgumentError("a range has only the fields `start`, `end` and `prefix`");
+  }
+  let start = toBuffer("start", range.start ?? "");
+  let end = toBuffer("end", range.end ?? "");
+  const prefix = toBuffer("prefix", range.prefix ?? "");
+  if (end.length > 0 && start.compare(end) > 0) {
+    throw new InvalidArgumentError("start must not be after end, also in a reverse scan");
+  }
+  if (prefix.compare(start) > 0) start = prefix;
+  const after = endOfPrefix(prefix);
+  if (after.length > 0 && (end.length === 0 || after.compare(end) < 0)) end = after;
+  return end.length > 0 && start.compare(end) >= 0 ? undefined : { start, end };
+}
+
+/** @internal Yields the pairs of a range, and reads a page only when it is needed. */
+export async function* scanPages(
+  range: Range,
+  options: ScanOptions,
+  readPage: (request: PageRequest) => Promise<Page>,
+): AsyncGenerator<Pair, void, undefined> {
+  const bounds = toBounds(range);
+  let left = checkObject("the options", options).limit ?? Infinity;
+  if (left !== Infinity && !(Number.isInteger(left) && left >= 0)) {
+    throw wrong("limit", "a whole number that is not negative", left);
+  }
+  const reverse = options.reverse ?? false;
+  const keysOnly = options.keysOnly ?? false;
+  let pagePairs = FIRST_PAGE_PAIRS;
+  while (bounds && left > 0) {
+    const limit = Math.min(left, pagePairs);
+    const { pairs, resumeKey } = await readPage({ ...bounds, limit, reverse, keysOnly });
+    if (pairs.length > limit) throw new ProtocolError("a page has more pairs than its limit");
+    for (const { key, value } of pairs) yield { key, value };
+    left -= pairs.length;
+    if (resumeKey.length === 0) return;
+    const side = reverse ? "end" : "start";
+    const progress = resumeKey.compare(bounds[side]) * (reverse ? -1 : 1);
+    if (progress <= 0 && bounds[side].length > 0) {
+      throw new ProtocolError("a scan does not advance");
+    }
+    bounds[side] = resumeKey;
+    pagePairs = Math.min(2 * pagePairs, PAGE_PAIRS_MAX);
+  }
+}
+
+/** Returns the first key after all keys with this prefix. It is empty if there is none. */
+function endOfPrefix(prefix: Buffer): Buffer {
+  let size = prefix.length;
+  while (size > 0 && prefix[size - 1] === 0xff) size--;
+  const end = Buffer.from(prefix.subarray(0, size));
+  if (size > 0) end[size - 1]++;
+  return end;
+}

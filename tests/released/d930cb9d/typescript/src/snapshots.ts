@@ -1,0 +1,50 @@
+/** The calls of transactional keys that need no transaction. */
+
+import { type CallOptions, checkDuration, checkUint64 } from "./arguments";
+import { InvalidArgumentError, ProtocolError } from "./errors";
+import * as codec from "./generated/codec";
+import { plan } from "./transport/call";
+
+const AGE_MS_MAX = 2 ** 32 - 1;
+
+export interface SnapshotOptions extends CallOptions {
+  /** Reads the snapshot of this timestamp, such as that of a commit. The default is now. */
+  readonly at?: bigint | undefined;
+  /** The snapshot may be so old, which can save the store a request for a timestamp. */
+  readonly ageMaxMs?: number | undefined;
+  /** Followers may answer. The result is the same as the leader's. */
+  readonly fromReplicas?: boolean | undefined;
+}
+
+/** @internal */
+export const plans = {
+  get: plan(codec.txnGet, "read", (answer, { keys }) => foundValues(answer.results, keys)),
+  scan: plan(codec.txnScan, "read", (answer) => answer),
+  atomicWrite: plan(codec.txnAtomicWrite, "commit", (answer) => answer.committedTs),
+};
+
+/** @internal */
+export function toSnapshot({ at, ageMaxMs, fromReplicas = false }: SnapshotOptions): {
+  readTs: bigint;
+  ageMaxMs: number;
+  fromReplica: boolean;
+} {
+  if (at === 0n || (at !== undefined && ageMaxMs !== undefined)) {
+    throw new InvalidArgumentError("`at` must be a timestamp above 0, and excludes `ageMaxMs`");
+  }
+  const ageMs = ageMaxMs === undefined ? 0 : Math.floor(checkDuration("ageMaxMs", ageMaxMs));
+  const readTs = checkUint64("at", at ?? 0n);
+  return { readTs, ageMaxMs: Math.min(ageMs, AGE_MS_MAX), fromReplica: fromReplicas };
+}
+
+/** @internal */
+export function foundValues(
+  results: codec.TxnFound[],
+  keys: readonly unknown[] = [],
+): (Buffer | null)[] {
+  if (results.length !== keys.length) throw new ProtocolError("a get lacks results");
+  return results.map((found) => {
+    if (found.which === "unknown") throw new ProtocolError("the result of a get is unknown");
+    return found.which === "value" ? found.value : null;
+  });
+}

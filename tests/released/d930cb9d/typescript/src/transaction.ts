@@ -1,0 +1,152 @@
+/** A transaction as its caller sees it, and the loop that runs it again. */
+
+import { type CallOptions, checkObject, type Data, type LeaseRef } from "./arguments";
+import { toArray, toBuffer, toKeys, wrong } from "./arguments";
+import { Attempt } from "./attempt";
+import { type Change, type Condition, toMutation } from "./changes";
+import type { Context } from "./context";
+import { InvalidArgumentError, PinionError } from "./errors";
+import { type Pair, type Range, type ScanOptions, scanPages } from "./range";
+import { Hosted } from "./transport/hosted";
+import { abortError } from "./transport/schedule";
+
+export interface TransactionOptions extends CallOptions {
+  /** The commit fails if anything that was read has changed. This prevents write skew. */
+  readonly serializable?: boolean | undefined;
+  /** Each get locks its keys. */
+  readonly pessimistic?: boolean | undefined;
+  /** The commit's timestamp is above those of all commits that ended before it began. */
+  readonly strict?: boolean | undefined;
+  /** Followers may answer the reads. */
+  readonly fromReplicas?: boolean | undefined;
+}
+
+/**
+ * One try of `Client.transact`. Its first read takes the snapshot, and reads see its own writes.
+ * Writes are sent with the next read or the commit, which also reports their errors.
+ */
+export class Transaction {
+  readonly #attempt: Attempt;
+
+  /** @internal */
+  constructor(attempt: Attempt) {
+    this.#attempt = attempt;
+  }
+
+  /** Returns a key's value, or null. */
+  get(key: Data): Promise<Buffer | null> {
+    return quietly(this.#get([key]).then(([value]) => value));
+  }
+
+  /** Returns the values in the order of the keys. */
+  batchGet(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    return quietly(this.#get(keys));
+  }
+
+  /** Waits in line for keys, and returns their newest values. An error ends the try. */
+  lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    return quietly(this.#lock(keys));
+  }
+
+  /** Iterates over a range, like the client's `scan`. Use it before the transaction ends. */
+  scan(range: Range, options: ScanOptions = {}): AsyncGenerator<Pair, void, undefined> {
+    return scanPages(range, options, (request) => this.#attempt.scan(request));
+  }
+
+  /** Writes a key. The commit checks the condition against what others have committed. */
+  put(key: Data, value: Data, options: { if?: Condition; lease?: LeaseRef } = {}): void {
+    this.write([{ ...checkObject("the options", options), type: "put", key, value }]);
+  }
+
+  delete(key: Data, options: { if?: Condition } = {}): void {
+    this.write([{ ...checkObject("the options", options), type: "delete", key }]);
+  }
+
+  /** Makes changes of any type. It copies their bytes. */
+  write(changes: Iterable<Change>): void {
+    const copy = (name: string, data: Data): Data =>
+      typeof data === "string" ? data : toBuffer(name, data);
+    this.#attempt.buffer(toArray("changes", changes).map((change) => toMutation(change, copy)));
+  }
+
+  /** Returns the name of this try for the client's `outcome`. Change a key first. */
+  name(): Promise<string> {
+    return quietly(this.#attempt.name());
+  }
+
+  async #get(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    return this.#attempt.get(toKeys(keys), "get");
+  }
+
+  async #lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+    const names = toKeys(keys).map((key) => toBuffer("a key", key).toString("latin1"));
+    // In the order of their bytes, so that two such calls cannot deadlock.
+    const ordered = [...new Set(names)].sort();
+    const orderedKeys = ordered.map((name) => Buffer.from(name, "latin1"));
+    const values = await this.#attempt.get(orderedKeys, "lock");
+    const byName = new Map(ordered.map((name, index) => [name, values[index]]));
+    return names.map((name) => byName.get(name) ?? null);
+  }
+}
+
+/**
+ * All pending reads fail when a try ends, and the function may have stopped at the first of them.
+ * The others must not end the process as unhandled rejections, unless their arguments are wrong.
+ */
+function quietly<T>(read: Promise<T>): Promise<T> {
+  const result = read.catch((error: unknown) => {
+    if (!(error instanceof InvalidArgumentError)) result.catch(() => undefined);
+    throw error;
+  });
+  return result;
+}
+
+/** @internal */
+export async function transact<T>(
+  context: Context,
+  run: (transaction: Transaction) => T | PromiseLike<T>,
+  options: TransactionOptions,
+): Promise<T> {
+  if (typeof run !== "function") throw wrong("a transaction", "a function", run);
+  const { dispatcher } = context;
+  const deadline = context.deadline(options);
+  if (deadline.signal?.aborted) throw abortError(deadline.signal);
+  const { serializable, pessimistic, strict, fromReplicas: fromReplica } = options;
+  const request = { serializable, pessimistic, strict, fromReplica };
+  let hosted = new Hosted(dispatcher, request, deadline);
+  try {
+    for (;;) {
+      const attempt = new Attempt(dispatcher, hosted);
+      try {
+        const result = await run(new Transaction(attempt));
+        if (isGenerator(result)) throw wrong("a transaction", "no generator", result);
+        await attempt.commit();
+        return result;
+      } catch (error) {
+        attempt.end();
+        if (!(error instanceof PinionError && error.retryable)) throw error;
+        if (await restart(attempt, hosted)) continue;
+        hosted.release();
+        if (!(await dispatcher.backOff(deadline, error))) throw error;
+        hosted = new Hosted(dispatcher, request, deadline);
+      }
+    }
+  } finally {
+    hosted.release();
+  }
+}
+
+/** Returns false if the next try needs a new transaction. */
+async function restart(attempt: Attempt, hosted: Hosted): Promise<boolean> {
+  if (!attempt.hasConflict || !hosted.isOpen || hosted.deadline.isNear()) return false;
+  // The store may be too old for this, or the wait for the keys may fail.
+  return attempt.restart().then(
+    () => true,
+    () => false,
+  );
+}
+
+/** The body of a generator, such as a scan, would run after the commit. */
+function isGenerator(result: unknown): boolean {
+  return Object.prototype.toString.call(result).endsWith("Generator]");
+}

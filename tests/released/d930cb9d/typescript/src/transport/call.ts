@@ -1,0 +1,271 @@
+/**
+ * One call with all its tries. It waits in its lane, is in flight, or pauses before the next try.
+ *
+ * It is repeated only after an error that says that nothing was changed. It is encoded in the same
+ * turn in which it is handed to the socket, so a call that is not in flight has done nothing.
+ */
+
+import { InvalidArgumentError, PinionError, TimedOutError } from "../errors";
+import type { CommonError, TxnError } from "../generated/codec";
+import type { Method } from "../wire/codec";
+import type { StructReader } from "../wire/reader";
+import { type Exception, readContent, type Target } from "../wire/rpc";
+import type { Asker, Connection } from "./connection";
+import { type Deadline, now } from "./deadline";
+import type { Dispatcher } from "./dispatcher";
+import * as failures from "./failures";
+import type { Effect } from "./failures";
+import type { Lane, Queued } from "./lane";
+import type { Waiter } from "./schedule";
+
+/** The store answers at the deadline, and its answer may say that a write was not done. */
+export const GRACE_MS = 250;
+/** About 12 days. It is a small integer to V8, which needs no allocation. */
+const TRY_MS_MAX = 2 ** 30 - 1;
+
+/** All answers are unions, which the codec gives the member "unknown". */
+export interface Answer {
+  readonly which: string;
+  readonly error?: CommonError | TxnError;
+}
+
+export type Success<T> = Exclude<T, { which: "error" | "unknown" }>;
+
+/** What calls of one kind have in common. */
+export interface Plan<Params, Results, Value> {
+  readonly method: Method<Params, Results>;
+  readonly effect: Effect;
+  /** Returns what the caller gets. It throws `ProtocolError` if the answer cannot be right. */
+  convert(answer: Success<Results>, params: Params, origin: Origin): Value;
+  /** The call is not repeated after it was sent. */
+  readonly isOneTry?: boolean;
+}
+
+/** The call that has got an answer. */
+export interface Origin {
+  /** Leaves the store if an error within the answer speaks against it. */
+  judge(error: PinionError): void;
+}
+
+interface Timed {
+  timeoutMs?: number;
+  header?: { timeoutMs?: number };
+}
+
+export class Call<Params extends object, Results extends Answer, Value>
+  implements Waiter, Queued, Asker, Origin
+{
+  dueAt = 0;
+  heapIndex = -1;
+  previous: Queued | undefined = undefined;
+  next: Queued | undefined = undefined;
+  /** Whether any try was handed to a socket. */
+  wasSent = false;
+  private state: "waiting" | "sent" | "overdue" | "pausing" | "ended" = "waiting";
+  private connection: Connection | undefined = undefined;
+  private question = 0;
+  private bytes = 0;
+  private sentAt = 0;
+  private tryMs = 0;
+  private refusal: PinionError | undefined = undefined;
+
+  constructor(
+    private readonly dispatcher: Dispatcher,
+    private readonly lane: Lane,
+    private readonly plan: Plan<Params, Results, Value>,
+    private readonly params: Params,
+    readonly deadline: Deadline,
+    private readonly resolve: (value: Value) => void,
+    private readonly reject: (error: PinionError) => void,
+  ) {}
+
+  get keepsQuestion(): boolean {
+    return false;
+  }
+
+  /** A try gets at most `tryMs` from when it is sent. */
+  start(tryMs = TRY_MS_MAX): void {
+    const { dispatcher, lane } = this;
+    this.tryMs = tryMs;
+    if (lane.failure) this.fail(lane.failure);
+    else if (dispatcher.schedule.add(this, this.deadline.end)) dispatcher.enqueue(lane, this);
+  }
+
+  send(connection: Connection, time: number): void {
+    const { method } = this.plan;
+    const target = this.lane.pin?.target ?? connection.capabilities.get(method.interfaceName);
+    if (time >= this.deadline.end || !target) {
+      this.onDue(time);
+    } else if ("reason" in target) {
+      this.retryOrFail(refusedCapability(connection, target));
+    } else {
+      this.encode(connection, target, time);
+    }
+  }
+
+  onResults(payload: StructReader): void {
+    const { plan } = this;
+    const answer = plan.method.read(readContent(payload));
+    if (answer.error) {
+      this.onError(failures.fromError(answer.error, plan.effect));
+    } else if (answer.which === "unknown") {
+      this.onError(failures.fromUnknown(plan.effect));
+    } else {
+      const value = plan.convert(answer as Success<Results>, this.params, this);
+      this.land();
+      this.state = "ended";
+      this.dispatcher.schedule.remove(this);
+      this.resolve(value);
+    }
+  }
+
+  onException(exception: Exception): void {
+    this.onError(failures.fromException(this.connection?.name ?? "", exception, this.plan.effect));
+  }
+
+  judge(error: PinionError): void {
+    const patienceMs = Math.min(this.dispatcher.stores.failoverAfterMs, this.tryMs / 2);
+    const isSlow = now() - this.sentAt > patienceMs;
+    if (failures.retires(error, isSlow || this.deadline.isNear())) this.connection?.retire();
+  }
+
+  onDue(time: number): void {
+    const { dispatcher, connection } = this;
+    if (this.state === "pausing") {
+      this.state = "waiting";
+      dispatcher.schedule.move(this, Math.max(this.deadline.end, time + 1));
+      dispatcher.enqueue(this.lane, this);
+    } else if (this.state === "sent") {
+      // The grace counts from now, so that a blocked loop first reads what has arrived.
+      this.state = "overdue";
+      dispatcher.schedule.move(this, time + GRACE_MS);
+    } else if (connection) {
+      connection.retire();
+      this.stop(new TimedOutError(`${connection.name} did not answer in time`));
+    } else {
+      this.fail(this.refusal ?? unsentError(dispatcher, this.lane));
+    }
+  }
+
+  stop(error: PinionError): void {
+    const { connection, dispatcher, lane, plan } = this;
+    if (this.state === "ended") return;
+    if (!connection) {
+      this.fail(error);
+      return;
+    }
+    // Only a poll waits long at the store without doing any work.
+    const mayCancel = plan.method.interfaceName === "Watch";
+    connection.abandon(this.question, new Abandoned(dispatcher, lane, this.bytes), mayCancel);
+    connection.removeUser();
+    this.connection = undefined;
+    this.fail(failures.unanswered(error, plan.effect));
+  }
+
+  private encode(connection: Connection, target: Target, time: number): void {
+    const { method } = this.plan;
+    const timeoutMs = Math.ceil(Math.min(this.deadline.end - time, this.tryMs));
+    const timed: Timed = this.params;
+    if (method.interfaceName === "Txn") timed.header = { timeoutMs };
+    else timed.timeoutMs = timeoutMs;
+    this.question = connection.nextQuestion;
+    try {
+      this.bytes = connection.ask(this, target, method, this.params);
+    } catch (cause) {
+      const message = `cannot encode the call: ${String(cause)}`;
+      this.fail(cause instanceof PinionError ? cause : new InvalidArgumentError(message));
+      return;
+    }
+    this.state = "sent";
+    this.wasSent = true;
+    this.sentAt = time;
+    this.connection = connection;
+    connection.addUser();
+    this.lane.occupy(this.bytes);
+    if (timeoutMs >= this.tryMs) this.dispatcher.schedule.move(this, time + timeoutMs);
+  }
+
+  private onError(error: PinionError): void {
+    this.judge(error);
+    this.land();
+    this.retryOrFail(error);
+  }
+
+  private land(): void {
+    this.connection?.removeUser();
+    this.connection = undefined;
+    this.dispatcher.vacate(this.lane, this.bytes);
+  }
+
+  private retryOrFail(error: PinionError): void {
+    const mayRetry = error.retryable && !this.lane.pin && !this.plan.isOneTry;
+    const pauseMs = mayRetry ? this.deadline.nextPauseMs(error.retryAfterMs) : undefined;
+    if (pauseMs === undefined) {
+      this.fail(error);
+      return;
+    }
+    this.state = "pausing";
+    this.refusal = error;
+    this.dispatcher.schedule.move(this, now() + pauseMs);
+  }
+
+  private fail(error: PinionError): void {
+    this.state = "ended";
+    this.lane.remove(this);
+    this.dispatcher.schedule.remove(this);
+    this.reject(error);
+  }
+}
+
+/** Makes a call, and returns its value. */
+export function call<Params extends object, Results extends Answer, Value>(
+  dispatcher: Dispatcher,
+  lane: Lane,
+  plan: Plan<Params, Results, Value>,
+  params: NoInfer<Params>,
+  deadline: Deadline,
+): Promise<Value> {
+  return new Promise((resolve, reject) => {
+    new Call(dispatcher, lane, plan, params, deadline, resolve, reject).start();
+  });
+}
+
+export function plan<Params, Results, Value>(
+  method: Method<Params, Results>,
+  effect: Effect,
+  convert: Plan<Params, Results, Value>["convert"],
+  isOneTry = false,
+): Plan<Params, Results, Value> {
+  return { method, effect, convert, isOneTry };
+}
+
+/** Says why a call was not sent by its deadline. */
+export function unsentError(dispatcher: Dispatcher, lane: Lane): PinionError {
+  const unreachable = lane.pin?.connection ? undefined : dispatcher.stores.failure();
+  return unreachable ?? new TimedOutError("the deadline has passed before the call was sent");
+}
+
+/** The store has refused a capability. The next connection asks for it again. */
+export function refusedCapability(connection: Connection, exception: Exception): PinionError {
+  connection.retire();
+  return failures.fromException(connection.name, exception, "read");
+}
+
+/** Stands in for a call whose caller has gone. It counts as in flight until its answer comes. */
+class Abandoned implements Asker {
+  readonly keepsQuestion = false;
+
+  constructor(
+    private readonly dispatcher: Dispatcher,
+    private readonly lane: Lane,
+    private readonly bytes: number,
+  ) {}
+
+  onResults(): void {
+    this.dispatcher.vacate(this.lane, this.bytes);
+  }
+
+  onException(): void {
+    this.onResults();
+  }
+}

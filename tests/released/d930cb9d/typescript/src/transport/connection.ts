@@ -1,0 +1,316 @@
+/**
+ * One connection to a store: its questions, its pings, and its end. It retries nothing.
+ *
+ * A question's id is free only after its `Return`, so an answer never reaches another call. Each
+ * asker hears exactly once, of results or of an exception.
+ */
+
+import type { Socket } from "node:net";
+
+import { ProtocolError } from "../errors";
+import { pinionLimits } from "../generated/codec";
+import type { Method } from "../wire/codec";
+import { Frames } from "../wire/frames";
+import type { StructReader } from "../wire/reader";
+import * as rpc from "../wire/rpc";
+import type { Exception, Target } from "../wire/rpc";
+import { Writer } from "../wire/writer";
+import type { Identity } from "./credentials";
+import { type Endpoint, openSocket } from "./socket";
+
+/** No call is encoded while so much waits for the socket. */
+const UNSENT_BYTES_MAX = 1 << 20;
+/** A store frees the locks of a connection that has sent nothing for 3 s. */
+const HEARTBEAT_MS = 500;
+const SILENT_TICKS_MAX = 4;
+const SILENT_TICKS_BEFORE_PROBE = 2;
+const PINGS_MAX = 1024;
+/** After so long without a call, the connection's end may have arrived unseen. */
+const IDLE_MS_MAX = 10;
+
+export interface Asker {
+  /** Its question stays in use after the `Return`, until `Connection.finish`. */
+  readonly keepsQuestion: boolean;
+  /** If this throws `ProtocolError`, the connection ends, and `onException` follows. */
+  onResults(payload: StructReader): void;
+  onException(exception: Exception): void;
+}
+
+export interface ConnectionOwner {
+  readonly failoverAfterMs: number;
+  /** The connection takes calls again, or has messages to send, or has ended. */
+  wake(): void;
+  /** Returns whether the store answers on a second connection. */
+  probe(endpoint: Endpoint): Promise<boolean>;
+}
+
+export class Connection implements rpc.Receiver {
+  readonly name: string;
+  /** The store's capabilities by the names of their interfaces, or why they were refused. */
+  readonly capabilities = new Map<string, Target | Exception>();
+  /** Why the connection has ended. */
+  end: Exception | undefined;
+  /** The socket's error, if that was the cause. */
+  socketError: NodeJS.ErrnoException | undefined;
+  /** Whether TCP and TLS have connected. */
+  isReady = false;
+  isEstablished = false;
+
+  private readonly socket: Socket;
+  private readonly writer = new Writer();
+  private readonly frames = new Frames((message) => rpc.readMessage(message, this));
+  private readonly askers: (Asker | undefined)[] = [];
+  private readonly freeQuestions: number[] = [];
+  private readonly ticker: NodeJS.Timeout;
+  private heartbeat: NodeJS.Timeout | undefined;
+  private unansweredCount = 0;
+  private pingCount = 0;
+  /** The calls whose callers still wait, and the open transactions. */
+  private userCount = 0;
+  private transactionCount = 0;
+  private silentTicks = 0;
+  private hasProbeAnswered = false;
+  private isRetired = false;
+  private usedAt = 0;
+  private hasWaitedForPoll = false;
+
+  constructor(
+    private readonly owner: ConnectionOwner,
+    private readonly endpoint: Endpoint,
+    identity: Identity | undefined,
+  ) {
+    const { host, port } = endpoint;
+    this.name = host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+    const onReady = (): void => {
+      this.isReady = true;
+      this.flush();
+    };
+    this.socket = openSocket(endpoint, identity, onReady, (chunk, size) => this.read(chunk, size));
+    this.socket.on("drain", () => owner.wake());
+    this.socket.on("end", () => this.lose("the store has closed the connection"));
+    this.socket.on("close", () => this.lose("the connection was lost"));
+    this.socket.on("error", (error) => {
+      this.socketError ??= error;
+      this.lose(error.message);
+    });
+    this.ticker = setInterval(() => this.tick(), owner.failoverAfterMs / SILENT_TICKS_MAX).unref();
+  }
+
+  /** Whether new calls and transactions should use this connection. */
+  get isUsable(): boolean {
+    return !this.end && !this.isRetired;
+  }
+
+  get isCongested(): boolean {
+    return this.writer.size + this.socket.writableLength > UNSENT_BYTES_MAX;
+  }
+
+  /** The id that the next `ask` or `bootstrap` uses. */
+  get nextQuestion(): number {
+    const free = this.freeQuestions;
+    return free.length > 0 ? free[free.length - 1] : this.askers.length;
+  }
+
+  /**
+   * Returns true once after an idle time, in which the loop may have been blocked. The next turn
+   * sees the store's `Abort` or end of file, before a write would become undetermined by it.
+   */
+  needsPoll(time: number): boolean {
+    this.hasWaitedForPoll = !this.hasWaitedForPoll && time - this.usedAt > IDLE_MS_MAX;
+    this.usedAt = time;
+    return this.hasWaitedForPoll;
+  }
+
+  /** A larger message would make the store close the connection. */
+  limitMessages(bytesMax: number): void {
+    this.writer.messageBytesMax = Math.min(this.writer.messageBytesMax, bytesMax);
+  }
+
+  bootstrap(asker: Asker): void {
+    const question = this.nextQuestion;
+    rpc.writeBootstrap(this.writer, question);
+    this.register(question, asker);
+    this.capabilities.set("Pinion", { kind: "bootstrap", id: question });
+  }
+
+  /** Encodes a call for the next `flush`, and returns its size. If this throws, nothing is sent. */
+  ask<Params>(
+    asker: Asker,
+    target: Target,
+    method: Method<Params, unknown>,
+    params: Params,
+  ): number {
+    const question = this.nextQuestion;
+    const size = rpc.writeCall(this.writer, question, target, method, params);
+    this.register(question, asker);
+    return size;
+  }
+
+  /** Gives an unanswered question to another asker, and may ask the store to drop the call. */
+  abandon(question: number, heir: Asker, mayCancel: boolean): void {
+    this.askers[question] = heir;
+    if (mayCancel) this.sendFinish(question);
+  }
+
+  /** Frees an answered question that its asker has kept, and the capability in its results. */
+  finish(question: number): void {
+    this.sendFinish(question);
+    this.freeQuestions.push(question);
+  }
+
+  flush(): void {
+    if (this.writer.size === 0 || !this.isReady || this.end) return;
+    const wasCongested = this.isCongested;
+    this.socket.write(this.writer.take());
+    // No "drain" follows if the kernel has taken all at once.
+    if (wasCongested && !this.isCongested) this.owner.wake();
+  }
+
+  addUser(): void {
+    this.userCount++;
+  }
+
+  removeUser(): void {
+    // The rest of this turn may still use the connection.
+    if (--this.userCount === 0 && this.isRetired) setImmediate(() => this.closeIfUnused());
+  }
+
+  /** Pings the store until `removeTransaction`, so that the transaction keeps its locks. */
+  addTransaction(): void {
+    this.addUser();
+    this.transactionCount++;
+    this.heartbeat ??= setInterval(() => this.beat(), HEARTBEAT_MS).unref();
+  }
+
+  removeTransaction(): void {
+    this.transactionCount--;
+    this.removeUser();
+  }
+
+  /** Sends later calls to another connection, and closes this one when nobody uses it. */
+  retire(): void {
+    this.isRetired = true;
+    this.owner.wake();
+  }
+
+  /** Fails the calls. The store rolls the transactions back. */
+  close(end: Exception): void {
+    if (this.end) return;
+    this.end = end;
+    clearInterval(this.ticker);
+    clearInterval(this.heartbeat);
+    this.socket.destroy();
+    for (let question = 0; question < this.askers.length; question++) {
+      const asker = this.askers[question];
+      this.askers[question] = undefined;
+      asker?.onException(end);
+    }
+    this.owner.wake();
+  }
+
+  onResults(question: number, needsFinish: boolean, payload: StructReader): void {
+    const asker = this.askerOf(question);
+    asker.onResults(payload);
+    this.unregister(question, asker, needsFinish);
+  }
+
+  onException(question: number, needsFinish: boolean, exception: Exception): void {
+    const asker = this.askerOf(question);
+    this.unregister(question, asker, needsFinish);
+    asker.onException(exception);
+    if (exception.type === "disconnected") this.retire();
+  }
+
+  onAbort(reason: string): void {
+    this.lose(reason);
+  }
+
+  private lose(reason: string): void {
+    this.close({ type: "disconnected", reason });
+  }
+
+  private read(chunk: Buffer, size: number): void {
+    this.silentTicks = 0;
+    try {
+      if (!this.end) this.frames.push(chunk, size);
+    } catch (error) {
+      const detail = error instanceof Error ? error.message : String(error);
+      this.close({ type: "malformed", reason: `the store's answer is malformed: ${detail}` });
+    }
+  }
+
+  private register(question: number, asker: Asker): void {
+    this.freeQuestions.pop();
+    this.askers[question] = asker;
+    this.unansweredCount++;
+  }
+
+  private askerOf(question: number): Asker {
+    const asker = question < this.askers.length ? this.askers[question] : undefined;
+    if (!asker) throw new ProtocolError(`the question ${question} was not asked`);
+    return asker;
+  }
+
+  private unregister(question: number, asker: Asker, needsFinish: boolean): void {
+    this.askers[question] = undefined;
+    this.unansweredCount--;
+    if (asker.keepsQuestion) return;
+    if (needsFinish) this.sendFinish(question);
+    this.freeQuestions.push(question);
+  }
+
+  private sendFinish(question: number): void {
+    if (this.end) return;
+    rpc.writeFinish(this.writer, question);
+    this.owner.wake();
+  }
+
+  private closeIfUnused(): void {
+    if (this.isRetired && this.userCount === 0) this.lose("the client has left this store");
+  }
+
+  private beat(): void {
+    if (this.transactionCount > 0) {
+      this.ping();
+    } else {
+      clearInterval(this.heartbeat);
+      this.heartbeat = undefined;
+    }
+  }
+
+  /** A store answers this even while other calls wait for a lock or a leader. */
+  private ping(): void {
+    const pinion = this.capabilities.get("Pinion");
+    if (!pinion || "reason" in pinion || this.pingCount >= PINGS_MAX) return;
+    const onAnswer = (): void => {
+      this.pingCount--;
+    };
+    const asker = { keepsQuestion: false, onResults: onAnswer, onException: onAnswer };
+    this.pingCount++;
+    this.ask(asker, pinion, pinionLimits, {});
+    this.flush();
+  }
+
+  /** Ticks are counted, so that a pause of this process is not blamed on the store. */
+  private tick(): void {
+    this.closeIfUnused();
+    if (this.end || this.unansweredCount === 0) return;
+    if (this.silentTicks < SILENT_TICKS_MAX) {
+      this.silentTicks++;
+      this.ping();
+      // A store does not read the ping if the connection has too much in flight.
+      if (this.silentTicks === SILENT_TICKS_BEFORE_PROBE && this.isEstablished) void this.probe();
+    } else if (this.hasProbeAnswered) {
+      // The calls in flight may still be answered, but new ones would not be read.
+      this.silentTicks = 0;
+      this.retire();
+    } else {
+      this.lose(`no answer for ${this.owner.failoverAfterMs} ms`);
+    }
+  }
+
+  private async probe(): Promise<void> {
+    this.hasProbeAnswered = false;
+    this.hasProbeAnswered = await this.owner.probe(this.endpoint);
+  }
+}

@@ -1,0 +1,46 @@
+import { performance } from "node:perf_hooks";
+
+const PAUSE_MS_MIN = 4;
+const PAUSE_MS_MAX = 250;
+/** A store may ask for a longer pause, but its user's limit may be raised meanwhile. */
+const RETRY_AFTER_MS_MAX = 1000;
+/** A try with less time would probably turn a definite refusal into an unknown outcome. */
+const TRY_MS_MIN = 50;
+
+/** The monotonic clock of all deadlines, in milliseconds. */
+export function now(): number {
+  return performance.now();
+}
+
+/** The time and the signal that all tries of a call or a transaction share. */
+export class Deadline {
+  readonly end: number;
+  private pauseMs = PAUSE_MS_MIN;
+
+  /** A wait in the background does not keep the process alive. */
+  constructor(
+    timeoutMs: number,
+    readonly signal: AbortSignal | undefined = undefined,
+    readonly isBackground = false,
+  ) {
+    this.end = now() + timeoutMs;
+  }
+
+  leftMs(): number {
+    return this.end - now();
+  }
+
+  /** Returns whether the next pause may leave no time for another try. */
+  isNear(): boolean {
+    return this.leftMs() < this.pauseMs + 2 * TRY_MS_MIN;
+  }
+
+  /** Returns the pause before the next try, or undefined if there is no time for one. */
+  nextPauseMs(wishedMs = 0): number | undefined {
+    const longestMs = Math.min(Math.max(this.pauseMs, 2 * wishedMs), PAUSE_MS_MAX);
+    const ownMs = (longestMs * (1 + Math.random())) / 2;
+    const pauseMs = Math.max(ownMs, Math.min(wishedMs, RETRY_AFTER_MS_MAX));
+    this.pauseMs = Math.min(2 * this.pauseMs, PAUSE_MS_MAX);
+    return this.leftMs() < pauseMs + TRY_MS_MIN ? undefined : pauseMs;
+  }
+}

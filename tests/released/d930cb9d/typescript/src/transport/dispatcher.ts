@@ -1,0 +1,130 @@
+/**
+ * Sends the calls of one client. At the end of each turn of the event loop it encodes those that
+ * have room in their lanes, and gives each connection one write.
+ */
+
+import { type PinionError, UnavailableError } from "../errors";
+import type { Credentials } from "./credentials";
+import { type Deadline, now } from "./deadline";
+import { Lane, type Queued } from "./lane";
+import { Schedule, type Waiter } from "./schedule";
+import { Stores, type StoresOwner } from "./stores";
+
+// A store stops reading from a connection that has 1,024 calls in flight.
+const CALLS_MAX = 512;
+const ATOMIC_WRITES_MAX = 256;
+const TRANSACTIONS_MAX = 256;
+const POLLS_MAX = 256;
+const QUESTIONS_MAX = 128;
+const RENEWALS_MAX = 32;
+
+export class Dispatcher implements StoresOwner {
+  readonly schedule = new Schedule();
+  readonly stores: Stores;
+  readonly lanes = {
+    calls: new Lane(CALLS_MAX),
+    atomicWrites: new Lane(ATOMIC_WRITES_MAX),
+    transactions: new Lane(TRANSACTIONS_MAX),
+    polls: new Lane(POLLS_MAX),
+    questions: new Lane(QUESTIONS_MAX),
+    renewals: new Lane(RENEWALS_MAX),
+  };
+
+  /** The lanes in which calls may be waiting. */
+  private readonly active = new Set<Lane>();
+  private isAwake = false;
+
+  constructor(
+    addresses: string | readonly string[],
+    credentials: Credentials,
+    failoverAfterMs: number,
+    timeoutMs: number,
+  ) {
+    this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs);
+  }
+
+  enqueue(lane: Lane, call: Queued): void {
+    if (!lane.first) this.active.add(lane);
+    lane.push(call);
+    this.wake();
+  }
+
+  /** Serves a lane after all others. If a turn is under way, that turn still serves it. */
+  activate(lane: Lane): void {
+    this.active.delete(lane);
+    this.active.add(lane);
+  }
+
+  /** Tells the dispatcher that a call of the lane is in flight no more. */
+  vacate(lane: Lane, bytes: number): void {
+    lane.vacate(bytes);
+    if (lane.first) this.wake();
+  }
+
+  /** Pauses before the next try. Returns false if there is no time for one. */
+  async backOff(deadline: Deadline, after?: PinionError): Promise<boolean> {
+    const pauseMs = deadline.nextPauseMs(after?.retryAfterMs);
+    if (pauseMs === undefined) return false;
+    await new Promise<void>((resolve, reject) => {
+      const end = (error?: PinionError): void => {
+        this.schedule.remove(pause);
+        if (error) reject(error);
+        else resolve();
+      };
+      const pause: Waiter = { deadline, dueAt: 0, heapIndex: -1, onDue: () => end(), stop: end };
+      this.schedule.add(pause, now() + pauseMs);
+    });
+    return true;
+  }
+
+  wake(): void {
+    if (this.isAwake) return;
+    this.isAwake = true;
+    setImmediate(this.flush);
+  }
+
+  refuse(error: PinionError): void {
+    for (const lane of Object.values(this.lanes)) lane.refuse(error);
+  }
+
+  close(): void {
+    this.schedule.close();
+    this.stores.close();
+  }
+
+  private readonly flush = (): void => {
+    this.isAwake = false;
+    const time = now();
+    if (this.active.size > 0 && this.stores.needsPoll(time)) {
+      this.wake();
+      return;
+    }
+    const served: Lane[] = [];
+    for (const lane of this.active) {
+      const { first } = lane;
+      if (first) this.send(lane, time);
+      // A transaction that still waits for its turn activates its lane when it begins.
+      if (!lane.first || (lane.pin && !lane.pin.connection)) this.active.delete(lane);
+      else if (lane.first !== first) served.push(lane);
+    }
+    // These lanes come last in the next turn, so that large writes cannot starve the others.
+    for (const lane of served) this.activate(lane);
+    for (const connection of this.stores.connections) {
+      if (connection.end) this.stores.connections.delete(connection);
+      else connection.flush();
+    }
+  };
+
+  private send(lane: Lane, time: number): void {
+    const connection = lane.pin ? lane.pin.connection : this.stores.current();
+    if (!connection) return;
+    if (connection.end) {
+      lane.close(new UnavailableError(`${connection.name}: ${connection.end.reason}`));
+    }
+    for (let call = lane.first; call && lane.hasRoom; call = lane.first) {
+      if (connection.isCongested) return;
+      lane.remove(call);
+      call.send(connection, time);
+    }
+  }
+}

@@ -1,0 +1,126 @@
+/**
+ * The capability of a transaction that a store runs, from the wait for its turn until its release.
+ *
+ * Its calls are pipelined on `begin`, whose question stays in use until the release. The release
+ * also comes with the transaction's deadline or signal, so a function that hangs keeps no locks.
+ */
+
+import { ClosedError, type PinionError, TimedOutError } from "../errors";
+import { transactionRollback, txnBegin, type TxnBeginRequest } from "../generated/codec";
+import type { Init } from "../wire/writer";
+import { GRACE_MS, refusedCapability, unsentError } from "./call";
+import type { Asker, Connection } from "./connection";
+import type { Deadline } from "./deadline";
+import type { Dispatcher } from "./dispatcher";
+import { Lane, type Pin, type Queued } from "./lane";
+import type { Waiter } from "./schedule";
+
+const CALLS_MAX = 64;
+/** The store's limit for a transaction's life. */
+const TIMEOUT_MS_MAX = 600_000;
+
+const IGNORE: Asker = {
+  keepsQuestion: false,
+  onResults: () => undefined,
+  onException: () => undefined,
+};
+
+export class Hosted implements Waiter, Queued, Asker {
+  readonly keepsQuestion = true;
+  dueAt = 0;
+  heapIndex = -1;
+  previous: Queued | undefined = undefined;
+  next: Queued | undefined = undefined;
+  private readonly pin: Pin = {};
+  /** The lane of all the transaction's calls. */
+  readonly lane = new Lane(CALLS_MAX, this.pin);
+  private state: "new" | "begun" | "released" = "new";
+  private isAnswered = false;
+
+  constructor(
+    private readonly dispatcher: Dispatcher,
+    private readonly request: Init<TxnBeginRequest>,
+    readonly deadline: Deadline,
+  ) {}
+
+  /** Whether the store has the transaction. */
+  get isOpen(): boolean {
+    return this.state === "begun" && this.pin.connection?.end === undefined && !this.lane.failure;
+  }
+
+  /** Begins the transaction, unless that was done. */
+  begin(): void {
+    if (this.state !== "new") return;
+    this.state = "begun";
+    const { dispatcher } = this;
+    // The transaction's calls get their own grace first.
+    if (dispatcher.schedule.add(this, this.deadline.end + 2 * GRACE_MS)) {
+      dispatcher.enqueue(dispatcher.lanes.transactions, this);
+    }
+  }
+
+  /** Makes the store drop the transaction and free its locks. A commit runs to its end. */
+  release(): void {
+    this.stop(ENDED);
+  }
+
+  send(connection: Connection, time: number): void {
+    const txn = connection.capabilities.get("Txn");
+    if (time >= this.deadline.end || !txn) {
+      this.stop(unsentError(this.dispatcher, this.lane));
+      return;
+    }
+    if ("reason" in txn) {
+      this.stop(refusedCapability(connection, txn));
+      return;
+    }
+    const timeoutMs = Math.min(Math.ceil(this.deadline.end - time), TIMEOUT_MS_MAX);
+    this.pin.connection = connection;
+    this.pin.target = { kind: "result", id: connection.nextQuestion };
+    connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
+    connection.addTransaction();
+    this.dispatcher.lanes.transactions.occupy(0);
+    this.dispatcher.activate(this.lane);
+  }
+
+  onResults(): void {
+    this.isAnswered = true;
+    if (this.state === "released") this.finish();
+  }
+
+  /** The store gives the exception to the pipelined calls too. */
+  onException(): void {
+    this.onResults();
+  }
+
+  onDue(): void {
+    this.stop(new TimedOutError("the transaction's deadline has passed"));
+  }
+
+  stop(error: PinionError): void {
+    if (this.state === "released") return;
+    this.state = "released";
+    const { dispatcher } = this;
+    dispatcher.schedule.remove(this);
+    dispatcher.lanes.transactions.remove(this);
+    this.lane.close(error);
+    const { connection, target } = this.pin;
+    if (!connection || !target) return;
+    // Unanswered calls keep the transaction alive, and one may be waiting for a lock.
+    if (this.lane.callsInFlight > 0 && !connection.end) {
+      connection.ask(IGNORE, target, transactionRollback, {});
+      dispatcher.wake();
+    }
+    if (this.isAnswered) this.finish();
+    connection.removeTransaction();
+    dispatcher.vacate(dispatcher.lanes.transactions, 0);
+  }
+
+  private finish(): void {
+    const { connection, target } = this.pin;
+    if (target) connection?.finish(target.id);
+  }
+}
+
+/** It never reaches a caller who awaits all calls, so one object serves all transactions. */
+const ENDED = new ClosedError("the transaction has ended");

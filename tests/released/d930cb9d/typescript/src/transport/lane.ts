@@ -1,0 +1,85 @@
+import type { PinionError } from "../errors";
+import type { Target } from "../wire/rpc";
+import type { Connection } from "./connection";
+
+const BYTES_IN_FLIGHT_MAX = 16 << 20;
+
+/** What waits in a lane. */
+export interface Queued {
+  /** These two belong to the lane. */
+  previous: Queued | undefined;
+  next: Queued | undefined;
+  /** Encodes the call, or fails it. The lane has removed it. */
+  send(connection: Connection, time: number): void;
+  /** Fails the call, and removes it from the lane. */
+  stop(error: PinionError): void;
+}
+
+/** Where the calls of a transaction go. It is empty until the transaction has begun. */
+export interface Pin {
+  connection?: Connection;
+  target?: Target;
+}
+
+/**
+ * Calls that are sent in order, with a bound on those in flight. Each kind of call has its own
+ * lane, so that calls which wait at the store do not hold up those that would end their wait.
+ */
+export class Lane {
+  first: Queued | undefined;
+  /** Once this is set, no call of the lane is sent. */
+  failure: PinionError | undefined;
+  callsInFlight = 0;
+  private bytesInFlight = 0;
+  private last: Queued | undefined;
+
+  /** The calls of a lane with a pin are never retried. */
+  constructor(
+    readonly callsInFlightMax: number,
+    readonly pin?: Pin,
+  ) {}
+
+  get hasRoom(): boolean {
+    return this.callsInFlight < this.callsInFlightMax && this.bytesInFlight < BYTES_IN_FLIGHT_MAX;
+  }
+
+  push(call: Queued): void {
+    call.previous = this.last;
+    if (this.last) this.last.next = call;
+    else this.first = call;
+    this.last = call;
+  }
+
+  /** Does nothing if the call does not wait in the lane. */
+  remove(call: Queued): void {
+    const { previous, next } = call;
+    if (!previous && this.first !== call) return;
+    if (previous) previous.next = next;
+    else this.first = next;
+    if (next) next.previous = previous;
+    else this.last = previous;
+    call.previous = undefined;
+    call.next = undefined;
+  }
+
+  /** Fails the calls that wait now. */
+  refuse(error: PinionError): void {
+    while (this.first) this.first.stop(error);
+  }
+
+  /** Fails the calls that wait, and all later ones. */
+  close(error: PinionError): void {
+    this.failure ??= error;
+    this.refuse(this.failure);
+  }
+
+  occupy(bytes: number): void {
+    this.callsInFlight++;
+    this.bytesInFlight += bytes;
+  }
+
+  vacate(bytes: number): void {
+    this.callsInFlight--;
+    this.bytesInFlight -= bytes;
+  }
+}
