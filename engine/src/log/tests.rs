@@ -495,10 +495,12 @@ fn a_start_that_nothing_was_written_after_takes_no_segment() {
             }
             assert_eq!(read(&log, 1).await, "kept");
             log.sync().await.unwrap();
+            // The task that prepares a segment would outlive the log, and race with the next start.
+            while log.0.segments.borrow().preparing {
+                pinion_runtime::sleep(std::time::Duration::from_millis(1)).await;
+            }
             // No close: as after a kill.
             drop(log);
-            // The segment that was being made ready goes on to be filled.
-            pinion_runtime::sleep(std::time::Duration::from_millis(50)).await;
         }
         let names = pinion_runtime::fs::read_dir(&directory).await.unwrap();
         assert!(names.len() <= 4, "{} files", names.len());

@@ -177,7 +177,7 @@ fn a_scan_yields_among_later_keys() {
     pinion_runtime::machine::block_on(async {
         let memtable = memtable();
         for key in [b"a", b"c"] {
-            put(&memtable, key, b"");
+            append(&memtable, key, b"");
         }
         (0..2000).for_each(|number| append(&memtable, format!("b{number}").as_bytes(), b""));
         while memtable.family(Default).borrow().tail_work() > 0 {
