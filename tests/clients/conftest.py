@@ -39,11 +39,9 @@ def built(builds, language):
     builds[language.name].result()
 
 
-def pytest_collection_modifyitems(config, items):
+def pytest_collection_modifyitems(items):
     """The tests that only wait for the background come last."""
-    left_out = [it for it in items if f"{it.path.name}::{it.name}".startswith(LEFT_OUT)]
-    config.hook.pytest_deselected(items=left_out)
-    items[:] = [it for it in items if it not in left_out]
+    items[:] = [it for it in items if not f"{it.path.name}::{it.name}".startswith(LEFT_OUT)]
     items.sort(key=lambda item: item.originalname in ("test_scenario", "test_own_tests"))
 
 

@@ -21,9 +21,8 @@ def test_pycapnp_is_installed_only_where_it_has_a_wheel(version: str, has_wheel:
     package = WheelBuilder(str(ROOT / "python")).metadata.core
     assert installs(package.dependencies) == has_wheel
     assert installs(package.optional_dependencies["capnp"])
-    for suite in "clients", "released":
-        lines = (ROOT / "tests" / suite / "requirements.txt").read_text().splitlines()
-        assert installs([it for it in lines if not it.startswith("#")]) == has_wheel
+    lines = (ROOT / "tests/clients/requirements.txt").read_text().splitlines()
+    assert installs([it for it in lines if not it.startswith("#")]) == has_wheel
 
 
 def test_the_suite_keeps_every_language_and_names_what_it_leaves_out(tmp_path: Path) -> None:

@@ -11,8 +11,9 @@
 //! - [`replay`]: the same seed gives the same run in another process.
 //!
 //! `cargo xtask sim` runs them over many seeds, which it names in the environment
-//! (`PINION_SIM_FROM`, `PINION_SIM_SEEDS`); as plain tests they run over a few. Each prints what it
-//! has reached, and fails when that leaves something out.
+//! (`PINION_SIM_FROM`, `PINION_SIM_SEEDS`); as plain tests they run over a few, which
+//! `PINION_SIM_PERCENT` scales. Each prints what it has reached, and fails when that leaves
+//! something out.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -107,8 +107,25 @@ pub(crate) fn play<T: Default + AddAssign + Send>(
 ) -> T {
     log_if_asked();
     let from = from_environment("PINION_SIM_FROM").unwrap_or(1);
-    let count = from_environment("PINION_SIM_SEEDS").map_or(few, |count| count.min(many));
-    over(&Name::Seeds(name), from..from + count, seed)
+    over(&Name::Seeds(name), from..from + count(few, many), seed)
+}
+
+/// How many seeds a campaign plays: `PINION_SIM_SEEDS`, or else `PINION_SIM_PERCENT` of `few`.
+pub(crate) fn count(few: u64, many: u64) -> u64 {
+    let asked = from_environment("PINION_SIM_SEEDS").map(|count| count.min(many));
+    asked.unwrap_or_else(|| scaled(few).min(many.max(few)))
+}
+
+/// The fixed seeds of a test, or the first ones if `PINION_SIM_PERCENT` is below 100.
+pub(crate) fn fixed(seeds: impl IntoIterator<Item = u64>) -> Vec<u64> {
+    let mut seeds: Vec<_> = seeds.into_iter().collect();
+    seeds.truncate(usize::try_from(scaled(seeds.len() as u64)).unwrap());
+    seeds
+}
+
+fn scaled(usual: u64) -> u64 {
+    let percent = from_environment("PINION_SIM_PERCENT").unwrap_or(100);
+    usual.saturating_mul(percent).div_ceil(100).max(1)
 }
 
 /// Plays each of `numbers` and adds up what they reached.

@@ -167,16 +167,36 @@ mod tests {
         }
     }
 
+    /// The packages of a build, each with its features.
+    fn with_features(edges: &str, flags: &[&str]) -> BTreeSet<String> {
+        let tree = ["tree", "--prefix", "none", "--edges", edges, "--format", "{p} {f}"];
+        let listed = shell::output(shell::cargo(tree).args(flags)).unwrap();
+        listed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    }
+
+    #[test]
+    fn the_benchmarks_give_each_package_the_features_of_the_release_build() {
+        let release = with_features("normal,build", &[]);
+        let benchmarks = with_features("normal,build,dev", &[]);
+        assert!(benchmarks.iter().any(|package| package.starts_with("criterion ")));
+        let rebuilt: Vec<_> = release.difference(&benchmarks).collect();
+        assert!(rebuilt.is_empty(), "a dev-dependency adds features to {rebuilt:#?}");
+    }
+
+    #[test]
+    fn the_long_tests_reuse_the_build_of_the_short_ones() {
+        let flags = [&["--workspace"], &crate::test::suite::WITHOUT_BENCHMARKS[..]].concat();
+        let short = with_features("normal,build,dev", &flags);
+        let long = with_features("normal,build,dev", &["--workspace"]);
+        let rebuilt: Vec<_> = short.difference(&long).collect();
+        assert!(rebuilt.is_empty(), "benches/ adds features to {rebuilt:#?}");
+    }
+
     #[test]
     fn the_full_program_reuses_all_that_the_demo_has_built_below_backups() {
-        let with_features = |flags: &[&str]| -> BTreeSet<String> {
-            let tree = ["tree", "--prefix", "none", "--edges", "normal", "--format", "{p} {f}"];
-            let listed = shell::output(shell::cargo(tree).args(flags)).unwrap();
-            listed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
-        };
-        let demo = with_features(&["--no-default-features", "--features", "commands"]);
+        let demo = with_features("normal", &["--no-default-features", "--features", "commands"]);
         assert!(!demo.iter().any(|it| it.starts_with("age ") || it.starts_with("object_store ")));
-        let full = with_features(&[]);
+        let full = with_features("normal", &[]);
         let rebuilt: Vec<_> = demo.difference(&full).collect();
         let names: Vec<_> = rebuilt.iter().filter_map(|it| it.split(' ').next()).collect();
         assert_eq!(names, ["pinion", "pinion-backup"], "{rebuilt:#?}");

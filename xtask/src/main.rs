@@ -50,7 +50,7 @@ enum Task {
     Budget,
     /// Lint the Python files with ruff, and check the types of those that are not tests with mypy
     Python,
-    /// Every test that this machine allows, with its set-up; ends with a list of the others
+    /// The tests that this machine allows, with their set-up; ends with those that it left out
     Test(test::suite::TestArguments),
     /// Check that the commands, schemas and clients of earlier releases still work
     Released(test::ReleasedArguments),

@@ -105,7 +105,8 @@ pub fn watch_beside(
 }
 
 /// The command as one would type it.
-fn show(command: &Command) -> String {
+#[doc(hidden)]
+pub fn show(command: &Command) -> String {
     let mut line = String::new();
     for (name, value) in command.get_envs() {
         if let Some(value) = value {

@@ -1,7 +1,10 @@
 //! Tests: the workspace's own, the simulator's campaigns, golden scripts, and other languages.
 
+mod cargo;
 pub(crate) mod clients;
+mod long;
 pub(crate) mod needs;
+mod output;
 mod released;
 mod results;
 pub(crate) mod suite;
@@ -165,7 +168,7 @@ fn explore_raft(arguments: &ExploreArguments) -> Result<()> {
 pub(crate) fn upgrade(commit: &str) -> Result<()> {
     let earlier = workspace::Tree::at(commit)?.build_release("pinion", "pinion", &[])?;
     let test = "no_caller_gets_an_error_while_each_store_is_restarted";
-    let mut cargo = suite::cargo_test(&["--test", "commands", "--", test]);
+    let mut cargo = cargo::cargo_test(&["--test", "commands", "--", test]);
     shell::run(cargo.env("PINION_EARLIER", earlier))
 }
 

@@ -214,7 +214,7 @@ fn leaders_are_spread_and_return_to_a_store_that_was_restarted() {
 /// may not know yet that the change is committed: then they need the vote of the one that leaves.
 #[test]
 fn a_removed_voter_stays_until_the_others_know_of_it() {
-    for seed in 1..=20 {
+    for seed in crate::seeds::fixed(1..=20) {
         run(Config::new(seed), |simulation| {
             let by_hand = ShardLimits { replicas: 0, ..limits() };
             let cluster = Cluster::start_with(simulation, &[1; 3], by_hand);

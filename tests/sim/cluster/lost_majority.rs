@@ -65,7 +65,7 @@ async fn demand(client: &Client, values: &[&[u8]], kept: &[Region]) {
 /// Each region had three replicas, so of some none is left, and of most no majority.
 #[test]
 fn what_is_left_serves_again_and_the_lost_stores_do_not_disturb_it() {
-    for seed in SEEDS {
+    for seed in crate::seeds::fixed(SEEDS) {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[1; 5]);
             cluster.wait_for_voters(3);

@@ -119,7 +119,7 @@ fn rolling_restarts_go_unnoticed() {
 
 #[test]
 fn a_store_that_was_down_for_long_counts_for_the_quorum_as_soon_as_it_is_back() {
-    for seed in 1..=6 {
+    for seed in crate::seeds::fixed(1..=6) {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[2; STORES]);
             cluster.wait_for_voters(REPLICAS);

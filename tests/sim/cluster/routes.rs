@@ -70,7 +70,7 @@ fn single_calls_give_the_answers_of_the_model() {
 
 fn play(route: Route) {
     let first = from_environment("PINION_SIM_FROM").unwrap_or(1);
-    for seed in first..first + from_environment("PINION_SIM_SEEDS").unwrap_or(1).min(SEEDS_MAX) {
+    for seed in first..first + crate::seeds::count(1, SEEDS_MAX) {
         println!("seed {seed}: {route:?}");
         // A short read would divide a group into several lists.
         run(Config { short_transfer_percent: 0, ..Config::new(seed) }, |simulation| {

@@ -126,7 +126,7 @@ fn audited(event: Event) -> Vec<String> {
 
 #[test]
 fn a_cluster_changes_to_tls_under_load_without_an_error() {
-    for seed in 1..=3 {
+    for seed in crate::seeds::fixed(1..=3) {
         with_plain(seed, 3, async |cluster| {
             let (own, ends) = (Credentials::default(), Cell::new(false));
             own.simulate(Some(subject(Kind::Admin, "admin")), Mode::Both);

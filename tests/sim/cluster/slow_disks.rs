@@ -65,7 +65,7 @@ impl Story<'_> {
 
 #[test]
 fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_room() {
-    for seed in SEEDS {
+    for seed in crate::seeds::fixed(SEEDS) {
         run(Config::new(seed), |simulation| {
             let cluster = Cluster::start(simulation, &[1]);
             simulation.block_on(async {

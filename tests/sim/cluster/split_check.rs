@@ -129,7 +129,7 @@ fn is_raw(peer: &PeerState) -> bool {
 fn regions_that_grow_too_large_are_split_while_stores_go_down() {
     seeds::log_if_asked();
     let from = seeds::from_environment("PINION_SIM_FROM").unwrap_or(1);
-    let count = seeds::from_environment("PINION_SIM_SEEDS").map_or(FEW, |count| count.min(MANY));
+    let count = seeds::count(FEW, MANY);
     for seed in from..from + count {
         println!("seed {seed}: {} regions split", grow(seed));
     }

@@ -61,7 +61,7 @@ pub(super) fn tell_prepared(
     story: impl AsyncFn(Story<'_>) + Send + Sync,
 ) {
     seeds::log_if_asked();
-    for seed in seeds {
+    for seed in seeds::fixed(seeds) {
         run(Config::new(seed), |simulation| {
             prepare();
             let cluster = Cluster::start_with(simulation, &[1; STORES], limits);

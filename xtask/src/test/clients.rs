@@ -3,9 +3,10 @@
 //! A language is a folder of tests/clients with an adapter.toml. This module sets up what the
 //! language needs, and pytest builds its adapter and runs the tests.
 
-use super::needs;
-use super::released::python_with_store;
+use super::long::LongTests;
+use super::released::{REQUIREMENTS, python_with_store};
 use super::results::Results;
+use super::{needs, output};
 use crate::{setup, shell, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -14,7 +15,6 @@ use std::process::Command;
 use toml::Value;
 
 const FOLDER: &str = "tests/clients";
-const REQUIREMENTS: &str = "tests/clients/requirements.txt";
 const COMMAND: &str = "cargo xtask clients";
 
 /// Which clients `cargo xtask clients` examines, and how.
@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &ClientsArguments) -> Result<()> {
         None => workspace::build_tested("pinion")?,
     };
     let mut results = Results::default();
-    run_allowed(&program, &arguments.languages, None, &mut results)?;
+    run_allowed(&program, &arguments.languages, &LongTests::default(), &mut results)?;
     println!("{results}");
     ensure!(results.failed() == 0, "tests failed");
     ensure!(results.passed > 0, "no test ran");
@@ -52,12 +52,11 @@ pub(crate) fn run(arguments: &ClientsArguments) -> Result<()> {
     Ok(())
 }
 
-/// Tests the named languages, or else all, as far as the machine allows. The process `beside` goes
-/// on meanwhile.
+/// Tests the named languages, or else all, as far as the machine allows.
 pub(super) fn run_allowed(
     program: &Path,
     names: &[String],
-    beside: Option<u32>,
+    skipped: &LongTests,
     results: &mut Results,
 ) -> Result<()> {
     // The scenarios of every language use the Python client as their witness.
@@ -85,10 +84,11 @@ pub(super) fn run_allowed(
     }
     let mut pytest = python_with_store(&python, program)?;
     pytest.args(["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", FOLDER]);
+    pytest.args(skipped.pytest_arguments());
     pytest.env("PINION_CLIENTS", allowed.join(" ")).env("PROFILE", workspace::TESTED_PROFILE);
     let failed = results.failed();
     let each = |line: &str| results.add_pytest(line, COMMAND);
-    let has_passed = shell::watch_beside(&mut pytest, beside, each)?;
+    let has_passed = output::watch("clients", pytest, each)?;
     results.end_step(has_passed, failed, COMMAND);
     Ok(())
 }

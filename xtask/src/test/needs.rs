@@ -13,12 +13,13 @@ use std::process::Command;
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 17] = [
+const NEEDS: [Need; 18] = [
     ("io_uring", || io_uring_features().map(drop)),
     ("NO_IOWAIT", no_iowait),
     ("root", root),
     ("mounts", mounts),
     ("btrfs", btrfs),
+    ("sshfs", sshfs),
     ("a full proc", full_proc),
     ("goldens", goldens),
     ("workloads", workloads),
@@ -125,6 +126,14 @@ fn root() -> Result<()> {
 fn btrfs() -> Result<()> {
     ensure!(std::fs::read_to_string("/proc/filesystems")?.contains("btrfs"), "the kernel lacks it");
     setup::debian(&["btrfs-progs"])
+}
+
+/// The test mounts in a namespace of its own.
+fn sshfs() -> Result<()> {
+    root()?;
+    std::fs::File::options().write(true).open("/dev/fuse").context("cannot open /dev/fuse")?;
+    shell::quietly(&mut shell::command("unshare", ["--mount", "true"]))?;
+    setup::debian(&["sshfs", "openssh-sftp-server"])
 }
 
 /// Root in a container may not be allowed to mount, so this tries.

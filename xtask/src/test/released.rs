@@ -1,21 +1,28 @@
 //! The tests of tests/released that pytest drives.
 
-use super::CPP_PACKAGES;
+use super::long::LongTests;
 use super::needs::Machine;
 use super::results::Results;
+use super::{clients, output};
 use crate::{setup, shell, workspace};
 use anyhow::Result;
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-pub(super) const REQUIREMENTS: &str = "tests/released/requirements.txt";
+/// This suite shares its environment with that of the clients.
+pub(super) const REQUIREMENTS: &str = "tests/clients/requirements.txt";
 const PYTEST: [&str; 7] =
     ["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", "tests/released"];
 /// The tests that need more than Python, by the beginning of their names.
-const NEEDS: [(&str, &str); 2] = [
-    ("tests/released/test_schemas.py", "needs capnp"),
+const NEEDS: [(&str, &str); 7] = [
+    ("tests/released/test_offers.py", "needs pycapnp"),
+    ("tests/released/test_schemas.py", "needs pycapnp and capnp"),
+    ("tests/released/test_clients.py::test_python_client_runs", "needs pycapnp"),
+    ("tests/released/test_clients.py::test_client_of_the_python_package", "needs pycapnp"),
     ("tests/released/test_clients.py::test_cpp_client", "needs C++"),
+    ("tests/released/test_clients.py::test_go_client", "needs Go"),
+    ("tests/released/test_clients.py::test_typescript_client", "needs TypeScript"),
 ];
 
 /// Which program `cargo xtask released` examines.
@@ -32,7 +39,7 @@ pub(crate) struct ReleasedArguments {
 /// `cargo xtask released`: the tests of tests/released. Those in Rust check the source, so they
 /// are left out if a program is given.
 pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
-    setup::debian(CPP_PACKAGES)?;
+    ["cpp", "go", "typescript"].into_iter().try_for_each(clients::set_up_language)?;
     let program = match &arguments.program {
         Some(program) => std::path::absolute(program)?,
         None => workspace::build_tested("pinion")?,
@@ -50,29 +57,33 @@ pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
     }
 }
 
-/// Runs those that the machine allows, while the process `beside` goes on.
+/// Runs those that the machine allows.
 pub(super) fn run_allowed(
     program: &Path,
-    machine: &mut Machine,
-    beside: Option<u32>,
+    skipped: &LongTests,
     results: &mut Results,
 ) -> Result<()> {
+    let mut machine = Machine::default();
     if let Some(why) = machine.lacks("needs Python") {
         results.leave_out("tests/released/test_*.py", why);
         return Ok(());
     }
     let mut pytest = released_python(program)?;
-    pytest.args(PYTEST).args(["--rootdir", "."]);
+    pytest.args(PYTEST).args(skipped.pytest_arguments());
     for (tests, reason) in NEEDS {
-        if let Some(why) = machine.lacks(reason) {
+        // A module without its needs may fail as soon as it is collected.
+        let is_module = !tests.contains("::");
+        if (is_module || !skipped.covers(tests))
+            && let Some(why) = machine.lacks(reason)
+        {
             results.leave_out(tests, why);
-            pytest.args(["--deselect", tests]);
+            pytest.args([if is_module { "--ignore" } else { "--deselect" }, tests]);
         }
     }
     let failed = results.failed();
     let command = "cargo xtask released";
     let each = |line: &str| results.add_pytest(line, command);
-    let has_passed = shell::watch_beside(&mut pytest, beside, each)?;
+    let has_passed = output::watch("released", pytest, each)?;
     results.end_step(has_passed, failed, command);
     Ok(())
 }

@@ -7,6 +7,10 @@ use std::fmt;
 #[derive(Default)]
 pub(super) struct Results {
     pub(super) passed: u64,
+    /// How many tests were left out to save time.
+    long: u64,
+    /// How many tests pytest was told not to run.
+    deselected: u64,
     failures: Vec<Failure>,
     /// The tests that libtest has ignored, each with its reason.
     ignored: Vec<(String, String)>,
@@ -64,10 +68,27 @@ impl Results {
             self.fail(test, command);
         } else if line.starts_with('=') {
             self.passed += count(line, " passed");
+            self.deselected += count(line, " deselected");
             if count(line, " skipped") > 0 {
                 self.leave_out(line, "skipped by pytest".to_owned());
             }
         }
+    }
+
+    /// Adds the results of steps that have ended.
+    pub(super) fn add(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.deselected += other.deselected;
+        self.failures.extend(other.failures);
+        self.excused += other.excused;
+        for (why, tests) in other.left_out {
+            self.left_out.entry(why).or_default().extend(tests);
+        }
+    }
+
+    /// Ends a short run, which has skipped so many tests in Rust, and the deselected ones.
+    pub(super) fn count_long(&mut self, of_libtest: usize) {
+        self.long = of_libtest as u64 + self.deselected;
     }
 
     /// Removes and returns the ignored tests, each with its reason.
@@ -136,6 +157,14 @@ impl fmt::Display for Results {
         for (why, tests) in &self.left_out {
             writeln!(f, "\nLeft out ({}):\n  {}", why.trim_end(), tests.join("\n  "))?;
         }
+        if self.long > 0 {
+            let long = self.long;
+            writeln!(
+                f,
+                "\nLeft out to save time: {long} long tests, further seeds, and benches/."
+            )?;
+            writeln!(f, "--long runs them. So does --complete, which fails for an unmet need.")?;
+        }
         if !self.failures.is_empty() {
             writeln!(f, "\nAll failures, with the commands that repeat them; details are above:")?;
         }
@@ -143,7 +172,7 @@ impl fmt::Display for Results {
             writeln!(f, "  {what}\n      {command}")?;
         }
         write!(f, "{} passed, {} failed", self.passed, self.failed())?;
-        match self.left_out.values().flatten().count() {
+        match self.left_out.values().flatten().count() as u64 + self.long {
             0 => Ok(()),
             count => write!(f, ", {count} skipped"),
         }
@@ -178,7 +207,7 @@ mod tests {
         ] {
             fs::write(package.path().join(path), text).unwrap();
         }
-        let mut cargo = crate::test::suite::cargo_test(&["--profile=dev", "--quiet"]);
+        let mut cargo = crate::test::cargo::cargo_test(&["--profile=dev", "--quiet"]);
         cargo.arg("--manifest-path").arg(package.path().join("Cargo.toml"));
         cargo.arg("--target-dir").arg(package.path().join("target"));
         let (mut child, output) = shell::spawn(cargo.env("RUST_TEST_THREADS", "1")).unwrap();
@@ -222,6 +251,21 @@ mod tests {
         let expected = "\nLeft out (no goldens):\n  a::one\n0 passed, 0 failed, 1 skipped";
         assert_eq!(results.to_string(), expected);
         results.leave_out("a::two", "no goldens".to_owned());
+        assert!(!results.is_complete());
+    }
+
+    #[test]
+    fn the_last_lines_count_all_lanes_and_name_the_flag_for_long_tests() {
+        let mut lane = Results::default();
+        lane.add_pytest("FAILED tests/test_a.py::test_one", "pytest");
+        lane.add_pytest("=== 1 failed, 5 passed, 2 deselected in 3.21s ===", "pytest");
+        lane.leave_out("a::one", "no root".to_owned());
+        let mut results = Results { passed: 1, ..Results::default() };
+        results.add(lane);
+        results.count_long(10);
+        let text = results.to_string();
+        assert!(text.contains("12 long tests") && text.contains("--long runs them"), "{text}");
+        assert!(text.ends_with("6 passed, 1 failed, 13 skipped"), "{text}");
         assert!(!results.is_complete());
     }
 

@@ -1,40 +1,65 @@
-//! `cargo xtask test`: runs all tests that the machine allows, and lists the others.
+//! `cargo xtask test`: runs the tests that the machine allows, and lists the others.
 //!
-//! Tests with real processes mostly wait for timers, and the simulator only computes. So it runs
-//! beside them at the lowest priority, and takes the processor time that they leave.
+//! The tests that need the shortest build come first. The others run in four lanes side by side:
+//! tests with real processes mostly wait for timers and the disk, and the simulator only computes.
+//! So it has the lowest priority, and takes the processor time that the other lanes leave.
 
-use super::needs::{self, Machine};
+use super::cargo::{CargoStep, cargo_test};
+use super::long::LongTests;
 use super::results::Results;
-use super::{clients, released};
-use crate::{shell, workspace};
-use anyhow::{Context, Result, ensure};
+use super::{clients, needs, released};
+use crate::{orphans, shell, workspace};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
-use std::fs::{self, File};
-use std::process::{Command, Stdio};
+use serde_json::Value;
+
+/// The packages that only measure, which a short run does not build.
+pub(crate) const WITHOUT_BENCHMARKS: [&str; 2] =
+    ["--exclude=pinion-benches", "--exclude=pinion-bench-systems"];
+/// These programs have the course's rows for Raft and transactions, and need few dependencies.
+const FIRST: [&str; 2] = ["--test=raft", "--test=txn"];
+const SIMULATOR: &str = "--test=sim";
+const COMMANDS: &str = "--test=commands";
+/// Tests of commands that run at a time, beyond one for each processor.
+const WAITING_TESTS: usize = 4;
+/// The variables that shorten the campaigns of a short run.
+const SHORT_CAMPAIGNS: [(&str, &str); 4] = [
+    ("PINION_SIM_PERCENT", "20"),
+    ("PINION_SIM_IO_STRIDE", "997"),
+    ("PINION_RAFT_SEEDS", "100"),
+    ("PINION_TXN_SECONDS", "0.1"),
+];
 
 /// Which tests are run.
 #[derive(Args)]
 pub(crate) struct TestArguments {
-    /// Fail if the machine does not allow some test
+    /// Also run the tests of tests/long.txt, the usual seeds, and each benchmark once
+    #[arg(long)]
+    long: bool,
+    /// As --long, and fail if the machine does not allow some test
     #[arg(long)]
     complete: bool,
     /// With --complete, only list the tests that lack this need; may be repeated
     #[arg(long, value_name = "NEED", requires = "complete", value_parser = needs::names())]
     optional: Vec<String>,
-    /// Passed on to cargo test
+    /// Passed on to cargo test; the tests that they select all run, with their usual seeds
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
-/// Every test of the workspace and, unless arguments select some, those of tests/clients and
-/// tests/released, and each benchmark once. A failure does not end the run.
-pub(crate) fn run(TestArguments { complete, optional, arguments }: &TestArguments) -> Result<()> {
-    let mut suite = Suite { optional: optional.clone(), ..Suite::default() };
-    match arguments.is_empty() {
-        true => suite.run_all()?,
-        false => suite.run_selected(&arguments.iter().map(String::as_str).collect::<Vec<_>>())?,
-    }
-    let results = suite.results;
+/// The tests of the workspace and, unless arguments select some, those of tests/clients and
+/// tests/released. A failure does not end the run.
+pub(crate) fn run(arguments: &TestArguments) -> Result<()> {
+    let TestArguments { long, complete, optional, arguments } = arguments;
+    let results = if arguments.is_empty() {
+        let is_short = !long && !complete;
+        let skipped = if is_short { LongTests::load()? } else { LongTests::default() };
+        Suite { is_short, skipped, optional }.run()?
+    } else {
+        run_selected(arguments, optional)?
+    };
+    // Its messages must not follow the summary.
+    orphans::kill();
     println!("{results}");
     ensure!(results.failed() == 0, "tests failed");
     ensure!(results.passed > 0, "no test ran");
@@ -42,109 +67,153 @@ pub(crate) fn run(TestArguments { complete, optional, arguments }: &TestArgument
     Ok(())
 }
 
-#[derive(Default)]
-struct Suite {
-    results: Results,
-    machine: Machine,
-    /// The needs that a complete run may lack.
-    optional: Vec<String>,
-    /// The process that runs the simulator's tests meanwhile.
-    simulator: Option<u32>,
+fn run_selected(arguments: &[String], optional: &[String]) -> Result<Results> {
+    let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
+    let mut parts = arguments.splitn(2, |argument| *argument == "--");
+    let of_cargo = parts.next().unwrap_or_default().to_vec();
+    let of_libtest = parts.next().unwrap_or_default();
+    let mut results = Results::default();
+    CargoStep { of_cargo, of_libtest, optional, ..CargoStep::default() }.run(&mut results)?;
+    Ok(results)
 }
 
-impl Suite {
-    /// Each step selects the whole workspace or nearly so: other features would mean another build.
-    fn run_all(&mut self) -> Result<()> {
-        let program = workspace::build_tested("pinion")?;
-        shell::run(&mut cargo_test(&["--benches", "--no-run"]))?;
-        let path = workspace::target().join("sim.log");
-        let log = File::create(&path).with_context(|| path.display().to_string())?;
-        eprintln!("the simulator's tests run in the background, and write to {}", path.display());
-        let mut simulator = shell::command("nice", ["-n", "19", "cargo"]);
-        let targets = ["--test", "sim", "--color", "never"];
-        simulator.args(cargo_test(&targets).get_args());
-        simulator.current_dir(workspace::root()).stdin(Stdio::null());
-        // By default mimalloc returns a seed's memory to the kernel, which zeroes it for the next.
-        simulator.env("MIMALLOC_PURGE_DELAY", "10000");
-        let simulator = simulator.stdout(log.try_clone()?).stderr(log).spawn();
-        let mut simulator = simulator.context("cannot run `nice`")?;
-        self.simulator = Some(simulator.id());
+struct Suite<'a> {
+    is_short: bool,
+    skipped: LongTests,
+    /// The needs that a complete run may lack.
+    optional: &'a [String],
+}
 
-        clients::run_allowed(&program, &[], self.simulator, &mut self.results)?;
-        self.run_cargo(&["--exclude", "pinion-sim"])?;
-        self.run_ignored(&["--tests"], &[])?;
-        self.run_cargo(&["--benches", "--", "--test"])?;
-        released::run_allowed(&program, &mut self.machine, self.simulator, &mut self.results)?;
+/// Steps that run one after another.
+type Lane<'a> = &'a (dyn Fn(&mut Results) -> Result<()> + Sync);
 
-        eprintln!("waiting for the simulator's tests");
-        let (has_passed, failed) = (simulator.wait()?.success(), self.results.failed());
-        for line in String::from_utf8_lossy(&fs::read(&path)?).lines() {
-            println!("{line}");
-            self.results.add_cargo(line);
+impl Suite<'_> {
+    fn run(&self) -> Result<Results> {
+        let mut results = Results::default();
+        self.step("crates", &FIRST).run(&mut results)?;
+        self.build()?;
+        let lanes: [Lane<'_>; 4] = [
+            &|results| self.run_crates(results),
+            &|results| self.run_commands(results),
+            &|results| self.run_clients(results),
+            &|results| self.run_simulator(results),
+        ];
+        side_by_side(&lanes, &mut results)?;
+        if self.is_short {
+            results.count_long(self.skipped.of_libtest.len());
         }
-        self.results.end_step(has_passed, failed, "cargo test --package pinion-sim");
-        self.run_ignored(&["--tests"], &[])
+        Ok(results)
     }
 
-    fn run_selected(&mut self, arguments: &[&str]) -> Result<()> {
-        self.run_cargo(arguments)?;
-        let mut parts = arguments.splitn(2, |argument| *argument == "--");
-        self.run_ignored(parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
+    fn build(&self) -> Result<()> {
+        shell::run(&mut cargo_test(&self.select(&["--no-run"])))?;
+        if !self.is_short {
+            shell::run(&mut cargo_test(&["--bench=*", "--no-run"]))?;
+        }
+        let mut list = cargo_test(&self.select(&["--tests", "--", "--list"]));
+        list.env("CARGO_TERM_QUIET", "true");
+        LongTests::load()?.check(&shell::output(&mut list)?)
     }
 
-    /// Runs the tests that have been ignored so far, if the machine has what they need.
-    fn run_ignored(&mut self, of_cargo: &[&str], of_libtest: &[&str]) -> Result<()> {
-        let ignored = self.results.take_ignored();
-        let mut allowed = Vec::new();
-        for (name, reason) in &ignored {
-            match self.machine.lacks(reason) {
-                Some(why) if self.machine.meets_all_but(reason, &self.optional) => {
-                    self.results.excuse(name, why);
-                }
-                Some(why) => self.results.leave_out(name, why),
-                None => allowed.push(name.as_str()),
+    /// All of Cargo's targets that have no lane of their own.
+    fn run_crates(&self, results: &mut Results) -> Result<()> {
+        let targets = other_targets(&self.select(&[]))?;
+        let targets: Vec<_> = targets.iter().map(String::as_str).collect();
+        self.step("crates", &targets).run(results)?;
+        CargoStep { skipped: None, ..self.step("examples", &["--doc"]) }.run(results)?;
+        if !self.is_short {
+            let step = self.step("benches", &["--bench=*"]);
+            CargoStep { of_libtest: &["--test"], skipped: None, ..step }.run(results)?;
+        }
+        Ok(())
+    }
+
+    fn run_commands(&self, results: &mut Results) -> Result<()> {
+        let threads = std::thread::available_parallelism()?.get() + WAITING_TESTS;
+        let mut step = self.step("commands", &[COMMANDS]);
+        step.defaults.push(("RUST_TEST_THREADS", threads.to_string()));
+        step.run(results)
+    }
+
+    /// The released programs use the builds of the clients.
+    fn run_clients(&self, results: &mut Results) -> Result<()> {
+        let program = workspace::target().join(workspace::TESTED_PROFILE).join("pinion");
+        clients::run_allowed(&program, &[], &self.skipped, results)?;
+        released::run_allowed(&program, &self.skipped, results)
+    }
+
+    fn run_simulator(&self, results: &mut Results) -> Result<()> {
+        let mut step = CargoStep { is_nice: true, ..self.step("sim", &[SIMULATOR]) };
+        // By default mimalloc returns a seed's memory to the kernel, which zeroes it for the next.
+        step.defaults.push(("MIMALLOC_PURGE_DELAY", "10000".to_owned()));
+        step.run(results)
+    }
+
+    fn step<'a>(&'a self, label: &'a str, targets: &[&'a str]) -> CargoStep<'a> {
+        let defaults = if self.is_short { &SHORT_CAMPAIGNS[..] } else { &[] };
+        CargoStep {
+            label,
+            of_cargo: self.select(targets),
+            skipped: Some(&self.skipped),
+            optional: self.optional,
+            defaults: defaults.iter().map(|(name, value)| (*name, (*value).to_owned())).collect(),
+            ..CargoStep::default()
+        }
+    }
+
+    /// Each step selects the whole workspace or nearly so: other features would mean another build.
+    fn select<'a>(&self, arguments: &[&'a str]) -> Vec<&'a str> {
+        [if self.is_short { &WITHOUT_BENCHMARKS[..] } else { &[] }, arguments].concat()
+    }
+}
+
+fn side_by_side(lanes: &[Lane<'_>], results: &mut Results) -> Result<()> {
+    let run = |lane: Lane<'_>| {
+        let mut results = Results::default();
+        lane(&mut results).map(|()| results)
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(move || run(lane))).collect();
+        for thread in threads {
+            results.add(thread.join().map_err(|_| anyhow!("a lane of tests has panicked"))??);
+        }
+        Ok(())
+    })
+}
+
+/// Cargo's flags for the libraries' tests, and for each test program without a step of its own.
+fn other_targets(excluded: &[&str]) -> Result<Vec<String>> {
+    let mut cargo = shell::cargo(["metadata", "--no-deps", "--format-version=1"]);
+    let metadata: Value = serde_json::from_str(&shell::output(&mut cargo)?)?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let mut flags = vec!["--lib".to_owned()];
+    for package in metadata["packages"].as_array().into_iter().flatten() {
+        if excluded.contains(&format!("--exclude={}", text(&package["name"])).as_str()) {
+            continue;
+        }
+        for target in package["targets"].as_array().into_iter().flatten() {
+            if target["test"] == true && target["crate_types"][0] == "bin" {
+                flags.push(format!("--{}={}", text(&target["kind"][0]), text(&target["name"])));
             }
         }
-        if allowed.is_empty() {
-            return Ok(());
-        }
-        let mut arguments = [of_cargo, &["--", "--ignored", "--exact"], &allowed].concat();
-        arguments.extend(of_libtest.iter().filter(|argument| **argument != "--exact"));
-        let before = self.results.ran();
-        self.run_cargo(&arguments)?;
-        if self.results.ran() - before < allowed.len() as u64 {
-            self.results
-                .leave_out(&allowed.join(" "), "libtest did not run all of these".to_owned());
-        }
-        Ok(())
     }
-
-    fn run_cargo(&mut self, arguments: &[&str]) -> Result<()> {
-        let failed = self.results.failed();
-        let each = |line: &str| self.results.add_cargo(line);
-        let mut cargo = cargo_test(arguments);
-        if self.simulator.is_some() && std::env::var_os("RUST_TEST_THREADS").is_none() {
-            // These tests mostly wait. With one thread more, they end before the simulator does.
-            let processors = std::thread::available_parallelism()?.get();
-            cargo.env("RUST_TEST_THREADS", (processors + 1).to_string());
-        }
-        let has_passed = shell::watch_beside(&mut cargo, self.simulator, each)?;
-        let command = format!("cargo xtask test {}", arguments.join(" "));
-        self.results.end_step(has_passed, failed, &command);
-        Ok(())
-    }
+    flags.retain(|flag| ![FIRST, [SIMULATOR, COMMANDS]].as_flattened().contains(&flag.as_str()));
+    Ok(flags)
 }
 
-/// `cargo test` with the output that [`Results`] reads.
-pub(super) fn cargo_test(arguments: &[&str]) -> Command {
-    let mut cargo = workspace::cargo_test();
-    cargo.arg("--no-fail-fast");
-    let is_profile = |it: &&str| matches!(*it, "--release" | "-r") || it.starts_with("--profile");
-    if !arguments.iter().any(is_profile) {
-        cargo.args(["--profile", workspace::TESTED_PROFILE]);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn test_programs_are_found_and_none_runs_in_two_steps() {
+        let all = other_targets(&[]).unwrap();
+        for flag in ["--lib", "--test=runtime", "--bin=xtask", "--bin=pinion-bench-systems"] {
+            assert!(all.contains(&flag.to_owned()), "{flag}");
+        }
+        for flag in [FIRST[0], FIRST[1], SIMULATOR, COMMANDS, "--bin=pinion"] {
+            assert!(!all.contains(&flag.to_owned()), "{flag}");
+        }
+        assert_eq!(other_targets(&WITHOUT_BENCHMARKS).unwrap().len(), all.len() - 1);
     }
-    // Cargo refuses a flag that is given twice, and a quiet run does not name the ignored tests.
-    cargo.args(arguments.iter().filter(|it| !matches!(**it, "--no-fail-fast" | "--quiet" | "-q")));
-    cargo.env("CARGO_TERM_COLOR", "never").env("CARGO_TERM_QUIET", "false");
-    cargo
 }

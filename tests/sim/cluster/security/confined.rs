@@ -33,7 +33,7 @@ async fn transfer(transaction: &Transaction) -> Result<(), Error> {
 
 #[test]
 fn a_bank_stays_whole_while_the_stores_that_run_its_transactions_fail() {
-    for seed in 1..=2 {
+    for seed in crate::seeds::fixed(1..=2) {
         with_secure(seed, async |cluster, admin| {
             admin.split_in(Zone::Transactional, &[account(2), b"n".into()]).await.unwrap();
             let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
@@ -154,7 +154,7 @@ fn a_reader_locks_no_key_by_reading_it() {
 
 #[test]
 fn a_user_that_has_connected_without_tls_goes_on_when_the_cluster_changes() {
-    for seed in 1..=3 {
+    for seed in crate::seeds::fixed(1..=3) {
         with_plain(seed, 3, async |cluster| {
             let anybody = connect(cluster, Credentials::default()).await.unwrap();
             add_user(&anybody, "app", &["p/"], &["m/"]).await;
