@@ -23,7 +23,10 @@ LOOP = 1
 
 
 class Selective(Proxy):
-    """Holds back the calls of one connection, so that those of another could overtake them."""
+    """Holds back the calls of one connection, so that those of another could overtake them.
+
+    It begins at the value "first". Earlier messages pass, such as a reservation in the background.
+    """
 
     _held: int | None = None
 
@@ -39,7 +42,7 @@ class Selective(Proxy):
 
         def record(data: bytes) -> None:
             self.requests.extend(data)
-            if connection == self._held:
+            if connection == self._held and b"first" in self.requests:
                 self.calling.wait()
 
         for way in (client, store, record), (store, client, lambda _: None):
@@ -140,7 +143,7 @@ def test_a_put_does_not_overtake_when_the_io_thread_connects_again(
         await check_second_put_is_last(client, proxy, keys[0])
         await first
 
-    asyncio.run(test())
+    asyncio.run(asyncio.wait_for(test(), 30))
 
 
 def test_a_new_put_does_not_overtake_one_that_has_waited(
@@ -166,7 +169,7 @@ def test_a_new_put_does_not_overtake_one_that_has_waited(
         assert await client.get(keys[0]) == b"second"
 
     for iterations in range(5):
-        asyncio.run(test(iterations))
+        asyncio.run(asyncio.wait_for(test(iterations), 30))
 
 
 def test_callers_get_a_new_connection_in_their_order(address: str) -> None:
