@@ -49,6 +49,11 @@ impl Presence {
         }
     }
 
+    /// Checks a verdict of [`Self::of`] by a read, because the length may have been stale.
+    pub(crate) async fn confirm(self, file: &File, len: u64) -> Self {
+        if self == Self::Truncated && has_bytes(file, len).await { Self::There } else { self }
+    }
+
     pub(crate) fn words(self) -> &'static str {
         match self {
             Self::There => "is there",
@@ -56,6 +61,11 @@ impl Presence {
             Self::Truncated => "was truncated or overwritten",
         }
     }
+}
+
+#[compiled_once(?Send)]
+async fn has_bytes(file: &File, len: u64) -> bool {
+    file.read_at(len.saturating_sub(1), 1).await.is_ok_and(|last| !last.is_empty())
 }
 
 /// [`fs::stat_all`], without a job for no names.
@@ -106,17 +116,48 @@ async fn copy(from: &File, path: &Path, is_overwritten: bool) -> io::Result<()> 
     if is_overwritten {
         fs::avoid_copy_on_write(path).await;
     }
-    to.allocate(len).await?;
-    for offset in (0..len).step_by(COPY_BYTES_MAX) {
-        let wanted = usize::try_from(len - offset).unwrap_or(usize::MAX).min(COPY_BYTES_MAX);
-        let bytes = from.read_at(offset, wanted).await?;
-        if bytes.len() < wanted {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+    to.allocate(len.max(1)).await?;
+    // The length may be stale, so only a short read ends the copy.
+    let mut copied = 0;
+    loop {
+        let bytes = from.read_at(copied, COPY_BYTES_MAX).await?;
+        if !bytes.is_empty() {
+            let mut buffer = Buffer::zeroed(bytes.len().next_multiple_of(ALIGNMENT));
+            buffer[..bytes.len()].copy_from_slice(&bytes);
+            to.write_at(buffer, copied).await?;
         }
-        let mut buffer = Buffer::zeroed(wanted.next_multiple_of(ALIGNMENT));
-        buffer[..wanted].copy_from_slice(&bytes);
-        to.write_at(buffer, offset).await?;
+        copied += bytes.len() as u64;
+        if bytes.len() < COPY_BYTES_MAX {
+            break;
+        }
     }
-    to.set_len(len).await?;
+    if copied < len {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    to.set_len(copied).await?;
     to.sync_data().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_length_neither_condemns_a_file_nor_shortens_its_copy() {
+        let home = tempfile::tempdir().unwrap();
+        let test = async move {
+            // The files of /proc report a length of 0.
+            let file = OpenOptions::read().open("/proc/version").await.unwrap();
+            let stat = file.stat().unwrap();
+            for (len, is_whole) in [(5, true), (10_000, false)] {
+                let suspected = Presence::of(stat, len, Some(stat));
+                assert!(suspected == Presence::Truncated);
+                assert_eq!(suspected.confirm(&file, len).await == Presence::There, is_whole);
+            }
+            let path = home.path().join("copy");
+            copy(&file, &path, false).await.unwrap();
+            assert!(fs::read(&path).await.unwrap().starts_with(b"Linux"));
+        };
+        pinion_runtime::machine::Io::Portable.block_on(test).unwrap();
+    }
 }

@@ -227,7 +227,7 @@ impl FileWatch {
         }
         let tables = version.tables().zip(&paths[2..]).zip(&named[2..]);
         for ((handle, path), named) in tables.filter(|_| with_tables) {
-            let presence = handle.table.presence(*named);
+            let presence = handle.table.confirmed_presence(*named).await;
             if presence != Presence::There {
                 look.report(path, presence.words());
             }

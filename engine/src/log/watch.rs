@@ -126,8 +126,11 @@ impl LogWatch {
             survey.is_moved |= folder.is_none() && open.is_some_and(|open| open.has_name);
             // A start rounds the size of a segment up to whole blocks.
             let len = size.saturating_sub(BLOCK as u64 - 1);
-            let presence =
+            let mut presence =
                 open.or(named).map_or(Presence::Nameless, |it| Presence::of(it, len, named));
+            if let Some(file) = &file {
+                presence = presence.confirm(file, len).await;
+            }
             if presence != Presence::There {
                 survey.harmed.push((number, presence, file));
             }

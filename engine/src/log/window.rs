@@ -12,6 +12,7 @@ const READ_BYTES: usize = 1 << 20;
 pub(super) struct Window<'a> {
     path: &'a Path,
     file: File,
+    /// Only a short read sets it. A stale length from the file system would hide the log's end.
     file_len: usize,
     /// The offset of `bytes` in the file.
     start: usize,
@@ -20,13 +21,9 @@ pub(super) struct Window<'a> {
 
 impl<'a> Window<'a> {
     pub(super) async fn open(path: &'a Path) -> Result<Self, Error> {
-        let opened = async {
-            let file = OpenOptions::read().open(path).await?;
-            let len = usize::try_from(file.len().await?).map_err(std::io::Error::other)?;
-            Ok((file, len))
-        };
-        let (file, file_len) = opened.await.map_err(|source| Error::io(path, source))?;
-        Ok(Self { path, file, file_len, start: 0, bytes: Vec::new() })
+        let file =
+            OpenOptions::read().open(path).await.map_err(|source| Error::io(path, source))?;
+        Ok(Self { path, file, file_len: usize::MAX, start: 0, bytes: Vec::new() })
     }
 
     /// The bytes from `offset` on: a block, and all of a group of `segment` if one begins there.
@@ -44,7 +41,7 @@ impl<'a> Window<'a> {
     }
 
     async fn at_least(&mut self, offset: usize, len: usize) -> Result<&[u8], Error> {
-        while self.start + self.bytes.len() < (offset + len).min(self.file_len) {
+        while self.start + self.bytes.len() < offset.saturating_add(len).min(self.file_len) {
             self.bytes.drain(..(offset - self.start).min(self.bytes.len()));
             self.start = offset;
             let from = offset + self.bytes.len();
@@ -63,6 +60,16 @@ impl<'a> Window<'a> {
 mod tests {
     use super::*;
     use pinion_runtime::{fs, sim};
+
+    #[test]
+    fn a_window_does_not_trust_the_length_of_its_file() {
+        let test = async {
+            // The files of /proc report a length of 0.
+            let mut window = Window::open(Path::new("/proc/version")).await.unwrap();
+            assert!(window.rest(0).await.unwrap().starts_with(b"Linux"));
+        };
+        pinion_runtime::machine::Io::Portable.block_on(test).unwrap();
+    }
 
     #[test]
     fn a_window_gives_the_bytes_of_the_file_and_holds_few() {

@@ -24,6 +24,13 @@ impl Table {
         }
     }
 
+    /// The same, if a read confirms it.
+    pub(crate) async fn confirmed_presence(&self, named: Option<Stat>) -> Presence {
+        let presence = self.presence(named);
+        let Some(file) = &self.1.file else { return presence };
+        presence.confirm(file, self.meta().file_len).await
+    }
+
     /// Makes the table durable at `path` again. It takes the file that is there if that is a sound
     /// copy, or else a link to that of another region, so that shared tables stay shared.
     #[compiled_once(?Send)]
