@@ -36,6 +36,7 @@ mod lease;
 mod load;
 mod lock;
 mod lost_files;
+mod man;
 mod many_cores;
 mod merge;
 mod process;

@@ -47,6 +47,18 @@ fn a_key_has_its_past_and_is_no_raw_key() {
 }
 
 #[test]
+fn a_transaction_that_never_began_to_commit_is_rolled_back_and_leaves_nothing_to_resolve() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    server.told(&["put", "k", "kept"]);
+    let start_ts = server.told(&["timestamp"]);
+    let outcome = server.txn(&["outcome", &start_ts, "k"]);
+    assert_eq!(text(&outcome.stdout), "rolled back\n", "{}", text(&outcome.stderr));
+    assert_eq!(server.told(&["resolve"]), "");
+    assert_eq!(server.told(&["get", "k"]), "kept");
+}
+
+#[test]
 fn who_holds_a_state_again_keeps_the_same() {
     let home = scratch();
     let server = Server::start(&home.path().join("store"), &[]);

@@ -81,8 +81,8 @@ fn play(name: &str, story: impl AsyncFn(&Client, &Client, &Saved) + Sync) {
     let _: u64 = seeds::play(name, 2, 200, |seed| {
         with_cluster(seed, (&[2; 3], limits()), async |cluster, client| {
             let count = match seed % 8 {
-                0 => 1000,
-                2 | 4 | 6 => 40,
+                4 => 1000,
+                0 | 2 | 6 => 40,
                 _ => 1,
             };
             let saved = Saved::new(client, TTL, count).await;
