@@ -16,15 +16,9 @@ pub fn adopt() {
 /// Kills every child of this process, and says which. To be called when no program that it has
 /// started itself is running.
 pub fn kill() {
-    kill_except(None);
-}
-
-/// The same while the process `spared` goes on.
-pub fn kill_except(spared: Option<u32>) {
     loop {
         // A child's own children become orphans when it dies.
-        let mut children = children();
-        children.retain(|(process, _)| Some(process.as_raw_pid().unsigned_abs()) != spared);
+        let children = children();
         if children.is_empty() {
             return;
         }

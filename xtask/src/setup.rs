@@ -33,6 +33,10 @@ const PROBES: &[(&str, &str)] = &[
 
 /// Makes sure that the machine has what these packages of Debian bring, from whatever source.
 pub fn debian(packages: &[&str]) -> Result<()> {
+    // The gate runs several tasks at a time. apt fails while another one runs, and a probe would
+    // find a program that is not configured yet.
+    let turn = std::fs::File::open(workspace::root())?;
+    let locked = turn.lock();
     let mut missing: Vec<&str> =
         packages.iter().copied().filter(|package| !installed(package)).collect();
     missing.sort_unstable();
@@ -44,9 +48,7 @@ pub fn debian(packages: &[&str]) -> Result<()> {
     if !shell::succeeds(&mut shell::command("apt-get", ["--version"])) {
         bail!("there is no apt-get here: install what Debian has in {list}");
     }
-    // apt fails while another one runs, and the gate runs several tasks at a time.
-    let turn = std::fs::File::open(workspace::root())?;
-    turn.lock().context("cannot wait for another task's apt-get")?;
+    locked.context("cannot wait for another task's apt-get")?;
     let mut update = privileged("apt-get").with_context(|| format!("cannot install {list}"))?;
     shell::run(update.args(["update", "-qq"]))?;
     let mut install = privileged("apt-get")?;

@@ -1,10 +1,8 @@
 //! Running other programs: each is shown before it runs, and one that fails ends the task.
 
-use crate::orphans;
-use anyhow::{Context, Result, anyhow, bail};
-use std::io::{BufRead, BufReader, PipeReader};
+use anyhow::{Context, Result, bail};
+use std::io::PipeReader;
 use std::process::{Child, Command, Stdio};
-use std::thread;
 
 /// A command with its program and arguments.
 pub fn command<const N: usize>(program: &str, arguments: [&str; N]) -> Command {
@@ -78,30 +76,6 @@ pub fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
     // The reader sees the end only when `command` has dropped its copies of the writer.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     Ok((child.with_context(|| format!("cannot run `{}`", show(command)))?, reader))
-}
-
-/// Runs `command`, passes both of its streams through line by line, and shows each line to `each`.
-/// The answer is whether it succeeded. The process `other` goes on meanwhile.
-pub fn watch_beside(
-    command: &mut Command,
-    other: Option<u32>,
-    mut each: impl FnMut(&str),
-) -> Result<bool> {
-    let line = show(command);
-    eprintln!("$ {line}");
-    let (mut child, output) = spawn(command)?;
-    let end = thread::spawn(move || {
-        let status = child.wait();
-        // The output ends with the last process that may write to it.
-        orphans::kill_except(other);
-        status.map(|status| status.success())
-    });
-    for text in BufReader::new(output).split(b'\n') {
-        let text = String::from_utf8_lossy(&text?).into_owned();
-        println!("{text}");
-        each(&text);
-    }
-    Ok(end.join().map_err(|_| anyhow!("waiting for `{line}` failed"))??)
 }
 
 /// The command as one would type it.

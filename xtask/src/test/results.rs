@@ -129,7 +129,7 @@ impl Results {
     }
 
     /// Adds a failure.
-    fn fail(&mut self, what: &str, command: &str) {
+    pub(super) fn fail(&mut self, what: &str, command: &str) {
         self.failures.push(Failure { what: what.to_owned(), command: command.to_owned() });
     }
 

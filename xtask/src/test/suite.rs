@@ -170,12 +170,15 @@ impl Suite<'_> {
 fn side_by_side(lanes: &[Lane<'_>], results: &mut Results) -> Result<()> {
     let run = |lane: Lane<'_>| {
         let mut results = Results::default();
-        lane(&mut results).map(|()| results)
+        if let Err(error) = lane(&mut results) {
+            results.fail(&format!("{error:#}"), "cargo xtask test");
+        }
+        results
     };
     std::thread::scope(|scope| {
         let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(move || run(lane))).collect();
         for thread in threads {
-            results.add(thread.join().map_err(|_| anyhow!("a lane of tests has panicked"))??);
+            results.add(thread.join().map_err(|_| anyhow!("a lane of tests has panicked"))?);
         }
         Ok(())
     })
@@ -204,6 +207,19 @@ fn other_targets(excluded: &[&str]) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_of_one_lane_is_a_failure_beside_the_results_of_all() {
+        let pass = |results: &mut Results| {
+            results.passed += 1;
+            Ok(())
+        };
+        let fail = |results: &mut Results| pass(results).and(Err(anyhow!("no venv")));
+        let mut results = Results::default();
+        side_by_side(&[&fail, &pass], &mut results).unwrap();
+        let text = results.to_string();
+        assert!(text.contains("no venv") && text.ends_with("2 passed, 1 failed"), "{text}");
+    }
 
     #[test]
     fn test_programs_are_found_and_none_runs_in_two_steps() {
