@@ -60,7 +60,7 @@ pub enum MachineError {
         "only {limit} bytes may be locked in memory and at least {needed} are needed; raise \
          RLIMIT_MEMLOCK: `ulimit -l` in a \
          shell, LimitMEMLOCK= in a systemd unit, memlock in /etc/security/limits.conf, --ulimit \
-         memlock=-1 for a container"
+         memlock=8388608 for a container"
     )]
     MemlockTooSmall {
         /// RLIMIT_MEMLOCK in bytes.
