@@ -55,9 +55,20 @@ pub(super) struct Queue {
     joined: Cell<f64>,
     passed: Cell<f64>,
     updated: Cell<Instant>,
+    /// The writers that have a [`WriterPlace`].
+    places: Cell<usize>,
 }
 
 impl Queue {
+    /// The wait of a writer behind so many bytes. `None` if it is not worth a timer.
+    fn delay(&self, position: f64, bytes_per_second: f64) -> Option<Duration> {
+        self.advance(bytes_per_second);
+        let ahead = (position - self.passed.get()).max(0.0);
+        // Without a rate the quotient is no duration, even if nobody is ahead.
+        let delay = Duration::try_from_secs_f64(ahead / bytes_per_second).unwrap_or(Duration::MAX);
+        (delay >= DELAY_MIN).then_some(delay)
+    }
+
     fn advance(&self, bytes_per_second: f64) {
         let now = now();
         let elapsed = now.since(self.updated.replace(now));
@@ -115,13 +126,8 @@ pub struct WriterPlace {
 impl WriterPlace {
     /// How long the writer has to wait at the present rate. `None` if its turn has come.
     pub fn delay(&mut self) -> Option<Duration> {
-        let delay = self.engine.write_rate(self.cause).map(|rate| {
-            self.queue.advance(rate);
-            let ahead = (self.position - self.queue.passed.get()).max(0.0);
-            // Without a rate the quotient is no duration, even if nobody is ahead.
-            Duration::try_from_secs_f64(ahead / rate).unwrap_or(Duration::MAX)
-        });
-        let delay = delay.filter(|delay| *delay >= DELAY_MIN);
+        let rate = self.engine.write_rate(self.cause);
+        let delay = rate.and_then(|rate| self.queue.delay(self.position, rate));
         if delay.is_none() {
             self.waiting_bytes = 0.0;
         }
@@ -140,6 +146,7 @@ impl WriterPlace {
 impl Drop for WriterPlace {
     fn drop(&mut self) {
         let queue = &self.queue;
+        queue.places.update(|places| places - 1);
         if self.position <= queue.passed.get() {
             queue.pass(self.waiting_bytes);
         } else if self.position + self.waiting_bytes >= queue.joined.get() {
@@ -152,15 +159,26 @@ impl Drop for WriterPlace {
 impl Engine {
     /// Puts a write of `bytes` in the queue for this work. `None` if that work is not behind.
     pub fn queue_writer(&self, cause: Slowed, bytes: usize) -> Option<WriterPlace> {
-        let rate = self.write_rate(cause)?;
-        let queue = match cause {
-            Slowed::Flushes => self.0.maintenance.throttle.memtables.clone(),
-            Slowed::Compaction(id) => self.region(id)?.writers.clone(),
-        };
+        let (queue, rate) = self.limited_queue(cause)?;
         queue.advance(rate);
         let (position, waiting_bytes) = (queue.joined.get(), bytes as f64);
         queue.joined.set(position + waiting_bytes);
+        queue.places.update(|places| places + 1);
         Some(WriterPlace { engine: self.clone(), cause, queue, position, waiting_bytes })
+    }
+
+    /// Whether a write to a region would have to wait, or would pass one that waits.
+    pub fn delays_writer(&self, region: RegionId) -> bool {
+        self.queues_of(region).any(|(queue, rate)| {
+            queue.places.get() > 0 || queue.delay(queue.joined.get(), rate).is_some()
+        })
+    }
+
+    /// Counts a write that [`Self::delays_writer`] has let pass. Later writers wait for its bytes.
+    pub fn count_writer(&self, region: RegionId, bytes: usize) {
+        for (queue, _) in self.queues_of(region) {
+            queue.joined.update(|joined| joined + bytes as f64);
+        }
     }
 
     /// What a writer has last waited for, if that was in the last seconds.
@@ -181,6 +199,21 @@ impl Engine {
         self.needs().pressure_of(id) >= PRESSURE_MAX
             && !self.0.closing.get()
             && !self.0.maintenance.is_disk_full()
+    }
+
+    /// The queues that limit the writers of a region now, each with its rate.
+    fn queues_of(&self, region: RegionId) -> impl Iterator<Item = (Rc<Queue>, f64)> {
+        let causes = [Slowed::Compaction(region), Slowed::Flushes];
+        causes.into_iter().filter_map(|cause| self.limited_queue(cause))
+    }
+
+    fn limited_queue(&self, cause: Slowed) -> Option<(Rc<Queue>, f64)> {
+        let rate = self.write_rate(cause)?;
+        let queue = match cause {
+            Slowed::Flushes => self.0.maintenance.throttle.memtables.clone(),
+            Slowed::Compaction(id) => self.region(id)?.writers.clone(),
+        };
+        Some((queue, rate))
     }
 
     /// The bytes a second that a queue lets through. `None` for no limit.

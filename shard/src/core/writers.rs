@@ -1,7 +1,8 @@
 //! How writers wait while flushes or compactions are behind.
 //!
 //! A writer waits for its region's compaction first, and then for the core's flushes. The engine
-//! says how long.
+//! says how long. A core is behind during each flush at its budget, and then mostly delays nobody.
+//! So a write leaves its route only if it really has to wait.
 
 use crate::core::Shard;
 use crate::core::propose::RETRY_AFTER;
@@ -23,6 +24,22 @@ impl SlowedWrite {
     /// `None` if no writer of the core has to wait.
     pub(crate) fn of(shard: &Shard) -> Option<Self> {
         (shard.0.engine.pressure() > 1.0).then(|| Self { shard: shard.clone(), begun: now() })
+    }
+
+    /// Whether a write to the region would have to wait now.
+    pub(crate) fn must_wait(&self, region: RegionId) -> bool {
+        self.shard.0.engine.delays_writer(region)
+    }
+
+    /// Counts so many bytes for each region, unless one of the writes would have to wait.
+    pub(crate) fn try_pass(&self, writes: &[(RegionId, usize)]) -> bool {
+        if writes.iter().any(|(region, _)| self.must_wait(*region)) {
+            return false;
+        }
+        for (region, bytes) in writes {
+            self.shard.0.engine.count_writer(*region, *bytes);
+        }
+        true
     }
 
     /// Waits until so many bytes may be written to the region.

@@ -226,12 +226,17 @@ async fn ask(
     origin: Origin,
 ) -> Result<Reply, NoAnswer> {
     let run = async move |shard: Shard| {
-        if !call.is_batch && call.is_write() && SlowedWrite::of(&shard).is_some() {
+        if !call.is_batch && call.is_write() && must_wait(&shard, &call) {
             return start_single_writes(&shard, &call, origin.0);
         }
         run_list(&shard, &call, bounds, origin).await
     };
     shard.call(core, run).await
+}
+
+fn must_wait(shard: &Shard, call: &Each) -> bool {
+    let Some(write) = SlowedWrite::of(shard) else { return false };
+    call.operations.contexts().chunk_by(|a, b| a == b).any(|same| write.must_wait(same[0].region))
 }
 
 /// Runs a list that another core has sent.

@@ -140,7 +140,7 @@ impl SharedCall<'_> {
         if let Some(write) = SlowedWrite::of(shard) {
             let writes = self.local_writes();
             // The caller should hear at once if other stores lead the regions now.
-            if !writes.is_empty() {
+            if !write.try_pass(&writes) {
                 self.slowed = write.wait_for_most(writes, call.patience).await?;
             }
         }

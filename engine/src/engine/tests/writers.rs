@@ -114,3 +114,19 @@ fn a_long_compaction_pauses_for_a_region_that_holds_writers_back() {
         assert_eq!(content(&large.tree).await.len(), 250);
     });
 }
+
+#[test]
+fn a_write_without_a_place_counts_and_passes_no_waiting_one() {
+    with_two_regions(async |engine, _| {
+        let _held = engine.hold(&engine.region(FIRST).unwrap()).await.unwrap();
+        pile_up(&engine, FIRST, 30, 1).await;
+        assert!(!engine.delays_writer(FIRST));
+        engine.count_writer(FIRST, 1 << 10);
+        assert!(engine.delays_writer(FIRST) && !engine.delays_writer(SECOND));
+        let mut place = engine.queue_writer(Slowed::Compaction(FIRST), 0).unwrap();
+        sleep(2 * place.delay().unwrap()).await;
+        assert!(engine.delays_writer(FIRST), "the waiting writer has not run yet");
+        drop(place);
+        assert!(!engine.delays_writer(FIRST));
+    });
+}

@@ -13,7 +13,7 @@ use crate::request::route::has_moved;
 use pinion_capnp::server::PlainCalls;
 use pinion_runtime::Instant;
 use pinion_types::{Outcome, Refusal, RegionId};
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 
 /// Bytes of ended writes that a list may keep beyond the bytes of its open ones.
@@ -22,7 +22,11 @@ const ENDED_BYTES_MAX: usize = 8 << 10;
 /// The writes of one run of the queue. Those with a deadline have a list of their own, or a write
 /// without one would keep them admitted.
 #[derive(Default)]
-pub(super) struct WriteLists([Option<OpenList>; 2]);
+pub(super) struct WriteLists {
+    lists: [Option<OpenList>; 2],
+    /// Whether the core is behind. It cannot fall behind during the run.
+    slowed: OnceCell<Option<SlowedWrite>>,
+}
 
 /// A list that still takes writes.
 struct OpenList {
@@ -51,13 +55,14 @@ impl WriteLists {
         index: usize,
         region: RegionId,
     ) -> Option<EndingSender> {
-        let list = &mut self.0[usize::from(calls.deadline(index).is_some())];
-        if list.is_none() && SlowedWrite::of(shard).is_none() {
-            *list = Some(OpenList::new(shard, calls, index));
-        }
-        let list = list.as_ref()?;
         let bytes = calls.operation(index).size_bytes();
+        let slowed = self.slowed.get_or_init(|| SlowedWrite::of(shard));
+        if slowed.as_ref().is_some_and(|write| !write.try_pass(&[(region, bytes)])) {
+            return None;
+        }
         let admitted = shard.admit(bytes).ok()?;
+        let list = self.lists[usize::from(calls.deadline(index).is_some())]
+            .get_or_insert_with(|| OpenList::new(shard, calls, index));
         calls.keep_with(index, list.writes.clone());
         let mut writes = list.writes.borrow_mut();
         calls.move_to(index, &mut writes.calls, *calls.context(index));

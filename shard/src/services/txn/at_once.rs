@@ -69,7 +69,7 @@ impl<'a> Starter<'a> {
             SharedCommand::ResolveLock(call) => (&call.header, 0),
             _ => return None,
         };
-        if header.context.is_none() || bytes > FREE_BYTES || SlowedWrite::of(self.shard).is_some() {
+        if header.context.is_none() || bytes > FREE_BYTES {
             return None;
         }
         let peer = self.shard.txn_peer(header).ok()?;
@@ -117,6 +117,10 @@ impl<'a> Starter<'a> {
         leadership.clock.borrow_mut().learn_issued(header.issued_ts.max(latest_ts));
         let latches = leadership.latches.acquire(command).now_or_never()?;
         let mut facts = command.read(&MemoryReader::new(peer)).now_or_never()?.ok()?;
+        if let Some(write) = SlowedWrite::of(shard) {
+            let written = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
+            write.try_pass(&[(peer.id(), written)]).then_some(())?;
+        }
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
         let attempt = Attempt { shard, peer, leadership: &leadership, command, facts: &facts };

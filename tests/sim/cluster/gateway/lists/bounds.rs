@@ -90,8 +90,18 @@ fn a_write_that_waits_for_its_round_is_proposed_before_a_transfer() {
     });
 }
 
-#[test]
-fn writes_for_a_slowed_core_are_all_done_in_their_order() {
+const PUTS: u8 = 40;
+
+/// What a core has spent on [`PUTS`] puts of one key.
+#[derive(Debug)]
+struct Cost {
+    calls_admitted: u64,
+    allocations: u64,
+}
+
+/// Sends the puts together, after so many large values have filled the memtables of their core.
+/// Two values pass the budget, and three make writers wait.
+fn cost_of_puts(large_values: u8, is_through_other_core: bool) -> Cost {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[2]);
         simulation.block_on(async {
@@ -99,19 +109,37 @@ fn writes_for_a_slowed_core_are_all_done_in_their_order() {
             let region = client.region(b"a").await.unwrap().region.id;
             let owner = store.shards().into_iter().find(|it| it.engine().tree(region).is_some());
             let owner = owner.unwrap();
-            let other = store.host.address(PORT + 1 - owner.core().0);
-            let connection = Connection::connect(other).await.unwrap();
+            let core = owner.core().0 ^ u16::from(is_through_other_core);
+            let connection = Connection::connect(store.host.address(PORT + core)).await.unwrap();
             meter::run_steadily();
             store.host.set_io_latency(50 * MS..51 * MS);
-            for key in [b"x", b"y"] {
-                client.put(FAMILY, key, &vec![7; 140 << 10], None).await.unwrap();
+            for key in 0..large_values {
+                client.put(FAMILY, &[key], &vec![7; 140 << 10], None).await.unwrap();
             }
-            let before = testing::calls_admitted(&owner);
+            let calls = testing::calls_admitted(&owner);
+            let allocations = pinion_sim::allocations();
             assert!(owner.engine().pressure() > 1.0);
-            let puts = [b"1", b"2", b"3"].map(|value| connection.put(FAMILY, b"a", value, None));
-            assert_eq!(together(store, join_all(puts)).await, vec![Ok(()); 3]);
-            assert_eq!(testing::calls_admitted(&owner) - before, 3, "each is a call of its own");
-            assert_eq!(connection.get(FAMILY, b"a").await.unwrap().unwrap(), "3");
-        });
-    });
+            let put = async |value: u8| connection.put(FAMILY, b"a", &[value], None).await.unwrap();
+            together(store, join_all((1..=PUTS).map(put))).await;
+            let cost = Cost {
+                calls_admitted: testing::calls_admitted(&owner) - calls,
+                allocations: pinion_sim::allocations() - allocations,
+            };
+            assert_eq!(connection.get(FAMILY, b"a").await.unwrap().unwrap(), [PUTS][..]);
+            println!("{large_values} large values: {cost:?}");
+            cost
+        })
+    })
+}
+
+#[test]
+fn writes_for_a_slowed_core_are_all_done_in_their_order() {
+    assert_eq!(cost_of_puts(3, true).calls_admitted, u64::from(PUTS), "each is a call of its own");
+    assert!(cost_of_puts(3, false).allocations > 15 * u64::from(PUTS), "each has a future");
+}
+
+#[test]
+fn writes_keep_their_route_during_a_flush_that_delays_nobody() {
+    assert!(cost_of_puts(2, true).calls_admitted < u64::from(PUTS) / 4, "they come in lists");
+    assert!(cost_of_puts(2, false).allocations < 10 * u64::from(PUTS));
 }
