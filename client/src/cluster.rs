@@ -9,6 +9,7 @@ use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
 use crate::txn::{Clocks, HeldCleanups, Lines, Replicas, SharedGets};
+use crate::within::SilentStores;
 use crate::{Error, Options};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -64,6 +65,7 @@ pub(crate) struct Known {
     stores_asked: Cell<Option<Instant>>,
     /// Stores that said that they stop, and when.
     leaving: RefCell<SmallMap<StoreId, Instant>>,
+    pub(crate) silent_stores: SilentStores,
     /// How often a store said that it was busy.
     pub(crate) busy: Cell<u64>,
     /// See [`Cluster::set_waits_for_limit`].
@@ -181,6 +183,7 @@ impl Cluster {
                 host_turn: Cell::default(),
                 stores_asked: Cell::default(),
                 leaving: RefCell::default(),
+                silent_stores: SilentStores::default(),
                 busy: Cell::default(),
                 waits_for_limit: Cell::default(),
                 clocks: Clocks::default(),
@@ -328,6 +331,7 @@ impl Cluster {
         store: StoreId,
         region: RegionId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
+        self.known.silent_stores.check(store)?;
         self.pool.follow_routes(&self.known.dialer);
         let address = self.known.stores.borrow().first_address(store, region);
         match address.and_then(|address| Some((address, self.pool.ready(store, address)?))) {
@@ -352,6 +356,7 @@ impl Cluster {
         store: StoreId,
         choose: impl FnOnce(&StoreList) -> CoreId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
+        self.known.silent_stores.check(store)?;
         self.pool.follow_routes(&self.known.dialer);
         let core = choose(&self.known.stores.borrow());
         let mut last = ClientError::Closed(format!("no address of store {store} is known"));

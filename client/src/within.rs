@@ -11,7 +11,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{Client as Connection, ClientError, tunnel};
 use pinion_security::Credentials;
 use pinion_types::{CoreId, StoreId};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
@@ -37,7 +37,27 @@ impl Home {
     }
 }
 
+/// Which stores the client's home knows to be silent. Their connections may still be open, and a
+/// write that is sent there would end with an unknown outcome.
+#[derive(Default)]
+pub(crate) struct SilentStores(OnceCell<Box<dyn Fn(StoreId) -> bool>>);
+
+impl SilentStores {
+    pub(crate) fn check(&self, store: StoreId) -> Result<(), ClientError> {
+        if self.0.get().is_some_and(|is_silent| is_silent(store)) {
+            return Err(ClientError::Closed(format!("store {store} does not answer")));
+        }
+        Ok(())
+    }
+}
+
 impl Cluster {
+    /// Sends nothing to a store while `is_silent` says so. Call it once.
+    #[doc(hidden)]
+    pub fn avoid_stores(&self, is_silent: Box<dyn Fn(StoreId) -> bool>) {
+        self.known.silent_stores.0.get_or_init(|| is_silent);
+    }
+
     /// Connects from a core of one of the cluster's stores. `open` connects to that core. With
     /// `routes`, which counts their changes, it also connects to the other stores.
     #[doc(hidden)]

@@ -41,5 +41,14 @@ pub fn connect_with_priority(
     };
     let (place, routes) =
         ((shard.store(), shard.core()), shard.0.transport.reachability().route_changes());
-    Cluster::within(place, Rc::new(open), Some(routes), shard.0.security.credentials())
+    let credentials = shard.0.security.credentials();
+    let connecting = Cluster::within(place, Rc::new(open), Some(routes), credentials);
+    Box::pin(async move {
+        let cluster = connecting.await?;
+        let core = Rc::downgrade(&shard.0);
+        cluster.avoid_stores(Box::new(move |store| {
+            core.upgrade().is_some_and(|core| core.transport.reachability().is_silent(store))
+        }));
+        Ok(cluster)
+    })
 }

@@ -38,6 +38,12 @@ impl Reachability {
         self.probed().judgement.absent.contains(&store)
     }
 
+    /// Whether neither probes nor heartbeats show a sign of a store. Without heartbeats alone it
+    /// may still lead regions, and heartbeats notice its return before the probes do.
+    pub(crate) fn is_silent(&self, store: StoreId) -> bool {
+        self.is_down(store) && !self.is_live(store)
+    }
+
     /// Whether this store's own disk hangs or fails, or it has lost files and the others are a
     /// majority. It then sends neither Raft messages nor heartbeats, so they go on without it.
     pub(crate) fn is_withdrawn(&self) -> bool {

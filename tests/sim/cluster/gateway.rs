@@ -6,6 +6,7 @@ mod contention;
 mod lists;
 mod owners;
 mod priority;
+mod silent;
 mod transactions;
 mod waits;
 
