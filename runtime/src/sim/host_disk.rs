@@ -53,6 +53,13 @@ impl Host {
         self.node.disk.set_latency(latency);
     }
 
+    /// Caps its disk like a cloud volume. Operations beyond a cap wait in one queue.
+    #[doc(hidden)]
+    pub fn set_disk_caps(&self, operations_per_second: u64, bytes_per_second: u64) {
+        let caps = super::disk::Caps::new(operations_per_second, bytes_per_second);
+        self.node.disk.caps.replace(Some(caps));
+    }
+
     /// The size of its disk in bytes: what needs more gives ENOSPC. Removed files give their room
     /// back once they are closed.
     pub fn set_disk_size(&self, bytes: Option<u64>) {

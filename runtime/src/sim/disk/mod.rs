@@ -1,6 +1,7 @@
 //! A host's disk: operations that take time, in flight until they are done, and done even when
 //! nobody waits any more.
 
+mod caps;
 mod faults;
 mod file;
 mod names;
@@ -10,6 +11,7 @@ use super::random::Random;
 use super::trace::Kind;
 use super::world::{Event, Here, Place, World};
 use crate::fs::Stat;
+pub(super) use caps::Caps;
 use faults::Faults;
 pub use faults::{DiskError, Failing, IoCounts};
 use names::Names;
@@ -35,6 +37,7 @@ pub(super) struct Disk {
     in_flight: RefCell<BTreeMap<u64, Rc<Request>>>,
     counts: Cell<IoCounts>,
     pub(super) bytes_read: Cell<u64>,
+    pub(super) caps: RefCell<Option<Caps>>,
 }
 
 /// What was on a host's disk at some moment: a copy of the directories of a stopped store.
@@ -83,6 +86,7 @@ impl Disk {
             in_flight: RefCell::default(),
             counts: Cell::default(),
             bytes_read: Cell::new(0),
+            caps: RefCell::new(None),
         }
     }
 
@@ -106,6 +110,7 @@ impl Disk {
         if faults.power_cut_at.is_some_and(|at| number >= at) {
             world.schedule_after(0, Event::PowerCut { host: self.host });
         }
+        let queued = self.caps.borrow_mut().as_mut().map(|it| it.queue(&operation, world.now()));
         let request = Rc::new(Request {
             fault,
             answer: Cell::new(None),
@@ -115,7 +120,7 @@ impl Disk {
             operation: Cell::new(Some(operation)),
         });
         self.in_flight.borrow_mut().insert(number, request.clone());
-        let latency = world.disk_chance.nanos(&faults.latency);
+        let latency = queued.unwrap_or(0) + world.disk_chance.nanos(&faults.latency);
         world.schedule_after(latency, Event::Disk { host: self.host, request: number });
         (number, request)
     }
