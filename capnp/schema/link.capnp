@@ -128,6 +128,9 @@ interface Link {
   measure @22 MeasureRequest -> Admin.UsageAnswer;
   # The store's share of `Admin.usage`. The answer has a range for each part of the request's ranges
   # that one of its replicas holds. It may leave any part out.
+
+  flushRegion @23 (regionId :UInt64) -> Raw.DoneAnswer;
+  # The region is about to be split. Answers when the store's replica has flushed its memtables.
 }
 
 struct MeasureRequest {

@@ -21,6 +21,7 @@ use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
 
 mod access;
 mod features;
+mod flush;
 mod formats;
 mod frame;
 mod heartbeat;
@@ -32,6 +33,8 @@ mod spans;
 mod terms;
 pub use access::{AccessReply, AccessRequest};
 pub use features::{AskFeatures, Features};
+#[doc(hidden)]
+pub use flush::FlushRegion;
 #[doc(hidden)]
 pub use formats::{AdoptFormats, ClusterFormats, KNOWN_FORMATS, RecordFormats};
 pub use frame::{Frame, Liveness};
@@ -98,6 +101,8 @@ interface! {
         @21 adopt_formats(AdoptFormats);
         /// Estimates the parts of some ranges that the store's own replicas hold.
         @22 measure(Measure);
+        /// Flushes the store's replica of a region that is about to be split.
+        @23 flush_region(FlushRegion);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

@@ -2,7 +2,6 @@
 
 use crate::core::Shard;
 use crate::core::load::ROUND;
-use crate::error::ShardError;
 use pinion_scheduler::load::splits::Splitter;
 use pinion_scheduler::merge::SplitCause;
 use pinion_types::key::Escaped;
@@ -31,9 +30,6 @@ async fn split(shard: &Shard, region: RegionId, keys: Vec<Vec<u8>>) -> Result<()
     if shard.leading(region)?.is_joint() {
         return Ok(());
     }
-    // Calls wait while the split flushes what is left after this.
-    let flushed = shard.0.engine.flush_region(region).await;
-    flushed.map_err(|error| ShardError::from(error).refusal())?;
     let made = shard.split_here(region, keys.clone(), Some(SplitCause::Load)).await?;
     let borders: Vec<_> = keys.iter().map(|key| Escaped(key).to_string()).collect();
     log::info!("region {region} is busy and is split at {}", borders.join(", "));

@@ -14,3 +14,4 @@ mod snapshot_send;
 mod snapshot_stream;
 mod split;
 mod split_check;
+pub(crate) mod split_flush;

@@ -8,6 +8,7 @@ use crate::error::ShardError;
 use crate::records::command::NewRegion;
 use crate::records::meta::Meta;
 use crate::records::metadata;
+use crate::region_changes::split_flush::flush_replicas;
 use crate::replica::{Applying, Past, Peer, Proposal};
 use pinion_capnp::RegionInfo;
 use pinion_capnp::link::MarkBorders;
@@ -83,18 +84,7 @@ impl Shard {
         region: RegionId,
         keys: Vec<Vec<u8>>,
     ) -> Result<Vec<RegionInfo>, Refusal> {
-        let split = async move |shard: Self| {
-            // Each replica flushes when it applies the split, and calls wait meanwhile. After this
-            // flush the leader has little left to write then.
-            match shard.0.engine.flush_region(region).await {
-                Ok(()) => shard.split_here(region, keys, None).await,
-                // It has moved to another core, or was removed.
-                Err(pinion_engine::Error::NoSuchRegion { .. }) => {
-                    Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
-                }
-                Err(error) => Err(ShardError::from(error).refusal()),
-            }
-        };
+        let split = async move |shard: Self| shard.split_here(region, keys, None).await;
         self.call(core, split).await.map_err(NoAnswer::for_write)?
     }
 
@@ -105,11 +95,12 @@ impl Shard {
         keys: Vec<Vec<u8>>,
         cause: Option<SplitCause>,
     ) -> Result<Vec<RegionInfo>, Refusal> {
-        let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-        let peer = self.peer(region).filter(|peer| !peer.is_leaving()).ok_or(busy)?;
-        for key in &keys {
-            checks::key_in_region_exclusive(&peer.region(), key)?;
+        let peer = splittable(self, region, &keys)?;
+        if peer.is_leader() {
+            flush_replicas(self, &peer).await?;
         }
+        // The region may have changed meanwhile.
+        let peer = splittable(self, region, &keys)?;
         let room = self.0.engine.check_room_for_split(region, &keys);
         room.map_err(|error| ShardError::from(error).refusal())?;
         let basis = peer.basis();
@@ -220,6 +211,16 @@ impl Shard {
         peer.finish_slow();
         Ok(())
     }
+}
+
+/// This core's peer of a region, if the region can be split at these stored keys.
+fn splittable(shard: &Shard, region: RegionId, keys: &[Vec<u8>]) -> Result<Rc<Peer>, Refusal> {
+    let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+    let peer = shard.peer(region).filter(|peer| !peer.is_leaving()).ok_or(busy)?;
+    for key in keys {
+        checks::key_in_region_exclusive(&peer.region(), key)?;
+    }
+    Ok(peer)
 }
 
 /// Divides a region at the starts of the new regions. Returns what the region keeps, and the new

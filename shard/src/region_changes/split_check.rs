@@ -79,7 +79,7 @@ impl Shard {
     /// should be left alone for a while.
     async fn split_in_two(&self, peer: &Rc<Peer>) -> Result<bool, Refusal> {
         // A table has only one version of a key that the memtable may have many of, so the flush
-        // corrects the size. It also leaves less to flush for the split itself.
+        // corrects the size.
         let flushed = self.0.engine.flush_region(peer.id()).await;
         flushed.map_err(|error| ShardError::from(error).refusal())?;
         if !self.is_large(peer) {

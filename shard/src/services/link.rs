@@ -6,12 +6,13 @@ use crate::cluster::{newcomers, quiet_leaders};
 use crate::core::Shard;
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
+use crate::region_changes::split_flush::flush_follower;
 use crate::system::access;
 use pinion_capnp::admin::{Measure, UsageReport};
 use pinion_capnp::link::{
     AccessReply, AccessRequest, AdoptFormats, AllocateIds, AskFeatures, AskSpans, CleanReport,
-    ClusterFormats, ConfirmTerms, Confirmed, Features, FirstId, Frame, HoldRegion, LinkHello,
-    LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, Messages, ReadIndex,
+    ClusterFormats, ConfirmTerms, Confirmed, Features, FirstId, FlushRegion, Frame, HoldRegion,
+    LinkHello, LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, Messages, ReadIndex,
     ReadIndexAt, RecordFormats, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer,
     SpansRecord, Taken,
 };
@@ -110,6 +111,10 @@ impl LinkService for Shard {
 
     async fn merge_step(&self, step: MergeStep) -> Result<MergeFate, Refusal> {
         Merger(self.clone()).take(step).await
+    }
+
+    async fn flush_region(&self, FlushRegion(region): FlushRegion) -> Result<(), Refusal> {
+        flush_follower(self, region).await
     }
 
     async fn mark_borders(&self, marks: MarkBorders) -> Result<(), Refusal> {

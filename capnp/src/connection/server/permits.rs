@@ -304,6 +304,7 @@ pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
         | LinkCall::LinkTimestamps(_)
         | LinkCall::GcBarrier(_)
         | LinkCall::HoldRegion(_)
+        | LinkCall::FlushRegion(_)
         | LinkCall::ConfirmTerms(_)
         | LinkCall::MergeStep(_)
         | LinkCall::MarkBorders(_)
