@@ -157,6 +157,14 @@ impl Health {
         })
     }
 
+    /// The stores whose disks the scheduler finds much slower than the others.
+    #[doc(hidden)]
+    pub fn slow_stores(&self) -> Vec<u64> {
+        let stores = self.scheduler.iter().flat_map(|state| &state.stores);
+        let slow = stores.filter(|store| store.condition == "slow").map(|store| store.store.0);
+        slow.filter(|store| !self.absent().contains(store)).collect()
+    }
+
     pub fn defects(&self) -> u64 {
         self.scheduler.as_ref().map_or(0, |state| state.defects_count)
     }

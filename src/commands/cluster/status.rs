@@ -74,6 +74,7 @@ fn json(health: &Health, is_well: bool) -> Value {
         "formats": health.maintenance.formats().json(),
         "quotas_exceeded": health.security.exceeded_quotas(),
         "scrub": health.maintenance.scrub_json(),
+        "slow_stores": health.slow_stores(),
         "writers_slowed": health.maintenance.slowed_json(),
         "set_aside": health.maintenance.set_aside_json(),
         "files_lost": health.maintenance.lost_json(),

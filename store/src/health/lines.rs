@@ -42,6 +42,9 @@ impl Health {
         for (store, shortage) in self.shortages() {
             lines.push(format!("store {store}: {shortage}"));
         }
+        for store in self.slow_stores() {
+            lines.push(format!("store {store}: its disk is much slower than those of the others"));
+        }
         lines.extend(clocks::lines(&self.clocks));
         lines.extend(self.security.lines());
         lines.extend(restores::lines(&self.restores));

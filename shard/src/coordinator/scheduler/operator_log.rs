@@ -20,13 +20,15 @@ pub(crate) struct OperatorLog {
     ended: u64,
     last: Duration,
     unmet: Vec<UnmetRule>,
-    rules_checked: Duration,
+    slow: Vec<StoreId>,
+    conditions_checked: Duration,
 }
 
 impl OperatorLog {
-    /// Logs the operators that have ended since the last time, and news of unmet rules.
+    /// Logs the operators that have ended since the last time, and news of unmet rules and slow
+    /// stores.
     pub(crate) fn follow(&mut self, view: &ClusterView, now: Duration) {
-        self.follow_rules(view, now);
+        self.follow_conditions(view, now);
         let new = view.operators_ended() - self.ended;
         if new == 0 || now.saturating_sub(self.last) < LOG_EVERY {
             return;
@@ -41,10 +43,11 @@ impl OperatorLog {
         }
     }
 
-    fn follow_rules(&mut self, view: &ClusterView, now: Duration) {
-        if now.saturating_sub(self.rules_checked) < LOG_EVERY {
+    fn follow_conditions(&mut self, view: &ClusterView, now: Duration) {
+        if now.saturating_sub(self.conditions_checked) < LOG_EVERY {
             return;
         }
+        self.follow_slow_stores(view);
         let unmet = view.unmet_rules();
         for rule in unmet.iter().filter(|rule| !self.unmet.contains(rule)) {
             log::warn!("{}", rule.to_string().escape_debug());
@@ -55,7 +58,20 @@ impl OperatorLog {
                 log::info!("rule {} can be met now", rule.name.escape_debug());
             }
         }
-        (self.unmet, self.rules_checked) = (unmet, now);
+        (self.unmet, self.conditions_checked) = (unmet, now);
+    }
+
+    fn follow_slow_stores(&mut self, view: &ClusterView) {
+        let slow: Vec<StoreId> = view.stores().filter(|it| it.is_slow).map(|it| it.store).collect();
+        for store in slow.iter().filter(|store| !self.slow.contains(store)) {
+            log::warn!(
+                "store {store} has a much slower disk than the others, and loses its leaders"
+            );
+        }
+        for store in self.slow.iter().filter(|store| !slow.contains(store)) {
+            log::info!("store {store} no longer counts as slow");
+        }
+        self.slow = slow;
     }
 }
 
