@@ -39,6 +39,7 @@ use self::state::State;
 use crate::disk_times::{DiskTimes, ReadTimer};
 use crate::error::Result;
 use crate::table::{Block, OpenTables};
+use crate::volume::ReadWindow;
 use futures_channel::oneshot;
 use pinion_types::map::HashMap;
 use std::cell::{Cell, RefCell, RefMut};
@@ -90,6 +91,7 @@ pub struct BlockCache {
     misses: Cell<u64>,
     damage: Cell<u64>,
     pub(crate) read_timer: ReadTimer,
+    pub(crate) read_window: Rc<ReadWindow>,
 }
 
 impl BlockCache {
@@ -108,6 +110,7 @@ impl BlockCache {
             misses: Cell::new(0),
             damage: Cell::new(0),
             read_timer: ReadTimer::default(),
+            read_window: Rc::default(),
         })
     }
 

@@ -20,6 +20,8 @@ pub mod salvage;
 pub mod table;
 mod tombstones;
 pub mod tree;
+#[doc(hidden)]
+pub mod volume;
 
 pub use compaction::CompactionStep;
 #[doc(hidden)]

@@ -6,6 +6,7 @@ use super::ticket::{GroupState, Ticket};
 use super::{Durability, Log, LogConfig};
 use crate::Error;
 use crate::disk_times::{DiskTimes, WriteTimer};
+use crate::volume::{Volume, WriteMonitor};
 use pinion_runtime::Instant;
 use pinion_runtime::fs::{self, Buffer, File};
 use std::collections::VecDeque;
@@ -82,6 +83,7 @@ pub(super) struct Writer {
     told: u64,
     /// The time of the fastest of the recent writes: what the disk takes if nothing is in its way.
     fastest: Option<Duration>,
+    monitor: WriteMonitor,
     /// When the last write ended.
     last_written: Instant,
     timer: WriteTimer,
@@ -105,6 +107,7 @@ impl Writer {
             durable_oldest: 0,
             told: next_group - 1,
             fastest: None,
+            monitor: WriteMonitor::default(),
             last_written: Instant::default(),
             timer: WriteTimer::default(),
             written_bytes: 0,
@@ -323,6 +326,11 @@ impl Log {
         self.0.writer.borrow().written_bytes
     }
 
+    /// Reports the times of further writes to this volume.
+    pub(crate) fn report_to(&self, volume: Volume) {
+        self.0.writer.borrow_mut().monitor.volume = volume;
+    }
+
     /// How long the fastest of the recent writes took. Zero before the first.
     pub fn fastest_write_time(&self) -> Duration {
         self.0.writer.borrow().fastest.unwrap_or_default()
@@ -498,6 +506,7 @@ impl Log {
                 }
                 writer.last_written = begun + took;
                 writer.timer.note(begun, took);
+                writer.monitor.note(begun, took);
                 let gap = writer.waiting_for_gap.take_if(|(earliest, _)| begun + took >= *earliest);
                 if let Some((_, task)) = gap {
                     task.wake();

@@ -104,6 +104,24 @@ impl Drop for Inner {
     }
 }
 
+/// Who needs a read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadPurpose {
+    /// A call that waits for it.
+    Call,
+    /// A call that needs it later. It is not timed, because nobody notes when it ends.
+    Ahead,
+    /// Work such as a compaction, which bounds its own reads.
+    Background,
+}
+
+impl ReadPurpose {
+    /// This purpose for a scan, and `Background` for a bulk read.
+    pub(super) fn unless_bulk(self, options: ReadOptions) -> Self {
+        if options == ReadOptions::Scan { self } else { Self::Background }
+    }
+}
+
 /// What a lookup has found in memory, or the block that it lacks.
 type Cached<T> = std::result::Result<T, Missing>;
 
@@ -482,22 +500,51 @@ impl Table {
 
     /// Bytes of the file.
     pub(super) fn read(&self, section: Section) -> impl Future<Output = Result<ReadBuffer>> {
-        self.read_for(section, true)
+        self.read_for(section, ReadPurpose::Call)
     }
 
     /// The same. Only the reads that a call may wait for are timed.
-    pub(super) async fn read_for(&self, section: Section, is_call: bool) -> Result<ReadBuffer> {
+    pub(super) async fn read_for(
+        &self,
+        section: Section,
+        purpose: ReadPurpose,
+    ) -> Result<ReadBuffer> {
         balance::start_if_due(&self.0.cache);
         let file = self.1.file.as_ref();
         let file = file.ok_or_else(|| self.corrupt(0, "the table could not be opened"))?;
-        let begun = if is_call { self.0.cache.read_timer.begin() } else { None };
-        let read = open::read(file, &self.1.path, section).await;
-        self.0.cache.read_timer.end(begun);
+        let cache = &self.0.cache;
+        let read = if purpose != ReadPurpose::Background && cache.read_window.announce_read() {
+            self.read_in_turn(file, section, purpose).await
+        } else {
+            let begun = if purpose == ReadPurpose::Call { cache.read_timer.begin() } else { None };
+            let read = open::read(file, &self.1.path, section).await;
+            cache.read_timer.end(begun);
+            read
+        };
         read.inspect_err(|error| {
             if error.damage().is_some() {
                 self.set_damaged();
             }
         })
+    }
+
+    #[compiled_once(?Send)]
+    async fn read_in_turn(
+        &self,
+        file: &File,
+        section: Section,
+        purpose: ReadPurpose,
+    ) -> Result<ReadBuffer> {
+        let file = file.clone();
+        let path = self.1.path.clone();
+        let cache = self.0.cache.clone();
+        let read = async move {
+            let begun = if purpose == ReadPurpose::Call { cache.read_timer.begin() } else { None };
+            let read = open::read(&file, &path, section).await;
+            cache.read_timer.end(begun);
+            read
+        };
+        self.0.cache.read_window.run(read).await
     }
 
     /// The content of a frame, if it is not damaged.

@@ -15,6 +15,7 @@ use crate::records::structures::Tombstone;
 use bytes::Bytes;
 use pinion_capnp::server::Activity;
 use pinion_engine::RegionSurvey;
+use pinion_engine::volume::Volume;
 use pinion_runtime::mailbox::{self, SendError, oneshot};
 use pinion_runtime::now;
 use pinion_security::Gate;
@@ -92,6 +93,7 @@ pub struct CorePort {
     pub(crate) sender: mailbox::Sender<Message>,
     pub(crate) receiver: mailbox::Receiver<Message>,
     pub(crate) activity: Activity,
+    pub(crate) volume: Volume,
     pub(crate) gate: Option<Gate>,
     pub(crate) retention: Option<Retention>,
     pub(crate) waits: bool,
@@ -141,10 +143,12 @@ impl CorePort {
 pub fn ports(cores: usize) -> Vec<CorePort> {
     let mesh = mailbox::mesh(cores, messages_of_core_max(cores)).into_iter();
     let activity = Activity::default();
+    let volume = Volume::default();
     mesh.map(|(sender, receiver)| CorePort {
         sender,
         receiver,
         activity: activity.clone(),
+        volume: volume.clone(),
         gate: None,
         retention: None,
         waits: false,

@@ -551,6 +551,10 @@ impl Shard {
             });
         }
 
+        let reads_max = engine.reads_max().and_then(|it| usize::try_from(it).ok()).unwrap_or(0);
+        let help = "Reads of calls that may be in flight while they delay the log; 0 for no limit";
+        samples.level("disk_read_limit", help, reads_max);
+
         let cache = engine.cache().stats();
         samples.count("cache_hits_total", "Blocks found in the cache", cache.hits);
         samples.count("cache_misses_total", "Blocks read from disk", cache.misses);

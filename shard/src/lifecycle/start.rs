@@ -88,6 +88,7 @@ impl Shard {
         let opening = opening.with_filter(Rc::new(GarbageFilter));
         let (engine, recovered) =
             opening.finish(|region| owners.get(&region) == Some(&core)).await?;
+        engine.share_volume(port.volume);
         let shard = Self::new(Parts {
             core,
             store: identity.store,

@@ -245,6 +245,6 @@ impl TableCursor {
             return None;
         }
         let span = Span::of_block(next.at, section).widen(&next.partition, len, route);
-        Some((span, WindowRead::begin_early(table, span.section)?))
+        Some((span, WindowRead::begin_early(table, span.section, self.options)?))
     }
 }

@@ -5,7 +5,7 @@ use super::ReadOptions;
 use crate::cache::{BlockKey, Reservation};
 use crate::error::Result;
 use crate::table::footer::Section;
-use crate::table::reader::Table;
+use crate::table::reader::{ReadPurpose, Table};
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use pinion_runtime::fs::ReadBuffer;
@@ -42,19 +42,22 @@ pub(in crate::table) struct WindowRead {
 impl WindowRead {
     /// Begins a read that the caller waits for next.
     pub(in crate::table) fn begin(table: &Table, part: Section, options: ReadOptions) -> Self {
-        Self::new(table, part, options == ReadOptions::Scan, None)
+        Self::new(table, part, ReadPurpose::Call.unless_bulk(options), None)
     }
 
     /// Begins a read that is needed later, if the cache has room for it.
-    pub(in crate::table) fn begin_early(table: &Table, part: Section) -> Option<Self> {
+    pub(in crate::table) fn begin_early(
+        table: &Table,
+        part: Section,
+        options: ReadOptions,
+    ) -> Option<Self> {
         let room = table.reserve_ahead(part.len as usize)?;
-        // It is not timed, because nobody notes when it ends.
-        Some(Self::new(table, part, false, Some(room)))
+        Some(Self::new(table, part, ReadPurpose::Ahead.unless_bulk(options), Some(room)))
     }
 
-    fn new(table: &Table, part: Section, is_timed: bool, room: Option<Reservation>) -> Self {
+    fn new(table: &Table, part: Section, purpose: ReadPurpose, room: Option<Reservation>) -> Self {
         let (start, table) = (table.block_key(part.offset), table.clone());
-        let mut bytes = async move { table.read_for(part, is_timed).await }.boxed_local();
+        let mut bytes = async move { table.read_for(part, purpose).await }.boxed_local();
         if let Some(result) = bytes.as_mut().now_or_never() {
             bytes = std::future::ready(result).boxed_local();
         }

@@ -106,7 +106,10 @@ impl Sampler {
         let block = match place.and_then(|place| self.remove(place)) {
             Some(block) => block,
             None if is_index => table.read_partition(section).await?.0,
-            None => table.unseal_block(&table.read_for(section, false).await?, section.offset)?,
+            None => {
+                let frame = table.read_for(section, super::ReadPurpose::Background).await?;
+                table.unseal_block(&frame, section.offset)?
+            }
         };
         self.kept_bytes += block.byte_len();
         self.kept.push_back((key, block.clone()));

@@ -244,7 +244,8 @@ impl PieceReader<'_> {
     }
 
     async fn read_early(&self, part: Option<Section>) {
-        if let Some(read) = part.and_then(|it| WindowRead::begin_early(self.value.table(), it)) {
+        let begin = |it| WindowRead::begin_early(self.value.table(), it, self.value.reader.options);
+        if let Some(read) = part.and_then(begin) {
             self.value.reader.early.set(Some(read));
             // The core submits reads between two tasks.
             after_ready_tasks().await;
