@@ -16,11 +16,12 @@
 //! - A cut connection drops its handlers; a handler holds only a reply channel.
 //! - A `Finish` cancels a read. A client's write that was delivered runs to its end: libraries send
 //!   `Finish` for every promise that the program drops.
-//! - No call begins that the connection's session has no right to (`guard`, `permits`).
-//! - A call above its user's rates waits, and is then refused (`throttle`).
+//! - No call begins that the connection's session has no right to, and a call above its user's
+//!   rates waits and is then refused (`admission`).
 //! - Answers with data say `noFinishNeeded`, so that nothing is kept for them.
 
 mod acknowledgements;
+mod admission;
 mod caller;
 mod calls;
 mod clipped;
@@ -30,39 +31,35 @@ mod dispatch;
 mod exports;
 mod failed_answers;
 mod farewell;
-mod guard;
 mod hosted;
 mod inbox;
 mod page_answer;
-mod permits;
 mod plain_message;
 mod pool;
 mod presence;
-mod priority;
 mod queue;
 mod room;
-mod throttle;
 mod tickets;
-mod turns;
 mod unsent;
 mod work;
 
 use crate::connection::frame::FrameError;
 use crate::convert::addresses::{self, Addresses};
 use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService};
+pub use admission::permits::check_range;
+#[doc(hidden)]
+pub use admission::{Activity, HeldBack};
+use admission::{Admission, guard};
 #[doc(hidden)]
 pub use caller::{Caller, CallerId};
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
 use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-pub use permits::check_range;
 use pinion_security::{Barred, Session};
 use pinion_types::StoreId;
 pub use pool::{Crowded, Pool, Traffic};
 #[doc(hidden)]
 pub use presence::{Presence, Weight};
-#[doc(hidden)]
-pub use priority::Activity;
 pub use queue::ReadyGets;
 #[doc(hidden)]
 pub use queue::{PlainCalls, PlainGet};
@@ -72,8 +69,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
-#[doc(hidden)]
-pub use throttle::HeldBack;
 pub use tickets::{Ticket, Tickets};
 
 /// What a store serves to its connections.
@@ -219,7 +214,7 @@ where
     let plain = queue::QueueEnd::new(services.clone(), room.clone());
     let membership = pool.join(&room);
     let mut connection = Connection::new(stream, limits, membership, &room, plain, start, judge);
-    connection.guard = guard::Guard::new(session);
+    connection.admission = Admission::new(session);
     connection.exports.host = services.txn.host(&room);
     let services = services.clone();
     let addresses: Addresses = Rc::new(move |store| services.raw.address_of(store));

@@ -3,22 +3,22 @@
 //! Hot path. What must not happen here for each call: a system call, a task switch, a timer, a copy
 //! of the message.
 
+mod admitted;
 mod plain;
 mod watch;
 
 use super::ConnectionError;
 use super::acknowledgements::Acknowledgements;
+use super::admission::Admission;
+use super::admission::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX};
+use super::admission::methods::Rule;
 use super::calls::Calls;
 use super::cork::Cork;
 use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
-use super::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX, Guard};
 use super::pool::Membership;
-use super::priority::Priority;
 use super::queue::QueueEnd;
 use super::room::AnswerRoom;
-use super::throttle::Throttle;
-use super::turns::Usage;
 use super::unsent::Unsent;
 use super::work::{Answered, Task};
 use crate::calls::raw::method::RawMethod;
@@ -67,16 +67,12 @@ pub(super) struct Connection<S, F, M, J> {
     has_unpolled_write: bool,
     pub(super) exports: Exports,
     pub(super) failed: FailedAnswers,
-    pub(super) guard: Guard,
-    /// `None` unless the peer's user has a limit on its rates.
-    pub(super) throttle: Option<Box<Throttle>>,
+    pub(super) admission: Admission,
     watch: Watch,
     pub(super) membership: Membership,
     /// Room for the answers that other cores send.
     pub(super) room: AnswerRoom,
     unsent: Unsent,
-    pub(super) usage: Usage,
-    pub(super) priority: Priority,
     acknowledgements: Acknowledgements,
     cork: Cork,
     ended: bool,
@@ -112,8 +108,7 @@ where
             has_unpolled_write: false,
             exports: Exports::new(),
             failed: FailedAnswers::default(),
-            guard: Guard::new(None),
-            throttle: None,
+            admission: Admission::new(None),
             watch: Watch {
                 timer: None,
                 check: now,
@@ -125,8 +120,6 @@ where
             room: room.clone(),
             unsent: Unsent::default(),
             limits,
-            usage: Usage::default(),
-            priority: Priority::default(),
             acknowledgements: Acknowledgements::default(),
             cork: Cork::default(),
             ended: false,
@@ -136,8 +129,7 @@ where
     /// One turn. Ready when the connection is over.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let now = now();
-        let _sight = self.guard.begin_turn(now);
-        self.review_limit();
+        let _sight = self.admission.begin_turn(self.room.presence(), now);
         let membership = self.membership.check(context);
         if self.membership.update_limits(&mut self.limits) {
             self.watch.check = now;
@@ -150,12 +142,12 @@ where
         let is_link = self.exports.has_link();
         let is_free = is_link || membership.is_err();
         let busy_percent = self.limits.busy_percent;
-        if !is_free && !self.membership.turns().may_run(&mut self.usage, now, busy_percent, context)
+        if !is_free && !self.admission.may_run(self.membership.turns(), now, busy_percent, context)
         {
             return Poll::Pending;
         }
         self.membership.begin_turn(now);
-        let calls_before = self.usage.calls();
+        let calls_before = self.admission.recent_calls();
         self.set_bounds(if is_link { usize::MAX } else { self.membership.allowance() });
         self.review_priority();
         let turn = match membership {
@@ -168,8 +160,8 @@ where
             },
             Err(error) => Poll::Ready(Err(error)),
         };
-        self.membership.count_calls(self.usage.calls() - calls_before);
-        if self.throttle.is_some() {
+        self.membership.count_calls(self.admission.recent_calls() - calls_before);
+        if self.admission.is_limited() {
             self.end_limited_turn(context, now);
         }
         if !is_link && self.membership.is_pool_tight() {
@@ -179,7 +171,7 @@ where
         }
         self.report_held();
         if !is_link {
-            self.membership.turns().has_run(&mut self.usage, now);
+            self.admission.has_run(self.membership.turns(), now);
         }
         match turn {
             Poll::Ready(Err(error)) => {
@@ -208,13 +200,13 @@ where
             && self.send.len() == 0
             && !self.has_plain_work()
             && self.calls.are_all_waiting()
-            && !self.priority.has_held_calls()
+            && !self.admission.has_held_calls()
             && !self.exports.has_link()
     }
 
     /// Whether a session that takes no new work has finished what it had begun, or had its time.
     fn has_ended_session(&self, now: Instant) -> bool {
-        self.guard.ending_since().is_some_and(|since| {
+        self.admission.guard().ending_since().is_some_and(|since| {
             let holds_nothing = !self.exports.has_opened() && self.room.tickets().held_bytes() == 0;
             let is_late = now.since(since) >= ENDING_MAX && !self.has_plain_work();
             is_late || (self.is_quiet() && holds_nothing)
@@ -235,7 +227,7 @@ where
 
     /// Whether all calls that have begun are answered.
     fn is_quiet(&self) -> bool {
-        self.calls_in_flight() + self.waiting_bytes() + self.send.len() == 0
+        self.calls_in_flight() + self.admission.waiting_bytes() + self.send.len() == 0
             && !self.has_plain_work()
     }
 
@@ -286,7 +278,7 @@ where
         now: Instant,
     ) -> Result<bool, ConnectionError> {
         self.room.presence().set_full(self.is_full(), now);
-        let holds_too_much = self.waiting_bytes() >= self.bytes_in_flight_max;
+        let holds_too_much = self.admission.waiting_bytes() >= self.bytes_in_flight_max;
         if self.is_at_bound() || holds_too_much {
             // A peer that is not read is not silent.
             if self.has_used_allowance() || holds_too_much {
@@ -305,7 +297,7 @@ where
             Poll::Ready(Ok(count)) => {
                 self.receive.filled(count);
                 self.membership.received(count);
-                self.usage.add_bytes(count);
+                self.admission.count_bytes(count);
                 self.watch.received = now;
                 self.room.presence().hear(now);
                 Ok(true)
@@ -332,7 +324,7 @@ where
             + self.send.capacity().saturating_sub(self.unsent.bytes())
             + (self.calls.held_bytes() - uncounted)
             + self.room.bytes()
-            + self.waiting_bytes()
+            + self.admission.waiting_bytes()
             + self.room.tickets().held_bytes()
             + self.plain.inbox.borrow().held_bytes()
     }
@@ -364,7 +356,7 @@ where
 
     /// Handles the messages that are there whole, up to a bound. Says whether there were any.
     fn start_calls(&mut self, now: Instant) -> Result<bool, ConnectionError> {
-        let mut any = self.throttle.is_some() && self.start_waiting_calls(now)?;
+        let mut any = self.admission.is_limited() && self.start_waiting_calls(now)?;
         // The buffer goes out and back, so that readers on it and the rest of the connection are
         // apart.
         let mut receive = std::mem::take(&mut self.receive);
@@ -374,7 +366,7 @@ where
             }
             let bytes_max = match self.exports.has_link() {
                 true => LINK_MESSAGE_BYTES_MAX,
-                false if self.guard.is_anonymous() => ANONYMOUS_BYTES_MAX,
+                false if self.admission.guard().is_anonymous() => ANONYMOUS_BYTES_MAX,
                 false => self.limits.message_bytes_max,
             };
             match receive.first(bytes_max) {
@@ -402,7 +394,7 @@ where
     }
 
     /// Starts a call that is charged `bytes` bytes.
-    pub(super) fn start(&mut self, question: u32, bytes: usize, mut task: Task) {
+    pub(super) fn start(&mut self, question: u32, bytes: usize, rule: Rule, mut task: Task) {
         // The last places are for calls that end soon: the owner of a lock may be behind them.
         if let Task::Txn(call) = &mut task
             && 8 * self.calls_in_flight() >= WAITERS_EIGHTHS_MAX * self.limits.calls_in_flight_max
@@ -410,27 +402,27 @@ where
             call.shorten_wait();
         }
         // A wrong token must not keep a place that a caller with an identity needs.
-        if !self.guard.is_anonymous() {
+        if !self.admission.guard().is_anonymous() {
             self.membership.called(self.watch.received);
         }
         let is_for_data = task.is_for_data();
         for _ in 0..task.callers() {
-            self.usage.add_call(is_for_data);
+            self.admission.count_call(is_for_data);
         }
         // The writes in the queue came first.
         if task.is_raw_write() {
             self.collect_plain();
         }
-        self.start_counted(question, bytes, task);
+        self.start_counted(question, bytes, rule, task);
     }
 
-    fn start_counted(&mut self, question: u32, bytes: usize, task: Task) {
+    fn start_counted(&mut self, question: u32, bytes: usize, rule: Rule, task: Task) {
         self.acknowledgements.note(&task, bytes);
         self.has_unpolled_write |= task.is_raw_write();
         self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
-        let (may_postpone, may_cancel) = (!task.takes_latches(), task.may_cancel());
+        let (may_postpone, may_cancel) = (!task.takes_latches(), rule.may_cancel(&task));
         let is_dependent = matches!(task, Task::Txn(_) | Task::Hosted(_) | Task::Watch(_));
-        let future = self.future_of(question, bytes, task);
+        let future = self.future_of((question, bytes, rule), task);
         let place = self.calls.start(question, bytes, future);
         (place.may_postpone, place.may_cancel) = (may_postpone, may_cancel);
         if is_dependent {
@@ -459,9 +451,7 @@ where
                 break;
             }
         }
-        if let Some(throttle) = &mut self.throttle {
-            throttle.pay_answers(self.cork.answers - answers, self.send.len() - unsent);
-        }
+        self.admission.pay_answers(self.cork.answers - answers, self.send.len() - unsent);
         self.has_unpolled_write &= !self.calls.are_all_waiting();
         any
     }
@@ -488,7 +478,7 @@ where
                         self.send.compact();
                     }
                     self.membership.sent(count);
-                    self.usage.add_bytes(count);
+                    self.admission.count_bytes(count);
                 }
                 Poll::Ready(Err(error)) => return Err(error.into()),
             }

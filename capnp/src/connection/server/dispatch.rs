@@ -2,10 +2,12 @@
 
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
-use super::guard::Guard;
+use super::admission::guard::Guard;
+use super::admission::methods::Rule;
+use super::admission::{Arrival, Resumed, permits};
 use super::plain_message::PlainMessage;
 use super::work::{Answered, Loader, Task};
-use super::{ConnectionError, Ticket, hosted, permits};
+use super::{ConnectionError, Ticket, hosted};
 use crate::calls::admin::{Admin, AdminCall};
 use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
@@ -14,7 +16,7 @@ use crate::calls::raw::request::{read_pairs, read_plain, read_request};
 use crate::calls::txn::hosted::wire::{BEGIN, LOCK, LOCK_FREE, REGIONS, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::{Watch, WatchCall};
-use crate::connection::frame::MessageReader;
+use crate::connection::frame::{MessageReader, read_message};
 use crate::connection::methods::{
     BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_BOUND_ANSWERS,
     PINION_DESCRIBE, PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK,
@@ -27,7 +29,7 @@ use crate::convert::region::read_family;
 use crate::generated::{link_capnp, pinion_capnp, raw_capnp};
 use crate::interface::{Interface, MESSAGE_WORDS, Message, read_call};
 use crate::{Context, LinkHello, Operations, RawCall, Refusal, RequestLimits};
-use capnp::any_pointer;
+use capnp::{Word, any_pointer};
 use capnp_rpc::rpc_capnp::{call, disembargo, exception, message, message_target};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::Instant;
@@ -63,14 +65,14 @@ where
         let PlainMessage { question, export, operation, timeout_ms } = plain;
         let may_start = matches!(self.exports.imported(export), Some(Target::Raw))
             && self.check_question(question).is_ok()
-            && self.throttle.as_mut().is_none_or(|it| it.pay_plain(message.len(), now));
+            && self.admission.pay_plain(message.len(), now);
         if !may_start {
             return false;
         }
         let plain = (operation, Context::default(), timeout_ms);
         let is_queued = self.queue_plain(question, plain, now);
-        if !is_queued && let Some(throttle) = &mut self.throttle {
-            throttle.undo_plain(message.len());
+        if !is_queued {
+            self.admission.undo_plain(message.len());
         }
         is_queued
     }
@@ -94,7 +96,7 @@ where
                 }
                 if self.calls.finish(question)
                     || self.plain.inbox.borrow_mut().finish(question)
-                    || self.throttle.as_mut().is_some_and(|it| it.cancel(question))
+                    || self.admission.cancel(question)
                 {
                     self.send.push(&rpc::canceled(question));
                 } else {
@@ -172,9 +174,9 @@ where
         let id = call.get_question_id();
         self.check_question(id)?;
         let target = self.target_of(call)?;
-        if let (Some(throttle), Ok(target)) = (&mut self.throttle, &target) {
-            let room = (&mut self.send, self.bytes_in_flight_max);
-            if !throttle.admit((call, bytes), target, room, now) {
+        if let Ok(target) = &target {
+            let arrival = Arrival { call, message: bytes, target, now };
+            if !self.admission.pay_call(&arrival, &mut self.send, self.bytes_in_flight_max) {
                 return Ok(());
             }
         }
@@ -182,14 +184,12 @@ where
         self.start_call(question, call, target)
     }
 
-    /// Starts a call that has waited for its user's limit since `arrived`.
-    pub(super) fn resume_call(
-        &mut self,
-        reader: &MessageReader<'_>,
-        target: Target,
-        bytes: usize,
-        arrived: Instant,
-    ) -> Result<(), ConnectionError> {
+    /// Starts a call that has waited for its user's limit.
+    pub(super) fn resume_call(&mut self, resumed: Resumed) -> Result<(), ConnectionError> {
+        let Resumed { message, target, arrived } = resumed;
+        let message = Word::words_to_bytes(&message);
+        let bytes = message.len();
+        let reader = read_message(message)?;
         let message::Call(call) = reader.get_root::<message::Reader<'_>>()?.which()? else {
             unreachable!("only calls wait")
         };
@@ -208,7 +208,7 @@ where
     ) -> Result<(), ConnectionError> {
         let method = (call.get_interface_id(), call.get_method_id());
         let params = call.get_params()?.get_content();
-        let admitted = self.guard.admit(question.id, method);
+        let admitted = self.admission.guard().admit(question.id, method);
         // A missing right says more than the missing capability that follows from it.
         let (target, admitted) = match (target, admitted) {
             (Err(_), Err(denial)) => (Err(denial), Ok(())),
@@ -278,15 +278,15 @@ where
         params: any_pointer::Reader<'_>,
     ) -> Result<(), Message> {
         let (id, limits) = (question.id, &self.limits.request);
+        let rule = Rule::of(method).ok_or_else(|| rpc::no_such_method(id))?;
         let task = match (target, method) {
             (Target::Pinion, (PINION, PINION_LOGIN)) => {
-                let tried = self.guard.log_in(id, &read_call(id, params, limits)?);
-                self.room.presence().caller().identify(self.guard.session());
-                self.review_limit();
-                tried?
+                let login = read_call(id, params, limits)?;
+                self.admission.try_token(self.room.presence(), |guard| guard.log_in(id, &login))?
             }
             (Target::Pinion, (PINION, PINION_ENROLL)) => {
-                self.guard.enroll(id, read_call(id, params, limits)?)?
+                let call = read_call(id, params, limits)?;
+                self.admission.try_token(self.room.presence(), |guard| guard.enroll(id, call))?
             }
             (Target::Pinion, (PINION, method)) => return self.hand_out(id, method, params),
             (Target::Raw, (RAW, BULK_LOAD)) => {
@@ -300,10 +300,10 @@ where
             }
             (Target::Raw, (RAW, method)) => return self.begin_raw(question, method, params),
             (Target::Loader(loader), (LOADER, method)) => {
-                begin_load(loader, &self.guard, id, method, params, limits)?
+                begin_load(loader, self.admission.guard(), id, method, params, limits)?
             }
             (Target::Admin, (Admin::ID, method)) => {
-                self.guard.check_admin(id, AdminCall::read(id, method, params, limits)?, params)?
+                self.admission.guard().check_admin(id, AdminCall::read(id, method, params, limits)?, params)?
             }
             (Target::Link, (Link::ID, method)) => {
                 Task::Link(Box::new(LinkCall::read(id, method, params, limits)?))
@@ -314,10 +314,10 @@ where
             (Target::Watch, (Watch::ID, method)) => {
                 Task::Watch(Box::new(WatchCall::read(id, method, params, limits)?))
             }
-            _ => return self.begin_hosted(question, target, method, params),
+            _ => return self.begin_hosted(question, target, (method, rule), params),
         };
-        let task = self.guard.check(id, task)?;
-        self.start(id, question.bytes, task);
+        let task = self.admission.guard().check(id, task)?;
+        self.start(id, question.bytes, rule, task);
         Ok(())
     }
 
@@ -325,7 +325,7 @@ where
         &mut self,
         question: Question,
         target: &Target,
-        method: (u64, u16),
+        (method, rule): ((u64, u16), Rule),
         params: any_pointer::Reader<'_>,
     ) -> Result<(), Message> {
         let (id, limits) = (question.id, &self.limits.request);
@@ -333,17 +333,17 @@ where
             // Its results have the layout of those of `Pinion.txnKv`.
             (Target::Host(_), (TXN, REGIONS)) => return self.hand_out(id, PINION_TXN, params),
             (Target::Host(host), (TXN, BEGIN)) => {
-                hosted::begin(&**host, &self.guard, &mut self.exports, id, params)?
+                hosted::begin(&**host, self.admission.guard(), &mut self.exports, id, params)?
             }
             (Target::Host(host), (TXN, method)) => {
-                hosted::single(&**host, &self.guard, id, method, params, limits, question.waited)?
+                hosted::single(&**host, self.admission.guard(), id, method, params, limits, question.waited)?
             }
             (Target::Transaction(transaction), (TRANSACTION, method)) => {
-                hosted::step(&**transaction, &self.guard, id, method, params, limits)?
+                hosted::step(&**transaction, self.admission.guard(), id, method, params, limits)?
             }
             _ => return Err(rpc::no_such_method(id)),
         };
-        self.start(id, question.bytes, task);
+        self.start(id, question.bytes, rule, task);
         Ok(())
     }
 
@@ -365,7 +365,7 @@ where
             DecodeError::Malformed(error) => rpc::malformed(id, &error),
             DecodeError::Refused(refusal) => raw_answer(id, method, &Err(refusal)),
         })?;
-        self.guard.check_keys(id, |keys| permits::raw(keys, &request.call))?;
+        self.admission.guard().check_keys(id, |keys| permits::raw(keys, &request.call))?;
         // A forwarded scan takes room when its page is ready, and holds none while it waits.
         let answer_bytes = match &request.call {
             RawCall::Scan(_) if request.context.is_none() && self.plain.service_forwards() => 0,
@@ -376,7 +376,7 @@ where
                 .map_or(scan.bytes_max, |limit| limit.min(scan.bytes_max)),
             _ => 0,
         };
-        self.start(id, question.bytes, Task::Raw { method, request });
+        self.start(id, question.bytes, Rule::of_raw(method), Task::Raw { method, request });
         self.calls.reserve(id, answer_bytes);
         Ok(())
     }
@@ -412,15 +412,15 @@ where
             }
             PINION_DESCRIBE => {
                 let caller = self.room.presence().caller();
-                let described = caller.read_description(params, &self.guard.rights());
+                let described = caller.read_description(params, &self.admission.guard().rights());
                 described.map_err(|error| rpc::malformed(question, &error))?;
                 self.send.push(&rpc::empty(question));
             }
-            PINION_IDENTITY => self.send.push(&self.guard.identify(question)),
+            PINION_IDENTITY => self.send.push(&self.admission.guard().identify(question)),
             PINION_LINK => {
                 let hello: link_capnp::link_hello::Reader<'_> =
                     params.get_as().map_err(|error| rpc::malformed(question, &error))?;
-                self.guard.check_link(question, StoreId(hello.get_from_store_id()))?;
+                self.admission.guard().check_link(question, StoreId(hello.get_from_store_id()))?;
                 self.open_link(question, params).map_err(|error| refuse_link(question, error))?;
             }
             _ => return Err(rpc::no_such_method(question)),

@@ -1,10 +1,10 @@
 //! Starts the calls of hosted transactions. They reach their host as they are read, so that their
 //! order does not depend on when the connection polls them.
 
+use super::admission::guard::Guard;
+use super::admission::permits;
 use super::exports::{Exports, grant_message};
-use super::guard::Guard;
 use super::page_answer::PageAnswer;
-use super::permits;
 use super::work::{Answered, Task};
 use crate::RequestLimits;
 use crate::calls::txn::hosted::wire::{LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE};

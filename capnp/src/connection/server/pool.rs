@@ -14,8 +14,8 @@
 
 mod clients;
 
+use super::admission::Turns;
 use super::caller::Meter;
-use super::turns::Turns;
 use super::{AnswerRoom, CallerId, ConnectionError, HeldBack};
 use pinion_runtime::{Instant, now, wall_clock};
 use std::cell::{Cell, RefCell};

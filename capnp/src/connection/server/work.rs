@@ -128,28 +128,11 @@ impl Task {
 
     /// Whether the call may write raw keys.
     pub(super) fn is_raw_write(&self) -> bool {
-        matches!(self, Self::Raw { .. } | Self::Each(_) | Self::Chunk { .. }) && !self.may_cancel()
-    }
-
-    /// Whether a `Finish` may cancel the call. It may not if the caller could later take a change
-    /// for done that was dropped or left half done.
-    pub(super) fn may_cancel(&self) -> bool {
         match self {
-            Self::Raw { request, .. } => !request.call.is_write(),
-            Self::Each(call) => !call.is_write(),
-            // Later calls of a load wait for `done`, and through it for the chunks before it.
-            // A hosted call stays in its transaction's queue, so it must count until it ends.
-            Self::Chunk { .. }
-            | Self::LoadDone { .. }
-            | Self::Admin(_)
-            | Self::Hosted(_)
-            | Self::Guarded(_) => false,
-            // A store takes a call that it has given up for failed. A ticket's part goes on.
-            Self::Link(_) | Self::Outcome(_) | Self::Watch(_) => true,
-            Self::Txn(call) => {
-                matches!(**call, TxnCall::GetTimestamps(_) | TxnCall::LockKeys(_))
-                    || !self.takes_latches()
-            }
+            Self::Raw { request, .. } => request.call.is_write(),
+            Self::Each(call) => call.is_write(),
+            Self::Chunk { .. } => true,
+            _ => false,
         }
     }
 

@@ -1,6 +1,6 @@
 //! A connection's use of the core's queue of plain calls. It is on the hot path.
 
-use super::{Answered, Connection, Task};
+use super::{Answered, Connection, Rule, Task};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::request::request_words;
 use crate::connection::server::inbox::Returned;
@@ -37,8 +37,8 @@ where
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
         let is_first = !self.plain.has_queued();
-        if self.priority.is_held
-            || !self.guard.admits_plain(operation)
+        if self.admission.holds_new_calls()
+            || !self.admission.guard().admits_plain(operation)
             || !self.plain.push(question, (context, operation), deadline)
         {
             return false;
@@ -46,7 +46,7 @@ where
         if is_first {
             self.membership.called(self.watch.received);
         }
-        self.usage.add_call(true);
+        self.admission.count_call(true);
         if self.plain.is_full() {
             self.collect_plain();
         }
@@ -67,7 +67,7 @@ where
     pub(super) fn offer_room(&self) {
         let room_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
         self.plain.inbox.borrow_mut().room_bytes = room_bytes;
-        self.room.presence().set_load(self.usage.weight(), self.calls_in_flight());
+        self.room.presence().set_load(self.admission.weight(), self.calls_in_flight());
     }
 
     /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
@@ -83,9 +83,7 @@ where
         let unsent = self.send.len();
         let answers = inbox.take_answers(&mut self.send);
         self.cork.answers += answers;
-        if let Some(throttle) = &mut self.throttle {
-            throttle.pay_answers(answers, self.send.len() - unsent);
-        }
+        self.admission.pay_answers(answers, self.send.len() - unsent);
         let returned = inbox.take_returned();
         drop(inbox);
         for (question, method, outcome) in returned {
@@ -93,7 +91,8 @@ where
                 Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
                 Returned::Call(request) => {
                     let bytes = request_words(&request) * 8;
-                    self.start_counted(question, bytes, Task::Raw { method, request });
+                    let task = Task::Raw { method, request };
+                    self.start_counted(question, bytes, Rule::of_raw(method), task);
                 }
             }
         }

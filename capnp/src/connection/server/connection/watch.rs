@@ -58,12 +58,13 @@ where
         context: &mut Context<'_>,
         now: Instant,
     ) -> Poll<Result<(), ConnectionError>> {
-        let is_provisional = self.guard.is_anonymous() || self.guard.ending_since().is_some();
+        let is_provisional = self.admission.guard().is_anonymous()
+            || self.admission.guard().ending_since().is_some();
         let is_far = is_provisional && self.watch.check.since(now) > PAUSE_PROVISIONAL;
         if now < self.watch.check && !is_far {
             return Poll::Pending;
         }
-        if self.guard.is_overdue(now) {
+        if self.admission.guard().is_overdue(now) {
             self.say_why(context, &ConnectionError::NoLogin);
             return Poll::Ready(Err(ConnectionError::NoLogin));
         }

@@ -3,21 +3,20 @@
 //! Hot path. A peer with the right to all keys costs one comparison for each call, and a user with
 //! prefixes one binary search for each key.
 
+use super::methods::Rule;
 use super::permits::{self, Permit};
-use super::work::{Answered, Guarded, Task};
 use crate::Operation;
 use crate::calls::admin::AdminCall;
 use crate::calls::identity::{Enroll, Identity, LimitedIdentity, Login};
 use crate::calls::raw::method::RawMethod;
-use crate::calls::txn::hosted::wire::TRANSACTION;
-use crate::calls::txn::{TxnCall, TxnKv};
+use crate::calls::txn::TxnCall;
 use crate::calls::watch::WatchCall;
-use crate::connection::methods::{LOADER, PINION, PINION_LIMITS, RAW, RAW_OUTCOME};
+use crate::connection::methods::RAW;
 use crate::connection::rpc;
+use crate::connection::server::work::{Answered, Guarded, Task};
 use crate::convert::sight;
 use crate::generated::admin_capnp::join_request;
-use crate::interface::{Interface, Message, Method, write_answer};
-use crate::server::Ticket;
+use crate::interface::{Message, write_answer};
 use capnp_rpc::rpc_capnp::exception;
 use pinion_runtime::{Instant, now, sleep};
 use pinion_security::audit::Event;
@@ -28,17 +27,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a connection may stay without an identity.
-pub(super) const LOGIN_MAX: Duration = Duration::from_secs(10);
+pub(in crate::connection::server) const LOGIN_MAX: Duration = Duration::from_secs(10);
 /// Bytes of a message until then.
-pub(super) const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
+pub(in crate::connection::server) const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
 /// Tokens that one connection may try.
 const TRIES_MAX: u32 = 3;
 /// How long the answer to the first wrong token takes. It doubles with each further one.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a connection that is ending may finish its work.
-pub(super) const ENDING_MAX: Duration = Duration::from_secs(5);
+pub(in crate::connection::server) const ENDING_MAX: Duration = Duration::from_secs(5);
 
-pub(super) struct Guard {
+pub(in crate::connection::server) struct Guard {
     /// `None` for a server that checks nobody.
     session: Option<Session>,
     rights: Rc<Rights>,
@@ -74,43 +73,39 @@ impl Guard {
         self.session.as_ref()
     }
 
-    pub(super) fn rights(&self) -> Rc<Rights> {
+    pub(in crate::connection::server) fn rights(&self) -> Rc<Rights> {
         self.rights.clone()
     }
 
     /// The name by which the peer owns leases. It is empty if the peer has all keys.
-    pub(super) fn user(&self) -> String {
+    pub(in crate::connection::server) fn user(&self) -> String {
         let session = self.session.as_ref().filter(|_| !self.rights.has_all_keys());
         let who = session.map_or("", Session::who);
         who.strip_prefix("user ").unwrap_or(who).to_owned()
     }
 
     #[inline]
-    pub(super) fn is_anonymous(&self) -> bool {
+    pub(in crate::connection::server) fn is_anonymous(&self) -> bool {
         *self.rights == Rights::Anonymous
     }
 
     /// Whether the peer has had its time to log in.
-    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+    pub(in crate::connection::server) fn is_overdue(&self, now: Instant) -> bool {
         self.is_anonymous() && self.ending_since().is_none() && now.since(self.begun) >= LOGIN_MAX
     }
 
     #[inline]
-    pub(super) fn ending_since(&self) -> Option<Instant> {
+    pub(in crate::connection::server) fn ending_since(&self) -> Option<Instant> {
         self.session.as_ref()?.ending_since()
     }
 
     /// Checks a call by its method. An error is its answer.
-    pub(super) fn admit(&self, question: u32, method: (u64, u16)) -> Result<(), Message> {
-        const OUTCOME: u16 = <Ticket as Method<TxnKv>>::NUMBER;
-        let goes_on = matches!(
-            method,
-            (RAW, RAW_OUTCOME)
-                | (TxnKv::ID, OUTCOME)
-                | (LOADER | TRANSACTION, _)
-                | (PINION, PINION_LIMITS)
-        );
-        if !goes_on && self.ending_since().is_some() {
+    pub(in crate::connection::server) fn admit(
+        &self,
+        question: u32,
+        method: (u64, u16),
+    ) -> Result<(), Message> {
+        if self.ending_since().is_some() && !Rule::of(method).is_some_and(|it| it.is_continuing) {
             return Err(rpc::exception(question, exception::Type::Overloaded, rpc::RIGHTS_CHANGED));
         }
         match *self.rights {
@@ -121,7 +116,7 @@ impl Guard {
 
     /// Whether a raw get, put or delete would pass all checks. No denial is counted.
     #[inline]
-    pub(super) fn admits_plain(&self, operation: Operation<'_>) -> bool {
+    pub(in crate::connection::server) fn admits_plain(&self, operation: Operation<'_>) -> bool {
         let method = RawMethod::of_operation(operation.kind);
         let access = if method == RawMethod::Get { Access::Read } else { Access::Write };
         let has_rights = || {
@@ -132,7 +127,7 @@ impl Guard {
     }
 
     /// Checks the keys of a call, if the peer has prefixes.
-    pub(super) fn check_keys(
+    pub(in crate::connection::server) fn check_keys(
         &self,
         question: u32,
         check: impl FnOnce(&Prefixes) -> Permit,
@@ -141,13 +136,21 @@ impl Guard {
     }
 
     /// Checks in whose name a link is opened.
-    pub(super) fn check_link(&self, question: u32, from: StoreId) -> Result<(), Message> {
+    pub(in crate::connection::server) fn check_link(
+        &self,
+        question: u32,
+        from: StoreId,
+    ) -> Result<(), Message> {
         let Rights::Store(own) = *self.rights else { return Ok(()) };
         self.answer(question, permits::own_name(own, from))
     }
 
     /// Checks a call by its parameters, and narrows it to what the peer may see.
-    pub(super) fn check(&self, question: u32, mut task: Task) -> Result<Task, Message> {
+    pub(in crate::connection::server) fn check(
+        &self,
+        question: u32,
+        mut task: Task,
+    ) -> Result<Task, Message> {
         match (&mut task, &*self.rights) {
             (Task::Each(call), _) => {
                 let operations = call.operations.operations();
@@ -173,7 +176,7 @@ impl Guard {
     }
 
     /// The same for a call of `Admin`, which was read from `params`.
-    pub(super) fn check_admin(
+    pub(in crate::connection::server) fn check_admin(
         &self,
         question: u32,
         call: AdminCall,
@@ -209,7 +212,7 @@ impl Guard {
     }
 
     /// The answer to `identity`.
-    pub(super) fn identify(&self, question: u32) -> Message {
+    pub(in crate::connection::server) fn identify(&self, question: u32) -> Message {
         let name = self.session.as_ref().map_or("anybody", Session::who).to_owned();
         let identity = Identity { name, rights: (*self.rights).clone() };
         let limit = self.session.as_ref().and_then(Session::limit).unwrap_or_default().1;
@@ -217,7 +220,11 @@ impl Guard {
     }
 
     /// Tries a token. The error is the answer, if that is due at once.
-    pub(super) fn log_in(&mut self, question: u32, Login(token): &Login) -> Result<Task, Message> {
+    pub(in crate::connection::server) fn log_in(
+        &mut self,
+        question: u32,
+        Login(token): &Login,
+    ) -> Result<Task, Message> {
         let pause = self.begin_try(question)?;
         let why = match self.session.as_mut().map(|session| session.log_in(token)) {
             Some(Ok(())) => {
@@ -241,7 +248,11 @@ impl Guard {
     }
 
     /// Lets a new store try its join token.
-    pub(super) fn enroll(&mut self, question: u32, call: Enroll) -> Result<Task, Message> {
+    pub(in crate::connection::server) fn enroll(
+        &mut self,
+        question: u32,
+        call: Enroll,
+    ) -> Result<Task, Message> {
         if !self.is_anonymous() {
             self.answer(question, Err("spend a join token".to_owned()))?;
         }

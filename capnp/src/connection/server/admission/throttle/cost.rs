@@ -1,30 +1,21 @@
-//! Which calls count against a user's limit, and how each is refused.
-//!
-//! A user cannot call `TxnKv` for keys, nor `Link`, so neither appears here.
+//! What a call counts against its user's limit, and how it is refused.
 
-use crate::calls::admin::{Admin, AskUsage};
 use crate::calls::raw::answer::error_of_answer;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::txn::hosted::wire::{
-    ATOMIC_WRITE, COMMIT, DELETE_RANGE, GET, LEASE, LOCK, LOCK_FREE, RESTART, ROLLBACK, Results,
-    SCAN, TRANSACTION, TXN, TXN_GET, TXN_SCAN, WRITE,
-};
-use crate::calls::watch::{Next, Watch};
-use crate::connection::methods::{LOADER, LOADER_DONE, LOADER_PUT, RAW, RAW_EACH};
+use crate::calls::txn::hosted::wire::Results;
 use crate::connection::rpc;
+use crate::connection::server::admission::methods::Counted;
 use crate::convert::millis32;
 use crate::generated::admin_capnp::usage_answer;
 use crate::generated::watch_capnp::{next_answer, next_request};
 use crate::generated::{raw_capnp as raw, txn_capnp as txn};
-use crate::interface::{Interface, MESSAGE_WORDS, Message, Method};
+use crate::interface::{MESSAGE_WORDS, Message};
 use capnp::any_pointer::Reader;
 use capnp_rpc::rpc_capnp::exception;
 use std::time::Duration;
 
 /// The `code` of a `serverBusy` that a limit has caused. Clients compare it.
 const RATE_LIMITED: &str = "rateLimited";
-const ADMIN_USAGE: u16 = <AskUsage as Method<Admin>>::NUMBER;
-const WATCH_NEXT: u16 = <Next as Method<Watch>>::NUMBER;
 
 /// The throttle charges a call, and decides how long it may wait, by these facts.
 #[derive(Clone, Copy)]
@@ -55,7 +46,11 @@ pub(super) enum Kind {
 }
 
 /// The cost of a call. `None` if no limit concerns it.
-pub(super) fn of(method: (u64, u16), params: Reader<'_>) -> capnp::Result<Option<Cost>> {
+pub(super) fn of(
+    counted: Counted,
+    method: (u64, u16),
+    params: Reader<'_>,
+) -> capnp::Result<Option<Cost>> {
     /// The number of keys and the timeout of a request of this type.
     macro_rules! read {
         (raw::$request:ident $(, $list:ident)?) => {{
@@ -70,12 +65,14 @@ pub(super) fn of(method: (u64, u16), params: Reader<'_>) -> capnp::Result<Option
             (params.get_as::<$request>()?.$list()?.len(), 0)
         };
     }
-    let (kind, (keys, timeout_ms)) = match (method, RawMethod::of(method.1), Results::of(method)) {
-        ((RAW, RAW_EACH), ..) => {
+    let single = || Kind::Single(Results::of(method).expect("a counted call of Txn has results"));
+    let (kind, (keys, timeout_ms)) = match counted {
+        Counted::Free => return Ok(None),
+        Counted::Each => {
             let request: raw::raw_each_request::Reader<'_> = params.get_as()?;
             (Kind::Each, (request.get_operations()?.len(), 0))
         }
-        ((RAW, _), Some(method), _) => {
+        Counted::Raw(method) => {
             let size = match method {
                 RawMethod::Get | RawMethod::GetTtl => read!(raw::get_request),
                 RawMethod::Put => read!(raw::put_request),
@@ -90,37 +87,31 @@ pub(super) fn of(method: (u64, u16), params: Reader<'_>) -> capnp::Result<Option
             };
             (Kind::Raw(method), size)
         }
-        ((TXN, method), _, Some(results)) => {
-            let size = match method {
-                TXN_GET => read!(txn::get_request, get_keys),
-                TXN_SCAN => read!(txn::scan_request),
-                ATOMIC_WRITE => read!(txn::atomic_write_request, get_mutations),
-                DELETE_RANGE => read!(txn::delete_range_request),
-                LEASE if !keeps_or_ends_leases(params.get_as()?) => read!(txn::lease_request),
-                _ => return Ok(None),
-            };
-            (Kind::Single(results), size)
-        }
+        Counted::TxnGet => (single(), read!(txn::get_request, get_keys)),
+        Counted::TxnScan => (single(), read!(txn::scan_request)),
+        Counted::AtomicWrite => (single(), read!(txn::atomic_write_request, get_mutations)),
+        Counted::TxnDeleteRange => (single(), read!(txn::delete_range_request)),
+        Counted::Lease if keeps_or_ends_leases(params.get_as()?) => return Ok(None),
+        Counted::Lease => (single(), read!(txn::lease_request)),
         // `lock` has the parameters of `get`.
-        ((TRANSACTION, GET | LOCK), ..) => {
+        Counted::StepKeys => {
             (Kind::Read(Results::Get), read!(txn::transaction::get_params::Reader<'_>, get_keys))
         }
-        ((TRANSACTION, SCAN | LOCK_FREE), ..) => (Kind::Read(Results::Scan), (1, 0)),
-        ((TRANSACTION, WRITE), ..) => {
+        Counted::StepScan => (Kind::Read(Results::Scan), (1, 0)),
+        Counted::StepWrite => {
             (Kind::Write, read!(txn::transaction::write_params::Reader<'_>, get_mutations))
         }
-        ((TRANSACTION, COMMIT | RESTART), ..) => (Kind::CommitOrRestart, (0, 0)),
-        ((TRANSACTION, ROLLBACK), ..) => (Kind::Rollback, (0, 0)),
-        ((LOADER, LOADER_PUT), ..) => {
+        Counted::CommitOrRestart => (Kind::CommitOrRestart, (0, 0)),
+        Counted::Rollback => (Kind::Rollback, (0, 0)),
+        Counted::Chunk => {
             let request: raw::bulk_loader::put_params::Reader<'_> = params.get_as()?;
             (Kind::Chunk, (request.get_pairs()?.len(), 0))
         }
-        ((LOADER, LOADER_DONE), ..) => (Kind::LoadDone, (0, 0)),
-        ((Watch::ID, WATCH_NEXT), ..) => {
+        Counted::LoadDone => (Kind::LoadDone, (0, 0)),
+        Counted::Watch => {
             (Kind::Watch, (1, params.get_as::<next_request::Reader<'_>>()?.get_timeout_ms()))
         }
-        ((Admin::ID, ADMIN_USAGE), ..) => (Kind::Usage, (1, 0)),
-        _ => return Ok(None),
+        Counted::Usage => (Kind::Usage, (1, 0)),
     };
     Ok(Some(Cost { kind, calls: keys.max(1) as usize, timeout_ms }))
 }
@@ -132,12 +123,6 @@ fn keeps_or_ends_leases(request: txn::lease_request::Reader<'_>) -> bool {
 }
 
 impl Kind {
-    /// Whether a `Finish` cancels the call, as it would after its start.
-    pub(super) fn may_cancel(self) -> bool {
-        use RawMethod::{BatchGet, Get, GetTtl, Scan};
-        matches!(self, Self::Watch | Self::Raw(Get | BatchGet | Scan | GetTtl))
-    }
-
     /// The answer `serverBusy`, with a text and a code for which `Refusal` has no fields.
     pub(super) fn refusal(self, question: u32, text: &str, retry_after: Duration) -> Message {
         let mut message = rpc::message(MESSAGE_WORDS);

@@ -17,8 +17,8 @@
 //! If all connections have about the same load, none waits. A connection of low
 //! [priority](super::priority) makes no other one wait.
 
-use super::Weight;
 use super::priority::Bursts;
+use crate::connection::server::Weight;
 use pinion_runtime::{Instant, after_ready_tasks, fs, net, now, processor_time, sleep, yield_now};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -46,7 +46,7 @@ const PERIOD: Duration = Duration::from_millis(2);
 
 /// The turns of a core's connections.
 #[derive(Default)]
-pub(super) struct Turns {
+pub(in crate::connection::server) struct Turns {
     heaviest: Cell<Load>,
     /// Until when a light connection is active.
     contended_until: Cell<Instant>,
@@ -60,7 +60,7 @@ pub(super) struct Turns {
     period: Cell<(Instant, Duration)>,
     /// The heavy connections' share of the time.
     busy_percent: Cell<u32>,
-    pub(super) bursts: Rc<Bursts>,
+    pub(in crate::connection::server) bursts: Rc<Bursts>,
 }
 
 /// What a connection has used.
@@ -196,7 +196,7 @@ impl Turns {
     }
 
     /// Whether a light connection is active beside heavy ones.
-    pub(super) fn is_contended(&self, now: Instant) -> bool {
+    pub(in crate::connection::server) fn is_contended(&self, now: Instant) -> bool {
         now < self.contended_until.get()
     }
 

@@ -1,18 +1,11 @@
 //! Which calls of low priority are held, and for how long at most.
 //!
-//! - Raw calls, loads, scans, one-phase commits, and reads of watches and cursors: [`HOLD_MAX`].
-//!   Large writes among them: [`LARGE_HOLD_MAX`].
-//! - Transactional gets, and steps that leave locks: [`STEP_HOLD_MAX`], because their transaction
-//!   may have locks elsewhere.
-//! - Steps of a transaction that is known to have locks, commits, rollbacks, keep-alives,
-//!   timestamps and all other calls: never.
-//!
-//! The calls of hosted transactions are held at the leaders to which the store sends them.
+//! The table of methods gives each its longest hold. Large writes are held for longer. A step that
+//! leaves locks is held only briefly, and one of a transaction that is known to have locks never.
 
 use super::bursts::{Burst, Bursts};
-use crate::calls::admin::AdminCall;
 use crate::calls::txn::{Header, SharedCommand, TxnCall};
-use crate::calls::watch::WatchCall;
+use crate::connection::server::admission::methods::Hold;
 use crate::connection::server::work::Task;
 use crate::{RawCall, RawRequest};
 use pinion_runtime::{Instant, Semaphore, now};
@@ -39,7 +32,7 @@ const PAGE_BYTES_MAX: usize = 256 << 10;
 const LOCKERS_MAX: usize = 256;
 
 /// What a held call waits for.
-pub(super) struct Claim {
+pub(in crate::connection::server::admission) struct Claim {
     /// Its share of a burst.
     bytes: usize,
     /// When it starts without a burst.
@@ -71,25 +64,27 @@ impl Claim {
     /// the average load of the connection's calls, with their answers.
     pub(super) fn of(
         task: &mut Task,
-        message_bytes: usize,
-        usual_bytes: usize,
+        hold: Hold,
+        (message_bytes, usual_bytes): (usize, usize),
         lockers: &Lockers,
     ) -> Option<Self> {
         let is_write = task.is_raw_write() || task.takes_latches();
         let is_large = is_write && message_bytes >= LARGE_WRITE_BYTES;
-        let longest = if is_large { LARGE_HOLD_MAX } else { HOLD_MAX };
+        let longest = match hold {
+            Hold::Never => return None,
+            Hold::Step => STEP_HOLD_MAX,
+            Hold::Long if is_large => LARGE_HOLD_MAX,
+            Hold::Long => HOLD_MAX,
+        };
         let mut is_measured = true;
         let hold = match task {
             Task::Raw { request, .. } => raw_hold(request, longest),
-            Task::Each(_) | Task::Chunk { .. } => longest,
-            Task::Admin(call) if matches!(**call, AdminCall::ReadRawCursor(_)) => HOLD_MAX,
-            Task::Watch(call) if matches!(**call, WatchCall::ReadPieces(_)) => HOLD_MAX,
             Task::Txn(call) => {
                 // Its time is that of the lock's owner.
                 is_measured = !matches!(**call, TxnCall::LockKeys(_));
                 txn_hold(call, longest, lockers)?
             }
-            _ => return None,
+            _ => longest,
         };
         let line = match hold {
             _ if task.is_raw_write() => Some(Line::Writes),
@@ -127,12 +122,13 @@ fn txn_hold(call: &mut TxnCall, longest: Duration, lockers: &Lockers) -> Option<
     let (hold, header): (_, &Header) = match call {
         TxnCall::ScanCall(call) => {
             call.command.bytes_max = call.command.bytes_max.min(PAGE_BYTES_MAX);
-            (HOLD_MAX, &call.header)
+            (longest, &call.header)
         }
         TxnCall::AtomicWrite(call) => (longest, &call.header),
-        TxnCall::Get(call) => (STEP_HOLD_MAX, &call.header),
-        TxnCall::GetEach(call) => (STEP_HOLD_MAX, &call.header),
-        TxnCall::LockKeys(call) if !call.command.has_locks => (STEP_HOLD_MAX, &call.header),
+        TxnCall::Get(call) => (longest, &call.header),
+        TxnCall::GetEach(call) => (longest, &call.header),
+        TxnCall::LockKeys(call) if call.command.has_locks => return None,
+        TxnCall::LockKeys(call) => (longest, &call.header),
         TxnCall::Prewrite(call) => (of_prewrite(&call.command)?, &call.header),
         TxnCall::PrewriteComputed(call) => (of_prewrite(call.command.prewrite())?, &call.header),
         TxnCall::Commands(call) => {
@@ -141,7 +137,7 @@ fn txn_hold(call: &mut TxnCall, longest: Duration, lockers: &Lockers) -> Option<
                 Some(least.min(within(of_prewrite(&call.command)?, call.header.timeout)))
             });
         }
-        _ => return None,
+        _ => return Some(longest),
     };
     Some(within(hold, header.timeout))
 }

@@ -1,24 +1,17 @@
 //! Which right each call needs.
 //!
 //! A call is checked twice: by its method before its parameters are read, and then by what they
-//! say. A method that is not listed here needs the right to all keys, or an administrator.
+//! say. [`methods`](super::methods) has the first of these rights.
 
+use super::methods::{Need, Rule};
 use crate::calls::admin::{self, Admin, AdminCall, ChangeRules};
 use crate::calls::link::{Link, LinkCall};
-use crate::calls::raw::method::RawMethod;
-use crate::calls::txn::hosted::wire::{
-    ATOMIC_WRITE, BEGIN, DELETE_RANGE, GET, LEASE, LOCK, LOCK_FREE, OUTCOME, RESERVE, RESTART,
-    TRANSACTION, TXN, TXN_GET, TXN_SCAN,
-};
+use crate::calls::txn::hosted::wire::TXN;
 use crate::calls::txn::hosted::{Single, Step};
-use crate::calls::txn::{AskClocks, GetSafePoints, LeasedEdit, TxnCall, TxnKv};
-use crate::calls::watch::{Next, Watch, WatchCall};
-use crate::connection::methods::{
-    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_BOUND_ANSWERS,
-    PINION_DESCRIBE, PINION_ENROLL, PINION_HOST, PINION_IDENTITY, PINION_LIMITS, PINION_LINK,
-    PINION_LOGIN, PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
-};
-use crate::interface::{Interface, Method};
+use crate::calls::txn::{LeasedEdit, TxnCall, TxnKv};
+use crate::calls::watch::{Watch, WatchCall};
+use crate::connection::methods::PINION;
+use crate::interface::Interface;
 use crate::{OperationKind, Operations, RawCall};
 use pinion_security::Access::{self, Read, Write};
 use pinion_security::table::Change as AccessChange;
@@ -33,23 +26,7 @@ use pinion_types::key::Escaped;
 const SHOWN_BYTES_MAX: usize = 64;
 
 /// The error is what the caller may not do, as the rest of "… may not".
-pub(super) type Permit = Result<(), String>;
-
-/// Who may call a method.
-#[derive(Clone, Copy)]
-enum Need {
-    Nothing,
-    /// Any identity, even that of a removed store.
-    Login,
-    /// A right to some key, or a monitor.
-    Regions,
-    SomeKey(Access),
-    AllKeys,
-    Monitor,
-    Admin,
-    Store,
-    StoreOrAdmin,
-}
+pub(in crate::connection::server) type Permit = Result<(), String>;
 
 /// Whether these rights may call a method at all.
 pub(super) fn method(rights: &Rights, method: (u64, u16)) -> Permit {
@@ -74,55 +51,15 @@ pub(super) fn method(rights: &Rights, method: (u64, u16)) -> Permit {
     }
 }
 
-fn need((interface, method): (u64, u16)) -> Need {
-    use RawMethod::{Batch, BatchGet, Get, GetTtl, Scan};
-    const MONITORED: [u16; 2] =
-        [<GetSafePoints as Method<TxnKv>>::NUMBER, <AskClocks as Method<TxnKv>>::NUMBER];
-    match (interface, method) {
-        (
-            PINION,
-            PINION_LIMITS | PINION_BOUND_ANSWERS | PINION_LOGIN | PINION_IDENTITY | PINION_ENROLL
-            | PINION_DESCRIBE,
-        ) => Need::Nothing,
-        (PINION, PINION_ADMIN) => Need::Login,
-        (PINION, PINION_TXN) => Need::Monitor,
-        (PINION, PINION_LINK) | (Link::ID, _) => Need::Store,
-        (RAW, BULK_LOAD | RAW_OUTCOME)
-        | (LOADER, LOADER_PUT | LOADER_DONE)
-        | (TXN, ATOMIC_WRITE | DELETE_RANGE | OUTCOME | LEASE)
-        | (TRANSACTION, LOCK | LOCK_FREE) => Need::SomeKey(Write),
-        (PINION, PINION_RAW | PINION_HOST | PINION_WATCH)
-        | (RAW, RAW_EACH)
-        | (TXN, BEGIN | TXN_GET | TXN_SCAN | RESERVE)
-        | (TRANSACTION, GET..=RESTART)
-        | (Watch::ID, <Next as Method<Watch>>::NUMBER) => Need::SomeKey(Read),
-        (RAW, method) => match RawMethod::of(method) {
-            Some(Get | BatchGet | Scan | GetTtl | Batch) => Need::SomeKey(Read),
-            Some(_) => Need::SomeKey(Write),
-            None => Need::AllKeys,
-        },
-        (TxnKv::ID, method) if MONITORED.contains(&method) => Need::Monitor,
-        (Admin::ID, method) => admin_need(method),
-        _ => Need::AllKeys,
-    }
-}
-
-fn admin_need(method: u16) -> Need {
-    macro_rules! is {
-        ($($call:ident),*) => { [$(<admin::$call as Method<Admin>>::NUMBER),*].contains(&method) };
-    }
-    match () {
-        () if is!(Info, Stores) => Need::Login,
-        () if is!(Regions, FindRegion) => Need::Regions,
-        () if is!(AskUsage) => Need::SomeKey(Read),
-        () if is!(Statistics, AskOracle, AskScheduler, ExplainRegion, AskLoad) => Need::Monitor,
-        () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
-        () if is!(AskMaintenance, AskHealth, ListClients) => Need::Monitor,
-        () if is!(RecordRestore) => Need::Monitor,
-        () if is!(AskStoreSettings) => Need::Monitor,
-        () if is!(JoinRequest, Introduce) => Need::Store,
-        () if is!(Announce, AskStandings, LabelStore) => Need::StoreOrAdmin,
-        () => Need::Admin,
+/// A later release may have further methods. Only who could call most of them learns that this one
+/// has not.
+#[inline]
+fn need(method: (u64, u16)) -> Need {
+    match (Rule::of(method), method.0) {
+        (Some(rule), _) => rule.need,
+        (None, Link::ID) => Need::Store,
+        (None, Admin::ID) => Need::Admin,
+        (None, _) => Need::AllKeys,
     }
 }
 
@@ -177,13 +114,16 @@ pub fn check_range(keys: &Prefixes, access: Access, start: &[u8], end: &[u8]) ->
     Err(format!("{verb} all keys from {start:?} to {end}: a range must lie within one prefix"))
 }
 
-pub(super) fn operations(keys: &Prefixes, operations: &Operations) -> Permit {
+pub(in crate::connection::server) fn operations(
+    keys: &Prefixes,
+    operations: &Operations,
+) -> Permit {
     operations.iter().try_for_each(|operation| {
         key(keys, if operation.kind == OperationKind::Get { Read } else { Write }, operation.key)
     })
 }
 
-pub(super) fn raw(keys: &Prefixes, call: &RawCall) -> Permit {
+pub(in crate::connection::server) fn raw(keys: &Prefixes, call: &RawCall) -> Permit {
     match call {
         RawCall::Get { key: it, .. } | RawCall::TimeToLive { key: it, .. } => key(keys, Read, it),
         RawCall::Put { key: it, .. }
@@ -232,7 +172,7 @@ fn leased_edits(keys: &Prefixes, list: &[LeasedEdit]) -> Permit {
     list.iter().try_for_each(|it| edits(keys, it.edit.as_slice()))
 }
 
-pub(super) fn single(keys: &Prefixes, call: &Single) -> Permit {
+pub(in crate::connection::server) fn single(keys: &Prefixes, call: &Single) -> Permit {
     match call {
         Single::Get(list, ..) => list.iter().try_for_each(|it| key_or_fence(keys, it)),
         Single::Scan(scan, _) => check_range(keys, Read, &scan.start, &scan.end),
@@ -249,7 +189,7 @@ pub(super) fn single(keys: &Prefixes, call: &Single) -> Permit {
     }
 }
 
-pub(super) fn step(keys: &Prefixes, step: &Step) -> Permit {
+pub(in crate::connection::server) fn step(keys: &Prefixes, step: &Step) -> Permit {
     match step {
         Step::Get(list) => txn_keys(keys, Read, list),
         Step::Lock(list) => txn_keys(keys, Write, list),

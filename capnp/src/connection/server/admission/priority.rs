@@ -16,13 +16,13 @@ mod claim;
 pub use bursts::Activity;
 pub(super) use bursts::Bursts;
 
-use super::connection::Connection;
-use super::work::{Answered, Task};
+use super::methods::Hold;
+use crate::Refusal;
 use crate::calls::raw::answer::raw_answer;
 use crate::client::scope::Scope;
-use crate::{LinkHello, Refusal};
+use crate::connection::server::Presence;
+use crate::connection::server::work::{Answered, Task};
 use claim::{Claim, Lines};
-use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use std::pin::Pin;
@@ -40,7 +40,7 @@ pub(super) struct Priority {
     /// Whether the priority is low, or has been until lately.
     is_special: bool,
     /// Whether new calls are held in this turn.
-    pub(super) is_held: bool,
+    is_held: bool,
     /// Each held call has a clone.
     lines: Option<Rc<Lines>>,
     /// The timer of a change that waits. The two priorities are forwarded over different
@@ -53,89 +53,85 @@ impl Priority {
     pub(super) fn has_held_calls(&self) -> bool {
         self.lines.as_ref().is_some_and(|lines| Rc::strong_count(lines) > 1)
     }
-}
 
-impl<S, F, M, J> Connection<S, F, M, J>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Answered> + 'static,
-    M: Fn(u32, Task) -> Pin<Box<F>>,
-    J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
-{
-    /// Follows the caller's priority. It runs before a turn's calls, and after each call that may
-    /// change the priority.
     #[inline]
-    pub(super) fn review_priority(&mut self) {
-        if self.priority.is_special || self.room.presence().caller().is_low_priority() {
-            self.review_special_priority();
-        }
+    pub(super) fn is_special(&self) -> bool {
+        self.is_special
     }
 
+    #[inline]
+    pub(super) fn is_held(&self) -> bool {
+        self.is_held
+    }
+
+    /// Follows the caller's priority. Returns whether a change waits for the calls in flight.
     #[cold]
-    fn review_special_priority(&mut self) {
-        let presence = self.room.presence();
+    pub(super) fn review(
+        &mut self,
+        presence: &Presence,
+        bursts: &Bursts,
+        has_forwarded: bool,
+    ) -> bool {
         let is_low = presence.caller().is_low_priority();
-        if is_low == presence.forwards_as_low() || !self.has_calls_to_keep_order_with() {
+        if is_low == presence.forwards_as_low() || !has_forwarded {
             presence.set_forwards_as_low(is_low);
-            self.priority.change = None;
+            self.change = None;
         } else {
-            self.priority.change.get_or_insert_with(|| Box::pin(sleep(CHANGE_MAX)));
-            self.bytes_in_flight_max = 0;
+            self.change.get_or_insert_with(|| Box::pin(sleep(CHANGE_MAX)));
         }
-        let is_contended = is_low && self.membership.turns().bursts.is_contended();
-        self.priority.is_held = is_contended || self.priority.has_held_calls();
-        self.priority.is_special =
-            is_low || self.priority.is_held || self.priority.change.is_some();
-        self.usage.is_low_priority = is_low;
+        self.is_held = (is_low && bursts.is_contended()) || self.has_held_calls();
+        self.is_special = is_low || self.is_held || self.change.is_some();
+        self.change.is_some()
     }
 
-    fn has_calls_to_keep_order_with(&self) -> bool {
-        self.plain.service_forwards()
-            && self.calls.independent_bytes() + self.plain.inbox.borrow().bytes() > 0
-    }
-
-    /// Ends a change of priority that has waited long enough.
     #[inline]
-    pub(super) fn poll_priority_change(&mut self, context: &mut Context<'_>) {
-        let Some(timer) = &mut self.priority.change else { return };
-        if timer.as_mut().poll(context).is_ready() || !self.has_calls_to_keep_order_with() {
-            let presence = self.room.presence();
+    pub(super) fn poll_change(
+        &mut self,
+        presence: &Presence,
+        has_forwarded: impl FnOnce() -> bool,
+        context: &mut Context<'_>,
+    ) {
+        let Some(timer) = &mut self.change else { return };
+        if timer.as_mut().poll(context).is_ready() || !has_forwarded() {
             presence.set_forwards_as_low(presence.caller().is_low_priority());
-            self.priority.change = None;
+            self.change = None;
             context.waker().wake_by_ref();
         }
     }
 
-    /// The future of a call whose message has so many bytes.
-    #[inline]
-    pub(super) fn future_of(&mut self, question: u32, bytes: usize, task: Task) -> Pin<Box<F>> {
-        let task = match self.priority.is_special {
-            true => self.with_low_priority(question, bytes, task),
-            false => task,
-        };
-        (self.start)(question, task)
+    /// What a new call waits for, if it is held. `sizes` are those of [`Claim::of`].
+    pub(super) fn claim(
+        &self,
+        task: &mut Task,
+        hold: Hold,
+        sizes: (usize, usize),
+        bursts: &Bursts,
+    ) -> Option<Claim> {
+        bursts.lockers.note(task);
+        self.is_held.then(|| Claim::of(task, hold, sizes, &bursts.lockers))?
     }
 
-    #[cold]
-    fn with_low_priority(&mut self, question: u32, bytes: usize, mut task: Task) -> Task {
-        let bursts = self.membership.turns().bursts.clone();
-        bursts.lockers.note(&task);
-        let claim = match self.priority.is_held {
-            true => Claim::of(&mut task, bytes, self.usage.bytes_per_call(), &bursts.lockers),
-            false => None,
-        };
+    /// A task that waits for its claim, and then runs this one with a low priority.
+    pub(super) fn hold<F: Future<Output = Answered> + 'static>(
+        &mut self,
+        (question, task): (u32, Task),
+        claim: Option<Claim>,
+        (bursts, forwards): (&Rc<Bursts>, bool),
+        start: impl FnOnce(Task) -> Pin<Box<F>>,
+    ) -> Task {
         // The writes of `TxnKv` have no room, by which a forwarder would know their caller.
-        let needs_scope = task.takes_latches() && self.plain.service_forwards();
+        let needs_scope = task.takes_latches() && forwards;
         if claim.is_none() && !needs_scope {
             return task;
         }
-        let lines = self.priority.lines.get_or_insert_default();
+        let lines = self.lines.get_or_insert_default();
         let held = claim.map(|claim| (claim, lines.clone()));
         let limit = match &task {
             Task::Raw { method, request } => request.deadline.map(|deadline| (*method, deadline)),
             _ => None,
         };
-        let mut call = (self.start)(question, task);
+        let bursts = bursts.clone();
+        let mut call = start(task);
         Task::Hosted(Box::pin(async move {
             let _burst = match (held, limit) {
                 (None, _) => None,

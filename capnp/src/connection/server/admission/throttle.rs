@@ -13,10 +13,10 @@
 
 mod cost;
 mod credit;
-mod hooks;
 mod request;
 
-use super::exports::Target;
+use super::methods::{Cancel, Rule};
+use crate::connection::server::exports::Target;
 use crate::calls::txn::hosted::Transaction;
 use crate::connection::frame::SendBuffer;
 use capnp::Word;
@@ -24,6 +24,7 @@ use capnp_rpc::rpc_capnp::call;
 use cost::Kind;
 use credit::Credit;
 use pinion_runtime::{Instant, sleep};
+use pinion_security::Session;
 use pinion_security::rates::Buckets;
 use pinion_types::map::HashSet;
 use request::{Need, Request, WAIT_MAX};
@@ -77,6 +78,34 @@ struct Waiting {
     message: Vec<Word>,
 }
 
+/// A call as the connection has read it.
+pub(in crate::connection::server) struct Arrival<'a> {
+    pub(in crate::connection::server) call: call::Reader<'a>,
+    pub(in crate::connection::server) message: &'a [u8],
+    pub(in crate::connection::server) target: &'a Target,
+    pub(in crate::connection::server) now: Instant,
+}
+
+/// A call that has waited, and may start now.
+pub(in crate::connection::server) struct Resumed {
+    pub(in crate::connection::server) message: Vec<Word>,
+    pub(in crate::connection::server) target: Target,
+    pub(in crate::connection::server) arrived: Instant,
+}
+
+/// Gives a connection the throttle that its user's limit needs now.
+pub(super) fn review(throttle: &mut Option<Box<Throttle>>, session: &Session) {
+    let user = session.limit().map_or("", |(user, _)| user);
+    match (throttle.as_mut(), session.buckets()) {
+        (None, None) => {}
+        (None, Some(new)) => *throttle = Some(Box::new(Throttle::new(user, new))),
+        (Some(old), Some(new)) if Arc::ptr_eq(old.credit.buckets(), &new) => {}
+        (Some(old), None) if old.waiting.is_empty() => *throttle = None,
+        // Without a limit, the calls that wait still go first.
+        (Some(old), new) => old.credit = Credit::new(new.unwrap_or_default()),
+    }
+}
+
 impl Throttle {
     fn new(user: &str, buckets: Arc<Buckets>) -> Self {
         Self {
@@ -116,15 +145,18 @@ impl Throttle {
     /// `send`. The connection may have `bytes_max` bytes in flight.
     pub(super) fn admit(
         &mut self,
-        (call, message): (call::Reader<'_>, &[u8]),
-        target: &Target,
-        (send, bytes_max): (&mut SendBuffer, usize),
-        now: Instant,
+        arrival: &Arrival<'_>,
+        send: &mut SendBuffer,
+        bytes_max: usize,
     ) -> bool {
+        let Arrival { call, message, target, now } = *arrival;
         let method = (call.get_interface_id(), call.get_method_id());
-        // A malformed call only gets its error.
-        let cost = call.get_params().and_then(|params| cost::of(method, params.get_content()));
-        let Ok(Some(cost)) = cost else { return true };
+        // An unknown or malformed call only gets its error.
+        let Some(rule) = Rule::of(method) else { return true };
+        let params = call.get_params().map(|params| params.get_content());
+        let Ok(Some(cost)) = params.and_then(|it| cost::of(rule.counted, method, it)) else {
+            return true;
+        };
         let (question, bytes) = (call.get_question_id(), message.len());
         let request = Request { question, target: target.clone(), cost, bytes, arrived: now };
         let (need, follows) = (request.need(), self.follows_waiting_call(&request));
@@ -139,10 +171,14 @@ impl Throttle {
         let is_full = self.waiting.len() >= WAITING_MAX
             || (!self.waiting.is_empty() && self.held_bytes() + bytes > bytes_max / WAITING_PART);
         // A stream cannot do without a call. The connection stops reading if they are too many.
-        match is_full && !follows && !matches!(cost.kind, Kind::Chunk) {
-            true => self.refuse(&request, send, now),
-            false => self.push(request, message, need),
+        if is_full && !follows && !matches!(cost.kind, Kind::Chunk) {
+            self.refuse(&request, send, now);
+            return false;
         }
+        if rule.cancel == Cancel::Always {
+            self.cancelable.insert(question);
+        }
+        self.push(request, message, need);
         false
     }
 
@@ -180,9 +216,6 @@ impl Throttle {
             self.next_sweep = self.next_sweep.min(until.max(request.arrived + SWEEP_MIN));
             self.held_back.delayed += request.cost.calls as u64;
         }
-        if request.cost.kind.may_cancel() {
-            self.cancelable.insert(request.question);
-        }
         if let Some(progress) = request.progress() {
             progress.held_steps.update(|steps| steps + 1);
         }
@@ -202,7 +235,7 @@ impl Throttle {
     }
 
     /// Takes a waiting call that may start now, and pays for it.
-    fn take_due(&mut self, now: Instant) -> Option<Waiting> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<Resumed> {
         let index = self.find_free_step().unwrap_or(0);
         let need = self.waiting.get(index)?.request.need();
         if matches!(need, Need::Credit(_)) && !self.credit.is_available(now) {
@@ -211,7 +244,8 @@ impl Throttle {
         let due = self.waiting.remove(index)?;
         self.forget(&due.request);
         self.pay(&due.request, need);
-        Some(due)
+        let Request { target, arrived, .. } = due.request;
+        Some(Resumed { message: due.message, target, arrived })
     }
 
     /// The index of a step that is the next of its transaction, and needs no credit.
@@ -226,8 +260,8 @@ impl Throttle {
     }
 
     /// Refuses the calls whose wait is over.
-    fn sweep(&mut self, send: &mut SendBuffer, now: Instant) {
-        if now < self.next_sweep {
+    pub(super) fn sweep(&mut self, send: &mut SendBuffer, now: Instant) {
+        if self.waiting.is_empty() || now < self.next_sweep {
             return;
         }
         self.next_sweep = now + SWEEP_MAX;
@@ -280,8 +314,15 @@ impl Throttle {
         self.waiting_bytes + self.waiting.len() * size_of::<Waiting>()
     }
 
+    /// Ends a turn, in which the service has skipped so many parts of shared calls.
+    pub(super) fn settle(&mut self, skipped: usize, calls_in_flight: usize, now: Instant) -> HeldBack {
+        self.credit.refund_calls(skipped);
+        self.credit.settle(calls_in_flight, now);
+        std::mem::take(&mut self.held_back)
+    }
+
     /// Has the task woken when a waiting call may start, or must be refused.
-    fn set_timer(&mut self, context: &mut Context<'_>, is_at_bound: bool, now: Instant) {
+    pub(super) fn set_timer(&mut self, context: &mut Context<'_>, is_at_bound: bool, now: Instant) {
         if self.waiting.is_empty() {
             if self.timer.take().is_some() {
                 (self.waiting, self.cancelable) = Default::default();
