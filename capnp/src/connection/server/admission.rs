@@ -19,7 +19,6 @@ mod throttle;
 mod turns;
 
 pub use priority::Activity;
-pub(super) use priority::Bursts;
 pub use throttle::HeldBack;
 pub(super) use throttle::{Arrival, Resumed};
 pub(super) use turns::Turns;
@@ -27,6 +26,7 @@ pub(super) use turns::Turns;
 use super::pool::Membership;
 use super::work::{Answered, Task};
 use super::{Presence, Weight};
+use crate::RequestLimits;
 use crate::connection::frame::SendBuffer;
 use crate::convert::sight;
 use guard::Guard;
@@ -171,6 +171,14 @@ impl Admission {
         if let Some(throttle) = &mut self.throttle {
             throttle.pay_answers(count, bytes);
         }
+    }
+
+    /// The limits of a call, with pages that suit its user's rate.
+    #[inline]
+    pub(super) fn narrow(&self, limits: &RequestLimits) -> RequestLimits {
+        let page = self.throttle.as_ref().and_then(|throttle| throttle.page_bytes_max());
+        let scan_bytes_max = limits.scan_bytes_max.min(page.unwrap_or(usize::MAX));
+        RequestLimits { scan_bytes_max, ..*limits }
     }
 
     /// Takes a waiting call that may start now, and pays for it.

@@ -1,10 +1,10 @@
 //! Handles each message that a client sends on a connection, and sends the answers.
 
-use super::connection::Connection;
-use super::exports::{Grant, Target, grant_message};
 use super::admission::guard::Guard;
 use super::admission::methods::Rule;
 use super::admission::{Arrival, Resumed, permits};
+use super::connection::Connection;
+use super::exports::{Grant, Target, grant_message};
 use super::plain_message::PlainMessage;
 use super::work::{Answered, Loader, Task};
 use super::{ConnectionError, Ticket, hosted};
@@ -302,9 +302,11 @@ where
             (Target::Loader(loader), (LOADER, method)) => {
                 begin_load(loader, self.admission.guard(), id, method, params, limits)?
             }
-            (Target::Admin, (Admin::ID, method)) => {
-                self.admission.guard().check_admin(id, AdminCall::read(id, method, params, limits)?, params)?
-            }
+            (Target::Admin, (Admin::ID, method)) => self.admission.guard().check_admin(
+                id,
+                AdminCall::read(id, method, params, limits)?,
+                params,
+            )?,
             (Target::Link, (Link::ID, method)) => {
                 Task::Link(Box::new(LinkCall::read(id, method, params, limits)?))
             }
@@ -328,16 +330,22 @@ where
         (method, rule): ((u64, u16), Rule),
         params: any_pointer::Reader<'_>,
     ) -> Result<(), Message> {
-        let (id, limits) = (question.id, &self.limits.request);
+        let (id, limits) = (question.id, &self.admission.narrow(&self.limits.request));
         let task = match (target, method) {
             // Its results have the layout of those of `Pinion.txnKv`.
             (Target::Host(_), (TXN, REGIONS)) => return self.hand_out(id, PINION_TXN, params),
             (Target::Host(host), (TXN, BEGIN)) => {
                 hosted::begin(&**host, self.admission.guard(), &mut self.exports, id, params)?
             }
-            (Target::Host(host), (TXN, method)) => {
-                hosted::single(&**host, self.admission.guard(), id, method, params, limits, question.waited)?
-            }
+            (Target::Host(host), (TXN, method)) => hosted::single(
+                &**host,
+                self.admission.guard(),
+                id,
+                method,
+                params,
+                limits,
+                question.waited,
+            )?,
             (Target::Transaction(transaction), (TRANSACTION, method)) => {
                 hosted::step(&**transaction, self.admission.guard(), id, method, params, limits)?
             }
@@ -360,7 +368,8 @@ where
         {
             return Ok(());
         }
-        let request = read_request(method, params, &self.limits.request, question.now);
+        let limits = self.admission.narrow(&self.limits.request);
+        let request = read_request(method, params, &limits, question.now);
         let request = request.map_err(|error| match error {
             DecodeError::Malformed(error) => rpc::malformed(id, &error),
             DecodeError::Refused(refusal) => raw_answer(id, method, &Err(refusal)),

@@ -1,6 +1,7 @@
 //! Limits on a user's calls and bytes a second.
 
 mod exempt;
+mod scans;
 
 use super::super::stores::{Cluster, Store};
 use super::{FAMILY, SECOND, add_user, connect, of, set_mode};

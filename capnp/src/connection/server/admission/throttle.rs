@@ -43,6 +43,8 @@ const WAITING_PART: usize = 4;
 /// The time between two searches for calls whose wait is over. A changed limit is noticed then too.
 const SWEEP_MIN: Duration = Duration::from_millis(5);
 const SWEEP_MAX: Duration = Duration::from_millis(100);
+/// The page of a scan may always have so many bytes. The protocol would outweigh a smaller one.
+const PAGE_BYTES_MIN: usize = 4 << 10;
 /// The longest pause that a refusal asks for.
 const RETRY_AFTER_MAX: Duration = Duration::from_mins(1);
 
@@ -139,6 +141,12 @@ impl Throttle {
     /// Pays for so many answers, which have so many bytes together.
     pub(super) fn pay_answers(&mut self, count: usize, bytes: usize) {
         self.credit.pay_answers(count, bytes);
+    }
+
+    /// The bytes of a scan's page at most. The debt of a larger page would outlast the deadline of
+    /// the call for the next one.
+    pub(super) fn page_bytes_max(&self) -> Option<usize> {
+        Some(self.credit.burst_bytes()?.max(PAGE_BYTES_MIN))
     }
 
     /// Returns whether a new call may start now. If not, it waits here, or its refusal is in

@@ -92,6 +92,18 @@ impl Credit {
         Duration::from_nanos((cost_ps / PS_PER_NS).unsigned_abs())
     }
 
+    /// The same for a message and the answer that it is expected to get.
+    pub(super) fn time_with_answer(&self, calls: usize, bytes: usize) -> Duration {
+        let answer = Duration::from_nanos((self.expected_ps / PS_PER_NS).unsigned_abs());
+        self.time_for(calls, bytes).saturating_add(answer)
+    }
+
+    /// The bytes that the rates allow in a burst, or for each call if calls are rarer.
+    pub(super) fn burst_bytes(&self) -> Option<usize> {
+        let time_ps = self.calls.price_ps.max(BURST_NS * PS_PER_NS);
+        usize::try_from(time_ps.checked_div(self.bytes.price_ps)?).ok()
+    }
+
     /// Pays for a message of so many calls and bytes.
     #[inline]
     pub(super) fn pay(&mut self, calls: usize, bytes: usize) {
