@@ -90,7 +90,7 @@ pub(super) fn start(
         commits: Cell::new(false),
         caller: caller.clone(),
         changed: Cell::default(),
-        progress: Progress::new(deadline),
+        progress: Progress::new(deadline).pessimistic(options.is_pessimistic),
     };
     drop(spawn(async move {
         let session = &*caller.session;

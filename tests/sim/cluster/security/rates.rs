@@ -1,6 +1,7 @@
 //! Limits on a user's calls and bytes a second.
 
 mod exempt;
+mod holders;
 mod scans;
 
 use super::super::stores::{Cluster, Store};

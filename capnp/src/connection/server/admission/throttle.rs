@@ -4,8 +4,8 @@
 //! refused. The connection reads on, and calls that no limit concerns pass those that wait.
 //!
 //! Invariants:
-//! - Waiting calls start in the order of their arrival. Only a step that needs no credit passes
-//!   them, and never an earlier step of its own transaction.
+//! - Waiting calls start in the order of their arrival. Only a step that needs no credit, or
+//!   whose transaction holds locks, passes them, and never an earlier step of its own transaction.
 //! - A call pays when it starts.
 //!
 //! Hot path. A connection without a limit has no throttle. With one, a call that has credit costs a
@@ -16,9 +16,9 @@ mod credit;
 mod request;
 
 use super::methods::{Cancel, Rule};
-use crate::connection::server::exports::Target;
 use crate::calls::txn::hosted::Transaction;
 use crate::connection::frame::SendBuffer;
+use crate::connection::server::exports::Target;
 use capnp::Word;
 use capnp_rpc::rpc_capnp::call;
 use cost::Kind;
@@ -161,15 +161,17 @@ impl Throttle {
         let method = (call.get_interface_id(), call.get_method_id());
         // An unknown or malformed call only gets its error.
         let Some(rule) = Rule::of(method) else { return true };
-        let params = call.get_params().map(|params| params.get_content());
-        let Ok(Some(cost)) = params.and_then(|it| cost::of(rule.counted, method, it)) else {
-            return true;
-        };
+        let cost =
+            call.get_params().and_then(|it| cost::of(rule.counted, method, it.get_content()));
+        let Ok(Some(cost)) = cost else { return true };
         let (question, bytes) = (call.get_question_id(), message.len());
         let request = Request { question, target: target.clone(), cost, bytes, arrived: now };
         let (need, follows) = (request.need(), self.follows_waiting_call(&request));
+        let goes_first = request.is_of_holder() && !follows;
         let is_due = match need {
-            Need::Credit(_) => self.waiting.is_empty() && self.credit.is_available(now),
+            Need::Credit(_) => {
+                (self.waiting.is_empty() || goes_first) && self.has_credit(request.lead(), now)
+            }
             Need::Nothing | Need::Debt => !follows,
         };
         if is_due {
@@ -179,15 +181,22 @@ impl Throttle {
         let is_full = self.waiting.len() >= WAITING_MAX
             || (!self.waiting.is_empty() && self.held_bytes() + bytes > bytes_max / WAITING_PART);
         // A stream cannot do without a call. The connection stops reading if they are too many.
-        if is_full && !follows && !matches!(cost.kind, Kind::Chunk) {
+        if is_full && !follows && !goes_first && !matches!(cost.kind, Kind::Chunk) {
             self.refuse(&request, send, now);
             return false;
         }
         if rule.cancel == Cancel::Always {
             self.cancelable.insert(question);
         }
-        self.push(request, message, need);
+        let holders = self.waiting.iter().take_while(|it| it.request.is_of_holder());
+        let index = if goes_first { holders.count() } else { self.waiting.len() };
+        self.insert(index, request, message, need);
         false
+    }
+
+    /// Whether the connection has credit, or will have within `lead`.
+    fn has_credit(&mut self, lead: Duration, now: Instant) -> bool {
+        self.credit.is_available(now) || self.credit.wait(now) <= lead
     }
 
     /// Whether the request must not start before a call that waits.
@@ -205,7 +214,12 @@ impl Throttle {
 
     fn pay(&mut self, request: &Request, need: Need) {
         if need != Need::Nothing {
-            self.credit.pay(request.cost.calls, request.bytes);
+            let Request { cost, bytes, .. } = *request;
+            if let Some(holder) = request.progress().filter(|it| it.may_hold_locks()) {
+                let time = self.credit.time_with_answer(cost.calls, bytes);
+                holder.spent_as_holder.update(|spent| spent.saturating_add(time));
+            }
+            self.credit.pay(cost.calls, bytes);
         }
         self.note_advance(request);
     }
@@ -216,7 +230,7 @@ impl Throttle {
         }
     }
 
-    fn push(&mut self, request: Request, bytes: &[u8], need: Need) {
+    fn insert(&mut self, index: usize, request: Request, bytes: &[u8], need: Need) {
         if self.waiting.is_empty() {
             self.next_sweep = request.arrived + SWEEP_MAX;
         }
@@ -230,7 +244,7 @@ impl Throttle {
         self.waiting_bytes += request.bytes;
         let mut message = Word::allocate_zeroed_vec(bytes.len() / 8);
         Word::words_to_bytes_mut(&mut message).copy_from_slice(bytes);
-        self.waiting.push_back(Waiting { request, message });
+        self.waiting.insert(index, Waiting { request, message });
     }
 
     /// Notes that a request has left `waiting`.
@@ -244,9 +258,10 @@ impl Throttle {
 
     /// Takes a waiting call that may start now, and pays for it.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Resumed> {
-        let index = self.find_free_step().unwrap_or(0);
-        let need = self.waiting.get(index)?.request.need();
-        if matches!(need, Need::Credit(_)) && !self.credit.is_available(now) {
+        let index = self.find_free_step(now).unwrap_or(0);
+        let request = &self.waiting.get(index)?.request;
+        let need = request.need();
+        if matches!(need, Need::Credit(_)) && !self.has_credit(request.lead(), now) {
             return None;
         }
         let due = self.waiting.remove(index)?;
@@ -256,12 +271,15 @@ impl Throttle {
         Some(Resumed { message: due.message, target, arrived })
     }
 
-    /// The index of a step that is the next of its transaction, and needs no credit.
-    fn find_free_step(&mut self) -> Option<usize> {
+    /// The index of a step that is the next of its transaction, and need not wait for its turn.
+    fn find_free_step(&mut self, now: Instant) -> Option<usize> {
         loop {
             let transaction = self.advanced.pop()?;
             let next = self.waiting.iter().position(|it| it.request.is_step_of(&transaction));
-            if next.is_some_and(|it| !matches!(self.waiting[it].request.need(), Need::Credit(_))) {
+            let Some(request) = next.map(|index| &self.waiting[index].request) else { continue };
+            if !matches!(request.need(), Need::Credit(_))
+                || (request.is_of_holder() && self.has_credit(request.lead(), now))
+            {
                 return next;
             }
         }
@@ -323,7 +341,12 @@ impl Throttle {
     }
 
     /// Ends a turn, in which the service has skipped so many parts of shared calls.
-    pub(super) fn settle(&mut self, skipped: usize, calls_in_flight: usize, now: Instant) -> HeldBack {
+    pub(super) fn settle(
+        &mut self,
+        skipped: usize,
+        calls_in_flight: usize,
+        now: Instant,
+    ) -> HeldBack {
         self.credit.refund_calls(skipped);
         self.credit.settle(calls_in_flight, now);
         std::mem::take(&mut self.held_back)
@@ -338,10 +361,11 @@ impl Throttle {
             return;
         }
         // At a bound, the end of a call or the socket wakes the task.
+        let lead = self.waiting.front().map_or(Duration::ZERO, |first| first.request.lead());
         let at = match is_at_bound {
             true => self.next_sweep,
             false if self.has_free_call() => return context.waker().wake_by_ref(),
-            false => self.next_sweep.min(now + self.credit.wait(now)),
+            false => self.next_sweep.min(now + self.credit.wait(now).saturating_sub(lead)),
         };
         self.timer.take_if(|(set, _)| *set != at);
         let new = || -> Timer { Box::pin(sleep(at.since(pinion_runtime::now()))) };

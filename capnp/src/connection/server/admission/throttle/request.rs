@@ -14,6 +14,11 @@ pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 const WORKING_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The same for a chunk of a bulk load. A refusal ends the load, and waiting is its flow control.
 const CHUNK_WAIT_MAX: Duration = Duration::from_mins(5);
+/// The holder of a lock may start a step so long before its place in the user's line is due.
+const HOLDER_LEAD: Duration = Duration::from_millis(250);
+/// It goes first until it has had the rate for so long. Otherwise it could starve its user's other
+/// calls.
+const HOLDER_SHARE_MAX: Duration = Duration::from_millis(500);
 /// A call waits for one part in so many of its time. It needs the rest to run.
 const TIMEOUT_PART: u32 = 3;
 
@@ -48,6 +53,17 @@ impl Request {
 
     pub(super) fn progress(&self) -> Option<&Progress> {
         self.transaction()?.progress()
+    }
+
+    /// Whether the request goes first, because other users may be waiting for its transaction.
+    pub(super) fn is_of_holder(&self) -> bool {
+        self.progress()
+            .is_some_and(|it| it.may_hold_locks() && it.spent_as_holder.get() < HOLDER_SHARE_MAX)
+    }
+
+    /// How long before its connection has credit the request may start.
+    pub(super) fn lead(&self) -> Duration {
+        if self.is_of_holder() { HOLDER_LEAD } else { Duration::ZERO }
     }
 
     /// This changes as earlier steps of the request's transaction start.
