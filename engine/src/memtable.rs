@@ -91,6 +91,7 @@ pub(crate) struct Memtable {
     has_deletions: Cell<bool>,
     families: [RefCell<Family>; ColumnFamily::ALL.len()],
     last_range_deletion: Cell<u64>,
+    last_usage: [Cell<Option<Box<usage::LastUsage>>>; ColumnFamily::ALL.len()],
     /// Is told when `allocated_bytes` changes.
     watch: Rc<Watch>,
 }
@@ -105,6 +106,7 @@ impl Memtable {
             has_deletions: Cell::new(false),
             families: Default::default(),
             last_range_deletion: Cell::new(0),
+            last_usage: Default::default(),
             watch: watch.clone(),
         }
     }

@@ -3,12 +3,14 @@
 //! One pass over the entries adds them to their ranges, and needs no index. Now and then an entry
 //! is looked up. If it was overwritten or deleted, the range's entries since the last lookup do not
 //! count. So the result is exact for keys that were written once, and for small memtables.
+//!
+//! Quotas ask for the same ranges each second, so a memtable keeps its last result.
 
 use super::Memtable;
 use super::arena::{Position, WritePosition};
 use crate::table::{EntryKind, EntryRef};
 use crate::tree::{Amount, Samples};
-use pinion_runtime::{should_yield, yield_now};
+use pinion_runtime::{compiled_once, should_yield, yield_now};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
 use std::rc::Rc;
@@ -19,6 +21,17 @@ const ENTRIES_PER_LOOK: usize = 256;
 /// that is more.
 const RANGE_SHARE: u64 = 16;
 const FAMILY_SHARE: u64 = 1024;
+/// A result is kept if its family has so many times the bytes of the ranges. Otherwise it would
+/// take memory that nothing counts, and a pass is short anyway.
+const KEPT_SHARE: usize = 64;
+
+/// The result of a family's last pass without samples.
+pub(super) struct LastUsage {
+    ranges: Vec<Range<Vec<u8>>>,
+    /// The last write of the tree. A later one may replace entries of this memtable.
+    sequence: u64,
+    amounts: Vec<Amount>,
+}
 
 /// A range's entries since its last lookup.
 #[derive(Clone, Copy, Default)]
@@ -47,6 +60,37 @@ struct Pass<'a> {
 /// Adds the last of `memtables` to the amounts of sorted ranges of tree keys. The others are the
 /// newer memtables of its tree.
 pub(crate) async fn add_usage(
+    memtables: &[Rc<Memtable>],
+    family: ColumnFamily,
+    ranges: &[Range<Vec<u8>>],
+    amounts: &mut [Amount],
+    samples: &mut Samples,
+) {
+    let (Some(newest), Some(own)) = (memtables.first(), memtables.last()) else { return };
+    let ranges_bytes: usize =
+        ranges.iter().map(|it| size_of_val(it) + it.start.len() + it.end.len()).sum();
+    let family_bytes = own.family(family).borrow().arena.used_bytes();
+    if samples.is_collecting() || family_bytes < KEPT_SHARE * ranges_bytes {
+        return pass_over(memtables, family, ranges, amounts, samples).await;
+    }
+    let kept = &own.last_usage[super::place_of(family)];
+    let sequence = newest.last_sequence();
+    let usage = match kept.take().filter(|it| it.sequence == sequence && it.ranges == ranges) {
+        Some(usage) => usage,
+        None => {
+            let mut amounts = vec![Amount::default(); ranges.len()];
+            pass_over(memtables, family, ranges, &mut amounts, samples).await;
+            Box::new(LastUsage { ranges: ranges.to_vec(), sequence, amounts })
+        }
+    };
+    for (sum, amount) in amounts.iter_mut().zip(&usage.amounts) {
+        *sum += *amount;
+    }
+    kept.set(Some(usage));
+}
+
+#[compiled_once(?Send)]
+async fn pass_over(
     memtables: &[Rc<Memtable>],
     family: ColumnFamily,
     ranges: &[Range<Vec<u8>>],

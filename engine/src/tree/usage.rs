@@ -59,6 +59,11 @@ impl Samples {
         self.keys
     }
 
+    /// Whether further samples are wanted.
+    pub(crate) fn is_collecting(&self) -> bool {
+        self.count_left > 0
+    }
+
     /// Passes over the bytes of one tree key.
     #[inline]
     pub(crate) fn pass(&mut self, bytes: u64, key: &[u8]) {

@@ -198,3 +198,19 @@ fn memtables_count_each_key_once() {
         assert!(fixture.usage("once").await.keys.abs_diff(2500) < 250);
     });
 }
+
+#[test]
+fn an_unchanged_memtable_is_not_passed_over_again() {
+    use futures_util::FutureExt as _;
+    on_host(async |_| {
+        let mut fixture = open("/tree/0", ALL, 1 << 20).await;
+        fixture.fill("a", 50_000, &[10]);
+        assert!(fixture.usage("a").now_or_never().is_none(), "a pass lets others run");
+        let whole = fixture.usage("a").await;
+        assert_eq!(fixture.usage("a").now_or_never(), Some(whole));
+        assert_eq!(fixture.usage("b").await, Amount::default());
+        assert_eq!(fixture.usage("a").await, whole);
+        fixture.put(b"a/new", b"value");
+        assert_eq!(fixture.usage("a").await.keys, whole.keys + 1);
+    });
+}
