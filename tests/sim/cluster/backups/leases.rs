@@ -78,7 +78,7 @@ impl Saved {
 
 /// Plays a story for each seed, with a saved lease of one key or of many.
 fn play(name: &str, story: impl AsyncFn(&Client, &Client, &Saved) + Sync) {
-    let _: u64 = seeds::play(name, 2, 200, |seed| {
+    let _: u64 = seeds::play(name, 4, 200, |seed| {
         with_cluster(seed, (&[2; 3], limits()), async |cluster, client| {
             let count = match seed % 8 {
                 4 => 1000,
