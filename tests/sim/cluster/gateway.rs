@@ -148,7 +148,8 @@ fn forwarded_calls_that_arrive_together_share_a_call() {
 #[test]
 fn no_write_is_done_twice_when_its_leader_dies() {
     let mut unknown = 0;
-    for seed in crate::seeds::fixed(1..=4) {
+    // Only some seeds have a write under way, so a short run needs all of them too.
+    for seed in 1..=4 {
         with_gateways(seed, limits(), async |cluster, _| {
             let (connection, is_over) = (cluster.client(1).await, Cell::new(false));
             // Only this writer knows its key. So a swap fails only if it is done a second time.
