@@ -71,11 +71,11 @@ pub fn wall_clock() -> Duration {
 }
 
 /// The processor time that this core's thread has used. Reading it is a system call. A simulated
-/// core uses none.
+/// core uses none, unless its host has a capacity.
 pub fn processor_time() -> Duration {
     dispatch! {
         real => os::time::cpu_time(),
-        simulated => Duration::ZERO,
+        simulated(here) => here.processor_time(),
     }
 }
 

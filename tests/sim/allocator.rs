@@ -79,6 +79,7 @@ fn count(old_bytes: usize, new_bytes: usize) {
         GROWTH_BYTES.set(GROWTH_BYTES.get() + new_bytes.cast_signed() - old_bytes.cast_signed());
         PEAK_BYTES.set(PEAK_BYTES.get().max(GROWTH_BYTES.get()));
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        meter::note_allocation();
         if ALLOCATIONS.get().is_multiple_of(SAMPLE_EVERY.get()) {
             let _paused = meter::pause();
             SAMPLES.with_borrow_mut(|samples| samples.push(Backtrace::force_capture()));

@@ -33,6 +33,8 @@ impl log::Log for Printer {
     }
 
     fn log(&self, record: &log::Record<'_>) {
+        // A run with a log must take the same course as one without.
+        let _paused = pinion_runtime::sim::meter::pause();
         KEPT.with_borrow_mut(|kept| kept.as_mut().map(|it| it.push(record.args().to_string())));
         if !self.enabled(record.metadata()) {
             return;

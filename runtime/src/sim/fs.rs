@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+/// The bytes of a file cost a core less than those of a socket: the kernel does not copy them.
+const FILE_BYTES_PER_SOCKET_BYTE: usize = 4;
+
 /// Memory whose first byte lies on a block's boundary.
 pub(crate) struct Buffer {
     bytes: Vec<u8>,
@@ -150,6 +153,7 @@ impl File {
             return Err(bad_descriptor());
         }
         let (first, count, before) = cover(offset, len)?;
+        super::meter::note_transfer(len / FILE_BYTES_PER_SOCKET_BYTE);
         match self.submit(Operation::Read { file: self.handle.inode.get(), first, count }).await? {
             Answer::Bytes(buffer) => {
                 let end = buffer.len().min(before + len);
@@ -165,6 +169,7 @@ impl File {
             return Err(bad_descriptor());
         }
         let (first, _, _) = cover(offset, buffer.len())?;
+        super::meter::note_transfer(buffer.len() / FILE_BYTES_PER_SOCKET_BYTE);
         let data = Rc::from(&buffer[..]);
         let file = self.handle.inode.get();
         self.done(Operation::Write { file, first, data, durable: self.data_sync }).await

@@ -2,6 +2,7 @@
 
 use super::clock::Clock;
 use super::disk::{Disk, DiskCopy};
+use super::processor::Processor;
 use super::trace::Kind;
 use super::world::{Place, World};
 use crate::task::{self, JoinHandle};
@@ -34,6 +35,7 @@ pub(super) struct Node {
     pub(super) name: String,
     pub(super) clock: Clock,
     pub(super) disk: Disk,
+    pub(super) processor: Processor,
     pub(super) refuses_connections: Cell<bool>,
     power: Cell<Power>,
     life: Cell<u64>,
@@ -50,6 +52,7 @@ impl Node {
             name: name.to_owned(),
             clock: Clock::default(),
             disk: Disk::new(id, world.config.io_latency.clone()),
+            processor: Processor::default(),
             refuses_connections: Cell::new(false),
             power: Cell::new(Power::Up),
             life: Cell::new(1),
@@ -107,6 +110,7 @@ impl World {
         node.paused.set(false);
         node.paused_core.set(None);
         node.parked.borrow_mut().clear();
+        node.processor.reset();
         self.host_stops(host, power == Power::Off);
         self.drop_tasks(|place| place.host == host);
         node.disk.stop(self, power == Power::Off);
@@ -243,6 +247,20 @@ impl Host {
         self.node.paused_core.set(None);
         let parked = std::mem::take(&mut *self.node.parked.borrow_mut());
         self.world.tasks.unpark(parked);
+    }
+
+    /// Gives each of its cores a capacity: it is so many times slower than a real core. With zero,
+    /// the default, work takes no time. The test's allocator should report to the
+    /// [meter](super::meter::note_allocation).
+    #[doc(hidden)]
+    pub fn set_slowdown(&self, times: u32) {
+        self.node.processor.set_slowdown(times);
+    }
+
+    /// The time for which its cores have been busy since it started, added up.
+    #[doc(hidden)]
+    pub fn busy_time(&self) -> Duration {
+        self.node.processor.busy_time(None)
     }
 
     /// Lets its clocks run `ppm` parts per million too fast, or too slow.

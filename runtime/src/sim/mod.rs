@@ -29,6 +29,7 @@
 //!
 //! Invariants:
 //! - Time passes only when no task is ready, but for the cost of a poll ([`Config::poll_cost`]).
+//!   A test may also give a host's cores a capacity, which their tasks then wait for.
 //! - Which ready task is polled next is drawn from the seed over their ids, so that the order of
 //!   wakes within a poll decides nothing.
 //! - An operation of a disk, once begun, ends by itself: dropping its future makes a write late,
@@ -50,6 +51,7 @@ mod host_disk;
 pub mod meter;
 pub(crate) mod net;
 mod network;
+mod processor;
 mod random;
 pub(crate) mod task;
 mod time;

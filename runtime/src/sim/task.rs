@@ -3,13 +3,14 @@
 use super::meter;
 use super::random::Random;
 use super::world::{Here, Place, World};
-use crate::task::Work;
+use crate::task::{SLICE_LATENCY, Work};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use super::trace::Kind;
 use pinion_types::map::HashMap;
@@ -158,6 +159,7 @@ impl World {
         self.event(Kind::Poll, [id, 0, 0]);
         let waker = Waker::from(task_waker);
         let _counted = meter::count_if(place.host != 0);
+        meter::begin_poll();
         match work.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(()) => {
                 let task = self.tasks.table.borrow_mut().remove(&id);
@@ -217,9 +219,16 @@ impl Here {
         self.world.spawn_at(self.place, false, work);
     }
 
-    /// A seeded answer: code must be right whenever it yields.
+    /// A seeded answer: code must be right whenever it yields. A poll that has taken its slice of a
+    /// core's capacity always yields.
     pub(crate) fn should_yield(self) -> bool {
-        !meter::is_steady() && self.world.numbers.below(8) == 0
+        (!meter::is_steady() && self.world.numbers.below(8) == 0)
+            || self.world.host(self.place.host).processor.has_used(SLICE_LATENCY)
+    }
+
+    /// For how long this core has been busy.
+    pub(crate) fn processor_time(self) -> Duration {
+        self.world.host(self.place.host).processor.busy_time(Some(self.place.core))
     }
 }
 

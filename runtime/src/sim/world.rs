@@ -82,6 +82,8 @@ pub(super) enum Event {
     ConnectTimeout { attempt: u64 },
     /// A host's power is cut.
     PowerCut { host: usize },
+    /// A core with a capacity can run its next task.
+    CoreFree(Place),
 }
 
 /// An event's place in the queue.
@@ -189,9 +191,9 @@ impl World {
         let waker = self.tasks.wake_driver();
         loop {
             self.fire_due();
-            let drawn = self
-                .tasks
-                .draw(&self.choices, |place, id| self.host(place.host).park(place.core, id));
+            let drawn = self.tasks.draw(&self.choices, |place, id| {
+                self.host(place.host).park(place.core, id) || self.queue_on_core(place, id)
+            });
             match drawn {
                 Some(DRIVER) => {
                     self.tasks.begin_driver();
@@ -225,6 +227,7 @@ impl World {
                 Some(Event::Connect { attempt }) => self.attempt_arrives(attempt),
                 Some(Event::ConnectTimeout { attempt }) => self.attempt_times_out(attempt),
                 Some(Event::PowerCut { host }) => self.power_cut(host),
+                Some(Event::CoreFree(place)) => self.run_core(place),
             }
         }
     }

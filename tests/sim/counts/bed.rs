@@ -54,6 +54,7 @@ impl Counts {
 /// A cluster and its clients.
 pub(super) struct Bed {
     shards: Vec<Shard>,
+    pub(super) hosts: Vec<Host>,
     /// Our client, which sends each call to its leader.
     pub(super) ours: Vec<Cluster>,
     /// Connections to the first store. Their calls have the bytes of a stock library's.
@@ -119,20 +120,20 @@ impl Bed {
                 hosts.push(host);
             }
             simulation.block_on(async {
-                let bed = Self::connect(&hosts[0], shards).await;
+                let bed = Self::connect(hosts, shards).await;
                 bed.spread(stores, zone, regions).await;
                 test(&bed).await
             })
         })
     }
 
-    async fn connect(first: &Host, shards: Vec<Shard>) -> Self {
-        let (mut ours, mut stock, address) = (Vec::new(), Vec::new(), first.address(PORT));
+    async fn connect(hosts: Vec<Host>, shards: Vec<Shard>) -> Self {
+        let (mut ours, mut stock, address) = (Vec::new(), Vec::new(), hosts[0].address(PORT));
         for _ in 0..CONNECTIONS {
             ours.push(Cluster::connect(&[address], Options::default()).await.unwrap());
             stock.push(Client::connect(address).await.unwrap());
         }
-        Self { shards, ours, stock, address }
+        Self { shards, hosts, ours, stock, address }
     }
 
     async fn spread(&self, stores: usize, zone: Zone, regions: u64) {

@@ -319,6 +319,7 @@ impl World {
         }
         let count = self.transferred(buf.len().min(end.inbox.len()));
         end.inbox.read_exact(&mut buf[..count]).expect("so many bytes are there");
+        crate::sim::meter::note_transfer(count);
         self.event(Kind::Receive, [id << 1 | side as u64, count as u64, 0]);
         if let Some(waker) = connection.ends[1 - side].writer.take() {
             waker.wake();
@@ -356,6 +357,7 @@ impl World {
         let part = &buf[..self.transferred(buf.len().min(room))];
         self.event(Kind::Send, [id << 1 | side as u64, part.len() as u64, digest(part)]);
         crate::sim::meter::note_packet();
+        crate::sim::meter::note_transfer(part.len());
         self.send(state, id, side, Packet::Data(part.to_vec()));
         Poll::Ready(Ok(part.len()))
     }
