@@ -13,7 +13,7 @@ use crate::{Gateway, raw, refusal};
 use futures_util::future::join_all;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, PlainCalls};
+use pinion_capnp::server::{AnswerRoom, Detour, PlainCalls};
 use pinion_capnp::{Client as Connection, Operation, OperationKind, RawRequest};
 use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, now, spawn};
@@ -150,7 +150,7 @@ impl List {
             return sender.write_alone(calls).await;
         }
         if calls.count() == 1 && calls.with_room(0, |room| room.presence().has_lone_call()) {
-            return calls.hand_back(0);
+            return calls.hand_back(0, Detour::Remote);
         }
         for may_repeat in [true, false] {
             let Some(skipped) = self.send(may_repeat).await else { return };

@@ -22,6 +22,12 @@ const SLICE_ALONE: Duration = Duration::from_micros(200);
 const SLICE_MAX: Duration = Duration::from_millis(5);
 /// While both lanes have work, the latency lane runs so many times as long as the other.
 const LATENCY_WEIGHT: u32 = 5;
+/// A task is counted if it runs longer than these times without a pause. Each has its name.
+pub(crate) const LONG_TASKS: [(Duration, &str); 3] = [
+    (Duration::from_millis(1), "1ms"),
+    (Duration::from_millis(10), "10ms"),
+    (Duration::from_millis(100), "100ms"),
+];
 
 /// The throughput lane's next slice, after the latency lane has run for so long. Work that writers
 /// wait for gets as much time as the calls: nobody slows the entries that a follower is sent.
@@ -220,6 +226,17 @@ pub fn is_overdue() -> bool {
         real => crate::lanes::task::is_overdue(),
         simulated => false,
     }
+}
+
+/// The names of some lengths of time, each with how often a task has held this core for longer. The
+/// time in which the thread had no processor counts too. A simulated task is never long.
+#[doc(hidden)]
+pub fn long_tasks() -> [(&'static str, u64); LONG_TASKS.len()] {
+    let counts: [u64; LONG_TASKS.len()] = dispatch! {
+        real => crate::lanes::task::long_polls(),
+        simulated => Default::default(),
+    };
+    std::array::from_fn(|index| (LONG_TASKS[index].1, counts[index]))
 }
 
 /// Whether this task has run long enough that it should yield. Cheap enough for inner loops.

@@ -295,6 +295,12 @@ pub trait RawService: 'static {
         }
     }
 
+    /// Counts a get, put or delete that goes to [`call`](Self::call) instead of the queue.
+    #[doc(hidden)]
+    fn count_detour(&self, why: crate::server::Detour) {
+        let _ = why;
+    }
+
     /// Whether scans without a context are forwarded. The forwarder then bounds their pages.
     #[doc(hidden)]
     fn forwards(&self) -> bool {

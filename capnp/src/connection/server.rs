@@ -27,6 +27,7 @@ mod calls;
 mod clipped;
 mod connection;
 mod cork;
+mod detour;
 mod dispatch;
 mod exports;
 mod failed_answers;
@@ -54,6 +55,8 @@ use admission::{Admission, guard};
 pub use caller::{Caller, CallerId};
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
+#[doc(hidden)]
+pub use detour::Detour;
 use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use pinion_security::{Barred, Session};
 use pinion_types::StoreId;

@@ -5,7 +5,7 @@
 
 use super::{core, try_core};
 use crate::os::time::cpu_time;
-use crate::task::{Lane, Work};
+use crate::task::{LONG_TASKS, Lane, Work};
 use crate::{Instant, now};
 use crossbeam_queue::SegQueue;
 use slab::Slab;
@@ -49,6 +49,11 @@ pub(crate) fn is_overdue() -> bool {
     try_core().is_some_and(|core| now() >= core.tasks.slice_ends.get() + OVERTIME_MAX)
 }
 
+/// The polls of this core that took longer than each of [`LONG_TASKS`].
+pub(crate) fn long_polls() -> [u64; LONG_TASKS.len()] {
+    try_core().map(|core| core.tasks.long_polls.get()).unwrap_or_default()
+}
+
 /// The tasks of a core.
 pub(super) struct Tasks {
     /// A task's place is empty while the task is polled.
@@ -61,10 +66,8 @@ pub(super) struct Tasks {
     inbox: Arc<Inbox>,
     turn: Cell<u64>,
     slice_ends: Cell<Instant>,
+    long_polls: Cell<[u64; LONG_TASKS.len()]>,
 }
-
-/// A task that runs longer without a pause is logged.
-const LONG_TASK: Duration = Duration::from_millis(1);
 
 struct Task {
     work: Work,
@@ -99,6 +102,7 @@ impl Tasks {
             inbox: Arc::new(inbox),
             turn: Cell::new(0),
             slice_ends: Cell::default(),
+            long_polls: Cell::default(),
         }
     }
 
@@ -122,18 +126,31 @@ impl Tasks {
             let used = log::log_enabled!(log::Level::Debug).then(cpu_time);
             self.poll(key);
             let started = std::mem::replace(&mut polled, now());
-            if let Some(used) = used.filter(|_| polled.since(started) > LONG_TASK) {
-                log::debug!(
-                    "a task of the lane {lane:?} ran for {} us, {} of them on the processor",
-                    polled.since(started).as_micros(),
-                    cpu_time().saturating_sub(used).as_micros()
-                );
+            if polled > started + LONG_TASKS[0].0 {
+                self.note_long_poll(lane, polled.since(started), used);
             }
             let took = polled.since(begun);
             match (took < slice).then(|| self.pop(lane)).flatten() {
                 Some(next) => key = next,
                 None => return Some(took),
             }
+        }
+    }
+
+    /// `used` is the thread's processor time before the poll, if the poll is to be logged.
+    #[cold]
+    fn note_long_poll(&self, lane: Lane, took: Duration, used: Option<Duration>) {
+        let mut counts = self.long_polls.get();
+        for (count, (length, _)) in counts.iter_mut().zip(LONG_TASKS) {
+            *count += u64::from(took > length);
+        }
+        self.long_polls.set(counts);
+        if let Some(used) = used {
+            log::debug!(
+                "a task of the lane {lane:?} ran for {} us, {} of them on the processor",
+                took.as_micros(),
+                cpu_time().saturating_sub(used).as_micros()
+            );
         }
     }
 

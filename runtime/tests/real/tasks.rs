@@ -13,6 +13,7 @@ use std::time::Duration;
 on_both_machines! {
     busy_tasks_of_both_lanes_let_others_go_on,
     a_task_that_computes_is_told_to_yield,
+    a_task_that_holds_its_core_is_counted,
     hurried_work_gets_long_slices_between_long_turns,
     timers_fire_after_their_time_beside_a_far_one,
     an_idle_core_sleeps,
@@ -37,6 +38,21 @@ fn busy_tasks_of_both_lanes_let_others_go_on(io: Io) {
             far.read_exact(&mut byte).await.unwrap();
             assert_eq!(byte, [7]);
         }
+    })
+    .unwrap();
+}
+
+fn a_task_that_holds_its_core_is_counted(io: Io) {
+    io.block_on(async {
+        let before = pinion_runtime::task::long_tasks();
+        let hold = async {
+            let begun = now();
+            while begun.elapsed() <= Duration::from_millis(11) {}
+        };
+        spawn(hold).await;
+        let after = pinion_runtime::task::long_tasks();
+        assert_eq!(after.map(|(name, _)| name), ["1ms", "10ms", "100ms"]);
+        assert!(after[0].1 > before[0].1 && after[1].1 > before[1].1, "{after:?}");
     })
     .unwrap();
 }

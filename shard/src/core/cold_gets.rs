@@ -16,7 +16,7 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::{Stage, Waits};
 use crate::records::value;
 use crate::replica::Peer;
-use pinion_capnp::server::{PlainCalls, PlainGet};
+use pinion_capnp::server::{Detour, PlainCalls, PlainGet};
 use pinion_engine::table::SharedReads;
 use pinion_engine::tree::SmallRead;
 use pinion_runtime::{Instant, should_yield};
@@ -109,7 +109,7 @@ impl ColdGet {
 }
 
 impl ColdGets {
-    /// Takes a get from a list of plain calls, unless too many wait.
+    /// Takes a get from a list of plain calls. If too many wait, the get falls back.
     pub(crate) fn add_call(
         &self,
         (calls, index): (&PlainCalls, usize),
@@ -119,10 +119,13 @@ impl ColdGets {
     ) {
         let is_lone = calls.with_room(index, |room| room.presence().has_lone_call());
         let waits = waits.by(calls.caller_id(index));
-        self.add(is_lone, || {
+        let is_added: bool = self.add(is_lone, || {
             self.calls.update(|calls| calls + 1);
             Waiting::Call(Call { caller: calls.take_get(index), begun, waits }, get)
         });
+        if !is_added {
+            calls.hand_back(index, Detour::Busy);
+        }
     }
 
     /// Starts the gets of a list, unless too many wait. Dropping the list cancels them.

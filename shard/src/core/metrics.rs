@@ -10,6 +10,7 @@
 
 use crate::core::Shard;
 use crate::core::counters::Counters;
+use crate::core::detours::Detours;
 use crate::core::health::CoreHealth;
 use crate::core::slow_calls::{SlowCall, SlowLog};
 use crate::core::waits::{self, Waits, Watching};
@@ -136,6 +137,7 @@ impl CallKind {
 pub struct Metrics {
     calls: [Times; CallKind::ALL.len()],
     refused: RefCell<BTreeMap<&'static str, u64>>,
+    pub(crate) detours: Detours,
     /// Of all calls.
     count: Cell<u64>,
     stages: [Times; waits::Stage::ALL.len()],
@@ -260,6 +262,16 @@ fn reason(refusal: &Refusal) -> &'static str {
         Refusal::InvalidArgument(_) | Refusal::TooLarge { .. } => "invalid",
         _ => "other",
     }
+}
+
+/// How often a task has held this thread's core for long.
+fn long_tasks() -> impl Iterator<Item = Sample> {
+    pinion_runtime::task::long_tasks().into_iter().map(|(over, count)| Sample {
+        name: "long_tasks_total",
+        help: "Times that one task held the core for longer than this, while all others waited",
+        label: Some(("over", over)),
+        value: Measured::Count(count),
+    })
 }
 
 /// A figure of a core.
@@ -389,6 +401,8 @@ impl Shard {
             value: Measured::Level(1.0),
         }]);
         self.add_calls(&mut samples);
+        samples.0.extend(self.0.metrics.detours.samples());
+        samples.0.extend(long_tasks());
         self.add_connections(&mut samples);
         self.add_regions(&mut samples);
         self.add_cluster(&mut samples);

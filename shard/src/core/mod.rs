@@ -39,6 +39,7 @@ pub mod counters;
 mod deferred;
 mod departures;
 mod describe;
+mod detours;
 pub(crate) mod disk_reads;
 mod events;
 mod expected_keys;

@@ -2,7 +2,7 @@
 
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::raw::{Each, EachAnswer};
-use pinion_capnp::server::CallerId;
+use pinion_capnp::server::{CallerId, Detour};
 use pinion_capnp::{Context, Operation, OperationKind};
 use pinion_runtime::Instant;
 use pinion_types::Refusal;
@@ -28,7 +28,7 @@ pub(super) trait Batch {
 
     /// Admits the writes of a part, and returns where their outcome goes. The caller must then
     /// propose them.
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Option<EndingSender>;
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, Detour>;
 
     /// An empty list for operations from `first` on. `None` if a list would save nothing.
     fn new_list(&mut self, first: usize, is_write: bool) -> Option<Self::List>;
@@ -43,7 +43,7 @@ pub(super) trait Batch {
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool;
 
     /// Sends a part to the single route.
-    fn fall_back(&mut self, part: Part);
+    fn fall_back(&mut self, part: Part, why: Detour);
 }
 
 /// A list of operations that answers their callers, by the indexes in the list. Each operation

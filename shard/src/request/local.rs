@@ -13,6 +13,7 @@ use crate::records::value;
 use crate::replica::{Ending, Peer};
 use futures_util::future::join_all;
 use pinion_capnp::raw::Each;
+use pinion_capnp::server::Detour;
 use pinion_capnp::{Operation, OperationKind};
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::{compiled_once, now};
@@ -91,7 +92,7 @@ impl<'a> Local<'a> {
         Self { call, check: ReadCheck::new(shard), writer, reads: Reads::default() }
     }
 
-    /// Takes a part whose keys are in the leader's region. Returns `false` if it must fall back.
+    /// Takes a part whose keys are in the leader's region. Fails if it must fall back.
     #[inline]
     pub(super) fn add<B: Batch>(
         &mut self,
@@ -99,18 +100,18 @@ impl<'a> Local<'a> {
         part: Part,
         access: Access,
         leader: &mut Leader,
-    ) -> bool {
+    ) -> Result<(), Detour> {
         if access == Access::Writes {
             return self.writer.propose(batch, part, &leader.peer);
         }
         if !batch.admit_gets() {
-            return false;
+            return Err(Detour::Busy);
         }
         let is_checked = leader.readiness.is_some();
         let lookup = match leader.readiness(&mut self.check) {
             Readiness::Now => &mut self.reads.ready,
             Readiness::AfterRound => &mut self.reads.held,
-            Readiness::AfterReadIndex if !B::WAITS_FOR_LEADERS => return false,
+            Readiness::AfterReadIndex if !B::WAITS_FOR_LEADERS => return Err(Detour::Leader),
             Readiness::AfterReadIndex => {
                 self.reads.unconfirmed.extend((!is_checked).then(|| leader.peer.clone()));
                 &mut self.reads.held
@@ -125,7 +126,7 @@ impl<'a> Local<'a> {
         if access == Access::Both {
             self.reads.mixed.push((part, leader.peer.clone()));
         }
-        true
+        Ok(())
     }
 
     pub(super) fn into_reads(self) -> Reads {
@@ -188,9 +189,14 @@ impl<'a> Writer<'a> {
         Self { shard, call, buffers: None }
     }
 
-    /// Proposes a part whose keys are in the peer's region. Returns `false` if it must fall back.
+    /// Proposes a part whose keys are in the peer's region. Fails if it must fall back.
     #[inline]
-    pub(super) fn propose(&mut self, batch: &mut impl Batch, part: Part, peer: &Rc<Peer>) -> bool {
+    pub(super) fn propose(
+        &mut self,
+        batch: &mut impl Batch,
+        part: Part,
+        peer: &Rc<Peer>,
+    ) -> Result<(), Detour> {
         let operations = || operations_of(self.call, part.clone());
         let Buffers { has_disk_space, command, stored_key } =
             self.buffers.get_or_insert_with(|| Buffers {
@@ -199,27 +205,27 @@ impl<'a> Writer<'a> {
                 stored_key: Vec::with_capacity(KEY_BYTES_EXPECTED),
             });
         if !*has_disk_space {
-            return false;
+            return Err(Detour::Busy);
         }
         if let Some(quotas) = QuotaCheck::of(self.shard)
             && let Err(refusal) = quotas.operations(&mut operations())
         {
             // A part that fell back could be accepted later, after the writes that follow it.
-            let Some(mut ending) = batch.admit_writes(part, peer) else { return false };
+            let mut ending = batch.admit_writes(part, peer)?;
             ending.send(Ending { outcome: Outcome::Refused(refusal), times: None });
-            return true;
+            return Ok(());
         }
         command.clear();
         for operation in operations() {
             encode(command, peer, Zone::Raw.stored_in(operation.key, stored_key), operation);
         }
         if !peer.takes_part(command.as_bytes()) {
-            return false;
+            return Err(Detour::Large);
         }
-        let Some(ending) = batch.admit_writes(part, peer) else { return false };
+        let ending = batch.admit_writes(part, peer)?;
         peer.propose_part(command.as_bytes(), ending, None);
         self.shard.enqueue_proposal(peer);
-        true
+        Ok(())
     }
 }
 

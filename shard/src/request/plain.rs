@@ -17,7 +17,7 @@ use crate::core::waits::Waits;
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer};
-use pinion_capnp::server::{CallerId, PlainCalls};
+use pinion_capnp::server::{CallerId, Detour, PlainCalls};
 use pinion_runtime::{Instant, spawn};
 use pinion_types::Refusal;
 use std::pin::pin;
@@ -58,7 +58,8 @@ async fn answer_after_round(
     };
     let ((), waits) = metrics.watch(begun, pin!(confirming)).await;
     answer_gets(&shard, &reads.held, &calls, begun, waits);
-    calls.hand_back_rest();
+    let are_confirmed: bool = reads.held.len() == calls.count();
+    calls.hand_back_rest(if are_confirmed { Detour::Large } else { Detour::Leader });
 }
 
 /// Answers and counts the gets whose values are in memory. Those that need a small block leave the
@@ -104,7 +105,7 @@ impl Batch for Queue<'_> {
     }
 
     #[inline]
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Option<EndingSender> {
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, Detour> {
         self.writes.admit(self.shard, self.calls, part.start, peer.id())
     }
 
@@ -126,8 +127,8 @@ impl Batch for Queue<'_> {
         forwarder(self.shard).is_some_and(|it| it.enlist(self.shard, self.calls, index, stored_key))
     }
 
-    fn fall_back(&mut self, part: Part) {
-        self.calls.hand_back(part.start);
+    fn fall_back(&mut self, part: Part, why: Detour) {
+        self.calls.hand_back(part.start, why);
     }
 }
 
@@ -160,13 +161,13 @@ impl Responder for PlainCalls {
 
     fn refuse(&self, index: usize, refusal: Refusal) {
         if route::has_moved(&refusal) {
-            return self.hand_back(index);
+            return self.hand_back(index, Detour::Leader);
         }
         Self::refuse(self, index, refusal);
     }
 
     fn fall_back(&self, index: usize) {
-        self.hand_back(index);
+        self.hand_back(index, Detour::Remote);
     }
 
     fn split_off(&self, index: usize) -> Self {

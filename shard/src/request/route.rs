@@ -9,6 +9,7 @@ use crate::core::checks;
 use crate::core::forwarding::Forwarder;
 use crate::replica::Peer;
 use pinion_capnp::raw::Each;
+use pinion_capnp::server::Detour;
 use pinion_capnp::{Context, ReadFrom};
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
@@ -49,17 +50,21 @@ pub(super) fn divide<B: Batch>(shard: &Shard, call: &Each, batch: &mut B) -> Rea
         part = part_at(call, part.end);
         let access = Access::of(call, part.clone());
         let may_start = batch.may_start(part.start, access != Access::Reads);
-        let target = if may_start { finder.target(part.clone()) } else { Target::Single };
-        let is_taken = match target {
+        if !may_start {
+            batch.fall_back(part.clone(), Detour::Order);
+            continue;
+        }
+        let remote = |is_taken: bool| if is_taken { Ok(()) } else { Err(Detour::Remote) };
+        let taken: Result<(), Detour> = match finder.target(part.clone()) {
             Target::Local(leader) => local.add(batch, part.clone(), access, leader),
             Target::Core(core, context) => {
-                lists.add(shard, (call, batch), (part.clone(), access), (core, context))
+                remote(lists.add(shard, (call, batch), (part.clone(), access), (core, context)))
             }
-            Target::Store(stored_key) => batch.forward(part.start, stored_key),
-            Target::Single => false,
+            Target::Store(stored_key) => remote(batch.forward(part.start, stored_key)),
+            Target::Single => Err(Detour::Leader),
         };
-        if !is_taken {
-            batch.fall_back(part.clone());
+        if let Err(why) = taken {
+            batch.fall_back(part.clone(), why);
         }
     }
     spare_key.set(finder.stored_key);

@@ -27,7 +27,7 @@ use crate::core::writers::SlowedWrite;
 use crate::replica::{Ending, EndingSender, Endings, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, CallerId, TakenRoom};
+use pinion_capnp::server::{AnswerRoom, CallerId, Detour, TakenRoom};
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::LazyCell;
@@ -202,7 +202,8 @@ impl SharedCall<'_> {
         let mut writer = Writer::new(self.shard, self.call);
         for (part, peer) in reads.mixed {
             if self.has_all_values(part.clone()) {
-                writer.propose(self, part, &peer);
+                // A part that is not proposed stays skipped.
+                let _ = writer.propose(self, part, &peer);
             }
         }
     }
@@ -370,14 +371,14 @@ impl Batch for SharedCall<'_> {
     }
 
     #[inline]
-    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Option<EndingSender> {
+    fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, Detour> {
         if self.slowed.contains(&peer.id()) {
-            return None;
+            return Err(Detour::Slowed);
         }
         if self.started.is_empty() {
             self.shard.0.metrics.is_for(peer.id());
         }
-        Some(self.start(part, Some(peer.id())))
+        Ok(self.start(part, Some(peer.id())))
     }
 
     fn new_list(&mut self, _: usize, is_write: bool) -> Option<SharedList> {
@@ -407,5 +408,5 @@ impl Batch for SharedCall<'_> {
     }
 
     // Operations are skipped until they have an outcome.
-    fn fall_back(&mut self, _: Part) {}
+    fn fall_back(&mut self, _: Part, _: Detour) {}
 }

@@ -3,8 +3,8 @@
 use crate::core::Shard;
 use crate::core::metrics::CallKind;
 use crate::request::{lookup, plain, route, shared, single};
-use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, PlainCalls, ReadyGets};
+use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
+use pinion_capnp::server::{AnswerRoom, Detour, PlainCalls, ReadyGets};
 use pinion_capnp::{RawAnswer, RawRequest, RawService};
 use pinion_types::Refusal;
 use std::pin::pin;
@@ -28,7 +28,15 @@ impl RawService for Shard {
     }
 
     async fn run_each(&self, call: Each, room: &AnswerRoom) -> Result<EachAnswer, Refusal> {
-        shared::run(self, &call, room, self.0.metrics.arrived(), shared::Bounds::OF_A_CALLER).await
+        let begun = self.0.metrics.arrived();
+        let answer = shared::run(self, &call, room, begun, shared::Bounds::OF_A_CALLER).await?;
+        let skipped = answer.progress.iter().filter(|it| matches!(it, Progress::Skipped));
+        self.0.metrics.detours.count(Detour::Skipped, skipped.count());
+        Ok(answer)
+    }
+
+    fn count_detour(&self, why: Detour) {
+        self.0.metrics.detours.count(why, 1);
     }
 
     fn forwards(&self) -> bool {

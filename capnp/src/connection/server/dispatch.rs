@@ -70,7 +70,7 @@ where
             return false;
         }
         let plain = (operation, Context::default(), timeout_ms);
-        let is_queued = self.queue_plain(question, plain, now);
+        let is_queued = self.queue_plain(question, plain, now).is_ok();
         if !is_queued {
             self.admission.undo_plain(message.len());
         }
@@ -363,10 +363,9 @@ where
     ) -> Result<(), Message> {
         let id = question.id;
         let method = RawMethod::of(method).ok_or_else(|| rpc::no_such_method(id))?;
-        if let Ok(Some(plain)) = read_plain(method, params, &self.limits.request)
-            && self.queue_plain(id, plain, question.now)
-        {
-            return Ok(());
+        if let Ok(Some(plain)) = read_plain(method, params, &self.limits.request) {
+            let Err(why) = self.queue_plain(id, plain, question.now) else { return Ok(()) };
+            self.plain.count_detour(why);
         }
         let limits = self.admission.narrow(&self.limits.request);
         let request = read_request(method, params, &limits, question.now);

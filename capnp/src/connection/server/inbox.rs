@@ -3,7 +3,7 @@
 //! Any task of the core writes results here. Refusals wait for the connection's turn, because their
 //! text depends on its rights. All deadlines of a connection share one timer.
 
-use super::AnswerRoom;
+use super::{AnswerRoom, Detour};
 use crate::calls::raw::RegionOperations;
 use crate::calls::raw::method::RawMethod;
 use crate::connection::frame::SendBuffer;
@@ -25,7 +25,7 @@ pub(super) struct CallId {
 /// An outcome that the connection has to act on.
 pub(super) enum Returned {
     Refused(Refusal),
-    Call(RawRequest),
+    Call(RawRequest, Detour),
 }
 
 #[derive(Default)]
@@ -143,7 +143,8 @@ impl Inbox {
 
     pub(super) fn take_back(&mut self, id: CallId, outcome: Returned) {
         if self.awaits(id) {
-            self.has_returned_write |= matches!(&outcome, Returned::Call(it) if it.call.is_write());
+            self.has_returned_write |=
+                matches!(&outcome, Returned::Call(it, _) if it.call.is_write());
             self.returned.push((id, outcome));
             self.wake();
         }

@@ -5,7 +5,7 @@
 //! that it answers later. Every other call goes back to its connection as an ordinary call.
 
 use super::inbox::{CallId, Inbox, Returned};
-use super::{AnswerRoom, CallerId};
+use super::{AnswerRoom, CallerId, Detour};
 use crate::calls::raw::{Each, RegionOperations};
 use crate::{Context, Operation, OperationKind, RawCall, RawRequest, RawService, Refusal};
 use pinion_runtime::Instant;
@@ -162,14 +162,14 @@ impl PlainCalls {
     }
 
     /// Lets the connection start an ordinary call. A write must have changed nothing.
-    pub fn hand_back(&self, index: usize) {
+    pub fn hand_back(&self, index: usize, why: Detour) {
         let caller = &self.callers[index];
-        caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(self.request(index))));
+        caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(self.request(index), why)));
     }
 
     /// Hands back all open calls.
-    pub fn hand_back_rest(&self) {
-        (0..self.count()).filter(|it| self.is_open(*it)).for_each(|it| self.hand_back(it));
+    pub fn hand_back_rest(&self, why: Detour) {
+        (0..self.count()).filter(|it| self.is_open(*it)).for_each(|it| self.hand_back(it, why));
     }
 
     /// Moves an open call to the end of another list, where it has this context.
@@ -244,7 +244,7 @@ impl PlainGet {
         let context = caller.has_context.then(|| Box::new(*context));
         let call = RawCall::Get { family, key: key.to_vec() };
         let request = RawRequest { context, deadline: caller.deadline, call };
-        caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(request)));
+        caller.close(|inbox| inbox.take_back(caller.id, Returned::Call(request, Detour::Large)));
     }
 }
 
@@ -281,6 +281,7 @@ pub(super) trait Runner {
 
     fn run(&self, calls: &PlainCalls);
     fn forwards(&self) -> bool;
+    fn count_detour(&self, why: Detour);
 }
 
 impl<R: RawService, A, L, T> Runner for super::Services<R, A, L, T> {
@@ -294,6 +295,10 @@ impl<R: RawService, A, L, T> Runner for super::Services<R, A, L, T> {
 
     fn forwards(&self) -> bool {
         self.raw.forwards()
+    }
+
+    fn count_detour(&self, why: Detour) {
+        self.raw.count_detour(why);
     }
 }
 
@@ -315,6 +320,11 @@ impl QueueEnd {
     /// See [`RawService::forwards`].
     pub(super) fn service_forwards(&self) -> bool {
         self.service.forwards()
+    }
+
+    /// See [`RawService::count_detour`].
+    pub(super) fn count_detour(&self, why: Detour) {
+        self.service.count_detour(why);
     }
 
     /// Queues a call, if the service has a queue.
@@ -367,7 +377,8 @@ impl QueueEnd {
         let calls = &mut queue.0.borrow_mut().calls;
         if calls.callers.get(index).is_some_and(|it| Rc::ptr_eq(&it.inbox, &self.inbox)) {
             self.service.run(calls);
-            calls.hand_back_rest();
+            // Only gets whose values have found no room are still open.
+            calls.hand_back_rest(Detour::Large);
             calls.callers.clear();
             calls.each.operations.clear();
         }

@@ -10,7 +10,7 @@ use crate::core::waits::Waits;
 use crate::core::writers::SlowedWrite;
 use crate::replica::{Ending, EndingSender, EndingSink};
 use crate::request::route::has_moved;
-use pinion_capnp::server::PlainCalls;
+use pinion_capnp::server::{Detour, PlainCalls};
 use pinion_runtime::Instant;
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::cell::{OnceCell, RefCell};
@@ -54,13 +54,13 @@ impl WriteLists {
         calls: &PlainCalls,
         index: usize,
         region: RegionId,
-    ) -> Option<EndingSender> {
+    ) -> Result<EndingSender, Detour> {
         let bytes = calls.operation(index).size_bytes();
         let slowed = self.slowed.get_or_init(|| SlowedWrite::of(shard));
         if slowed.as_ref().is_some_and(|write| !write.try_pass(&[(region, bytes)])) {
-            return None;
+            return Err(Detour::Slowed);
         }
-        let admitted = shard.admit(bytes).ok()?;
+        let admitted = shard.admit(bytes).map_err(|_| Detour::Busy)?;
         let list = self.lists[usize::from(calls.deadline(index).is_some())]
             .get_or_insert_with(|| OpenList::new(shard, calls, index));
         calls.keep_with(index, list.writes.clone());
@@ -68,7 +68,7 @@ impl WriteLists {
         calls.move_to(index, &mut writes.calls, *calls.context(index));
         writes.open_bytes += bytes;
         writes.open.push(Some((region, admitted)));
-        Some(EndingSender::new(list.sink.clone(), writes.open.len() - 1))
+        Ok(EndingSender::new(list.sink.clone(), writes.open.len() - 1))
     }
 }
 
@@ -104,7 +104,9 @@ impl Writes {
         let calls = &self.calls;
         let waits = || Waits::for_entry(region, begun, times.as_ref()).by(calls.caller_id(number));
         match outcome {
-            Outcome::Refused(refusal) if has_moved(&refusal) => self.calls.hand_back(number),
+            Outcome::Refused(refusal) if has_moved(&refusal) => {
+                self.calls.hand_back(number, Detour::Leader);
+            }
             Outcome::Refused(refusal) => {
                 let failure = self.shard.failure().filter(|_| refusal == Refusal::Undetermined);
                 let refusal = failure.map_or(refusal, Refusal::Internal);

@@ -6,7 +6,7 @@
 
 use super::cleanup::add_locked_keys;
 use super::facts::FREE_BYTES;
-use super::proposal::{Attempt, Decision, Proposer};
+use super::proposal::{Attempt, Decision, Proposer, Reason};
 use super::reader::{Batch, MemoryReader};
 use super::run::{KEY_BYTES_EXPECTED, TIME_AGE_MAX};
 use super::{CALL_BYTES, RETRY_AFTER, latest_named, prewrite_bytes};
@@ -15,6 +15,7 @@ use crate::core::admission::Admitted;
 use crate::core::writers::SlowedWrite;
 use crate::replica::{Endings, Peer};
 use futures_util::FutureExt as _;
+use pinion_capnp::server::Detour;
 use pinion_capnp::txn::{CommandResult, Header, InRegion, ResolveLocks, Resolved, SharedCommand};
 use pinion_runtime::{Instant, now};
 use pinion_txn::Key;
@@ -63,16 +64,21 @@ impl<'a> Starter<'a> {
     }
 
     /// Proposes a command's writes, if that needs no waiting.
-    pub(super) fn start(&mut self, command: &SharedCommand) -> Option<Proposed> {
+    pub(super) fn start(&mut self, command: &SharedCommand) -> Result<Proposed, Detour> {
         let (header, bytes) = match command {
-            SharedCommand::Prewrite(call) => (&call.header, prewrite_bytes(&call.command).ok()?),
+            SharedCommand::Prewrite(call) => {
+                (&call.header, prewrite_bytes(&call.command).or(Err(Detour::Large))?)
+            }
             SharedCommand::ResolveLock(call) => (&call.header, 0),
-            _ => return None,
+            _ => return Err(Detour::Skipped),
         };
-        if header.context.is_none() || bytes > FREE_BYTES {
-            return None;
+        if header.context.is_none() {
+            return Err(Detour::Leader);
         }
-        let peer = self.shard.txn_peer(header).ok()?;
+        if bytes > FREE_BYTES {
+            return Err(Detour::Large);
+        }
+        let peer = self.shard.txn_peer(header).or(Err(Detour::Leader))?;
         let (result, admitted) = match command {
             SharedCommand::Prewrite(call) => {
                 let (answer, admitted) = self.propose(&peer, header, &call.command, bytes)?;
@@ -90,11 +96,11 @@ impl<'a> Starter<'a> {
                 self.keys = cleanup.keys;
                 (CommandResult::ResolveLock(Ok(Resolved { locks, has_more: false })), admitted)
             }
-            _ => return None,
+            _ => return Err(Detour::Skipped),
         };
         self.proposed += 1;
         let deadline = header.timeout.map(|timeout| self.begun + timeout);
-        Some(Proposed { result, number: self.proposed - 1, region: peer.id(), deadline, admitted })
+        Ok(Proposed { result, number: self.proposed - 1, region: peer.id(), deadline, admitted })
     }
 
     fn propose<C: Command>(
@@ -103,33 +109,38 @@ impl<'a> Starter<'a> {
         header: &Header,
         command: &C,
         bytes: usize,
-    ) -> Option<(C::Answer, Admitted)> {
+    ) -> Result<(C::Answer, Admitted), Detour> {
         let (shard, batch, leadership) = (self.shard, &mut self.batch, peer.leadership());
-        let (latest_ts, heard) = shard.0.timestamps.latest.get()?;
-        let may_start = command.keys().count() <= KEYS_MAX
-            && self.begun < heard + TIME_AGE_MAX
+        let (latest_ts, heard) = shard.0.timestamps.latest.get().ok_or(Detour::Leader)?;
+        if command.keys().count() > KEYS_MAX {
+            return Err(Detour::Large);
+        }
+        let may_start = self.begun < heard + TIME_AGE_MAX
             && leadership.clock.borrow().is_started()
             && shard.is_expected(latest_named(header, command.latest_ts()), self.begun.max(heard))
             && command.keys().all(|key| peer.region().contains(key.stored()));
         if !may_start {
-            return None;
+            return Err(Detour::Leader);
         }
         leadership.clock.borrow_mut().learn_issued(header.issued_ts.max(latest_ts));
-        let latches = leadership.latches.acquire(command).now_or_never()?;
-        let mut facts = command.read(&MemoryReader::new(peer)).now_or_never()?.ok()?;
+        let latches = leadership.latches.acquire(command).now_or_never().ok_or(Detour::Conflict)?;
+        let facts = command.read(&MemoryReader::new(peer)).now_or_never();
+        let mut facts = facts.and_then(Result::ok).ok_or(Detour::Disk)?;
         if let Some(write) = SlowedWrite::of(shard) {
             let written = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
-            write.try_pass(&[(peer.id(), written)]).then_some(())?;
+            write.try_pass(&[(peer.id(), written)]).then_some(()).ok_or(Detour::Slowed)?;
         }
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
         let attempt = Attempt { shard, peer, leadership: &leadership, command, facts: &facts };
         let proposer = SharedProposer { shard, batch, endings: self.endings, bytes };
-        let Decision::Proposed(answer, admitted) = attempt.propose(latches, None, proposer) else {
-            return None;
+        let (answer, admitted) = match attempt.propose(latches, None, proposer) {
+            Decision::Proposed(answer, admitted) => (answer, admitted),
+            Decision::NotProposed(Reason::CoreRefuses(_), _) => return Err(Detour::Busy),
+            Decision::NotProposed(..) => return Err(Detour::Conflict),
         };
         command.keys().for_each(|key| peer.count_write(key.stored()));
-        Some((answer, admitted))
+        Ok((answer, admitted))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::replica::{Ending, Endings};
 use crate::request::pending::{SlowWrite, wait_with_patience};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::TxnService as _;
-use pinion_capnp::server::{AnswerRoom, CallerId};
+use pinion_capnp::server::{AnswerRoom, CallerId, Detour};
 use pinion_capnp::txn::{CommandResult, Commands, SharedCommand};
 use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
 use pinion_txn::command::Command as _;
@@ -91,10 +91,14 @@ impl SharedCall<'_> {
                 yield_now().await;
                 slice = TimeSlice::begin(now());
             }
-            if let Some(proposed) = starter.start(&command) {
-                self.parts.push(Part::Proposed(proposed));
-                continue;
-            }
+            let why: Detour = match starter.start(&command) {
+                Ok(proposed) => {
+                    self.parts.push(Part::Proposed(proposed));
+                    continue;
+                }
+                Err(why) => why,
+            };
+            self.shard.0.metrics.detours.count(why, 1);
             let mut part = Part::Running(start(self.shard.clone(), command));
             let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
             self.parts.push(part);

@@ -30,6 +30,7 @@ use crate::request::route::serving_peer_of;
 use crate::services::checks;
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
+use pinion_capnp::server::Detour;
 use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks,
 };
@@ -60,8 +61,13 @@ impl Shard {
         let ([key], Some(at), Some(_)) = (get.keys.as_slice(), get.read_ts, &header.context) else {
             return None;
         };
-        let peer = self.txn_peer(header).ok().filter(|peer| !peer.needs_quorum())?;
-        self.read_at_once(&peer, header, key, at, &mut ReadCheck::new(self))
+        let peer = self.txn_peer(header).ok().filter(|peer| !peer.needs_quorum());
+        let found: Option<Found> =
+            peer.and_then(|it| self.read_at_once(&it, header, key, at, &mut ReadCheck::new(self)));
+        if found.is_none() {
+            self.0.metrics.detours.count(Detour::TxnRead, 1);
+        }
+        found
     }
 
     /// Answers the gets that [need no waiting](Self::read_at_once), until their values have
@@ -103,6 +109,8 @@ impl Shard {
         {
             answers.fill(None);
         }
+        let skipped: usize = answers.iter().filter(|answer| answer.is_none()).count();
+        self.0.metrics.detours.count(Detour::Skipped, skipped);
         Ok(answers)
     }
 

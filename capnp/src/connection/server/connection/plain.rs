@@ -3,6 +3,7 @@
 use super::{Answered, Connection, Rule, Task};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::request::request_words;
+use crate::connection::server::Detour;
 use crate::connection::server::inbox::Returned;
 use crate::connection::server::queue::WRITE_BYTES_MAX;
 use crate::{LinkHello, Operation, OperationKind, Refusal};
@@ -18,22 +19,25 @@ where
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
-    /// Queues a raw get, put or delete. Returns `false` if it needs an ordinary call.
+    /// Queues a raw get, put or delete. Fails if it needs an ordinary call.
     #[inline]
     pub(in crate::connection::server) fn queue_plain(
         &mut self,
         question: u32,
         (operation, context, timeout_ms): (Operation<'_>, crate::Context, u32),
         now: Instant,
-    ) -> bool {
+    ) -> Result<(), Detour> {
         if !matches!(operation.kind, OperationKind::Get) {
-            if self.has_unpolled_write || operation.size_bytes() > WRITE_BYTES_MAX {
-                return false;
+            if operation.size_bytes() > WRITE_BYTES_MAX {
+                return Err(Detour::Large);
+            }
+            if self.has_unpolled_write {
+                return Err(Detour::Order);
             }
             self.cork.is_reading = false;
         } else if self.room.limits_later_answers() {
             // The queue does not keep a call's limit.
-            return false;
+            return Err(Detour::Admission);
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
         let is_first = !self.plain.has_queued();
@@ -41,7 +45,7 @@ where
             || !self.admission.guard().admits_plain(operation)
             || !self.plain.push(question, (context, operation), deadline)
         {
-            return false;
+            return Err(Detour::Admission);
         }
         if is_first {
             self.membership.called(self.watch.received);
@@ -50,7 +54,7 @@ where
         if self.plain.is_full() {
             self.collect_plain();
         }
-        true
+        Ok(())
     }
 
     /// Whether the turn should end now, so that other connections add their calls to the queue. A
@@ -89,7 +93,8 @@ where
         for (question, method, outcome) in returned {
             match outcome {
                 Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
-                Returned::Call(request) => {
+                Returned::Call(request, why) => {
+                    self.plain.count_detour(why);
                     let bytes = request_words(&request) * 8;
                     let task = Task::Raw { method, request };
                     self.start_counted(question, bytes, Rule::of_raw(method), task);

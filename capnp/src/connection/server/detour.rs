@@ -1,0 +1,46 @@
+//! The reasons for which a call leaves the cheap route, on which it needs no future of its own.
+
+/// Why a call has left the cheap route. The metrics count each reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Detour {
+    /// The connection's admission holds or refuses the call, or limits its answer.
+    Admission,
+    /// The core has no room for another call, or its disk is full.
+    Busy,
+    /// A command of a transaction meets another one, or its rules let it write nothing.
+    Conflict,
+    /// A command of a transaction has to read from disk.
+    Disk,
+    /// The write or the value is large, or the connection has no room for the answer.
+    Large,
+    /// This core has no leader for the key that can serve the call at once.
+    Leader,
+    /// An earlier write or list of the connection has yet to start, and must not be overtaken.
+    Order,
+    /// The call is for another core or store, and no list has brought its answer.
+    Remote,
+    /// The answer to a list leaves the operation out, so that its caller sends it again.
+    Skipped,
+    /// The write has to wait for flushes or compactions.
+    Slowed,
+    /// A transaction's get of one key has to wait, or to read from disk.
+    TxnRead,
+}
+
+impl Detour {
+    /// All reasons in their order, each with its label.
+    pub const ALL: [(Self, &str); 11] = [
+        (Self::Admission, "admission"),
+        (Self::Busy, "busy"),
+        (Self::Conflict, "conflict"),
+        (Self::Disk, "disk"),
+        (Self::Large, "large"),
+        (Self::Leader, "leader"),
+        (Self::Order, "order"),
+        (Self::Remote, "remote"),
+        (Self::Skipped, "skipped"),
+        (Self::Slowed, "slowed"),
+        (Self::TxnRead, "txn_read"),
+    ];
+}
