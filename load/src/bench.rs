@@ -13,7 +13,7 @@
 //! | part | modules |
 //! | --- | --- |
 //! | workload | `plan` reads flags and files; `workload` or `trace` gives requests to `call` |
-//! | pacing | `worker` (closed loop); `pacer`, `schedule`, `timer`, `window` (open); `search` |
+//! | pacing | `worker` (closed loop); `pacer` and its parts (open loop); `search` |
 //! | recording | `meter` for latencies, `outcome` and `achieved` for counts |
 //! | report | `report` and `bottleneck` |
 //!
@@ -45,9 +45,11 @@ mod search;
 mod shape;
 mod share;
 mod side;
+mod spread;
 mod stores;
 mod thin;
 mod threads;
+mod tick;
 mod timer;
 mod trace;
 mod transaction;

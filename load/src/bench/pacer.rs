@@ -5,12 +5,17 @@
 //!
 //! A task whose call is answered goes on with the next call if that is overdue. So an overloaded
 //! open loop works like a closed one, and costs about as much.
+//!
+//! `schedule` says when calls are due, `tick` and `timer` when the thread wakes, `window` how many
+//! calls may be in flight, and `spread` which connection each takes.
 
 use super::call::Call;
 use super::key_order::{KeyOrder, Turn};
-use super::plan::CHOSEN_BATCH_BYTES_MAX;
+use super::plan::{CHOSEN_BATCH_BYTES_MAX, Plan};
 use super::schedule::{CATCH_UP_MAX, LATE_MAX, Schedule};
 use super::shape::Kind;
+use super::spread::Spread;
+use super::tick::Tick;
 use super::timer::Timer;
 use super::trace::Replay;
 use super::window::Window;
@@ -19,7 +24,6 @@ use super::{Interface, whole};
 use pinion_runtime::task::after_ready_tasks;
 use pinion_runtime::{Instant, now, sleep, spawn};
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -31,8 +35,6 @@ const CALLS_IN_FLIGHT_MAX: usize = 4096;
 const TRANSACTIONS_IN_FLIGHT_MAX: usize = 1024;
 /// Bytes of values in flight to which a thread grows.
 const BYTES_IN_FLIGHT_MAX: u64 = 32 << 20;
-/// So many calls of a backlog take the same connection, so that they can share a message.
-const CALLS_TOGETHER: usize = 128;
 /// How long the pacer starts overdue calls before it lets them run.
 const BURST_MAX: Duration = Duration::from_micros(200);
 
@@ -45,14 +47,12 @@ pub(super) struct Pacer {
 }
 
 /// The calls in flight.
-#[derive(Default)]
 struct Flight {
     /// The calls in flight up to which a call needs no slot.
     window: Window,
-    /// The calls that have not used a slot's connection.
-    shared: usize,
-    /// The connection of each free slot.
-    free: VecDeque<usize>,
+    spread: Spread,
+    tick: Tick,
+    free_slots: usize,
     calls: usize,
     bytes: u64,
     last: Ending,
@@ -65,24 +65,17 @@ struct Flight {
 /// A call's share of the [`Flight`].
 #[derive(Clone, Copy)]
 struct Permit {
-    slot: Option<usize>,
+    has_slot: bool,
     bytes: u64,
 }
 
 impl Pacer {
     pub(super) fn new(run: &Rc<Run>) -> Self {
-        let free: VecDeque<_> =
-            (0..run.plan.options.depth).flat_map(|_| 0..run.connections.len()).collect();
-        let slots = free.len();
-        let window = Window::new(match run.plan.interface {
-            _ if !run.plan.grows() => 0,
-            Interface::Raw => CALLS_IN_FLIGHT_MAX,
-            Interface::Txn => TRANSACTIONS_IN_FLIGHT_MAX,
-        });
+        let flight = Flight::new(&run.plan, run.connections.len());
         Self {
             run: run.clone(),
-            slots,
-            flight: Rc::new(RefCell::new(Flight { window, free, ..Flight::default() })),
+            slots: flight.free_slots,
+            flight: Rc::new(RefCell::new(flight)),
             timer: Timer::new(),
             burst_start: now(),
         }
@@ -148,7 +141,7 @@ impl Pacer {
     /// reached.
     async fn room(&self) -> Option<Instant> {
         let has_room = |flight: &Flight| {
-            !flight.free.is_empty()
+            flight.free_slots > 0
                 || flight.calls < flight.window.calls() && flight.bytes < BYTES_IN_FLIGHT_MAX
         };
         if !has_room(&self.flight.borrow()) {
@@ -175,7 +168,9 @@ impl Pacer {
         self.flight.borrow_mut().note_held(&self.run, planned, time);
         self.flight.borrow_mut().full_since = None;
         if time < planned {
-            self.timer.wait(planned, || self.flight.borrow().calls > 0).await;
+            let tick: Duration = self.flight.borrow().tick.length();
+            self.timer.wait(planned, tick, || self.flight.borrow().calls > 0).await;
+            self.flight.borrow_mut().spread.end_group();
             self.burst_start = now();
             return;
         }
@@ -189,7 +184,9 @@ impl Pacer {
         let mut flight = self.flight.borrow_mut();
         flight.calls += 1;
         flight.bytes += bytes;
-        Permit { slot: flight.free.pop_front(), bytes }
+        let has_slot: bool = flight.free_slots > 0;
+        flight.free_slots -= usize::from(has_slot);
+        Permit { has_slot, bytes }
     }
 
     /// Starts a task that makes this call, and then further ones while they are overdue.
@@ -207,18 +204,21 @@ impl Pacer {
             let mut time = now();
             let mut ending = Ending::Answered;
             while !run.is_stopped() {
-                let connection = flight.borrow_mut().route(&run, permit, planned, time);
+                let connection = flight.borrow_mut().route(planned, time);
                 (time, ending) = run.make(connection, call, planned, time).await;
                 let mut flight = flight.borrow_mut();
+                flight.spread.give_back(connection);
                 let other_bytes = flight.bytes - permit.bytes;
                 // `Flight::end` must see each failure, and the first answer after one.
                 let is_healthy = ending == Ending::Answered && flight.last == ending;
                 let fits =
                     flight.calls <= flight.window.calls() && other_bytes < BYTES_IN_FLIGHT_MAX;
-                if !is_healthy || permit.slot.is_none() && !fits {
+                if !is_healthy || !permit.has_slot && !fits {
                     break;
                 }
-                let due = schedule.borrow_mut().take_overdue(time.since(run.start));
+                // The calls of the present tick wait for its end, to share a packet.
+                let overdue: Duration = time.since(run.start).saturating_sub(flight.tick.length());
+                let due = schedule.borrow_mut().take_overdue(overdue);
                 let Some(due) = due else { break };
                 planned = run.start + due;
                 let Some(next) = run.draw(planned) else { break };
@@ -249,8 +249,10 @@ impl Pacer {
                 run.outcome.borrow_mut().steps[0].missed += u64::from(run.plan.is_open_loop());
                 last
             } else {
-                let connection = flight.borrow_mut().route(&run, permit, planned, sent);
-                run.make(connection, call, planned, sent).await.1
+                let connection = flight.borrow_mut().route(planned, sent);
+                let (_, ending) = run.make(connection, call, planned, sent).await;
+                flight.borrow_mut().spread.give_back(connection);
+                ending
             };
             flight.borrow_mut().end(permit, ending);
         }));
@@ -264,19 +266,37 @@ fn bytes_of(call: &Call, run: &Run, scan_pairs: u64) -> u64 {
 }
 
 impl Flight {
-    /// The connection of a call that starts at `time`. Late calls share one unless the user gave a
-    /// depth: with a packet for each, the client would never catch up.
-    fn route(&mut self, run: &Run, permit: Permit, planned: Instant, time: Instant) -> usize {
+    fn new(plan: &Plan, connections: usize) -> Self {
+        let window: Window = match plan.interface {
+            _ if !plan.grows() => Window::new(0),
+            Interface::Raw => Window::new(CALLS_IN_FLIGHT_MAX),
+            Interface::Txn => Window::new(TRANSACTIONS_IN_FLIGHT_MAX),
+        };
+        let depth: usize = plan.options.depth;
+        let spread = Spread::new(connections, if plan.grows() { usize::MAX } else { depth });
+        Self {
+            window,
+            tick: Tick::new(spread.group_max()),
+            spread,
+            free_slots: connections.saturating_mul(depth),
+            calls: 0,
+            bytes: 0,
+            last: Ending::Answered,
+            fatal_in_a_row: 0,
+            pacer: None,
+            full_since: None,
+        }
+    }
+
+    /// Takes the connection of a call that starts at `time`. The caller must give it back.
+    fn route(&mut self, planned: Instant, time: Instant) -> usize {
         let before = self.window.calls();
         self.window.note(planned, time, self.calls);
         if let Some(pacer) = self.pacer.take_if(|_| self.window.calls() > before) {
             pacer.wake();
         }
-        let is_late = self.window.calls() > 0 && time.since(planned) > BURST_MAX;
-        permit.slot.filter(|_| !is_late).unwrap_or_else(|| {
-            self.shared += 1;
-            self.shared / CALLS_TOGETHER % run.connections.len()
-        })
+        self.tick.note(time);
+        self.spread.take(planned, self.tick.has_grown())
     }
 
     /// Counts how long a call that starts at `time` was held back for lack of room.
@@ -287,7 +307,7 @@ impl Flight {
     }
 
     fn end(&mut self, permit: Permit, ending: Ending) {
-        self.free.extend(permit.slot);
+        self.free_slots += usize::from(permit.has_slot);
         self.calls -= 1;
         self.bytes -= permit.bytes;
         self.last = ending;

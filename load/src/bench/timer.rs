@@ -8,9 +8,6 @@ use pinion_runtime::{Instant, now, sleep};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// The thread wakes at most once in this time. Calls that follow each other faster begin together;
-/// a timer for each would be most of the work at a million calls a second.
-const TICK: Duration = Duration::from_micros(50);
 /// The longest spin.
 const LEAD_MAX: Duration = Duration::from_micros(250);
 /// The lead shrinks by this after an early wake.
@@ -33,9 +30,15 @@ impl Timer {
         Self { lead: Duration::ZERO, last: Instant::default() }
     }
 
-    /// Waits until `due`. While `expects_answers` holds, the spin also reads the sockets.
-    pub(super) async fn wait(&mut self, due: Instant, expects_answers: impl Fn() -> bool) {
-        self.last = due.max(self.last + TICK);
+    /// Waits until `due`, and at least until `tick` after the last wait. While `expects_answers`
+    /// holds, the spin also reads the sockets.
+    pub(super) async fn wait(
+        &mut self,
+        due: Instant,
+        tick: Duration,
+        expects_answers: impl Fn() -> bool,
+    ) {
+        self.last = due.max(self.last + tick);
         let wait = self.last.since(now());
         if self.last > due {
             return sleep(wait).await;
@@ -88,7 +91,7 @@ mod tests {
             let mut timer = Timer::new();
             for number in 0..60 {
                 let due = now() + Duration::from_micros(number * 10);
-                timer.wait(due, || number % 2 == 0).await;
+                timer.wait(due, Duration::from_micros(50), || number % 2 == 0).await;
                 assert!(now() >= due);
             }
         });

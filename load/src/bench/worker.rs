@@ -44,9 +44,8 @@ pub(super) struct Run {
 }
 
 /// How a call ended.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
-    #[default]
     Answered,
     Failed,
     /// Another call on this connection would fail too, as when the cluster cannot be reached.
