@@ -14,7 +14,7 @@
 //! | --- | --- |
 //! | workload | `plan` reads flags and files; `workload` or `trace` gives requests to `call` |
 //! | pacing | `worker` (closed loop); `pacer` and its parts (open loop); `search` |
-//! | recording | `meter` for latencies, `outcome` and `achieved` for counts |
+//! | recording | `meter` for latencies, `outcome`, `achieved` and `offered` for counts |
 //! | report | `report` and `bottleneck` |
 //!
 //! The figures go to a report's folder (`crate::reports`), and in short to standard output.
@@ -31,6 +31,7 @@ mod key_order;
 mod keys;
 mod meter;
 mod neighbours;
+mod offered;
 mod outcome;
 mod own_cluster;
 mod pacer;

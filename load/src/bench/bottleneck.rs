@@ -102,7 +102,7 @@ pub(super) fn json(step: &Tally, plan: &Plan) -> Value {
 
 /// Whether a step of an open loop did not keep its pace.
 pub(super) fn is_behind(step: &Tally) -> bool {
-    let planned = step.end.saturating_sub(step.start);
+    let planned = step.planned_length();
     let overrun = step.length().saturating_sub(planned);
 
     step.missed > 0 || step.held.max(overrun).max(median_lateness(step)) > planned / BEHIND_PARTS

@@ -39,7 +39,7 @@ impl Mode {
             batch: plan.options.batch,
             in_one_call: plan.options.one_call,
             from_snapshot: plan.options.snapshot,
-            timeout: plan.options.timeout,
+            timeout: plan.options.call_timeout(),
             is_serializable: plan.options.serializable,
             scan_end: plan.key_range().1,
         }
@@ -154,7 +154,8 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn new(cluster: &Cluster, options: &BenchOptions) -> anyhow::Result<Self> {
-        let (client, thin) = (cluster.with_own_connections(), thin::connect(options).await?);
+        let client: Cluster = cluster.with_own_connections().with_timeout(options.call_timeout());
+        let thin: Option<ThinClient> = thin::connect(options).await?;
         Ok(Self { client, thin, snapshot: RefCell::default() })
     }
 

@@ -2,6 +2,7 @@
 
 use super::achieved::Achieved;
 use super::bottleneck::ClientUsage;
+use super::offered::Offered;
 use super::plan::Plan;
 use super::real;
 use super::stores::Usage;
@@ -45,6 +46,8 @@ pub(super) struct Tally {
     pub(super) retries: u64,
     /// Operations that were due and were never sent.
     pub(super) missed: u64,
+    /// What became of the operations, in a run with `--deadline`.
+    pub(super) offered: Offered,
     /// The sum over the threads.
     pub(super) calls_in_flight_max: u64,
     /// How long a thread held due calls back, because it had too many in flight.
@@ -157,6 +160,11 @@ impl Tally {
         self.end.max(self.last_answer).saturating_sub(self.start)
     }
 
+    /// The time in which the step sent its calls.
+    pub(super) fn planned_length(&self) -> Duration {
+        self.end.saturating_sub(self.start)
+    }
+
     pub(super) fn per_second(&self, count: u64) -> f64 {
         real(count) / self.length().as_secs_f64().max(f64::EPSILON)
     }
@@ -168,6 +176,7 @@ impl Tally {
         self.reads += other.reads;
         self.not_found += other.not_found;
         self.retries += other.retries;
+        self.offered.add(other.offered);
         self.missed = self.missed.saturating_add(other.missed);
         self.calls_in_flight_max = self.calls_in_flight_max.max(other.calls_in_flight_max);
         self.order_waits += other.order_waits;

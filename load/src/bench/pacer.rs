@@ -4,7 +4,8 @@
 //! it starts without one, within the bounds below. Otherwise it waits, which counts as latency.
 //!
 //! A task whose call is answered goes on with the next call if that is overdue. So an overloaded
-//! open loop works like a closed one, and costs about as much.
+//! open loop works like a closed one, and costs about as much. That spares the stores, so a run
+//! with `--deadline` has bounds that only protect the client's memory.
 //!
 //! `schedule` says when calls are due, `tick` and `timer` when the thread wakes, `window` how many
 //! calls may be in flight, and `spread` which connection each takes.
@@ -35,6 +36,10 @@ const CALLS_IN_FLIGHT_MAX: usize = 4096;
 const TRANSACTIONS_IN_FLIGHT_MAX: usize = 1024;
 /// Bytes of values in flight to which a thread grows.
 const BYTES_IN_FLIGHT_MAX: u64 = 32 << 20;
+/// Calls in flight of a thread whose calls have deadlines.
+const OFFERED_CALLS_MAX: usize = 1 << 19;
+/// The bytes of their values.
+const OFFERED_BYTES_MAX: u64 = 1 << 30;
 /// How long the pacer starts overdue calls before it lets them run.
 const BURST_MAX: Duration = Duration::from_micros(200);
 
@@ -55,6 +60,7 @@ struct Flight {
     free_slots: usize,
     calls: usize,
     bytes: u64,
+    bytes_max: u64,
     last: Ending,
     fatal_in_a_row: usize,
     pacer: Option<Waker>,
@@ -86,7 +92,8 @@ impl Pacer {
         let run = self.run.clone();
         let pairs = whole(run.plan.shape.scan_length.mean());
         while let Some(time) = self.room().await {
-            let has_failed = self.flight.borrow().last != Ending::Answered;
+            let has_failed = run.plan.options.deadline.is_none()
+                && self.flight.borrow().last != Ending::Answered;
             let due = schedule.borrow_mut().take(time.since(run.start), has_failed);
             let Some(due) = due else { break };
             let planned = run.start + due;
@@ -142,7 +149,7 @@ impl Pacer {
     async fn room(&self) -> Option<Instant> {
         let has_room = |flight: &Flight| {
             flight.free_slots > 0
-                || flight.calls < flight.window.calls() && flight.bytes < BYTES_IN_FLIGHT_MAX
+                || flight.calls < flight.window.calls() && flight.bytes < flight.bytes_max
         };
         if !has_room(&self.flight.borrow()) {
             self.flight.borrow_mut().full_since = Some(now());
@@ -211,8 +218,7 @@ impl Pacer {
                 let other_bytes = flight.bytes - permit.bytes;
                 // `Flight::end` must see each failure, and the first answer after one.
                 let is_healthy = ending == Ending::Answered && flight.last == ending;
-                let fits =
-                    flight.calls <= flight.window.calls() && other_bytes < BYTES_IN_FLIGHT_MAX;
+                let fits = flight.calls <= flight.window.calls() && other_bytes < flight.bytes_max;
                 if !is_healthy || !permit.has_slot && !fits {
                     break;
                 }
@@ -267,7 +273,9 @@ fn bytes_of(call: &Call, run: &Run, scan_pairs: u64) -> u64 {
 
 impl Flight {
     fn new(plan: &Plan, connections: usize) -> Self {
+        let has_deadline: bool = plan.options.deadline.is_some();
         let window: Window = match plan.interface {
+            _ if has_deadline => Window::fixed(OFFERED_CALLS_MAX),
             _ if !plan.grows() => Window::new(0),
             Interface::Raw => Window::new(CALLS_IN_FLIGHT_MAX),
             Interface::Txn => Window::new(TRANSACTIONS_IN_FLIGHT_MAX),
@@ -281,6 +289,7 @@ impl Flight {
             free_slots: connections.saturating_mul(depth),
             calls: 0,
             bytes: 0,
+            bytes_max: if has_deadline { OFFERED_BYTES_MAX } else { BYTES_IN_FLIGHT_MAX },
             last: Ending::Answered,
             fatal_in_a_row: 0,
             pacer: None,

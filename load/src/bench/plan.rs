@@ -155,6 +155,7 @@ impl Plan {
             depth: 1,
             batch: self.chosen_batch(BATCH_BYTES_MAX).min(LOAD_BATCH_MAX),
             rate: Vec::new(),
+            deadline: None,
             operations: None,
             warmup: Duration::ZERO,
             ..self.options.clone()
@@ -219,8 +220,9 @@ impl Plan {
             ("batch", json!(options.batch)),
             ("rate", if is_search { json!([]) } else { json!(options.rate) }),
             ("find_rate", json!(options.find_rate.as_ref().map(|limit| &limit.text))),
-            // These two are null by default, like the options that a summary lacks.
+            // These three are null by default, like the options that a summary lacks.
             ("arrivals", json!((options.arrivals == Arrivals::Random).then_some("random"))),
+            ("deadline_seconds", json!(options.deadline.map(|time| time.as_secs_f64()))),
             ("low_priority", json!(options.priority.is_low.then_some(true))),
             ("one_call", json!(options.one_call)),
             ("across", json!(options.across)),

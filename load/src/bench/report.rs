@@ -88,10 +88,12 @@ impl<'a> Report<'a> {
         [absent, shared, other_size, order, crowded].into_iter().flatten().collect()
     }
 
-    /// The exit status. A search overloads the stores on purpose, so its calls may fail.
+    /// The exit status. A search and a run with a deadline overload the stores on purpose, so their
+    /// calls may fail.
     pub(super) fn status(&self) -> u8 {
         match self.found() {
             None if self.outcome.bad_input.is_some() => exit::USAGE,
+            None if self.whole.offered.is_served() => 0,
             None if !self.outcome.errors.is_empty() => exit::ERROR,
             None if self.plan.options.find_rate.is_some() => exit::NOT_FOUND,
             _ => 0,
@@ -135,7 +137,11 @@ impl<'a> Report<'a> {
                 0 => return None,
                 missed => format!("{missed} were due and not sent"),
             };
-            let advice = bottleneck::limit(step, self.plan).1;
+            let advice: &str = match self.plan.options.deadline {
+                // Such a run does not wait for the stores, so they have held no call back.
+                Some(_) => "The client could not offer that much: raise --threads.",
+                None => bottleneck::limit(step, self.plan).1,
+            };
             Some(match step.rate {
                 Some(rate) => format!("the rate of {rate} operations/s: {how}. {advice}"),
                 None => format!("the pace of the trace: {how}. {advice}"),
@@ -162,6 +168,10 @@ impl<'a> Report<'a> {
         real(self.whole.operations) / self.outcome.elapsed.as_secs_f64().max(f64::EPSILON)
     }
 
+    fn offered_json(&self, step: &Tally) -> Option<Value> {
+        self.plan.options.deadline.map(|_| step.offered.json(step.planned_length()))
+    }
+
     fn step_json(&self, step: &Tally) -> Value {
         let calls = all(&step.latencies);
         let kinds: Value = step.latencies.iter().map(|(tag, it)| (tag, brief(it))).collect();
@@ -175,6 +185,7 @@ impl<'a> Report<'a> {
             "operations_per_second": step.per_second(step.operations),
             "errors": step.latencies.get(FAILED).map_or(0, Histogram::len),
             "missed": step.missed,
+            "outcomes": self.offered_json(step),
             "reads": step.reads,
             "not_found": step.not_found,
             "retries": step.retries,
@@ -234,6 +245,7 @@ impl<'a> Report<'a> {
             "lateness_us": whole.lateness.as_ref().map(brief),
             "processor": bottleneck::json(self.telling_step(), plan),
         });
+        summary["outcomes"] = self.offered_json(whole).into();
         summary["warnings"] = self.warnings().into();
         if !options.rate.is_empty() {
             summary["steps"] = outcome.steps.iter().map(|step| self.step_json(step)).collect();

@@ -10,6 +10,7 @@ use pinion_client::{Error, Operation, Refusal, ThinClient, ThinTransaction};
 use pinion_common::connection::resolve;
 use pinion_runtime::{now, sleep};
 use std::cell::Cell;
+use std::time::Duration;
 
 /// A connection to the first store of `--connect`, if the run is to go through it.
 pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<ThinClient>> {
@@ -21,7 +22,7 @@ pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<T
         arguments.identity.credentials()?.with_low_priority(arguments.priority.is_low);
     let mut failure = anyhow!("`{first}` has no address");
     for address in resolve(first.trim())? {
-        match ThinClient::connect_with(address, arguments.timeout, &credentials).await {
+        match ThinClient::connect_with(address, arguments.call_timeout(), &credentials).await {
             Ok(client) => return Ok(Some(client)),
             Err(error) => failure = error.into(),
         }
@@ -37,16 +38,24 @@ pub(super) async fn run(
     tries: &Cell<u64>,
 ) -> Result<Found, Error> {
     let deadline = now() + mode.timeout;
-    let begin = || client.begin_with(|options| options.is_serializable = mode.is_serializable);
-    let mut transaction = begin()?;
+    let begin = |timeout: Duration| {
+        client.begin_with(|options| {
+            options.is_serializable = mode.is_serializable;
+            options.timeout = Some(timeout);
+        })
+    };
+    let mut transaction = begin(mode.timeout)?;
     loop {
         tries.update(|tries| tries + 1);
         match try_once(&transaction, steps, mode).await {
             outcome if now() >= deadline => return outcome,
             Err(error) if error.is_retryable() => transaction.restart(),
-            Err(Error::Refused(Refusal::ServerBusy { retry_after })) => {
+            Err(Error::Refused(Refusal::ServerBusy { retry_after }))
+                if now() + retry_after < deadline =>
+            {
+                let left: Duration = deadline.since(now() + retry_after);
                 sleep(retry_after).await;
-                transaction = begin()?;
+                transaction = begin(left)?;
             }
             outcome => return outcome,
         }

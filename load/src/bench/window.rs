@@ -23,6 +23,7 @@ const SHRINK_PARTS: usize = 16;
 #[derive(Default)]
 pub(super) struct Window {
     calls: usize,
+    calls_min: usize,
     calls_max: usize,
     /// The start of the period. Reading the meter takes system calls, so only a late call does it.
     period: Option<(Instant, UsageMeter)>,
@@ -32,7 +33,12 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(calls_max: usize) -> Self {
-        Self { calls: calls_max, calls_max, ..Self::default() }
+        Self { calls: calls_max, calls_min: CALLS_MIN, calls_max, ..Self::default() }
+    }
+
+    /// A bound that never shrinks.
+    pub(super) fn fixed(calls: usize) -> Self {
+        Self { calls_min: calls, ..Self::new(calls) }
     }
 
     pub(super) fn calls(&self) -> usize {
@@ -63,7 +69,7 @@ impl Window {
             MOSTLY_BUSY.. => self.calls,
             _ => length(whole(real(self.calls as u64) * MOSTLY_BUSY / busy)).min(2 * self.calls),
         };
-        self.calls = calls.max(CALLS_MIN).min(self.calls_max);
+        self.calls = calls.max(self.calls_min).min(self.calls_max);
     }
 }
 

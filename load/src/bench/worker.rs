@@ -5,6 +5,7 @@ use super::call::{Call, Connection, Mode};
 use super::caller::Start;
 use super::descriptors;
 use super::meter::{Meter, Times};
+use super::offered::Fate;
 use super::outcome::{Outcome, error_kind};
 use super::plan::Plan;
 use super::request::Request;
@@ -21,6 +22,8 @@ use std::time::Duration;
 
 /// How often a run that stops looks whether its last calls are answered.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// How often failed calls look for a lack of descriptors. Overload fails too many for a look each.
+const PROBE_EVERY: Duration = Duration::from_millis(1);
 
 /// What the calls of one thread share.
 pub(super) struct Run {
@@ -39,6 +42,7 @@ pub(super) struct Run {
     /// When the run was stopped before its end.
     stopped: Cell<Option<Instant>>,
     calls_in_flight: Cell<u64>,
+    next_probe: Cell<Instant>,
     /// The outcome takes the meter.
     meter: RefCell<Option<Meter>>,
 }
@@ -71,6 +75,7 @@ impl Run {
             has_failed,
             stopped: Cell::new(None),
             calls_in_flight: Cell::new(0),
+            next_probe: Cell::default(),
             meter: RefCell::new(Some(meter)),
             plan,
         }
@@ -151,6 +156,10 @@ impl Run {
         if let Some(first) = call.inserts {
             self.generator.borrow_mut().acknowledge(first);
         }
+        if let Some(deadline) = self.plan.options.deadline {
+            let fate = Fate::of(answer.as_ref().err(), done.since(sent) > deadline);
+            self.note_offered(fate, call.operations, sent);
+        }
         // With `--operations`, a late answer of the warm-up would be one too many.
         if self.begin <= if self.plan.options.operations.is_some() { planned } else { done } {
             let mut outcome = self.outcome.borrow_mut();
@@ -174,18 +183,28 @@ impl Run {
         )
     }
 
+    fn note_offered(&self, fate: Fate, operations: u64, sent: Instant) {
+        if sent >= self.begin && self.end.is_none_or(|end| sent < end) {
+            let mut outcome = self.outcome.borrow_mut();
+            outcome.step_at(sent.since(self.begin)).offered.note(fate, operations);
+        }
+    }
+
     fn note_error(&self, error: Error, planned: Instant, done: Instant) -> Ending {
+        let is_offered: bool = self.plan.options.deadline.is_some();
         let ending = match error {
             Error::Refused(_)
             | Error::Undetermined(_)
             | Error::Txn(_)
             | Error::TxnUndetermined { .. }
             | Error::TimedOut { .. } => Ending::Failed,
+            _ if is_offered && Fate::of(Some(&error), false) != Fate::Failed => Ending::Failed,
             _ => Ending::Fatal,
         };
         let mut outcome = self.outcome.borrow_mut();
         *outcome.errors.entry(error_kind(&error)).or_default() += 1;
-        if !matches!(error, Error::Refused(_) | Error::Txn(_)) {
+        if !matches!(error, Error::Refused(_) | Error::Txn(_)) && done >= self.next_probe.get() {
+            self.next_probe.set(done + PROBE_EVERY);
             let step = outcome.step_at(planned.since(self.begin));
             step.lacks_descriptors = step.lacks_descriptors || descriptors::are_exhausted();
         }

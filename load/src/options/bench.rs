@@ -130,6 +130,13 @@ pub(crate) struct BenchOptions {
     /// each answer is followed by the next call.
     #[arg(long, value_parser = count::<u64>, value_name = "R,...", value_delimiter = ',')]
     pub(crate) rate: Vec<u64>,
+    /// Offers overload: sends each call of --rate when it is due, however many are unanswered, and
+    /// gives it this time. The report then counts successes, refusals, timeouts and unknown
+    /// outcomes. They do not change the exit status, unless no call succeeds.
+    #[arg(long, value_parser = duration, value_name = "TIME", conflicts_with_all = [
+        "depth", "find_rate", "trace",
+    ])]
+    pub(crate) deadline: Option<Duration>,
     /// How the calls of --rate and --find-rate are spread over time.
     #[arg(long, value_enum, default_value = "even", conflicts_with = "trace")]
     pub(crate) arrivals: Arrivals,
@@ -181,6 +188,11 @@ pub(crate) struct BenchOptions {
 }
 
 impl BenchOptions {
+    /// How long a measured call or transaction may take.
+    pub(crate) fn call_timeout(&self) -> Duration {
+        self.deadline.unwrap_or(self.timeout)
+    }
+
     /// How to reach the store at this address.
     pub(crate) fn connection(&self, connect: &str) -> ConnectArguments {
         ConnectArguments {

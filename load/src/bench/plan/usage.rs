@@ -98,6 +98,12 @@ fn wrong_for_workload(plan: &Plan) -> Option<&'static str> {
     {
         return Some("--arrivals needs --rate or --find-rate");
     }
+    if options.deadline.is_some_and(|time| time.is_zero() || options.rate.is_empty()) {
+        return Some("--deadline is more than 0, and needs --rate");
+    }
+    if options.deadline.is_some() && options.rounds.is_used() {
+        return Some("rounds compare runs without failed calls, so they take no --deadline");
+    }
     if options.operations.is_some_and(|count| count == 0 || options.rate.len() > 1) {
         return Some("--operations is at least 1, and goes with one rate at most");
     }

@@ -1,6 +1,7 @@
 //! A run's figures for a terminal of 80 columns.
 
 use super::Report;
+use crate::bench::offered::Fate;
 use crate::bench::outcome::{Outcome, Tally};
 use crate::bench::{Interface, bottleneck, real};
 use crate::reports::{FAILED, all, latency_text, short_count};
@@ -21,6 +22,9 @@ impl Report<'_> {
         self.write_counts(out)?;
         let table = if options.rate.len() > 1 { self.rates() } else { self.kinds() };
         writeln!(out, "\n{}", table.text())?;
+        if options.deadline.is_some() {
+            writeln!(out, "{}", self.outcomes().text())?;
+        }
         if options.workload_file.is_some() || options.trace.is_some() {
             writeln!(out, "achieved: {}", listed(&self.outcome.achieved.json(options.records)))?;
         }
@@ -72,6 +76,20 @@ impl Report<'_> {
             let mut row = vec![tag.to_owned(), short_count(real(calls.len()))];
             row.extend(OF_KIND.map(|name| latency_text(calls, name)));
             table.row(row);
+        }
+        table
+    }
+
+    /// The operations a second that each rate has sent, and what became of them.
+    fn outcomes(&self) -> Table {
+        let failures: &[(Fate, &str)] = &Fate::ALL[1..];
+        let mut header: Vec<&str> = vec!["offered/s", "successes/s"];
+        header.extend(failures.iter().map(|(_, name)| name));
+        let mut table = Table::new(&header);
+        for step in &self.outcome.steps {
+            let rates: [f64; 2] = step.offered.rates(step.planned_length());
+            let counts = failures.iter().map(|(fate, _)| real(step.offered.count(*fate)));
+            table.row(rates.into_iter().chain(counts).map(short_count).collect());
         }
         table
     }

@@ -1,7 +1,8 @@
 //! Open loops: the figures of each rate, the calls in flight, and the search.
 
-use super::{Stage, first_line};
+use super::{Stage, first_line, interrupt};
 use crate::process::{assert_refused, text};
+use rustix::process::Signal;
 
 const READS: &str = "bench raw --workload c --records 10 --connections 2";
 
@@ -32,6 +33,40 @@ fn calls_in_flight_grow_within_bounds_unless_a_depth_is_given() {
     assert_eq!(in_flight("--operations 100 --depth 1"), 2);
     assert!((3..=4098).contains(&in_flight("--operations 6000")));
     assert!((3..=34).contains(&in_flight("--operations 500 --value-size 1M --no-load")));
+}
+
+#[test]
+fn calls_with_a_deadline_are_sent_while_the_store_stands_still() {
+    let stage = Stage::new();
+    // Without a deadline, the size of the values would allow 34 calls in flight.
+    let words = "--workload get --value-size 1M --no-load --connections 2 --rate 500 \
+                 --deadline 300ms --duration 10m";
+    let runs = ["raw", "txn"].map(|name| {
+        (name, stage.command(&format!("bench {name} {words} --name {name}")).spawn().unwrap())
+    });
+    for (name, _) in &runs {
+        stage.wait_for_log(name, "");
+    }
+    stage.server.signal(Signal::STOP);
+    for (name, _) in &runs {
+        stage.wait_for_log(name, "failed");
+    }
+    stage.server.signal(Signal::CONT);
+    for (_, bench) in runs {
+        let printed = first_line(&interrupt(bench, Signal::INT));
+        assert!(printed["calls_in_flight_max"].as_u64() > Some(34), "{printed}");
+        assert!(printed["outcomes"]["timed_out"].as_u64() > Some(0), "{printed}");
+    }
+}
+
+#[test]
+fn a_deadline_needs_a_rate_and_gives_each_operation_an_outcome() {
+    let stage = Stage::new();
+    let refused = stage.command(&format!("{READS} --deadline 1s")).output().unwrap();
+    assert_refused(&refused, 2, &["needs --rate"]);
+    let words = format!("{READS} --rate 100000000 --operations 500");
+    assert!(stage.json(&words)["outcomes"].is_null());
+    assert_eq!(stage.json(&format!("{words} --deadline 60s"))["outcomes"]["succeeded"], 500);
 }
 
 #[test]
