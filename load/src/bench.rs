@@ -15,7 +15,7 @@
 //! | workload | `plan` reads flags and files; `workload` or `trace` gives requests to `call` |
 //! | pacing | `worker` (closed loop); `pacer` and its parts (open loop); `search` |
 //! | recording | `meter` for latencies, `outcome`, `achieved` and `offered` for counts |
-//! | report | `report` and `bottleneck` |
+//! | report | `report`, `bottleneck` and `tail` |
 //!
 //! The figures go to a report's folder (`crate::reports`), and in short to standard output.
 
@@ -48,6 +48,7 @@ mod share;
 mod side;
 mod spread;
 mod stores;
+mod tail;
 mod thin;
 mod threads;
 mod tick;

@@ -63,6 +63,8 @@ pub(super) struct Tally {
     pub(super) latencies: Latencies,
     pub(super) client: ClientUsage,
     pub(super) stores: Option<Usage>,
+    /// The largest share of the time that a host stole from the client or from a store.
+    pub(super) stolen: f64,
     /// Whether the step kept the limit of a search.
     pub(super) is_kept: Option<bool>,
     /// Whether the step is one of the long runs at the end of a search.

@@ -223,6 +223,7 @@ impl Bench {
         for step in &mut outcome.steps {
             step.stores = observed.usage(step.start, step.end);
             step.client.throttled = observed.client_throttled(step.start, step.end);
+            step.stolen = observed.stolen(step.start, step.end);
         }
         let mut side = observed.json(&folder.map(Folder::timeline).unwrap_or_default());
         let report = Report::new(&plan, &outcome);

@@ -5,7 +5,7 @@ mod plain;
 use super::outcome::{Outcome, Tally};
 use super::plan::Plan;
 use super::schedule::LATE_MAX;
-use super::{bottleneck, real, say};
+use super::{bottleneck, real, say, tail};
 use crate::options::bench::Arrivals;
 use crate::reports::{FAILED, SERVICE, Step, all, brief, full};
 use hdrhistogram::Histogram;
@@ -85,7 +85,8 @@ impl<'a> Report<'a> {
         let crowded = (threads > processors).then(|| {
             format!("The client has {threads} threads, and processors for {processors} of them.")
         });
-        [absent, shared, other_size, order, crowded].into_iter().flatten().collect()
+        let others = [absent, shared, other_size, order, crowded].into_iter().flatten();
+        others.chain(tail::warnings(&self.outcome.steps)).collect()
     }
 
     /// The exit status. A search and a run with a deadline overload the stores on purpose, so their

@@ -36,6 +36,8 @@ use track::{Track, Window};
 const SAMPLER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// A quota that holds a process back for this share of the time shows in the 99th percentile.
 pub(super) const THROTTLED_SHARE_MIN: f64 = 0.01;
+/// So does a host that steals this share.
+pub(super) const STOLEN_SHARE_MIN: f64 = 0.01;
 
 /// Watches the stores until it is dropped. No failure of it ends a run.
 pub(super) struct StoresSide {
@@ -118,6 +120,12 @@ impl Observed {
     pub(super) fn client_throttled(&self, from: Duration, to: Duration) -> f64 {
         let rates = self.client.rates(self.window(from.as_secs_f64(), to.as_secs_f64()));
         rates.unwrap_or_default()[Figure::Throttled]
+    }
+
+    /// The largest share of the time between two times that was stolen from a store or the client.
+    pub(super) fn stolen(&self, from: Duration, to: Duration) -> f64 {
+        let window: Window = self.window(from.as_secs_f64(), to.as_secs_f64());
+        self.tracks().map(|(_, track)| track.stolen_share(window)).fold(0.0, f64::max)
     }
 
     fn window(&self, from: f64, to: f64) -> Window {

@@ -4,11 +4,11 @@
 //! calls' delay. Origins rank above the waits that follow from them: a follower's slow disk shows
 //! on the leader as slow replication.
 
-use super::marks::{Mark, SLOW_SYNC_MIN, STOLEN_SHARE_MIN, lost_to_syncs, sentence, slow_disk};
+use super::marks::{Mark, SLOW_SYNC_MIN, lost_to_syncs, sentence, slow_disk};
 use super::reading::{Figure, Stage};
 use super::spans::Span;
 use super::track::{Outage, Slice, Track, Window};
-use super::{Observed, THROTTLED_SHARE_MIN, lowest, subject, time};
+use super::{Observed, STOLEN_SHARE_MIN, THROTTLED_SHARE_MIN, lowest, subject, time};
 use crate::reports::SATURATED;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::small_map::SmallSet;

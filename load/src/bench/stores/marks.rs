@@ -2,10 +2,11 @@
 
 use super::reading::{Figure, Stage};
 use super::track::{Outage, Slice, Track, Window};
-use super::{THROTTLED_SHARE_MIN, subject, time};
+use super::{STOLEN_SHARE_MIN, THROTTLED_SHARE_MIN, subject, time};
 
-/// A smaller share of stolen time gets no mark: even a quiet host takes a little.
-pub(super) const STOLEN_SHARE_MIN: f64 = 0.1;
+/// The share of stolen time that gets a mark even if the whole run has too little for its p99. A
+/// quiet host takes less than this now and then.
+const STOLEN_BURST_MIN: f64 = 0.1;
 /// A disk gets a mark if its syncs take so many seconds, and so many times as long as usual.
 pub(super) const SLOW_SYNC_MIN: f64 = 0.01;
 const SLOW_SYNC_FACTOR: f64 = 10.0;
@@ -39,12 +40,13 @@ impl Mark {
 pub(super) fn of(store: Option<u64>, track: &Track, run: Window) -> Vec<Mark> {
     let mut marks: Vec<_> =
         track.outages(run).map(|(outage, window)| Mark::of_outage(store, outage, window)).collect();
+    let is_in_p99: bool = track.stolen_share(run) >= STOLEN_SHARE_MIN;
     for (kind, figure, share_min) in [
         ("election", Figure::Elections, 0.0),
         ("split", Figure::Splits, 0.0),
         ("slowed", Figure::Slowed, 0.0),
         ("throttled", Figure::Throttled, THROTTLED_SHARE_MIN),
-        ("stolen", Figure::Stolen, STOLEN_SHARE_MIN),
+        ("stolen", Figure::Stolen, if is_in_p99 { STOLEN_SHARE_MIN } else { STOLEN_BURST_MIN }),
     ] {
         let is_marked = |slice: &Slice| slice.figures[figure] > share_min * slice.window.length();
         for window in stretches(track, run, is_marked) {

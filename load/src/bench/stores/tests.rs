@@ -105,6 +105,17 @@ fn trouble_that_lasts_for_the_whole_run_is_named() {
 }
 
 #[test]
+fn stolen_time_is_named_once_it_can_decide_a_p99() {
+    let robbed = observed([track(10, &[("stolen_us", 20_000)], &[])]);
+    assert!((robbed.stolen(Duration::ZERO, Duration::from_secs(10)) - 0.02).abs() < 1e-6);
+    let side = report(&robbed);
+    assert!(lines(&side)[0].starts_with("throughout the run: the host stole 200 ms"), "{side}");
+    assert_eq!(side["marks"][0]["kind"], "stolen");
+    let quiet = report(&observed([track(10, &[], &[("stolen_us", 20_000)])]));
+    assert!(!quiet.to_string().contains("the host stole"), "{quiet}");
+}
+
+#[test]
 fn a_time_without_answers_is_slow_only_if_calls_have_waited() {
     let starts = |after: u64| {
         let kinds = json!({ "all": { "max": [900, null, after] } });

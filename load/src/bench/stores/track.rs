@@ -154,6 +154,11 @@ impl Track {
         sum
     }
 
+    /// The share of a window that the host has stolen.
+    pub(super) fn stolen_share(&self, window: Window) -> f64 {
+        self.sum(window).unwrap_or_default()[Figure::Stolen] / window.length().max(f64::EPSILON)
+    }
+
     /// The figures of a window, for each of its seconds. Slices at its edges are left out where
     /// enough remains, because the load may be quite another one beyond them.
     pub(super) fn rates(&self, window: Window) -> Option<Figures> {
