@@ -165,6 +165,10 @@ struct UsageRequest {
 
   sampleBytes @1 :UInt64;
   # Unless it is 0, the answer has about one sample for each so many bytes of the ranges.
+
+  wasteSampleBytes @2 :UInt64;
+  # Unless it is 0, `bytes` leaves out what a compaction could remove now. The stores look up one
+  # entry for each so many bytes. It is ignored for users with prefixes, and by older stores.
 }
 
 struct UsageRange {
@@ -228,6 +232,8 @@ struct ClientsRequest {
   order @6 :Order;
   limit @7 :UInt32;
   # The answer has so many connections at most, and never over 50,000. 0 is no further limit.
+  withClosed @8 :Bool;
+  # Whether `clients` also lists programs that have closed several connections lately.
 
   enum Order {
     # The largest comes first.
@@ -278,6 +284,9 @@ struct ClientsAnswer {
     callsDelayed @15 :UInt64;
     callsRefused @16 :UInt64;
     # By the limit of its user, since the connection was opened.
+    closedConnections @17 :UInt64;
+    # 0 for an open connection. Otherwise the entry is the sum of so many closed ones of one IP
+    # address, user and name. It has the age of the first, and the number and port of the last.
   }
 }
 
