@@ -6,8 +6,12 @@ use crate::{ClientError, Cluster, Error, Refusal};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{AskUsage, Usage, UsageReport};
 use pinion_runtime::{Instant, compiled_once};
-use pinion_security::Prefixes;
+use pinion_security::{Prefixes, Quota};
 use std::ops::Range;
+
+/// A quota's size is so many samples of its live bytes. Too few: the estimate errs by much if most
+/// bytes are waste. Too many: it reads many blocks.
+const SAMPLES_IN_QUOTA: u64 = 128;
 
 handles! {
     //! # Sizes of ranges
@@ -36,12 +40,28 @@ impl Cluster {
 
     /// The estimates, with what is missing from them, and a sample for each `sample_bytes`.
     #[doc(hidden)]
-    #[compiled_once(?Send)]
     pub async fn usage_report(
         &self,
-        mut ranges: Vec<Range<Vec<u8>>>,
+        ranges: Vec<Range<Vec<u8>>>,
         sample_bytes: u64,
     ) -> Result<UsageReport, Error> {
+        self.ask_usage(AskUsage { ranges, sample_bytes, ..AskUsage::default() }).await
+    }
+
+    /// The estimate of a quota's prefix without what a compaction could remove now.
+    #[doc(hidden)]
+    pub async fn estimate_live(&self, quota: &Quota) -> Result<Usage, Error> {
+        let end = Prefixes::end_of(&quota.prefix).unwrap_or_default();
+        let ranges = std::iter::once(quota.prefix.clone()..end).collect();
+        let waste_sample_bytes = quota.bytes_max.div_ceil(SAMPLES_IN_QUOTA);
+        let asked = AskUsage { ranges, waste_sample_bytes, ..AskUsage::default() };
+        Ok(self.ask_usage(asked).await?.ranges.remove(0))
+    }
+
+    /// Asks for any number of ranges, in as many calls as they need.
+    #[compiled_once(?Send)]
+    async fn ask_usage(&self, asked: AskUsage) -> Result<UsageReport, Error> {
+        let mut ranges = asked.ranges;
         let mut all = UsageReport::default();
         while !ranges.is_empty() {
             let mut bytes = 0;
@@ -50,8 +70,8 @@ impl Cluster {
                 bytes <= AskUsage::BYTES_MAX
             });
             let rest = ranges.split_off(fitting.count().max(1));
-            let (call, mut retry) =
-                (AskUsage { ranges, sample_bytes, is_of_user: false }, self.retry());
+            let call = AskUsage { ranges, ..asked };
+            let mut retry = self.retry();
             let mut report = loop {
                 match self.try_usage(&call, retry.deadline).await {
                     Ok(report) => break report,

@@ -1,5 +1,8 @@
 //! Measures the prefixes of the quotas, and records which quotas are exceeded (decision 0100).
 //!
+//! An estimate includes replaced and deleted values. If it is over a quota, a second and dearer one
+//! leaves them out, and that one decides whether writes are refused.
+//!
 //! Without a quota, the task reads the table once in its term and after each change.
 
 use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion};
@@ -20,12 +23,40 @@ pub(super) struct QuotaMeter {
     /// The table may have other quotas now.
     changed: Notify,
     measured: RefCell<Vec<QuotaUse>>,
+    /// The last round's estimates that were over their quotas, each with its live bytes.
+    with_waste: RefCell<Vec<(QuotaUse, u64)>>,
 }
 
 impl QuotaMeter {
     /// Lets the next measurement begin at once.
     pub(super) fn wake(&self) {
         self.changed.notify();
+    }
+
+    /// Leaves the waste out of the estimates that would make their quotas exceeded.
+    async fn leave_out_waste(
+        &self,
+        client: &Cluster,
+        table: &Table,
+        measured: &mut [QuotaUse],
+    ) -> Result<(), Error> {
+        let earlier = self.with_waste.take();
+        for used in measured {
+            if used.bytes <= used.quota.bytes_max || table.exceeded.contains(&used.name) {
+                continue;
+            }
+            // A prefix that has not changed needs no new samples.
+            let mut live = earlier.iter().find(|(it, _)| it == used).map(|(_, live)| *live);
+            if live.is_none() {
+                let usage = client.estimate_live(&used.quota).await?;
+                // A prefix that is too large to sample in time must not escape its quota.
+                live = (usage.is_complete || !used.is_complete).then_some(usage.bytes);
+            }
+            let Some(live) = live else { continue };
+            self.with_waste.borrow_mut().push((used.clone(), live));
+            used.bytes = used.bytes.min(live);
+        }
+        Ok(())
     }
 }
 
@@ -80,6 +111,7 @@ impl<R: SystemRegion> Coordinator<R> {
                 is_complete,
             });
         }
+        self.quotas.leave_out_waste(&client, &table, &mut measured).await?;
         self.quotas.measured.borrow_mut().clone_from(&measured);
         let before = table.exceeded.clone();
         if table.judge_quotas(&measured) {

@@ -57,7 +57,7 @@ pub(super) async fn estimate(
         false => None,
     };
     let mut tally = Tally::new(&call.ranges);
-    let stores = gather(shard, &mut tally, call.sample_bytes).await;
+    let stores = gather(shard, &mut tally, &call).await;
     let mut report = tally.into_report(call.ranges);
     for (store, state) in stores.into_iter().filter(|_| !report.missing.is_empty()) {
         match state {
@@ -70,7 +70,7 @@ pub(super) async fn estimate(
 }
 
 /// Asks the stores until the tally is complete, or until none can add to it.
-async fn gather(shard: &Shard, tally: &mut Tally, sample_bytes: u64) -> Vec<(StoreId, State)> {
+async fn gather(shard: &Shard, tally: &mut Tally, asked_for: &AskUsage) -> Vec<(StoreId, State)> {
     let (transport, deadline) = (&shard.0.transport, now() + ROUNDS_MAX);
     let all = transport.stores().others().into_iter().chain([shard.0.store]);
     let mut stores: Vec<_> = all.map(|store| (store, State::Answered)).collect();
@@ -81,7 +81,10 @@ async fn gather(shard: &Shard, tally: &mut Tally, sample_bytes: u64) -> Vec<(Sto
     while !tally.open().is_empty() && now() < deadline {
         let count = fitting(&mut tally.open().iter()).min(Measure::RANGES_MAX as usize);
         let ranges = tally.open()[..count].to_vec();
-        let usage = AskUsage { ranges, sample_bytes, is_of_user: false };
+        // The lookups for waste are too dear to leave them to users.
+        let waste_sample_bytes =
+            if asked_for.is_of_user { 0 } else { asked_for.waste_sample_bytes };
+        let usage = AskUsage { ranges, waste_sample_bytes, is_of_user: false, ..*asked_for };
         let call = Rc::new(Measure { usage, leaders_only });
         for (index, (store, state)) in stores.iter_mut().enumerate() {
             if matches!(state, State::Answered | State::Failed) {

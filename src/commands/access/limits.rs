@@ -141,7 +141,18 @@ async fn estimate(cluster: &Cluster, quotas: &BTreeMap<String, Quota>) -> Vec<Us
     if prefixes.is_empty() {
         return Vec::new();
     }
-    let why = match timeout(ESTIMATE_MAX, cluster.estimate_prefixes(&prefixes)).await {
+    let estimating = async {
+        let mut all = cluster.estimate_prefixes(&prefixes).await?;
+        // As for the stores, replaced and deleted values do not make a quota exceeded.
+        for (used, quota) in all.iter_mut().zip(quotas.values()) {
+            if used.bytes > quota.bytes_max {
+                let live = cluster.estimate_live(quota).await?;
+                used.bytes = if live.is_complete { used.bytes.min(live.bytes) } else { used.bytes };
+            }
+        }
+        Ok::<_, pinion_client::Error>(all)
+    };
+    let why = match timeout(ESTIMATE_MAX, estimating).await {
         Some(Ok(used)) => return used,
         Some(Err(error)) => error.to_string(),
         None => format!("no answer within {ESTIMATE_MAX:?}"),

@@ -1,6 +1,7 @@
 //! What an exceeded quota refuses, and how soon it begins and ends.
 
 mod lifting;
+mod overwriting;
 
 use super::security::{add_user, connect, gates, of, set_mode};
 use super::stores::{Cluster, Store};

@@ -38,6 +38,9 @@ pub struct AskUsage {
     pub ranges: Vec<Range<Vec<u8>>>,
     /// Unless it is 0, the answer has about one sample for each so many bytes.
     pub sample_bytes: u64,
+    /// Unless it is 0, the bytes leave out what a compaction could remove now. One entry is looked
+    /// up for each so many bytes.
+    pub waste_sample_bytes: u64,
     /// Whether the caller has only prefixes. It is not sent: the serving connection sets it.
     pub is_of_user: bool,
 }
@@ -71,6 +74,15 @@ impl AskUsage {
     pub const RANGES_MAX: u32 = 1024;
     /// Bytes of all their bounds at most.
     pub const BYTES_MAX: usize = 1 << 20;
+
+    fn of(ranges: Vec<Range<Vec<u8>>>, params: schema::usage_request::Reader<'_>) -> Self {
+        Self {
+            ranges,
+            sample_bytes: params.get_sample_bytes(),
+            waste_sample_bytes: params.get_waste_sample_bytes(),
+            is_of_user: false,
+        }
+    }
 }
 
 impl Measure {
@@ -139,6 +151,7 @@ impl Call for AskUsage {
 
     fn write(&self, mut params: schema::usage_request::Builder<'_>) {
         params.set_sample_bytes(self.sample_bytes);
+        params.set_waste_sample_bytes(self.waste_sample_bytes);
         write_ranges(params.init_ranges(list_length(self.ranges.len())), &self.ranges);
     }
 
@@ -147,7 +160,7 @@ impl Call for AskUsage {
         _: &RequestLimits,
     ) -> Result<Self, DecodeError> {
         let ranges = read_ranges(params.get_ranges()?, Self::RANGES_MAX, Self::BYTES_MAX)?;
-        Ok(Self { ranges, sample_bytes: params.get_sample_bytes(), is_of_user: false })
+        Ok(Self::of(ranges, params))
     }
 }
 
@@ -167,7 +180,7 @@ impl Call for Measure {
         if !is_sorted || ranges.iter().any(Range::is_empty) {
             return Err(Refusal::invalid("the ranges to measure overlap, or are empty").into());
         }
-        let usage = AskUsage { ranges, sample_bytes: usage.get_sample_bytes(), is_of_user: false };
+        let usage = AskUsage::of(ranges, usage);
         Ok(Self { usage, leaders_only: params.get_leaders_only() })
     }
 }

@@ -67,7 +67,7 @@ impl Round {
         let mut is_flushed = false;
         loop {
             let mark = tree.mark();
-            let Some(waste) = Waste::within(tree, range, &should_stop).await? else {
+            let Some(waste) = Waste::within(tree, range, None, &should_stop).await? else {
                 return Ok(None);
             };
             if !Reclaim::pays_within(&waste, mark) {

@@ -1,6 +1,6 @@
 //! The waste of one range of a tree's keys, however small a part of the tree that is.
 //!
-//! Cost: two passes over the keys of the memtables, and about 256 lookups.
+//! Cost: two passes over the keys of the memtables, and a lookup for each entry of the sample.
 
 use super::Waste;
 use super::drawing::{Drawing, locate};
@@ -16,6 +16,11 @@ use std::ops::Range;
 
 /// Entries of a memtable that are passed between two looks at the clock.
 const ENTRIES_AT_ONCE: usize = 1024;
+
+/// Entries that an estimate of live bytes draws at most: from the memtables, where a lookup reads
+/// no disk, and from the tables of one family.
+const MEMTABLE_ENTRIES_MAX: u64 = 32 * ENTRIES_MAX as u64;
+const TABLE_ENTRIES_MAX: u64 = 4 * ENTRIES_MAX as u64;
 
 /// The tree keys of a table that lie in the range.
 pub(crate) struct TablePart<'a> {
@@ -44,13 +49,29 @@ impl Version {
     }
 }
 
+impl Tree {
+    /// About how many bytes of a range of stored keys a compaction would keep now. It looks up one
+    /// entry for each `spacing` bytes.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    #[doc(hidden)]
+    pub async fn live_bytes(&self, range: &Range<Vec<u8>>, spacing: u64) -> Result<u64, Error> {
+        let mark = self.mark();
+        let waste = Waste::within(self, range, Some(spacing), &|| false).await?.unwrap_or_default();
+        let in_tables: u64 = waste.families.iter().map(|(_, it)| it.live_bytes(mark)).sum();
+        Ok(waste.memtables.live_bytes(mark) + in_tables)
+    }
+}
+
 impl Waste {
-    /// Draws samples from a range of stored keys. `None` if `should_stop` says so before they are
-    /// complete.
+    /// Draws samples from a range of stored keys: an entry for each `spacing` bytes, or else about
+    /// [`ENTRIES_MAX`] in all. `None` if `should_stop` says so before they are complete.
     #[compiled_once(?Send)]
     pub(crate) async fn within(
         tree: &Tree,
         range: &Range<Vec<u8>>,
+        spacing: Option<u64>,
         should_stop: &dyn Fn() -> bool,
     ) -> Result<Option<Self>, Error> {
         let mut drawing = Drawing::new(tree, true, should_stop);
@@ -60,11 +81,15 @@ impl Waste {
         let families = ColumnFamily::ALL.map(|it| (it, view.version.parts_within(it, range)));
         let bytes_of = |parts: &[TablePart<'_>]| parts.iter().map(|part| part.bytes).sum::<u64>();
         let all = waste.memtables.bytes + families.iter().map(|it| bytes_of(&it.1)).sum::<u64>();
-        let places = |sample: &Sample| {
-            let entries = (sample.bytes * ENTRIES_MAX as u64).div_ceil(all.max(1));
+        let places = |sample: &Sample, entries_max: u64| {
+            let entries = match spacing {
+                Some(spacing) => sample.bytes.div_ceil(spacing.max(1)).min(entries_max),
+                None => (sample.bytes * ENTRIES_MAX as u64).div_ceil(all.max(1)),
+            };
             sample.places_up_to(usize::try_from(entries).unwrap_or(ENTRIES_MAX))
         };
-        let drawn = draw_from_memtables(&view, range, places(&waste.memtables).collect()).await;
+        let in_memtables = places(&waste.memtables, MEMTABLE_ENTRIES_MAX).collect();
+        let drawn = draw_from_memtables(&view, range, in_memtables).await;
         for (key, sequence) in drawn {
             waste.memtables.fates.push(drawing.fate(&key, sequence, false).await?);
             yield_if_due().await;
@@ -72,7 +97,7 @@ impl Waste {
         let mut sampler = Sampler::default();
         for (family, parts) in &families {
             let mut sample = Sample { bytes: bytes_of(parts), ..Sample::default() };
-            for place in places(&sample) {
+            for place in places(&sample, TABLE_ENTRIES_MAX) {
                 if should_stop() {
                     return Ok(None);
                 }

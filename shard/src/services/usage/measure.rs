@@ -4,7 +4,7 @@ use super::{fitting, thin_out};
 use crate::core::Shard;
 use crate::replica::Peer;
 use futures_util::future::join_all;
-use pinion_capnp::admin::{Measure, Usage, UsageReport};
+use pinion_capnp::admin::{AskUsage, Measure, Usage, UsageReport};
 use pinion_engine::tree::Samples;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{compiled_once, now, should_yield, yield_now};
@@ -50,8 +50,7 @@ async fn of_core(shard: &Shard, call: &Measure) -> UsageReport {
     for peer in shard.peers() {
         let has_data = !peer.is_uninitialized() && !peer.is_gone();
         if has_data && (peer.leads() || !call.leaders_only) {
-            ranges
-                .extend(of_peer(&peer, &call.usage.ranges, &mut samples).await.unwrap_or_default());
+            ranges.extend(of_peer(&peer, &call.usage, &mut samples).await.unwrap_or_default());
         }
         if should_yield() {
             yield_now().await;
@@ -65,13 +64,9 @@ async fn of_core(shard: &Shard, call: &Measure) -> UsageReport {
 
 /// `None` if the replica has nothing to say: its region has none of the keys, has changed
 /// meanwhile, or is damaged.
-async fn of_peer(
-    peer: &Peer,
-    ranges: &[Range<Vec<u8>>],
-    samples: &mut Samples,
-) -> Option<Vec<Usage>> {
+async fn of_peer(peer: &Peer, asked: &AskUsage, samples: &mut Samples) -> Option<Vec<Usage>> {
     let (tree, version, ranges) =
-        (peer.tree(), peer.region().epoch.version, clipped(peer, ranges)?);
+        (peer.tree(), peer.region().epoch.version, clipped(peer, &asked.ranges)?);
     let mut parts = vec![Usage::default(); ranges.len()];
     for family in ColumnFamily::ALL {
         let amounts = tree.usage(family, &ranges, samples).await.ok()?;
@@ -84,6 +79,9 @@ async fn of_peer(
         }
     }
     for (part, range) in parts.iter_mut().zip(ranges) {
+        if asked.waste_sample_bytes > 0 {
+            part.bytes = tree.live_bytes(&range, asked.waste_sample_bytes).await.ok()?;
+        }
         part.range = range;
         part.is_of_leaders = peer.leads();
     }
