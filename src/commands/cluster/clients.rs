@@ -34,6 +34,7 @@ impl Call {
         let is_table = self.output == ClusterOutput::Table;
         request.limit = arguments.limit.unwrap_or(if is_table { ROWS_DEFAULT } else { 0 });
         request.with_stores = arguments.with_stores;
+        request.with_closed = true;
         request.order = match arguments.sort {
             ClientSort::Load => ClientOrder::Load,
             ClientSort::Calls => ClientOrder::Calls,
@@ -184,6 +185,9 @@ fn notes(client: &Client) -> String {
     let mut notes = Vec::new();
     if let Some(store) = client.from_store {
         notes.push(format!("from store {store}"));
+    }
+    if client.closed_connections > 0 {
+        notes.push(format!("{} closed connections", client.closed_connections));
     }
     if client.is_low_priority {
         notes.push("low priority".to_owned());

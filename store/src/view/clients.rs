@@ -25,6 +25,7 @@ impl Client {
             is_low_priority: info.is_low_priority,
             calls_delayed: info.calls_delayed,
             calls_refused: info.calls_refused,
+            closed_connections: info.closed_connections,
         }
     }
 

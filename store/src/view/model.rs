@@ -131,6 +131,8 @@ pub struct Client {
     pub is_low_priority: bool,
     pub calls_delayed: u64,
     pub calls_refused: u64,
+    /// 0 for an open connection. Otherwise this is the sum of so many closed ones of a program.
+    pub closed_connections: u64,
 }
 
 #[derive(Debug, Serialize)]

@@ -22,7 +22,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// A call adds as much to a connection's load as so many bytes do.
 const CALL_BYTES: u64 = 1024;
 /// Words of a connection in an answer, with texts of usual lengths.
-const CLIENT_WORDS: usize = 28;
+const CLIENT_WORDS: usize = 29;
 
 /// What connections are sorted by. The largest comes first.
 #[doc(hidden)]
@@ -50,6 +50,7 @@ pub struct ListClients {
     /// The port 0 stands for any port.
     pub address: Option<SocketAddr>,
     pub with_stores: bool,
+    pub with_closed: bool,
     pub order: ClientOrder,
     /// 0 is no limit.
     pub limit: u32,
@@ -95,6 +96,7 @@ pub struct ClientInfo {
     pub is_low_priority: bool,
     pub calls_delayed: u64,
     pub calls_refused: u64,
+    pub closed_connections: u64,
 }
 
 /// The beginning of a name, with `\xNN` for each byte that is not part of a printable character.
@@ -259,6 +261,7 @@ impl Call for ListClients {
             params.set_address(address.to_string().as_str());
         }
         params.set_with_stores(self.with_stores);
+        params.set_with_closed(self.with_closed);
         params.set_order(ORDERS[self.order as usize].1);
         params.set_limit(self.limit);
     }
@@ -272,6 +275,7 @@ impl Call for ListClients {
             name: read_name(params.get_name())?,
             address: (!address.is_empty()).then(|| Self::parse_address(&address)).transpose()?,
             with_stores: params.get_with_stores(),
+            with_closed: params.get_with_closed(),
             order: order.ok_or_else(|| Refusal::invalid("this store does not know the order"))?.0,
             limit: params.get_limit(),
         })
@@ -358,6 +362,7 @@ fn write_client(mut entry: clients_answer::client::Builder<'_>, client: &ClientI
     entry.set_low_priority(client.is_low_priority);
     entry.set_calls_delayed(client.calls_delayed);
     entry.set_calls_refused(client.calls_refused);
+    entry.set_closed_connections(client.closed_connections);
 }
 
 fn read_client(entry: clients_answer::client::Reader<'_>) -> capnp::Result<ClientInfo> {
@@ -380,6 +385,7 @@ fn read_client(entry: clients_answer::client::Reader<'_>) -> capnp::Result<Clien
         is_low_priority: entry.get_low_priority(),
         calls_delayed: entry.get_calls_delayed(),
         calls_refused: entry.get_calls_refused(),
+        closed_connections: entry.get_closed_connections(),
     })
 }
 

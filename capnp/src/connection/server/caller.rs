@@ -229,6 +229,20 @@ impl Meter {
         self.bytes.update(|sum| sum + bytes as u64);
     }
 
+    /// Adds what another meter has counted, each part in its period.
+    pub(super) fn add(&self, other: &Self, now: Instant) {
+        self.advance(now);
+        other.advance(now);
+        self.calls.update(|sum| sum + other.calls.get());
+        self.bytes.update(|sum| sum + other.bytes.get());
+        let mut starts = self.starts.get();
+        for (start, more) in starts.iter_mut().zip(other.starts.get()) {
+            start.calls += more.calls;
+            start.bytes += more.bytes;
+        }
+        self.starts.set(starts);
+    }
+
     pub(super) fn total(&self) -> Counts {
         Counts { calls: self.calls.get(), bytes: self.bytes.get() }
     }

@@ -13,10 +13,12 @@
 //! pool exceeds its bound only until then, and only by what one connection took in one turn.
 
 mod clients;
+mod closed;
 
 use super::admission::Turns;
 use super::caller::Meter;
 use super::{AnswerRoom, CallerId, ConnectionError, HeldBack};
+use closed::Closed;
 use pinion_runtime::{Instant, now, wall_clock};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -44,6 +46,7 @@ pub struct Pool {
     bytes_max: usize,
     bytes: Cell<usize>,
     members: RefCell<BTreeMap<u64, Rc<Member>>>,
+    closed: RefCell<Closed>,
     /// The number of the next connection. Numbers begin at the wall clock's microseconds, so those
     /// of an earlier start do not return.
     next: Cell<u64>,
@@ -110,6 +113,7 @@ impl Pool {
             bytes_max,
             bytes: Cell::new(0),
             members: RefCell::default(),
+            closed: RefCell::default(),
             next: Cell::new(0),
             evictions: Cell::new(0),
             exempt: Cell::new(None),
@@ -375,6 +379,13 @@ impl Drop for Membership {
     fn drop(&mut self) {
         self.hold_as_link(0);
         self.pool.members.borrow_mut().remove(&self.id);
+        let Self { pool, id, member, .. } = self;
+        let is_client = member.room.presence().caller().store().is_none();
+        if is_client && member.meter.total().calls > 0 && member.ends.get() != Some(Ending::Closed)
+        {
+            // The runtime and its clock may be gone when a connection is dropped.
+            pool.closed.borrow_mut().add(*id, member, pool.turn_began.get());
+        }
     }
 }
 

@@ -76,6 +76,35 @@ fn the_busiest_client_comes_first_and_its_rates_end_when_it_goes_quiet() {
 }
 
 #[test]
+fn a_program_that_connects_for_each_request_is_listed_for_a_while() {
+    with_gateways(1, limits(), async |cluster, client| {
+        let listed = async || {
+            let rows = ask(client, 0, false, |request| request.with_closed = true).await;
+            let is_ours = |it: &ClientInfo| it.closed_connections > 0 && !it.name.is_empty();
+            rows.into_iter().filter(is_ours).collect::<Vec<_>>()
+        };
+        for round in 0..100 {
+            drop(named(cluster, 0, "script").await);
+            // These are more than a core remembers.
+            join_all(
+                (0..6).map(async |it| drop(named(cluster, 0, &format!("{round}/{it}")).await)),
+            )
+            .await;
+            sleep(50 * MS).await;
+        }
+        let rows = listed().await;
+        assert!(rows.iter().all(|it| it.name == "script" && it.calls_per_second > 0), "{rows:?}");
+        assert_eq!(rows.iter().map(|it| it.closed_connections).sum::<u64>(), 100);
+        assert!(rows.iter().map(|it| it.calls).sum::<u64>() >= 100);
+
+        let by_name = |request: &mut ListClients| request.name = "script".to_owned();
+        assert_eq!(ask(client, 0, false, by_name).await, [], "older commands do not ask for them");
+        sleep(11 * SECOND).await;
+        assert_eq!(listed().await, []);
+    });
+}
+
+#[test]
 fn a_closed_client_is_told_why_and_its_id_names_no_later_one() {
     with_gateways(1, limits(), async |cluster, client| {
         let (victim, other) = (named(cluster, 0, "victim").await, named(cluster, 0, "other").await);

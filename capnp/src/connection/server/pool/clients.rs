@@ -44,6 +44,12 @@ impl Pool {
         for info in &mut list.clients {
             members[&info.number].room.presence().caller().report(info);
         }
+        if request.with_closed && request.connection.is_none() && !closes {
+            let programs = self.closed.borrow().list(request, now);
+            list.matches += programs.len() as u64;
+            list.clients.extend(programs.into_iter().map(|info| ClientInfo { core, ..info }));
+            list.sort_and_cut(request);
+        }
         list
     }
 
