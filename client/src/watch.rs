@@ -34,6 +34,8 @@ pub struct Watcher {
     position: Position,
     /// If a store reads for it: the range, and how long its next read may wait.
     hosted: Option<(WatchRange, Duration)>,
+    /// About how many bytes a batch may have, if fewer than usual.
+    bytes_max: Option<usize>,
 }
 
 impl Cluster {
@@ -65,7 +67,7 @@ impl Cluster {
             }
             _ => return Err(Refusal::invalid("raw keys have no timestamps to begin at").into()),
         };
-        Ok(Watcher { cluster, position, hosted })
+        Ok(Watcher { cluster, position, hosted, bytes_max: None })
     }
 }
 
@@ -184,6 +186,7 @@ impl Watcher {
         let mut retry = self.cluster.retry();
         loop {
             let mut round = Round::new(&self.cluster, &self.position, &retry);
+            round.bytes_max = round.bytes_max.min(self.bytes_max.unwrap_or(usize::MAX));
             round.read(|_| true).await?;
             let failure = round.failure.take();
             let (position, mut events) = round.finish();
@@ -206,8 +209,19 @@ impl Watcher {
     #[doc(hidden)]
     #[must_use]
     pub fn duplicate(&self) -> Self {
-        let Self { cluster, position, hosted } = self;
-        Self { cluster: cluster.clone(), position: position.clone(), hosted: hosted.clone() }
+        let Self { cluster, position, hosted, .. } = self;
+        Self {
+            cluster: cluster.clone(),
+            position: position.clone(),
+            hosted: hosted.clone(),
+            ..*self
+        }
+    }
+
+    /// Makes the batches that this client reads from the leaders smaller than usual.
+    #[doc(hidden)]
+    pub fn set_bytes_max(&mut self, bytes_max: Option<usize>) {
+        self.bytes_max = bytes_max;
     }
 
     /// The stored key at which the watched range begins.

@@ -35,6 +35,7 @@ pub(crate) async fn next(
     let waiting = pin!(async {
         let goes_on = matches!(next.from, WatchFrom::Position(_));
         let mut watcher = cluster.watch(&next.range, next.from).await?;
+        watcher.set_bytes_max(next.bytes_max);
         if next.hides_bounds && goes_on {
             watcher.restore_bounds().await?;
         }

@@ -7,8 +7,10 @@
 //!   that place, the connection may spend one portion. So connections take turns.
 //! - What a connection spends beyond its portion sets the clock back, and what it leaves unused
 //!   sets it forward. So a debt delays all who wait, and keeps their order.
+//! - A connection that was refused may be absent when its place is due. If a later place is served
+//!   meanwhile, it passes when it comes back, whatever that one has spent.
 //!
-//! Both words wrap around. Only their differences have a meaning.
+//! All words wrap around. Only their differences have a meaning.
 
 use crate::Table;
 use arc_swap::ArcSwap;
@@ -23,6 +25,8 @@ use std::time::Duration;
 pub const BURST_NS: i64 = 100_000_000;
 /// A portion lasts this long, or as long as one unit. The portions of 256 cores fit into a burst.
 const PORTION_NS: i64 = 250_000;
+/// Polls may take one part in so many of the rates during a debt. The rest pays the debt off.
+const OVERDRAFT_PART: u64 = 2;
 /// Prices are in picoseconds, because a byte may cost less than a nanosecond.
 pub const PS_PER_NS: i64 = 1000;
 const PS_PER_SECOND: u64 = 1_000_000_000_000;
@@ -34,6 +38,8 @@ pub struct Buckets {
     pub bytes: Bucket,
     /// Bytes of a recent answer, which new connections expect for theirs. 0 before the first.
     pub answer_bytes: AtomicU64,
+    /// The store's time at which the next poll of a watch may pass in spite of a debt.
+    overdraft_ns: AtomicU64,
 }
 
 /// One rate of one user.
@@ -45,17 +51,43 @@ pub struct Bucket {
     lag: AtomicU64,
     /// The end of the line, by the bucket's clock.
     tail: AtomicU64,
+    /// The latest place that was served.
+    served: AtomicU64,
 }
 
 /// The time by a bucket's clock at which a portion is due.
 #[derive(Clone, Copy, Debug)]
 pub struct Place(u64);
 
+impl Buckets {
+    /// Lets a poll of a watch pass in spite of a debt, unless earlier ones have used up their share
+    /// of the rates. The poll must still be paid for.
+    #[doc(hidden)]
+    pub fn take_overdraft(&self, cost: Duration, now: Instant) -> bool {
+        let earliest = now.as_nanos().saturating_add_signed(-BURST_NS);
+        let take = |due: u64| {
+            (due <= now.as_nanos()).then(|| due.max(earliest).saturating_add(overdraft_ns(cost)))
+        };
+        self.overdraft_ns.fetch_update(Relaxed, Relaxed, take).is_ok()
+    }
+
+    /// Adds the cost of such a poll's answer.
+    #[doc(hidden)]
+    pub fn charge_overdraft(&self, cost: Duration) {
+        let add = |due: u64| Some(due.saturating_add(overdraft_ns(cost)));
+        let _ = self.overdraft_ns.fetch_update(Relaxed, Relaxed, add);
+    }
+}
+
+fn overdraft_ns(cost: Duration) -> u64 {
+    u64::try_from(cost.as_nanos()).unwrap_or(u64::MAX).saturating_mul(OVERDRAFT_PART)
+}
+
 impl Bucket {
     pub fn new(rate: Option<u64>, now: Instant) -> Self {
         let price_ps = rate.map_or(0, |rate| PS_PER_SECOND / rate.max(1)).cast_signed();
-        let tail = AtomicU64::new(now.as_nanos().wrapping_add_signed(-BURST_NS));
-        Self { rate, price_ps, lag: AtomicU64::new(0), tail }
+        let start = now.as_nanos().wrapping_add_signed(-BURST_NS);
+        Self { rate, price_ps, lag: AtomicU64::new(0), tail: start.into(), served: start.into() }
     }
 
     /// Units a second.
@@ -82,6 +114,20 @@ impl Bucket {
     pub fn wait_for(&self, place: Place, now: Instant) -> Duration {
         let ahead_ns = place.0.wrapping_sub(self.clock(now)).cast_signed();
         Duration::from_nanos(ahead_ns.try_into().unwrap_or(0))
+    }
+
+    /// Notes that a place has got its portion.
+    #[doc(hidden)]
+    pub fn note_served(&self, place: Place) {
+        let advance =
+            |served: u64| (place.0.wrapping_sub(served).cast_signed() > 0).then_some(place.0);
+        let _ = self.served.fetch_update(Relaxed, Relaxed, advance);
+    }
+
+    /// Whether a later place has been served.
+    #[doc(hidden)]
+    pub fn has_passed(&self, place: Place) -> bool {
+        self.served.load(Relaxed).wrapping_sub(place.0).cast_signed() > 0
     }
 
     /// Counts what was spent without a place.
@@ -135,7 +181,7 @@ impl Rates {
             let kept = self.of(user).filter(|old| (old.calls.rate, old.bytes.rate) == rates);
             let new = || {
                 let (calls, bytes) = (Bucket::new(rates.0, now), Bucket::new(rates.1, now));
-                Arc::new(Buckets { calls, bytes, answer_bytes: AtomicU64::new(0) })
+                Arc::new(Buckets { calls, bytes, ..Buckets::default() })
             };
             all.push((user.clone(), kept.unwrap_or_else(new)));
         }

@@ -3,9 +3,13 @@
 //! On the wire a code is a field of the schema's `Error`. The released variants of [`Refusal`]
 //! cannot get a field, so within a process the first words of a refusal's text stand for its code.
 //! Stores of 0.3.0 and earlier send the same words, and no field. Only this module reads the words.
+//!
+//! `ServerBusy` has no text. The wire has its pause in whole milliseconds, so one nanosecond more
+//! stands for its code.
 
 use crate::{Refusal, TxnRefusal};
 use std::fmt;
+use std::time::Duration;
 
 /// Says which case of its kind an error is. Most errors have no code, and later releases add codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,6 +33,9 @@ pub enum ErrorCode {
     /// A write was refused, because the keys with a prefix take more space than their quota allows.
     /// See [`Refusal::quota`].
     QuotaExceeded,
+    /// The user is over its limit of calls or bytes a second. The store is healthy, and has done no
+    /// part of the call.
+    RateLimited,
 }
 
 /// The words with which the text of a refusal with a code begins. Released clients match them, so
@@ -47,6 +54,9 @@ pub mod words {
 
 /// Begins the text of a refusal by a quota. The quota's name and a space follow.
 const QUOTA: &str = "quota exceeded: ";
+
+/// The nanoseconds beyond whole milliseconds in the pause of a refusal by a user's limit.
+const LIMITED_NANOS: u32 = 1;
 
 /// The codes of one kind of error, with their words.
 type Cases = &'static [(ErrorCode, &'static str)];
@@ -74,6 +84,7 @@ impl ErrorCode {
             Self::RightsChanged => "rightsChanged",
             Self::StoppedDuringCall => "stoppedDuringCall",
             Self::QuotaExceeded => "quotaExceeded",
+            Self::RateLimited => "rateLimited",
         }
     }
 }
@@ -91,8 +102,22 @@ impl Refusal {
             _ if self.quota().is_some() => Some(ErrorCode::QuotaExceeded),
             Self::InvalidArgument(why) => code_of(INVALID_ARGUMENT, why),
             Self::TooLarge { what, .. } => code_of(TOO_LARGE, what),
+            _ if self.is_over_limit() => Some(ErrorCode::RateLimited),
             _ => None,
         }
+    }
+
+    /// The refusal of a call by its user's limit.
+    #[doc(hidden)]
+    pub fn over_limit(retry_after: Duration) -> Self {
+        let nanos = retry_after.subsec_millis() * 1_000_000 + LIMITED_NANOS;
+        Self::ServerBusy { retry_after: Duration::new(retry_after.as_secs(), nanos) }
+    }
+
+    /// Whether the user's limit has refused the call.
+    #[doc(hidden)]
+    pub fn is_over_limit(&self) -> bool {
+        matches!(self, Self::ServerBusy { retry_after } if is_of_limit(*retry_after))
     }
 
     /// The refusal of a write by the quota of this name.
@@ -121,6 +146,9 @@ impl Refusal {
         match &mut self {
             Self::InvalidArgument(why) => mark(INVALID_ARGUMENT, why, name),
             Self::TooLarge { what, .. } => mark(TOO_LARGE, what, name),
+            Self::ServerBusy { retry_after } if name == ErrorCode::RateLimited.name() => {
+                return Self::over_limit(*retry_after);
+            }
             _ => {}
         }
         self
@@ -147,6 +175,19 @@ impl TxnRefusal {
             _ => {}
         }
         self
+    }
+}
+
+fn is_of_limit(retry_after: Duration) -> bool {
+    retry_after.subsec_nanos() % 1_000_000 == LIMITED_NANOS
+}
+
+/// The words that name the cause of a `ServerBusy` with this pause, if it has a code.
+pub(crate) fn cause_of_busy(retry_after: Duration) -> &'static str {
+    if is_of_limit(retry_after) {
+        ": the user is over its limit of calls or bytes a second"
+    } else {
+        ""
     }
 }
 

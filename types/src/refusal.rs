@@ -57,8 +57,12 @@ pub enum Refusal {
         /// The store that answers.
         actual: StoreId,
     },
-    /// Too much is in flight; nothing was done.
-    #[error("the server is busy; come back in {} ms", .retry_after.as_millis())]
+    /// Too much is in flight, or the user is over its limit: see [`Self::code`]. Nothing was done.
+    #[error(
+        "the server is busy{}; come back in {} ms",
+        crate::error_code::cause_of_busy(*.retry_after),
+        .retry_after.as_millis()
+    )]
     ServerBusy {
         /// When to come back.
         retry_after: Duration,

@@ -50,6 +50,8 @@ pub(super) struct Round<'a> {
     /// Why some piece was not reached.
     pub(super) failure: Option<Failure>,
     pub(super) notes_fences: bool,
+    /// Bytes of events after which it makes no further call.
+    pub(super) bytes_max: usize,
 }
 
 /// The pieces of one call, by their indexes.
@@ -72,6 +74,7 @@ impl<'a> Round<'a> {
             patience: PATIENCE * (1 + retry.tries.min(8) / 2),
             failure: None,
             notes_fences: false,
+            bytes_max: ROUND_BYTES_MAX,
         }
     }
 
@@ -80,9 +83,14 @@ impl<'a> Round<'a> {
         let groups = self.groups(is_meant).await;
         let (cluster, keys, patience) = (self.cluster, self.position.keys, self.patience);
         let bytes = Cell::new(0);
+        let bytes_max = self.bytes_max;
+        // The calls that are under way together share a bound that is smaller than usual.
+        let sharers =
+            if bytes_max < ROUND_BYTES_MAX { groups.len().clamp(1, READS_MAX) } else { 1 };
+        let call_bytes_max = bytes_max.div_ceil(sharers).min(CALL_BYTES_MAX);
         let reads = groups.into_iter().map(async |mut group| {
-            let call = ReadPieces(keys, std::mem::take(&mut group.pieces), CALL_BYTES_MAX);
-            match bytes.get() < ROUND_BYTES_MAX {
+            let call = ReadPieces(keys, std::mem::take(&mut group.pieces), call_bytes_max);
+            match bytes.get() < bytes_max {
                 true => Some((group.ask(cluster, &call, patience).await, group)),
                 false => None,
             }

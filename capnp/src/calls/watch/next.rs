@@ -74,6 +74,10 @@ pub struct Next {
     /// Whether the position must not show bounds of regions outside of the range. It is not sent:
     /// the connection sets it for a user with prefixes.
     pub hides_bounds: bool,
+    /// About how many bytes the events may have. It is not sent: the connection sets it for a user
+    /// with a limit on bytes.
+    #[doc(hidden)]
+    pub bytes_max: Option<usize>,
 }
 
 impl WatchRange {
@@ -138,7 +142,7 @@ impl<T: Into<TxnRefusal>> From<T> for Stop {
 impl Next {
     /// A call that waits as long as it may.
     pub fn new(range: WatchRange, from: WatchFrom) -> Self {
-        Self { range, from, wait: WAIT_MAX, timeout: None, hides_bounds: false }
+        Self { range, from, wait: WAIT_MAX, timeout: None, hides_bounds: false, bytes_max: None }
     }
 }
 

@@ -181,6 +181,11 @@ impl Admission {
         RequestLimits { scan_bytes_max, ..*limits }
     }
 
+    /// The bytes of a watch's batch that suit its user's rate, if that has a limit on bytes.
+    pub(super) fn batch_bytes_max(&self) -> Option<usize> {
+        self.throttle.as_ref()?.page_bytes_max()
+    }
+
     /// Takes a waiting call that may start now, and pays for it.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Resumed> {
         self.throttle.as_mut()?.take_due(now)

@@ -314,7 +314,11 @@ where
                 Task::Txn(Box::new(TxnCall::read(id, method, params, limits)?))
             }
             (Target::Watch, (Watch::ID, method)) => {
-                Task::Watch(Box::new(WatchCall::read(id, method, params, limits)?))
+                let mut call = WatchCall::read(id, method, params, limits)?;
+                if let WatchCall::Next(next) = &mut call {
+                    next.bytes_max = self.admission.batch_bytes_max();
+                }
+                Task::Watch(Box::new(call))
             }
             _ => return self.begin_hosted(question, target, (method, rule), params),
         };

@@ -2,7 +2,9 @@
 
 mod exempt;
 mod holders;
+mod retries;
 mod scans;
+mod watches;
 
 use super::super::stores::{Cluster, Store};
 use super::{FAMILY, SECOND, add_user, connect, of, set_mode};

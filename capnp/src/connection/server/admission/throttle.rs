@@ -6,6 +6,8 @@
 //! Invariants:
 //! - Waiting calls start in the order of their arrival. Only a step that needs no credit, or
 //!   whose transaction holds locks, passes them, and never an earlier step of its own transaction.
+//!   So do a poll with the overdraft and a retry whose turn was taken. Raw writes stay in order.
+//! - A watch that has begun is never refused.
 //! - A call pays when it starts.
 //!
 //! Hot path. A connection without a limit has no throttle. With one, a call that has credit costs a
@@ -13,7 +15,9 @@
 
 mod cost;
 mod credit;
+mod poll;
 mod request;
+mod retries;
 
 use super::methods::{Cancel, Rule};
 use crate::calls::txn::hosted::Transaction;
@@ -28,6 +32,7 @@ use pinion_security::Session;
 use pinion_security::rates::Buckets;
 use pinion_types::map::HashSet;
 use request::{Need, Request, WAIT_MAX};
+use retries::Retries;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -61,6 +66,7 @@ pub struct HeldBack {
 pub(super) struct Throttle {
     user: String,
     credit: Credit,
+    retries: Retries,
     waiting: VecDeque<Waiting>,
     waiting_bytes: usize,
     /// The questions of the waiting calls that a `Finish` cancels.
@@ -104,7 +110,10 @@ pub(super) fn review(throttle: &mut Option<Box<Throttle>>, session: &Session) {
         (Some(old), Some(new)) if Arc::ptr_eq(old.credit.buckets(), &new) => {}
         (Some(old), None) if old.waiting.is_empty() => *throttle = None,
         // Without a limit, the calls that wait still go first.
-        (Some(old), new) => old.credit = Credit::new(new.unwrap_or_default()),
+        (Some(old), new) => {
+            old.credit = Credit::new(new.unwrap_or_default());
+            old.retries = Retries::default();
+        }
     }
 }
 
@@ -113,6 +122,7 @@ impl Throttle {
         Self {
             user: user.to_owned(),
             credit: Credit::new(buckets),
+            retries: Retries::default(),
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             cancelable: HashSet::default(),
@@ -128,6 +138,7 @@ impl Throttle {
     pub(super) fn pay_plain(&mut self, bytes: usize, now: Instant) -> bool {
         let may_start = self.waiting.is_empty() && self.credit.is_available(now);
         if may_start {
+            self.retries.note_start(|| self.credit.passing_cost(1, bytes));
             self.credit.pay(1, bytes);
         }
         may_start
@@ -143,8 +154,8 @@ impl Throttle {
         self.credit.pay_answers(count, bytes);
     }
 
-    /// The bytes of a scan's page at most. The debt of a larger page would outlast the deadline of
-    /// the call for the next one.
+    /// The bytes of a scan's page or a watch's batch at most. The debt of a larger one would
+    /// outlast the deadline of the next call.
     pub(super) fn page_bytes_max(&self) -> Option<usize> {
         Some(self.credit.burst_bytes()?.max(PAGE_BYTES_MIN))
     }
@@ -165,7 +176,8 @@ impl Throttle {
             call.get_params().and_then(|it| cost::of(rule.counted, method, it.get_content()));
         let Ok(Some(cost)) = cost else { return true };
         let (question, bytes) = (call.get_question_id(), message.len());
-        let request = Request { question, target: target.clone(), cost, bytes, arrived: now };
+        let target = target.clone();
+        let request = Request { question, target, cost, bytes, arrived: now, has_overdraft: false };
         let (need, follows) = (request.need(), self.follows_waiting_call(&request));
         let goes_first = request.is_of_holder() && !follows;
         let is_due = match need {
@@ -178,10 +190,14 @@ impl Throttle {
             self.pay(&request, need);
             return true;
         }
+        if !follows && self.takes_owed_turn(&request) {
+            self.pay(&request, Need::Debt);
+            return true;
+        }
         let is_full = self.waiting.len() >= WAITING_MAX
             || (!self.waiting.is_empty() && self.held_bytes() + bytes > bytes_max / WAITING_PART);
         // A stream cannot do without a call. The connection stops reading if they are too many.
-        if is_full && !follows && !goes_first && !matches!(cost.kind, Kind::Chunk) {
+        if is_full && !follows && !goes_first && !matches!(cost.kind, Kind::Chunk | Kind::Poll) {
             self.refuse(&request, send, now);
             return false;
         }
@@ -192,6 +208,25 @@ impl Throttle {
         let index = if goes_first { holders.count() } else { self.waiting.len() };
         self.insert(index, request, message, need);
         false
+    }
+
+    /// Whether the request passes in the place of a refused call that a larger one has passed.
+    fn takes_owed_turn(&mut self, request: &Request) -> bool {
+        let (kind, cost) = (request.cost.kind, self.cost_of(request));
+        let follows_write =
+            || self.waiting.iter().any(|it| it.request.cost.kind.may_be_raw_write());
+        let may_pass = self.retries.is_owed(cost)
+            && !matches!(kind, Kind::Chunk | Kind::Poll)
+            && !(kind.may_be_raw_write() && follows_write());
+        if may_pass {
+            self.retries.note_passed(cost);
+        }
+        may_pass
+    }
+
+    /// The time of the rates that a request takes, without its answer.
+    fn cost_of(&self, request: &Request) -> Duration {
+        self.credit.time_for(request.cost.calls, request.bytes)
     }
 
     /// Whether the connection has credit, or will have within `lead`.
@@ -218,6 +253,9 @@ impl Throttle {
             if let Some(holder) = request.progress().filter(|it| it.may_hold_locks()) {
                 let time = self.credit.time_with_answer(cost.calls, bytes);
                 holder.spent_as_holder.update(|spent| spent.saturating_add(time));
+            }
+            if need != Need::Debt {
+                self.retries.note_start(|| self.credit.passing_cost(cost.calls, bytes));
             }
             self.credit.pay(cost.calls, bytes);
         }
@@ -285,18 +323,18 @@ impl Throttle {
         }
     }
 
-    /// Refuses the calls whose wait is over.
+    /// Answers the calls whose wait is over, except for polls that get the overdraft.
     pub(super) fn sweep(&mut self, send: &mut SendBuffer, now: Instant) {
         if self.waiting.is_empty() || now < self.next_sweep {
             return;
         }
         self.next_sweep = now + SWEEP_MAX;
+        let mut polls: Vec<Waiting> = Vec::new();
         for _ in 0..self.waiting.len() {
-            let Some(call) = self.waiting.pop_front() else { return };
+            let Some(call) = self.waiting.pop_front() else { break };
             match call.request.need() {
                 Need::Credit(until) if until <= now => {
-                    self.forget(&call.request);
-                    self.refuse(&call.request, send, now);
+                    polls.extend(self.end_wait(call, send, now));
                     continue;
                 }
                 Need::Credit(until) => self.next_sweep = self.next_sweep.min(until),
@@ -304,7 +342,28 @@ impl Throttle {
             }
             self.waiting.push_back(call);
         }
+        polls.into_iter().rev().for_each(|poll| self.waiting.push_front(poll));
         self.next_sweep = self.next_sweep.max(now + SWEEP_MIN);
+    }
+
+    /// Answers a call whose wait is over. Returns it instead if it is a poll that may start.
+    fn end_wait(
+        &mut self,
+        mut call: Waiting,
+        send: &mut SendBuffer,
+        now: Instant,
+    ) -> Option<Waiting> {
+        let is_poll = matches!(call.request.cost.kind, Kind::Poll);
+        if is_poll && self.credit.take_overdraft(call.request.bytes, now) {
+            call.request.has_overdraft = true;
+            return Some(call);
+        }
+        self.forget(&call.request);
+        match is_poll.then(|| poll::empty_batch(call.request.question, &call.message)).flatten() {
+            Some(batch) => send.push(&batch),
+            None => self.refuse(&call.request, send, now),
+        }
+        None
     }
 
     /// Answers `serverBusy`. The connection keeps its place in line for the next try.
@@ -321,6 +380,8 @@ impl Throttle {
         );
         send.push(&request.cost.kind.refusal(request.question, &text, retry_after));
         request.fail_stream(retry_after);
+        self.credit.note_refusal();
+        self.retries.note_refusal(self.cost_of(request));
         self.note_advance(request);
         self.held_back.refused += request.cost.calls as u64;
     }

@@ -12,10 +12,8 @@ use crate::generated::{raw_capnp as raw, txn_capnp as txn};
 use crate::interface::{MESSAGE_WORDS, Message};
 use capnp::any_pointer::Reader;
 use capnp_rpc::rpc_capnp::exception;
+use pinion_types::ErrorCode;
 use std::time::Duration;
-
-/// The `code` of a `serverBusy` that a limit has caused. Clients compare it.
-const RATE_LIMITED: &str = "rateLimited";
 
 /// The throttle charges a call, and decides how long it may wait, by these facts.
 #[derive(Clone, Copy)]
@@ -31,7 +29,9 @@ pub(super) struct Cost {
 pub(super) enum Kind {
     Raw(RawMethod),
     Each,
+    /// The call that begins a watch, and a later one.
     Watch,
+    Poll,
     Usage,
     /// A call of `Txn`.
     Single(Results),
@@ -109,7 +109,9 @@ pub(super) fn of(
         }
         Counted::LoadDone => (Kind::LoadDone, (0, 0)),
         Counted::Watch => {
-            (Kind::Watch, (1, params.get_as::<next_request::Reader<'_>>()?.get_timeout_ms()))
+            let request: next_request::Reader<'_> = params.get_as()?;
+            let kind = if request.has_position() { Kind::Poll } else { Kind::Watch };
+            (kind, (1, request.get_timeout_ms()))
         }
         Counted::Usage => (Kind::Usage, (1, 0)),
     };
@@ -123,6 +125,16 @@ fn keeps_or_ends_leases(request: txn::lease_request::Reader<'_>) -> bool {
 }
 
 impl Kind {
+    /// Whether it may be a raw write. A connection's raw writes keep their order.
+    pub(super) fn may_be_raw_write(self) -> bool {
+        use RawMethod::{BatchGet, Get, GetTtl, Scan};
+        match self {
+            Self::Raw(method) => !matches!(method, Get | GetTtl | BatchGet | Scan),
+            Self::Each => true,
+            _ => false,
+        }
+    }
+
     /// The answer `serverBusy`, with a text and a code for which `Refusal` has no fields.
     pub(super) fn refusal(self, question: u32, text: &str, retry_after: Duration) -> Message {
         let mut message = rpc::message(MESSAGE_WORDS);
@@ -132,7 +144,9 @@ impl Kind {
             Self::Raw(method) => error_of_answer(method, results),
             Self::Each => results.init_as::<raw::raw_each_answer::Builder<'_>>().init_error(),
             Self::Usage => results.init_as::<usage_answer::Builder<'_>>().init_error(),
-            Self::Watch => of_txn(results.init_as::<next_answer::Builder<'_>>().init_error()),
+            Self::Watch | Self::Poll => {
+                of_txn(results.init_as::<next_answer::Builder<'_>>().init_error())
+            }
             Self::Single(form) | Self::Read(form) => of_txn(form.init_error(results)),
             Self::Write => of_txn(Results::Done.init_error(results)),
             Self::Chunk | Self::CommitOrRestart | Self::Rollback | Self::LoadDone => {
@@ -140,7 +154,7 @@ impl Kind {
             }
         };
         error.set_message(text);
-        error.set_code(RATE_LIMITED);
+        error.set_code(ErrorCode::RateLimited.name());
         error.init_server_busy().set_retry_after_ms(millis32(retry_after));
         message
     }

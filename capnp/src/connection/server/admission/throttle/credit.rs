@@ -27,6 +27,11 @@ pub(super) struct Credit {
     /// The calls without an answer, and the sum of their advances.
     unanswered: i64,
     advance_ps: i64,
+    /// Whether a poll has got the overdraft since the connection last had credit. Its answers then
+    /// count against the overdraft too.
+    is_overdrawn: bool,
+    /// The debt of others in spite of which the connection has got its last portion.
+    passed_debt: Duration,
 }
 
 /// The connection's balance in one bucket.
@@ -35,6 +40,8 @@ struct Account {
     /// Calls pass while this is positive. Without a limit it is always 1.
     balance_ps: i64,
     place: Option<Place>,
+    /// Whether a call was refused while the connection had this place.
+    was_refused: bool,
 }
 
 impl Credit {
@@ -42,7 +49,17 @@ impl Credit {
         let (calls, bytes) = (Account::new(&buckets.calls), Account::new(&buckets.bytes));
         let expected_ps = bytes.cost(FIRST_ANSWER_BYTES).min(ADVANCE_PS_MAX / 4);
         let (has_answers, unanswered, advance_ps) = (false, 0, 0);
-        Self { buckets, calls, bytes, expected_ps, has_answers, unanswered, advance_ps }
+        Self {
+            buckets,
+            calls,
+            bytes,
+            expected_ps,
+            has_answers,
+            unanswered,
+            advance_ps,
+            is_overdrawn: false,
+            passed_debt: Duration::ZERO,
+        }
     }
 
     pub(super) fn buckets(&self) -> &Arc<Buckets> {
@@ -62,8 +79,11 @@ impl Credit {
         if !self.wait(now).is_zero() {
             return false;
         }
+        let Buckets { calls, bytes, .. } = &*self.buckets;
+        self.passed_debt = self.calls.until_due(calls, now).max(self.bytes.until_due(bytes, now));
         self.calls.take_portion(&self.buckets.calls);
         self.bytes.take_portion(&self.buckets.bytes);
+        self.is_overdrawn = false;
         if !self.has_answers
             && let Ok(bytes @ 1..) = usize::try_from(self.buckets.answer_bytes.load(Relaxed))
         {
@@ -75,6 +95,28 @@ impl Credit {
     /// The time until the connection's places are due.
     pub(super) fn wait(&self, now: Instant) -> Duration {
         self.calls.wait(&self.buckets.calls, now).max(self.bytes.wait(&self.buckets.bytes, now))
+    }
+
+    /// Keeps the connection's places due for a retry, once the line has passed them.
+    pub(super) fn note_refusal(&mut self) {
+        for account in [&mut self.calls, &mut self.bytes] {
+            account.was_refused = account.place.is_some();
+        }
+    }
+
+    /// The cost of a message that has got credit, or else that of the calls of other connections
+    /// which have passed it. These may have passed many connections, so they count as two bursts at
+    /// most.
+    pub(super) fn passing_cost(&self, calls: usize, bytes: usize) -> Duration {
+        let of_others = self.passed_debt.min(Duration::from_nanos(2 * BURST_NS.unsigned_abs()));
+        self.time_for(calls, bytes).max(of_others)
+    }
+
+    /// Whether a poll of so many bytes may pass as a debt.
+    pub(super) fn take_overdraft(&mut self, bytes: usize, now: Instant) -> bool {
+        let is_granted = self.buckets.take_overdraft(self.time_with_answer(1, bytes), now);
+        self.is_overdrawn |= is_granted;
+        is_granted
     }
 
     /// The rate that makes the connection wait longer, with its unit.
@@ -130,8 +172,17 @@ impl Credit {
         if self.bytes.price_ps == 0 || count == 0 {
             return;
         }
+        let had_portion = self.bytes.balance_ps > 0;
         self.bytes.spend(self.bytes.cost(bytes));
+        if self.is_overdrawn {
+            self.buckets.charge_overdraft(self.time_for(0, bytes));
+        }
         self.keep_advances(self.unanswered - signed(count));
+        // A refunded advance is no portion. It would let a call of any size pass the line.
+        if !had_portion && self.bytes.balance_ps > 0 {
+            let unused_ps = std::mem::take(&mut self.bytes.balance_ps);
+            self.buckets.bytes.refund((unused_ps / PS_PER_NS).unsigned_abs());
+        }
         let average_ps = self.bytes.cost(bytes / count).min(ADVANCE_PS_MAX);
         if std::mem::replace(&mut self.has_answers, true) {
             self.expected_ps = self.expected_ps.midpoint(average_ps);
@@ -169,7 +220,7 @@ impl Drop for Credit {
 impl Account {
     fn new(bucket: &Bucket) -> Self {
         let price_ps = bucket.price_ps();
-        Self { price_ps, balance_ps: (price_ps == 0).into(), place: None }
+        Self { price_ps, balance_ps: (price_ps == 0).into(), place: None, was_refused: false }
     }
 
     #[inline]
@@ -191,13 +242,21 @@ impl Account {
     }
 
     fn wait(&self, bucket: &Bucket, now: Instant) -> Duration {
+        let is_passed = self.was_refused && self.place.is_some_and(|it| bucket.has_passed(it));
+        if is_passed { Duration::ZERO } else { self.until_due(bucket, now) }
+    }
+
+    fn until_due(&self, bucket: &Bucket, now: Instant) -> Duration {
         let place = self.place.filter(|_| self.balance_ps <= 0);
         place.map_or(Duration::ZERO, |place| bucket.wait_for(place, now))
     }
 
     fn take_portion(&mut self, bucket: &Bucket) {
         if self.balance_ps <= 0 {
-            self.place = None;
+            if let Some(place) = self.place.take() {
+                bucket.note_served(place);
+            }
+            self.was_refused = false;
             self.balance_ps = bucket.portion_ns() * PS_PER_NS;
         }
     }

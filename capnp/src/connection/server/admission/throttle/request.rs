@@ -29,6 +29,8 @@ pub(super) struct Request {
     pub(super) cost: Cost,
     pub(super) bytes: usize,
     pub(super) arrived: Instant,
+    /// Whether it is a poll that has got its user's overdraft.
+    pub(super) has_overdraft: bool,
 }
 
 /// What a request needs before it starts, besides the start of the earlier steps of its stream.
@@ -72,6 +74,7 @@ impl Request {
         let wait_max = match (self.cost.kind, progress.map(|it| it.stage.get())) {
             (Kind::CommitOrRestart | Kind::Rollback | Kind::LoadDone, _)
             | (_, Some(Stage::Ended)) => return Need::Nothing,
+            _ if self.has_overdraft => return Need::Debt,
             // Clients send their writes with the commit, which must not wait with locks.
             (Kind::Write, Some(Stage::Working)) => return Need::Debt,
             (_, Some(Stage::Working)) if !self.is_abandoned() => WORKING_WAIT_MAX,
@@ -95,8 +98,8 @@ impl Request {
     /// Ends the request's transaction or load, so that later calls do not go on without this one.
     pub(super) fn fail_stream(&self, retry_after: Duration) {
         match &self.target {
-            Target::Transaction(it) => it.fail(Refusal::ServerBusy { retry_after }),
-            Target::Loader(it) => it.fail(Refusal::ServerBusy { retry_after }),
+            Target::Transaction(it) => it.fail(Refusal::over_limit(retry_after)),
+            Target::Loader(it) => it.fail(Refusal::over_limit(retry_after)),
             _ => {}
         }
     }
