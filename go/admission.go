@@ -44,6 +44,7 @@ type admission struct {
 	retries [retryGates]gate
 	seed    maphash.Seed
 	alarms  alarms
+	limit   recentLimit
 	closed  <-chan struct{}
 }
 
@@ -102,7 +103,7 @@ func (a *admission) wait(g gate, b *budget) *Error {
 	case <-a.closed:
 		return errClientClosed
 	}
-	return errLateInLine
+	return a.limit.lateInLine()
 }
 
 // alarms gives the callers whose deadlines are close together one timer.

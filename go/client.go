@@ -177,6 +177,7 @@ func (c *Client) call(b *budget, g gate, r *request) *Error {
 		if err = l.callService(b, r); err == nil {
 			return nil
 		}
+		c.admission.limit.note(err)
 		// A store has its own bound on a call's time, which may be less than the caller's.
 		if !err.Retryable && (!err.Is(ErrTimedOut) || b.isNear()) {
 			return err

@@ -109,6 +109,7 @@ func (s *session) close() {
 
 // prepareRetry returns nil when the next attempt may begin, or else the transaction's error.
 func (s *session) prepareRetry(after *Error) *Error {
+	s.client.admission.limit.note(after)
 	if after.Is(ErrConflict) && s.retrying == nil {
 		retries := s.client.admission.retriesOf(after.Key)
 		if err := s.client.admission.enter(retries, &s.budget); err.isAny(ErrTimedOut) {

@@ -2,6 +2,7 @@
 
 use crate::cache::Entry;
 use crate::cluster::Cluster;
+use crate::hosted::time_for_store;
 use crate::retry::{Failure, Pause, Retry};
 use crate::{Error, Refusal};
 use pinion_capnp::admin;
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 /// After so many tries that reached nobody, the region is looked up anew.
 const UNREACHED_MAX: u32 = 4;
+/// A user's limit refuses a call without a timeout within this time.
+const HELD_MAX: Duration = Duration::from_millis(750);
 
 impl Cluster {
     /// Tries a raw call that is for one region.
@@ -30,10 +33,22 @@ impl Cluster {
         let request = &*request;
         let place = self.place_among_cores(entry);
         let call = async |connection: &Connection| match &place {
+            _ if self.must_tell_timeout(connection, retry) => {
+                connection.with_timeout(time_for_store(retry.deadline)).call(request).await
+            }
             Some(place) => place.call(connection, request, &self.known.watch).await,
             None => connection.call_shared(request).await,
         };
         self.at_leader(entry, request.call.is_write(), retry, call).await
+    }
+
+    /// Whether the user's limit could hold a call beyond its deadline, unless the store knows that.
+    /// A call with a timeout cannot be shared, so a busy client tells it only after a refusal.
+    #[inline]
+    fn must_tell_timeout(&self, connection: &Connection, retry: &Retry) -> bool {
+        self.is_confined()
+            && retry.deadline.since(now()) < HELD_MAX
+            && (self.known.was_limited.get() || connection.calls_under_way() == 0)
     }
 
     /// The core that leads a region, if its leader is known.
@@ -218,6 +233,7 @@ impl Cluster {
     /// Counts a `serverBusy`, and returns the pause after it.
     pub(crate) fn pause_for_busy(&self, retry_after: Duration) -> Pause {
         self.known.busy.update(|count| count + 1);
+        self.known.was_limited.set(Refusal::ServerBusy { retry_after }.is_over_limit());
         if self.waits_for_limit() {
             Pause::ForLimit(retry_after)
         } else {

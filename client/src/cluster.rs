@@ -70,6 +70,8 @@ pub(crate) struct Known {
     pub(crate) busy: Cell<u64>,
     /// See [`Cluster::set_waits_for_limit`].
     waits_for_limit: Cell<bool>,
+    /// Whether the user's limit has caused the last `serverBusy`.
+    pub(crate) was_limited: Cell<bool>,
     pub(crate) clocks: Clocks,
     /// Tasks that remove the locks of transactions which are over.
     pub(crate) cleanups: Cell<usize>,
@@ -186,6 +188,7 @@ impl Cluster {
                 silent_stores: SilentStores::default(),
                 busy: Cell::default(),
                 waits_for_limit: Cell::default(),
+                was_limited: Cell::default(),
                 clocks: Clocks::default(),
                 cleanups: Cell::default(),
                 gathering: Gathering::default(),

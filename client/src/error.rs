@@ -143,7 +143,13 @@ impl Error {
                 | TxnRefusal::RolledBack
                 | TxnRefusal::RefreshFailed(_)
                 | TxnRefusal::TooOld(_)
-        )
+        ) || self.limit_refusal().is_some()
+    }
+
+    /// The refusal by the user's limit, if one has ended a transaction.
+    pub(crate) fn limit_refusal(&self) -> Option<&Refusal> {
+        let Self::Txn(TxnRefusal::Store(refusal)) = self else { return None };
+        refusal.is_over_limit().then_some(refusal)
     }
 
     /// The failure of a call that has changed nothing, and got no answer in its time.

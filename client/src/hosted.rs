@@ -10,11 +10,11 @@ mod transaction;
 pub(crate) use transaction::{Hosted, or_rolled_back, outcome};
 
 use crate::retry::{Failure, Pause, Retry};
-use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage};
+use crate::{ClientError, Cluster, Error, ErrorCode, Refusal, Timestamp, TxnPage};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::txn::hosted::{Reply, Single, Source};
 use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
-use pinion_runtime::{compiled_once, now, random_u64};
+use pinion_runtime::{Instant, compiled_once, now, random_u64};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseAction;
@@ -83,7 +83,9 @@ impl Cluster {
             }
             ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
             // A late `serverBusy` may mean that the store reaches no leader.
-            ClientError::Refused(Refusal::ServerBusy { retry_after }) if is_prompt => {
+            ClientError::Refused(Refusal::ServerBusy { retry_after })
+                if is_prompt || error.code() == Some(ErrorCode::RateLimited) =>
+            {
                 Failure::Again(error, self.pause_for_busy(retry_after))
             }
             ClientError::Refused(refusal) if !may_pass(&refusal) => {
@@ -143,6 +145,13 @@ impl Cluster {
     ) -> Result<Timestamp, Error> {
         self.single(Single::AtomicEdit(edits), &mut Retry::new(timeout)).await.map(committed)
     }
+}
+
+/// The timeout to tell a store, so that a user's limit refuses a call before the client gives it
+/// up. It ends a little after the client's own deadline, which thus comes first in all other cases.
+pub(crate) fn time_for_store(deadline: Instant) -> Duration {
+    let left = deadline.since(now());
+    left.saturating_add(left / 8).saturating_add(Duration::from_millis(1))
 }
 
 /// Whether a hosted call that has changed nothing may succeed at another store.

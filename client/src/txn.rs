@@ -285,8 +285,17 @@ impl Changes {
 impl Cluster {
     /// Begins a transaction. Dropping it leaves nothing behind.
     pub async fn begin(&self, options: TxnOptions) -> Result<Transaction, Error> {
+        self.begin_until(options, None).await
+    }
+
+    /// The same. A store that runs the transaction is told its deadline.
+    async fn begin_until(
+        &self,
+        options: TxnOptions,
+        deadline: Option<pinion_runtime::Instant>,
+    ) -> Result<Transaction, Error> {
         let (hosted, start_ts) = match self.is_confined() {
-            true => Hosted::begin(self, &options).await.map(|(it, ts)| (Some(it), ts))?,
+            true => Hosted::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?,
             false => (None, self.timestamp().await?),
         };
         let mut snapshot = Snapshot::new(self.clone(), start_ts, &options);
@@ -605,7 +614,9 @@ fn without_transaction(error: Error, after: Duration) -> Error {
     match error {
         Error::TxnUndetermined { .. } => Error::Undetermined(Refusal::Undetermined.into()),
         error if error.is_retryable() => {
-            Error::TimedOut { after, last: Refusal::invalid(error.to_string()).into() }
+            let last = error.limit_refusal().cloned();
+            let last = last.unwrap_or_else(|| Refusal::invalid(error.to_string()));
+            Error::TimedOut { after, last: last.into() }
         }
         other => other,
     }

@@ -262,8 +262,9 @@ class AsyncClient:
     ) -> int:
         """Writes any number of raw keys in their order, and returns how many there were.
 
-        It reads `pairs` as it sends them, in chunks that each have their own `timeout`. The load
-        is not atomic: after an error, any part of it may be written.
+        It reads `pairs` as it sends them, in chunks that each have their own `timeout`, beside the
+        time that they wait for the user's limit. The load is not atomic: after an error, any part
+        of it may be written.
         """
         request = {"family": self._family, "ttlMs": to_ttl_ms(ttl)}
         new_deadline = functools.partial(self._deadline, timeout)

@@ -61,6 +61,9 @@ class Credentials:
         self._folder = Path(certs).absolute()
         self._identity = self._load() if certs else None
 
+    def has_identity(self) -> bool:
+        return self._identity is not None
+
     def reload(self) -> Identity | None:
         """Reads the folder again. Returns None for a client without TLS."""
         if self._identity:

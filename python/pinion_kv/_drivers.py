@@ -38,8 +38,8 @@ class LoopDriver:
     """The driver of one event loop. It keeps its channel until the loop is closed or freed."""
 
     def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
-        self.gate = Gate(loop, _CALLS_MAX)
-        self.transactions = Gate(loop, _TRANSACTIONS_MAX)
+        self.gate = Gate(loop, _CALLS_MAX, stores.limit)
+        self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
         self._stores = stores
         self.loop = loop
         self._pump: Pump | None = None
@@ -61,7 +61,10 @@ class LoopDriver:
                 pump = pump if _survived_pause(pump, effect) else None
             if pump:
                 reply = self.loop.create_future()
-                call = _timed_call(reply, target, request, effect, end)
+                try:
+                    call = _timed_call(reply, target, request, effect, end)
+                except TimedOutError as late:
+                    raise self._stores.limit.late_in_line(str(late)) from None
                 answer = pump.send(call, target, method, request) or await reply
                 if isinstance(answer, dict):
                     return answer

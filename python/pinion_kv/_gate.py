@@ -11,7 +11,7 @@ import time
 from collections import deque
 
 from ._deadline import TRY_SECONDS_MIN
-from ._errors import TimedOutError
+from ._limit import RecentLimit
 
 _BYTES_MAX = 16 << 20
 # Looking at all waiters takes a tenth of this for each, so deadlines cost little in a long queue.
@@ -24,10 +24,11 @@ _PAUSE_SHARE_MAX = 1 / 4
 class Gate:
     """A caller awaits `wait` if the gate `is_full`. It calls `enter` before it waits again."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, calls_max: int) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, calls_max: int, limit: RecentLimit) -> None:
         self.is_full = False
         self._loop = loop
         self._calls_max = calls_max
+        self._limit = limit
         self._calls = 0
         self._bytes = 0
         # Each with its bytes and its deadline.
@@ -96,7 +97,7 @@ class Gate:
         while self._waiters and calls < self._calls_max and size < _BYTES_MAX:
             turn, more, end = self._waiters.popleft()
             if end < too_late:
-                _expire(turn)
+                self._expire(turn)
             elif not turn.done():
                 turn.set_result(None)
                 calls += 1
@@ -119,7 +120,7 @@ class Gate:
         now = time.monotonic()
         for turn, _, end in self._waiters:
             if end <= now:
-                _expire(turn)
+                self._expire(turn)
         self._waiters = deque(waiter for waiter in self._waiters if not waiter[0].done())
         if self._waiters:
             lateness = _LATENESS_SECONDS_MIN + _LATENESS_SECONDS_FOR_WAITER * len(self._waiters)
@@ -130,7 +131,6 @@ class Gate:
             self._admission = None
         self._admit_soon()
 
-
-def _expire(turn: asyncio.Future[None]) -> None:
-    if not turn.done():
-        turn.set_exception(TimedOutError("the time ran out behind the client's other calls"))
+    def _expire(self, turn: asyncio.Future[None]) -> None:
+        if not turn.done():
+            turn.set_exception(self._limit.late_in_line())

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import time
 from collections import deque
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from typing import Any
@@ -21,6 +23,10 @@ Pairs = Mapping[Any, Data] | Iterable[tuple[Data, Data]]
 _CHUNK_BYTES_MAX = 512 << 10
 _CHUNK_PAIRS_MAX = 8192
 _CHUNKS_IN_FLIGHT_MAX = 4
+# A store holds a chunk for so long at most, if its user is over its limit.
+_HELD_SECONDS_MAX = 300.0
+# A limit may be set while a load runs.
+_ASK_EVERY_SECONDS = 2.0
 
 
 async def bulk_load(
@@ -34,13 +40,27 @@ async def bulk_load(
     load = _Load(stores, request)
     chunk: list[Struct] = []
     size = 0
+    is_limited = False
+    ask_at = 0.0
+
+    async def chunk_deadline() -> Deadline:
+        nonlocal is_limited, ask_at
+        if stores.may_have_limit() and time.monotonic() >= ask_at:
+            asking = new_deadline()
+            # If no store answers, the chunk fails too, and says what was written.
+            with contextlib.suppress(PinionError):
+                is_limited = await run(stores.has_limit(asking), asking)
+            ask_at = time.monotonic() + _ASK_EVERY_SECONDS
+        deadline = new_deadline()
+        deadline.end += _HELD_SECONDS_MAX if is_limited else 0
+        return deadline
 
     async def add(key: Data, value: Data) -> None:
         nonlocal chunk, size
         pair = {"key": to_bytes(key), "value": to_bytes(value)}
         more = len(pair["key"]) + len(pair["value"])
         if chunk and (size + more > _CHUNK_BYTES_MAX or len(chunk) == _CHUNK_PAIRS_MAX):
-            deadline = new_deadline()
+            deadline = await chunk_deadline()
             await run(load.put(chunk, deadline), deadline, Effect.RAW_WRITE)
             chunk, size = [], 0
         chunk.append(pair)
@@ -53,8 +73,10 @@ async def bulk_load(
         else:
             for key, value in pairs.items() if isinstance(pairs, Mapping) else pairs:
                 await add(key, value)
-        deadline = new_deadline()
-        return await run(load.finish(chunk, deadline), deadline, Effect.RAW_WRITE) if chunk else 0
+        if not chunk:
+            return 0
+        deadline = await chunk_deadline()
+        return await run(load.finish(chunk, deadline), deadline, Effect.RAW_WRITE)
     finally:
         call_soon(load.close)
 

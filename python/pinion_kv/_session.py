@@ -143,6 +143,7 @@ class Session:
 
     async def next_try(self, after: PinionError) -> Session | None:
         """Returns the session of the next try, or None if there is no time for one."""
+        self._stores.limit.note(after)
         session = Session(self._stores, self.deadline, self._options, may_restart=True)
         if self._connection and isinstance(after, ConflictError) and not self.deadline.is_near():
             # The store may be too old for this, or the wait for the keys may fail.

@@ -20,9 +20,11 @@ from ._errors import (
     InvalidArgumentError,
     PermissionDeniedError,
     PinionError,
+    TimedOutError,
     TlsError,
     UnavailableError,
 )
+from ._limit import RecentLimit
 from ._network import Endpoint
 from ._operations import size_of
 from ._pool import Pool
@@ -40,6 +42,7 @@ class Stores:
         self, addresses: str | Iterable[str], failover_after: float, credentials: Credentials
     ) -> None:
         self.pool = Pool()
+        self.limit = RecentLimit()
         self._credentials = credentials
         self._listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
         self._addresses = [_parse(address) for address in self._listed]
@@ -105,6 +108,7 @@ class Stores:
             try:
                 return await connection.call(target, method, timed, effect, deadline)
             except PinionError as error:
+                self.limit.note(error)
                 if not (error.retryable and await deadline.back_off(error)):
                     raise
 
@@ -119,6 +123,7 @@ class Stores:
     ) -> Struct:
         """Makes a call for a driver that has no channel, or whose try has changed nothing."""
         if refusal:
+            self.limit.note(refusal)
             await deadline.back_off(refusal)
         # A client that makes only one call needs only one connection.
         elif self._current and self._current.is_usable():
@@ -129,7 +134,19 @@ class Stores:
         """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
         keys = (mutation["key"] for mutation in mutations if "key" in mutation)
         size = sum(map(size_of, mutations))
-        return await self._admissions[os.getpid()].turn(keys, size, deadline)
+        try:
+            return await self._admissions[os.getpid()].turn(keys, size, deadline)
+        except TimedOutError:
+            raise self.limit.late_in_line() from None
+
+    def may_have_limit(self) -> bool:
+        """Only users have limits. Any thread may call this."""
+        return self._credentials.has_identity()
+
+    async def has_limit(self, deadline: Deadline) -> bool:
+        """Asks whether the client's user has a limit on its calls or bytes a second."""
+        identity = await self.call("pinion", "identity", {}, Effect.READ, deadline)
+        return bool(identity["callsPerSecond"] or identity["bytesPerSecond"])
 
     async def atomic_write(self, mutations: list[Struct], deadline: Deadline) -> int:
         request = {"mutations": mutations}

@@ -4,7 +4,7 @@
 //! them into its reads as it always does, and sends them with the commit. Until then a failure of
 //! the store has lost nothing, so it counts as a rollback and the transaction can be tried again.
 
-use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, page};
+use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, page, time_for_store};
 use crate::retry::Retry;
 use crate::{ClientError, Cluster, Error, Timestamp, TxnOptions, TxnPage, TxnRefusal};
 use futures_util::future::{join, join_all};
@@ -13,7 +13,7 @@ use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Step, message_bytes};
 use pinion_capnp::txn::{Failure, Found, LeasedEdit, ScanKeys};
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Watch, compiled_once, now, spawn};
+use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
 use pinion_txn::Key;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -56,21 +56,25 @@ impl Hosted {
         Ok(hosted)
     }
 
-    /// Begins a transaction at any store, and returns the timestamp of its snapshot too.
+    /// Begins a transaction at any store, and returns the timestamp of its snapshot too. `deadline`
+    /// is that of the whole transaction, if it has one.
     #[compiled_once(?Send)]
     pub(crate) async fn begin(
         cluster: &Cluster,
         options: &TxnOptions,
+        deadline: Option<Instant>,
     ) -> Result<(Self, Timestamp), Error> {
-        let mut begin = Begin::within(LIFE_MAX);
-        begin.is_strict = options.strict;
+        let mut retry = cluster.retry();
+        retry.deadline = deadline.map_or(retry.deadline, |it| it.min(retry.deadline));
         let call = async |connection: Connection, _| {
+            let mut begin = Begin::within(deadline.map_or(LIFE_MAX, time_for_store).min(LIFE_MAX));
+            begin.is_strict = options.strict;
             let hosted =
                 Self::open((&connection, &connection.host().await?), &cluster.known.watch, begin)?;
             let answer = flatten(hosted.remote.call(&Step::Get(Vec::new())).await)?;
             Ok((hosted, answer))
         };
-        let (hosted, answer) = cluster.at_host(false, &mut cluster.retry(), call).await?;
+        let (hosted, answer) = cluster.at_host(false, &mut retry, call).await?;
         Ok((hosted, found(answer.map_err(Error::from_hosted)?).1))
     }
 
@@ -187,6 +191,7 @@ pub(crate) fn or_rolled_back(error: Error) -> Error {
         Error::Failed(Closed(_) | Io(_) | Overloaded(_) | TooManyCalls(_)) => {
             Error::Txn(TxnRefusal::RolledBack)
         }
+        Error::Refused(refusal) if refusal.is_over_limit() => Error::Txn(refusal.into()),
         Error::Refused(refusal) if may_pass(&refusal) => Error::Txn(TxnRefusal::RolledBack),
         error => error,
     }

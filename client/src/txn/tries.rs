@@ -131,7 +131,8 @@ impl Cluster {
         // The error of the last try, if it has left little time for the present one.
         let mut cause = None;
         loop {
-            let begun = self.known.watch.until(retry.deadline, self.begin(options.clone())).await;
+            let beginning = self.begin_until(options.clone(), Some(retry.deadline));
+            let begun = self.known.watch.until(retry.deadline, beginning).await;
             let transaction = begun.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
             let transaction = transaction.map_err(|error| error.unless_late_for(cause.take()))?;
             let transaction = Transaction {
@@ -166,7 +167,11 @@ impl Cluster {
             };
             footprint = Some(transaction.into_footprint());
             let why = ClientError::Refused(Refusal::invalid(error.to_string()));
-            if retry.after(Failure::Again(why, Pause::None)).await.is_err() {
+            let pause = match error.limit_refusal() {
+                Some(Refusal::ServerBusy { retry_after }) => Pause::AtLeast(*retry_after),
+                _ => Pause::None,
+            };
+            if retry.after(Failure::Again(why, pause)).await.is_err() {
                 return Err(error);
             }
             cause = retry.had_little_time().then_some(error);

@@ -198,6 +198,7 @@ impl Tally {
 /// What an error is counted as.
 pub(super) fn error_kind(error: &Error) -> &'static str {
     match error {
+        _ if error.code() == Some(pinion_client::ErrorCode::RateLimited) => "over the user's limit",
         Error::Refused(Refusal::ServerBusy { .. }) => "server busy",
         Error::Refused(Refusal::DiskFull) => "disk full",
         _ if error.quota().is_some() => "quota exceeded",

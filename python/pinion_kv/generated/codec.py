@@ -487,6 +487,22 @@ PINION_IDENTITY = Layout(
 )
 
 
+def read_pinion_identity_params(reader: Reader, at: int, sizes: int) -> Struct:
+    value: Struct = {}
+    return value
+
+
+def write_pinion_identity_params(values: Sequence[Struct]) -> bytes:
+    return b""
+
+
+PINION_IDENTITY_PARAMS = Layout(
+    0x0,
+    read_pinion_identity_params,
+    write_pinion_identity_params,
+)
+
+
 def read_pinion_describe_params(reader: Reader, at: int, sizes: int) -> Struct:
     if sizes == 0x10002:
         d0, d1, p0 = _unpack_3(reader.buffer, at)
@@ -4626,6 +4642,7 @@ LAYOUTS: dict[str, Layout] = {
     "PinionWatchResults": PINION_WATCH_RESULTS,
     "PinionLoginParams": PINION_LOGIN_PARAMS,
     "PinionIdentity": PINION_IDENTITY,
+    "PinionIdentityParams": PINION_IDENTITY_PARAMS,
     "PinionDescribeParams": PINION_DESCRIBE_PARAMS,
     "PinionDescribeResults": PINION_DESCRIBE_RESULTS,
     "AdminInfoParams": ADMIN_INFO_PARAMS,
@@ -4749,6 +4766,13 @@ METHODS: dict[str, Method] = {
         0x8FDD6F11FFB7126D,
         7,
         PINION_LOGIN_PARAMS,
+        PINION_IDENTITY,
+    ),
+    "Pinion.identity": Method(
+        "Pinion.identity",
+        0x8FDD6F11FFB7126D,
+        8,
+        PINION_IDENTITY_PARAMS,
         PINION_IDENTITY,
     ),
     "Pinion.describe": Method(

@@ -76,8 +76,8 @@ class Player:
 
     def _fits(self, answer, expected):
         for words in expected:
-            if words[0] == "error" and answer[:2] == words:
-                return True
+            if words[0] == "error" and answer[:2] == words[:2]:
+                return " ".join(words[2:]) in " ".join(answer[2:])
             if words == ["ok"] and answer[0] == "ok":
                 return True
             wanted = ["ok", *(self.encode(it) for it in words if it != "nothing")]

@@ -16,6 +16,7 @@ import type { Dispatcher } from "./dispatcher";
 import * as failures from "./failures";
 import type { Effect } from "./failures";
 import type { Lane, Queued } from "./lane";
+import { UNSENT } from "./limit";
 import type { Waiter } from "./schedule";
 
 /** The store answers at the deadline, and its answer may say that a write was not done. */
@@ -186,6 +187,7 @@ export class Call<Params extends object, Results extends Answer, Value>
   }
 
   private onError(error: PinionError): void {
+    this.dispatcher.limit.note(error);
     this.judge(error);
     this.land();
     this.retryOrFail(error);
@@ -242,7 +244,7 @@ export function plan<Params, Results, Value>(
 /** Says why a call was not sent by its deadline. */
 export function unsentError(dispatcher: Dispatcher, lane: Lane): PinionError {
   const unreachable = lane.pin?.connection ? undefined : dispatcher.stores.failure();
-  return unreachable ?? new TimedOutError("the deadline has passed before the call was sent");
+  return dispatcher.limit.unsentError() ?? unreachable ?? new TimedOutError(UNSENT);
 }
 
 /** The store has refused a capability. The next connection asks for it again. */

@@ -7,6 +7,7 @@ import { type PinionError, UnavailableError } from "../errors";
 import type { Credentials } from "./credentials";
 import { type Deadline, now } from "./deadline";
 import { Lane, type Queued } from "./lane";
+import { RecentLimit } from "./limit";
 import { Schedule, type Waiter } from "./schedule";
 import { Stores, type StoresOwner } from "./stores";
 
@@ -20,6 +21,7 @@ const RENEWALS_MAX = 32;
 
 export class Dispatcher implements StoresOwner {
   readonly schedule = new Schedule();
+  readonly limit = new RecentLimit();
   readonly stores: Stores;
   readonly lanes = {
     calls: new Lane(CALLS_MAX),

@@ -21,7 +21,7 @@ const RIGHTS_CHANGED = "connect again";
 const STOPPED_DURING_CALL = "the store stopped during this call";
 
 /** The user is over its limit. The store is healthy, and has done no part of the call. */
-const RATE_LIMITED = "rateLimited";
+export const RATE_LIMITED = "rateLimited";
 
 /** Stores of 0.3.0 and earlier send no code. Their messages begin with these words. */
 const OLD_CODES = [

@@ -19,6 +19,7 @@ const METHODS: &[&str] = &[
     "Pinion.txn",
     "Pinion.watch",
     "Pinion.login",
+    "Pinion.identity",
     "Pinion.describe",
     "Admin.info",
     "Raw.get",

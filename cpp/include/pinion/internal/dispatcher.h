@@ -55,6 +55,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   static constexpr kj::Duration GRACE = 250 * kj::MILLISECONDS;
   // After this time without a look at the sockets, the loop takes one before the next turn.
   static constexpr kj::Duration UNPOLLED_MAX = 10 * kj::MILLISECONDS;
+  // A call that its user's limit holds back is refused again within this time.
+  static constexpr kj::Duration LIMIT_RECENT_FOR = 2 * kj::SECONDS;
+  static constexpr const char* RATE_LIMITED = "rateLimited";
 
   template <typename Subclass>
   struct Started final : Subclass {
@@ -159,12 +162,25 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       while (Call* call = firstDue(waitingIn(lane), time)) {
         std::string why = call->plan.pinned ? "" : stores.describeErrors();
         if (why.empty()) {
-          call->reject({ErrorKind::TIMED_OUT, "the time ran out before a store took the call"});
+          call->reject(unsentError(time));
         } else {
           call->reject({ErrorKind::UNAVAILABLE, "cannot reach a store: " + why});
         }
       }
     }
+  }
+
+  // The calls before an unsent one may have waited for the user's limit.
+  Error unsentError(kj::TimePoint time) const {
+    std::string message = "the time ran out before a store took the call";
+    if (!limitedAt || time - *limitedAt >= LIMIT_RECENT_FOR) return {ErrorKind::TIMED_OUT, message};
+    return {ErrorKind::TIMED_OUT, message + ": " + limitMessage, RATE_LIMITED};
+  }
+
+  void noteLimit(const Error& error) {
+    if (error.code != RATE_LIMITED) return;
+    limitedAt = now();
+    limitMessage = error.message;
   }
 
   void dispatch(Lane lane, kj::TimePoint time) {
@@ -247,6 +263,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   void land(std::list<Flight>::iterator flight) {
     for (const auto& [index, failure] : flight->refusals) {
+      noteLimit(failure.error);
       Call* call = flight->calls[index];
       bool isBatch = flight->calls.size() > 1;
       // A get that goes again alone will show whether the store or the batch was at fault.
@@ -273,7 +290,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     bool isLate = now() - flight.sentAt > promptMax;
     // A store that limits the user's rate is healthy.
     bool isUnavailable =
-        failure.error.kind == ErrorKind::UNAVAILABLE && failure.error.code != "rateLimited";
+        failure.error.kind == ErrorKind::UNAVAILABLE && failure.error.code != RATE_LIMITED;
     if (failure.leavesStore || (isLate && isUnavailable)) flight.connection->retire();
   }
 
@@ -349,6 +366,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   Backoff connectBackoff;
   kj::TimePoint nextTick = now();
   std::optional<kj::TimePoint> alarmTime;
+  // The last refusal by the user's limit.
+  std::optional<kj::TimePoint> limitedAt;
+  std::string limitMessage;
   bool isAwake = false;
   bool isConnecting = false;
   // Declared last, so that the promises are cancelled before what they use is freed.

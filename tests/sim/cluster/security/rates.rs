@@ -1,5 +1,6 @@
 //! Limits on a user's calls and bytes a second.
 
+mod causes;
 mod exempt;
 mod holders;
 mod retries;

@@ -1,0 +1,39 @@
+package pinion
+
+import (
+	"sync/atomic"
+	"time"
+
+	"pinion.invalid/pinion/internal/rpc"
+)
+
+// A call that its user's limit holds back is refused again within this time.
+const limitRecentFor = 2 * time.Second
+
+// A recentLimit is a client's last refusal by its user's limit. It names the cause when other calls
+// run out of time behind those that the limit holds back.
+type recentLimit struct {
+	last atomic.Pointer[limitRefusal]
+}
+
+type limitRefusal struct {
+	at time.Duration
+	// All waiters share this error.
+	lateInLine *Error
+}
+
+func (r *recentLimit) note(err *Error) {
+	if err.Code == rateLimited && err.Kind != "" {
+		late := *errLateInLine
+		late.message, late.Code = late.message+": "+err.message, rateLimited
+		r.last.Store(&limitRefusal{rpc.Now(), &late})
+	}
+}
+
+// lateInLine returns the error of a call whose time has run out at a gate.
+func (r *recentLimit) lateInLine() *Error {
+	if last := r.last.Load(); last != nil && rpc.Now()-last.at < limitRecentFor {
+		return last.lateInLine
+	}
+	return errLateInLine
+}
