@@ -11,13 +11,15 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 /// Each loop has a session of its own, as an unrelated program has, because the scheduler may share
 /// a processor by sessions ("The autogroup feature" in sched(7)).
 pub(crate) fn start() -> Result<Vec<Server>> {
-    let start = |cpu: usize| {
-        // Ctrl-C does not reach another session, so the kernel kills the loop with this thread.
-        let mut command = shell::command("setpriv", ["--pdeathsig", "KILL"]);
-        command.args(["taskset", "--cpu-list", &cpu.to_string()]);
-        Server::spawn(command.args(["setsid", "sh", "-c", "while :; do :; done"]))
-    };
-    processors(&sched_getaffinity(None)?).into_iter().map(start).collect()
+    processors(&sched_getaffinity(None)?).into_iter().map(start_on).collect()
+}
+
+/// Runs one such loop on a processor.
+pub(crate) fn start_on(cpu: usize) -> Result<Server> {
+    // Ctrl-C does not reach another session, so the kernel kills the loop with this thread.
+    let mut command = shell::command("setpriv", ["--pdeathsig", "KILL"]);
+    command.args(["taskset", "--cpu-list", &cpu.to_string()]);
+    Server::spawn(command.args(["setsid", "sh", "-c", "while :; do :; done"]))
 }
 
 fn processors(set: &CpuSet) -> Vec<usize> {

@@ -34,6 +34,7 @@ mod runtime;
 mod size;
 mod snapshot;
 mod stock;
+mod tail;
 mod tls;
 mod txn;
 mod usage;
@@ -116,6 +117,8 @@ enum Bench {
     Size(size::SizeArguments),
     /// Scans, gets from the disk and rare reads beside a writer; the latency of an open loop
     Reads(reads::ReadsArguments),
+    /// Latency and successes against the offered rate, as plots; the longest wait in each event
+    Tail(tail::TailArguments),
     /// Stores of many cores: the busiest core, sockets, packets, and rates by the number of cores
     Cores(cores::CoresArguments),
     /// How soon a store serves again that was killed under load
@@ -147,6 +150,9 @@ enum Bench {
     /// Send single puts to Redis; `bench redis` runs this as its client
     #[command(hide = true)]
     RedisClient(redis::client::ClientArguments),
+    /// Sync and answer the puts of `redis-client`; `bench tail` runs this as a server
+    #[command(hide = true)]
+    BareServer(tail::bare::BareArguments),
 }
 
 impl Bench {
@@ -220,6 +226,8 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Overwrite(arguments) => overwrite::run(arguments),
         Bench::Size(arguments) => size::run(arguments),
         Bench::Reads(arguments) => reads::run(arguments),
+        Bench::Tail(arguments) => tail::run(arguments),
+        Bench::BareServer(arguments) => tail::bare::run(arguments),
         Bench::Cores(arguments) => cores::run(arguments),
         Bench::Restart(arguments) => size::restart::run(arguments),
         Bench::Shortages(arguments) => size::shortages::run(arguments),

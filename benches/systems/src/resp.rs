@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// With 12 digits behind it, a key has 20 bytes, as in `pinion bench`.
@@ -98,6 +98,12 @@ fn connect(port: &str) -> std::io::Result<TcpStream> {
     TcpStream::connect(format!("127.0.0.1:{port}"))
 }
 
+/// This program, on one processor.
+pub(super) fn this_program(cpu: usize) -> Command {
+    // Unlike the program's path, this link stays valid if the program is rebuilt.
+    pinned(cpu, Path::new(&format!("/proc/{}/exe", std::process::id())))
+}
+
 /// How a server is called.
 #[derive(Clone, Copy)]
 pub(super) enum Caller {
@@ -149,18 +155,23 @@ impl Client {
                 let load = Load { depth: load.depth * load.batch, batch: 1, ..load };
                 self.run(load, commands.div_ceil(load.connections * load.depth) * times, server)
             }
-            Caller::Single => {
-                // Unlike the program's path, this link stays valid if the program is rebuilt.
-                let own = format!("/proc/{}/exe", std::process::id());
-                let mut client = pinned(self.cpu, Path::new(&own));
-                client.args(["redis-client", "--connect", &format!("127.0.0.1:{}", self.port)]);
-                client.args(["--records", &self.keys.to_string()]).args(load.callers().split(' '));
-                client.args(["--warmup-ms", &LONG_WARMUP.as_millis().to_string()]);
-                client.args(["--duration-ms", &duration.as_millis().to_string()]);
-                let servers = std::slice::from_ref(server);
-                Cost::of(&mut client, [LONG_WARMUP, duration], servers, Some(&self.data))
-            }
+            Caller::Single => self.measure_single(load, [LONG_WARMUP, duration], server),
         }
+    }
+
+    /// Measures with [`super::redis::client`], after a warm-up.
+    pub(super) fn measure_single(
+        &self,
+        load: Load,
+        [warmup, duration]: [Duration; 2],
+        server: &Server,
+    ) -> Result<Cost> {
+        let mut client = this_program(self.cpu);
+        client.args(["redis-client", "--connect", &format!("127.0.0.1:{}", self.port)]);
+        client.args(["--records", &self.keys.to_string()]).args(load.callers().split(' '));
+        client.args(["--warmup-ms", &warmup.as_millis().to_string()]);
+        client.args(["--duration-ms", &duration.as_millis().to_string()]);
+        Cost::of(&mut client, [warmup, duration], std::slice::from_ref(server), Some(&self.data))
     }
 
     /// redis-benchmark takes only a number of commands, so the warm-up finds the rate first.

@@ -2,7 +2,7 @@
 //!
 //! redis-benchmark has no open loop, no warm-up and no fixed duration. This client has the options,
 //! the schedule and the output of `pinion bench raw`. In an open loop, latency counts from the time
-//! at which a put was due. A put costs one write, one read and a share of one `epoll_wait`.
+//! at which a put was due. The puts of a connection that are due together share one write.
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -29,7 +29,10 @@ const SILENCE_MAX: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
 const BEFORE_KEY: &str = "*3\r\n$3\r\nSET\r\n$20\r\nuser";
 const KEY_DIGITS: usize = 16;
 const VALUE_BYTES: usize = 100;
-const REPLY: &[u8] = b"+OK\r\n";
+/// The bytes of a whole command.
+pub(crate) const COMMAND_BYTES: usize =
+    BEFORE_KEY.len() + KEY_DIGITS + "\r\n$100\r\n".len() + VALUE_BYTES + "\r\n".len();
+pub(crate) const REPLY: &[u8] = b"+OK\r\n";
 /// Marks the events of the timer. The events of a connection carry its index.
 const TIMER: u64 = u64::MAX;
 
@@ -76,6 +79,8 @@ struct Client<'a> {
     /// The index of a connection, once for each further put that it may send.
     free: VecDeque<usize>,
     command: Vec<u8>,
+    /// The commands that are gathered for one connection.
+    unsent: Vec<u8>,
     random: fastrand::Rng,
     sent_count: u32,
     latencies_ns: Histogram<u64>,
@@ -86,7 +91,7 @@ struct Client<'a> {
 }
 
 struct Connection {
-    /// It may block: it is only read when it is ready, and the outstanding puts fit in its buffer.
+    /// It may block: it is only read when it is ready, and the replies fit in its buffer.
     stream: TcpStream,
     /// When each outstanding put was due.
     due: VecDeque<Duration>,
@@ -117,6 +122,7 @@ impl<'a> Client<'a> {
             free: (0..arguments.depth.get()).flat_map(|_| 0..connections.len()).collect(),
             connections,
             command: format!("{BEFORE_KEY}{key}\r\n${VALUE_BYTES}\r\n{value}\r\n").into_bytes(),
+            unsent: Vec::new(),
             random: fastrand::Rng::with_seed(1),
             sent_count: 0,
             latencies_ns: Histogram::new(3)?,
@@ -156,6 +162,21 @@ impl<'a> Client<'a> {
     /// Sends the puts that are due and have a connection. Returns whether more puts may follow.
     fn send_due(&mut self) -> Result<bool> {
         while let Some(&index) = self.free.front() {
+            let has_more: bool = self.gather(index)?;
+            let is_waiting: bool = self.unsent.is_empty();
+            self.connections[index].stream.write_all(&self.unsent)?;
+            self.unsent.clear();
+            if is_waiting || !has_more {
+                return Ok(has_more);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Gathers the due puts while this connection is the next free one. Returns whether more puts
+    /// may follow.
+    fn gather(&mut self, index: usize) -> Result<bool> {
+        while self.free.front() == Some(&index) {
             let now = self.start.elapsed();
             let (due, tick) =
                 self.arguments.rate.map_or((now, now), |rate| schedule(self.sent_count, rate));
@@ -172,7 +193,7 @@ impl<'a> Client<'a> {
             }
             let record = self.random.u64(..self.arguments.records);
             write!(&mut self.command[BEFORE_KEY.len()..], "{record:0KEY_DIGITS$}")?;
-            self.connections[index].stream.write_all(&self.command)?;
+            self.unsent.extend_from_slice(&self.command);
             self.connections[index].due.push_back(due);
             self.free.pop_front();
             self.sent_count += 1;
@@ -182,7 +203,7 @@ impl<'a> Client<'a> {
 
     fn receive(&mut self, index: usize) -> Result<()> {
         let connection = &mut self.connections[index];
-        let mut buffer = [0; 256];
+        let mut buffer = [0; 4096];
         let size = connection.stream.read(&mut buffer)?;
         ensure!(size > 0, "Redis closed the connection");
         let count = count_replies(&buffer[..size], &mut connection.partial_bytes)?;
@@ -233,7 +254,7 @@ mod tests {
         };
         let server = std::thread::spawn(move || {
             let mut stream = listener.accept().unwrap().0;
-            let (mut command, mut count) = ([0; 148], 0);
+            let (mut command, mut count) = ([0; COMMAND_BYTES], 0);
             while stream.read_exact(&mut command).is_ok() {
                 let start = b"*3\r\n$3\r\nSET\r\n$20\r\nuser0000000000000000\r\n$100\r\n";
                 assert!(command.starts_with(start) && command.ends_with(b"\r\n"));

@@ -1,0 +1,195 @@
+//! The longest wait of a modest caller in each event, on three stores of two cores.
+//!
+//! The caller gets and puts in an open loop. All of its keys start in one region, and each event
+//! concerns the leader of that region. Balancing is off, so that nothing else moves.
+
+use super::Bench;
+use super::background::Background;
+use crate::bounds::print_header;
+use crate::load::{Client, Interface};
+use crate::server::{PATIENCE, Server, found, free_port, output};
+use crate::stores;
+use anyhow::{Context, Result, bail};
+use pinion_harness::figures::median;
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+
+const CALLER: &str = "raw --workload a --connections 4 --rate 500";
+const STORES: u64 = 3;
+/// Tries to start a store. The port after a free one may be taken.
+const STARTS_MAX: usize = 3;
+
+type Event = fn(&mut Stage) -> Result<()>;
+
+/// The events in their order. The restart is that of the store which SIGTERM has stopped.
+const EVENTS: [(&str, Event); 9] = [
+    ("none", |_| Ok(())),
+    ("leader transfer", |stage| stage.transfer_leader()),
+    ("move between cores", |stage| stage.move_between_cores()),
+    ("backup", |stage| stage.back_up()),
+    ("split", |stage| stage.cluster("split user8")),
+    ("SIGTERM", |stage| stage.leader()?.server.stop_within(PATIENCE)),
+    ("restart", |stage| stage.restart()),
+    ("join", |stage| stage.join()),
+    ("kill -9", |stage| stage.leader()?.server.kill()),
+];
+
+pub(super) fn measure(bench: &Bench) -> Result<()> {
+    let mut waits_ms: [Vec<f64>; EVENTS.len()] = Default::default();
+    let mut errors: [u64; EVENTS.len()] = Default::default();
+    for _ in 0..bench.rounds {
+        let folder = bench.folder()?;
+        let mut stage = Stage::start(&bench.pinion, folder.path())?;
+        for (index, (name, event)) in EVENTS.into_iter().enumerate() {
+            let client = Client::new(&bench.pinion, &stage.addresses(), bench.keys);
+            if index == 0 {
+                // The keys stay in the memtables, which makes a split and a move expensive.
+                client.fill(Interface::Raw)?;
+            }
+            let caller = Background::start(&client, CALLER, folder.path())?;
+            sleep(bench.warmup);
+            event(&mut stage).context(name)?;
+            sleep(bench.duration);
+            let summary: Value = caller.finish()?;
+            let kinds = summary["latency_us"].as_object().context("no latencies")?.values();
+            let longest_ms = kinds.filter_map(|it| it["max"].as_f64()).fold(0.0, f64::max) / 1e3;
+            eprintln!("  {name}: {longest_ms:.0} ms");
+            waits_ms[index].push(longest_ms);
+            errors[index] += summary["errors"].as_u64().unwrap_or_default();
+        }
+    }
+    print_header("the longest wait, ms", &EVENTS.map(|(name, _)| name));
+    let print = |name: &str, of: fn(&[f64]) -> Option<f64>| {
+        let cells = waits_ms.each_ref().map(|it| format!("{:.0}", of(it).unwrap_or(f64::NAN)));
+        println!("| {name} | {} |", cells.join(" | "));
+    };
+    print("the median round", median);
+    print("the worst round", |waits| waits.iter().copied().reduce(f64::max));
+    println!("| failed calls of all rounds | {} |", errors.map(|it| it.to_string()).join(" | "));
+    Ok(())
+}
+
+/// The stores, in the order of their ids.
+struct Stage<'a> {
+    pinion: &'a Path,
+    directory: &'a Path,
+    stores: Vec<Store>,
+}
+
+struct Store {
+    server: Server,
+    address: String,
+}
+
+/// Where the region of the caller's first key is.
+struct Place {
+    region: u64,
+    leader: u64,
+}
+
+impl<'a> Stage<'a> {
+    fn start(pinion: &'a Path, directory: &'a Path) -> Result<Self> {
+        let mut stage = Self { pinion, directory, stores: Vec::new() };
+        found(pinion, &directory.join("0"))?;
+        (0..STORES).try_for_each(|_| stage.add_store())?;
+        stores::keep_regions(pinion, &stage.addresses())?;
+        stage.cluster("balance off")?;
+        stage.wait_until_whole()?;
+        Ok(stage)
+    }
+
+    /// Each store has a fixed address, to which it returns after a restart.
+    fn add_store(&mut self) -> Result<()> {
+        for _ in 0..STARTS_MAX {
+            let address = format!("127.0.0.1:{}", free_port()?);
+            match self.launch(self.stores.len(), &address) {
+                Ok(server) => {
+                    self.stores.push(Store { server, address });
+                    return Ok(());
+                }
+                Err(error) => eprintln!("warning: {error:#}"),
+            }
+        }
+        bail!("a store does not start")
+    }
+
+    fn launch(&self, index: usize, address: &str) -> Result<Server> {
+        let data = self.directory.join(index.to_string());
+        let mut command = stores::server_command(self.pinion, "2", &data);
+        command.args(["--log-level", "error", "--listen", address]);
+        if index > 0 {
+            command.args(["--join", &self.stores[0].address]);
+        }
+        let mut server = Server::launch(&mut command)?;
+        server.wait_until_ready(PATIENCE)?;
+        Ok(server)
+    }
+
+    fn addresses(&self) -> String {
+        let addresses: Vec<&str> = self.stores.iter().map(|it| it.address.as_str()).collect();
+        addresses.join(",")
+    }
+
+    fn wait_until_whole(&self) -> Result<()> {
+        stores::wait_until_whole(self.pinion, &self.addresses(), self.stores.len())
+    }
+
+    fn cluster(&self, words: &str) -> Result<()> {
+        let mut command = Command::new(self.pinion);
+        command.args(["cluster", "--connect", &self.addresses(), "--timeout", "5m"]);
+        output(command.args(words.split(' '))).map(drop)
+    }
+
+    fn region(&self) -> Result<Value> {
+        // The first byte of a stored key names its interface.
+        let regions: Vec<Value> = stores::regions(self.pinion, &self.addresses())?;
+        regions.into_iter().find(|it| it["start"] == "72").context("no region has raw keys")
+    }
+
+    fn place(&self) -> Result<Place> {
+        let region: Value = self.region()?;
+        let number = |name: &str| region[name].as_u64().context("the region has no leader");
+        Ok(Place { region: number("id")?, leader: number("leader_store")? })
+    }
+
+    fn leader(&mut self) -> Result<&mut Store> {
+        let index: usize = (self.place()?.leader - 1).try_into()?;
+        self.stores.get_mut(index).context("an unknown store leads")
+    }
+
+    fn transfer_leader(&self) -> Result<()> {
+        let Place { region, leader } = self.place()?;
+        self.cluster(&format!("transfer-leader {region} {}", leader % STORES + 1))
+    }
+
+    fn move_between_cores(&self) -> Result<()> {
+        let Place { region, leader } = self.place()?;
+        let core: u64 = self.region()?["core"].as_u64().context("the region has no core")?;
+        self.cluster(&format!("move-core {region} {leader} {}", 1 - core))
+    }
+
+    fn back_up(&self) -> Result<()> {
+        let mut command = Command::new(self.pinion);
+        command.args(["backup", "--connect", &self.addresses(), "create"]);
+        output(command.arg(self.directory.join("backup"))).map(drop)
+    }
+
+    fn restart(&mut self) -> Result<()> {
+        for index in 0..self.stores.len() {
+            if !self.stores[index].server.is_running()? {
+                self.stores[index].server = self.launch(index, &self.stores[index].address)?;
+            }
+        }
+        self.wait_until_whole()
+    }
+
+    /// A fourth store joins, and takes over a follower's replica.
+    fn join(&mut self) -> Result<()> {
+        self.add_store()?;
+        let Place { region, leader } = self.place()?;
+        self.cluster(&format!("move-peer {region} {} {}", leader % STORES + 1, STORES + 1))?;
+        self.wait_until_whole()
+    }
+}
