@@ -6,11 +6,13 @@
 //! transfers leadership first. So the members that stay know of the change before the leader is
 //! gone.
 
+use crate::cluster::successors;
 use crate::core::Shard;
 use crate::error::ShardError;
 use crate::replica::{Applying, Change, Peer, Proposal};
 use pinion_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, ConfChangeTransition};
 use pinion_runtime::compiled_once;
+use pinion_runtime::time::timeout;
 use pinion_types::{Outcome, PeerId, PeerRole, Refusal, Region, RegionId, StoreId};
 use pinion_types::{PeerChange, PeerChangeKind};
 use std::rc::Rc;
@@ -282,6 +284,7 @@ impl Shard {
     /// without a leader when the store stops. Gives up after [`HAND_OVER_MAX`].
     pub(crate) async fn hand_over_all(&self) {
         let begun = pinion_runtime::now();
+        timeout(HAND_OVER_MAX / 2, successors::until_all_may_campaign(self)).await;
         while begun.elapsed() < HAND_OVER_MAX && self.failure().is_none() {
             let peers = self.peers();
             let led = peers.iter().filter(|peer| peer.is_leader() && peer.takes_turns());
@@ -348,6 +351,9 @@ impl Shard {
         if to == self.0.store {
             return Ok(());
         }
+        successors::until_ready(self, &peer, target, to).await?;
+        // The region may have changed meanwhile.
+        let (peer, target) = self.check_transfer(region, to)?;
         peer.transfer_to(target);
         self.enqueue(&peer);
         let begun = pinion_runtime::now();

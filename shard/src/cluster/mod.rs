@@ -25,4 +25,5 @@ pub(crate) mod quiet_leaders;
 pub(crate) mod read_rounds;
 pub(crate) mod stale_peer;
 pub(crate) mod store_list;
+mod successors;
 pub(crate) mod system_region;

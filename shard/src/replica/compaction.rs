@@ -169,7 +169,7 @@ impl Peer {
     }
 
     /// The index up to which a member has the log. No bound for a peer that is no member.
-    pub(super) fn matched(&self, peer: PeerId) -> LogIndex {
+    pub(crate) fn matched(&self, peer: PeerId) -> LogIndex {
         let node = self.node.borrow();
         node.tracker()
             .progress

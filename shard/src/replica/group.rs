@@ -3,7 +3,7 @@
 use super::Peer;
 use super::compaction::Compaction;
 use pinion_raft::{Message, MessageKind, NO_PEER, Role};
-use pinion_runtime::Instant;
+use pinion_runtime::{Instant, SemaphorePermit};
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, LogIndex, PeerId, PeerRole, Refusal, StoreId};
 
@@ -267,9 +267,14 @@ impl Peer {
         self.node.borrow_mut().transfer_leader(id);
     }
 
-    /// Whether this leader is handing over to another peer.
+    /// Notes a transfer that waits for its successor, until the result is dropped.
+    pub(crate) fn expect_transfer(&self) -> SemaphorePermit {
+        self.waiting_transfers.enter()
+    }
+
+    /// Whether this leader is handing over to another peer, or is about to.
     pub(crate) fn is_transferring(&self) -> bool {
-        self.node.borrow().status().transferee != NO_PEER
+        self.node.borrow().status().transferee != NO_PEER || self.waiting_transfers.taken() > 0
     }
 
     /// Members that the leader still has to bring up to date: they have nothing yet, lag by more

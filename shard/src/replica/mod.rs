@@ -109,6 +109,8 @@ pub(crate) struct Peer {
     silence_max: Duration,
     /// Ticks since this peer lost leadership while callers waited for its entries.
     orphaned_ticks: Cell<u32>,
+    /// The transfers of leadership that wait for their successors.
+    waiting_transfers: pinion_runtime::Semaphore,
     /// Ticks since the peer last heard from a leader.
     silent_ticks: Cell<u32>,
     reads: RefCell<Reads>,

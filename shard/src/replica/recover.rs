@@ -71,10 +71,8 @@ impl Peer {
         let mut config = raft_config(own.id, timing, history(past, &meta.region));
         config.applied = commit.max(found.tree.applied().0);
         log::debug!(
-            "region {id} [{:?}, {:?}) generation {}, flushed {}, commit {commit}, log {} \
-             to {}, term {term}",
-            String::from_utf8_lossy(&meta.region.start),
-            String::from_utf8_lossy(&meta.region.end),
+            "region {id} {} generation {}, flushed {}, commit {commit}, log {} to {}, term {term}",
+            range_text(&meta.region),
             found.generation,
             found.tree.flushed().0,
             log.first_index(id),
@@ -105,6 +103,7 @@ impl Peer {
             silence_max: timing.promise(),
             silent_ticks: Cell::new(0),
             orphaned_ticks: Cell::new(0),
+            waiting_transfers: pinion_runtime::Semaphore::default(),
             reads: RefCell::new(Reads::new()),
             stamp: Stamp::new(meta.stamp_ms),
             entry_bytes_max: entry_bytes_max(log),
@@ -284,4 +283,9 @@ fn raft_config(own: PeerId, timing: &RaftTiming, history: History) -> Config {
         }),
         ..Config::new(own)
     }
+}
+
+fn range_text(region: &pinion_types::Region) -> String {
+    let [start, end] = [&region.start, &region.end].map(|key| String::from_utf8_lossy(key));
+    format!("[{start:?}, {end:?})")
 }
