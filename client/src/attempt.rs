@@ -74,7 +74,7 @@ impl Cluster {
         };
         if self.known.is_leaving(store) {
             entry.is_not_leader(store);
-            return Err(Failure::Again(Refusal::ShuttingDown.into(), Pause::Growing));
+            return Err(Failure::Again(Refusal::ShuttingDown.into(), self.pause_for_leader(entry)));
         }
         let (address, connection) = match self.connection(store, entry.region.id).await {
             Ok((_, connection)) if connection.is_closed() => {
@@ -166,9 +166,8 @@ impl Cluster {
             self.known.cache.borrow_mut().remove(entry);
         }
         // It may have come back at another address.
-        let cluster = self.clone();
-        drop(pinion_runtime::spawn(async move { cluster.learn_stores().await }));
-        Failure::Again(error, Pause::Growing)
+        self.learn_stores_soon();
+        Failure::Again(error, self.pause_for_leader(entry))
     }
 
     /// What the failure of a call that was sent means for it, and for what is known of the region.
@@ -192,7 +191,7 @@ impl Cluster {
             ClientError::TooManyCalls(_) | ClientError::Overloaded(_) => {
                 Failure::Again(error, Pause::Growing)
             }
-            _ if is_lost => Failure::Again(error, Pause::Growing),
+            _ if is_lost => Failure::Again(error, self.pause_for_leader(entry)),
             other => Failure::Final(Error::from_failed(other)),
         }
     }
@@ -206,7 +205,7 @@ impl Cluster {
                         entry.set_leader(leader);
                         Pause::None
                     }
-                    None => Pause::Growing,
+                    None => self.pause_for_leader(entry),
                 }
             }
             Refusal::EpochNotMatch { current } => self.learn_regions(entry, store, current),
@@ -222,7 +221,7 @@ impl Cluster {
             Refusal::ShuttingDown => {
                 self.known.leaves(store);
                 entry.is_not_leader(store);
-                Pause::Growing
+                self.pause_for_leader(entry)
             }
             Refusal::StaleCommand | Refusal::TimedOut | Refusal::Undetermined => Pause::Growing,
             _ => return Failure::Final(Error::Refused(refused)),

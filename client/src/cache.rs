@@ -2,7 +2,7 @@
 //! wrongly says so, and what it answers corrects the cache.
 
 use pinion_capnp::Context;
-use pinion_types::{HasRegion, Region, RegionId, RegionMap, StoreId};
+use pinion_types::{HasRegion, Region, RegionId, RegionMap, StoreId, Term};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -11,11 +11,13 @@ use std::rc::Rc;
 pub(crate) struct Entry {
     pub(crate) region: Region,
     leader: Cell<Option<StoreId>>,
+    /// The latest term in which a search has found a leader.
+    term: Cell<Term>,
 }
 
 impl Entry {
     fn new(region: Region, leader: Option<StoreId>) -> Self {
-        Self { region, leader: Cell::new(leader) }
+        Self { region, leader: Cell::new(leader), term: Cell::default() }
     }
 
     /// The store to ask: the leader's, or where none is known the members in turn.
@@ -48,6 +50,11 @@ impl Entry {
         if self.leader.get() == Some(store) {
             self.leader.set(None);
         }
+    }
+
+    /// Notes the term of a leader, and returns whether it is a new one.
+    pub(crate) fn note_term(&self, term: Term) -> bool {
+        self.term.replace(term.max(self.term.get())) < term
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::attempt;
 use crate::cache::{Cache, Entry};
+use crate::elections::Elections;
 use crate::gathering::Gathering;
 use crate::lease::records::Shown;
 use crate::lease::{LockLines, Renewals};
@@ -30,7 +31,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long one store may take to answer a question that any store could answer.
-const ASK_MAX: Duration = Duration::from_secs(1);
+pub(crate) const ASK_MAX: Duration = Duration::from_secs(1);
 /// Stores that are asked such a question at the same time.
 const ASKED_MAX: usize = 8;
 /// How often the list of stores is asked for.
@@ -66,6 +67,7 @@ pub(crate) struct Known {
     /// Stores that said that they stop, and when.
     leaving: RefCell<SmallMap<StoreId, Instant>>,
     pub(crate) silent_stores: SilentStores,
+    pub(crate) elections: Elections,
     /// How often a store said that it was busy.
     pub(crate) busy: Cell<u64>,
     /// See [`Cluster::set_waits_for_limit`].
@@ -95,6 +97,11 @@ impl Known {
     /// an answer.
     pub(crate) fn is_leaving(&self, store: StoreId) -> bool {
         self.leaving.borrow().get(&store).is_some_and(|told| told.elapsed() < LEAVES_WITHIN)
+    }
+
+    /// A store that has started since it said that it stops takes calls again.
+    pub(crate) fn note_uptime(&self, store: StoreId, uptime: Duration) {
+        self.leaving.borrow_mut().retain(|id, told| *id != store || told.elapsed() <= uptime);
     }
 }
 
@@ -186,6 +193,7 @@ impl Cluster {
                 stores_asked: Cell::default(),
                 leaving: RefCell::default(),
                 silent_stores: SilentStores::default(),
+                elections: Elections::default(),
                 busy: Cell::default(),
                 waits_for_limit: Cell::default(),
                 was_limited: Cell::default(),
@@ -477,6 +485,12 @@ impl Cluster {
         for record in answers.into_iter().flat_map(|(_, records)| records) {
             stores.note(record);
         }
+    }
+
+    /// The same beside the calls.
+    pub(crate) fn learn_stores_soon(&self) {
+        let cluster = self.clone();
+        drop(spawn(async move { cluster.learn_stores().await }));
     }
 
     /// Asks a store, now and then and beside the calls, on which cores its regions are.

@@ -82,6 +82,7 @@ mod attempt;
 mod cache;
 mod cluster;
 mod connections;
+mod elections;
 mod error;
 mod error_kind;
 mod gathering;

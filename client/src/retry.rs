@@ -1,6 +1,7 @@
 //! When a call is tried again, and when it is over.
 
 use crate::Error;
+use crate::elections::Election;
 use crate::txn::Sweeps;
 use pinion_capnp::{ClientError, Refusal};
 use pinion_runtime::{Instant, compiled_once, now, random_u64, sleep};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 /// The first pause, and the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// A store may ask for a longer pause, but its user's limit may be raised meanwhile.
 const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long an answer may take before others are asked.
@@ -31,12 +32,14 @@ pub(crate) enum Failure {
 }
 
 /// How long to wait before the next try.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Pause {
     /// Not at all: it is known better now.
     None,
     /// A little, and longer each time.
     Growing,
+    /// Until the region has a leader.
+    ForLeader(Box<Election>),
     /// At least so long: the store asked for it.
     AtLeast(Duration),
     /// The same, and the call's time begins anew afterwards.
@@ -147,7 +150,7 @@ impl Retry {
                 self.at_once += 1;
                 Duration::ZERO
             }
-            Pause::None | Pause::Growing => self.pause(),
+            Pause::None | Pause::Growing | Pause::ForLeader(_) => self.pause(),
             Pause::AtLeast(least) | Pause::ForLimit(least) => {
                 self.pause().max(least.min(ASKED_PAUSE_MAX))
             }
@@ -155,20 +158,23 @@ impl Retry {
         if matches!(pause, Pause::ForLimit(_)) && self.tries < LIMITED_TRIES_MAX {
             self.deadline = now() + wait + self.timeout.max(2 * DOUBT_AFTER);
         }
-        if now() + wait + self.time_to_refuse(pause) >= self.deadline {
+        if now() + wait + self.time_to_refuse(&pause) >= self.deadline {
             return Err(Error::TimedOut { after: self.timeout, last: self.cause_of(why) });
         }
-        self.cause = Some(Box::new((why, now() + wait)));
         if wait > Duration::ZERO {
             self.at_once = 0;
-            sleep(wait).await;
+            match pause {
+                Pause::ForLeader(election) => election.wait(wait, self.deadline).await,
+                _ => sleep(wait).await,
+            }
         }
+        self.cause = Some(Box::new((why, now())));
         Ok(())
     }
 
     /// How long a busy store may take to refuse the next try, judged by the last one. A write
     /// with less time would turn that refusal into an unknown outcome.
-    fn time_to_refuse(&self, pause: Pause) -> Duration {
+    fn time_to_refuse(&self, pause: &Pause) -> Duration {
         let (Pause::AtLeast(_) | Pause::ForLimit(_)) = pause else { return Duration::ZERO };
         let sent = self.cause.as_deref().map_or(self.begun, |(_, at)| *at);
         sent.elapsed().min(DOUBT_AFTER) * 5 / 4

@@ -254,6 +254,8 @@ impl AdminService for Fake {
             version: "0.0.7".to_owned(),
             cores: 1,
             addresses: vec![self.0.address.borrow().clone()],
+            // A client takes a store with a short uptime to have restarted.
+            uptime: Duration::from_hours(1),
             ..StoreInfo::default()
         })
     }

@@ -106,7 +106,11 @@ impl Cluster {
                 if !matches!(why, ClientError::Refused(_)) {
                     entry.is_not_leader(core.0);
                 }
-                Err(Failure::Again(why, pause))
+                Err(match pause {
+                    // The shared call may have named another region.
+                    Pause::ForLeader(_) => Failure::Again(why, self.pause_for_leader(entry)),
+                    pause => Failure::Again(why, pause),
+                })
             }
             None => Err(Failure::Again(ClientError::TimedOut(retry.timeout), Pause::None)),
         }
@@ -166,7 +170,7 @@ impl Cluster {
             }
             Err(Failure::Again(why, pause)) => {
                 for caller in callers {
-                    drop(caller.send(Err((why.clone(), pause))));
+                    drop(caller.send(Err((why.clone(), pause.clone()))));
                 }
                 return;
             }

@@ -158,7 +158,10 @@ impl<'a> Round<'a> {
         (self.position, self.events)
     }
 
-    fn fail(&mut self, failure: Failure) {
+    fn fail(&mut self, mut failure: Failure) {
+        if let Failure::Again(_, Pause::ForLeader(election)) = &mut failure {
+            election.hold_nothing();
+        }
         self.position.is_busy = true;
         if !matches!(self.failure, Some(Failure::Final(_))) {
             self.failure = Some(failure);

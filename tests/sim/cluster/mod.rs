@@ -14,6 +14,7 @@
 //! - `owners`: what the owners of pessimistic locks see of each other, and queues;
 //! - `leases`: leases, the locks that are built on them, and the outcomes of commits;
 //! - `waits`: work that waits, and holds up no other work;
+//! - `elections`: calls that wait for a leader;
 //! - `split_waits`: the waits of callers during a split; `volumes`: disks with caps;
 //! - `transfers`: snapshots over a distance, and within the bounds of a store;
 //! - `backups`: backups of such clusters, restored on others;
@@ -61,6 +62,7 @@ mod coverage;
 mod damage;
 mod dead_locks;
 mod disks;
+mod elections;
 mod file_systems;
 mod follower_reads;
 mod formats;
