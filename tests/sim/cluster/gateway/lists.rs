@@ -129,7 +129,8 @@ fn no_write_is_lost_or_done_twice_while_keys_move_and_a_leader_dies() {
     with_gateways(1, limits(), async |cluster, client| {
         let (connection, done) = (warm(cluster, 1).await, RefCell::new(BTreeSet::new()));
         let mut watcher = client.watch(&WatchRange::raw(b"a", b"i"), WatchFrom::Now).await.unwrap();
-        let (mut seen, mut unknown) = (BTreeSet::new(), 0);
+        let seen = RefCell::new(BTreeSet::new());
+        let mut unknown = 0;
         for round in 0..8 {
             let put = async |key: Vec<u8>| match connection.put(FAMILY, &key, b"", None).await {
                 Ok(()) => done.borrow_mut().insert(key),
@@ -153,11 +154,27 @@ fn no_write_is_lost_or_done_twice_while_keys_move_and_a_leader_dies() {
                     _ => sleep(2 * MS).map(|()| cluster.cut_power(2)).await,
                 }
             };
-            unknown += join!(join_all((0..24).map(write)), change).0.iter().sum::<u32>();
-            while !seen.is_superset(&done.borrow()) {
+            let mut read = async || {
                 for event in watcher.next().await.unwrap().events {
-                    assert!(seen.insert(event.key.clone()), "{event:?} was done twice");
+                    assert!(
+                        seen.borrow_mut().insert(event.key.clone()),
+                        "{event:?} was done twice"
+                    );
                 }
+            };
+            // A raw watch that is not read for seconds may be lost.
+            let watch = async {
+                loop {
+                    read().await;
+                }
+            };
+            let writes = async { join!(join_all((0..24).map(write)), change).0 };
+            unknown += futures_util::select_biased! {
+                counts = writes.fuse() => counts.iter().sum::<u32>(),
+                never = watch.fuse() => never,
+            };
+            while !seen.borrow().is_superset(&done.borrow()) {
+                read().await;
             }
         }
         assert!(unknown > 0, "no write was under way");
