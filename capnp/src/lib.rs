@@ -18,6 +18,8 @@ mod convert;
 pub mod interface;
 pub mod limits;
 pub mod link_sender;
+#[doc(hidden)]
+pub mod overload;
 pub mod system_records;
 
 #[expect(

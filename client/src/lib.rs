@@ -98,6 +98,7 @@ mod retry;
 mod store_list;
 mod usage;
 mod watch;
+mod windows;
 mod within;
 
 mod access;

@@ -2,6 +2,7 @@
 //! for each [`Lane`].
 
 use crate::raw::across_cores::AcrossCores;
+use crate::windows::Windows;
 use crate::within::{Home, OWN_CORE};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
@@ -34,6 +35,7 @@ pub(crate) struct Pool {
     /// The count of [`Home::routes`] when the connections were made.
     routes: Cell<u64>,
     pub(crate) across_cores: AcrossCores,
+    pub(crate) windows: Windows,
 }
 
 enum Slot {

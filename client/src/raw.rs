@@ -10,6 +10,7 @@ mod range;
 pub use cursor::RawCursor;
 
 use crate::cluster::Cluster;
+use crate::windows::{Admitted, Beginning};
 use crate::{ColumnFamily, Error, Remaining};
 use bytes::Bytes;
 use pinion_capnp::{ClientError, RawCall, RawReply, RawRequest};
@@ -101,9 +102,20 @@ impl Cluster {
     async fn stored_key_call(&self, stored: &[u8], call: RawCall) -> Result<RawReply, Error> {
         let mut request = RawRequest::new(call);
         let mut retry = self.retry();
+        let beginning = if request.call.is_write() { Beginning::Write } else { Beginning::Read };
+        // A store forwards no more than its connections bring, and lists would pass the waiters.
+        let is_forwarded = self.known.dialer.home.is_some();
         loop {
             let outcome = match self.locate(stored).await {
-                Ok(entry) => self.try_raw(&entry, &mut request, &retry).await,
+                Ok(entry) => {
+                    let admitted = if is_forwarded {
+                        Admitted::default()
+                    } else {
+                        self.admit(&entry, beginning, &retry).await?
+                    };
+                    let outcome = self.try_raw(&entry, &mut request, &retry).await;
+                    outcome.inspect(|_| admitted.answer(retry.time()))
+                }
                 Err(failure) => Err(failure),
             };
             match outcome {

@@ -98,6 +98,11 @@ impl Retry {
         }
     }
 
+    /// The time from the first try to the deadline.
+    pub(crate) fn time(&self) -> Duration {
+        self.deadline.since(self.begun)
+    }
+
     /// Until when the call may resolve the locks of dead transactions.
     pub(crate) fn recovery_deadline(&self) -> Instant {
         self.deadline + self.extension

@@ -83,7 +83,9 @@ use crate::Error;
 use crate::cluster::Cluster;
 use crate::handle::handles;
 use crate::hosted::Hosted;
+use crate::windows::Beginning;
 use bytes::Bytes;
+use pinion_capnp::Client as Connection;
 use pinion_capnp::txn::{AtomicWrite, InRegion};
 use pinion_txn::command;
 use pinion_txn::compute::{Edit, Operation};
@@ -299,6 +301,7 @@ impl Cluster {
             false => (None, self.timestamp().await?),
         };
         let mut snapshot = Snapshot::new(self.clone(), start_ts, &options);
+        snapshot.beginning = Beginning::Transaction;
         snapshot.hosted = hosted.map(Box::new);
         Ok(Transaction {
             start_ts,
@@ -361,12 +364,12 @@ impl Cluster {
                     return Err(Error::SeveralRegions);
                 }
                 Ok(entry) => {
+                    let admitted = self.admit(&entry, Beginning::Write, &retry).await?;
                     let header = self.txn_header(&entry, &retry, TxnOptions::default().lock_wait);
                     let call: AtomicWrite = InRegion { header, command };
-                    self.at_leader(&entry, true, &retry, async |connection| {
-                        connection.ask_txn(&call).await
-                    })
-                    .await
+                    let ask = async |connection: &Connection| connection.ask_txn(&call).await;
+                    let outcome = self.at_leader(&entry, true, &retry, ask).await;
+                    outcome.inspect(|_| admitted.answer(retry.time()))
                 }
             };
             match outcome {
@@ -460,6 +463,12 @@ impl Transaction {
     #[must_use]
     pub fn with_deadline(self, deadline: pinion_runtime::Instant) -> Self {
         Self { snapshot: self.snapshot.with_deadline(deadline), ..self }
+    }
+
+    /// Lets its calls go before new work, because it has had its turn elsewhere.
+    #[doc(hidden)]
+    pub fn wait_in_no_window(&self) {
+        self.snapshot.has_begun.set(true);
     }
 
     /// Fails if it has a deadline, and that has passed.

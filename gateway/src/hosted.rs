@@ -1,6 +1,7 @@
 //! Hosted transactions: the interface `Txn` for one connection.
 //!
 //! - `transaction`: the task that runs a transaction's steps in their order;
+//! - `beginning`: when it begins on an overloaded core;
 //! - `caller`: whether its caller is silent, crowded or gone;
 //! - `reserved`: timestamps for the starts of later transactions;
 //! - `timing`: the lines about slow calls;
@@ -9,6 +10,7 @@
 //! All work runs in tasks. A connection does not poll its calls while its peer takes no answers,
 //! and a commit must neither pause with its locks nor end with its connection.
 
+mod beginning;
 mod caller;
 mod holding;
 mod reserved;

@@ -30,6 +30,7 @@ use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Lane;
 use pinion_capnp::interface::AnswerOf;
+use pinion_capnp::overload::Window;
 use pinion_capnp::server::{AnswerRoom, PlainCalls, TakenRoom};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{FlatPage, FlatScan, InRegion};
@@ -52,6 +53,8 @@ pub struct Gateway {
     leaders: Rc<Leaders>,
     /// It is made for the first read, when the core has accepted connections.
     room: Rc<OnceCell<CoreRoom>>,
+    /// Decides when hosted transactions begin.
+    beginnings: Rc<Window>,
     watch: Watch,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -67,6 +70,7 @@ impl Gateway {
             lists: Rc::default(),
             leaders: Rc::default(),
             room: Rc::default(),
+            beginnings: Rc::default(),
             watch: Watch::default(),
             message_bytes_max: limits.message_bytes_max,
             low: None,

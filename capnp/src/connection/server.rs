@@ -39,6 +39,7 @@ mod plain_message;
 mod pool;
 mod presence;
 mod queue;
+mod read_ahead;
 mod room;
 mod tickets;
 mod unsent;

@@ -98,6 +98,7 @@ async fn read_due(cluster: Cluster) {
     let reads = parts.into_iter().map(async |part| {
         let (keys, senders): (Vec<_>, Vec<_>) = part.into_iter().unzip();
         let Ok(snapshot) = cluster.snapshot(At::Now).await else { return };
+        let snapshot = snapshot.for_begun_work();
         let versions = snapshot.versions(&keys).await.unwrap_or_default();
         for (sender, found) in senders.into_iter().zip(versions) {
             // The lock may have been released.

@@ -155,5 +155,5 @@ impl Claim {
 
 #[compiled_once(?Send)]
 pub(super) async fn version(cluster: &Cluster, key: &[u8], at: At) -> Result<Found, Error> {
-    Ok(cluster.snapshot(at).await?.versions(&[Key::new(key)]).await?.remove(0))
+    Ok(cluster.snapshot(at).await?.for_begun_work().versions(&[Key::new(key)]).await?.remove(0))
 }

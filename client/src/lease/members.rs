@@ -92,6 +92,7 @@ pub(super) async fn delete_for(
     if members.is_empty() && counted > Timestamp::ZERO {
         let before = At::Timestamp(Timestamp(counted.0 - 1));
         let Ok(past) = cluster.with_lease_records().snapshot(before).await else { return Ok(None) };
+        let past = past.for_begun_work();
         members = Box::pin(read(Source::Past(&past), id)).await.unwrap_or_default();
     }
     Ok((!members.is_empty()).then(|| keys_of(members)))
@@ -107,7 +108,7 @@ pub(super) async fn wait_until_deleted(
     let mut retry = cluster.retry();
     let keys = [Record::Epoch, Record::Grant(id), Record::Count(id)].map(Record::key);
     while let [Some(_), None, Some(_)] =
-        cluster.snapshot(At::Now).await?.batch_get(&keys).await?[..]
+        cluster.snapshot(At::Now).await?.for_begun_work().batch_get(&keys).await?[..]
     {
         // Before the first lease, these keys are a user's.
         if cluster.leases_since().await? == Since::NEVER {
@@ -132,7 +133,8 @@ pub(super) async fn candidates(cluster: &Cluster, key: &[u8]) -> Result<Vec<Leas
     if cluster.is_confined() {
         return Ok(all);
     }
-    let (snapshot, mut named) = (cluster.snapshot(At::Now).await?, Vec::new());
+    let snapshot = cluster.snapshot(At::Now).await?.for_begun_work();
+    let mut named = Vec::new();
     for ids in all.chunks(KEYS_MAX) {
         let members: Vec<_> = ids.iter().map(|id| Record::Member(*id, key).key()).collect();
         let found = snapshot.batch_get(&members).await?;

@@ -81,7 +81,7 @@ impl Cluster {
 
     /// Stores of earlier releases do not say it. A keeper's epoch or a living lease shows it.
     async fn older_stores_have_leases(&self) -> Result<bool, Error> {
-        let snapshot = self.snapshot(At::Now).await?;
+        let snapshot = self.snapshot(At::Now).await?.for_begun_work();
         let epoch = snapshot.versions(&[Key::new(&Record::Epoch.key())]).await?.remove(0);
         Ok(Record::Epoch.is_plausible(epoch.value.as_deref(), epoch.commit_ts)
             || self.first_listed(LeaseAction::ListAfter(LeaseId::default())).await?.is_some())

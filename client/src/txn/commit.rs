@@ -23,6 +23,7 @@ use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
+use crate::windows::{Admitted, Beginning};
 use bytes::Bytes;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::{StreamExt as _, stream};
@@ -131,6 +132,10 @@ impl Transaction {
             false => cluster.known.clocks.observed(),
         };
         let reads_to_validate = self.reads_to_validate();
+        let mut admitted = Admitted::default();
+        if self.snapshot.is_new() && !self.locking.is_in_use() {
+            admitted = self.admit_blind_commit().await?;
+        }
         let mutations = self.take_mutations();
         let may_have_locks = Cell::new(false);
         let mut commit = Committing::new(self, &mutations, observed_ts, &may_have_locks);
@@ -143,9 +148,21 @@ impl Transaction {
                 (mutations, answer) => commit.go_on(mutations, Some(answer)).await?,
             },
         };
+        if commit.retry.tries == 0 {
+            admitted.answer(commit.retry.time());
+        }
         self.locking.forget(&locked);
         cluster.known.clocks.observe(commit_ts);
         Ok(commit_ts)
+    }
+
+    /// A transaction that has read nothing begins its work with the commit.
+    #[compiled_once(?Send)]
+    async fn admit_blind_commit(&self) -> Result<Admitted, Error> {
+        let Some(first) = self.writes.borrow().keys().next().cloned() else {
+            return Ok(Admitted::default());
+        };
+        self.snapshot.admit(first.stored(), Beginning::Write, &self.snapshot.retry()).await
     }
 
     /// Computes the values of keys that were read. A transaction that has pessimistic locks gets
@@ -367,8 +384,12 @@ impl<'a> Committing<'a> {
 
     /// Sends a prewrite once.
     async fn send(&self, (entry, command): (Rc<Entry>, command::Prewrite)) -> Answered {
+        let mut counted = Admitted::default();
         if let Some(core) = self.cluster.leading_core(&entry) {
             self.cluster.held_cleanups.release_core(core);
+            if self.read_ts.is_some() {
+                counted = self.cluster.count_commit(core);
+            }
         }
         let lock_wait = self.transaction.options.lock_wait;
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
@@ -392,7 +413,15 @@ impl<'a> Committing<'a> {
             Ok(Err(refusal)) => Ok(Err(refusal)),
             Err(failure) => Err(failure),
         };
+        if matches!(answer, Ok(Ok(_))) {
+            counted.answer(self.whole_time());
+        }
         (call.command.mutations, answer)
+    }
+
+    /// The time of the whole transaction, of which the commit has only the rest.
+    fn whole_time(&self) -> Duration {
+        self.retry.deadline.since(self.transaction.begun)
     }
 
     /// Whether a prewrite has computed changes, or keys whose locks the caller relies on.

@@ -74,6 +74,7 @@ impl Transaction {
             let Some(range) = rest else { break };
             // An old snapshot would be full of keys that are gone.
             let present = self.snapshot.cluster().snapshot(At::Now).await?;
+            present.has_begun.set(self.snapshot.has_begun.replace(true));
             at_once = at_once.min(KEYS_AT_ONCE_MAX);
             let page = present.page(&range.clone().limit(at_once), &mut retry).await?;
             (rest, at_once) = (range.after_flat(&page), 2 * at_once);

@@ -145,7 +145,7 @@ impl Transaction {
             return Ok(Vec::new());
         }
         // A lease may be younger than the transaction.
-        let present = self.snapshot.cluster().snapshot(At::Now).await?;
+        let present = self.snapshot.cluster().snapshot(At::Now).await?.for_begun_work();
         let grants: Vec<Vec<u8>> = demanded.iter().map(|id| Record::Grant(*id).key()).collect();
         for ((id, key), value) in
             demanded.iter().zip(&grants).zip(present.batch_get(&grants).await?)

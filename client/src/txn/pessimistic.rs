@@ -299,6 +299,8 @@ impl<'a> Waiting<'a> {
         let newest_ts = transaction.locking.state.borrow().as_ref().map(|state| state.newest_ts);
         let read_ts = transaction.read_ts().max(newest_ts.unwrap_or_default());
         let retry = transaction.snapshot.retry();
+        // Others may soon wait for its locks.
+        transaction.snapshot.has_begun.set(true);
         Self {
             transaction,
             retry,

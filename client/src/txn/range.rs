@@ -6,6 +6,7 @@ use crate::Error;
 use crate::holding::NextRegion;
 use crate::lease::records::Shown;
 use crate::retry::Retry;
+use crate::windows::Admitted;
 use bytes::Bytes;
 use pinion_capnp::raw::PageBounds;
 use pinion_capnp::txn::{FlatPage, FlatPair, FlatScan, ScanKeys, TxnCommand as _, TxnPage};
@@ -273,8 +274,14 @@ impl Snapshot {
         loop {
             let answer = match self.cluster().locate_place(&place).await {
                 Ok(entry) => {
+                    let mut admitted = Admitted::default();
+                    if self.is_new() {
+                        admitted = self.cluster().admit(&entry, self.beginning, retry).await?;
+                    }
                     let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
-                    self.try_read(&entry, retry, FlatScan(scan)).await
+                    let answer = self.try_read(&entry, retry, FlatScan(scan)).await;
+                    self.note_try(answer.is_ok(), &mut admitted, retry);
+                    answer
                 }
                 Err(failure) => Err(failure),
             };

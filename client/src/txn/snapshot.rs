@@ -5,6 +5,7 @@ use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::hosted::Hosted;
 use crate::retry::{Failure, Retry};
+use crate::windows::{Admitted, Beginning};
 use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -58,6 +59,9 @@ pub struct Snapshot {
     pub(super) deadline: Option<Instant>,
     lock_wait: Duration,
     from_replicas: Cell<bool>,
+    /// Whether a leader has worked for it. Its further calls then go before new work.
+    pub(super) has_begun: Cell<bool>,
+    pub(super) beginning: Beginning,
     /// What was learned about transactions whose locks were in the way.
     known: RefCell<KnownTransactions>,
     /// The store's half of the transaction that has this snapshot, if a store runs that.
@@ -102,6 +106,8 @@ impl Snapshot {
             deadline: None,
             lock_wait,
             from_replicas: Cell::new(false),
+            has_begun: Cell::new(false),
+            beginning: Beginning::Read,
             known: RefCell::default(),
             hosted: None,
         }
@@ -111,6 +117,41 @@ impl Snapshot {
     /// goes to the leader if the follower does not answer it, or meets a lock.
     pub fn set_from_replicas(&self, from_replicas: bool) {
         self.from_replicas.set(from_replicas);
+    }
+
+    /// The same for reads that other work needs to go on.
+    pub(crate) fn for_begun_work(self) -> Self {
+        self.has_begun.set(true);
+        self
+    }
+
+    /// Whether its next call has to be admitted by a leader's window.
+    pub(super) fn is_new(&self) -> bool {
+        !self.has_begun.get() && !self.from_replicas.get()
+    }
+
+    /// Waits until the leader of a stored key has room, unless the work has begun.
+    pub(super) async fn admit(
+        &self,
+        stored: &[u8],
+        beginning: Beginning,
+        retry: &Retry,
+    ) -> Result<Admitted, Error> {
+        let entry = self.is_new().then(|| self.cluster.known.cache.borrow().find(stored));
+        match entry.flatten() {
+            Some(entry) => self.cluster.admit(&entry, beginning, retry).await,
+            None => Ok(Admitted::default()),
+        }
+    }
+
+    /// Notes the end of a read's try. Only the first one counts in the window, so a long wait for
+    /// a lock or for a leader is not taken for load.
+    pub(super) fn note_try(&self, is_answered: bool, admitted: &mut Admitted, retry: &Retry) {
+        let admitted = std::mem::take(admitted);
+        if is_answered {
+            self.has_begun.set(true);
+            admitted.answer(retry.time());
+        }
     }
 
     /// Tries a read of a region once.
@@ -167,19 +208,26 @@ impl Snapshot {
         }
         let retry = self.retry();
         let cached = self.cluster.known.cache.borrow().find(key.stored());
+        let mut admitted = Admitted::default();
         let shared = match &cached {
             Some(entry) if !self.from_replicas.get() => {
+                if self.is_new() {
+                    admitted = self.cluster.admit(entry, self.beginning, &retry).await?;
+                }
                 self.cluster.get_shared(entry, (key.clone(), self.read_ts()), &retry).await
             }
             _ => Ok(None),
         };
+        if matches!(shared, Ok(Some(_))) {
+            self.note_try(true, &mut admitted, &retry);
+        }
         match shared {
             Ok(Some(found)) if Scope::is_limited() => {
                 Scope::hold(value_bytes(std::slice::from_ref(&found))).map_err(Error::Failed)?;
                 Ok(found)
             }
             Ok(Some(found)) => Ok(found),
-            shared => boxed(|| self.find_alone(key, retry, shared.err())).await,
+            shared => boxed(|| self.find_alone(key, retry, admitted, shared.err())).await,
         }
     }
 
@@ -188,9 +236,11 @@ impl Snapshot {
         &self,
         key: &Key,
         mut retry: Retry,
+        mut admitted: Admitted,
         failed: Option<Failure>,
     ) -> Result<Found, Error> {
         if let Some(failure) = failed {
+            admitted = Admitted::default();
             retry.after(failure).await?;
         }
         loop {
@@ -201,6 +251,7 @@ impl Snapshot {
                 }
                 Err(failure) => Err(failure),
             };
+            self.note_try(answer.is_ok(), &mut admitted, &retry);
             match answer {
                 Ok(Ok(found)) => return Ok(found.into_iter().next().unwrap_or_default()),
                 Ok(Err(refusal)) => self.go_on_after(refusal, &mut retry).await?,
@@ -239,14 +290,11 @@ impl Snapshot {
         let mut found = vec![Found::default(); keys.len()];
         let mut left: Vec<(usize, Key)> =
             keys.iter().enumerate().map(|(place, key)| (place, Key::new(key))).collect();
+        let Some((_, first)) = left.first() else { return Ok(found) };
+        let mut admitted = self.admit(first.stored(), self.beginning, &retry).await?;
         if keys.len() <= CALLS_MAX * KEYS_AT_ONCE && !self.from_replicas.get() {
-            let mut shared =
-                self.cluster.get_by_core(&left, self.read_ts(), &retry).await.into_iter();
-            left.retain(|(place, _)| {
-                let Some(version) = shared.next().flatten() else { return true };
-                found[*place] = version;
-                false
-            });
+            let shared = self.cluster.get_by_core(&left, self.read_ts(), &retry).await;
+            take_shared(shared, &mut left, &mut found);
         }
         let gathered = &self.cluster.known.gathering.begin();
         gathered.add_values(value_bytes(&found))?;
@@ -258,6 +306,7 @@ impl Snapshot {
             let parts = match parts {
                 Ok(parts) => parts,
                 Err(failure) => {
+                    admitted = Admitted::default();
                     retry.after(failure).await?;
                     continue;
                 }
@@ -282,6 +331,7 @@ impl Snapshot {
             let calls: Vec<_> = calls.collect();
             let answers: Vec<_> =
                 stream::iter(calls).buffer_unordered(CALLS_MAX).try_collect().await?;
+            self.note_try(answers.iter().all(|(_, it)| it.is_ok()), &mut admitted, &retry);
             for (part, answer) in answers {
                 match answer {
                     Ok(Ok(values)) => {
@@ -304,6 +354,7 @@ impl Snapshot {
                 }
             }
         }
+        self.note_try(true, &mut admitted, &retry);
         no_room.map_or(Ok(found), Err)
     }
 
@@ -330,6 +381,16 @@ impl Snapshot {
             _ => Ok(()),
         }
     }
+}
+
+/// Moves the versions that shared calls have brought to `found`, and drops their keys from `left`.
+fn take_shared(shared: Vec<Option<Found>>, left: &mut Vec<(usize, Key)>, found: &mut [Found]) {
+    let mut shared = shared.into_iter();
+    left.retain(|(place, _)| {
+        let Some(version) = shared.next().flatten() else { return true };
+        found[*place] = version;
+        false
+    });
 }
 
 fn value_bytes(found: &[Found]) -> usize {

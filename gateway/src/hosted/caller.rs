@@ -1,6 +1,7 @@
 //! What a transaction's task and its connection know of each other.
 
 use super::Shared;
+use super::beginning::Beginning;
 use pinion_client::Caller;
 use pinion_runtime::Instant;
 use pinion_shard::core::forwarding;
@@ -15,6 +16,7 @@ pub(super) struct Remote {
     pub(super) has_given_up: Cell<bool>,
     /// See [`pinion_capnp::txn::hosted::Transaction::ended_as`].
     pub(super) ended_as: Cell<Option<u64>>,
+    pub(super) beginning: Beginning,
 }
 
 impl Remote {
@@ -24,6 +26,7 @@ impl Remote {
             has_signs_of_life,
             has_given_up: Cell::new(false),
             ended_as: Cell::new(None),
+            beginning: Beginning::default(),
         })
     }
 }

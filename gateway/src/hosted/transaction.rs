@@ -84,6 +84,7 @@ pub(super) fn start(
     let ((queue, mut steps), caller) =
         (unbounded(), Remote::new(session, options.has_signs_of_life));
     let deadline = deadline_after(options.timeout);
+    caller.beginning.arrive(&caller.session, options.timeout, deadline);
     let handle = Handle {
         queue,
         is_ending: Cell::new(false),
@@ -139,8 +140,10 @@ impl Ended {
 impl hosted::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
         self.progress.note(&step);
+        self.caller.beginning.note_call(&self.caller.session);
         match step {
             Step::Commit | Step::CommitSerializable => {
+                self.caller.beginning.note_last_call(&self.caller.session);
                 self.commits.set(self.commits.get() | !self.is_ending.replace(true));
             }
             Step::Rollback => self.give_up(),
@@ -179,6 +182,7 @@ impl Handle {
     /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
     /// queued behind it.
     fn give_up(&self) {
+        self.caller.beginning.note_last_call(&self.caller.session);
         self.is_ending.set(true);
         self.caller.has_given_up.set(!self.commits.get());
     }
@@ -204,13 +208,18 @@ impl<'a> Open<'a> {
         let holding = session.holdings.begin();
         let opened = {
             let opening = pin!(async {
+                let has_waited = caller.beginning.wait(session).await?;
                 let permit = forwarding::admit(&session.shard, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
                 let new =
                     super::for_caller(session.cluster(deadline).await?, rights.has_all_keys())
                         .begin(strict)
                         .await?;
+                caller.beginning.end(session, true);
                 let new = transaction.insert(new.with_deadline(deadline));
+                if has_waited {
+                    new.wait_in_no_window();
+                }
                 let reserved = options.start_ts.filter(|_| is_first);
                 new.serve(
                     caller.clone(),
@@ -231,6 +240,7 @@ impl<'a> Open<'a> {
                 false => Err(Refusal::TimedOut.into()),
             }
         };
+        caller.beginning.end(session, false);
         begun.send(if is_first { Ok(Reply::Done) } else { opened.clone().map(|()| Reply::Done) });
         match (opened, transaction) {
             (Ok(()), Some(transaction)) => {

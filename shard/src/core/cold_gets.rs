@@ -16,22 +16,26 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::{Stage, Waits};
 use crate::records::value;
 use crate::replica::Peer;
+use pinion_capnp::overload::gives_way;
 use pinion_capnp::server::{Detour, PlainCalls, PlainGet};
 use pinion_engine::table::SharedReads;
 use pinion_engine::tree::SmallRead;
-use pinion_runtime::{Instant, should_yield};
+use pinion_runtime::{Instant, now, should_yield};
 use pinion_types::key::Zone;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 /// Single calls and lists that wait for a slot. Further ones take the single route, whose admission
 /// refuses them if the core is busy.
 const WAITING_MAX: usize = 2048;
 /// Gets that a list starts in a row. Then the other callers have their turn.
 const IN_A_ROW_MAX: usize = 32;
+/// The queue of the gets that would probably miss their deadlines. They go last (decision 0104).
+const LATE: usize = 2;
 
 /// A get whose block is not in memory.
 pub(crate) struct ColdGet {
@@ -78,11 +82,15 @@ enum Waiting {
 #[derive(Default)]
 pub(crate) struct ColdGets {
     /// The only calls of their connections, and all others. The two queues take turns, so that a
-    /// lone caller does not wait behind a deep pipeline.
-    waiting: [RefCell<VecDeque<Waiting>>; 2],
+    /// lone caller does not wait behind a deep pipeline. The third queue is [`LATE`].
+    waiting: [RefCell<VecDeque<Waiting>>; 3],
     next_queue: Cell<usize>,
     /// Single calls that wait or read. No admission counts them.
     calls: Cell<usize>,
+    /// The deadline of the newest single call that has one.
+    newest_deadline: Cell<Instant>,
+    /// How long the last such call took to read.
+    read_time: Cell<Duration>,
     task: Cell<Option<Waker>>,
 }
 
@@ -119,6 +127,7 @@ impl ColdGets {
     ) {
         let is_lone = calls.with_room(index, |room| room.presence().has_lone_call());
         let waits = waits.by(calls.caller_id(index));
+        calls.deadline(index).inspect(|deadline| self.newest_deadline.set(*deadline));
         let is_added: bool = self.add(is_lone, || {
             self.calls.update(|calls| calls + 1);
             Waiting::Call(Call { caller: calls.take_get(index), begun, waits }, get)
@@ -153,16 +162,42 @@ impl ColdGets {
     fn next(&self) -> Option<(Asker, ColdGet)> {
         let first = self.next_queue.get();
         self.next_queue.set(1 - first);
-        self.next_of(first).or_else(|| self.next_of(1 - first))
+        self.next_of(first).or_else(|| self.next_of(1 - first)).or_else(|| self.next_of(LATE))
+    }
+
+    /// Whether a get should leave the disk to newer ones, which can still end in time.
+    fn is_late(&self, call: &Call) -> bool {
+        call.caller.deadline().is_some_and(|deadline| {
+            let now = now();
+            gives_way(
+                deadline.since(now),
+                self.read_time.get(),
+                self.newest_deadline.get().since(now),
+            )
+        })
+    }
+
+    /// Keeps a late get until the disk is free. Its connection answers it at its deadline.
+    fn postpone(&self, call: Call, get: ColdGet) {
+        let mut late = self.waiting[LATE].borrow_mut();
+        let is_over =
+            |it: &mut Waiting| matches!(it, Waiting::Call(it, _) if !it.caller.is_awaited());
+        while late.pop_front_if(is_over).is_some() {
+            self.calls.update(|calls| calls - 1);
+        }
+        late.push_back(Waiting::Call(call, get));
     }
 
     /// The next get of a queue whose caller still waits.
-    fn next_of(&self, queue: usize) -> Option<(Asker, ColdGet)> {
-        let mut queue = self.waiting[queue].borrow_mut();
+    fn next_of(&self, index: usize) -> Option<(Asker, ColdGet)> {
+        let mut queue = self.waiting[index].borrow_mut();
         while let Some(waiting) = queue.pop_front() {
             match waiting {
                 Waiting::Call(call, get) if call.caller.is_awaited() => {
-                    return Some((Asker::Call(call), get));
+                    if index == LATE || queue.is_empty() || !self.is_late(&call) {
+                        return Some((Asker::Call(call), get));
+                    }
+                    self.postpone(call, get);
                 }
                 Waiting::Call(..) => self.calls.update(|calls| calls - 1),
                 Waiting::List(list, started) => {
@@ -216,7 +251,10 @@ async fn serve(shard: &Shard, reads: &SharedReads, asker: Asker, get: ColdGet) {
         Asker::Call(call) => call.caller.is_awaited() && call.caller.answer(value),
         Asker::List(list, number) => list.upgrade().is_some_and(|it| it.answer(*number, value)),
     };
+    let has_deadline = matches!(&asker, Asker::Call(call) if call.caller.deadline().is_some());
+    let started = has_deadline.then(now);
     let is_answered = get.run(reads, &take).await;
+    started.inspect(|started| shard.0.budgets.cold.read_time.set(started.elapsed()));
     match &asker {
         Asker::Call(call) => call.end(shard, &get, is_answered),
         Asker::List(list, number) => {

@@ -18,6 +18,7 @@ use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
 use super::pool::Membership;
 use super::queue::QueueEnd;
+use super::read_ahead::ReadAhead;
 use super::room::AnswerRoom;
 use super::unsent::Unsent;
 use super::work::{Answered, Task};
@@ -43,6 +44,9 @@ const WAITERS_EIGHTHS_MAX: usize = 7;
 /// a buffer may be half empty.
 const ANSWERS_PART: usize = 4;
 
+/// A connection may read one part in so many of its allowance ahead.
+const READ_AHEAD_PART: usize = 4;
+
 /// How often a turn goes round at most before other tasks of the core get theirs.
 const ROUNDS_MAX: usize = 16;
 /// The answer to a call that is still in flight when the pool closes.
@@ -55,6 +59,7 @@ pub(super) struct Connection<S, F, M, J> {
     pub(super) bytes_in_flight_max: usize,
     answer_bytes_max: usize,
     receive: ReceiveBuffer,
+    ahead: ReadAhead,
     pub(super) send: SendBuffer,
     /// Makes a task's future.
     pub(super) start: M,
@@ -100,6 +105,7 @@ where
             bytes_in_flight_max: limits.bytes_in_flight_max,
             answer_bytes_max: limits.answer_bytes_max,
             receive: ReceiveBuffer::default(),
+            ahead: ReadAhead::default(),
             send: SendBuffer::default(),
             start,
             judge,
@@ -267,6 +273,10 @@ where
                 break;
             }
         }
+        if self.ahead.is_behind() && self.exports.has_transactions() {
+            let bytes_max = self.bytes_in_flight_max / READ_AHEAD_PART;
+            self.ahead.fill(&mut self.stream, context, bytes_max, now);
+        }
         context.waker().wake_by_ref();
         Poll::Pending
     }
@@ -288,14 +298,15 @@ where
             return Ok(false);
         }
         let spare = self.receive.spare();
-        match Pin::new(&mut self.stream).poll_read(context, spare) {
+        match self.ahead.poll_read(&mut self.stream, context, spare) {
             Poll::Pending => Ok(false),
-            Poll::Ready(Ok(0)) => {
+            Poll::Ready(Ok((0, _))) => {
                 self.ended = true;
                 Ok(false)
             }
-            Poll::Ready(Ok(count)) => {
+            Poll::Ready(Ok((count, read_at))) => {
                 self.receive.filled(count);
+                self.room.presence().set_backlog(now.since(read_at.unwrap_or(now)));
                 self.membership.received(count);
                 self.admission.count_bytes(count);
                 self.watch.received = now;
@@ -321,6 +332,7 @@ where
         };
         // Large forwarded answers have room of their own.
         self.receive.capacity()
+            + self.ahead.held_bytes()
             + self.send.capacity().saturating_sub(self.unsent.bytes())
             + (self.calls.held_bytes() - uncounted)
             + self.room.bytes()
@@ -343,7 +355,8 @@ where
     }
 
     fn is_full(&self) -> bool {
-        self.calls_in_flight() >= self.limits.calls_in_flight_max
+        self.calls_in_flight()
+            >= self.limits.calls_in_flight_max + self.room.presence().queued_calls().get()
             || self.calls.bytes() + self.plain.inbox.borrow().bytes()
                 >= self.limits.bytes_in_flight_max
     }
@@ -420,11 +433,13 @@ where
         self.acknowledgements.note(&task, bytes);
         self.has_unpolled_write |= task.is_raw_write();
         self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
-        let (may_postpone, may_cancel) = (!task.takes_latches(), rule.may_cancel(&task));
+        let may_postpone = !task.takes_latches();
+        let may_cancel = rule.may_cancel(&task);
         let is_dependent = matches!(task, Task::Txn(_) | Task::Hosted(_) | Task::Watch(_));
         let future = self.future_of((question, bytes, rule), task);
         let place = self.calls.start(question, bytes, future);
-        (place.may_postpone, place.may_cancel) = (may_postpone, may_cancel);
+        place.may_postpone = may_postpone;
+        place.may_cancel = may_cancel;
         if is_dependent {
             self.calls.mark_dependent();
         }

@@ -334,7 +334,8 @@ where
         (method, rule): ((u64, u16), Rule),
         params: any_pointer::Reader<'_>,
     ) -> Result<(), Message> {
-        let (id, limits) = (question.id, &self.admission.narrow(&self.limits.request));
+        let id = question.id;
+        let limits = &self.admission.narrow(&self.limits.request);
         let task = match (target, method) {
             // Its results have the layout of those of `Pinion.txnKv`.
             (Target::Host(_), (TXN, REGIONS)) => return self.hand_out(id, PINION_TXN, params),

@@ -35,6 +35,8 @@ pub struct Presence {
     was_full: Cell<Option<Instant>>,
     weight: Cell<Weight>,
     calls: Cell<usize>,
+    queued_calls: Cell<usize>,
+    backlog: Cell<Duration>,
     is_memory_short: Cell<bool>,
     forwards_as_low: Cell<bool>,
 }
@@ -48,6 +50,27 @@ impl Presence {
 
     pub(super) fn calls_in_flight(&self) -> usize {
         self.calls.get()
+    }
+
+    /// The calls in flight of transactions that wait to begin on an overloaded core. They must not
+    /// keep the connection from reading the steps of those that have begun.
+    #[doc(hidden)]
+    #[inline]
+    pub fn queued_calls(&self) -> &Cell<usize> {
+        &self.queued_calls
+    }
+
+    /// For how long the connection's latest calls have waited before it could handle them. It is
+    /// measured only while the peer has transactions.
+    #[doc(hidden)]
+    #[inline]
+    pub fn backlog(&self) -> Duration {
+        self.backlog.get()
+    }
+
+    #[inline]
+    pub(super) fn set_backlog(&self, backlog: Duration) {
+        self.backlog.set(backlog);
     }
 
     /// When the peer last sent something.

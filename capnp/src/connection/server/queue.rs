@@ -232,6 +232,12 @@ impl PlainGet {
         self.caller.inbox.borrow().awaits(self.caller.id)
     }
 
+    /// See [`PlainCalls::deadline`].
+    #[inline]
+    pub fn deadline(&self) -> Option<Instant> {
+        self.caller.deadline
+    }
+
     /// See [`PlainCalls::answer`].
     #[inline]
     pub fn answer(&self, value: Option<&[u8]>) -> bool {

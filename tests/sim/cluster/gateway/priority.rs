@@ -282,7 +282,7 @@ fn a_transaction_with_locks_is_not_held() {
             }
             assert!(slowest_without_locks > WRITE_MAX, "nothing was held");
         };
-        bed.contended(commits).await;
+        Box::pin(bed.contended(commits)).await;
     });
 }
 

@@ -33,7 +33,7 @@ pub(in crate::connection::server) struct Rule {
     pub(super) is_continuing: bool,
 }
 
-/// Who may call a method. Its parameters may need further rights.
+/// The right that a caller needs for a method. The parameters may need further rights.
 #[derive(Clone, Copy)]
 pub(super) enum Need {
     Nothing,

@@ -1,0 +1,355 @@
+//! Keeps an overloaded core at its full rate: new work waits here, so that begun work ends in time
+//! (decision 0104).
+//!
+//! A [`Window`] bounds the calls that have started after the newest one with an answer. A call that
+//! a later one has overtaken waits for something else than the core, and does not count. The size
+//! follows from Little's law: it is the number of calls that would be answered within a target
+//! time, which is a part of their timeout. While answers come sooner, the window grows and nobody
+//! waits.
+//!
+//! Invariants:
+//! - The calls of one line start in the order of their arrival, and the lines take turns.
+//! - A call is refused only in its line, so it has changed nothing.
+
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{Instant, Watch, compiled_once, now, sleep, spawn};
+use pinion_types::map::HashMap;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The size of a new window.
+const SIZE_FIRST: u64 = 256;
+/// Too small: calls share no packets and syncs, so the core does less. Too large: many clients
+/// together overload it.
+const SIZE_MIN: u64 = 24;
+/// Sizes are counted in such parts of a call, so that one answer can change them a little.
+const PARTS: u64 = 256;
+/// Work should spend one part in so many of its timeout at the core. It may wait in line for half.
+const TIMEOUT_PART: u32 = 3;
+/// A shorter target would starve the batches of a core.
+const TARGET_MIN: Duration = Duration::from_millis(10);
+/// The open calls are stuck if no answer comes for twice the last latency, within these bounds.
+const STUCK_AFTER_MIN: Duration = Duration::from_millis(20);
+const STUCK_AFTER_MAX: Duration = Duration::from_millis(500);
+/// Waiters are judged by the longest latency of so long a time. On a core that runs in fits, as
+/// under a quota, most calls are quick, but hardly any work escapes a pause.
+const PEAK_FOR: Duration = Duration::from_secs(1);
+/// A call leaves its line when one part in so many of its time is left, so that its caller still
+/// hears of the refusal.
+const REFUSAL_PART: u32 = 16;
+
+/// Work that has not begun.
+#[derive(Clone, Copy, Debug)]
+pub struct Work {
+    /// When all of it must have ended.
+    pub deadline: Instant,
+    /// It takes about so many times as long as the calls that the window measures.
+    pub trips: u32,
+}
+
+/// A call that counts in a window.
+#[derive(Clone, Copy, Debug)]
+pub struct Started {
+    is_commit: bool,
+    number: u64,
+    /// The window's open calls at its start, with itself.
+    open: u64,
+    at: Instant,
+    backlog: Duration,
+}
+
+/// Decides when new work for one core starts.
+pub struct Window {
+    /// In [`PARTS`] of a call.
+    size: Cell<u64>,
+    /// The calls with which work begins, and the commits of such work. The first overtake the
+    /// second all the time.
+    beginnings: Track,
+    commits: Track,
+    /// The longest recent latency, and until when it counts.
+    peak: Cell<(Duration, Instant)>,
+    lines: RefCell<Lines>,
+    /// Whether a task looks for stuck calls.
+    is_watched: Cell<bool>,
+}
+
+/// Calls that a core answers in about the order of their starts.
+#[derive(Default)]
+struct Track {
+    /// The numbers of the newest calls that have started, have an answer, and no longer count.
+    started: Cell<u64>,
+    answered: Cell<u64>,
+    closed: Cell<u64>,
+    /// The calls up to this number were taken to be stuck, so their latency is not that of a queue.
+    stuck: Cell<u64>,
+    /// The latency of the newest call with an answer, and the least of all.
+    latency: Cell<Duration>,
+    latency_min: Cell<Option<Duration>>,
+}
+
+#[derive(Default)]
+struct Lines {
+    by_name: HashMap<u64, VecDeque<Waiter>>,
+    /// The names of the lines, in the order of their turns. No line is empty.
+    turns: VecDeque<u64>,
+    /// The first deadline among the newest waiters, who are enough to fill a window. A single one
+    /// with much time must not make a whole burst give way.
+    newest_deadline: Instant,
+    /// The number and the first deadline of the waiters that have come after those.
+    newer: Option<(u64, Instant)>,
+}
+
+struct Waiter {
+    work: Work,
+    /// Dropping it refuses the call.
+    sender: oneshot::Sender<Started>,
+}
+
+/// Whether a waiter should give its turn to newer ones, because it would end after its deadline.
+/// Work has lately taken `took`. In a burst the newest waiter has no more time, so none gives way.
+pub fn gives_way(left: Duration, took: Duration, newest_left: Duration) -> bool {
+    left < (took * 3 / 2).min(newest_left / 2)
+}
+
+/// The latency that a window should have, for work with this timeout and so many [`Work::trips`].
+pub fn target(timeout: Duration, trips: u32) -> Duration {
+    (timeout / (TIMEOUT_PART * trips)).max(TARGET_MIN)
+}
+
+impl Started {
+    /// The same call, whose work also waits so long in a queue that its latency does not show.
+    #[must_use]
+    pub fn behind(self, backlog: Duration) -> Self {
+        Self { backlog, ..self }
+    }
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self {
+            size: Cell::new(SIZE_FIRST * PARTS),
+            beginnings: Track::default(),
+            commits: Track::default(),
+            peak: Cell::default(),
+            lines: RefCell::default(),
+            is_watched: Cell::new(false),
+        }
+    }
+}
+
+impl Window {
+    /// Starts a call, unless it has to [`wait`](Self::wait).
+    #[inline]
+    pub fn try_start(&self) -> Option<Started> {
+        // Whoever makes room lets the waiters start, so there are none now.
+        self.has_room().then(|| self.start(false, now()))
+    }
+
+    /// Counts the commit of work that has begun. It never waits.
+    #[inline]
+    pub fn start_commit(&self) -> Started {
+        self.start(true, now())
+    }
+
+    /// Waits in a line until a call may start. Returns `None` if it cannot meet its deadline.
+    #[compiled_once(?Send)]
+    pub async fn wait(self: Rc<Self>, line: u64, work: Work, watch: &Watch) -> Option<Started> {
+        let (sender, receiver) = oneshot::channel();
+        self.lines.borrow_mut().push(line, Waiter { work, sender });
+        self.start_waiters();
+        if !self.is_watched.replace(true) {
+            spawn(self.clone().watch_for_stuck_calls());
+        }
+        let left = work.deadline.since(now());
+        watch.until(now() + left.saturating_sub(left / REFUSAL_PART), receiver).await?.ok()
+    }
+
+    /// Notes the end of a call whose latency says nothing about the core's load, such as one that
+    /// has failed.
+    #[inline]
+    pub fn end(&self, call: Started) {
+        self.track(call.is_commit).closed.update(|closed| closed.max(call.number));
+        if self.is_watched.get() {
+            self.start_waiters();
+        }
+    }
+
+    /// Notes the answer to a call. The window's latency should be at most `target`.
+    #[inline]
+    pub fn answer(&self, call: Started, target: impl FnOnce() -> Duration) {
+        let track = self.track(call.is_commit);
+        let before = track.answered.get();
+        if call.number > before {
+            track.note_answer(call);
+            let latency = self.latency();
+            // A window that is mostly empty need not grow, and none shrinks below this target.
+            let may_change = latency > TARGET_MIN || 2 * call.open * PARTS > self.size.get();
+            if may_change && call.number > track.stuck.get() {
+                self.note_peak(latency);
+                self.resize((call.open, call.number - before), latency, target());
+            }
+        }
+        self.end(call);
+    }
+
+    #[inline]
+    fn track(&self, is_commit: bool) -> &Track {
+        if is_commit { &self.commits } else { &self.beginnings }
+    }
+
+    /// How long work now stays in the window.
+    #[inline]
+    fn latency(&self) -> Duration {
+        let has_commits = self.commits.open() > 0;
+        let of_commits = if has_commits { self.commits.queue_latency() } else { Duration::ZERO };
+        self.beginnings.queue_latency() + of_commits
+    }
+
+    fn note_peak(&self, latency: Duration) {
+        let now = now();
+        if latency >= self.peak_at(now) {
+            self.peak.set((latency, now + PEAK_FOR));
+        }
+    }
+
+    fn peak_at(&self, now: Instant) -> Duration {
+        let (peak, until) = self.peak.get();
+        if now < until { peak } else { Duration::ZERO }
+    }
+
+    /// Moves the size towards the one that meets the target: half of the way in a window's worth
+    /// of answers. The latency is that of `open` calls, and stands for so many `answers`.
+    fn resize(&self, (open, answers): (u64, u64), latency: Duration, target: Duration) {
+        // The distance to the core is no load. But the core may have had a queue from the start.
+        let least: Duration =
+            [&self.beginnings, &self.commits].iter().filter_map(|it| it.latency_min.get()).sum();
+        let target = (least * 3 / 2).clamp(target, target * 5 / 2);
+        let fitting = u128::from(open * PARTS) * target.as_micros() / latency.as_micros().max(1);
+        let fitting = u64::try_from(fitting).unwrap_or(u64::MAX);
+        let step = |size: u64, way: u64| way * (answers * PARTS).min(size) / (2 * size);
+        let size = self.size.get();
+        let size = if latency > target {
+            let size = size.min(open * PARTS);
+            size - step(size, size.saturating_sub(fitting))
+        } else if 2 * open * PARTS > size {
+            size + step(size, fitting.saturating_sub(size).min(size))
+        } else {
+            size
+        };
+        self.size.set(size.max(SIZE_MIN * PARTS));
+    }
+
+    #[inline]
+    fn open(&self) -> u64 {
+        self.beginnings.open() + self.commits.open()
+    }
+
+    #[inline]
+    fn has_room(&self) -> bool {
+        self.open() * PARTS < self.size.get()
+    }
+
+    #[inline]
+    fn start(&self, is_commit: bool, at: Instant) -> Started {
+        let started = &self.track(is_commit).started;
+        started.update(|number| number + 1);
+        Started { is_commit, number: started.get(), open: self.open(), at, backlog: Duration::ZERO }
+    }
+
+    /// Fills the window from the lines.
+    fn start_waiters(&self) {
+        let mut lines = self.lines.borrow_mut();
+        let now = now();
+        let newest_left = lines.newest_deadline.since(now);
+        let latency = self.latency().max(self.peak_at(now));
+        let is_wanted = |Waiter { work, sender }: &Waiter| {
+            let left = work.deadline.since(now);
+            !sender.is_canceled() && !gives_way(left, latency * work.trips, newest_left)
+        };
+        while self.has_room()
+            && let Some(waiter) = lines.take_next(is_wanted)
+        {
+            // The waiter was just seen to be there.
+            let _ = waiter.sender.send(self.start(false, now));
+        }
+    }
+
+    /// Stops counting the open calls of a track whenever none has ended for a while. They may wait
+    /// for a region without a leader, or for a store that is gone, and others may not.
+    async fn watch_for_stuck_calls(self: Rc<Self>) {
+        let tracks = [&self.beginnings, &self.commits];
+        while !self.lines.borrow().turns.is_empty() {
+            let before = tracks.map(|track| (track.closed.get(), track.open()));
+            let latency: Duration = tracks.iter().map(|track| track.latency.get()).sum();
+            sleep((2 * latency).clamp(STUCK_AFTER_MIN, STUCK_AFTER_MAX)).await;
+            // This process may have been paused. Its answers then get the time to come in.
+            sleep(STUCK_AFTER_MIN / 2).await;
+            for (track, (closed, open)) in tracks.into_iter().zip(before) {
+                if open > 0 && track.closed.get() == closed {
+                    track.closed.set(track.started.get());
+                    track.stuck.set(track.started.get());
+                }
+            }
+            self.start_waiters();
+        }
+        self.lines.take();
+        self.is_watched.set(false);
+    }
+}
+
+impl Track {
+    #[inline]
+    fn open(&self) -> u64 {
+        self.started.get() - self.closed.get()
+    }
+
+    #[inline]
+    fn note_answer(&self, call: Started) {
+        let latency = call.at.elapsed() + call.backlog;
+        self.answered.set(call.number);
+        self.latency.set(latency);
+        self.latency_min.update(|least| Some(least.map_or(latency, |least| least.min(latency))));
+    }
+
+    /// The last latency, unless its call was stuck.
+    #[inline]
+    fn queue_latency(&self) -> Duration {
+        if self.answered.get() > self.stuck.get() { self.latency.get() } else { Duration::ZERO }
+    }
+}
+
+impl Lines {
+    fn push(&mut self, name: u64, waiter: Waiter) {
+        let (count, first) = self.newer.take().unwrap_or((0, waiter.work.deadline));
+        let first = first.min(waiter.work.deadline);
+        if count + 1 < SIZE_MIN {
+            self.newer = Some((count + 1, first));
+        } else {
+            self.newest_deadline = first;
+        }
+        let line = self.by_name.entry(name).or_default();
+        if line.is_empty() {
+            self.turns.push_back(name);
+        }
+        line.push_back(waiter);
+    }
+
+    /// Takes the next waiter that is wanted, and drops those before it in their lines.
+    fn take_next(&mut self, is_wanted: impl Fn(&Waiter) -> bool) -> Option<Waiter> {
+        loop {
+            let name = self.turns.pop_front()?;
+            let line = self.by_name.get_mut(&name)?;
+            let next = std::iter::from_fn(|| line.pop_front()).find(&is_wanted);
+            if line.is_empty() {
+                self.by_name.remove(&name);
+            } else {
+                self.turns.push_back(name);
+            }
+            if next.is_some() {
+                return next;
+            }
+        }
+    }
+}

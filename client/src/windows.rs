@@ -1,0 +1,117 @@
+//! New work waits in the client while its core is overloaded. A store cannot see for how long a
+//! call has been in a socket, so it could not tell which calls are still in time.
+
+use crate::cache::Entry;
+use crate::cluster::Cluster;
+use crate::retry::Retry;
+use crate::{Error, Refusal};
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::overload::{Started, Window, Work, target};
+use pinion_types::small_map::SmallMap;
+use pinion_types::{CoreId, StoreId};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A read without an answer is sent again after a second, so its latency must stay well below that.
+const READ_TARGET_MAX: Duration = Duration::from_millis(400);
+/// The pause that the error of a refused call names.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The windows of a pool's connections. They outlast the connections.
+#[derive(Default)]
+pub(crate) struct Windows(RefCell<SmallMap<Name, Rc<Window>>>);
+
+/// Each kind of work has its own window, so that reads do not wait for slow writes.
+type Name = (StoreId, CoreId, Lane, Beginning);
+
+/// What a call begins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Beginning {
+    Read,
+    Write,
+    /// The first read of a transaction. Its window also counts the commits.
+    Transaction,
+}
+
+/// A call that may start. It counts in its core's window until this is dropped; by default, it
+/// counts nowhere.
+#[derive(Default)]
+pub(crate) struct Admitted(Option<(Rc<Window>, Started, Beginning)>);
+
+impl Beginning {
+    /// See [`Work::trips`]. A transaction also needs its timestamp, and may read again.
+    fn trips(self) -> u32 {
+        if self == Self::Transaction { 2 } else { 1 }
+    }
+}
+
+impl Cluster {
+    /// Counts a prewrite of a transaction that has begun with a read.
+    pub(crate) fn count_commit(&self, core: (StoreId, CoreId)) -> Admitted {
+        let window = self.window(core, Beginning::Transaction);
+        let started = window.start_commit();
+        Admitted(Some((window, started, Beginning::Transaction)))
+    }
+
+    fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {
+        let name = (store, core, Scope::lane(), beginning);
+        self.pool.windows.0.borrow_mut().entry(name).or_default().clone()
+    }
+
+    /// Waits until a region's leader has room for new work.
+    ///
+    /// # Errors
+    /// If the work cannot end before its deadline.
+    pub(crate) async fn admit(
+        &self,
+        entry: &Entry,
+        beginning: Beginning,
+        retry: &Retry,
+    ) -> Result<Admitted, Error> {
+        let Some(core) = self.leading_core(entry) else { return Ok(Admitted::default()) };
+        let window = self.window(core, beginning);
+        let started = match window.try_start() {
+            Some(started) => Some(started),
+            None => {
+                window
+                    .clone()
+                    .wait(
+                        entry.region.id.0,
+                        Work { deadline: retry.deadline, trips: beginning.trips() },
+                        &self.known.watch,
+                    )
+                    .await
+            }
+        };
+        match started {
+            Some(started) => Ok(Admitted(Some((window, started, beginning)))),
+            None => {
+                let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+                Err(Error::TimedOut { after: retry.timeout, last: busy.into() })
+            }
+        }
+    }
+}
+
+impl Admitted {
+    /// Notes that the call has its answer, and has waited for nothing but its core. Its work had
+    /// `timeout`.
+    #[inline]
+    pub(crate) fn answer(mut self, timeout: Duration) {
+        let Some((window, started, beginning)) = self.0.take() else { return };
+        window.answer(started, || {
+            let target = target(timeout, beginning.trips());
+            if beginning == Beginning::Write { target } else { target.min(READ_TARGET_MAX) }
+        });
+    }
+}
+
+impl Drop for Admitted {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some((window, started, _)) = &self.0 {
+            window.end(*started);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! When a transaction begins on an overloaded core (decision 0104).
+//!
+//! The core's window measures how long a beginning takes to get its timestamp. That call waits for
+//! no lock and no region, so it is slow only if this core or the oracle is, and all transactions
+//! need both. The window adds the connection's backlog, behind which the commit will wait. The
+//! client's own windows guard the leaders.
+
+use super::Shared;
+use pinion_capnp::overload::{Started, Work, target};
+use pinion_client::Refusal;
+use pinion_runtime::Instant;
+use std::cell::Cell;
+use std::time::Duration;
+
+/// A transaction takes about so many times as long as its timestamp does: there are its reads, the
+/// calls that bring its steps, and the replication of its commit.
+const TRIPS: u32 = 8;
+/// So many calls of a waiting transaction do not count against its connection's bound.
+const QUEUED_CALLS_MAX: usize = 4;
+
+/// The place of one transaction in the core's window.
+#[derive(Default)]
+pub(super) struct Beginning {
+    /// Its timeout and deadline. `None` if its caller has set none, and after its first try.
+    time: Cell<Option<(Duration, Instant)>>,
+    started: Cell<Option<Started>>,
+    /// The calls that its connection does not count. `None` if it counts all of them.
+    queued_calls: Cell<Option<usize>>,
+    /// Whether the store has all of its calls already.
+    is_complete: Cell<bool>,
+}
+
+impl Beginning {
+    /// Starts the transaction if the window has room.
+    pub(super) fn arrive(&self, session: &Shared, timeout: Option<Duration>, deadline: Instant) {
+        let Some(timeout) = timeout else { return };
+        self.time.set(Some((timeout, deadline)));
+        self.started.set(session.gateway.beginnings.try_start());
+        if self.started.get().is_none() {
+            self.queued_calls.set(Some(0));
+            self.note_call(session);
+        }
+    }
+
+    /// Notes a call of the transaction.
+    #[inline]
+    pub(super) fn note_call(&self, session: &Shared) {
+        if let Some(count) = self.queued_calls.get().filter(|count| *count < QUEUED_CALLS_MAX) {
+            self.queued_calls.set(Some(count + 1));
+            session.room.presence().queued_calls().update(|all| all + 1);
+        }
+    }
+
+    /// Notes that the transaction has sent its last call. The connection counts its calls again:
+    /// a long pipeline would otherwise open more transactions than a connection may have.
+    #[inline]
+    pub(super) fn note_last_call(&self, session: &Shared) {
+        self.is_complete.set(true);
+        self.count_calls(session);
+    }
+
+    #[inline]
+    fn count_calls(&self, session: &Shared) {
+        if let Some(count) = self.queued_calls.take() {
+            session.room.presence().queued_calls().update(|all| all - count);
+        }
+    }
+
+    /// Waits until the transaction may ask for its timestamp. Returns whether it had to wait.
+    pub(super) async fn wait(&self, session: &Shared) -> Result<bool, Refusal> {
+        let (Some((timeout, deadline)), None) = (self.time.get(), self.started.get()) else {
+            return Ok(false);
+        };
+        let work = Work { deadline, trips: TRIPS };
+        let gateway = &session.gateway;
+        let connection = session.room.presence().caller().id().number;
+        self.started.set(gateway.beginnings.clone().wait(connection, work, &gateway.watch).await);
+        self.count_calls(session);
+        // Another try within the same time would meet the same line.
+        self.started.get().map(|_| true).ok_or(Refusal::ServerBusy { retry_after: timeout })
+    }
+
+    /// Notes that the transaction has its timestamp, or has failed.
+    pub(super) fn end(&self, session: &Shared, has_timestamp: bool) {
+        self.count_calls(session);
+        let (Some((timeout, _)), Some(started)) = (self.time.take(), self.started.take()) else {
+            return;
+        };
+        let window = &session.gateway.beginnings;
+        if has_timestamp {
+            let presence = session.room.presence();
+            let backlog = if self.is_complete.get() { Duration::ZERO } else { presence.backlog() };
+            let target = target(timeout, TRIPS);
+            // One connection that has stalled by itself must not close the window for all.
+            window.answer(started.behind(backlog.min(2 * target)), || target);
+        } else {
+            window.end(started);
+        }
+    }
+}
