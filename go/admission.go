@@ -41,6 +41,9 @@ func (g gate) leave() {
 type admission struct {
 	plain, atomicWrites, watches, transactions gate
 
+	ofTransactions places
+	// Only these gates let late waiters give way. The calls of the others wait by their nature.
+	paces   map[gate]*pace
 	retries [retryGates]gate
 	seed    maphash.Seed
 	alarms  alarms
@@ -57,6 +60,8 @@ func newAdmission(closed <-chan struct{}) *admission {
 		seed:         maphash.MakeSeed(),
 		closed:       closed,
 	}
+	a.ofTransactions.gate = a.transactions
+	a.paces = map[gate]*pace{a.plain: {}, a.atomicWrites: {}, a.transactions: {}}
 	for i := range a.retries {
 		a.retries[i] = make(gate, retriesOfGateMax)
 	}
@@ -89,9 +94,18 @@ func (a *admission) enter(g gate, b *budget) *Error {
 
 func (a *admission) wait(g gate, b *budget) *Error {
 	latest := b.deadline - clamp(b.left()/4, 0, admittedTimeMin)
+	p := a.paces[g]
+	if p != nil {
+		p.join(rpc.Now(), b.deadline)
+		defer p.leave()
+	}
 	select {
 	case g <- struct{}{}:
-		if rpc.Now() < latest {
+		bound := cap(g)
+		if g == a.transactions {
+			bound = a.ofTransactions.bound()
+		}
+		if now := rpc.Now(); now < latest && (p == nil || p.pass(now, b.deadline, bound)) {
 			return nil
 		}
 		g.leave()

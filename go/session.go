@@ -8,6 +8,7 @@ import (
 	"errors"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"pinion.invalid/pinion/internal/generated"
 	"pinion.invalid/pinion/internal/rpc"
@@ -32,8 +33,11 @@ type session struct {
 	target rpc.Target
 	// The store may still work on a call that was given up.
 	hasAbandonedCall bool
-	// The gates that the session is within.
-	admitted, retrying gate
+	// Whether it has a place among the client's transactions.
+	isAdmitted bool
+	welcome    welcome
+	// The gate of retries that the session is within.
+	retrying gate
 }
 
 func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Error) {
@@ -47,7 +51,7 @@ func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Er
 	if err := c.admission.enter(c.admission.transactions, &b); err != nil {
 		return nil, err
 	}
-	s := &session{client: c, budget: b, begin: o.begin, admitted: c.admission.transactions}
+	s := &session{client: c, budget: b, begin: o.begin, isAdmitted: true}
 	s.begin.FromReplica, s.begin.SignsOfLife = o.has(replicasOption), true
 	return s, nil
 }
@@ -84,7 +88,23 @@ func (s *session) call(
 	if err != nil && effect == reads && err.Kind == "" && err.cause != nil {
 		s.hasAbandonedCall = true
 	}
+	if s.welcome == notAsked {
+		s.welcome = s.judgeFirstAnswer(err)
+	}
 	return err
+}
+
+// judgeFirstAnswer finds a refusal if the store has had no room in all of the transaction's time.
+func (s *session) judgeFirstAnswer(err *Error) welcome {
+	timeout := time.Duration(s.begin.TimeoutMs) * time.Millisecond
+	isBusy := err != nil && err.Kind == "serverBusy" && err.Code != rateLimited
+	switch {
+	case isBusy && s.budget.pause == 0 && err.retryAfter >= timeout:
+		return refused
+	case s.budget.left() < timeout-timeout/latePart:
+		return late
+	}
+	return prompt
 }
 
 // release drops the store's transaction, which is rolled back unless its commit has arrived.
@@ -102,9 +122,11 @@ func (s *session) release() {
 
 func (s *session) close() {
 	s.release()
-	s.admitted.leave()
+	if s.isAdmitted {
+		s.client.admission.ofTransactions.leave(s.welcome)
+	}
 	s.retrying.leave()
-	s.admitted, s.retrying = nil, nil
+	s.isAdmitted, s.retrying = false, nil
 }
 
 // prepareRetry returns nil when the next attempt may begin, or else the transaction's error.

@@ -12,6 +12,7 @@ from collections import deque
 
 from ._deadline import TRY_SECONDS_MIN
 from ._limit import RecentLimit
+from ._pace import Pace
 
 _BYTES_MAX = 16 << 20
 # Looking at all waiters takes a tenth of this for each, so deadlines cost little in a long queue.
@@ -35,6 +36,7 @@ class Gate:
         self._waiters: deque[tuple[asyncio.Future[None], int, float]] = deque()
         # Whether callers wait because of the bounds, and not only to keep their order.
         self._is_crowded = False
+        self._pace = Pace(0.0)
         self._admission: asyncio.Handle | None = None
         self._paused_until = 0.0
         self._pause_timer: asyncio.TimerHandle | None = None
@@ -44,6 +46,8 @@ class Gate:
     def wait(self, size: int, end: float) -> asyncio.Future[None]:
         """Returns a future that ends when it is the caller's turn, or with a `TimedOutError`."""
         turn = self._loop.create_future()
+        if not self._waiters:
+            self._pace = Pace(time.monotonic())
         self._waiters.append((turn, size, end))
         if end < self._timer_at:
             self._expire_at(end)
@@ -94,6 +98,8 @@ class Gate:
             return
         calls, size = self._calls, self._bytes
         too_late = now + TRY_SECONDS_MIN if self._is_crowded else now
+        if self._waiters:
+            too_late = max(too_late, now + self._pace.needed_seconds(self._waiters[-1][2] - now))
         while self._waiters and calls < self._calls_max and size < _BYTES_MAX:
             turn, more, end = self._waiters.popleft()
             if end < too_late:
@@ -103,6 +109,7 @@ class Gate:
                 calls += 1
                 size += more
         self._is_crowded = calls >= self._calls_max or size >= _BYTES_MAX
+        self._pace.count(now, calls - self._calls, calls)
         has_woken = calls > self._calls
         # A new caller may run before the woken ones, and must not pass them.
         self.is_full = self._is_crowded or has_woken

@@ -3,11 +3,12 @@
  * have room in their lanes, and gives each connection one write.
  */
 
-import { type PinionError, UnavailableError } from "../errors";
+import { type PinionError, TimedOutError, UnavailableError } from "../errors";
 import type { Credentials } from "./credentials";
 import { type Deadline, now } from "./deadline";
 import { Lane, type Queued } from "./lane";
-import { RecentLimit } from "./limit";
+import { RecentLimit, UNSENT } from "./limit";
+import { Pace } from "./pace";
 import { Schedule, type Waiter } from "./schedule";
 import { Stores, type StoresOwner } from "./stores";
 
@@ -24,9 +25,9 @@ export class Dispatcher implements StoresOwner {
   readonly limit = new RecentLimit();
   readonly stores: Stores;
   readonly lanes = {
-    calls: new Lane(CALLS_MAX),
-    atomicWrites: new Lane(ATOMIC_WRITES_MAX),
-    transactions: new Lane(TRANSACTIONS_MAX),
+    calls: new Lane(CALLS_MAX, undefined, new Pace()),
+    atomicWrites: new Lane(ATOMIC_WRITES_MAX, undefined, new Pace()),
+    transactions: new Lane(TRANSACTIONS_MAX, undefined, new Pace()),
     polls: new Lane(POLLS_MAX),
     questions: new Lane(QUESTIONS_MAX),
     renewals: new Lane(RENEWALS_MAX),
@@ -125,8 +126,10 @@ export class Dispatcher implements StoresOwner {
     }
     for (let call = lane.first; call && lane.hasRoom; call = lane.first) {
       if (connection.isCongested) return;
+      const passes = time >= call.deadline.end || lane.passes(call, time);
       lane.remove(call);
-      call.send(connection, time);
+      if (passes) call.send(connection, time);
+      else call.stop(this.limit.unsentError() ?? new TimedOutError(UNSENT));
     }
   }
 }

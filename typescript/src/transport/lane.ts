@@ -1,6 +1,8 @@
 import type { PinionError } from "../errors";
 import type { Target } from "../wire/rpc";
 import type { Connection } from "./connection";
+import type { Deadline } from "./deadline";
+import type { Pace } from "./pace";
 
 const BYTES_IN_FLIGHT_MAX = 16 << 20;
 
@@ -9,6 +11,7 @@ export interface Queued {
   /** These two belong to the lane. */
   previous: Queued | undefined;
   next: Queued | undefined;
+  readonly deadline: Deadline;
   /** Encodes the call, or fails it. The lane has removed it. */
   send(connection: Connection, time: number): void;
   /** Fails the call, and removes it from the lane. */
@@ -33,17 +36,25 @@ export class Lane {
   private bytesInFlight = 0;
   private last: Queued | undefined;
 
-  /** The calls of a lane with a pin are never retried. */
+  /** The calls of a lane with a pin are never retried. With a pace, late calls give way. */
   constructor(
     readonly callsInFlightMax: number,
     readonly pin?: Pin,
+    private readonly pace?: Pace,
   ) {}
 
   get hasRoom(): boolean {
     return this.callsInFlight < this.callsInFlightMax && this.bytesInFlight < BYTES_IN_FLIGHT_MAX;
   }
 
+  /** Returns whether the first call should take its turn. */
+  passes(call: Queued, time: number): boolean {
+    const newestEnd = (this.last ?? call).deadline.end;
+    return this.pace?.pass(time, call.deadline.end, newestEnd, this.callsInFlight) ?? true;
+  }
+
   push(call: Queued): void {
+    if (!this.first) this.pace?.reset();
     call.previous = this.last;
     if (this.last) this.last.next = call;
     else this.first = call;

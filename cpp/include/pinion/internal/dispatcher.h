@@ -6,6 +6,7 @@
 #pragma once
 
 #include "gets.h"
+#include "pace.h"
 #include "stores.h"
 
 #include <list>
@@ -97,7 +98,10 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   Schedule& waitingIn(Lane lane) { return waiting.at(static_cast<size_t>(lane)); }
 
+  Pace& paceOf(Lane lane) { return paces.at(static_cast<size_t>(lane)); }
+
   void enqueue(Call& call) {
+    if (waitingIn(call.plan.lane).empty()) paceOf(call.plan.lane) = {};
     call.moveTo(waitingIn(call.plan.lane), call.plan.deadline.lastStart());
   }
 
@@ -197,14 +201,25 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       } else if (lane == Lane::GETS && !startsBatch(*connection)) {
         call->plan.lane = Lane::READS;
         enqueue(*call);
-      } else if (connection->hasRoom(lane, plan.bytes)) {
+      } else if (!connection->hasRoom(lane, plan.bytes)) {
+        return;
+      } else if (givesWay(*call, time)) {
+        call->reject(unsentError(time));
+      } else {
+        paceOf(lane).count(time, connection->load(lane).requests);
         flights.push_front({connection, lane, plan.effect, 0, time, plan.deadline.end()});
         fill(flights.front());
         launch(flights.begin());
-      } else {
-        return;
       }
     }
+  }
+
+  // Polls wait by their nature, and the calls of a transaction go on with work that has begun.
+  bool givesWay(const Call& call, kj::TimePoint time) {
+    Lane lane = call.plan.lane;
+    if (lane == Lane::WATCHES || lane == Lane::TRANSACTION_CALLS) return false;
+    kj::TimePoint newestEnd = waitingIn(lane).rbegin()->second->plan.deadline.end();
+    return paceOf(lane).givesWay(call.plan.deadline.end() - time, newestEnd - time);
   }
 
   static size_t batchBytesMax(const Connection& connection) {
@@ -358,6 +373,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   std::list<std::shared_ptr<Connection>> connections;
   // By lane: the calls that wait for a connection or for room, by their last start.
   std::array<Schedule, LANES.size()> waiting;
+  std::array<Pace, LANES.size()> paces;
   // The calls that wait for their next try, by its start.
   Schedule paused;
   // The calls in flight, by the end of their grace.

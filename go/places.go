@@ -1,0 +1,107 @@
+package pinion
+
+// An overloaded store refuses transactions, and each refusal costs it a part of a commit. So the
+// client then lets fewer transactions begin, and the excess fails in its own line.
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	placesMin = 16
+	// A refusal takes its own place, and one part in so many of the free ones.
+	freePart = 8
+	// So many prompt transactions give one place back.
+	endsForPlace = 2
+	// All places come back after this time without a refusal or a late answer.
+	withheldFor = 2 * time.Second
+	// Late answers have other causes too, such as locks. They count only so long after a refusal.
+	refusalHoldsFor = time.Minute
+	// A first answer is late after one part in so many of the transaction's time.
+	latePart = 4
+)
+
+// A welcome says how the store has answered the first call of a transaction.
+type welcome int
+
+const (
+	notAsked welcome = iota
+	prompt
+	late
+	refused
+)
+
+// places lowers the bound of a gate, by keeping some of its places occupied.
+type places struct {
+	gate     gate
+	withheld atomic.Int64
+
+	mu        sync.Mutex
+	ends      int
+	timer     *time.Timer
+	refusedAt time.Time
+}
+
+// leave ends a caller's stay in the gate. Only after a refusal is a late answer a sign of overload.
+func (p *places) leave(answer welcome) {
+	if answer == refused || answer == late && p.withheld.Load() > 0 {
+		p.withhold(answer == refused)
+		return
+	}
+	p.gate.leave()
+	if p.withheld.Load() == 0 {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ends++
+	if p.ends%endsForPlace == 0 {
+		p.giveBack(1)
+	}
+}
+
+// withhold keeps the caller's place, and a part of the free ones.
+func (p *places) withhold(isRefusal bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.timer == nil {
+		p.timer = time.AfterFunc(withheldFor, p.giveAllBack)
+	}
+	if isRefusal {
+		p.refusedAt = time.Now()
+	}
+	if time.Since(p.refusedAt) < refusalHoldsFor {
+		p.timer.Reset(withheldFor)
+	}
+	if p.bound() <= placesMin {
+		p.gate.leave()
+		return
+	}
+	p.withheld.Add(1)
+	for more := (cap(p.gate) - len(p.gate)) / freePart; more > 0 && p.bound() > placesMin; more-- {
+		select {
+		case p.gate <- struct{}{}:
+			p.withheld.Add(1)
+		default:
+			return
+		}
+	}
+}
+
+// bound returns how many callers the gate admits now.
+func (p *places) bound() int { return cap(p.gate) - int(p.withheld.Load()) }
+
+func (p *places) giveAllBack() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.giveBack(cap(p.gate))
+}
+
+func (p *places) giveBack(count int) {
+	for ; count > 0 && p.withheld.Load() > 0; count-- {
+		p.withheld.Add(-1)
+		p.gate.leave()
+	}
+}

@@ -1,0 +1,22 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { Pace } from "#internal/transport/pace";
+
+/** Whether a call passes at a lane with one place, after laps of these times. */
+function passes(lapsMs: number[], leftMs: number, newestLeftMs: number): boolean {
+  const pace = new Pace();
+  let time = 0;
+  for (const lapMs of [0, ...lapsMs]) {
+    time += lapMs;
+    pace.pass(time, Infinity, time, 1);
+  }
+  return pace.pass(time, time + leftMs, time + newestLeftMs, 1);
+}
+
+test("a late call gives way only to newer ones in a slow lane", () => {
+  assert.equal(passes([200, 200], 250, 1000), false);
+  assert.equal(passes([200, 200], 350, 1000), true, "it is in time");
+  assert.equal(passes([200, 200], 250, 250), true, "it is part of a burst");
+  assert.equal(passes([1, 700], 250, 1000), true, "the store has stalled once");
+});
