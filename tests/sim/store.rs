@@ -32,13 +32,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 fn options(core: CoreId) -> EngineOptions {
     if FULL_SIZE.get() {
+        let third_bytes = MEMORY_BYTES.get() / 3;
         return EngineOptions {
             data_dir: "/store".into(),
             core,
             log: LogConfig { core, segment_bytes: 16 << 20, ..LogConfig::default() },
-            tree: TreeOptions::default(),
-            cache_bytes: 64 << 20,
-            memtables_bytes_max: 128 << 20,
+            tree: TreeOptions { memtable_bytes: third_bytes, ..TreeOptions::default() },
+            cache_bytes: third_bytes,
+            memtables_bytes_max: 2 * third_bytes,
             replay_bytes_max: 256 << 20,
             edits_max: 64,
         };
@@ -119,6 +120,8 @@ thread_local! {
     pub(crate) static CONNECTIONS_BYTES_MAX: Cell<usize> = const { Cell::new(64 << 20) };
     /// Whether stores have the sizes of real ones, from their next start on.
     pub(crate) static FULL_SIZE: Cell<bool> = const { Cell::new(false) };
+    /// The memtables and the cache of a core of such a store, from its next start on.
+    pub(crate) static MEMORY_BYTES: Cell<usize> = const { Cell::new(192 << 20) };
     /// What stores keep for those that are behind, from their next start on.
     pub(crate) static RETENTION: Cell<Option<Retention>> = const { Cell::new(None) };
     /// The store that speaks like one of a release without frames, from its next start on.

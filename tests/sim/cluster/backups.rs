@@ -42,7 +42,7 @@ type Pairs = Vec<(Vec<u8>, Bytes)>;
 
 /// A destination in virtual time. The real ones need threads, which the simulator does not have.
 #[derive(Clone, Default)]
-struct Memory(Rc<RefCell<Files>>);
+pub(crate) struct Memory(Rc<RefCell<Files>>);
 
 impl Memory {
     fn of(files: &Files) -> Destination {

@@ -45,7 +45,7 @@
 //! - `coverage`: whether everything that is to be shown has happened at all.
 
 mod administrator;
-mod backups;
+pub(crate) mod backups;
 mod bad_blocks;
 mod batching;
 pub(crate) mod campaign;
@@ -114,7 +114,7 @@ mod split_check;
 mod split_waits;
 mod splits;
 mod stops;
-mod stores;
+pub(crate) mod stores;
 mod stories;
 mod timestamps;
 mod tombstones;

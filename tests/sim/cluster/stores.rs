@@ -40,9 +40,9 @@ pub(super) const VALUE_RECORDS: [(&str, Counter); 2] = [
 ];
 
 /// Stores of a cluster with what they run on.
-pub(super) struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     pub(super) simulation: &'a Simulation,
-    pub(super) stores: Vec<Store>,
+    pub(crate) stores: Vec<Store>,
     /// What the storage of lives that have ended has done.
     pub(super) done: RefCell<Vec<Statistics>>,
     /// What the stores accept.
@@ -65,9 +65,9 @@ pub(super) struct Cluster<'a> {
     pub(super) value_records: [Cell<u64>; VALUE_RECORDS.len()],
 }
 
-pub(super) struct Store {
-    pub(super) host: Host,
-    pub(super) cores: Cell<u16>,
+pub(crate) struct Store {
+    pub(crate) host: Host,
+    pub(crate) cores: Cell<u16>,
     life: RefCell<Option<Life>>,
     /// How often it has started.
     lives: Cell<u64>,
@@ -79,12 +79,12 @@ pub(super) struct Store {
 
 impl Store {
     /// The id that the cluster gives to the store that joins at this place.
-    pub(super) fn id(place: usize) -> StoreId {
+    pub(crate) fn id(place: usize) -> StoreId {
         StoreId(place as u64 + 1)
     }
 
     /// The cores that serve; none while the store is down or starting.
-    pub(super) fn shards(&self) -> Vec<Shard> {
+    pub(crate) fn shards(&self) -> Vec<Shard> {
         match &*self.life.borrow() {
             Some(life) if self.host.is_up() && life.is_begun() => life.shards(),
             _ => Vec::new(),
@@ -125,7 +125,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The same of stores that accept something else.
-    pub(super) fn start_with(
+    pub(crate) fn start_with(
         simulation: &'a Simulation,
         cores: &[u16],
         limits: ShardLimits,
@@ -170,7 +170,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// A host for one more store, which is to [join](Self::join) later. It is the last.
-    pub(super) fn expect_store(&mut self) {
+    pub(crate) fn expect_store(&mut self) {
         let host = self.simulation.add_host(&format!("store-{}", self.stores.len() + 1));
         let (cores, lives) = (Cell::new(1), Cell::new(0));
         self.stores.push(Store {
@@ -189,7 +189,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Lets the store join that is expected, by whichever store answers, however often that takes.
-    pub(super) async fn join(&self, place: usize, cores: u16) {
+    pub(crate) async fn join(&self, place: usize, cores: u16) {
         let store = &self.stores[place];
         store.cores.set(cores);
         for member in (0..place).cycle().take(JOIN_TRIES_MAX) {
@@ -250,7 +250,7 @@ impl<'a> Cluster<'a> {
 
     /// Stops a store as its operator does: every core hands over what it leads and answers what is
     /// under way, and then the process ends.
-    pub(super) async fn stop(&self, place: usize) {
+    pub(crate) async fn stop(&self, place: usize) {
         let store = &self.stores[place];
         let stopping: Vec<_> = store
             .shards()
@@ -275,7 +275,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Starts a store that is down, on so many cores; waits until it serves, or goes down again.
-    pub(super) async fn restart(&self, place: usize, cores: u16) {
+    pub(crate) async fn restart(&self, place: usize, cores: u16) {
         let store = &self.stores[place];
         store.host.start();
         self.begin(place, cores).await;

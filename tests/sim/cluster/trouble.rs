@@ -3,9 +3,16 @@
 //! meanwhile.
 
 use super::stores::Cluster;
+use crate::store::PORT;
+use futures_util::StreamExt as _;
+use futures_util::future::select;
+use futures_util::stream::FuturesUnordered;
+use pinion_client::ThinClient;
 use pinion_runtime::sim::Host;
 use pinion_workload::Random;
 use std::cell::Cell;
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 /// A kind of fault.
@@ -32,16 +39,17 @@ pub(super) enum Fault {
     SlowDisk,
     ClockDrift,
     WallClockJump,
+    Overload,
 }
 
 use Fault::{
-    BitFlip, ClockDrift, DiskFails, DiskFull, HalfOpen, Kill, OneWayCut, OtherCores, Partition,
-    Pause, PowerCut, PowerCutAtIo, PowerCutInRecovery, PowerCutOfAll, Reset, Silence, SlowDisk,
-    SlowNetwork, Stop, TwoWayCut, WallClockJump,
+    BitFlip, ClockDrift, DiskFails, DiskFull, HalfOpen, Kill, OneWayCut, OtherCores, Overload,
+    Partition, Pause, PowerCut, PowerCutAtIo, PowerCutInRecovery, PowerCutOfAll, Reset, Silence,
+    SlowDisk, SlowNetwork, Stop, TwoWayCut, WallClockJump,
 };
 
 impl Fault {
-    pub(super) const ALL: [Self; 21] = [
+    pub(super) const ALL: [Self; 22] = [
         PowerCut,
         PowerCutAtIo,
         PowerCutInRecovery,
@@ -63,6 +71,7 @@ impl Fault {
         SlowDisk,
         ClockDrift,
         WallClockJump,
+        Overload,
     ];
     /// What befalls stores.
     pub(super) const OF_STORES: [Self; 11] = [
@@ -83,8 +92,8 @@ impl Fault {
     /// What befalls links.
     pub(super) const OF_LINKS: [Self; 7] =
         [OneWayCut, TwoWayCut, Partition, HalfOpen, Silence, Reset, SlowNetwork];
-    /// What befalls clocks, and how fast disks are.
-    pub(super) const OF_MACHINES: [Self; 3] = [SlowDisk, ClockDrift, WallClockJump];
+    /// What befalls clocks, and how fast disks and cores are.
+    pub(super) const OF_MACHINES: [Self; 4] = [SlowDisk, ClockDrift, WallClockJump, Overload];
 }
 
 /// When, at the latest, the store begins to join that is to come.
@@ -103,6 +112,11 @@ pub(super) const CUT_WITHIN_IOS: u64 = 200;
 const CUT_WAIT: Duration = Duration::from_secs(3);
 /// What a clock may be off by, so that two differ by less than leases allow for.
 const DRIFT_PPM_MAX: u64 = 40_000;
+/// How many times slower the cores of an overloaded store are.
+const SLOWDOWN: std::ops::Range<u64> = 100..600;
+/// The callers that flood it, and the time that each of their transactions has.
+const FLOOD_CALLERS: u16 = 400;
+const FLOOD_TIMEOUT: Duration = Duration::from_millis(500);
 const JUMP_SECONDS_MAX: u64 = 100_000;
 const USUAL_DISK: std::ops::Range<Duration> = Duration::from_micros(20)..Duration::from_micros(200);
 const USUAL_NETWORK: std::ops::Range<Duration> =
@@ -148,6 +162,21 @@ pub(super) struct Trouble<'a> {
 
 fn between(random: &mut Random, range: &std::ops::Range<u64>) -> Duration {
     Duration::from_micros(range.start + random.below(range.end - range.start))
+}
+
+/// Lets a store run transactions that only read, until this is dropped.
+async fn flood(store: SocketAddr) {
+    if let Ok(client) = ThinClient::connect(store, FLOOD_TIMEOUT).await {
+        let caller = async |number: u16| {
+            while let Ok(transaction) = client.begin() {
+                if transaction.get([&number.to_le_bytes()]).await.is_err() {
+                    pinion_runtime::sleep(FLOOD_TIMEOUT).await;
+                }
+            }
+        };
+        (0..FLOOD_CALLERS).map(caller).collect::<FuturesUnordered<_>>().count().await;
+    }
+    std::future::pending::<()>().await;
 }
 
 impl Trouble<'_> {
@@ -340,6 +369,12 @@ impl Trouble<'_> {
                 host.set_io_latency(latency / 4..latency);
                 self.lasts().await;
                 host.set_io_latency(USUAL_DISK);
+            }
+            Overload => {
+                let times = SLOWDOWN.start + self.random.below(SLOWDOWN.end - SLOWDOWN.start);
+                host.set_slowdown(u32::try_from(times).expect("a slowdown is small"));
+                select(pin!(flood(host.address(PORT))), pin!(self.lasts())).await;
+                host.set_slowdown(0);
             }
             ClockDrift => {
                 let ppm =

@@ -1,12 +1,13 @@
 //! Stores of their real size on a fast network, and the sums of their work.
 
-use crate::store::{FULL_SIZE, Life, PORT, WITH_GATEWAYS, join, limits};
+use crate::cluster::stores::{Cluster as Stores, Store};
+use crate::store::{FULL_SIZE, PORT, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use pinion_capnp::client::Client;
 use pinion_client::{Cluster, Options, Zone};
 use pinion_runtime::sim::{Config, Host, meter, run};
 use pinion_runtime::{now, sleep};
-use pinion_shard::{AdmissionLimits, Join, Shard, ShardLimits, testing};
+use pinion_shard::{AdmissionLimits, Shard, ShardLimits, testing};
 use pinion_sim as allocator;
 use pinion_types::{PeerRole, StoreId};
 use std::cell::Cell;
@@ -86,10 +87,22 @@ impl Bed {
 
     /// The same with so many cores in each store.
     pub(super) fn run_with_cores<T: Send>(
-        (stores, cores): (usize, u16),
+        layout: (usize, u16),
         zone: Zone,
         regions: u64,
         test: impl AsyncFn(&Self) -> T + Sync,
+    ) -> T {
+        Self::run_cluster(1, || {}, layout, zone, regions, async |bed, _| test(bed).await)
+    }
+
+    /// The same for a test that stops or adds stores. `prepare` runs before the stores start.
+    pub(super) fn run_cluster<T: Send>(
+        seed: u64,
+        prepare: impl Fn() + Sync,
+        (stores, cores): (usize, u16),
+        zone: Zone,
+        regions: u64,
+        test: impl AsyncFn(&Self, &mut Stores<'_>) -> T + Sync,
     ) -> T {
         let micros = Duration::from_micros;
         let config = Config {
@@ -97,32 +110,26 @@ impl Bed {
             network_delay: micros(30)..micros(80),
             socket_buffer_bytes: 1 << 20,
             short_transfer_percent: 0,
-            ..Config::new(1)
+            ..Config::new(seed)
         };
         run(config, |simulation| {
             meter::run_steadily();
             FULL_SIZE.set(true);
             WITH_GATEWAYS.set(true);
+            prepare();
             let limits = ShardLimits {
                 admission: AdmissionLimits { calls_max: 8192, bytes_max: 64 << 20 },
                 log_entries_max: 10_000,
                 log_bytes_max: 64 << 20,
                 ..limits()
             };
-            let (mut hosts, mut shards) = (Vec::new(), Vec::new());
-            for number in 1..=stores {
-                let host = simulation.add_host(&format!("store-{number}"));
-                let join =
-                    hosts.first().map_or_else(Join::default, |first| join(first, &host, cores));
-                let life = Life::begin_with(&host, cores, &join, limits);
-                assert!(life.wait(simulation, &host));
-                shards.extend(life.shards());
-                hosts.push(host);
-            }
+            let mut cluster = Stores::start_with(simulation, &vec![cores; stores], limits);
+            let hosts = cluster.stores.iter().map(|store| store.host.clone()).collect();
+            let shards = cluster.stores.iter().flat_map(Store::shards).collect();
             simulation.block_on(async {
                 let bed = Self::connect(hosts, shards).await;
                 bed.spread(stores, zone, regions).await;
-                test(&bed).await
+                test(&bed, &mut cluster).await
             })
         })
     }

@@ -1,0 +1,160 @@
+//! Offers calls at a fixed rate, whatever becomes of the earlier ones: an open loop.
+
+use futures_util::future::{LocalBoxFuture, join_all};
+use pinion_capnp::overload::gives_way;
+use pinion_client::{Error, Refusal, TxnRefusal};
+use pinion_runtime::{Instant, Semaphore, SemaphorePermit, now, sleep, spawn};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The time that each call has.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_millis(1);
+
+/// Makes one call, which may take so long.
+pub(super) type Operation = Rc<dyn Fn(Duration) -> LocalBoxFuture<'static, Outcome>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Done,
+    /// The caller knows that nothing was changed.
+    Failed,
+    /// The same, because the store had no room for a transaction.
+    Shed,
+    Unknown,
+}
+
+/// A call that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ended {
+    /// When it was due, from the beginning of its loop.
+    pub(super) due: Duration,
+    pub(super) took: Duration,
+    pub(super) outcome: Outcome,
+}
+
+impl Outcome {
+    /// The outcome of a call that had so much time.
+    pub(super) fn of<T>(result: &Result<T, Error>, time: Duration) -> Self {
+        match result {
+            Ok(_) => Self::Done,
+            Err(Error::Refused(refusal) | Error::Txn(TxnRefusal::Store(refusal)))
+                if is_overload(refusal, time) =>
+            {
+                Self::Shed
+            }
+            Err(error) if error.is_undetermined() => Self::Unknown,
+            Err(_) => Self::Failed,
+        }
+    }
+}
+
+/// Whether the store has found no room for a transaction within its time.
+pub(super) fn is_overload(refusal: &Refusal, time: Duration) -> bool {
+    let Refusal::ServerBusy { retry_after } = refusal else { return false };
+    retry_after.as_millis() >= time.as_millis()
+}
+
+impl Ended {
+    /// A late answer is of no use to its caller.
+    pub(super) fn is_success(&self) -> bool {
+        self.outcome == Outcome::Done && self.took <= TIMEOUT
+    }
+}
+
+/// The successes a second of so many callers in a closed loop. None of their calls may fail.
+pub(super) async fn capacity(operation: &Operation, callers: usize) -> f64 {
+    let warm = now() + TIMEOUT / 2;
+    let done = Cell::new(0_u32);
+    let caller = async |_| {
+        while now() < warm + TIMEOUT {
+            assert_eq!(operation(10 * TIMEOUT).await, Outcome::Done);
+            done.update(|done| done + u32::from((warm..warm + TIMEOUT).contains(&now())));
+        }
+    };
+    join_all((0..callers).map(caller)).await;
+    f64::from(done.get()) / TIMEOUT.as_secs_f64()
+}
+
+/// Offers each rate of calls a second for its time, one after the other. Returns all calls.
+pub(super) async fn offer(operation: &Operation, phases: &[(f64, Duration)]) -> Vec<Ended> {
+    let begun = now();
+    let ended = Rc::<RefCell<Vec<Ended>>>::default();
+    let mut due = Duration::ZERO;
+    let mut end = Duration::ZERO;
+    for (rate, time) in phases {
+        end += *time;
+        while due < end {
+            while begun.elapsed() < due {
+                sleep(TICK).await;
+            }
+            let call = operation((begun + due + TIMEOUT).since(now()));
+            let ended = ended.clone();
+            spawn(async move {
+                let outcome = call.await;
+                ended.borrow_mut().push(Ended { due, took: (begun + due).elapsed(), outcome });
+            });
+            due += Duration::from_secs_f64(1.0 / rate);
+        }
+    }
+    while Rc::strong_count(&ended) > 1 {
+        sleep(10 * TICK).await;
+    }
+    ended.take()
+}
+
+/// The line of a thin client, which has so many places for calls in flight.
+struct Line<const PLACES: usize> {
+    places: Semaphore<PLACES>,
+    newest_deadline: Cell<Instant>,
+    /// How long the last call that has ended had its place.
+    took: Cell<Duration>,
+    /// The places that the store's refusals have taken, and the other calls that have ended.
+    withheld: RefCell<Vec<SemaphorePermit>>,
+    ends: Cell<u32>,
+}
+
+impl<const PLACES: usize> Line<PLACES> {
+    /// Lowers the bound after a refusal, as a simpler form of go/places.go.
+    fn leave(&self, place: SemaphorePermit, outcome: Outcome) {
+        let mut withheld = self.withheld.borrow_mut();
+        if outcome == Outcome::Shed {
+            let free = std::iter::from_fn(|| self.places.try_acquire());
+            let room = (PLACES - 16 - withheld.len()).min(1 + (PLACES - self.places.taken()) / 8);
+            withheld.extend(std::iter::once(place).chain(free).take(room));
+        } else if self.ends.replace(self.ends.get() + 1).is_multiple_of(8) {
+            withheld.pop();
+        }
+    }
+}
+
+/// Bounds the calls in flight as the thin clients do. A store cannot see the queue in a socket.
+pub(super) fn bounded<const PLACES: usize>(operation: Operation) -> Operation {
+    let line = Rc::new(Line::<PLACES> {
+        places: Semaphore::default(),
+        newest_deadline: Cell::default(),
+        took: Cell::default(),
+        withheld: RefCell::default(),
+        ends: Cell::default(),
+    });
+    Rc::new(move |timeout| {
+        let operation = operation.clone();
+        let line = line.clone();
+        let deadline = now() + timeout;
+        Box::pin(async move {
+            line.newest_deadline.set(deadline);
+            let place = line.places.acquire().await;
+            let sent = now();
+            let left = deadline.since(sent);
+            let newest_left = line.newest_deadline.get().since(sent);
+            if left < timeout / 10 || gives_way(left, line.took.get(), newest_left) {
+                return Outcome::Failed;
+            }
+            let outcome = operation(left).await;
+            line.took.set(sent.elapsed());
+            line.leave(place, outcome);
+            outcome
+        })
+    })
+}

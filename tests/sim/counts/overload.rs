@@ -1,0 +1,219 @@
+//! Stores that get more calls than they can do (decision 0104).
+
+use super::bed::Bed;
+use super::loads;
+use super::offered::{Ended, Operation, Outcome, TIMEOUT, bounded, capacity, offer};
+use futures_util::StreamExt as _;
+use futures_util::future::{join, join_all};
+use futures_util::stream::FuturesUnordered;
+use pinion_client::Zone;
+use pinion_runtime::{now, random_u64};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A core then does about 10,000 puts or 1,000 transfers a second.
+const SLOWDOWN: u32 = 40;
+const READS_PER_SECOND: u64 = 3000;
+/// The places of a thin client.
+const RAW_CALLS_MAX: usize = 512;
+const TRANSACTIONS_MAX: usize = 1000;
+/// The time before, of and after an overload. Its first second does not count for the successes.
+const BEFORE: Duration = Duration::from_millis(500);
+const OVERLOAD: Duration = Duration::from_secs(4);
+const AFTER: Duration = Duration::from_millis(2500);
+/// The load before and after, as a share of the capacity.
+const USUAL: f64 = 0.3;
+/// A call is as quick as before if it takes at most so much longer than the slowest did then.
+const JITTER: Duration = Duration::from_millis(20);
+const NO_TIME: Duration = Duration::ZERO;
+
+fn slow_down(bed: &Bed) {
+    // With replicas, a call takes more rounds. A closed loop must still stay far below the timeout.
+    let times = if bed.hosts.len() > 1 { SLOWDOWN / 2 } else { SLOWDOWN };
+    bed.hosts.iter().for_each(|host| host.set_slowdown(times));
+}
+
+async fn cap_reads(bed: &Bed) {
+    loads::fill_tables(bed).await;
+    bed.hosts[0].set_io_latency(Duration::from_micros(700)..Duration::from_micros(900));
+    bed.hosts[0].set_disk_caps(READS_PER_SECOND, 125 << 20);
+}
+
+fn count(calls: &[Ended], is_counted: impl Fn(&Ended) -> bool) -> f64 {
+    f64::from(u32::try_from(calls.iter().filter(|call| is_counted(call)).count()).unwrap())
+}
+
+/// Makes each call with one of so many clients.
+fn any_of(operations: Vec<Operation>) -> Operation {
+    Rc::new(move |time| {
+        operations[usize::try_from(random_u64() % operations.len() as u64).unwrap()](time)
+    })
+}
+
+/// Offers 1.5 and 3 times what so many callers achieve.
+async fn check_overload(name: &str, operation: &Operation, callers: usize) {
+    let recovery = check_successes(name, operation, callers).await;
+    assert!(recovery <= 2 * TIMEOUT, "{name}");
+}
+
+/// The same, but it only returns the longest time until the latency is as before.
+async fn check_successes(name: &str, operation: &Operation, callers: usize) -> Duration {
+    let capacity = capacity(operation, callers).await;
+    let mut recovery_max = Duration::ZERO;
+    let mut holds = true;
+    for times in [1.5, 3.0] {
+        let phases =
+            [(USUAL * capacity, BEFORE), (times * capacity, OVERLOAD), (USUAL * capacity, AFTER)];
+        let calls = offer(operation, &phases).await;
+        let over = BEFORE + OVERLOAD;
+        let ends_during = |call: &Ended| (BEFORE + TIMEOUT..over).contains(&(call.due + call.took));
+        let successes = count(&calls, |call| call.is_success() && ends_during(call));
+        let share = successes / OVERLOAD.saturating_sub(TIMEOUT).as_secs_f64() / capacity;
+        let unknown = count(&calls, |call| call.outcome == Outcome::Unknown)
+            / count(&calls, |call| (BEFORE..over).contains(&call.due));
+        let before = calls.iter().filter(|call| call.due + call.took < BEFORE);
+        let usual = before.map(|call| call.took).max().unwrap();
+        let late = calls.iter().filter(|call| !call.is_success() || call.took > usual + JITTER);
+        let recovery = late.map(|call| call.due).max().unwrap().saturating_sub(over);
+        println!(
+            "{name} at {times} times {capacity:.0} a second: {share:.2} of the capacity, {:.2} % \
+             unknown, {recovery:.2?} to recover",
+            100.0 * unknown
+        );
+        holds &= share >= 0.7 && unknown <= 0.01;
+        recovery_max = recovery_max.max(recovery);
+    }
+    assert!(holds, "{name}");
+    recovery_max
+}
+
+#[test]
+fn puts() {
+    Bed::run(1, Zone::Raw, 1, async |bed| {
+        slow_down(bed);
+        check_overload("routed puts", &loads::routed_put(&bed.ours[0]), 256).await;
+    });
+}
+
+#[test]
+fn puts_through_a_store() {
+    Bed::run(3, Zone::Raw, 6, async |bed| {
+        slow_down(bed);
+        let put = bounded::<RAW_CALLS_MAX>(loads::stock_put(&bed.stock[0]));
+        check_overload("puts through a store", &put, 256).await;
+    });
+}
+
+/// The recovery has no bound yet: the queue goes, but a get may then still take 35 ms and not 2.
+#[test]
+fn cold_gets() {
+    Bed::run(1, Zone::Raw, 1, async |bed| {
+        cap_reads(bed).await;
+        check_successes("routed cold gets", &loads::routed_cold_get(&bed.ours[0]), 256).await;
+    });
+}
+
+/// The clients together have more calls in flight than the disk reads within their deadline.
+#[test]
+fn cold_gets_through_a_store() {
+    Bed::run(1, Zone::Raw, 1, async |bed| {
+        cap_reads(bed).await;
+        let get = |client| bounded::<1000>(loads::stock_cold_get(client));
+        let get = any_of(bed.stock.iter().map(get).collect());
+        check_overload("cold gets through a store", &get, 256).await;
+    });
+}
+
+fn check_routed_transfers(stores: usize, regions: u64) {
+    Bed::run(stores, Zone::Transactional, regions, async |bed| {
+        slow_down(bed);
+        let transfer = |client| loads::routed_transfer(client, NO_TIME);
+        let transfer = any_of(bed.ours.iter().map(transfer).collect());
+        check_overload(&format!("routed transfers on {stores}"), &transfer, 64).await;
+    });
+}
+
+#[test]
+fn transfers() {
+    check_routed_transfers(1, 1);
+}
+
+#[test]
+fn transfers_on_three_stores() {
+    check_routed_transfers(3, 6);
+}
+
+fn check_hosted_transfers(stores: usize, regions: u64) {
+    Bed::run(stores, Zone::Transactional, regions, async |bed| {
+        slow_down(bed);
+        let transfer = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
+        let transfer = bounded::<TRANSACTIONS_MAX>(transfer);
+        check_overload(&format!("transfers through one of {stores}"), &transfer, 64).await;
+    });
+}
+
+#[test]
+fn transfers_through_a_store() {
+    check_hosted_transfers(1, 1);
+}
+
+#[test]
+fn transfers_through_one_of_three_stores() {
+    check_hosted_transfers(3, 6);
+}
+
+/// Starts so many calls at once, and returns how many succeed in time.
+async fn burst(operation: &Operation, calls: usize, time: Duration) -> usize {
+    let deadline = now() + time;
+    let call = async |_| operation(time).await == Outcome::Done && now() <= deadline;
+    let outcomes: Vec<bool> = (0..calls).map(call).collect::<FuturesUnordered<_>>().collect().await;
+    outcomes.into_iter().filter(|is_success| *is_success).count()
+}
+
+#[test]
+fn a_burst_that_fits_its_deadline_succeeds() {
+    Bed::run(1, Zone::Transactional, 1, async |bed| {
+        slow_down(bed);
+        let stock = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
+        let routed = loads::routed_transfer(&bed.ours[0], NO_TIME);
+        for operation in [stock, routed, loads::routed_put(&bed.ours[0])] {
+            let begun = now();
+            assert_eq!(burst(&operation, TRANSACTIONS_MAX, 60 * TIMEOUT).await, TRANSACTIONS_MAX);
+            let time = begun.elapsed() * 5 / 4;
+            println!("a burst within {time:?}");
+            assert_eq!(burst(&operation, TRANSACTIONS_MAX, time).await, TRANSACTIONS_MAX);
+        }
+    });
+}
+
+#[test]
+fn transactions_that_are_long_by_nature_are_not_held_back() {
+    Bed::run(1, Zone::Transactional, 1, async |bed| {
+        let thinking = TIMEOUT * 9 / 10;
+        let stock = loads::stock_transfer(&bed.stock[0], thinking, true).await;
+        for operation in [stock, loads::routed_transfer(&bed.ours[0], thinking)] {
+            let calls = offer(&operation, &[(1000.0, 2 * TIMEOUT)]).await;
+            assert!(calls.iter().all(Ended::is_success));
+        }
+    });
+}
+
+#[test]
+fn a_light_connection_and_one_without_deadlines_pass_a_flood() {
+    Bed::run(1, Zone::Transactional, 1, async |bed| {
+        slow_down(bed);
+        let flood = loads::stock_transfer(&bed.stock[0], NO_TIME, true).await;
+        let flood = bounded::<TRANSACTIONS_MAX>(flood);
+        let excess = 3.0 * capacity(&flood, 64).await;
+        let rare = async |at: usize| {
+            let transfer = loads::stock_transfer(&bed.stock[at], NO_TIME, at == 1).await;
+            offer(&transfer, &[(10.0, OVERLOAD)]).await
+        };
+        let (_, rare) =
+            join(offer(&flood, &[(excess, OVERLOAD)]), join_all([1, 2].map(rare))).await;
+        for calls in rare {
+            println!("the longest wait: {:?}", calls.iter().map(|call| call.took).max());
+            assert!(calls.iter().all(Ended::is_success));
+        }
+    });
+}

@@ -1,0 +1,190 @@
+//! The sweep that finds cliffs: small steps that cost a large factor.
+//!
+//! A row varies one thing for one operation on one route. Each of its points is a new cluster,
+//! whose cores have a capacity and whose disks have caps. The sweep prints the figures of each
+//! point, and marks those that jump from the neighbouring point. A mark fails the test, unless
+//! [`LIMITS`] has it.
+//!
+//! `PINION_SIM_SWEEP=all cargo xtask sim --campaign sweep` plays all rows, and `--from` sets the
+//! seed. Any other value plays the rows whose titles contain it, such as `Put, Routed`. Without the
+//! variable each test plays the steps that it names.
+//!
+//! To vary something else, give [`Point`] a field, and add a function to [`axes`] and a test here.
+
+mod axes;
+mod events;
+mod marks;
+mod point;
+mod workload;
+
+use crate::seeds::from_environment;
+use axes::Step;
+use events::Event;
+use marks::Measure;
+use point::{Figures, Point};
+use std::fmt::Write as _;
+use workload::Operation::{self, Get, Put, Scan, Transfer};
+use workload::Route::{self, Routed, Through};
+
+/// A jump that the manual states.
+struct Limit {
+    axis: &'static str,
+    operations: &'static [Operation],
+    /// The labels of the steps at which it may come.
+    steps: &'static [&'static str],
+    measures: &'static [Measure],
+    /// Words of docs/performance.md that state it.
+    statement: &'static str,
+}
+
+const LIMITS: &[Limit] = &[
+    Limit {
+        axis: "memory",
+        operations: &[Get, Scan],
+        steps: &["2 MiB"],
+        measures: &[Measure::Work, Measure::Tasks, Measure::Rate],
+        statement: "A read costs several times as much once its data exceeds the cache",
+    },
+    Limit {
+        axis: "memory",
+        operations: &[Put],
+        steps: &["2 MiB"],
+        measures: &[Measure::Work, Measure::Tasks, Measure::Rate],
+        statement: "so does a write once compactions run",
+    },
+    // Its versions and locks outgrow the memory earlier.
+    Limit {
+        axis: "memory",
+        operations: &[Transfer],
+        steps: &["6 MiB", "2 MiB"],
+        measures: &[Measure::Work, Measure::Tasks, Measure::Rate, Measure::Wait],
+        statement: "once its data exceeds the cache, and so does a write once compactions run",
+    },
+];
+
+/// The part of an axis that a plain test plays: one row, and the labels of some of its steps.
+struct Part(Operation, Route, &'static [&'static str]);
+
+/// Plays the rows of an axis that the environment asks for, or else its usual part.
+fn sweep(axis: &str, usual: &Part, steps: impl Fn(Point) -> Vec<Step>) {
+    let asked = std::env::var("PINION_SIM_SWEEP").ok();
+    let seed = from_environment("PINION_SIM_FROM").unwrap_or(1);
+    let mut marks = Vec::new();
+    for operation in [Get, Put, Scan, Transfer] {
+        for route in [Routed, Through] {
+            let title = format!("{axis}: {operation:?}, {route:?}");
+            let steps = steps(Point { seed, ..Point::usual(operation, route) });
+            if let Some(asked) = &asked {
+                if asked == "all" || title.contains(asked) {
+                    marks.extend(play_row(axis, &title, &steps, |_| true));
+                }
+            } else if (operation, route) == (usual.0, usual.1) {
+                let is_usual = |step: &Step| usual.2.contains(&step.label.as_str());
+                assert_eq!(steps.iter().filter(|step| is_usual(step)).count(), usual.2.len());
+                marks.extend(play_row(axis, &title, &steps, is_usual));
+            }
+        }
+    }
+    assert!(marks.is_empty(), "the sweep has found cliffs:\n{}", marks.join("\n"));
+}
+
+/// Prints a row, and returns the marks that are no known limits.
+fn play_row(
+    axis: &str,
+    title: &str,
+    steps: &[Step],
+    is_played: impl Fn(&Step) -> bool,
+) -> Vec<String> {
+    let mut table = format!(
+        "\n{title:<36}{:>8}{:>8}{:>8}{:>10}{:>11}{:>9}\n",
+        "polls", "tasks", "allocs", "busy us", "a second", "wait ms"
+    );
+    let played: Vec<Option<Figures>> =
+        steps.iter().map(|step| is_played(step).then(|| step.point.play())).collect();
+    let mut marks = Vec::new();
+    for (step, figures) in steps.iter().zip(&played) {
+        let Some(figures) = figures else { continue };
+        let neighbour = played[step.neighbour].as_ref().unwrap_or(figures);
+        table += &line(&step.label, figures);
+        for measure in step.bounds.jumps(neighbour, figures) {
+            if LIMITS.iter().any(|limit| limit.covers(axis, step, measure)) {
+                write!(table, "  ({measure:?}: a limit)").unwrap();
+            } else {
+                write!(table, "  <- {measure:?}").unwrap();
+                marks.push(format!("{title}, {}: {measure:?}", step.label));
+            }
+        }
+        writeln!(table, " {}", figures.failure.as_deref().unwrap_or_default()).unwrap();
+    }
+    print!("{table}");
+    marks
+}
+
+fn line(label: &str, figures: &Figures) -> String {
+    let Figures { polls, tasks, allocations, busy_us, .. } = figures;
+    format!(
+        "  {label:<34}{polls:>8.2}{tasks:>8.2}{allocations:>8.1}{busy_us:>10.1}{:>11.0}{:>9.1}",
+        figures.successes_per_second, figures.longest_wait_ms
+    )
+}
+
+impl Limit {
+    fn covers(&self, axis: &str, step: &Step, measure: Measure) -> bool {
+        self.axis == axis
+            && self.operations.contains(&step.point.workload.operation)
+            && self.steps.contains(&step.label.as_str())
+            && self.measures.contains(&measure)
+    }
+}
+
+#[test]
+fn the_manual_states_each_limit() {
+    let manual = include_str!("../../../../docs/performance.md");
+    for Limit { statement, .. } in LIMITS {
+        assert!(manual.contains(statement), "docs/performance.md lacks: {statement}");
+    }
+}
+
+#[test]
+fn callers() {
+    sweep("callers", &Part(Get, Through, &["64 callers", "256 callers"]), axes::callers);
+}
+
+#[test]
+fn regions() {
+    sweep("regions", &Part(Scan, Routed, &["1 regions", "4 regions"]), axes::regions);
+}
+
+#[test]
+fn value_size() {
+    sweep("value size", &Part(Get, Routed, &["4096 bytes", "16384 bytes"]), axes::value_size);
+}
+
+#[test]
+fn data_against_memory() {
+    sweep("memory", &Part(Put, Through, &["24 MiB", "6 MiB"]), axes::memory);
+}
+
+#[test]
+fn offered_load() {
+    sweep("offered load", &Part(Transfer, Through, &["100 %", "300 %"]), axes::offered_load);
+}
+
+#[test]
+fn changes_of_regions() {
+    use Event::{
+        CoreMove, Flush, LeaderTransfer, Merge, Nothing, SplitAndTransfer, SplitEmpty, SplitFull,
+    };
+    let events =
+        [Nothing, Flush, SplitEmpty, SplitFull, SplitAndTransfer, Merge, LeaderTransfer, CoreMove];
+    let usual = Part(Put, Routed, &["SplitEmpty", "SplitFull"]);
+    sweep("region events", &usual, |point| axes::events(point, &events));
+}
+
+#[test]
+fn changes_of_stores() {
+    use Event::{Backup, Join, Nothing, QuickRestart, Restart, RestartBehind};
+    let events = [Nothing, Restart, QuickRestart, RestartBehind, Join, Backup];
+    let usual = Part(Put, Through, &["Nothing", "QuickRestart"]);
+    sweep("store events", &usual, |point| axes::events(point, &events));
+}

@@ -1,0 +1,175 @@
+//! The operations of the sweep, and the records that they use.
+
+use crate::counts::bed::{Bed, key, key_at};
+use bytes::Bytes;
+use pinion_capnp::txn::hosted::Begin;
+use pinion_capnp::{Client as Connection, RawRequest};
+use pinion_client::{
+    ColumnFamily, Error, Operations, RawCall, RawReply, Scan, ThinClient, Transaction, TxnOptions,
+    Zone,
+};
+use pinion_runtime::random_u64;
+use std::time::Duration;
+
+const FAMILY: ColumnFamily = ColumnFamily::Default;
+/// The time of an operation, unless its load gives it less.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+const SCANNED_PAIRS: usize = 20;
+/// Values are slices of so many random bytes, so that tables do not compress them.
+const NOISE_BYTES: usize = 512 << 10;
+/// The bounds of one write of many records.
+const FILL_BYTES_MAX: usize = 256 << 10;
+const FILL_RECORDS_MAX: usize = 250;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    Get,
+    Put,
+    Scan,
+    /// A transaction that reads two records and swaps their values.
+    Transfer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// Our client sends each call to its leader.
+    Routed,
+    /// The first store forwards the calls and runs the transactions. The client repeats no call.
+    Through,
+}
+
+/// One kind of operation on a set of records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Workload {
+    pub(super) operation: Operation,
+    pub(super) route: Route,
+    pub(super) records: u64,
+    pub(super) value_bytes: usize,
+}
+
+impl Workload {
+    pub(super) fn zone(self) -> Zone {
+        if self.operation == Operation::Transfer { Zone::Transactional } else { Zone::Raw }
+    }
+}
+
+/// The clients that run a workload.
+pub(super) struct Clients {
+    workload: Workload,
+    routed: Vec<pinion_client::Cluster>,
+    stock: Vec<Connection>,
+    thin: Vec<ThinClient>,
+    noise: Vec<u8>,
+}
+
+impl Clients {
+    /// Connects, and writes the records.
+    pub(super) async fn prepare(bed: &Bed, workload: Workload) -> Self {
+        let mut thin = Vec::new();
+        for _ in &bed.ours {
+            thin.push(ThinClient::connect(bed.address, TIMEOUT).await.unwrap());
+        }
+        let mut noise = Vec::with_capacity(NOISE_BYTES);
+        while noise.len() < NOISE_BYTES {
+            noise.extend_from_slice(&random_u64().to_le_bytes());
+        }
+        let clients =
+            Self { workload, routed: bed.ours.clone(), stock: bed.stock.clone(), thin, noise };
+        clients.write((0..workload.records).map(key).collect(), workload.value_bytes).await;
+        clients
+    }
+
+    /// Writes so many bytes at the start of the first region, where no operation reads them.
+    pub(super) async fn write_ballast(&self, bytes: usize) {
+        const VALUE_BYTES: usize = 32 << 10;
+        let name = |number: usize| [key_at(1), number.to_be_bytes().to_vec()].concat();
+        self.write((0..bytes / VALUE_BYTES).map(name).collect(), VALUE_BYTES).await;
+    }
+
+    async fn write(&self, keys: Vec<Vec<u8>>, value_bytes: usize) {
+        let loader = &self.routed[0];
+        for keys in keys.chunks((FILL_BYTES_MAX / value_bytes).clamp(1, FILL_RECORDS_MAX)) {
+            if self.workload.zone() == Zone::Raw {
+                let mut puts = Operations::default();
+                for key in keys {
+                    puts.put(FAMILY, key, self.value(value_bytes), None);
+                }
+                assert_eq!(loader.batch(puts).await.unwrap().first_error(), None);
+            } else {
+                let transaction = loader.begin(TxnOptions::default()).await.unwrap();
+                for key in keys {
+                    transaction.put(key, self.value(value_bytes)).unwrap();
+                }
+                transaction.commit().await.unwrap();
+                loader.finish_cleanups().await.unwrap();
+            }
+        }
+    }
+
+    fn value(&self, bytes: usize) -> &[u8] {
+        let start = usize::try_from(random_u64() % (NOISE_BYTES - bytes) as u64).unwrap();
+        &self.noise[start..start + bytes]
+    }
+
+    /// Runs the operation with this number. Transfers with near numbers share no record.
+    pub(super) async fn run(&self, number: u64, timeout: Duration) -> Result<(), Error> {
+        let Workload { operation, route, records, value_bytes, .. } = self.workload;
+        let client = usize::try_from(number).unwrap() % self.routed.len();
+        // The first record lies before the ballast.
+        let any_key = key(1 + random_u64() % (records - 1));
+        let call = match operation {
+            Operation::Get => RawCall::Get { family: FAMILY, key: any_key },
+            Operation::Put => {
+                let value = self.value(value_bytes).to_vec();
+                RawCall::Put { family: FAMILY, key: any_key, value, ttl: None }
+            }
+            Operation::Scan => {
+                RawCall::Scan(Scan { start: any_key, limit: SCANNED_PAIRS, ..Scan::default() })
+            }
+            Operation::Transfer => {
+                let keys = [2 * number, 2 * number + 1].map(|record| key(record % records));
+                return match route {
+                    Route::Routed => routed_transfer(&self.routed[client], &keys, timeout).await,
+                    Route::Through => hosted_transfer(&self.thin[client], &keys, timeout).await,
+                };
+            }
+        };
+        let reply = match route {
+            Route::Routed => {
+                let client = self.routed[client].with_timeout(timeout);
+                client.call(call).await?
+            }
+            Route::Through => {
+                let client = self.stock[client].with_timeout(timeout);
+                client.call(&RawRequest::new(call)).await.map_err(Error::Failed)?
+            }
+        };
+        assert!(!matches!(reply, RawReply::Value(None)), "a record is missing");
+        Ok(())
+    }
+}
+
+async fn routed_transfer(
+    client: &pinion_client::Cluster,
+    [from, to]: &[Vec<u8>; 2],
+    timeout: Duration,
+) -> Result<(), Error> {
+    let work = async |transaction: &Transaction| {
+        let (source, target) = futures_util::try_join!(transaction.get(from), transaction.get(to))?;
+        transaction.put(from, &target.unwrap())?;
+        transaction.put(to, &source.unwrap())
+    };
+    client.transact(TxnOptions { timeout, ..TxnOptions::default() }, work).await.map(drop)
+}
+
+async fn hosted_transfer(
+    client: &ThinClient,
+    [from, to]: &[Vec<u8>; 2],
+    timeout: Duration,
+) -> Result<(), Error> {
+    let transaction = client.begin_with(|options| *options = Begin::within(timeout))?;
+    let [source, target]: [Option<Bytes>; 2] = transaction.get([from, to]).await?;
+    transaction.put(from, &target.unwrap());
+    transaction.put(to, &source.unwrap());
+    transaction.commit().await.map(drop)
+}
