@@ -30,7 +30,7 @@ const CONNECTIONS: u32 = 4;
 /// The calls in flight on each connection, in the closed loops that look for the capacity.
 const DEPTHS: [u32; 4] = [16, 64, 256, 1024];
 
-/// What is measured, and for how long.
+/// The parts to measure, and their durations.
 #[derive(Args)]
 pub(crate) struct TailArguments {
     /// The parts, with commas between them

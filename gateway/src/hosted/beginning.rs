@@ -68,9 +68,10 @@ impl Beginning {
 
     /// Waits until the transaction may ask for its timestamp. Returns whether it had to wait.
     pub(super) async fn wait(&self, session: &Shared) -> Result<bool, Refusal> {
-        let (Some((timeout, deadline)), None) = (self.time.get(), self.started.get()) else {
+        let Some((timeout, deadline)) = self.time.get() else { return Ok(false) };
+        if self.started.get().is_some() {
             return Ok(false);
-        };
+        }
         let work = Work { deadline, trips: TRIPS };
         let gateway = &session.gateway;
         let connection = session.room.presence().caller().id().number;
@@ -83,9 +84,8 @@ impl Beginning {
     /// Notes that the transaction has its timestamp, or has failed.
     pub(super) fn end(&self, session: &Shared, has_timestamp: bool) {
         self.count_calls(session);
-        let (Some((timeout, _)), Some(started)) = (self.time.take(), self.started.take()) else {
-            return;
-        };
+        let Some((timeout, _)) = self.time.take() else { return };
+        let Some(started) = self.started.take() else { return };
         let window = &session.gateway.beginnings;
         if has_timestamp {
             let presence = session.room.presence();

@@ -1,4 +1,4 @@
-//! What became of the calls of a run with `--deadline`, which offers load without waiting.
+//! Counts the outcomes of a run with `--deadline`, which offers load without waiting.
 //!
 //! A call counts for the step in which it was sent, and its deadline counts from then. So a client
 //! that falls behind offers less, and its lateness is not held against the stores.

@@ -254,7 +254,8 @@ mod tests {
         };
         let server = std::thread::spawn(move || {
             let mut stream = listener.accept().unwrap().0;
-            let (mut command, mut count) = ([0; COMMAND_BYTES], 0);
+            let mut command = [0; COMMAND_BYTES];
+            let mut count = 0;
             while stream.read_exact(&mut command).is_ok() {
                 let start = b"*3\r\n$3\r\nSET\r\n$20\r\nuser0000000000000000\r\n$100\r\n";
                 assert!(command.starts_with(start) && command.ends_with(b"\r\n"));

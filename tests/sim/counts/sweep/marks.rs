@@ -1,4 +1,4 @@
-//! What counts as a jump between two neighbouring points.
+//! Decides whether a figure jumps between two neighbouring points.
 
 use super::point::Figures;
 

@@ -212,7 +212,8 @@ impl Throttle {
 
     /// Whether the request passes in the place of a refused call that a larger one has passed.
     fn takes_owed_turn(&mut self, request: &Request) -> bool {
-        let (kind, cost) = (request.cost.kind, self.cost_of(request));
+        let kind = request.cost.kind;
+        let cost = self.cost_of(request);
         let follows_write =
             || self.waiting.iter().any(|it| it.request.cost.kind.may_be_raw_write());
         let may_pass = self.retries.is_owed(cost)
