@@ -16,7 +16,7 @@ pub enum ErrorKind {
     TimedOut,
     /// No store can be reached, or the cluster cannot serve the call now. Try again later.
     Unavailable,
-    /// Another transaction was in the way. Run the transaction again.
+    /// Another transaction was in the way, or the transaction was rolled back. Run it again.
     Conflict,
     /// The snapshot is older than the retention. Take a new one.
     TooOld,
@@ -81,6 +81,7 @@ impl Error {
                 ErrorKind::Undetermined
             }
             Self::Refused(refusal) => of_refusal(refusal),
+            Self::Txn(_) if self.limit_refusal().is_some() => ErrorKind::Conflict,
             Self::Txn(refusal) => of_txn_refusal(refusal),
             Self::Failed(error) => of_client_error(error),
             Self::TimedOut { .. } => ErrorKind::TimedOut,

@@ -5,7 +5,7 @@ use super::watches::batch;
 use super::{MS, limit, with_stores};
 use futures_util::future::join_all;
 use pinion_client::{
-    At, Changes, Error, ErrorCode, Scan, Transaction, TxnOptions, WatchFrom, WatchRange,
+    At, Changes, Error, ErrorCode, ErrorKind, Scan, Transaction, TxnOptions, WatchFrom, WatchRange,
 };
 use pinion_security::Kind;
 use std::fmt::Debug;
@@ -33,7 +33,9 @@ fn every_kind_of_call_names_the_limit_whatever_its_timeout() {
             };
             let with_time = TxnOptions { timeout: timeout + SECOND, ..options.clone() };
             assert_named(app.transact(with_time, midway).await);
-            assert!(assert_named(begun.get(b"m/a").await).is_retryable());
+            let ended = assert_named(begun.get(b"m/a").await);
+            assert!(ended.is_retryable());
+            assert_eq!(ended.kind(), ErrorKind::Conflict);
             assert_named(app.transact(options, async |it: &Transaction| it.put(b"m/a", b"")).await);
 
             let app = app.with_timeout(timeout);
