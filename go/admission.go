@@ -76,6 +76,7 @@ func (a *admission) retriesOf(key string) gate {
 var (
 	errLateInLine     = ended(context.DeadlineExceeded, "behind the client's other calls")
 	errCanceledInLine = ended(context.Canceled, "behind the client's other calls")
+	errLateCommit     = ended(context.DeadlineExceeded, "before the commit to an overloaded store")
 	errClientClosed   = newError(ErrClosed, "the client is closed")
 )
 

@@ -189,6 +189,8 @@ func (l *link) judge(err *Error, b *budget, began time.Duration) {
 	took, retires := rpc.Now()-began, false
 	switch {
 	case errors.Is(err, context.Canceled), err.Code == rateLimited:
+	case err.Kind == "serverBusy" && b.pause == 0 && err.retryAfter >= longer(took, tellingTimeMin):
+		// An overloaded store names a transaction's whole time as the pause.
 	case errors.Is(err, context.DeadlineExceeded):
 		retires = took >= tellingTimeMin
 	case err.Kind == "shuttingDown", err.Kind == "notLeader", err.Kind == "undetermined":

@@ -8,14 +8,17 @@ import (
 	"time"
 )
 
+// A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
+const lapMemory = time.Second
+
 // A pace measures how long callers keep their places at a gate while others wait. That is the time
 // of a lap, in which as many callers pass as there are places.
 type pace struct {
 	mu              sync.Mutex
 	waiters, passed int
 	lapStart        time.Duration
-	// The last two laps. One slow lap is a stall, after which the line moves quickly again.
-	laps           [2]time.Duration
+	// The two longest recent laps. After one slow lap, the line may move quickly again.
+	longest, took  time.Duration
 	newestDeadline time.Duration
 }
 
@@ -25,7 +28,7 @@ func (p *pace) join(now, deadline time.Duration) {
 	if p.waiters == 0 {
 		p.passed = 0
 		p.lapStart = now
-		p.laps = [2]time.Duration{}
+		p.longest, p.took = 0, 0
 	}
 	p.waiters++
 	p.newestDeadline = deadline
@@ -42,15 +45,22 @@ func (p *pace) leave() {
 func (p *pace) pass(now, deadline time.Duration, places int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	took := clamp(p.laps[0], 0, p.laps[1])
-	if deadline-now < clamp((p.newestDeadline-now)/2, 0, took*3/2) {
+	if deadline-now < clamp((p.newestDeadline-now)/2, 0, p.took*3/2) {
 		return false
 	}
 	p.passed++
 	if p.passed >= places {
-		p.laps = [2]time.Duration{p.laps[1], now - p.lapStart}
+		lap := now - p.lapStart
+		p.took = longer(clamp(lap, 0, p.longest), faded(p.took, lap))
+		p.longest = longer(lap, faded(p.longest, lap))
 		p.passed = 0
 		p.lapStart = now
 	}
 	return true
 }
+
+func faded(lap, after time.Duration) time.Duration {
+	return time.Duration(float64(lap) * (1 - float64(after)/float64(lapMemory)))
+}
+
+func longer(a, b time.Duration) time.Duration { return clamp(a, b, durationMax) }

@@ -28,6 +28,7 @@ func TestALateWaiterGivesWayOnlyToNewerOnesAtASlowGate(t *testing.T) {
 		"in time": {[]time.Duration{200 * ms, 200 * ms}, 350 * ms, 1000 * ms, true},
 		"burst":   {[]time.Duration{200 * ms, 200 * ms}, 250 * ms, 250 * ms, true},
 		"stall":   {[]time.Duration{ms, 700 * ms}, 250 * ms, 1000 * ms, true},
+		"fits":    {[]time.Duration{200 * ms, ms, 200 * ms, ms, ms}, 250 * ms, 1000 * ms, false},
 		"crawl":   {[]time.Duration{900 * ms, 900 * ms}, 600 * ms, 1000 * ms, true},
 	} {
 		p, now := paceAfter(c.laps...)

@@ -21,6 +21,8 @@ const (
 	refusalHoldsFor = time.Minute
 	// A first answer is late after one part in so many of the transaction's time.
 	latePart = 4
+	// The time of a commit has one part in so many of the average's weight.
+	commitPart = 8
 )
 
 // A welcome says how the store has answered the first call of a transaction.
@@ -37,6 +39,8 @@ const (
 type places struct {
 	gate     gate
 	withheld atomic.Int64
+	// How long commits have lately taken, while places were withheld.
+	commitTime atomic.Int64
 
 	mu        sync.Mutex
 	ends      int
@@ -90,6 +94,21 @@ func (p *places) withhold(isRefusal bool) {
 	}
 }
 
+// admitsCommit reports whether a commit should be sent, with so much left of the transaction's
+// timeout. On an overloaded store it would otherwise end late, and with an unknown outcome.
+func (p *places) admitsCommit(left, timeout time.Duration) bool {
+	took := time.Duration(p.commitTime.Load())
+	return p.withheld.Load() == 0 || left >= clamp(took*3/2, 0, timeout/2)
+}
+
+// noteCommit may lose a concurrent note, which an average can spare.
+func (p *places) noteCommit(took time.Duration) {
+	if p.withheld.Load() > 0 {
+		average := p.commitTime.Load()
+		p.commitTime.Store(average + (int64(took)-average)/commitPart)
+	}
+}
+
 // bound returns how many callers the gate admits now.
 func (p *places) bound() int { return cap(p.gate) - int(p.withheld.Load()) }
 
@@ -97,6 +116,7 @@ func (p *places) giveAllBack() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.giveBack(cap(p.gate))
+	p.commitTime.Store(0)
 }
 
 func (p *places) giveBack(count int) {

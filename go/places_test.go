@@ -1,6 +1,9 @@
 package pinion
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func TestRefusalsLowerTheBoundUntilAllPlacesComeBack(t *testing.T) {
 	p := places{gate: make(gate, 100)}
@@ -32,4 +35,31 @@ func TestRefusalsLowerTheBoundUntilAllPlacesComeBack(t *testing.T) {
 	if len(p.gate) != 0 {
 		t.Fatalf("%d places are lost", len(p.gate))
 	}
+}
+
+func TestALateCommitIsHeldBackOnlyAfterARefusal(t *testing.T) {
+	const timeout = time.Second
+	p := places{gate: make(gate, 100)}
+	expect := func(left time.Duration, isAdmitted bool) {
+		t.Helper()
+		if p.admitsCommit(left, timeout) != isAdmitted {
+			t.Fatalf("with %v left, a commit should be admitted: %v", left, isAdmitted)
+		}
+	}
+	noteCommits := func(took time.Duration) {
+		for i := 0; i < 10*commitPart; i++ {
+			p.noteCommit(took)
+		}
+	}
+	noteCommits(100 * time.Millisecond)
+	expect(time.Millisecond, true)
+	p.gate <- struct{}{}
+	p.leave(refused)
+	noteCommits(100 * time.Millisecond)
+	expect(100*time.Millisecond, false)
+	expect(200*time.Millisecond, true)
+	noteCommits(timeout)
+	expect(timeout/2, true)
+	p.giveAllBack()
+	expect(time.Millisecond, true)
 }

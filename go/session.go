@@ -94,9 +94,14 @@ func (s *session) call(
 	return err
 }
 
+// timeout returns the time that the store was given, or 0 before the transaction has begun.
+func (s *session) timeout() time.Duration {
+	return time.Duration(s.begin.TimeoutMs) * time.Millisecond
+}
+
 // judgeFirstAnswer finds a refusal if the store has had no room in all of the transaction's time.
 func (s *session) judgeFirstAnswer(err *Error) welcome {
-	timeout := time.Duration(s.begin.TimeoutMs) * time.Millisecond
+	timeout := s.timeout()
 	isBusy := err != nil && err.Kind == "serverBusy" && err.Code != rateLimited
 	switch {
 	case isBusy && s.budget.pause == 0 && err.retryAfter >= timeout:
@@ -235,8 +240,15 @@ func (a *attemptState) commit() (Timestamp, *Error) {
 			return 0, err
 		}
 	}
+	s := a.session
+	places := &s.client.admission.ofTransactions
+	left := s.budget.left()
+	if effect == commits && !places.admitsCommit(left, s.timeout()) {
+		return 0, errLateCommit
+	}
 	var results generated.TxnCommitAnswer
 	err := a.call(generated.MethodTransactionCommit, effect, nil, &results)
+	places.noteCommit(left - s.budget.left())
 	if err == nil {
 		return Timestamp(results.CommittedTs), nil
 	}

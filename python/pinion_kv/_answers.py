@@ -94,6 +94,12 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     return exception
 
 
+def is_shed(error: errors.PinionError, seconds: float) -> bool:
+    """Returns whether a store has had no room for a transaction in all of its `seconds`."""
+    is_busy = error.kind == "serverBusy" and error.code != codes.RATE_LIMITED
+    return is_busy and error._retry_after >= seconds
+
+
 def from_exception(kind: str, reason: str, message: str, effect: Effect) -> errors.PinionError:
     """Converts an exception of Cap'n Proto, whose type is `kind` and whose text is `reason`."""
     code = codes.of_exception(kind, reason)

@@ -11,7 +11,7 @@ import time
 import weakref
 from collections.abc import Callable
 
-from ._answers import Effect, Struct, from_error, from_exception, unanswered
+from ._answers import Effect, Struct, from_error, from_exception, is_shed, unanswered
 from ._codes import RATE_LIMITED, REMOTE, of_exception
 from ._errors import PinionError, TimedOutError, UnavailableError, UndeterminedError
 from ._questions import NEVER, Call, Questions
@@ -213,6 +213,8 @@ class Channel:
         """Retires the store if later calls should go to the next one after this error."""
         # Nobody waits for a call without a deadline, such as one for a spare timestamp.
         if call.end == NEVER:
+            return
+        if call.may_be_shed and is_shed(error, call.end - call.began):
             return
         now = time.monotonic()
         is_late = call.end - now < call.margin or now - call.began > self._failover_after

@@ -474,7 +474,9 @@ class AsyncClient:
         """
         options = _begin_options(strict, serializable, pessimistic, from_replicas)
         session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
-        gate = self._drivers.current().transactions
+        first_try = session
+        driver = self._drivers.current()
+        gate = driver.transactions
         if gate.is_full:
             await gate.wait(0, session.deadline.end)
         gate.enter(0)
@@ -493,6 +495,7 @@ class AsyncClient:
                     session = following
         finally:
             session.close_soon()
+            driver.places.note(first_try.welcome)
             gate.leave(0)
 
     async def outcome(

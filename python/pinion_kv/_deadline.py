@@ -69,6 +69,10 @@ class Deadline:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""
         return min(max(math.ceil(self.seconds_left() * 1000), 1), _TIMEOUT_MS_MAX)
 
+    def is_first_try(self) -> bool:
+        """Returns whether no pause has been made."""
+        return self._pause == _PAUSE_SECONDS_MIN
+
     def is_near(self) -> bool:
         """Returns whether the next `back_off` may find no time for another try."""
         return self.seconds_left() < self.margin()

@@ -21,6 +21,7 @@ from ._deadline import Deadline, set_timeout
 from ._errors import PinionError, TimedOutError, UnavailableError
 from ._gate import Gate
 from ._network import reserve_in_children
+from ._places import Places, Welcome
 from ._pump import Pump
 from ._questions import Call, Waiter
 from ._relay import Relay
@@ -40,6 +41,7 @@ class LoopDriver:
     def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
         self.gate = Gate(loop, _CALLS_MAX, stores.limit)
         self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
+        self.places = Places(loop, self.transactions)
         self._stores = stores
         self.loop = loop
         self._pump: Pump | None = None
@@ -129,11 +131,14 @@ class _OpenGate:
     def leave(self, size: int) -> None:
         pass
 
+    def note(self, welcome: Welcome | None) -> None:
+        pass
+
 
 class ThreadDriver:
     """The driver of all blocking callers. Its coroutines never suspend."""
 
-    gate = transactions = _OpenGate()
+    gate = transactions = places = _OpenGate()
 
     def __init__(self, stores: Stores) -> None:
         self._stores = stores

@@ -28,7 +28,7 @@ class Gate:
     def __init__(self, loop: asyncio.AbstractEventLoop, calls_max: int, limit: RecentLimit) -> None:
         self.is_full = False
         self._loop = loop
-        self._calls_max = calls_max
+        self.calls_max: float = calls_max
         self._limit = limit
         self._calls = 0
         self._bytes = 0
@@ -59,13 +59,24 @@ class Gate:
     def enter(self, size: int) -> None:
         self._calls += 1
         self._bytes += size
-        if self._calls >= self._calls_max or self._bytes >= _BYTES_MAX:
+        if self._calls >= self.calls_max or self._bytes >= _BYTES_MAX:
             self.is_full = self._is_crowded = True
 
     def leave(self, size: int) -> None:
         self._calls -= 1
         self._bytes -= size
         if self.is_full:
+            self._admit_soon()
+
+    def room(self) -> float:
+        """Returns how many more calls may enter."""
+        return max(self.calls_max - self._calls, 0)
+
+    def set_bound(self, calls_max: float) -> None:
+        self.calls_max = calls_max
+        if self._calls >= calls_max:
+            self.is_full = self._is_crowded = True
+        elif self.is_full:
             self._admit_soon()
 
     def pause(self, seconds: float) -> None:
@@ -100,7 +111,7 @@ class Gate:
         too_late = now + TRY_SECONDS_MIN if self._is_crowded else now
         if self._waiters:
             too_late = max(too_late, now + self._pace.needed_seconds(self._waiters[-1][2] - now))
-        while self._waiters and calls < self._calls_max and size < _BYTES_MAX:
+        while self._waiters and calls < self.calls_max and size < _BYTES_MAX:
             turn, more, end = self._waiters.popleft()
             if end < too_late:
                 self._expire(turn)
@@ -108,7 +119,7 @@ class Gate:
                 turn.set_result(None)
                 calls += 1
                 size += more
-        self._is_crowded = calls >= self._calls_max or size >= _BYTES_MAX
+        self._is_crowded = calls >= self.calls_max or size >= _BYTES_MAX
         self._pace.count(now, calls - self._calls, calls)
         has_woken = calls > self._calls
         # A new caller may run before the woken ones, and must not pass them.

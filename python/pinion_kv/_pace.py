@@ -6,6 +6,9 @@ its turn, all calls would end just after their deadlines.
 
 from __future__ import annotations
 
+# A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
+_MEMORY_SECONDS = 1.0
+
 
 class Pace:
     """Measures how long calls stay in flight while others wait.
@@ -16,8 +19,8 @@ class Pace:
     def __init__(self, now: float) -> None:
         self._passed = 0
         self._lap_start = now
-        self._last_lap = 0.0
-        # The shorter of the last two laps. After one slow lap, the line may move quickly again.
+        self._longest_lap = 0.0
+        # The second longest recent lap. After one slow lap, the line may move quickly again.
         self._took = 0.0
 
     def needed_seconds(self, newest_left: float) -> float:
@@ -29,7 +32,8 @@ class Pace:
         self._passed += passed
         if passed and self._passed >= places:
             lap = now - self._lap_start
-            self._took = min(lap, self._last_lap)
-            self._last_lap = lap
+            kept = 1 - lap / _MEMORY_SECONDS
+            self._took = max(min(lap, self._longest_lap), self._took * kept)
+            self._longest_lap = max(lap, self._longest_lap * kept)
             self._lap_start = now
             self._passed = 0

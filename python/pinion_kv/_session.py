@@ -25,6 +25,7 @@ from ._errors import (
 )
 from ._name import TransactionName
 from ._operations import size_of
+from ._places import Welcome
 from ._question import ask_outcome
 from ._stores import Stores
 from ._thread import call_soon
@@ -51,6 +52,7 @@ class Session:
     ) -> None:
         self._unsent: deque[Struct] = deque()
         self.may_be_committed = False
+        self.welcome: Welcome | None = None
         self.is_pessimistic = bool(options["pessimistic"])
         self._stores = stores
         self.deadline = deadline
@@ -58,6 +60,7 @@ class Session:
         self._may_restart = may_restart
         self._connection: Connection | None = None
         self._target = ""
+        self._timeout_seconds = 0.0
         self._read_ts = 0
         self._start_ts: int | None = None
         self._changed_key = b""
@@ -225,6 +228,7 @@ class Session:
         # A concurrent read may have begun the transaction in the meantime.
         if not self._connection:
             timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
+            self._timeout_seconds = timeout_ms / 1000
             request = {"timeoutMs": timeout_ms, **self._options}
             if with_spare and (spare := connection.spares.take()):
                 self._start_ts = request["startTs"] = spare
@@ -237,12 +241,19 @@ class Session:
         while self._unsent:
             self._write(connection)
         try:
-            return await connection.call(self._target, method, request, effect, self.deadline)
-        except InvalidArgumentError:
+            answer = await connection.call(self._target, method, request, effect, self.deadline)
+        except PinionError as error:
+            self._note_end(error)
             # Only the answer to a denied write says why the later calls are refused.
-            if self._denial:
+            if self._denial and isinstance(error, InvalidArgumentError):
                 raise PermissionDeniedError(self._denial) from None
             raise
+        self._note_end(None)
+        return answer
+
+    def _note_end(self, error: PinionError | None) -> None:
+        if not self.welcome:
+            self.welcome = Welcome.of(error, self._timeout_seconds, self.deadline)
 
     def _check_open(self) -> None:
         if self._is_released:

@@ -1,13 +1,26 @@
 """The line of the package pinion_kv when more calls arrive than a store can serve."""
 
+import asyncio
+import time
+
 import pytest
+from pinion_kv._deadline import Deadline
+from pinion_kv._errors import UnavailableError
+from pinion_kv._gate import Gate
+from pinion_kv._limit import RecentLimit
 from pinion_kv._pace import Pace
+from pinion_kv._places import Places, Welcome
 
 
 @pytest.mark.parametrize(
     ("laps", "newest_left", "needed"),
-    [([0.2, 0.2], 1.0, 0.3), ([0.2, 0.2], 0.2, 0.1), ([0.002, 0.7], 1.0, 0.003)],
-    ids=["overload", "burst", "stall"],
+    [
+        ([0.2, 0.2], 1.0, 0.3),
+        ([0.2, 0.2], 0.2, 0.1),
+        ([0.002, 0.7], 1.0, 0.003),
+        ([0.2, 0.0, 0.2, 0.0], 1.0, 0.3),
+    ],
+    ids=["overload", "burst", "stall", "fits"],
 )
 def test_a_waiter_needs_the_time_that_calls_take(laps, newest_left, needed):
     pace = Pace(0.0)
@@ -16,3 +29,38 @@ def test_a_waiter_needs_the_time_that_calls_take(laps, newest_left, needed):
         now += lap
         pace.count(now, 4, 4)
     assert pace.needed_seconds(newest_left) == pytest.approx(needed)
+
+
+@pytest.mark.parametrize(
+    ("pause", "code", "left", "welcome"),
+    [
+        (60, None, 1, Welcome.REFUSED),
+        (60, "rateLimited", 60, Welcome.PROMPT),
+        (0.1, None, 1, Welcome.LATE),
+    ],
+)
+def test_only_a_pause_of_the_whole_timeout_is_a_refusal(pause, code, left, welcome):
+    error = UnavailableError("busy")
+    error.kind, error.code, error._retry_after = "serverBusy", code, pause
+    assert Welcome.of(error, 60, Deadline(left)) is welcome
+
+
+def test_refusals_lower_the_bound_until_all_places_come_back():
+    async def play():
+        loop = asyncio.get_running_loop()
+        gate = Gate(loop, 100, RecentLimit())
+        places = Places(loop, gate)
+        for _ in range(92):
+            gate.enter(0)
+        bounds = []
+        for welcome in [Welcome.LATE, Welcome.REFUSED, Welcome.PROMPT, Welcome.PROMPT]:
+            places.note(welcome)
+            bounds.append(gate.calls_max)
+        assert bounds == [100, 98, 98.5, 99]
+        for _ in range(100):
+            places.note(Welcome.LATE)
+        assert (gate.calls_max, gate.is_full) == (16, True)
+        await gate.wait(0, time.monotonic() + 60)
+        assert gate.calls_max == 100
+
+    asyncio.run(play())

@@ -181,8 +181,11 @@ export class Attempt {
     hosted.begin();
     this.sendWrites();
     try {
-      return await call(dispatcher, hosted.lane, plan, params, hosted.deadline);
+      const value = await call(dispatcher, hosted.lane, plan, params, hosted.deadline);
+      hosted.noteEnd();
+      return value;
     } catch (error) {
+      hosted.noteEnd(error);
       if (error instanceof ConflictError) this.hasConflict = true;
       // Only the answer to a denied write says why the later calls are refused.
       throw this.denial && error instanceof errors.InvalidArgumentError ? this.denial : error;

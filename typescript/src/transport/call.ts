@@ -125,9 +125,12 @@ export class Call<Params extends object, Results extends Answer, Value>
   }
 
   judge(error: PinionError): void {
+    const { deadline } = this;
+    const isOfFirstTry = this.lane.pin && deadline.isFirstTry;
+    if (isOfFirstTry && failures.isShed(error, deadline.end - this.sentAt)) return;
     const patienceMs = Math.min(this.dispatcher.stores.failoverAfterMs, this.tryMs / 2);
     const isSlow = now() - this.sentAt > patienceMs;
-    if (failures.retires(error, isSlow || this.deadline.isNear())) this.connection?.retire();
+    if (failures.retires(error, isSlow || deadline.isNear())) this.connection?.retire();
   }
 
   onDue(time: number): void {

@@ -30,6 +30,11 @@ export class Deadline {
     return this.end - now();
   }
 
+  /** Whether no pause has been made. */
+  get isFirstTry(): boolean {
+    return this.pauseMs === PAUSE_MS_MIN;
+  }
+
   /** Returns whether the next pause may leave no time for another try. */
   isNear(): boolean {
     return this.leftMs() < this.pauseMs + 2 * TRY_MS_MIN;

@@ -9,6 +9,7 @@ import { type Deadline, now } from "./deadline";
 import { Lane, type Queued } from "./lane";
 import { RecentLimit, UNSENT } from "./limit";
 import { Pace } from "./pace";
+import { Places } from "./places";
 import { Schedule, type Waiter } from "./schedule";
 import { Stores, type StoresOwner } from "./stores";
 
@@ -32,6 +33,7 @@ export class Dispatcher implements StoresOwner {
     questions: new Lane(QUESTIONS_MAX),
     renewals: new Lane(RENEWALS_MAX),
   };
+  readonly places = new Places(this.lanes.transactions, () => this.wake());
 
   /** The lanes in which calls may be waiting. */
   private readonly active = new Set<Lane>();

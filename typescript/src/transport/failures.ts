@@ -143,6 +143,12 @@ export function retires(error: PinionError, isLate: boolean): boolean {
   return isLate && error instanceof errors.UnavailableError && error.code !== RATE_LIMITED;
 }
 
+/** Returns whether a store has had no room for a transaction in all of the time that it had. */
+export function isShed(error: PinionError, timeMs: number): boolean {
+  const pauseMs = error.retryAfterMs ?? 0;
+  return error.kind === "serverBusy" && error.code !== RATE_LIMITED && pauseMs >= timeMs;
+}
+
 function mayBeDone(kind: Cause["which"], effect: Effect): boolean {
   if (effect === "range") return kind !== "invalidArgument" && kind !== "tooLarge";
   if (kind === "timedOut") return effect !== "commit";

@@ -5,19 +5,23 @@
  * also comes with the transaction's deadline or signal, so a function that hangs keeps no locks.
  */
 
-import { ClosedError, type PinionError, TimedOutError } from "../errors";
+import { ClosedError, PinionError, TimedOutError } from "../errors";
 import { transactionRollback, txnBegin, type TxnBeginRequest } from "../generated/codec";
 import type { Init } from "../wire/writer";
 import { GRACE_MS, refusedCapability, unsentError } from "./call";
 import type { Asker, Connection } from "./connection";
 import type { Deadline } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
+import { isShed } from "./failures";
 import { Lane, type Pin, type Queued } from "./lane";
+import type { Welcome } from "./places";
 import type { Waiter } from "./schedule";
 
 const CALLS_MAX = 64;
 /** The store's limit for a transaction's life. */
 const TIMEOUT_MS_MAX = 600_000;
+/** A first answer is late after this share of the transaction's time. */
+const LATE_SHARE = 1 / 4;
 
 const IGNORE: Asker = {
   keepsQuestion: false,
@@ -36,6 +40,8 @@ export class Hosted implements Waiter, Queued, Asker {
   readonly lane = new Lane(CALLS_MAX, this.pin);
   private state: "new" | "begun" | "released" = "new";
   private isAnswered = false;
+  private timeoutMs = 0;
+  private welcome: Welcome | undefined = undefined;
 
   constructor(
     private readonly dispatcher: Dispatcher,
@@ -59,6 +65,17 @@ export class Hosted implements Waiter, Queued, Asker {
     }
   }
 
+  /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
+  noteEnd(error?: unknown): void {
+    if (this.welcome) return;
+    const { deadline, timeoutMs } = this;
+    if (error instanceof PinionError && deadline.isFirstTry && isShed(error, timeoutMs)) {
+      this.welcome = "refused";
+    } else {
+      this.welcome = deadline.leftMs() < timeoutMs * (1 - LATE_SHARE) ? "late" : "prompt";
+    }
+  }
+
   /** Makes the store drop the transaction and free its locks. A commit runs to its end. */
   release(): void {
     this.stop(ENDED);
@@ -75,6 +92,7 @@ export class Hosted implements Waiter, Queued, Asker {
       return;
     }
     const timeoutMs = Math.min(Math.ceil(this.deadline.end - time), TIMEOUT_MS_MAX);
+    this.timeoutMs = timeoutMs;
     this.pin.connection = connection;
     this.pin.target = { kind: "result", id: connection.nextQuestion };
     connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
@@ -113,6 +131,7 @@ export class Hosted implements Waiter, Queued, Asker {
     }
     if (this.isAnswered) this.finish();
     connection.removeTransaction();
+    dispatcher.places.note(this.welcome ?? "late");
     dispatcher.vacate(dispatcher.lanes.transactions, 0);
   }
 

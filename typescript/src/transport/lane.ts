@@ -38,7 +38,7 @@ export class Lane {
 
   /** The calls of a lane with a pin are never retried. With a pace, late calls give way. */
   constructor(
-    readonly callsInFlightMax: number,
+    public callsInFlightMax: number,
     readonly pin?: Pin,
     private readonly pace?: Pace,
   ) {}

@@ -3,22 +3,28 @@
  * way to newer calls, or all would end just after their deadlines.
  */
 
+/** A slow lap fades in about this time. Under a quota most laps are quick, but few calls are. */
+const MEMORY_MS = 1000;
+
 /**
  * Measures how long calls stay in flight while others wait. That is the time of a lap, in which as
  * many calls pass as there are in flight.
  */
 export class Pace {
   private passed = 0;
+  /** The most calls in flight in this lap. Just after a batch of answers there are fewer. */
+  private places = 0;
   private lapStart: number | undefined = undefined;
-  private lastLapMs = 0;
-  /** The shorter of the last two laps. After one slow lap, the line may move quickly again. */
+  private longestLapMs = 0;
+  /** The second longest recent lap. After one slow lap, the line may move quickly again. */
   private tookMs = 0;
 
   /** Tells it that no call waits. */
   reset(): void {
     this.passed = 0;
+    this.places = 0;
     this.lapStart = undefined;
-    this.lastLapMs = 0;
+    this.longestLapMs = 0;
     this.tookMs = 0;
   }
 
@@ -26,15 +32,18 @@ export class Pace {
    * Returns whether a call whose turn has come should take it. In a burst the newest call has no
    * more time than the first, so all pass.
    */
-  pass(time: number, end: number, newestEnd: number, places: number): boolean {
+  pass(time: number, end: number, newestEnd: number, inFlight: number): boolean {
     if (end - time < Math.min(1.5 * this.tookMs, (newestEnd - time) / 2)) return false;
     this.lapStart ??= time;
-    if (++this.passed >= places && time > this.lapStart) {
+    this.places = Math.max(this.places, inFlight);
+    if (++this.passed >= this.places && time > this.lapStart) {
       const lapMs = time - this.lapStart;
-      this.tookMs = Math.min(lapMs, this.lastLapMs);
-      this.lastLapMs = lapMs;
+      const kept = 1 - lapMs / MEMORY_MS;
+      this.tookMs = Math.max(Math.min(lapMs, this.longestLapMs), this.tookMs * kept);
+      this.longestLapMs = Math.max(lapMs, this.longestLapMs * kept);
       this.lapStart = time;
       this.passed = 0;
+      this.places = inFlight;
     }
     return true;
   }

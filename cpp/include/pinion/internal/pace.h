@@ -20,21 +20,34 @@ class Pace {
   }
 
   // Notes a request that has started beside so many others.
-  void count(kj::TimePoint time, size_t places) {
+  void count(kj::TimePoint time, size_t inFlight) {
     kj::TimePoint start = lapStart.value_or(time);
     lapStart = start;
+    places = std::max(places, inFlight);
     if (++passed < places || time == start) return;
-    took = std::min(time - start, lastLap);
-    lastLap = time - start;
+    kj::Duration lap = time - start;
+    took = std::max(std::min(lap, longestLap), faded(took, lap));
+    longestLap = std::max(lap, faded(longestLap, lap));
     lapStart = time;
     passed = 0;
+    places = inFlight;
   }
 
  private:
+  // A slow lap fades in about this time. Under a quota most laps are quick, but few calls are.
+  static constexpr kj::Duration MEMORY = 1 * kj::SECONDS;
+
+  static kj::Duration faded(kj::Duration lap, kj::Duration after) {
+    kj::Duration left = MEMORY - std::min(after, MEMORY);
+    return lap * (left / kj::MICROSECONDS) / (MEMORY / kj::MICROSECONDS);
+  }
+
   size_t passed = 0;
+  // The most requests in flight in this lap. Just after a batch of answers there are fewer.
+  size_t places = 0;
   std::optional<kj::TimePoint> lapStart;
-  kj::Duration lastLap = 0 * kj::SECONDS;
-  // The shorter of the last two laps. After one slow lap, the line may move quickly again.
+  kj::Duration longestLap = 0 * kj::SECONDS;
+  // The second longest recent lap. After one slow lap, the line may move quickly again.
   kj::Duration took = 0 * kj::SECONDS;
 };
 
