@@ -105,7 +105,9 @@ func (p *places) admitsCommit(left, timeout time.Duration) bool {
 func (p *places) noteCommit(took time.Duration) {
 	if p.withheld.Load() > 0 {
 		average := p.commitTime.Load()
-		p.commitTime.Store(average + (int64(took)-average)/commitPart)
+		// One commit that has waited for a key must not hold back the others.
+		sample := clamp(int64(took), 0, 2*average+int64(tryTimeMin))
+		p.commitTime.Store(average + (sample-average)/commitPart)
 	}
 }
 

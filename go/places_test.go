@@ -55,6 +55,8 @@ func TestALateCommitIsHeldBackOnlyAfterARefusal(t *testing.T) {
 	expect(time.Millisecond, true)
 	p.gate <- struct{}{}
 	p.leave(refused)
+	p.noteCommit(time.Minute)
+	expect(20*time.Millisecond, true)
 	noteCommits(100 * time.Millisecond)
 	expect(100*time.Millisecond, false)
 	expect(200*time.Millisecond, true)

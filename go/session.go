@@ -89,7 +89,7 @@ func (s *session) call(
 		s.hasAbandonedCall = true
 	}
 	if s.welcome == notAsked {
-		s.welcome = s.judgeFirstAnswer(err)
+		s.welcome = s.judgeFirstAnswer(method, err)
 	}
 	return err
 }
@@ -100,12 +100,15 @@ func (s *session) timeout() time.Duration {
 }
 
 // judgeFirstAnswer finds a refusal if the store has had no room in all of the transaction's time.
-func (s *session) judgeFirstAnswer(err *Error) welcome {
+func (s *session) judgeFirstAnswer(method wire.Method, err *Error) welcome {
 	timeout := s.timeout()
 	isBusy := err != nil && err.Kind == "serverBusy" && err.Code != rateLimited
 	switch {
 	case isBusy && s.budget.pause == 0 && err.retryAfter >= timeout:
 		return refused
+	case s.begin.Pessimistic,
+		method != generated.MethodTransactionGet && method != generated.MethodTransactionScan:
+		// It may have waited for keys.
 	case s.budget.left() < timeout-timeout/latePart:
 		return late
 	}

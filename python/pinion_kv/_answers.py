@@ -63,6 +63,9 @@ _CLASSES: dict[str, type[errors.PinionError]] = {
     "undetermined": errors.UnavailableError,
 }
 
+# A store that finds no way to a leader names a shorter pause.
+_SHED_SECONDS_MIN = 0.15
+
 
 def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     """Converts an `Error` of common.capnp or txn.capnp."""
@@ -97,7 +100,7 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
 def is_shed(error: errors.PinionError, seconds: float) -> bool:
     """Returns whether a store has had no room for a transaction in all of its `seconds`."""
     is_busy = error.kind == "serverBusy" and error.code != codes.RATE_LIMITED
-    return is_busy and error._retry_after >= seconds
+    return is_busy and error._retry_after >= max(seconds, _SHED_SECONDS_MIN)
 
 
 def from_exception(kind: str, reason: str, message: str, effect: Effect) -> errors.PinionError:

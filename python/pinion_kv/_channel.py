@@ -214,7 +214,7 @@ class Channel:
         # Nobody waits for a call without a deadline, such as one for a spare timestamp.
         if call.end == NEVER:
             return
-        if call.may_be_shed and is_shed(error, call.end - call.began):
+        if is_shed(error, call.shed_seconds):
             return
         now = time.monotonic()
         is_late = call.end - now < call.margin or now - call.began > self._failover_after

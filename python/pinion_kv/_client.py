@@ -295,7 +295,7 @@ class AsyncClient:
     async def atomic_write(self, changes: Iterable[Change], *, timeout: float | None = None) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
         mutations, deadline = list(map(to_mutation, changes)), self._deadline(timeout)
-        gate = self._drivers.current().transactions
+        gate = self._drivers.current().atomic_writes
         if gate.is_full:
             await gate.wait(0, deadline.end)
         gate.enter(0)

@@ -163,7 +163,8 @@ class Connection:
         reply: Reply = asyncio.Future()
         call = Call(reply, effect, time.monotonic(), deadline.end)
         call.margin = deadline.margin()
-        call.may_be_shed = deadline.is_first_try() and target in self._held
+        if deadline.is_first_try() and target in self._held:
+            call.shed_seconds = deadline.end - call.began
         self._start(call, target, method, request)
         if effect is Effect.READ and (reads := self._held.get(target)) is not None:
             while reads and reads[0].question < 0:

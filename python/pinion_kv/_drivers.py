@@ -41,6 +41,7 @@ class LoopDriver:
     def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
         self.gate = Gate(loop, _CALLS_MAX, stores.limit)
         self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
+        self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
         self.places = Places(loop, self.transactions)
         self._stores = stores
         self.loop = loop
@@ -138,7 +139,7 @@ class _OpenGate:
 class ThreadDriver:
     """The driver of all blocking callers. Its coroutines never suspend."""
 
-    gate = transactions = places = _OpenGate()
+    gate = transactions = atomic_writes = places = _OpenGate()
 
     def __init__(self, stores: Stores) -> None:
         self._stores = stores

@@ -37,8 +37,8 @@ class Call:
     grace_steps = 0
     # An answer is late if less time than this is left, which would not allow another try.
     margin = 0.1
-    # Whether it belongs to the first try of a transaction.
-    may_be_shed = False
+    # The time that it had at its start, if it belongs to the first try of a transaction.
+    shed_seconds = NEVER
 
     method: Method
     # How many results the answer must have, if it has a list of them.

@@ -243,17 +243,20 @@ class Session:
         try:
             answer = await connection.call(self._target, method, request, effect, self.deadline)
         except PinionError as error:
-            self._note_end(error)
+            self._note_end(method, error)
             # Only the answer to a denied write says why the later calls are refused.
             if self._denial and isinstance(error, InvalidArgumentError):
                 raise PermissionDeniedError(self._denial) from None
             raise
-        self._note_end(None)
+        self._note_end(method, None)
         return answer
 
-    def _note_end(self, error: PinionError | None) -> None:
-        if not self.welcome:
-            self.welcome = Welcome.of(error, self._timeout_seconds, self.deadline)
+    def _note_end(self, method: str, error: PinionError | None) -> None:
+        if self.welcome:
+            return
+        welcome = Welcome.of(error, self._timeout_seconds, self.deadline)
+        may_wait_for_keys = self.is_pessimistic or method not in ("get", "scan")
+        self.welcome = Welcome.PROMPT if welcome is Welcome.LATE and may_wait_for_keys else welcome
 
     def _check_open(self) -> None:
         if self._is_released:

@@ -31,6 +31,7 @@ const SCAN = plan(codec.transactionScan, "read", (answer) => answer);
 const WRITE = plan(codec.transactionWrite, "read", () => undefined);
 const COMMIT = plan(codec.transactionCommit, "commit", () => undefined);
 const RESTART = plan(codec.transactionRestart, "read", () => undefined);
+const PLAIN_READS = new Set<unknown>([GET, SCAN]);
 
 export class Attempt {
   /** Whether the store has ended this try because of another transaction. */
@@ -178,14 +179,15 @@ export class Attempt {
     params: NoInfer<Params>,
   ): Promise<Value> {
     const { dispatcher, hosted } = this;
+    const isPlainRead = PLAIN_READS.has(plan);
     hosted.begin();
     this.sendWrites();
     try {
       const value = await call(dispatcher, hosted.lane, plan, params, hosted.deadline);
-      hosted.noteEnd();
+      hosted.noteEnd(isPlainRead);
       return value;
     } catch (error) {
-      hosted.noteEnd(error);
+      hosted.noteEnd(isPlainRead, error);
       if (error instanceof ConflictError) this.hasConflict = true;
       // Only the answer to a denied write says why the later calls are refused.
       throw this.denial && error instanceof errors.InvalidArgumentError ? this.denial : error;

@@ -23,6 +23,9 @@ const STOPPED_DURING_CALL = "the store stopped during this call";
 /** The user is over its limit. The store is healthy, and has done no part of the call. */
 export const RATE_LIMITED = "rateLimited";
 
+/** A store that finds no way to a leader names a shorter pause. */
+const SHED_MS_MIN = 150;
+
 /** Stores of 0.3.0 and earlier send no code. Their messages begin with these words. */
 const OLD_CODES = [
   ["the first lease needs all stores", "leasesNotReady"],
@@ -145,8 +148,8 @@ export function retires(error: PinionError, isLate: boolean): boolean {
 
 /** Returns whether a store has had no room for a transaction in all of the time that it had. */
 export function isShed(error: PinionError, timeMs: number): boolean {
-  const pauseMs = error.retryAfterMs ?? 0;
-  return error.kind === "serverBusy" && error.code !== RATE_LIMITED && pauseMs >= timeMs;
+  const isBusy = error.kind === "serverBusy" && error.code !== RATE_LIMITED;
+  return isBusy && (error.retryAfterMs ?? 0) >= Math.max(timeMs, SHED_MS_MIN);
 }
 
 function mayBeDone(kind: Cause["which"], effect: Effect): boolean {

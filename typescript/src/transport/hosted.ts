@@ -66,11 +66,14 @@ export class Hosted implements Waiter, Queued, Asker {
   }
 
   /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
-  noteEnd(error?: unknown): void {
+  noteEnd(isPlainRead: boolean, error?: unknown): void {
     if (this.welcome) return;
     const { deadline, timeoutMs } = this;
     if (error instanceof PinionError && deadline.isFirstTry && isShed(error, timeoutMs)) {
       this.welcome = "refused";
+    } else if (!isPlainRead || this.request.pessimistic) {
+      // It may have waited for keys.
+      this.welcome = "prompt";
     } else {
       this.welcome = deadline.leftMs() < timeoutMs * (1 - LATE_SHARE) ? "late" : "prompt";
     }
