@@ -12,6 +12,8 @@ use std::ops::Range;
 /// A quota's size is so many samples of its live bytes. Too few: the estimate errs by much if most
 /// bytes are waste. Too many: it reads many blocks.
 const SAMPLES_IN_QUOTA: u64 = 128;
+/// A prefix far above its quota has larger samples, so that it does not delay the other verdicts.
+const SAMPLES_MAX: u64 = 8 * SAMPLES_IN_QUOTA;
 
 handles! {
     //! # Sizes of ranges
@@ -48,12 +50,14 @@ impl Cluster {
         self.ask_usage(AskUsage { ranges, sample_bytes, ..AskUsage::default() }).await
     }
 
-    /// The estimate of a quota's prefix without what a compaction could remove now.
+    /// The estimate of a quota's prefix without what a compaction could remove now. With that,
+    /// the prefix takes `bytes`.
     #[doc(hidden)]
-    pub async fn estimate_live(&self, quota: &Quota) -> Result<Usage, Error> {
+    pub async fn estimate_live(&self, quota: &Quota, bytes: u64) -> Result<Usage, Error> {
         let end = Prefixes::end_of(&quota.prefix).unwrap_or_default();
         let ranges = std::iter::once(quota.prefix.clone()..end).collect();
-        let waste_sample_bytes = quota.bytes_max.div_ceil(SAMPLES_IN_QUOTA);
+        let waste_sample_bytes =
+            quota.bytes_max.div_ceil(SAMPLES_IN_QUOTA).max(bytes / SAMPLES_MAX);
         let asked = AskUsage { ranges, waste_sample_bytes, ..AskUsage::default() };
         Ok(self.ask_usage(asked).await?.ranges.remove(0))
     }

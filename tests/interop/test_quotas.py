@@ -56,3 +56,26 @@ def test_a_quota_is_named_everywhere_and_lifts_after_a_deletion(tmp_path: Path) 
 
         client.delete(b"shop/large")
         wait_until(lambda: not is_refused())
+
+
+def test_the_list_shows_a_quota_as_exceeded_while_its_waste_keeps_it_so(tmp_path: Path) -> None:
+    with Cluster(tmp_path, 1, []) as cluster, kv.Client(cluster.addresses[0]) as client:
+
+        def ask(line: str) -> dict:
+            words = [*line.split(), "--output", "json", "--connect", cluster.addresses[0]]
+            return json.loads(subprocess.check_output([cluster.program, *words]))
+
+        def is_exceeded() -> bool:
+            words = ["cluster", "status", "--output", "json", "--connect", cluster.addresses[0]]
+            ended = subprocess.run([cluster.program, *words], check=False, capture_output=True)
+            return json.loads(ended.stdout)["quotas_exceeded"] == ["shop"]
+
+        for number in range(100):
+            client.put(f"shop/{number}", os.urandom(50_000))
+        used = ask("quota set shop --prefix shop/ --size 1G")["bytes"]
+        ask(f"quota set shop --size {used * 99 // 100}")
+        wait_until(is_exceeded)
+        for number in range(4):
+            client.delete(f"shop/{number}")
+        # A rewrite may lift the verdict at any time.
+        assert ask("quota list")["exceeded"] or not is_exceeded()

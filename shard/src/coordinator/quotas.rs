@@ -48,7 +48,7 @@ impl QuotaMeter {
             // A prefix that has not changed needs no new samples.
             let mut live = earlier.iter().find(|(it, _)| it == used).map(|(_, live)| *live);
             if live.is_none() {
-                let usage = client.estimate_live(&used.quota).await?;
+                let usage = client.estimate_live(&used.quota, used.bytes).await?;
                 // A prefix that is too large to sample in time must not escape its quota.
                 live = (usage.is_complete || !used.is_complete).then_some(usage.bytes);
             }

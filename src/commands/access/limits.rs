@@ -15,7 +15,7 @@ use pinion_security::table::Change;
 use pinion_security::{Quota, Table, UserLimit};
 use pinion_types::key::Escaped;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -74,8 +74,9 @@ impl Command for QuotaCommand {
         let output = connection.output;
         match self {
             Self::List => {
-                let quotas = cluster.change_access(Change::None).await?.quotas;
-                list_quotas(&quotas, &estimate(cluster, &quotas).await, output)
+                let table = cluster.change_access(Change::None).await?;
+                let used = estimate(cluster, &table.quotas, &table.exceeded).await;
+                list_quotas(&table.quotas, &used, output)
             }
             Self::Remove { name } => {
                 cluster.change_access(Change::RemoveQuota(name.clone())).await?;
@@ -110,7 +111,7 @@ async fn prefix_of(
 async fn set_quota(cluster: &Cluster, name: String, quota: Quota, output: Output) -> Result<()> {
     let table = cluster.change_access(Change::SetQuota(name.clone(), quota.clone())).await?;
     let alone = BTreeMap::from([(name.clone(), quota.clone())]);
-    let used = estimate(cluster, &alone).await;
+    let used = estimate(cluster, &alone, &table.exceeded).await;
     list_quotas(&alone, &used, output)?;
     if let Some(used) = used.first().filter(|used| used.bytes > quota.bytes_max) {
         warn(format_args!(
@@ -136,29 +137,43 @@ async fn set_quota(cluster: &Cluster, name: String, quota: Quota, output: Output
 }
 
 /// The space that each quota's keys take. The list is empty if the cluster does not say.
-async fn estimate(cluster: &Cluster, quotas: &BTreeMap<String, Quota>) -> Vec<Usage> {
+async fn estimate(
+    cluster: &Cluster,
+    quotas: &BTreeMap<String, Quota>,
+    exceeded: &BTreeSet<String>,
+) -> Vec<Usage> {
     let prefixes: Vec<_> = quotas.values().map(|quota| quota.prefix.clone()).collect();
     if prefixes.is_empty() {
         return Vec::new();
     }
-    let estimating = async {
-        let mut all = cluster.estimate_prefixes(&prefixes).await?;
-        // As for the stores, replaced and deleted values do not make a quota exceeded.
-        for (used, quota) in all.iter_mut().zip(quotas.values()) {
-            if used.bytes > quota.bytes_max {
-                let live = cluster.estimate_live(quota).await?;
-                used.bytes = if live.is_complete { used.bytes.min(live.bytes) } else { used.bytes };
-            }
+    let why = match timeout(ESTIMATE_MAX, cluster.estimate_prefixes(&prefixes)).await {
+        Some(Ok(mut all)) => {
+            timeout(ESTIMATE_MAX, leave_out_waste(cluster, quotas, exceeded, &mut all)).await;
+            return all;
         }
-        Ok::<_, pinion_client::Error>(all)
-    };
-    let why = match timeout(ESTIMATE_MAX, estimating).await {
-        Some(Ok(used)) => return used,
         Some(Err(error)) => error.to_string(),
         None => format!("no answer within {ESTIMATE_MAX:?}"),
     };
     warn(format_args!("warning: the used space is not known: {why}"));
     Vec::new()
+}
+
+/// As for the stores, replaced and deleted values do not make a quota exceeded, but keep it so.
+async fn leave_out_waste(
+    cluster: &Cluster,
+    quotas: &BTreeMap<String, Quota>,
+    exceeded: &BTreeSet<String>,
+    all: &mut [Usage],
+) {
+    for (used, (name, quota)) in all.iter_mut().zip(quotas) {
+        if used.bytes > quota.bytes_max
+            && !exceeded.contains(name)
+            && let Ok(live) = cluster.estimate_live(quota, used.bytes).await
+            && live.is_complete
+        {
+            used.bytes = used.bytes.min(live.bytes);
+        }
+    }
 }
 
 fn list_quotas(quotas: &BTreeMap<String, Quota>, used: &[Usage], output: Output) -> Result<()> {
