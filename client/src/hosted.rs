@@ -7,7 +7,7 @@
 
 mod transaction;
 
-pub(crate) use transaction::{Hosted, or_rolled_back, outcome};
+pub(crate) use transaction::{Hosted, outcome};
 
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error, ErrorCode, Refusal, Timestamp, TxnPage};

@@ -35,6 +35,9 @@ pub(crate) struct Hosted {
     watch: Watch,
     /// Dropping it ends the task that gives signs of life.
     signs: OnceCell<oneshot::Sender<()>>,
+    /// Whether its errors name the user's limit. A caller with a loop of its own may look for
+    /// [`TxnRefusal::RolledBack`], which cannot name it.
+    names_limit: bool,
     /// The keys that the caller has checked. The store must hear of that even if they are written.
     pub(crate) checked: RefCell<BTreeSet<Key>>,
 }
@@ -48,8 +51,14 @@ impl Hosted {
     ) -> Result<Self, ClientError> {
         options.has_signs_of_life = true;
         let (remote, connection, watch) = (host.begin(options)?, connection.clone(), watch.clone());
-        let hosted =
-            Self { remote, connection, watch, signs: OnceCell::new(), checked: RefCell::default() };
+        let hosted = Self {
+            remote,
+            connection,
+            watch,
+            signs: OnceCell::new(),
+            names_limit: false,
+            checked: RefCell::default(),
+        };
         if options.is_pessimistic {
             hosted.give_signs_of_life();
         }
@@ -69,8 +78,9 @@ impl Hosted {
         let call = async |connection: Connection, _| {
             let mut begin = Begin::within(deadline.map_or(LIFE_MAX, time_for_store).min(LIFE_MAX));
             begin.is_strict = options.strict;
-            let hosted =
+            let mut hosted =
                 Self::open((&connection, &connection.host().await?), &cluster.known.watch, begin)?;
+            hosted.names_limit = deadline.is_some();
             let answer = flatten(hosted.remote.call(&Step::Get(Vec::new())).await)?;
             Ok((hosted, answer))
         };
@@ -108,7 +118,22 @@ impl Hosted {
 
     /// Does a step without writes.
     pub(crate) async fn step(&self, step: &Step, retry: &Retry) -> Result<Reply, Error> {
-        self.exchange(Vec::new(), step, retry).await.map_err(or_rolled_back)
+        self.exchange(Vec::new(), step, retry).await.map_err(|error| self.or_rolled_back(error))
+    }
+
+    /// Makes an error retryable after which nothing is committed, and another store may do better.
+    pub(crate) fn or_rolled_back(&self, error: Error) -> Error {
+        use ClientError::{Closed, Io, Overloaded, TooManyCalls};
+        match error {
+            Error::Failed(Closed(_) | Io(_) | Overloaded(_) | TooManyCalls(_)) => {
+                Error::Txn(TxnRefusal::RolledBack)
+            }
+            Error::Refused(refusal) if self.names_limit && refusal.is_over_limit() => {
+                Error::Txn(refusal.into())
+            }
+            Error::Refused(refusal) if may_pass(&refusal) => Error::Txn(TxnRefusal::RolledBack),
+            error => error,
+        }
     }
 
     /// Begins the next try, without a round trip of its own.
@@ -181,19 +206,6 @@ fn flatten(answer: Result<Answer, ClientError>) -> Result<Answer, ClientError> {
     match answer? {
         Err(Failure::Refused(TxnRefusal::Store(refusal))) => Err(refusal.into()),
         answer => Ok(answer),
-    }
-}
-
-/// Makes an error retryable after which nothing is committed, and another store may do better.
-pub(crate) fn or_rolled_back(error: Error) -> Error {
-    use ClientError::{Closed, Io, Overloaded, TooManyCalls};
-    match error {
-        Error::Failed(Closed(_) | Io(_) | Overloaded(_) | TooManyCalls(_)) => {
-            Error::Txn(TxnRefusal::RolledBack)
-        }
-        Error::Refused(refusal) if refusal.is_over_limit() => Error::Txn(refusal.into()),
-        Error::Refused(refusal) if may_pass(&refusal) => Error::Txn(TxnRefusal::RolledBack),
-        error => error,
     }
 }
 

@@ -3,7 +3,7 @@
 use super::pessimistic::unasked;
 use super::{Snapshot, Transaction, TxnRange};
 use crate::Error;
-use crate::hosted::{Hosted, committed, or_rolled_back};
+use crate::hosted::{Hosted, committed};
 use crate::retry::Retry;
 use pinion_capnp::txn::hosted::{Reply, Step};
 use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
@@ -96,7 +96,7 @@ impl Transaction {
             (Err(doubt), None) if doubt.is_undetermined() => {
                 Err(Error::Txn(TxnRefusal::RolledBack))
             }
-            (reply, _) => reply.map(committed).map_err(or_rolled_back),
+            (reply, _) => reply.map(committed).map_err(|error| host.or_rolled_back(error)),
         }
     }
 

@@ -5,7 +5,8 @@ use super::watches::batch;
 use super::{MS, limit, with_stores};
 use futures_util::future::join_all;
 use pinion_client::{
-    At, Changes, Error, ErrorCode, ErrorKind, Scan, Transaction, TxnOptions, WatchFrom, WatchRange,
+    At, Changes, Error, ErrorCode, ErrorKind, Scan, Transaction, TxnOptions, TxnRefusal, WatchFrom,
+    WatchRange,
 };
 use pinion_security::Kind;
 use std::fmt::Debug;
@@ -32,10 +33,11 @@ fn every_kind_of_call_names_the_limit_whatever_its_timeout() {
                 transaction.get(b"m/b").await
             };
             let with_time = TxnOptions { timeout: timeout + SECOND, ..options.clone() };
-            assert_named(app.transact(with_time, midway).await);
-            let ended = assert_named(begun.get(b"m/a").await);
-            assert!(ended.is_retryable());
-            assert_eq!(ended.kind(), ErrorKind::Conflict);
+            let ended = assert_named(app.transact(with_time, midway).await);
+            assert_ne!(ended.kind(), ErrorKind::Unavailable);
+            // Programs with a loop of their own look for this variant.
+            let ended = begun.get(b"m/a").await;
+            assert!(matches!(ended, Err(Error::Txn(TxnRefusal::RolledBack))), "{ended:?}");
             assert_named(app.transact(options, async |it: &Transaction| it.put(b"m/a", b"")).await);
 
             let app = app.with_timeout(timeout);
