@@ -87,6 +87,16 @@ struct Track {
     /// The latency of the newest call with an answer, and the least of all.
     latency: Cell<Duration>,
     latency_min: Cell<Option<Duration>>,
+    /// While this is set, `closed` counts the ended calls, so that overtaken ones stay open.
+    slow_tail: Cell<Option<SlowTail>>,
+}
+
+/// A time in which the overtaken calls are slow.
+#[derive(Clone, Copy)]
+struct SlowTail {
+    /// The calls up to this number did not count when it began.
+    after: u64,
+    until: Instant,
 }
 
 #[derive(Default)]
@@ -170,7 +180,7 @@ impl Window {
     /// has failed.
     #[inline]
     pub fn end(&self, call: Started) {
-        self.track(call.is_commit).closed.update(|closed| closed.max(call.number));
+        self.track(call.is_commit).close(call.number);
         if self.is_watched.get() {
             self.start_waiters();
         }
@@ -192,6 +202,42 @@ impl Window {
             }
         }
         self.end(call);
+    }
+
+    /// The same for a call that can wait only for its core and the disk. Answers from memory would
+    /// hide the disk's queue. So while overtaken calls are slow, they count, and set the size.
+    #[inline]
+    pub fn answer_get(&self, call: Started, target: impl FnOnce() -> Duration) {
+        let track = &self.beginnings;
+        if call.number > track.answered.get() && track.slow_tail.get().is_none() {
+            return self.answer(call, target);
+        }
+        self.measure_tail(call, target());
+        self.end(call);
+    }
+
+    fn measure_tail(&self, call: Started, target: Duration) {
+        let track = &self.beginnings;
+        let now = now();
+        let latency = now.since(call.at);
+        let is_overtaken = call.number < track.answered.get();
+        track.answered.update(|answered| answered.max(call.number));
+        let tail = track.slow_tail.get().filter(|tail| now < tail.until);
+        track.slow_tail.set(tail);
+        if !is_overtaken || call.number <= track.stuck.get() {
+            return;
+        }
+        let after = tail.map_or(track.closed.get(), |tail| tail.after);
+        if latency > if tail.is_some() { target / 2 } else { target } {
+            track.slow_tail.set(Some(SlowTail { after, until: now + PEAK_FOR }));
+        }
+        if tail.is_some() {
+            track.latency.set(latency);
+            self.note_peak(latency);
+            if call.number > after {
+                self.resize((call.open, 1), latency, target);
+            }
+        }
     }
 
     #[inline]
@@ -303,6 +349,15 @@ impl Track {
     #[inline]
     fn open(&self) -> u64 {
         self.started.get() - self.closed.get()
+    }
+
+    #[inline]
+    fn close(&self, number: u64) {
+        let closed = self.closed.get();
+        self.closed.set(match self.slow_tail.get() {
+            None => closed.max(number),
+            Some(tail) => closed + u64::from(number > tail.after.max(self.stuck.get())),
+        });
     }
 
     #[inline]

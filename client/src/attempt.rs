@@ -3,7 +3,7 @@
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::hosted::time_for_store;
-use crate::retry::{Failure, Pause, Retry};
+use crate::retry::{DOUBT_AFTER, Failure, Pause, Retry};
 use crate::{Error, Refusal};
 use pinion_capnp::admin;
 use pinion_capnp::{Client as Connection, ClientError, RawReply, RawRequest, RegionInfo};
@@ -91,9 +91,19 @@ impl Cluster {
         let call = pin!(call(&connection));
         match self.wait(entry, store, address, is_write, retry, call).await {
             Ok(value) => {
-                entry.set_leader(store);
+                entry.note_answer(store);
                 self.learn_cores(store, entry.region.id);
                 Ok(value)
+            }
+            // The wait has found the leader only slow.
+            Err(error @ ClientError::TimedOut(_))
+                if entry.leader() == Some(store) && now() >= retry.deadline =>
+            {
+                Err(if is_write {
+                    Failure::Final(Error::Undetermined(error))
+                } else {
+                    Failure::Again(error, Pause::Growing)
+                })
             }
             Err(error) => Err(self.judge(entry, store, is_write, error)),
         }
@@ -133,14 +143,27 @@ impl Cluster {
     ) -> Result<T, ClientError> {
         let begun = now();
         let mut call = pin!(call);
-        let doubt_at = retry.doubt_at(begun);
-        if let Some(answer) = self.known.watch.until(doubt_at, call.as_mut()).await {
-            retry.answered();
-            // A connection whose rights have changed takes no call, and stays while one waits.
-            if matches!(answer, Err(ClientError::Overloaded(_))) {
-                self.pool.forget(store, address);
+        let mut doubt_at = retry.doubt_at(begun);
+        loop {
+            let answers = entry.answers();
+            if let Some(answer) = self.known.watch.until(doubt_at, call.as_mut()).await {
+                retry.answered();
+                // A connection whose rights have changed takes no call, and stays while one waits.
+                if matches!(answer, Err(ClientError::Overloaded(_))) {
+                    self.pool.forget(store, address);
+                }
+                return answer;
             }
-            return answer;
+            // A leader that answers others is only slow. On an overloaded core, each new connection
+            // would bring a further queue of late calls.
+            let is_slow = entry.has_answered_since(answers);
+            if is_slow && doubt_at >= retry.deadline {
+                return Err(ClientError::TimedOut(begun.elapsed()));
+            }
+            if !(is_slow && is_write) {
+                break;
+            }
+            doubt_at = retry.deadline.min(now() + DOUBT_AFTER);
         }
         entry.is_not_leader(store);
         self.pool.forget(store, address);

@@ -2,6 +2,7 @@
 //! wrongly says so, and what it answers corrects the cache.
 
 use pinion_capnp::Context;
+use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_types::{HasRegion, Region, RegionId, RegionMap, StoreId, Term};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,11 +14,13 @@ pub(crate) struct Entry {
     leader: Cell<Option<StoreId>>,
     /// The latest term in which a search has found a leader.
     term: Cell<Term>,
+    /// The count of its leaders' answers, which wraps, and the lane of the last one.
+    answers: Cell<(u32, Lane)>,
 }
 
 impl Entry {
     fn new(region: Region, leader: Option<StoreId>) -> Self {
-        Self { region, leader: Cell::new(leader), term: Cell::default() }
+        Self { region, leader: Cell::new(leader), term: Cell::default(), answers: Cell::default() }
     }
 
     /// The store to ask: the leader's, or where none is known the members in turn.
@@ -45,7 +48,23 @@ impl Entry {
         self.leader.set(Some(store));
     }
 
-    /// This store does not.
+    /// This store has answered a call as the region's leader.
+    pub(crate) fn note_answer(&self, store: StoreId) {
+        self.set_leader(store);
+        self.answers.set((self.answers().wrapping_add(1), Scope::lane()));
+    }
+
+    pub(crate) fn answers(&self) -> u32 {
+        self.answers.get().0
+    }
+
+    /// Whether a leader has answered on the caller's connection since there were so many `answers`.
+    pub(crate) fn has_answered_since(&self, answers: u32) -> bool {
+        let (count, lane) = self.answers.get();
+        count != answers && lane == Scope::lane()
+    }
+
+    /// This store does not lead the region.
     pub(crate) fn is_not_leader(&self, store: StoreId) {
         if self.leader.get() == Some(store) {
             self.leader.set(None);

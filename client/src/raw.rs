@@ -102,7 +102,7 @@ impl Cluster {
     async fn stored_key_call(&self, stored: &[u8], call: RawCall) -> Result<RawReply, Error> {
         let mut request = RawRequest::new(call);
         let mut retry = self.retry();
-        let beginning = if request.call.is_write() { Beginning::Write } else { Beginning::Read };
+        let beginning = if request.call.is_write() { Beginning::Write } else { Beginning::Get };
         // A store forwards no more than its connections bring, and lists would pass the waiters.
         let is_forwarded = self.known.dialer.home.is_some();
         loop {

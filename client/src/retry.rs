@@ -14,7 +14,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// A store may ask for a longer pause, but its user's limit may be raised meanwhile.
 const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long an answer may take before others are asked.
-const DOUBT_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const DOUBT_AFTER: Duration = Duration::from_secs(1);
 /// Tries in a row without a pause: each follows a refusal that said who to ask instead.
 const AT_ONCE_MAX: u32 = 3;
 /// Tries of a call that waits for its user's limit: an hour's worth or more, if the debt is large.

@@ -28,6 +28,8 @@ type Name = (StoreId, CoreId, Lane, Beginning);
 /// What a call begins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Beginning {
+    /// A raw read. Unlike a snapshot's, it waits for no lock.
+    Get,
     Read,
     Write,
     /// The first read of a transaction. Its window also counts the commits.
@@ -100,10 +102,14 @@ impl Admitted {
     #[inline]
     pub(crate) fn answer(mut self, timeout: Duration) {
         let Some((window, started, beginning)) = self.0.take() else { return };
-        window.answer(started, || {
+        let target = || {
             let target = target(timeout, beginning.trips());
             if beginning == Beginning::Write { target } else { target.min(READ_TARGET_MAX) }
-        });
+        };
+        match beginning {
+            Beginning::Get => window.answer_get(started, target),
+            _ => window.answer(started, target),
+        }
     }
 }
 

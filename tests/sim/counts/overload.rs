@@ -52,14 +52,7 @@ fn any_of(operations: Vec<Operation>) -> Operation {
 
 /// Offers 1.5 and 3 times what so many callers achieve.
 async fn check_overload(name: &str, operation: &Operation, callers: usize) {
-    let recovery = check_successes(name, operation, callers).await;
-    assert!(recovery <= 2 * TIMEOUT, "{name}");
-}
-
-/// The same, but it only returns the longest time until the latency is as before.
-async fn check_successes(name: &str, operation: &Operation, callers: usize) -> Duration {
     let capacity = capacity(operation, callers).await;
-    let mut recovery_max = Duration::ZERO;
     let mut holds = true;
     for times in [1.5, 3.0] {
         let phases =
@@ -80,11 +73,9 @@ async fn check_successes(name: &str, operation: &Operation, callers: usize) -> D
              unknown, {recovery:.2?} to recover",
             100.0 * unknown
         );
-        holds &= share >= 0.7 && unknown <= 0.01;
-        recovery_max = recovery_max.max(recovery);
+        holds &= share >= 0.7 && unknown <= 0.01 && recovery <= 2 * TIMEOUT;
     }
     assert!(holds, "{name}");
-    recovery_max
 }
 
 #[test]
@@ -104,12 +95,20 @@ fn puts_through_a_store() {
     });
 }
 
-/// The recovery has no bound yet: the queue goes, but a get may then still take 35 ms and not 2.
 #[test]
 fn cold_gets() {
     Bed::run(1, Zone::Raw, 1, async |bed| {
         cap_reads(bed).await;
-        check_successes("routed cold gets", &loads::routed_cold_get(&bed.ours[0]), 256).await;
+        check_overload("routed cold gets", &loads::routed_cold_get(&bed.ours[0]), 256).await;
+    });
+}
+
+#[test]
+fn cold_gets_of_several_clients() {
+    Bed::run(1, Zone::Raw, 1, async |bed| {
+        cap_reads(bed).await;
+        let get = any_of(bed.ours.iter().map(loads::routed_cold_get).collect());
+        check_overload("routed cold gets of four clients", &get, 256).await;
     });
 }
 
