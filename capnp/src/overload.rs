@@ -70,6 +70,8 @@ pub struct Window {
     commits: Track,
     /// The longest recent latency, and until when it counts.
     peak: Cell<(Duration, Instant)>,
+    /// The target of the last change of the size.
+    target: Cell<Option<Duration>>,
     lines: RefCell<Lines>,
     /// Whether a task looks for stuck calls.
     is_watched: Cell<bool>,
@@ -143,6 +145,7 @@ impl Default for Window {
             beginnings: Track::default(),
             commits: Track::default(),
             peak: Cell::default(),
+            target: Cell::default(),
             lines: RefCell::default(),
             is_watched: Cell::new(false),
         }
@@ -184,6 +187,22 @@ impl Window {
         if self.is_watched.get() {
             self.start_waiters();
         }
+    }
+
+    /// Notes that a call has ended without an answer. After a stall all calls may time out, and the
+    /// window must still shrink.
+    pub fn give_up(&self, call: Started) {
+        if let Some(target) = self.target.get()
+            && call.number > self.track(call.is_commit).answered.get()
+        {
+            let waited = call.at.elapsed();
+            if waited > target {
+                self.note_peak(waited);
+                // Its answer would have come later, by an unknown time.
+                self.resize((call.open, 1), 2 * waited, target);
+            }
+        }
+        self.end(call);
     }
 
     /// Notes the answer to a call. The window's latency should be at most `target`.
@@ -268,6 +287,7 @@ impl Window {
     /// Moves the size towards the one that meets the target: half of the way in a window's worth
     /// of answers. The latency is that of `open` calls, and stands for so many `answers`.
     fn resize(&self, (open, answers): (u64, u64), latency: Duration, target: Duration) {
+        self.target.set(Some(target));
         // The distance to the core is no load. But the core may have had a queue from the start.
         let least: Duration =
             [&self.beginnings, &self.commits].iter().filter_map(|it| it.latency_min.get()).sum();

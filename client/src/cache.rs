@@ -12,6 +12,8 @@ use std::rc::Rc;
 pub(crate) struct Entry {
     pub(crate) region: Region,
     leader: Cell<Option<StoreId>>,
+    /// It stays while the leader is unknown.
+    last_leader: Cell<Option<StoreId>>,
     /// The latest term in which a search has found a leader.
     term: Cell<Term>,
     /// The count of its leaders' answers, which wraps, and the lane of the last one.
@@ -20,7 +22,13 @@ pub(crate) struct Entry {
 
 impl Entry {
     fn new(region: Region, leader: Option<StoreId>) -> Self {
-        Self { region, leader: Cell::new(leader), term: Cell::default(), answers: Cell::default() }
+        Self {
+            region,
+            leader: Cell::new(leader),
+            last_leader: Cell::new(leader),
+            term: Cell::default(),
+            answers: Cell::default(),
+        }
     }
 
     /// The store to ask: the leader's, or where none is known the members in turn.
@@ -38,6 +46,10 @@ impl Entry {
         self.leader.get()
     }
 
+    pub(crate) fn last_leader(&self) -> Option<StoreId> {
+        self.leader().or(self.last_leader.get())
+    }
+
     /// The context of a call for the region.
     pub(crate) fn context(&self) -> Context {
         Context { region: self.region.id, epoch: Some(self.region.epoch), ..Context::default() }
@@ -46,6 +58,7 @@ impl Entry {
     /// This store leads the region.
     pub(crate) fn set_leader(&self, store: StoreId) {
         self.leader.set(Some(store));
+        self.last_leader.set(Some(store));
     }
 
     /// This store has answered a call as the region's leader.

@@ -71,8 +71,10 @@ impl Cluster {
         beginning: Beginning,
         retry: &Retry,
     ) -> Result<Admitted, Error> {
-        let Some(core) = self.leading_core(entry) else { return Ok(Admitted::default()) };
-        let window = self.window(core, beginning);
+        // Timeouts put a leader in doubt, which must not end the bound on its calls.
+        let Some(store) = entry.last_leader() else { return Ok(Admitted::default()) };
+        let core = self.known.stores.borrow().core_of(store, entry.region.id);
+        let window = self.window((store, core), beginning);
         let started = match window.try_start() {
             Some(started) => Some(started),
             None => {
@@ -117,7 +119,7 @@ impl Drop for Admitted {
     #[inline]
     fn drop(&mut self) {
         if let Some((window, started, _)) = &self.0 {
-            window.end(*started);
+            window.give_up(*started);
         }
     }
 }

@@ -7,7 +7,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use pinion_client::Zone;
-use pinion_runtime::{now, random_u64};
+use pinion_runtime::{now, random_u64, sleep};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -83,6 +83,27 @@ fn puts() {
     Bed::run(1, Zone::Raw, 1, async |bed| {
         slow_down(bed);
         check_overload("routed puts", &loads::routed_put(&bed.ours[0]), 256).await;
+    });
+}
+
+/// After the stall, the store has a backlog of puts whose callers have gone.
+#[test]
+fn puts_succeed_again_after_a_stall_during_an_overload() {
+    Bed::run(1, Zone::Raw, 1, async |bed| {
+        slow_down(bed);
+        let put = any_of(bed.ours.iter().map(loads::routed_put).collect());
+        let capacity = capacity(&put, 256 * bed.ours.len()).await;
+        let stall = async {
+            sleep(TIMEOUT).await;
+            bed.hosts[0].set_slowdown(50 * SLOWDOWN);
+            sleep(TIMEOUT * 3 / 2).await;
+            slow_down(bed);
+        };
+        let (calls, ()) = join(offer(&put, &[(2.0 * capacity, 6 * TIMEOUT)]), stall).await;
+        let ends_last = |call: &Ended| (5 * TIMEOUT..6 * TIMEOUT).contains(&(call.due + call.took));
+        let share = count(&calls, |call| call.is_success() && ends_last(call)) / capacity;
+        println!("after a stall: {share:.2} of the capacity");
+        assert!(share >= 0.7);
     });
 }
 
