@@ -151,7 +151,7 @@ impl AllLogs {
                 described.start..described.end
             },
             gap: self.gap.clone(),
-            may_be_behind: log_positions::may_be_behind(data_dir, &self.positions).await,
+            may_be_behind: log_positions::may_be_behind(data_dir, &self.positions).await?,
             has_merged: self.tombstones.values().any(|tombstone| tombstone.peer == ALL_PEERS),
             is_alone,
         };

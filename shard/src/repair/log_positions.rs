@@ -54,7 +54,7 @@ pub async fn check_logs_exist(
     data_dir: &Path,
     is_checked: &dyn Fn(CoreId) -> bool,
 ) -> Result<(), pinion_engine::Error> {
-    let cores = recorded(data_dir).await.map_or(0, |positions| positions.len());
+    let cores = recorded(data_dir).await.ok().flatten().map_or(0, |positions| positions.len());
     for core in (0..=u16::MAX).take(cores).skip(1).map(CoreId).filter(|core| is_checked(*core)) {
         let log = pinion_engine::core_directory(data_dir, core).join("log");
         let files = match fs::read_dir(&log).await {
@@ -70,20 +70,30 @@ pub async fn check_logs_exist(
 
 /// The positions of the logs as they were last saved. `None` if the file is missing or damaged.
 #[pinion_runtime::compiled_once(?Send)]
-async fn recorded(data_dir: &Path) -> Option<Vec<u64>> {
-    let kept = LogPositions::decode(&fs::read(file(data_dir)).await.ok()?)?;
-    Some(kept.lives.present()?.life.positions)
+async fn recorded(data_dir: &Path) -> Result<Option<Vec<u64>>, pinion_engine::Error> {
+    let path = file(data_dir);
+    match fs::read(&path).await {
+        Ok(bytes) => {
+            let present = LogPositions::decode(&bytes).and_then(|kept| kept.lives.present());
+            Ok(present.map(|told| told.life.positions))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(pinion_engine::Error::io(&path, source)),
+    }
 }
 
 /// Whether a log ends before its saved position, or no position is saved. `found` are the positions
 /// that a start has found.
-pub(crate) async fn may_be_behind(data_dir: &Path, found: &[u64]) -> bool {
-    let Some(recorded) = recorded(data_dir).await else { return true };
+pub(crate) async fn may_be_behind(
+    data_dir: &Path,
+    found: &[u64],
+) -> Result<bool, pinion_engine::Error> {
+    let Some(recorded) = recorded(data_dir).await? else { return Ok(true) };
     let behind = recorded.iter().zip(found).position(|(recorded, found)| found < recorded);
     if let Some(core) = behind {
         log::warn!("the log of core {core} has lost writes: it was longer before this start");
     }
-    behind.is_some()
+    Ok(behind.is_some())
 }
 
 /// Saves the positions when the store stops, so that the next start notices a log that is shorter.
@@ -456,5 +466,27 @@ impl Shard {
             }
         });
         Introduced::Whole
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pinion_runtime::sim::{self, DiskError, Failing};
+
+    #[test]
+    fn a_failed_read_of_the_positions_is_not_taken_for_their_loss() {
+        sim::run(sim::Config::new(1), |simulation| {
+            let host = simulation.driver();
+            simulation.block_on(async {
+                let data_dir = Path::new("/store");
+                fs::create_dir_all(data_dir).await.unwrap();
+                assert!(may_be_behind(data_dir, &[7]).await.unwrap());
+                begin_life(data_dir, vec![7], 1).await.unwrap();
+                assert!(!may_be_behind(data_dir, &[7]).await.unwrap());
+                host.fail_io(Failing::From(host.io_count()), DiskError::Io);
+                assert!(may_be_behind(data_dir, &[7]).await.is_err());
+            });
+        });
     }
 }
