@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::hosted::time_for_store;
 use crate::retry::{DOUBT_AFTER, Failure, Pause, Retry};
 use crate::{Error, Refusal};
+use futures_util::FutureExt as _;
 use pinion_capnp::admin;
 use pinion_capnp::{Client as Connection, ClientError, RawReply, RawRequest, RegionInfo};
 use pinion_runtime::compiled_once;
@@ -46,9 +47,13 @@ impl Cluster {
     /// A call with a timeout cannot be shared, so a busy client tells it only after a refusal.
     #[inline]
     fn must_tell_timeout(&self, connection: &Connection, retry: &Retry) -> bool {
-        self.is_confined()
-            && retry.deadline.since(now()) < HELD_MAX
+        self.may_have_to_tell_timeout(retry)
             && (self.known.was_limited.get() || connection.calls_under_way() == 0)
+    }
+
+    #[inline]
+    pub(crate) fn may_have_to_tell_timeout(&self, retry: &Retry) -> bool {
+        self.is_confined() && retry.deadline.since(now()) < HELD_MAX
     }
 
     /// The core that leads a region, if its leader is known.
@@ -88,8 +93,17 @@ impl Cluster {
         if is_write && now() >= retry.deadline {
             return Err(Failure::Again(ClientError::TimedOut(retry.timeout), Pause::Growing));
         }
-        let call = pin!(call(&connection));
-        match self.wait(entry, store, address, is_write, retry, call).await {
+        let mut call = pin!(call(&connection).fuse());
+        let mut answer = self.wait(entry, store, address, is_write, retry, call.as_mut()).await;
+        // A write that has never left is surely not done.
+        if is_write
+            && matches!(answer, Err(ClientError::TimedOut(_)))
+            && connection.withdraw_unsent()
+            && let Some(withdrawn) = call.now_or_never()
+        {
+            answer = withdrawn;
+        }
+        match answer {
             Ok(value) => {
                 entry.note_answer(store);
                 self.learn_cores(store, entry.region.id);

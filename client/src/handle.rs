@@ -3,6 +3,10 @@
 
 mod blocking;
 mod builder;
+mod lists;
+mod queue;
+mod room;
+mod serving;
 
 // The documentation of `Client` lists its methods in the order of these groups.
 mod transaction;
@@ -27,22 +31,17 @@ pub use watch::SendWatcher;
 
 use crate::{Cluster, Error, Options};
 use futures_channel::oneshot;
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::FutureExt as _;
 use pinion_capnp::ClientError;
-use pinion_runtime::{machine, spawn};
-use std::future::{Future, poll_fn};
+use pinion_runtime::spawn;
+use queue::{Job, LargeCall};
+use std::future::Future;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-
-/// Calls that wait for the client's thread at most; who makes one more waits.
-const QUEUE_MAX: usize = 1024;
-
-/// A call on its way to the client's thread.
-type Job = Box<dyn FnOnce(Cluster) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// The client of a cluster, for any thread and any executor. [`Client::builder`] connects one.
 ///
@@ -59,7 +58,7 @@ type Job = Box<dyn FnOnce(Cluster) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 #[derive(Clone)]
 pub struct Client {
     /// A caller that waits for room and is not polled again holds up no other caller.
-    queue: flume::Sender<Job>,
+    queue: Arc<queue::Sender>,
     id: u64,
 }
 
@@ -76,15 +75,15 @@ impl Client {
     }
 
     async fn start(builder: ClientBuilder) -> Result<Self, Error> {
-        let (queue, jobs) = flume::bounded(QUEUE_MAX);
+        let (queue, jobs) = queue::new(builder.options.call_timeout);
         let (ready, connected) = oneshot::channel();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()
             .name(builder.options.name.clone())
-            .spawn(move || run(builder, Jobs(jobs), ready))
+            .spawn(move || serving::run(builder, jobs, ready))
             .map_err(failed)?;
         let id = connected.await.map_err(|_| Error::Ended)??;
-        Ok(Self { queue, id })
+        Ok(Self { queue: Arc::new(queue), id })
     }
 
     /// Like [`Self::connect`], but blocks the thread.
@@ -126,20 +125,37 @@ impl Client {
         F: Future<Output = Result<T, Error>> + 'static,
         W: FnOnce(Cluster) -> F + Send + 'static,
     {
+        self.run_large(LargeCall::default(), work).await
+    }
+
+    /// Waits until a call may copy so many bytes.
+    pub(crate) async fn make_room(&self, bytes: usize) -> Result<LargeCall, Error> {
+        self.queue.make_room(bytes).await
+    }
+
+    /// Like [`Self::run`], for work that holds copies.
+    pub(crate) async fn run_large<T, F, W>(&self, copies: LargeCall, work: W) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + 'static,
+        W: FnOnce(Cluster) -> F + Send + 'static,
+    {
         let (answer, answered) = oneshot::channel();
+        let is_large: bool = copies.has_bytes();
         let job: Job = Box::new(move |cluster| {
             async move {
                 let result = catch_panic(async move { work(cluster).await }).await;
+                copies.end(result.as_ref().err());
                 // Nobody may wait for it any more.
                 let _ = answer.send(result);
             }
             .boxed_local()
         });
-        self.queue.send_async(job).await.map_err(|_| Error::Ended)?;
-        let gone = || {
-            ClientError::Closed("the client's thread ended while the call was under way".to_owned())
-        };
-        answered.await.unwrap_or_else(|_| Err(Error::Undetermined(gone())))
+        match is_large {
+            true => self.queue.send_at_once(job)?,
+            false => self.queue.send(job).await?,
+        }
+        answered.await.unwrap_or_else(|_| Err(thread_has_ended()))
     }
 
     /// Starts a task that does not count as a call, because it may wait for other calls. If the
@@ -150,12 +166,17 @@ impl Client {
     ) {
         let job: Job =
             Box::new(move |cluster| async move { drop(spawn(task(cluster))) }.boxed_local());
-        drop(self.queue.send_async(job).await);
+        drop(self.queue.send(job).await);
     }
 }
 
+fn thread_has_ended() -> Error {
+    let why = "the client's thread ended while the call was under way";
+    Error::Undetermined(ClientError::Closed(why.to_owned()))
+}
+
 /// Turns a panic of one call into its error, so that the client's thread goes on.
-fn catch_panic<T>(
+pub(crate) fn catch_panic<T>(
     call: impl Future<Output = Result<T, Error>>,
 ) -> impl Future<Output = Result<T, Error>> {
     // For the cluster's state, a panic in a caller's closure is the same as a dropped future.
@@ -174,18 +195,23 @@ fn owned(keys: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
 }
 
 /// Gives both handles a call of [`Cluster`]. Each argument has its type, how it is owned on its way
-/// to the client's thread, and how the call takes it there.
+/// to the client's thread, and how the call takes it there. A call that may be large names its bytes.
 macro_rules! handles {
     ($(#![$heading:meta])* $(
         $(#[$doc:meta])*
-        $name:ident($($argument:ident: $given:ty => $owned:expr, $lent:expr),*) -> $answer:ty;
+        $name:ident($($argument:ident: $given:ty => $owned:expr, $lent:expr),*) -> $answer:ty
+        $(, of $bytes:expr)?;
     )*) => {
         $(#[$heading])*
         impl $crate::Client {
             $($(#[$doc])*
             pub async fn $name(&self, $($argument: $given),*) -> Result<$answer, $crate::Error> {
+                let copies = None $(.or(Some(self.make_room($bytes).await?)))?;
                 let ($($argument,)*) = ($($owned,)*);
-                self.run(move |cluster| async move { cluster.$name($($lent),*).await }).await
+                let work = move |cluster: $crate::Cluster| async move {
+                    cluster.$name($($lent),*).await
+                };
+                self.run_large(copies.unwrap_or_default(), work).await
             })*
         }
 
@@ -209,63 +235,6 @@ pub(crate) use handles;
 /// The calls of a [`Client`] for a thread without an executor. [`Client::blocking`] returns it.
 #[derive(Clone, Copy)]
 pub struct Blocking<'a>(pub(crate) &'a Client);
-
-/// The thread's end of the queue. If the thread ends early, the queued calls fail.
-struct Jobs(flume::Receiver<Job>);
-
-impl Drop for Jobs {
-    fn drop(&mut self) {
-        self.0.try_iter().for_each(drop);
-    }
-}
-
-/// The client's thread: connects, then does what comes by the queue until nobody can send any more.
-fn run(builder: ClientBuilder, jobs: Jobs, ready: oneshot::Sender<Result<u64, Error>>) {
-    let calls_max = builder.options.calls_max.max(1);
-    let ready = std::rc::Rc::new(std::cell::Cell::new(Some(ready)));
-    let told = ready.clone();
-    let ended = machine::block_on(async move {
-        let Some(ready) = told.take() else { return };
-        let connected = builder.reach(|| ready.is_canceled()).await;
-        match connected {
-            Ok(cluster) => {
-                let _ = ready.send(Ok(cluster.id()));
-                serve(&cluster, jobs, calls_max).await;
-                // Locks that stay after this expire.
-                drop(cluster.finish_cleanups().await);
-            }
-            Err(error) => drop(ready.send(Err(error))),
-        }
-    });
-    if let (Err(error), Some(ready)) = (ended, ready.take()) {
-        let _ = ready.send(Err(Error::Machine(error.to_string())));
-    }
-}
-
-/// Does what comes by the queue, so many calls at the same time at most.
-async fn serve(cluster: &Cluster, jobs: Jobs, calls_max: usize) {
-    let mut jobs = jobs.0.stream();
-    let mut running = futures_util::stream::FuturesUnordered::new();
-    let mut is_open = true;
-    while is_open || !running.is_empty() {
-        poll_fn(|context| {
-            let mut progress = false;
-            while is_open && running.len() < calls_max {
-                match jobs.poll_next_unpin(context) {
-                    Poll::Ready(Some(job)) => running.push(spawn(job(cluster.clone()))),
-                    Poll::Ready(None) => is_open = false,
-                    Poll::Pending => break,
-                }
-                progress = true;
-            }
-            while let Poll::Ready(Some(())) = running.poll_next_unpin(context) {
-                progress = true;
-            }
-            if progress { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-    }
-}
 
 /// Wakes a thread that waits.
 struct Unpark {

@@ -5,12 +5,14 @@ mod batch;
 mod by_core;
 mod cursor;
 mod list;
+pub(crate) mod listed;
 mod range;
 
 pub use cursor::RawCursor;
 
 use crate::cluster::Cluster;
-use crate::windows::{Admitted, Beginning};
+use crate::retry::Retry;
+use crate::windows::Beginning;
 use crate::{ColumnFamily, Error, Remaining};
 use bytes::Bytes;
 use pinion_capnp::{ClientError, RawCall, RawReply, RawRequest};
@@ -90,29 +92,27 @@ impl Cluster {
             | RawCall::CompareAndSwap { ref key, .. }
             | RawCall::TimeToLive { ref key, .. } => {
                 let stored = Zone::Raw.stored(key);
-                self.stored_key_call(&stored, call).await
+                self.stored_key_call(&stored, call, self.retry()).await
             }
         }
     }
 
     async fn key_call(&self, key: &[u8], call: RawCall) -> Result<RawReply, Error> {
-        self.stored_key_call(&Zone::Raw.stored(key), call).await
+        self.stored_key_call(&Zone::Raw.stored(key), call, self.retry()).await
     }
 
-    async fn stored_key_call(&self, stored: &[u8], call: RawCall) -> Result<RawReply, Error> {
+    async fn stored_key_call(
+        &self,
+        stored: &[u8],
+        call: RawCall,
+        mut retry: Retry,
+    ) -> Result<RawReply, Error> {
         let mut request = RawRequest::new(call);
-        let mut retry = self.retry();
         let beginning = if request.call.is_write() { Beginning::Write } else { Beginning::Get };
-        // A store forwards no more than its connections bring, and lists would pass the waiters.
-        let is_forwarded = self.known.dialer.home.is_some();
         loop {
             let outcome = match self.locate(stored).await {
                 Ok(entry) => {
-                    let admitted = if is_forwarded {
-                        Admitted::default()
-                    } else {
-                        self.admit(&entry, beginning, &retry).await?
-                    };
+                    let admitted = self.admit_raw(&entry, beginning, &retry).await?;
                     let outcome = self.try_raw(&entry, &mut request, &retry).await;
                     outcome.inspect(|_| admitted.answer(retry.time()))
                 }

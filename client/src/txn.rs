@@ -151,7 +151,7 @@ handles! {
     /// assert_eq!(again.unwrap_err().kind(), ErrorKind::ConditionFailed);
     /// # Ok(()) });
     /// ```
-    atomic_write(changes: Changes => changes, changes) -> Timestamp;
+    atomic_write(changes: Changes => changes, changes) -> Timestamp, of changes.size_bytes();
     /// Deletes the transactional keys from `start` to before `end`, and returns how many there
     /// were. An empty `end` is the end of all keys.
     ///
@@ -272,6 +272,14 @@ impl Changes {
     pub fn compute(mut self, key: &[u8], operation: Operation) -> Self {
         self.0.push(Edit::Computed(Key::new(key), operation, None));
         self
+    }
+
+    fn size_bytes(&self) -> usize {
+        let bytes = |edit: &Edit| match edit {
+            Edit::Given(it) => it.key.stored().len() + value_len(&it.change),
+            Edit::Computed(key, operation, _) => key.stored().len() + operation.byte_len(),
+        };
+        self.0.iter().map(bytes).sum()
     }
 
     /// The changes if all are given; otherwise they are the error.

@@ -31,6 +31,8 @@ pub(crate) enum Beginning {
     /// A raw read. Unlike a snapshot's, it waits for no lock.
     Get,
     Read,
+    /// A raw scan's call to a region. It may take far longer than a get.
+    Scan,
     Write,
     /// The first read of a transaction. Its window also counts the commits.
     Transaction,
@@ -56,9 +58,36 @@ impl Cluster {
         Admitted(Some((window, started, Beginning::Transaction)))
     }
 
+    /// Admits calls for as long as a core's window has room.
+    pub(crate) fn admit_at_once(
+        &self,
+        core: (StoreId, CoreId),
+        beginning: Beginning,
+    ) -> impl Iterator<Item = Admitted> {
+        let window: Rc<Window> = self.window(core, beginning);
+        std::iter::from_fn(move || {
+            let started: Started = window.try_start()?;
+            Some(Admitted(Some((window.clone(), started, beginning))))
+        })
+    }
+
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {
         let name = (store, core, Scope::lane(), beginning);
         self.pool.windows.0.borrow_mut().entry(name).or_default().clone()
+    }
+
+    /// Like [`Self::admit`], for a raw call. A store forwards no more than its connections bring,
+    /// and its lists would pass the waiters, so its calls wait in no window.
+    pub(crate) async fn admit_raw(
+        &self,
+        entry: &Entry,
+        beginning: Beginning,
+        retry: &Retry,
+    ) -> Result<Admitted, Error> {
+        match self.known.dialer.home {
+            Some(_) => Ok(Admitted::default()),
+            None => self.admit(entry, beginning, retry).await,
+        }
     }
 
     /// Waits until a region's leader has room for new work.

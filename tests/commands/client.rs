@@ -2,6 +2,7 @@
 //! from tokio.
 
 mod examples;
+mod lists;
 mod ranges;
 #[path = "../released/mod.rs"]
 mod released;

@@ -253,6 +253,13 @@ impl Client {
         self.handle.0.calls_under_way()
     }
 
+    /// Fails the calls for keys that wait behind a full socket, with an error which says that they
+    /// are not done. Returns whether there were any.
+    #[doc(hidden)]
+    pub fn withdraw_unsent(&self) -> bool {
+        self.handle.0.withdraw_unsent()
+    }
+
     /// Makes a call of the interface `Admin`.
     pub async fn ask<C: Method<Admin>>(&self, call: &C) -> Result<C::Answer, ClientError> {
         let reply = self.wait(begin(&self.handle.0, self.admin, call)?).await?;

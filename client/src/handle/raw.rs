@@ -1,13 +1,16 @@
 //! The calls of [`Client`](super::Client) for raw keys.
 
-use super::handles;
-use crate::{Atomicity, ColumnFamily, Operations, Page, Remaining, Results, Scan};
+use super::queue::SMALL_BYTES_MAX;
+use super::{Blocking, Client, block_on, handles};
+use crate::{
+    Atomicity, ColumnFamily, Error, OperationKind, Operations, Page, Remaining, Results, Scan,
+};
 use bytes::Bytes;
+use pinion_capnp::{Operation, RawReply};
 use std::time::Duration;
 
-handles! {
-    //! # Raw keys
-
+/// # Raw keys
+impl Client {
     /// Returns the value of a raw key, or `None` if the key is absent or has expired.
     ///
     /// The read sees every write that was acknowledged before it began.
@@ -25,7 +28,10 @@ handles! {
     /// assert_eq!(client.get(ColumnFamily::Default, b"farewell").await?, None);
     /// # Ok(()) });
     /// ```
-    get(family: ColumnFamily => family, family, key: &[u8] => key.to_vec(), &key) -> Option<Bytes>;
+    pub async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.operate(Operation { family, key, kind: OperationKind::Get }).await
+    }
+
     /// Stores `value` under a raw key, and returns once a majority of its replicas has synced it.
     ///
     /// With a `ttl` the key expires after that time. Without one it stays, even if its earlier
@@ -52,12 +58,17 @@ handles! {
     /// assert_eq!(refused.unwrap_err().kind(), ErrorKind::InvalidArgument);
     /// # Ok(()) });
     /// ```
-    put(
-        family: ColumnFamily => family, family,
-        key: &[u8] => key.to_vec(), &key,
-        value: &[u8] => value.to_vec(), &value,
-        ttl: Option<Duration> => ttl, ttl
-    ) -> ();
+    pub async fn put(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        value: &[u8],
+        ttl: Option<Duration>,
+    ) -> Result<(), Error> {
+        let kind = OperationKind::Put { value, ttl };
+        self.operate(Operation { family, key, kind }).await.map(drop)
+    }
+
     /// Deletes a raw key, and returns once that is durable. An absent key is no error.
     ///
     /// # Errors
@@ -73,7 +84,55 @@ handles! {
     /// assert_eq!(client.get(ColumnFamily::Default, b"session/7").await?, None);
     /// # Ok(()) });
     /// ```
-    delete(family: ColumnFamily => family, family, key: &[u8] => key.to_vec(), &key) -> ();
+    pub async fn delete(&self, family: ColumnFamily, key: &[u8]) -> Result<(), Error> {
+        self.operate(Operation { family, key, kind: OperationKind::Delete }).await.map(drop)
+    }
+
+    async fn operate(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
+        if operation.size_bytes() > SMALL_BYTES_MAX {
+            return Box::pin(self.operate_alone(operation)).await;
+        }
+        self.queue.enlist(operation).await?.await.map_err(|error| *error)
+    }
+
+    async fn operate_alone(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
+        let copies = self.make_room(operation.size_bytes()).await?;
+        let call = operation.to_call();
+        match self.run_large(copies, async move |cluster| cluster.call(call).await).await? {
+            RawReply::Value(value) => Ok(value),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// # Raw keys
+impl Blocking<'_> {
+    /// Like [`Client::get`], but blocks the thread.
+    #[inline]
+    pub fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        block_on(self.0.get(family, key))
+    }
+
+    /// Like [`Client::put`], but blocks the thread.
+    #[inline]
+    pub fn put(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        value: &[u8],
+        ttl: Option<Duration>,
+    ) -> Result<(), Error> {
+        block_on(self.0.put(family, key, value, ttl))
+    }
+
+    /// Like [`Client::delete`], but blocks the thread.
+    #[inline]
+    pub fn delete(&self, family: ColumnFamily, key: &[u8]) -> Result<(), Error> {
+        block_on(self.0.delete(family, key))
+    }
+}
+
+handles! {
     /// Stores `value` under a raw key if its present value is `expected`, where `None` means
     /// absent. Returns whether it did, and the value that it found.
     ///
@@ -98,7 +157,7 @@ handles! {
         expected: Option<&[u8]> => expected.map(<[u8]>::to_vec), expected.as_deref(),
         value: &[u8] => value.to_vec(), &value,
         ttl: Option<Duration> => ttl, ttl
-    ) -> (bool, Option<Bytes>);
+    ) -> (bool, Option<Bytes>), of value.len() + expected.map_or(0, <[u8]>::len);
     /// Returns the time until a raw key expires.
     ///
     /// # Errors
@@ -149,13 +208,13 @@ handles! {
     /// assert_eq!(results.at(2), OperationResult::NotFound);
     /// # Ok(()) });
     /// ```
-    batch(operations: Operations => operations, operations) -> Results;
+    batch(operations: Operations => operations, operations) -> Results, of operations.size_bytes();
     /// Like [`batch`](Self::batch), with a choice of what is atomic. With [`Atomicity::Whole`],
     /// writes to several regions fail with [`SeveralRegions`](crate::ErrorKind::SeveralRegions).
     run_batch(
         operations: Operations => operations, operations,
         atomicity: Atomicity => atomicity, atomicity
-    ) -> Results;
+    ) -> Results, of operations.size_bytes();
     /// Reads raw keys of any regions, and returns a result for each, in their order.
     ///
     /// # Errors
@@ -198,7 +257,7 @@ handles! {
     /// assert_eq!(client.get(ColumnFamily::Default, b"point/y").await?.unwrap(), "4");
     /// # Ok(()) });
     /// ```
-    batch_put(operations: Operations => operations, operations) -> ();
+    batch_put(operations: Operations => operations, operations) -> (), of operations.size_bytes();
     /// Deletes raw keys of one region atomically, and returns once that is durable.
     ///
     /// # Errors
@@ -218,7 +277,7 @@ handles! {
     batch_delete(
         family: ColumnFamily => family, family,
         keys: &[Vec<u8>] => keys.to_vec(), &keys
-    ) -> ();
+    ) -> (), of keys.iter().map(Vec::len).sum();
 }
 
 handles! {

@@ -90,6 +90,13 @@ struct List {
 }
 
 impl Cluster {
+    /// Whether so many operations for a region's core should have a call to themselves. In a store
+    /// of many cores, a few share more in a list for all cores.
+    pub(crate) fn is_worth_a_call(&self, entry: &Entry, operations: usize) -> bool {
+        operations > CALLS_PER_CORE_MAX
+            || (operations > 1 && self.place_among_cores(entry).is_none())
+    }
+
     /// `None` if the region's leader is unknown, or its store has few cores.
     pub(crate) fn place_among_cores(&self, entry: &Entry) -> Option<Place> {
         let (id, stores) = (entry.leader()?, self.known.stores.borrow());

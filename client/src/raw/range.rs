@@ -4,6 +4,7 @@ use crate::cluster::Cluster;
 use crate::holding::NextRegion;
 use crate::raw::mismatch;
 use crate::retry::Failure;
+use crate::windows::{Admitted, Beginning};
 use crate::{ClientError, ColumnFamily, Error, Page, Refusal, Scan};
 use pinion_capnp::txn::Place;
 use pinion_capnp::{RawCall, RawReply, RawRequest};
@@ -100,7 +101,11 @@ impl Cluster {
             ..scan.clone()
         };
         let mut request = RawRequest::new(RawCall::Scan(part));
-        match self.try_raw(&entry, &mut request, retry).await? {
+        let admitted: Admitted =
+            self.admit_raw(&entry, Beginning::Scan, retry).await.map_err(Failure::Final)?;
+        let reply: RawReply = self.try_raw(&entry, &mut request, retry).await?;
+        admitted.answer(retry.time());
+        match reply {
             RawReply::Page(page) => Ok((entry.region.clone(), page)),
             other => Err(Failure::Final(mismatch(&other))),
         }

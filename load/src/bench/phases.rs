@@ -169,7 +169,7 @@ impl Bench {
     /// The fields of a summary that describe the cluster.
     pub(super) async fn describe_cluster(&self) -> anyhow::Result<Vec<(&'static str, Value)>> {
         let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
-        let cluster = or_signal(stores::describe_cluster(&self.cluster)).await;
+        let cluster = or_signal(Box::pin(stores::describe_cluster(&self.cluster))).await;
         Ok(vec![("stores", stores), ("cluster", cluster.context(NOT_MEASURED)?)])
     }
 

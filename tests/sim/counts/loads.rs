@@ -5,7 +5,7 @@ use super::offered::{Operation, Outcome, is_overload};
 use pinion_capnp::client::{Client, ClientError};
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::hosted::{Begin, Step};
-use pinion_client::{Cluster, Operations, Refusal, Transaction, TxnOptions, TxnRefusal};
+use pinion_client::{Cluster, Operations, Refusal, Scan, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{random_u64, sleep};
 use pinion_txn::{Change, Key, Mutation};
@@ -59,6 +59,15 @@ pub(super) fn routed_cold_get(client: &Cluster) -> Operation {
     operation(move |time| {
         let client = client.with_timeout(time);
         async move { Outcome::of(&client.get(FAMILY, &cold_key()).await, time) }
+    })
+}
+
+pub(super) fn routed_scan(client: &Cluster) -> Operation {
+    let client = client.clone();
+    operation(move |time| {
+        let client = client.with_timeout(time);
+        let scan = Scan { start: cold_key(), limit: 20, ..Scan::default() };
+        async move { Outcome::of(&client.scan(scan).await, time) }
     })
 }
 

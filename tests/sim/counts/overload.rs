@@ -86,6 +86,15 @@ fn puts() {
     });
 }
 
+#[test]
+fn scans() {
+    Bed::run(1, Zone::Raw, 1, async |bed| {
+        loads::fill_tables(bed).await;
+        slow_down(bed);
+        check_overload("routed scans", &loads::routed_scan(&bed.ours[0]), 64).await;
+    });
+}
+
 /// After the stall, the store has a backlog of puts whose callers have gone.
 #[test]
 fn puts_succeed_again_after_a_stall_during_an_overload() {

@@ -85,15 +85,7 @@ impl RegionOperations {
     }
 
     pub(crate) fn call(&self, index: usize) -> RawCall {
-        let Operation { family, key, kind } = self.operations.at(index);
-        let key = key.to_vec();
-        match kind {
-            OperationKind::Get => RawCall::Get { family, key },
-            OperationKind::Delete => RawCall::Delete { family, key },
-            OperationKind::Put { value, ttl } => {
-                RawCall::Put { family, key, value: value.to_vec(), ttl }
-            }
-        }
+        self.operations.at(index).to_call()
     }
 }
 

@@ -1,5 +1,6 @@
 //! A batch's operations in one piece of memory: two allocations for the whole list.
 
+use crate::RawCall;
 use pinion_types::ColumnFamily;
 use std::fmt;
 use std::time::Duration;
@@ -22,6 +23,20 @@ impl Operation<'_> {
     pub fn size_bytes(&self) -> usize {
         let value = if let OperationKind::Put { value, .. } = self.kind { value } else { &[] };
         self.key.len() + value.len()
+    }
+
+    /// Copies it to a call of its own.
+    #[doc(hidden)]
+    pub fn to_call(self) -> RawCall {
+        let Self { family, key, kind } = self;
+        let key = key.to_vec();
+        match kind {
+            OperationKind::Get => RawCall::Get { family, key },
+            OperationKind::Delete => RawCall::Delete { family, key },
+            OperationKind::Put { value, ttl } => {
+                RawCall::Put { family, key, value: value.to_vec(), ttl }
+            }
+        }
     }
 }
 

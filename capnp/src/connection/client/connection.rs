@@ -4,14 +4,16 @@
 //! callers together.
 
 mod budgets;
+mod outbox;
 mod pipeline;
 
 pub(super) use budgets::ReadKind;
 
 use self::budgets::Budgets;
+use self::outbox::Outbox;
 use super::groups::{Group, Kind, split_reply};
 use super::{ClientError, SharingBackoff};
-use crate::connection::frame::{MessageReader, ReceiveBuffer, SendBuffer};
+use crate::connection::frame::{MessageReader, ReceiveBuffer};
 use crate::connection::methods::RAW;
 use crate::connection::rpc;
 use crate::convert::DecodeError;
@@ -72,7 +74,7 @@ pub(super) struct Shared(RefCell<State>);
 
 #[derive(Default)]
 struct State {
-    send: SendBuffer,
+    outbox: Outbox,
     questions: Vec<Question>,
     free: Vec<u32>,
     task: Option<Waker>,
@@ -125,7 +127,7 @@ impl Shared {
         if let Some(mark) = mark {
             bootstrap.init_deprecated_object_id().set_as::<capnp::data::Owned>(mark)?;
         }
-        state.push(&builder);
+        state.push(builder);
         Ok(Pending { shared: self.clone(), id })
     }
 
@@ -146,7 +148,7 @@ impl Shared {
         }
         // A get that overtook the cleanup of its key would meet the lock.
         state.send_group(Kind::Cleanups);
-        state.push(&call_message(id, capability, target, words, write));
+        state.push(call_message(id, capability, target, words, write));
         Ok(Pending { shared: self.clone(), id })
     }
 
@@ -207,7 +209,7 @@ impl Shared {
         let mut release = builder.init_root::<message::Builder<'_>>().init_release();
         release.set_id(capability);
         release.set_reference_count(1);
-        self.0.borrow_mut().push(&builder);
+        self.0.borrow_mut().push(builder);
     }
 
     /// Lets the connection's task end once everything is sent.
@@ -270,7 +272,7 @@ impl State {
             [id] => {
                 group.questions.clear();
                 let (sent, message) = group.take_lone(id);
-                self.send.push(&message);
+                self.outbox.push(message);
                 match &mut self.questions[id as usize] {
                     Question::Waiting { target, .. } => *target = Some(sent),
                     _ => self.finish(id),
@@ -280,7 +282,7 @@ impl State {
                 let parts = group.questions.drain(..).collect();
                 let id = self.free_question();
                 let (target, message) = self.groups[kind as usize].take_shared(id, kind);
-                self.send.push(&message);
+                self.outbox.push(message);
                 self.questions[id as usize] = Question::Shared { target, kind, parts };
             }
         }
@@ -311,8 +313,8 @@ impl State {
         }
     }
 
-    fn push(&mut self, builder: &capnp::message::Builder<capnp::message::HeapAllocator>) {
-        self.send.push(builder);
+    fn push(&mut self, message: Message) {
+        self.outbox.push(message);
         self.wake();
     }
 
@@ -328,11 +330,12 @@ impl State {
         finish.set_question_id(id);
         finish.set_release_result_caps(false);
         finish.set_require_early_cancellation_workaround(false);
-        self.push(&builder);
+        self.push(builder);
     }
 
     /// Answers every question that waits, and every one to come.
     fn close(&mut self, error: &ClientError) {
+        self.withdraw_unsent(&ClientError::Overloaded(format!("the call was not sent: {error}")));
         self.closed = Some(error.clone());
         self.budgets.abandon_all();
         for question in &mut self.questions {
@@ -563,18 +566,18 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let mut turn_bytes = 0;
     loop {
-        while state.send.len() > 0 {
-            match Pin::new(&mut *stream).poll_write(context, state.send.pending()) {
+        while !state.outbox.is_empty() {
+            match Pin::new(&mut *stream).poll_write(context, state.outbox.pending()) {
                 Poll::Pending => break,
                 Poll::Ready(Ok(0)) => {
                     return Poll::Ready(Err(ClientError::Closed("the server left".into())));
                 }
-                Poll::Ready(Ok(count)) => state.send.taken(count),
+                Poll::Ready(Ok(count)) => state.outbox.taken(count),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
             }
         }
         if state.ending
-            && state.send.len() == 0
+            && state.outbox.is_empty()
             && let Poll::Ready(flushed) = Pin::new(&mut *stream).poll_flush(context)
         {
             return Poll::Ready(flushed.map_err(ClientError::from));

@@ -8,7 +8,7 @@
 use super::connection::{Reply, Target, call_message};
 use super::{ClientError, answer, raw_target, read_results, target_of};
 use crate::calls::raw::request::{method_of, request_words, write_request};
-use crate::calls::raw::{Each, EachAnswer, Progress};
+use crate::calls::raw::{Each, EachAnswer, Progress, RegionOperations};
 use crate::calls::txn::{CommandResult, Commands, SharedCommand, TxnKv};
 use crate::connection::methods::{RAW, RAW_EACH};
 use crate::interface::{Call, MESSAGE_WORDS, Message, Method};
@@ -29,6 +29,14 @@ pub(super) const ANY_PARTS: RangeInclusive<usize> = 1..=PARTS_MAX;
 
 pub(super) const EACH: Target =
     Target { interface: RAW, method: RAW_EACH, read: read_results::<EachAnswer> };
+
+impl Each {
+    /// A call whose operations have different callers.
+    #[doc(hidden)]
+    pub fn of_callers(operations: RegionOperations) -> Self {
+        Self { operations, is_batch: false, patience: PATIENCE }
+    }
+}
 
 /// Only calls of the same kind share a call, because the kinds take different times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -109,7 +109,7 @@ impl State {
             (Some(pinion), _) if self.budgets.limit != limit && kind != ReadKind::Small => {
                 let id = self.ask(Some(BOUND_ANSWERS))?;
                 self.questions[id as usize] = Question::Abandoned;
-                self.push(&call_message(id, pinion, BOUND_ANSWERS, NOTE_WORDS, |params| {
+                self.push(call_message(id, pinion, BOUND_ANSWERS, NOTE_WORDS, |params| {
                     params.init_as::<bound_answers_params::Builder<'_>>().set_bytes_max(limit);
                 }));
                 self.budgets.limit = limit;

@@ -24,7 +24,7 @@ impl Pending {
         promised.set_question_id(self.id);
         promised.init_transform(1).get(0).set_get_pointer_field(0);
         write(call.init_params().get_content());
-        state.push(&builder);
+        state.push(builder);
         Ok(Self { shared: self.shared.clone(), id })
     }
 
@@ -39,7 +39,7 @@ impl Pending {
                 finish.set_release_result_caps(true);
                 let mut state = self.shared.0.borrow_mut();
                 state.questions[self.id as usize] = Question::Abandoned;
-                state.push(&builder);
+                state.push(builder);
             }
             Err(_) => {}
         }

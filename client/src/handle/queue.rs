@@ -1,0 +1,296 @@
+//! The queue from the callers to the client's thread (decision 0105).
+//!
+//! A get, a delete or a small put joins the list at the end of the queue, and only a caller that
+//! finds the thread asleep wakes it. Any other call is a job. Calls start in the order of the queue.
+
+#![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
+
+use super::lists::{Answer, List};
+use super::room::{Room, Ticket};
+use crate::{Cluster, Error};
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::Operation;
+use pinion_runtime::{now, sleep};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+/// A call with more bytes is large. `Options::calls_max` bounds the bytes of the others.
+pub(super) const SMALL_BYTES_MAX: usize = 8 << 10;
+/// Bytes of the queue.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+/// Bytes that a job counts with in the queue, and that an operation of a list does besides its own.
+const JOB_BYTES: usize = 4 << 10;
+const OPERATION_BYTES: usize = 128;
+/// Bytes of the large calls that are queued or under way.
+const LARGE_BYTES_MAX: usize = 64 << 20;
+/// How long a woken waiter that is not polled can hold up the next ones.
+const TICK: Duration = Duration::from_millis(10);
+
+/// A call on its way to the client's thread.
+pub(super) type Job = Box<dyn FnOnce(Cluster) -> LocalBoxFuture<'static, ()> + Send>;
+
+pub(super) enum Item {
+    /// A job, and the bytes that it has taken in the queue.
+    Job(Job, usize),
+    List(List),
+}
+
+/// The callers' end. The queue closes when it is dropped.
+pub(super) struct Sender(Arc<Queue>);
+
+/// The thread's end. If the thread ends early, the queued calls fail.
+pub(super) struct Receiver(Arc<Queue>);
+
+/// The bytes of a large call, until this is dropped. By default there are none.
+#[derive(Default)]
+pub(crate) struct LargeCall(Option<(Arc<Queue>, usize)>);
+
+struct Queue {
+    state: Mutex<State>,
+    call_timeout: Duration,
+}
+
+struct State {
+    items: VecDeque<Item>,
+    /// One for each [`Bound`].
+    rooms: [Room; 2],
+    /// The thread, while it waits for an item, and while it waits for a room to have waiters.
+    taker: Option<Waker>,
+    ticker: Option<Waker>,
+    /// Whether one of the ends is gone.
+    is_closed: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Bound {
+    Queued,
+    Large,
+}
+
+/// A caller that asks for room. Dropping it leaves the line.
+struct Entering<'a> {
+    queue: &'a Queue,
+    bound: Bound,
+    bytes: usize,
+    ticket: Option<Ticket>,
+}
+
+pub(super) fn new(call_timeout: Duration) -> (Sender, Receiver) {
+    let state = Mutex::new(State {
+        items: VecDeque::new(),
+        rooms: [QUEUED_BYTES_MAX, LARGE_BYTES_MAX].map(Room::new),
+        taker: None,
+        ticker: None,
+        is_closed: false,
+    });
+    let queue: Arc<Queue> = Arc::new(Queue { state, call_timeout });
+    (Sender(queue.clone()), Receiver(queue))
+}
+
+impl Sender {
+    pub(super) async fn send(&self, job: Job) -> Result<(), Error> {
+        let mut entering = Entering::new(&self.0, Bound::Queued, JOB_BYTES);
+        let mut job: Option<Item> = Some(Item::Job(job, JOB_BYTES));
+        poll_fn(|context| {
+            let mut state = ready!(entering.poll(context))?;
+            state.items.extend(job.take());
+            wake_taker(state);
+            Poll::Ready(Ok(()))
+        })
+        .await
+    }
+
+    /// Queues the job of a [`LargeCall`]. If it waited, a caller that is not polled again would keep
+    /// its bytes for ever.
+    pub(super) fn send_at_once(&self, job: Job) -> Result<(), Error> {
+        let mut state = self.0.lock();
+        if state.is_closed {
+            drop(state);
+            return Err(Error::Ended);
+        }
+        state.items.push_back(Item::Job(job, 0));
+        wake_taker(state);
+        Ok(())
+    }
+
+    /// Copies a small operation to a list.
+    pub(super) async fn enlist(&self, operation: Operation<'_>) -> Result<Answer, Error> {
+        let bytes: usize = operation.size_bytes() + OPERATION_BYTES;
+        let mut entering = Entering::new(&self.0, Bound::Queued, bytes);
+        poll_fn(|context| {
+            let mut state = ready!(entering.poll(context))?;
+            let answer: Answer = state.enlist(operation);
+            wake_taker(state);
+            Poll::Ready(Ok(answer))
+        })
+        .await
+    }
+
+    /// Waits until a call may copy so many bytes.
+    pub(super) async fn make_room(&self, bytes: usize) -> Result<LargeCall, Error> {
+        if bytes <= SMALL_BYTES_MAX {
+            return Ok(LargeCall::default());
+        }
+        let mut entering = Entering::new(&self.0, Bound::Large, bytes);
+        poll_fn(|context| entering.poll(context).map_ok(drop)).await?;
+        Ok(LargeCall(Some((self.0.clone(), bytes))))
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        wake_taker(state);
+    }
+}
+
+impl Receiver {
+    /// `None` once the queue is closed and empty.
+    pub(super) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Item>> {
+        self.0.change(|state, woken| {
+            let bytes: usize = match state.items.front() {
+                Some(Item::Job(_, bytes)) => *bytes,
+                Some(Item::List(list)) => list.size_bytes() + list.len() * OPERATION_BYTES,
+                None if state.is_closed => 0,
+                None => {
+                    state.taker.get_or_insert_with(|| context.waker().clone());
+                    return Poll::Pending;
+                }
+            };
+            state.rooms[Bound::Queued as usize].release(bytes, woken);
+            Poll::Ready(state.items.pop_front())
+        })
+    }
+
+    /// Keeps the lines moving, and ends the waits for a cluster that takes no large call.
+    pub(super) async fn look_after_waiters(&self) -> Infallible {
+        // The calls that time out first make room, so that some for other stores can succeed.
+        let patience: Duration = self.0.call_timeout.saturating_add(self.0.call_timeout / 4);
+        loop {
+            poll_fn(|context| {
+                let mut state = self.0.lock();
+                if state.rooms.iter().any(Room::has_waiters) {
+                    return Poll::Ready(());
+                }
+                state.ticker.get_or_insert_with(|| context.waker().clone());
+                Poll::Pending
+            })
+            .await;
+            sleep(TICK).await;
+            self.0.change(|State { rooms: [queued, large], .. }, woken| {
+                large.refuse_after(now(), patience, woken);
+                large.tick(woken);
+                queued.tick(woken);
+            });
+        }
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        let items: VecDeque<Item> = self.0.change(|state, woken| {
+            state.is_closed = true;
+            for room in &mut state.rooms {
+                room.refuse_all(woken);
+            }
+            std::mem::take(&mut state.items)
+        });
+        drop(items);
+    }
+}
+
+impl LargeCall {
+    pub(super) fn has_bytes(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(super) fn end(self, error: Option<&Error>) {
+        let is_late =
+            |error: &Error| error.is_undetermined() || matches!(error, Error::TimedOut { .. });
+        if !error.is_some_and(is_late)
+            && let Some((queue, _)) = &self.0
+        {
+            queue.lock().rooms[Bound::Large as usize].note_answer();
+        }
+    }
+}
+
+impl Drop for LargeCall {
+    fn drop(&mut self) {
+        if let Some((queue, bytes)) = &self.0 {
+            queue.change(|state, woken| state.rooms[Bound::Large as usize].release(*bytes, woken));
+        }
+    }
+}
+
+impl Queue {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Wakes callers only after the change: a waker may run any code.
+    fn change<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Waker>) -> T) -> T {
+        let mut woken: Vec<Waker> = Vec::new();
+        let result: T = change(&mut self.lock(), &mut woken);
+        woken.into_iter().for_each(Waker::wake);
+        result
+    }
+}
+
+impl State {
+    fn enlist(&mut self, operation: Operation<'_>) -> Answer {
+        if let Some(Item::List(list)) = self.items.back_mut()
+            && list.takes(operation)
+        {
+            return list.push(operation);
+        }
+        let mut list = List::default();
+        let answer: Answer = list.push(operation);
+        self.items.push_back(Item::List(list));
+        answer
+    }
+}
+
+impl<'a> Entering<'a> {
+    fn new(queue: &'a Queue, bound: Bound, bytes: usize) -> Self {
+        Self { queue, bound, bytes, ticket: None }
+    }
+
+    fn poll(&mut self, context: &Context<'_>) -> Poll<Result<MutexGuard<'a, State>, Error>> {
+        let mut state = self.queue.lock();
+        if state.is_closed {
+            return Poll::Ready(Err(Error::Ended));
+        }
+        let room: &mut Room = &mut state.rooms[self.bound as usize];
+        match room.poll_enter(self.bytes, &mut self.ticket, context.waker()) {
+            Poll::Ready(true) => Poll::Ready(Ok(state)),
+            Poll::Ready(false) => Poll::Ready(Err(Error::timed_out(self.queue.call_timeout))),
+            Poll::Pending => {
+                let ticker: Option<Waker> = state.ticker.take();
+                drop(state);
+                ticker.into_iter().for_each(Waker::wake);
+                Poll::Pending
+            }
+        }
+    }
+}
+
+impl Drop for Entering<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            let waker: Option<Waker> = self.queue.lock().rooms[self.bound as usize].leave(ticket);
+            drop(waker);
+        }
+    }
+}
+
+fn wake_taker(mut state: MutexGuard<'_, State>) {
+    let taker: Option<Waker> = state.taker.take();
+    drop(state);
+    taker.into_iter().for_each(Waker::wake);
+}
