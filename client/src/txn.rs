@@ -315,6 +315,7 @@ impl Cluster {
             start_ts,
             begun: pinion_runtime::now(),
             patience: Patience::default(),
+            has_next_try: false,
             leasing: leased::Leasing::default(),
             snapshot,
             options,
@@ -418,6 +419,8 @@ pub struct Transaction {
     start_ts: Timestamp,
     begun: pinion_runtime::Instant,
     patience: Patience,
+    /// Whether it surely runs again if it gives way.
+    has_next_try: bool,
     leasing: leased::Leasing,
     snapshot: Snapshot,
     options: TxnOptions,

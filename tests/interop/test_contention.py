@@ -65,6 +65,7 @@ def test_a_restart_that_gives_way_keeps_its_keys(client, keys):
     def copy(transaction):
         tries.append(is_locked(first))
         transaction.put(second, transaction.get(first) + (transaction.get(second) or b""))
+        transaction.put(first, "copy")
         has_read.set()
 
     with ThreadPoolExecutor(1) as pool:

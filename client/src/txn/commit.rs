@@ -77,6 +77,8 @@ struct Committing<'a> {
     reads_to_validate: Option<Box<Seen>>,
     /// A key whose prewrite a quota has refused.
     over_quota: Option<Box<Key>>,
+    /// The last lock that was in its way.
+    waited_for: Option<Box<LockInfo>>,
 }
 
 /// The answer to a prewrite.
@@ -114,6 +116,9 @@ impl Transaction {
         }
         if self.concerns_leases() {
             return self.commit_with_leases().await;
+        }
+        if !self.snapshot.cluster().known.lines.is_empty() {
+            self.join_lines().await?;
         }
         let locked = match self.reads_slowly() {
             true => self.prepare_commit().await?,
@@ -204,6 +209,7 @@ impl<'a> Committing<'a> {
             may_have_locks,
             reads_to_validate: None,
             over_quota: None,
+            waited_for: None,
         }
     }
 
@@ -610,7 +616,7 @@ impl<'a> Committing<'a> {
 }
 
 /// The key for which a prewrite was refused, and which is therefore not locked.
-fn refused_key(refusal: &TxnRefusal) -> Option<Key> {
+pub(super) fn refused_key(refusal: &TxnRefusal) -> Option<Key> {
     match refusal {
         TxnRefusal::ConditionFailed(key)
         | TxnRefusal::RefreshFailed(key)

@@ -35,6 +35,10 @@ impl Lines {
         self.0.borrow().contains_key(key)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+
     pub(super) fn enter(&self, key: &Key) -> Place<'_> {
         let new =
             || Rc::new(Line { at_store: AnswerRoom::new(AT_STORE_MAX), moved: Cell::new(now()) });

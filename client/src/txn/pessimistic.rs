@@ -200,7 +200,7 @@ impl Transaction {
         if let Err(error) = self.lock_and_move(keys.clone()).await {
             self.locking.end(&error);
             // The next try would otherwise ask for these keys out of order again.
-            self.footprint.borrow_mut().awaited = keys;
+            self.footprint.borrow_mut().awaited.extend(keys);
             return Err(error);
         }
         self.locking.promise(keys);

@@ -1,7 +1,7 @@
 //! Finds out whether what a transaction has read is still the same at a later timestamp. If so,
 //! nobody changes it at or below that timestamp any more.
 
-use super::commit::KEYS_AT_ONCE_MAX;
+use super::commit::{KEYS_AT_ONCE_MAX, refused_key};
 use super::{Seen, Transaction, is_alive};
 use crate::Error;
 use crate::cache::Entry;
@@ -94,7 +94,11 @@ impl<'a> Refresh<'a> {
                         continue;
                     }
                     Ok(Err(TxnRefusal::Locked(lock))) if self.get_past(&lock, retry).await? => {}
-                    Ok(Err(refusal)) => return Ok(Err(refusal)),
+                    Ok(Err(refusal)) => {
+                        let changed = refused_key(&refusal).filter(|key| keys.contains(key));
+                        self.transaction.footprint.borrow_mut().awaited.extend(changed);
+                        return Ok(Err(refusal));
+                    }
                     Err(failure) => failed = Some(failure),
                 }
                 left.keys.extend(keys);

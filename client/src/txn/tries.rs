@@ -1,7 +1,8 @@
 //! Running a transaction until it commits.
 //!
 //! The first try is optimistic. Each later one first waits in line for the keys that the earlier
-//! ones have used, in their order, so it cannot lose them to others again.
+//! ones have used, in their order, so it cannot lose them to others again. The second try leaves
+//! out those that were only read: all transactions may share such a key, and would run one by one.
 
 use super::limits::KEYS_MAX;
 use super::pessimistic::unasked;
@@ -13,6 +14,7 @@ use pinion_txn::Key;
 use pinion_txn::lease::record::has_form;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::collections::BTreeSet;
+use std::mem::take;
 
 /// Bytes of the keys that a try takes from the ranges of the one before, at most.
 const RANGE_KEY_BYTES_MAX: usize = 2 << 20;
@@ -26,9 +28,11 @@ pub struct Footprint {
     /// The start of the first try.
     first_ts: Option<Timestamp>,
     keys: BTreeSet<Key>,
+    /// The keys that the first try has only read, until the second has failed too.
+    only_read: BTreeSet<Key>,
     /// The keys that the commit of the present try has taken from its transaction.
     pub(super) of_commit: Vec<Key>,
-    /// The keys that the present try has failed to lock.
+    /// The keys that the present try has failed to lock, or has found changed.
     pub(super) awaited: Vec<Key>,
     /// The ranges that the last try has scanned, if it was serializable.
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
@@ -39,7 +43,8 @@ pub struct Footprint {
 impl Footprint {
     /// Bytes of its keys and ranges.
     pub fn byte_len(&self) -> usize {
-        let keys = self.keys.iter().map(|key| size_of::<Key>() + key.stored().len());
+        let keys = self.keys.iter().chain(&self.only_read);
+        let keys = keys.map(|key| size_of::<Key>() + key.stored().len());
         keys.chain(self.ranges.iter().map(|(start, end)| start.len() + end.len())).sum()
     }
 
@@ -61,10 +66,22 @@ impl Transaction {
     /// Gives the transaction up, and returns what [`Self::follow`] needs for the next try.
     pub fn into_footprint(self) -> Footprint {
         let (mut footprint, seen) = (self.footprint.take(), self.seen.take());
+        let is_first: bool = footprint.first_ts.is_none();
         footprint.first_ts.get_or_insert(self.start_ts);
-        let written = std::mem::take(&mut footprint.of_commit).into_iter();
-        let read = seen.keys.into_iter().chain(std::mem::take(&mut footprint.awaited));
-        footprint.add(written.chain(self.writes.take().into_keys()).chain(read));
+        let mut used: Vec<Key> = take(&mut footprint.of_commit);
+        used.extend(self.writes.take().into_keys());
+        used.append(&mut footprint.awaited);
+        used.extend(self.locking.promised.take().into_keys());
+        // A caller who counts tries, or whose commit validates reads, must not lose a further one.
+        if is_first && !self.is_serializable.get() && self.options.tries_max == u32::MAX {
+            footprint.add(used.into_iter());
+            footprint.only_read = seen.keys;
+            footprint.only_read.retain(|key| !footprint.keys.contains(key));
+        } else if !seen.keys.is_empty() || !used.is_empty() {
+            // A try that has failed in line has not run, and does not count.
+            let read = seen.keys.into_iter().chain(take(&mut footprint.only_read));
+            footprint.add(used.into_iter().chain(read));
+        }
         footprint.ranges = if self.is_serializable.get() { seen.ranges } else { Vec::new() };
         footprint
     }
@@ -80,7 +97,7 @@ impl Transaction {
     /// # Errors
     /// As [`Self::lock`].
     pub async fn follow(&self, mut footprint: Footprint) -> Result<(), Error> {
-        let ranges = std::mem::take(&mut footprint.ranges);
+        let ranges = take(&mut footprint.ranges);
         self.footprint.replace(footprint);
         let mut bytes = 0;
         for (start, end) in ranges {
@@ -106,7 +123,9 @@ impl Cluster {
     /// Runs `work` in a transaction, and again while others are in its way, until it commits.
     /// `work` may run several times and must have no effect but that on the transaction.
     ///
-    /// After a conflict, the next try first waits in line for the keys that were read or written.
+    /// After a conflict, the next try first waits in line for the keys that were written or in the
+    /// way. From the third try on, it also does for those that were only read. With
+    /// [`TxnOptions::tries_max`] or [`Transaction::set_serializable`], the second does so too.
     ///
     /// # Errors
     /// Returns the error of `work`, unless another try may help ([`Error::is_retryable`]). The
@@ -137,6 +156,7 @@ impl Cluster {
             let transaction = transaction.map_err(|error| error.unless_late_for(cause.take()))?;
             let transaction = Transaction {
                 patience: patience.clone(),
+                has_next_try: options.tries_max == u32::MAX,
                 ..transaction.with_deadline(retry.deadline)
             };
             let done = async {

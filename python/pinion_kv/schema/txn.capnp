@@ -1078,7 +1078,8 @@ interface Transaction {
 
   restart @6 () -> DoneAnswer;
   # Begins the next try of a transaction that has ended with a `retryable` error. It first waits in
-  # line for every key that earlier tries have read or written, so it does not lose to others again.
+  # line for the keys that earlier tries have written, checked or locked, so it does not lose them
+  # again. From the third try on, or if it is serializable, it also does for those that were read.
   # All tries share one `timeoutMs`. Each has its own `startTs`.
 
   lockFree @7 ScanRequest -> ScanAnswer;

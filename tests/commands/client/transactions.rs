@@ -207,7 +207,7 @@ async fn an_owner_commits_while_its_waiters_take_all_calls() {
 #[tokio::test]
 async fn a_caller_that_leaves_between_two_tries_frees_their_locks() {
     let (_store, client) = Store::start(Options::default());
-    let options = TxnOptions { timeout: Duration::from_mins(5), ..patient() };
+    let options = TxnOptions { timeout: Duration::from_mins(5), ..TxnOptions::default() };
     let owner = client.begin(options.clone()).await.unwrap();
     owner.lock(&["z"]).await.unwrap();
     let overwrite = async || client.atomic_write(Changes::default().put(b"a", b"other")).await;
@@ -215,6 +215,7 @@ async fn a_caller_that_leaves_between_two_tries_frees_their_locks() {
     // The second try locks the first key, and waits for the other.
     let waiter = client.transact_with(options, async |txn| {
         txn.batch_get(&["a", "z"]).await?;
+        txn.check(b"z")?;
         overwrite().await?;
         tries.fetch_add(1, Ordering::Relaxed);
         txn.put(b"a", b"waiter")

@@ -108,6 +108,7 @@ mod security;
 mod serializable;
 mod shared_calls;
 mod shared_gets;
+mod shared_keys;
 mod slow_disks;
 mod snapshots;
 mod split_check;

@@ -1,10 +1,39 @@
 //! A prewrite that meets a lock: the commit resolves it, waits for it, or gives way.
 
 use super::Committing;
-use crate::txn::is_alive;
+use crate::Error;
+use crate::txn::{Transaction, is_alive};
+use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_types::{LockInfo, Timestamp, TxnRefusal};
+
+impl Transaction {
+    /// Waits in line for a key that it changes without having read it, if other transactions of its
+    /// client do. A commit over several regions would lock its other keys in vain, and give way.
+    #[compiled_once(?Send)]
+    pub(super) async fn join_lines(&self) -> Result<(), Error> {
+        if self.locking.is_in_use() || self.patience.is_over() || self.writes_one_region() {
+            return Ok(());
+        }
+        let lines = &self.snapshot.cluster().known.lines;
+        let mut keys: Vec<Key> =
+            self.writes.borrow().keys().filter(|key| lines.has(key)).cloned().collect();
+        // The commit locks the other keys in their order.
+        keys.truncate(1);
+        keys.retain(|key| !self.seen.borrow().keys.contains(key));
+        if keys.is_empty() { Ok(()) } else { self.lock_for_writing(keys).await }
+    }
+
+    fn writes_one_region(&self) -> bool {
+        let writes = self.writes.borrow();
+        let Some((first, last)) = writes.keys().next().zip(writes.keys().next_back()) else {
+            return true;
+        };
+        let entry = self.snapshot.cluster().known.cache.borrow().find(first.stored());
+        entry.is_some_and(|entry| entry.region.contains(last.stored()))
+    }
+}
 
 impl Committing<'_> {
     pub(super) fn is_own(&self, refusal: &TxnRefusal) -> bool {
@@ -19,7 +48,8 @@ impl Committing<'_> {
 
     /// Finds a way past another transaction's lock, or says that there is none.
     pub(super) async fn get_past(&mut self, lock: LockInfo) -> Result<(), TxnRefusal> {
-        if lock.ttl_ms == PESSIMISTIC_TTL_MS {
+        let has_lost = self.note_race(&lock) && self.may_stop_racing(&lock);
+        if has_lost || lock.ttl_ms == PESSIMISTIC_TTL_MS {
             return self.get_in_line(lock).await;
         }
         let fate = self.cluster.get_past(&lock, None, &mut self.retry).await;
@@ -36,14 +66,31 @@ impl Committing<'_> {
         }
     }
 
-    /// Waits in line behind a pessimistic lock. It gives way if its own locks may be in the owner's
-    /// way, or if it has read the key, which the owner is about to change.
+    /// Returns whether another transaction has got the key that this one was waiting for. It could
+    /// lose every further race too.
+    fn note_race(&mut self, lock: &LockInfo) -> bool {
+        let before: Option<Box<LockInfo>> = self.waited_for.replace(Box::new(lock.clone()));
+        before.is_some_and(|it| it.key == lock.key && it.start_ts != lock.start_ts)
+    }
+
+    /// A commit that nobody runs again must not fail where waiting could succeed.
+    fn may_stop_racing(&self, lock: &LockInfo) -> bool {
+        self.transaction.has_next_try || self.may_wait_in_line(&Key::new(&lock.key))
+    }
+
+    /// It may not if its own locks may be in the owner's way, or if it has read the key, which the
+    /// owner is about to change.
+    fn may_wait_in_line(&self, key: &Key) -> bool {
+        !(self.has_locks()
+            || self.transaction.locking.is_in_use()
+            || self.transaction.seen.borrow().keys.contains(key)
+            || self.transaction.patience.is_over())
+    }
+
+    /// Waits in line for the key of a lock, or gives way.
     async fn get_in_line(&self, lock: LockInfo) -> Result<(), TxnRefusal> {
         let key = Key::new(&lock.key);
-        let gives_way = self.has_locks()
-            || self.transaction.locking.is_in_use()
-            || self.transaction.seen.borrow().keys.contains(&key)
-            || self.transaction.patience.is_over();
+        let gives_way = !self.may_wait_in_line(&key);
         match gives_way || self.transaction.lock_for_writing(vec![key]).await.is_err() {
             true => Err(TxnRefusal::Locked(lock)),
             false => Ok(()),

@@ -1,7 +1,7 @@
 //! Calls that wait for locks leave a core's permits to other calls.
 
 use super::super::waits::rent;
-use super::transactions::{begin, get, pipeline, put};
+use super::transactions::{begin, pipeline, put};
 use super::{AdmissionLimits, Client, ShardLimits, limits, with_gateways};
 use futures_util::future::join_all;
 use futures_util::join;
@@ -56,7 +56,8 @@ fn range_deletions_that_wait_give_way() {
 #[test]
 fn restarts_wait_without_permits() {
     others_get_past(async |host, _, key| {
-        let [_, restart] = pipeline(&begin(host), [get(key), Step::Restart]).await;
+        let write = Step::Write(vec![put(key, "")]);
+        let [_, restart] = pipeline(&begin(host), [write, Step::Restart]).await;
         restart.unwrap();
     });
 }

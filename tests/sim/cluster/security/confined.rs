@@ -144,7 +144,7 @@ fn a_reader_locks_no_key_by_reading_it() {
         options.is_pessimistic = true;
         let transaction = store.host().await.unwrap().begin(options).unwrap();
         let get = Step::Get(vec![pinion_txn::Key::new(b"m/a")]);
-        for step in [&get, &Step::Restart, &get] {
+        for step in [&get, &Step::Restart, &get, &Step::Restart, &get] {
             transaction.call(step).await.unwrap().unwrap();
             let write = admin.with_timeout(2 * SECOND);
             write.atomic_write(Changes::default().put(b"m/a", b"1")).await.unwrap();

@@ -58,7 +58,7 @@ impl Progress {
     /// Notes a step that the transaction has taken into its queue.
     #[inline]
     pub fn note(&self, step: &Step) {
-        // A further try locks the keys that it reads.
+        // A further try locks the keys of earlier ones.
         let is_further_try = matches!(step, Step::Restart) && self.stage.get() != Stage::New;
         if is_further_try || matches!(step, Step::Lock(_) | Step::LockFree(_)) {
             self.has_asked_for_locks.set(true);

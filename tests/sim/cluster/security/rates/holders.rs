@@ -26,6 +26,8 @@ async fn hold_and_read(app: &Connection, way: usize) -> Duration {
         }
     };
     if way == 2 {
+        let check = pinion_txn::Mutation::new(keys(0).remove(0), pinion_txn::Change::Check);
+        transaction.call(&Step::Write(vec![check])).await.unwrap().unwrap();
         transaction.call(&Step::Restart).await.unwrap().unwrap();
     }
     let begun = now();
