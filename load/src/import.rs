@@ -1,5 +1,6 @@
 //! `pinion import`: writes the pairs of a file, batch after batch.
 
+mod by_region;
 mod documents;
 mod json;
 mod objects;
@@ -59,6 +60,8 @@ struct Import {
     /// `None` for transactional keys.
     family: Option<ColumnFamily>,
     batches: Batches,
+    /// Whether each region's part of a transactional batch commits by itself.
+    is_per_region: bool,
     /// How long all tries of a transaction may take.
     timeout: Duration,
     /// Pairs that were left out because their keys exist.
@@ -75,8 +78,9 @@ impl Import {
     fn open(command: &ImportCommand, timeout: Duration) -> anyhow::Result<Self> {
         let (options, family, ttl) = match command {
             ImportCommand::Raw { options, family, ttl } => (options, Some(family.cf), *ttl),
-            ImportCommand::Txn(options) => (options, None, None),
+            ImportCommand::Txn { options, .. } => (options, None, None),
         };
+        let is_per_region = matches!(command, ImportCommand::Txn { per_region: true, .. });
         ensure!(
             ttl != Some(Duration::ZERO),
             "with --ttl 0 the keys would expire at once; without --ttl they live for ever"
@@ -86,7 +90,11 @@ impl Import {
         let batch = BatchOptions {
             family: family.unwrap_or(ColumnFamily::Default),
             ttl,
-            pairs_max: if is_raw { RequestLimits::default().operations_max } else { TXN_PAIRS_MAX },
+            pairs_max: match (is_raw, is_per_region) {
+                (true, _) => RequestLimits::default().operations_max,
+                (false, true) => by_region::PAIRS_MAX,
+                (false, false) => TXN_PAIRS_MAX,
+            },
             bytes_max: options.batch_size.bytes().min(ENTRY_BYTES_MAX),
             has_many: true,
         };
@@ -98,6 +106,7 @@ impl Import {
             options: options.clone(),
             family,
             batches,
+            is_per_region,
             timeout,
             skipped: 0,
             message_bytes_max: None,
@@ -125,6 +134,9 @@ impl Import {
     /// Cuts the current batch until the stores take it. A file of one batch stays one transaction
     /// if that is possible in any way.
     async fn send_fitting(&mut self, client: &Cluster) -> Result<usize, Error> {
+        if self.is_per_region {
+            return Ok(self.batches.batch.len() - by_region::write(self, client).await?);
+        }
         let mut is_bulk = self.family.is_none() && self.batches.bytes <= ONE_PHASE_BYTES_MAX;
         if is_bulk && !self.batches.is_whole_file() {
             self.cut_at_border(client).await;
@@ -195,18 +207,26 @@ impl Import {
                 let count = async |sum, (swapped, _)| Ok(sum + usize::from(swapped));
                 swaps.buffer_unordered(SWAPS_MAX).try_fold(0, count).await?
             }
-            (None, existing) => {
-                let work = async |transaction: &Transaction| {
-                    transaction.set_bulk(is_bulk);
-                    put(transaction, batch, existing).await
-                };
-                let run = async |timeout| {
-                    client.transact(TxnOptions { timeout, ..TxnOptions::default() }, &work).await
-                };
-                limited::with_enough_time(client, self.timeout, run).await?
-            }
+            (None, _) => self.commit(client, batch, is_bulk).await?,
         };
         Ok(batch.len() - written)
+    }
+
+    /// Writes pairs as one transaction. Returns how many of them are written.
+    async fn commit(
+        &self,
+        client: &Cluster,
+        batch: &Operations,
+        is_bulk: bool,
+    ) -> Result<usize, Error> {
+        let work = async |transaction: &Transaction| {
+            transaction.set_bulk(is_bulk);
+            put(transaction, batch, self.options.existing).await
+        };
+        let run = async |timeout| {
+            client.transact(TxnOptions { timeout, ..TxnOptions::default() }, &work).await
+        };
+        limited::with_enough_time(client, self.timeout, run).await
     }
 
     /// Adds to a batch's error the line that caused it, what is written, and how to go on.
@@ -229,6 +249,7 @@ impl Import {
                 "are not written"
             }
             Some(_) => "may be written in part",
+            None if self.is_per_region => "may be written in part",
             None if error.is_undetermined() => "may be written, all or none",
             None => "are not written",
         };

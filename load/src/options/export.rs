@@ -103,7 +103,14 @@ pub(crate) enum ImportCommand {
         options: ImportOptions,
     },
     /// Imports transactional keys. Each batch is one transaction.
-    Txn(ImportOptions),
+    Txn {
+        /// Commits each region's part of a batch by itself. That loads an unsorted file faster,
+        /// but a batch is then not atomic.
+        #[arg(long)]
+        per_region: bool,
+        #[command(flatten)]
+        options: ImportOptions,
+    },
 }
 
 /// The options that both kinds of import have.
