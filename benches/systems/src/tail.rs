@@ -6,6 +6,7 @@
 mod background;
 pub(crate) mod bare;
 mod events;
+mod flushes;
 mod latency;
 mod overload;
 mod plot;
@@ -34,7 +35,7 @@ const DEPTHS: [u32; 4] = [16, 64, 256, 1024];
 #[derive(Args)]
 pub(crate) struct TailArguments {
     /// The parts, with commas between them
-    #[arg(long, value_delimiter = ',', default_value = "latency,overload,events,packets")]
+    #[arg(long, value_delimiter = ',', default_value = "latency,overload,events,flushes,packets")]
     parts: Vec<Part>,
     /// Only show that each part works: few keys, two rates, short runs, and no Valkey
     #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
@@ -74,6 +75,8 @@ enum Part {
     Overload,
     /// The longest wait in each event, on three stores
     Events,
+    /// The latency of single puts with 8 regions at 256M, beside that with one region at 2G
+    Flushes,
     /// Packets for a get, at half of the capacity
     Packets,
 }
@@ -109,6 +112,7 @@ pub(crate) fn run(arguments: &TailArguments) -> Result<()> {
             Part::Latency => latency::measure(&bench)?,
             Part::Overload => overload::measure(&bench)?,
             Part::Events => events::measure(&bench)?,
+            Part::Flushes => flushes::measure(&bench, &mut verdicts)?,
             Part::Packets => count_packets(&bench, &mut verdicts)?,
         }
     }
@@ -130,13 +134,17 @@ impl Bench<'_> {
         let cpu: usize = self.arguments.server_cpu;
         let (server, address) = stores::start_pinned(&self.pinion, cpu, directory)?;
         stores::keep_regions(&self.pinion, &address)?;
-        let client = Client {
-            cpu: Some(self.arguments.client_cpu),
-            warmup: self.warmup,
-            ..Client::new(&self.pinion, &address, self.keys)
-        };
+        let client: Client = self.client(&address);
         client.fill(Load::single(operation, 1, 1).interface())?;
         Ok((server, client))
+    }
+
+    fn client(&self, address: &str) -> Client {
+        Client {
+            cpu: Some(self.arguments.client_cpu),
+            warmup: self.warmup,
+            ..Client::new(&self.pinion, address, self.keys)
+        }
     }
 
     /// The report of `pinion bench` with these flags.

@@ -120,7 +120,7 @@ impl Stage<'_> {
 
     /// The region with this place among those of the records.
     async fn region(&self, place: usize) -> RegionInfo {
-        let first = self.zone.stored(&key_at(1));
+        let first = self.zone.stored_start(&key_at(1));
         let regions = self.operator.regions().await.unwrap();
         regions.into_iter().skip_while(|info| !info.region.contains(&first)).nth(place).unwrap()
     }

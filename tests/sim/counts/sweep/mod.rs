@@ -30,17 +30,20 @@ use workload::Route::{self, Routed, Through};
 struct Limit {
     axis: &'static str,
     operations: &'static [Operation],
+    routes: &'static [Route],
     /// The labels of the steps at which it may come.
     steps: &'static [&'static str],
     measures: &'static [Measure],
-    /// Words of docs/performance.md that state it.
+    /// Words of docs/performance.md or docs/limits.md that state it.
     statement: &'static str,
 }
 
+const BOTH: &[Route] = &[Routed, Through];
 const LIMITS: &[Limit] = &[
     Limit {
         axis: "memory",
         operations: &[Get, Scan],
+        routes: BOTH,
         steps: &["2 MiB"],
         measures: &[Measure::Work, Measure::Tasks, Measure::Rate],
         statement: "A read costs several times as much once its data exceeds the cache",
@@ -48,6 +51,7 @@ const LIMITS: &[Limit] = &[
     Limit {
         axis: "memory",
         operations: &[Put],
+        routes: BOTH,
         steps: &["2 MiB"],
         measures: &[Measure::Work, Measure::Tasks, Measure::Rate],
         statement: "so does a write once compactions run",
@@ -56,9 +60,74 @@ const LIMITS: &[Limit] = &[
     Limit {
         axis: "memory",
         operations: &[Transfer],
+        routes: BOTH,
         steps: &["6 MiB", "2 MiB"],
         measures: &[Measure::Work, Measure::Tasks, Measure::Rate, Measure::Wait],
         statement: "once its data exceeds the cache, and so does a write once compactions run",
+    },
+    Limit {
+        axis: "callers",
+        operations: &[Scan],
+        routes: BOTH,
+        steps: &["256 callers", "1024 callers"],
+        measures: &[Measure::Tasks, Measure::Wait],
+        statement: "Scans that queue get tasks, and wait unevenly",
+    },
+    Limit {
+        axis: "offered load",
+        operations: &[Scan],
+        routes: BOTH,
+        steps: &["150 %", "200 %", "300 %"],
+        measures: &[Measure::Tasks],
+        statement: "Scans that queue get tasks",
+    },
+    Limit {
+        axis: "offered load",
+        operations: &[Scan],
+        routes: &[Through],
+        steps: &["200 %", "300 %"],
+        measures: &[Measure::Work, Measure::Rate],
+        statement: "a thin client's lose more",
+    },
+    Limit {
+        axis: "offered load",
+        operations: &[Scan],
+        routes: &[Routed],
+        steps: &["300 %"],
+        measures: &[Measure::Rate],
+        statement: "At three times the capacity they lose a third of their rate",
+    },
+    Limit {
+        axis: "store events",
+        operations: &[Transfer],
+        routes: &[Through],
+        steps: &["RestartBehind"],
+        measures: &[Measure::Wait],
+        statement: "Calls wait while a new leader catches up",
+    },
+    Limit {
+        axis: "callers",
+        operations: &[Transfer],
+        routes: &[Through],
+        steps: &["4096 callers"],
+        measures: &[Measure::Failure],
+        statement: "| open transactions | 1,024 |",
+    },
+    Limit {
+        axis: "regions",
+        operations: &[Get],
+        routes: BOTH,
+        steps: &["256 regions"],
+        measures: &[Measure::Tasks],
+        statement: "A client's first call for a region looks it up",
+    },
+    Limit {
+        axis: "value size",
+        operations: &[Put, Transfer],
+        routes: BOTH,
+        steps: &["262144 bytes"],
+        measures: &[Measure::Rate, Measure::Wait],
+        statement: "Writes of 256 KiB wait six times as long as those of 64 KiB",
     },
 ];
 
@@ -132,6 +201,7 @@ impl Limit {
     fn covers(&self, axis: &str, step: &Step, measure: Measure) -> bool {
         self.axis == axis
             && self.operations.contains(&step.point.workload.operation)
+            && self.routes.contains(&step.point.workload.route)
             && self.steps.contains(&step.label.as_str())
             && self.measures.contains(&measure)
     }
@@ -139,9 +209,12 @@ impl Limit {
 
 #[test]
 fn the_manual_states_each_limit() {
-    let manual = include_str!("../../../../docs/performance.md");
+    let manual = concat!(
+        include_str!("../../../../docs/performance.md"),
+        include_str!("../../../../docs/limits.md")
+    );
     for Limit { statement, .. } in LIMITS {
-        assert!(manual.contains(statement), "docs/performance.md lacks: {statement}");
+        assert!(manual.contains(statement), "the manual lacks: {statement}");
     }
 }
 
