@@ -87,6 +87,7 @@ impl Client {
     }
 
     /// Like [`Self::connect`], but blocks the thread.
+    #[inline]
     pub fn connect_blocking(addresses: &[SocketAddr], options: Options) -> Result<Self, Error> {
         block_on(Self::connect(addresses, options))
     }
@@ -195,7 +196,7 @@ fn owned(keys: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
 }
 
 /// Gives both handles a call of [`Cluster`]. Each argument has its type, how it is owned on its way
-/// to the client's thread, and how the call takes it there. A call that may be large names its bytes.
+/// to the client's thread, and how the call takes it there. A large call names its bytes.
 macro_rules! handles {
     ($(#![$heading:meta])* $(
         $(#[$doc:meta])*

@@ -16,6 +16,7 @@ pub struct BlockingSnapshot(SendSnapshot);
 
 impl Blocking<'_> {
     /// Begins a transaction; see [`Client::begin`](crate::Client::begin).
+    #[inline]
     pub fn begin(&self, options: TxnOptions) -> Result<BlockingTransaction, Error> {
         block_on(self.0.begin(options)).map(BlockingTransaction)
     }
@@ -39,12 +40,14 @@ impl Blocking<'_> {
     }
 
     /// Takes a snapshot of the present, or of the past.
+    #[inline]
     pub fn snapshot(&self, at: At) -> Result<BlockingSnapshot, Error> {
         block_on(self.0.snapshot(at)).map(BlockingSnapshot)
     }
 
     /// Takes a snapshot that is at most `age` old; see
     /// [`Cluster::snapshot_within`](crate::Cluster::snapshot_within).
+    #[inline]
     pub fn snapshot_within(&self, age: Duration) -> Result<BlockingSnapshot, Error> {
         block_on(self.0.snapshot_within(age)).map(BlockingSnapshot)
     }
@@ -54,6 +57,7 @@ impl Blocking<'_> {
 macro_rules! reads {
     () => {
         /// A key's value.
+        #[inline]
         pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
             block_on(self.0.get(key))
         }
@@ -94,6 +98,7 @@ impl BlockingTransaction {
     }
 
     /// Lets the store compute a key's value; see [`SendTransaction::compute`].
+    #[inline]
     pub fn compute(&self, key: &[u8], operation: Operation) -> Result<(), Error> {
         block_on(self.0.compute(key, operation))
     }
@@ -104,11 +109,13 @@ impl BlockingTransaction {
     }
 
     /// Locks the first free keys of a range; see [`SendTransaction::lock_free`].
+    #[inline]
     pub fn lock_free(&self, range: &TxnRange) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
         block_on(self.0.lock_free(range))
     }
 
     /// Gives a key a value until a lease ends; see [`SendTransaction::put_leased`].
+    #[inline]
     pub fn put_leased(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Result<(), Error> {
         block_on(self.0.put_leased(key, value, lease))
     }
@@ -134,6 +141,7 @@ impl BlockingTransaction {
     }
 
     /// Commits, and returns the timestamp; see [`SendTransaction::commit`].
+    #[inline]
     pub fn commit(self) -> Result<Timestamp, Error> {
         block_on(self.0.commit())
     }

@@ -99,6 +99,7 @@ impl ClientBuilder {
     }
 
     /// Like [`Self::connect`], but blocks the thread.
+    #[inline]
     pub fn connect_blocking(self) -> Result<Client, Error> {
         block_on(self.connect())
     }

@@ -79,11 +79,13 @@ impl Client {
 
 impl Blocking<'_> {
     /// Grants a lease and keeps it alive; see [`Client::hold_lease`].
+    #[inline]
     pub fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         block_on(self.0.hold_lease(ttl))
     }
 
     /// Waits for a lock, or to be elected; see [`Client::lock`].
+    #[inline]
     pub fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
         block_on(self.0.lock(name, options))
     }

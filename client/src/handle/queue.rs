@@ -1,7 +1,7 @@
 //! The queue from the callers to the client's thread (decision 0105).
 //!
 //! A get, a delete or a small put joins the list at the end of the queue, and only a caller that
-//! finds the thread asleep wakes it. Any other call is a job. Calls start in the order of the queue.
+//! finds the thread asleep wakes it. Any other call is a job. Calls start in their order.
 
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
@@ -104,8 +104,8 @@ impl Sender {
         .await
     }
 
-    /// Queues the job of a [`LargeCall`]. If it waited, a caller that is not polled again would keep
-    /// its bytes for ever.
+    /// Queues the job of a [`LargeCall`]. If it waited, a caller that is not polled again would
+    /// keep its bytes for ever.
     pub(super) fn send_at_once(&self, job: Job) -> Result<(), Error> {
         let mut state = self.0.lock();
         if state.is_closed {

@@ -50,6 +50,7 @@ impl Client {
 
 impl Blocking<'_> {
     /// Begins to watch a range of keys; see [`Cluster::watch`](crate::Cluster::watch).
+    #[inline]
     pub fn watch(&self, range: &WatchRange, from: WatchFrom) -> Result<SendWatcher, Error> {
         block_on(self.0.watch(range, from))
     }
@@ -102,6 +103,7 @@ impl SendWatcher {
     }
 
     /// The same, blocking the thread.
+    #[inline]
     pub fn next_blocking(&mut self) -> Result<WatchBatch, Error> {
         block_on(self.next())
     }

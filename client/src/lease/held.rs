@@ -126,6 +126,7 @@ impl Lease {
     }
 
     /// The same for a lease of a [`Client`], blocking the thread.
+    #[inline]
     pub fn revoke_blocking(self) -> Result<(), Error> {
         block_on(self.revoke())
     }

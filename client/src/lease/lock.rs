@@ -44,6 +44,7 @@ impl Lock {
     }
 
     /// The same for a lock of a [`Client`](crate::Client), blocking the thread.
+    #[inline]
     pub fn proclaim_blocking(&self, value: &[u8]) -> Result<(), Error> {
         block_on(self.proclaim(value))
     }
@@ -57,6 +58,7 @@ impl Lock {
     }
 
     /// The same for a lock of a [`Client`](crate::Client), blocking the thread.
+    #[inline]
     pub fn release_blocking(self) -> Result<(), Error> {
         block_on(self.release())
     }

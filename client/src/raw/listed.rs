@@ -1,4 +1,4 @@
-//! Gets, puts and deletes of many callers, with one call and one task for each core (decision 0105).
+//! Gets, puts and deletes of many callers, with one call for each core (decision 0105).
 //!
 //! A call decides nothing but success. An operation with any other outcome goes on alone, as do
 //! those that would gain nothing from it, or have to wait.

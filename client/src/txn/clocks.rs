@@ -13,6 +13,7 @@ impl Cluster {
     }
 
     /// The timestamp of the state as it was `age` ago.
+    #[pinion_runtime::compiled_once(?Send)]
     pub(super) async fn timestamp_ago(&self, age: Duration) -> Result<Timestamp, Error> {
         // Reads tell their regions of this one, to show that the earlier one is issued.
         let latest = self.timestamp().await?;
