@@ -16,6 +16,8 @@ FOLDER = Path(__file__).resolve().parents[1]
 ROOT = FOLDER.parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 COMMAND_SECONDS_MAX = 1000
+# pytest changes os.environ while other threads start adapters.
+ENVIRONMENT = dict(os.environ)
 
 
 @dataclass(frozen=True)
@@ -59,7 +61,7 @@ class Language:
     def _options(self):
         out = TARGET / "clients" / self.name
         out.mkdir(parents=True, exist_ok=True)
-        env = {"PROFILE": "ci", **os.environ, "OUT": str(out), "PYTHON": sys.executable}
+        env = {"PROFILE": "ci", **ENVIRONMENT, "OUT": str(out), "PYTHON": sys.executable}
         # These would make every client use TLS.
         env.pop("PINION_CERTS", None)
         env.pop("PINION_TOKEN", None)

@@ -306,13 +306,20 @@ fn processor_time() -> Duration {
 fn clusters_in_trouble() {
     assert!(keys().len() > 100, "a few hundred keys");
     let twice_every = seeds::from_environment(TWICE);
-    let reached = seeds::play("clusters_in_trouble", FEW, u64::MAX, |seed| {
+    let play_one = |seed| {
         let (reached, hash) = play(seed);
         if twice_every.is_some_and(|every| seed.is_multiple_of(every)) {
             replay::demand_of_cluster(seed, hash, &reached);
         }
         reached
-    });
+    };
+    let mut reached = seeds::play("clusters_in_trouble", FEW, u64::MAX, play_one);
+    // Each change of the code gives the seeds another course, and a few may lack a rare event.
+    while (FEW..4 * FEW).contains(&reached.get("seeds")) && !reached.has_all() {
+        let next = seeds::from_environment("PINION_SIM_FROM").unwrap_or(1) + reached.get("seeds");
+        reached +=
+            seeds::over(&seeds::Name::Seeds("clusters_in_trouble"), next..next + 2, play_one);
+    }
     println!("{reached}");
     println!("{}", reached.cost());
     // One seed that is played again need not have everything.

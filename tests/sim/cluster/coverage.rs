@@ -137,6 +137,10 @@ impl Coverage {
         self.counts.get(what).copied().unwrap_or_default()
     }
 
+    pub(super) fn has_all(&self) -> bool {
+        self.counts.values().all(|count| *count > 0)
+    }
+
     /// Fails when something never happened.
     pub(crate) fn demand_all(&self) {
         for (what, count) in &self.counts {
