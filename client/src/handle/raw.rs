@@ -1,4 +1,4 @@
-//! The calls of [`Client`](super::Client) for raw keys.
+//! The calls of [`Client`] for raw keys.
 
 use super::queue::SMALL_BYTES_MAX;
 use super::{Blocking, Client, block_on, handles};
