@@ -77,5 +77,6 @@ def test_the_list_shows_a_quota_as_exceeded_while_its_waste_keeps_it_so(tmp_path
         wait_until(is_exceeded)
         for number in range(4):
             client.delete(f"shop/{number}")
-        # A rewrite may lift the verdict at any time.
-        assert ask("quota list")["exceeded"] or not is_exceeded()
+        # A rewrite may remove the waste at any time, and the verdict follows a second later.
+        if not ask("quota list")["exceeded"]:
+            wait_until(lambda: not is_exceeded())
