@@ -26,7 +26,7 @@ pub(super) struct List {
     slots: Arc<Slots>,
 }
 
-/// What each caller of a list shares with the client's thread.
+/// Each caller of a list waits in its slot, and the client's thread puts the answer there.
 #[derive(Default)]
 struct Slots(Mutex<Vec<Slot>>);
 

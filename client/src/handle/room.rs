@@ -132,7 +132,8 @@ mod tests {
     }
 
     fn full_room() -> (Room, [Option<Ticket>; 2]) {
-        let (mut room, mut tickets) = (Room::new(10), [None; 2]);
+        let mut room = Room::new(10);
+        let mut tickets = [None; 2];
         assert_eq!(enter(&mut room, &mut None), Poll::Ready(true));
         assert!(tickets.iter_mut().all(|ticket| enter(&mut room, ticket).is_pending()));
         (room, tickets)

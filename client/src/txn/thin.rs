@@ -147,7 +147,7 @@ impl ThinTransaction<'_> {
         self.step(Step::Commit).await.map(committed)
     }
 
-    /// Begins the next try, without a round trip of its own. The store first locks the keys of the
+    /// Begins the next try, without a round trip of its own. The store first locks keys of the
     /// earlier tries. If that fails, the next read or the commit does.
     pub fn restart(&self) {
         self.unsent.take();

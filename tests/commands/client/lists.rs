@@ -82,7 +82,8 @@ async fn only_puts_that_have_left_for_a_stopped_store_are_undetermined() {
     let builder = pinion_client::Client::builder([&store.server.address]).options(options);
     let client = builder.wait(LONG).connect().await.unwrap();
     while client.get(FAMILY, b"a").await.is_err() {}
-    let (value, key) = (vec![7; 1 << 20], |number: usize| format!("a{number}").into_bytes());
+    let value = vec![7; 1 << 20];
+    let key = |number: usize| format!("a{number}").into_bytes();
     store.server.signal(Signal::STOP);
     let put = async |number| client.put(FAMILY, &key(number), &value, None).await.unwrap_err();
     let errors: Vec<Error> = join_all((0..300).map(put)).await;

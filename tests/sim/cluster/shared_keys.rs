@@ -17,9 +17,11 @@ async fn last_tries_at_once(
     options: TxnOptions,
     prepare: impl Fn(&Transaction, u32) -> Result<(), Error>,
 ) -> usize {
-    let (working, most) = (Cell::new(0), Cell::new(0));
+    let working = Cell::new(0);
+    let most = Cell::new(0);
     let call = async |caller: usize| {
-        let (own, tries) = (format!("own/{caller}").into_bytes(), Cell::new(0));
+        let own = format!("own/{caller}").into_bytes();
+        let tries = Cell::new(0);
         let work = async |transaction: &Transaction| {
             tries.update(|tries| tries + 1);
             transaction.batch_get(&[b"shared".into(), own.clone()]).await?;
@@ -64,7 +66,8 @@ fn a_second_try_does_not_lock_a_key_that_was_only_read() {
 /// Lets all callers insert records for a while. Returns the number of inserts, and the most that
 /// have ended during one.
 async fn take_turns(clients: &[Client], insert: impl AsyncFn(&Client, &[u8])) -> (usize, usize) {
-    let (ended, overtaken) = (Cell::new(0), Cell::new(0));
+    let ended = Cell::new(0);
+    let overtaken = Cell::new(0);
     let end = now() + Duration::from_secs(3);
     let call = async |caller: usize| {
         while now() < end {
