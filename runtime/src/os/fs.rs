@@ -12,8 +12,14 @@ use std::path::{Path, PathBuf};
 /// A lock file that is held.
 #[derive(Debug)]
 pub(crate) struct DirLock {
-    #[expect(dead_code, reason = "held for its flock alone")]
     file: std::fs::File,
+}
+
+impl Drop for DirLock {
+    /// Closing is not enough: a child that another thread forks has the lock until its `exec`.
+    fn drop(&mut self) {
+        drop(self.file.unlock());
+    }
 }
 
 /// Whether synchronous writes are left out on purpose: a test that cuts the power must find it.
