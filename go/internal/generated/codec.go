@@ -1489,10 +1489,11 @@ type TxnBeginRequest struct {
 	FromReplica  bool
 	SignsOfLife  bool
 	StartTs      uint64
+	Reservation  []byte
 }
 
 func (x *TxnBeginRequest) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 2, 0))
+	x.fill(b, b.Struct(pointer, 2, 1))
 }
 
 func (x *TxnBeginRequest) fill(b *wire.Builder, at int) {
@@ -1503,6 +1504,7 @@ func (x *TxnBeginRequest) fill(b *wire.Builder, at int) {
 	b.Bool(at, 35, x.FromReplica)
 	b.Bool(at, 36, x.SignsOfLife)
 	b.Uint64(at+8, x.StartTs)
+	b.Data(at+16, x.Reservation)
 }
 
 func (x *TxnBeginRequest) Decode(s wire.Struct) {
@@ -1514,6 +1516,7 @@ func (x *TxnBeginRequest) Decode(s wire.Struct) {
 	x.FromReplica = s.Bool(35)
 	x.SignsOfLife = s.Bool(36)
 	x.StartTs = s.Uint64(8)
+	x.Reservation = s.Data(0)
 }
 
 type TxnBeginResults struct {
@@ -1622,6 +1625,7 @@ type TxnGetRequest struct {
 	ReadTs      uint64
 	FromReplica bool
 	AgeMaxMs    uint32
+	Reserve     bool
 }
 
 func (x *TxnGetRequest) Encode(b *wire.Builder, pointer int) {
@@ -1636,6 +1640,7 @@ func (x *TxnGetRequest) fill(b *wire.Builder, at int) {
 	b.Uint64(at, x.ReadTs)
 	b.Bool(at, 64, x.FromReplica)
 	b.Uint32(at+12, x.AgeMaxMs)
+	b.Bool(at, 65, x.Reserve)
 }
 
 func (x *TxnGetRequest) Decode(s wire.Struct) {
@@ -1648,6 +1653,7 @@ func (x *TxnGetRequest) Decode(s wire.Struct) {
 	x.ReadTs = s.Uint64(0)
 	x.FromReplica = s.Bool(64)
 	x.AgeMaxMs = s.Uint32(12)
+	x.Reserve = s.Bool(65)
 }
 
 type TxnFound struct {
@@ -1890,11 +1896,12 @@ func (x *TxnError) Decode(s wire.Struct) {
 }
 
 type TxnGetAnswer struct {
-	Which   uint16
-	Results []TxnFound
-	Error   *TxnError
-	ReadTs  uint64
-	StartTs uint64
+	Which       uint16
+	Results     []TxnFound
+	Error       *TxnError
+	ReadTs      uint64
+	StartTs     uint64
+	Reservation []byte
 }
 
 const (
@@ -1903,12 +1910,13 @@ const (
 )
 
 func (x *TxnGetAnswer) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 3, 1))
+	x.fill(b, b.Struct(pointer, 3, 2))
 }
 
 func (x *TxnGetAnswer) fill(b *wire.Builder, at int) {
 	b.Uint64(at+8, x.ReadTs)
 	b.Uint64(at+16, x.StartTs)
+	b.Data(at+32, x.Reservation)
 	b.Uint16(at, x.Which)
 	switch x.Which {
 	case TxnGetAnswerIsResults:
@@ -1926,6 +1934,7 @@ func (x *TxnGetAnswer) Decode(s wire.Struct) {
 	*x = TxnGetAnswer{}
 	x.ReadTs = s.Uint64(8)
 	x.StartTs = s.Uint64(16)
+	x.Reservation = s.Data(1)
 	x.Which = s.Uint16(0)
 	switch x.Which {
 	case TxnGetAnswerIsResults:

@@ -2403,10 +2403,11 @@ TXN_PAST_TIMESTAMP_ANSWER = Layout(
 
 
 def read_txn_begin_request(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x2:
-        d0, d1 = _unpack_2(reader.buffer, at)
+    if sizes == 0x10002:
+        d0, d1, p0 = _unpack_3(reader.buffer, at)
     else:
-        d0, d1 = reader.resized(at, sizes, 0x2)
+        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
+    at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     value["timeoutMs"] = d0 & 0xFFFFFFFF
     value["strict"] = bool(d0 >> 32 & 0x1)
@@ -2415,14 +2416,18 @@ def read_txn_begin_request(reader: Reader, at: int, sizes: int) -> Struct:
     value["fromReplica"] = bool(d0 >> 35 & 0x1)
     value["signsOfLife"] = bool(d0 >> 36 & 0x1)
     value["startTs"] = d1
+    if p0:
+        value["reservation"] = reader.data(p0, at + 8)
     return value
 
 
 def write_txn_begin_request(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 3 * len(values)
     for value in values:
-        d0 = d1 = 0
+        d0 = d1 = p0 = 0
         if item := value.get("timeoutMs"):
             if item >> 32:
                 raise wire.out_of_range("timeoutMs", item)
@@ -2441,12 +2446,19 @@ def write_txn_begin_request(values: Sequence[Struct]) -> bytes:
             if item >> 64:
                 raise wire.out_of_range("startTs", item)
             d1 |= item
-        heads.append(_pack_2(d0, d1))
+        if (item := value.get("reservation")) is not None:
+            size = len(item)
+            p0 = (free - 3) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        heads.append(_pack_3(d0, d1, p0))
+        free -= 3
+    heads += tails
     return b"".join(heads)
 
 
 TXN_BEGIN_REQUEST = Layout(
-    0x2,
+    0x10002,
     read_txn_begin_request,
     write_txn_begin_request,
 )
@@ -2611,6 +2623,7 @@ def read_txn_get_request(reader: Reader, at: int, sizes: int) -> Struct:
     value["readTs"] = d0
     value["fromReplica"] = bool(d1 & 0x1)
     value["ageMaxMs"] = d1 >> 32
+    value["reserve"] = bool(d1 >> 1 & 0x1)
     return value
 
 
@@ -2639,6 +2652,8 @@ def write_txn_get_request(values: Sequence[Struct]) -> bytes:
             if item >> 32:
                 raise wire.out_of_range("ageMaxMs", item)
             d1 |= item << 32
+        if item := value.get("reserve"):
+            d1 |= bool(item) << 1
         heads.append(_pack_4(d0, d1, p0, p1))
         free -= 4
     heads += tails
@@ -3011,14 +3026,16 @@ TXN_ERROR = Layout(
 
 
 def read_txn_get_answer(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x10003:
-        d0, d1, d2, p0 = _unpack_4(reader.buffer, at)
+    if sizes == 0x20003:
+        d0, d1, d2, p0, p1 = _unpack_5(reader.buffer, at)
     else:
-        d0, d1, d2, p0 = reader.resized(at, sizes, 0x10003)
+        d0, d1, d2, p0, p1 = reader.resized(at, sizes, 0x20003)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     value["readTs"] = d1
     value["startTs"] = d2
+    if p1:
+        value["reservation"] = reader.data(p1, at + 16)
     tag = d0 & 0xFFFF
     if tag == 0:
         value["results"] = reader.struct_list(p0, at + 8, TXN_FOUND)
@@ -3034,9 +3051,9 @@ def write_txn_get_answer(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 4 * len(values)
+    free = 5 * len(values)
     for value in values:
-        d0 = d1 = d2 = p0 = 0
+        d0 = d1 = d2 = p0 = p1 = 0
         if item := value.get("readTs"):
             if item >> 64:
                 raise wire.out_of_range("readTs", item)
@@ -3045,6 +3062,11 @@ def write_txn_get_answer(values: Sequence[Struct]) -> bytes:
             if item >> 64:
                 raise wire.out_of_range("startTs", item)
             d2 |= item
+        if (item := value.get("reservation")) is not None:
+            size = len(item)
+            p1 = (free - 5) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
         if "results" in value:
             item = value["results"]
             p0, item = wire.struct_list(free - 4, item, TXN_FOUND)
@@ -3056,14 +3078,14 @@ def write_txn_get_answer(values: Sequence[Struct]) -> bytes:
             p0, item = wire.one_struct(free - 4, item, TXN_ERROR)
             tails.append(item)
             free += len(item) >> 3
-        heads.append(_pack_4(d0, d1, d2, p0))
-        free -= 4
+        heads.append(_pack_5(d0, d1, d2, p0, p1))
+        free -= 5
     heads += tails
     return b"".join(heads)
 
 
 TXN_GET_ANSWER = Layout(
-    0x10003,
+    0x20003,
     read_txn_get_answer,
     write_txn_get_answer,
 )

@@ -291,6 +291,10 @@ struct GetRequest {
 
   ageMaxMs @4 :UInt32;
   # Only for `Txn.get` with a `readTs` of 0: the snapshot may be so old.
+
+  reserve @5 :Bool;
+  # Only for `Txn.get` with a `readTs` of 0: this is the first read of a transaction, of which the
+  # store keeps nothing. The answer has a `reservation`. `ageMaxMs` is ignored.
 }
 
 struct GetAnswer {
@@ -307,6 +311,10 @@ struct GetAnswer {
   startTs @3 :UInt64;
   # From `Transaction`: the start of its present try, for `Txn.outcome`. 0 from a store that lacks
   # that call.
+
+  reservation @4 :Data;
+  # After `reserve`: lets one transaction have `readTs` as its start and its snapshot, by
+  # `Txn.commit` or `Txn.begin` on any connection to this store. Null from an older store.
 }
 
 struct Found {
@@ -909,6 +917,25 @@ interface Txn {
   lease @8 LeaseRequest -> LeaseAnswer;
   # Grants, prolongs, ends or describes leases. docs/leases.md explains them. Each call may be sent
   # again: a lease whose grant was not heard ends by itself.
+
+  commit @9 ReservedCommitRequest -> CommitAnswer;
+  # Commits a transaction that has begun with a `reservation`. It does what `begin`, `get`, `write`
+  # and `commit` would do together, and has their limits, rights and errors.
+}
+
+struct ReservedCommitRequest {
+  header @0 :Header;
+  reservation @1 :Data;
+
+  readKeys @2 :List(Data);
+  # The keys that the transaction has read from its snapshot, 256 at most.
+
+  mutations @3 :List(Mutation);
+  # As in `Transaction.write`.
+
+  strict @4 :Bool;
+  serializable @5 :Bool;
+  # As in `BeginRequest`.
 }
 
 struct OutcomeRequest {
@@ -1115,4 +1142,9 @@ struct BeginRequest {
   startTs @6 :UInt64;
   # From `Txn.reserve`, or 0. Use it within seconds: the retention counts from its issue. The
   # snapshot is still taken now. With any other timestamp the transaction is `rolledBack`.
+
+  reservation @7 :Data;
+  # From `Txn.get`. The transaction has that read's snapshot, and `startTs` must be its `readTs`.
+  # Repeat the earlier reads, so that the store knows them. If the reservation is used, too old or
+  # another store's, the transaction is `rolledBack`.
 }

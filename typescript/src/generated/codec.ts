@@ -1539,6 +1539,7 @@ export interface TxnBeginRequest {
   fromReplica: boolean;
   signsOfLife: boolean;
   startTs: bigint;
+  reservation: Buffer;
 }
 
 function readTxnBeginRequest(r: StructReader): TxnBeginRequest {
@@ -1550,6 +1551,7 @@ function readTxnBeginRequest(r: StructReader): TxnBeginRequest {
     fromReplica: r.bool(35),
     signsOfLife: r.bool(36),
     startTs: r.uint64(8),
+    reservation: r.data(0),
   };
 }
 
@@ -1561,11 +1563,12 @@ function writeTxnBeginRequest(w: Writer, at: number, v: Init<TxnBeginRequest>): 
   w.bool(at + 4, 3, v.fromReplica);
   w.bool(at + 4, 4, v.signsOfLife);
   w.uint64(at + 8, v.startTs);
+  w.data(at + 16, v.reservation);
 }
 
 export const TxnBeginRequest: Codec<TxnBeginRequest> = {
   dataWords: 2,
-  pointers: 0,
+  pointers: 1,
   read: readTxnBeginRequest,
   write: writeTxnBeginRequest,
 };
@@ -1669,6 +1672,7 @@ export interface TxnGetRequest {
   readTs: bigint;
   fromReplica: boolean;
   ageMaxMs: number;
+  reserve: boolean;
 }
 
 function readTxnGetRequest(r: StructReader): TxnGetRequest {
@@ -1678,6 +1682,7 @@ function readTxnGetRequest(r: StructReader): TxnGetRequest {
     readTs: r.uint64(0),
     fromReplica: r.bool(64),
     ageMaxMs: r.uint32(12),
+    reserve: r.bool(65),
   };
 }
 
@@ -1687,6 +1692,7 @@ function writeTxnGetRequest(w: Writer, at: number, v: Init<TxnGetRequest>): void
   w.uint64(at, v.readTs);
   w.bool(at + 8, 0, v.fromReplica);
   w.uint32(at + 12, v.ageMaxMs);
+  w.bool(at + 8, 1, v.reserve);
 }
 
 export const TxnGetRequest: Codec<TxnGetRequest> = {
@@ -2060,7 +2066,7 @@ export const TxnError: Codec<TxnError> = {
   write: writeTxnError,
 };
 
-export type TxnGetAnswer = { readTs: bigint; startTs: bigint } & (
+export type TxnGetAnswer = { readTs: bigint; startTs: bigint; reservation: Buffer } & (
   | { which: "results"; results: TxnFound[] }
   | { which: "error"; error: TxnError }
   | { which: "unknown" }
@@ -2074,6 +2080,7 @@ function readTxnGetAnswer(r: StructReader): TxnGetAnswer {
         results: r.structList(0, readTxnFound),
         readTs: r.uint64(8),
         startTs: r.uint64(16),
+        reservation: r.data(1),
       };
     case 1:
       return {
@@ -2081,15 +2088,22 @@ function readTxnGetAnswer(r: StructReader): TxnGetAnswer {
         error: TxnError.read(r.struct(0)),
         readTs: r.uint64(8),
         startTs: r.uint64(16),
+        reservation: r.data(1),
       };
     default:
-      return { which: "unknown", readTs: r.uint64(8), startTs: r.uint64(16) };
+      return {
+        which: "unknown",
+        readTs: r.uint64(8),
+        startTs: r.uint64(16),
+        reservation: r.data(1),
+      };
   }
 }
 
 function writeTxnGetAnswer(w: Writer, at: number, v: Init<TxnGetAnswer>): void {
   w.uint64(at + 8, v.readTs);
   w.uint64(at + 16, v.startTs);
+  w.data(at + 32, v.reservation);
   switch (v.which) {
     case "results":
       w.uint16(at, 0);
@@ -2106,7 +2120,7 @@ function writeTxnGetAnswer(w: Writer, at: number, v: Init<TxnGetAnswer>): void {
 
 export const TxnGetAnswer: Codec<TxnGetAnswer> = {
   dataWords: 3,
-  pointers: 1,
+  pointers: 2,
   read: readTxnGetAnswer,
   write: writeTxnGetAnswer,
 };
