@@ -28,35 +28,53 @@ var (
 	values [keyCount][]byte
 )
 
-// A side makes count gets or puts, going round the keys.
-type side func(isPut bool, inFlight, count int)
+// A side makes count operations of this name.
+type side func(operation string, inFlight, count int)
 
 func main() {
-	if len(os.Args) != 6 || os.Args[3] != "get" && os.Args[3] != "put" {
-		log.Fatal("usage: bench pinion|redigo HOST:PORT get|put IN_FLIGHT COUNT")
+	if len(os.Args) != 6 {
+		log.Fatal("usage: bench pinion|redigo HOST:PORT OPERATION IN_FLIGHT COUNT")
 	}
 	open, ok := map[string]func(string) side{"pinion": openPinion, "redigo": openRedigo}[os.Args[1]]
 	if !ok {
 		log.Fatalf("there is no side %q", os.Args[1])
 	}
-	isPut := os.Args[3] == "put"
+	operation := os.Args[3]
 	inFlight, count := must(strconv.Atoi(os.Args[4])), must(strconv.Atoi(os.Args[5]))
 	for i := range keys {
 		keys[i] = fmt.Sprintf("bench/%08d", i)
 		values[i] = []byte(keys[i] + strings.Repeat(".", valueBytes-len(keys[i])))
 	}
 	run := open(os.Args[2])
-	run(true, inFlight, keyCount)
-	run(isPut, inFlight, count/5)
-	before := processorTime()
-	run(isPut, inFlight, count)
-	spent := processorTime() - before
-	fmt.Printf("{\"cpu_us_per_key\": %.3f}\n", spent.Seconds()*1e6/float64(count))
+	if operation == "get" || operation == "put" {
+		run("put", inFlight, keyCount)
+	}
+	run(operation, inFlight, count/5)
+	fmt.Println("warm")
+	tries.Store(0)
+	began, before := time.Now(), processorTime()
+	run(operation, inFlight, count)
+	spent, calls := processorTime()-before, float64(count)
+	fmt.Printf(
+		"{\"cpu_us_per_key\": %.3f, \"per_second\": %.3f, \"tries\": %.3f}\n",
+		spent.Seconds()*1e6/calls, calls/time.Since(began).Seconds(), float64(tries.Load())/calls,
+	)
 }
 
 func openPinion(address string) side {
 	ctx, client := context.Background(), must(pinion.New([]string{address}))
-	return func(isPut bool, inFlight, count int) {
+	operations := map[string]func(i int){
+		"get":      func(i int) { checkValue(i, must(client.Get(ctx, keys[i%keyCount]))) },
+		"put":      func(i int) { check(client.Put(ctx, keys[i%keyCount], values[i%keyCount])) },
+		"read":     func(int) { balance(must(client.Snapshot().Get(ctx, anyAccount()))) },
+		"transfer": func(int) { must(client.Transact(ctx, transfer())) },
+		"large":    func(i int) { must(client.Transact(ctx, writeLarge(i))) },
+	}
+	return func(operation string, inFlight, count int) {
+		operate, ok := operations[operation]
+		if !ok {
+			log.Fatalf("there is no operation %q", operation)
+		}
 		var callers sync.WaitGroup
 		var taken atomic.Int64
 		next := func() int { return int(taken.Add(1)) - 1 }
@@ -65,11 +83,7 @@ func openPinion(address string) side {
 			go func() {
 				defer callers.Done()
 				for i := next(); i < count; i = next() {
-					if isPut {
-						check(client.Put(ctx, keys[i%keyCount], values[i%keyCount]))
-					} else {
-						checkValue(i, must(client.Get(ctx, keys[i%keyCount])))
-					}
+					operate(i)
 				}
 			}()
 		}
@@ -79,7 +93,11 @@ func openPinion(address string) side {
 
 func openRedigo(address string) side {
 	connection := must(redis.Dial("tcp", address))
-	return func(isPut bool, inFlight, count int) {
+	return func(operation string, inFlight, count int) {
+		isPut := operation == "put"
+		if !isPut && operation != "get" {
+			log.Fatalf("redigo has no operation %q", operation)
+		}
 		for first := 0; first < count; first += inFlight {
 			end := first + inFlight
 			if end > count {
