@@ -920,7 +920,8 @@ interface Txn {
 
   commit @9 ReservedCommitRequest -> CommitAnswer;
   # Commits a transaction that has begun with a `reservation`. It does what `begin`, `get`, `write`
-  # and `commit` would do together, and has their limits, rights and errors.
+  # and `commit` would do together, and has their limits, rights and errors. The header has
+  # the `timeoutMs` of `begin`, and the `observedTs` of `Transaction.commit`.
 }
 
 struct ReservedCommitRequest {
@@ -1087,9 +1088,12 @@ interface Transaction {
   # change counts with its bytes and 128 more, less those of the change that it replaces. Each key
   # or range that is read counts likewise. How changes are packed into calls makes no difference.
 
-  commit @3 (serializable :Bool) -> CommitAnswer;
+  commit @3 (serializable :Bool, observedTs :UInt64) -> CommitAnswer;
   # Commits. A transaction without writes gets the timestamp of its snapshot. `serializable` has the
   # effect of that option of `begin`; a store that lacks `Pinion.identity` ignores it.
+  #
+  # The commits of a connection are in order. A client with several connections passes its latest
+  # commit as `observedTs`, and this one follows it. A store that lacks `Txn.commit` ignores that.
 
   rollback @4 () -> DoneAnswer;
   # Gives the transaction up. Refused if it is committed, or may be.

@@ -9,7 +9,7 @@ use crate::lease::{LockLines, Renewals};
 use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
-use crate::txn::{Clocks, HeldCleanups, Lines, Replicas, SharedGets};
+use crate::txn::{Clocks, Lines, Lists, Replicas};
 use crate::within::SilentStores;
 use crate::{Error, Options};
 use futures_util::future::LocalBoxFuture;
@@ -45,9 +45,8 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(1);
 pub struct Cluster {
     pub(crate) known: Rc<Known>,
     pub(crate) pool: Rc<Pool>,
-    /// Gets that go over the pool's connections together.
-    pub(crate) shared_gets: Rc<SharedGets>,
-    pub(crate) held_cleanups: Rc<HeldCleanups>,
+    /// Steps of transactions that go over the pool's connections together.
+    pub(crate) txn_lists: Rc<Lists>,
     pub(crate) options: Rc<Options>,
     pub(crate) shown: Shown,
 }
@@ -211,14 +210,8 @@ impl Cluster {
             let pool = Rc::new(Pool::default());
             pool.put(info.store, *address, connection);
             let (known, options) = (Rc::new(known), Rc::new(options));
-            let cluster = Self {
-                known,
-                pool,
-                shared_gets: Rc::default(),
-                held_cleanups: Rc::default(),
-                options,
-                shown: Shown::Ordinary,
-            };
+            let cluster =
+                Self { known, pool, txn_lists: Rc::default(), options, shown: Shown::Ordinary };
             cluster.learn_stores().await;
             return Ok(cluster);
         }
@@ -272,12 +265,7 @@ impl Cluster {
     /// turn.
     #[must_use]
     pub fn with_own_connections(&self) -> Self {
-        Self {
-            pool: Rc::default(),
-            shared_gets: Rc::default(),
-            held_cleanups: Rc::default(),
-            ..self.clone()
-        }
+        Self { pool: Rc::default(), txn_lists: Rc::default(), ..self.clone() }
     }
 
     pub(crate) fn retry(&self) -> Retry {

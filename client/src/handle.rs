@@ -42,6 +42,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
+use transaction::{Steps, Taker};
 
 /// The client of a cluster, for any thread and any executor. [`Client::builder`] connects one.
 ///
@@ -59,6 +60,7 @@ use std::task::{Context, Poll, Wake, Waker};
 pub struct Client {
     /// A caller that waits for room and is not polled again holds up no other caller.
     queue: Arc<queue::Sender>,
+    steps: Arc<Steps>,
     id: u64,
 }
 
@@ -76,14 +78,16 @@ impl Client {
 
     async fn start(builder: ClientBuilder) -> Result<Self, Error> {
         let (queue, jobs) = queue::new(builder.options.call_timeout);
+        let steps: Arc<Steps> = Arc::default();
+        let taker: Taker = Taker(steps.clone());
         let (ready, connected) = oneshot::channel();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()
             .name(builder.options.name.clone())
-            .spawn(move || serving::run(builder, jobs, ready))
+            .spawn(move || serving::run(builder, jobs, taker, ready))
             .map_err(failed)?;
         let id = connected.await.map_err(|_| Error::Ended)??;
-        Ok(Self { queue: Arc::new(queue), id })
+        Ok(Self { queue: Arc::new(queue), steps, id })
     }
 
     /// Like [`Self::connect`], but blocks the thread.

@@ -146,7 +146,7 @@ pub use pinion_txn::lease::{
     check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
 };
 pub use pinion_types::{ColumnFamily, ErrorCode, Timestamp, TxnRefusal};
-#[doc(hidden)]
-pub use txn::Caller;
 pub use txn::{At, Changes, TxnOptions, TxnRange};
+#[doc(hidden)]
+pub use txn::{Caller, Draft, Failures, Read};
 pub use watch::{Commit, Commits};

@@ -13,8 +13,8 @@
 //! - `relay`: calls that are made for others;
 //! - `thin`: transactions that a store runs;
 //! - `confined`: the steps of a client with prefixes, whose transactions a store runs;
-//! - `shared_gets`: one call for the gets of many transactions;
-//! - `cleanups`: when the cleanups of commits leave;
+//! - `lists`: one call for the same step of many transactions; `by_core`: for one caller's keys;
+//! - `draft`: a small transaction as plain state;
 //! - `versions`: which versions are kept, and what they are;
 //! - `pessimistic`: waiting in line for keys; `held`: keeping those locks, and giving them up;
 //! - `lines`: the waiters of one client; `caller`: when a store stops waiting for somebody;
@@ -30,18 +30,20 @@
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
 mod bulk;
+mod by_core;
 mod caller;
-mod cleanups;
 mod clocks;
 mod commit;
 mod computed;
 mod confined;
 mod delete_range;
+mod draft;
 mod free;
 mod held;
 mod leased;
 mod limits;
 mod lines;
+mod lists;
 mod locks;
 mod mutations;
 mod obstacles;
@@ -54,7 +56,6 @@ mod relay;
 mod replicas;
 mod reported_wait;
 mod resolve;
-mod shared_gets;
 mod snapshot;
 mod sweep;
 mod thin;
@@ -64,14 +65,15 @@ mod versions;
 
 pub use caller::Caller;
 pub(crate) use caller::Patience;
-pub(crate) use cleanups::HeldCleanups;
+pub use draft::Draft;
 pub(crate) use limits::{Size, check_size};
 pub(crate) use lines::Lines;
+pub(crate) use lists::Lists;
+pub use lists::{Failures, Read};
 pub use range::TxnRange;
 pub use relay::Relayed;
 pub(crate) use replicas::Replicas;
 pub use resolve::TxnOutcome;
-pub(crate) use shared_gets::SharedGets;
 pub use snapshot::{At, Snapshot, TxnScan};
 pub(crate) use sweep::Sweeps;
 pub use thin::{ThinClient, ThinTransaction};
@@ -308,10 +310,16 @@ impl Cluster {
             true => Hosted::begin(self, &options, deadline).await.map(|(it, ts)| (Some(it), ts))?,
             false => (None, self.timestamp().await?),
         };
+        let mut transaction = self.transaction_at(start_ts, options);
+        transaction.snapshot.hosted = hosted.map(Box::new);
+        Ok(transaction)
+    }
+
+    /// A transaction that has done nothing.
+    fn transaction_at(&self, start_ts: Timestamp, options: TxnOptions) -> Transaction {
         let mut snapshot = Snapshot::new(self.clone(), start_ts, &options);
         snapshot.beginning = Beginning::Transaction;
-        snapshot.hosted = hosted.map(Box::new);
-        Ok(Transaction {
+        Transaction {
             start_ts,
             begun: pinion_runtime::now(),
             patience: Patience::default(),
@@ -330,7 +338,8 @@ impl Cluster {
             has_lease_records: Cell::new(false),
             locking: pessimistic::Locking::default(),
             footprint: RefCell::default(),
-        })
+            unfinished: RefCell::default(),
+        }
     }
 
     /// Changes keys of one region without a transaction, if all conditions hold. Returns the
@@ -443,6 +452,8 @@ pub struct Transaction {
     locking: pessimistic::Locking,
     /// What earlier tries have used, and a commit that has failed.
     footprint: RefCell<Footprint>,
+    /// The commit that a list has begun for its draft.
+    unfinished: RefCell<Option<Box<lists::Unfinished>>>,
 }
 
 /// Keys and ranges that a transaction has read.
@@ -518,7 +529,7 @@ impl Transaction {
             Some(Change::Check) | None => {}
         }
         let read_ts = self.read_ts();
-        let value = self.snapshot.find_one(&key).await?.value;
+        let value = self.snapshot.find_one(key.clone()).await?.value;
         if self.read_ts() != read_ts {
             return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
         }
@@ -529,10 +540,7 @@ impl Transaction {
     /// The values of several keys, in their order. Those of one region take one call.
     pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = keys.iter().map(|key| Key::new(key)).collect();
-        let read = async |keys: &[Key]| {
-            self.snapshot.find(&keys.iter().map(Key::caller_key).collect::<Vec<_>>()).await
-        };
-        Ok(self.versions_by(keys, read).await?.into_iter().map(|found| found.value).collect())
+        Ok(self.versions(keys).await?.into_iter().map(|found| found.value).collect())
     }
 
     /// The pairs of a range, in ascending order, up to `scan.limit`.

@@ -7,6 +7,7 @@ use crate::retry::Retry;
 use crate::{Error, Refusal};
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::overload::{Started, Window, Work, target};
+use pinion_txn::Key;
 use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};
 use std::cell::RefCell;
@@ -69,6 +70,12 @@ impl Cluster {
             let started: Started = window.try_start()?;
             Some(Admitted(Some((window.clone(), started, beginning))))
         })
+    }
+
+    /// Admits a call for a key, if its leader is known and has room.
+    pub(crate) fn admit_key_at_once(&self, key: &Key, beginning: Beginning) -> Option<Admitted> {
+        let entry: Rc<Entry> = self.known.cache.borrow().find(key.stored())?;
+        self.admit_at_once(self.leading_core(&entry)?, beginning).next()
     }
 
     fn window(&self, (store, core): (StoreId, CoreId), beginning: Beginning) -> Rc<Window> {

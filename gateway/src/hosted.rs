@@ -1,21 +1,32 @@
 //! Hosted transactions: the interface `Txn` for one connection.
 //!
-//! - `transaction`: the task that runs a transaction's steps in their order;
+//! - `handle`: the connection's end of a transaction;
+//! - `plain`: its usual steps as rows of lists; `expiries`: its deadline meanwhile;
+//! - `transaction`: the task that runs all other steps in their order;
+//! - `gets`: small reads, with or without a transaction;
 //! - `beginning`: when it begins on an overloaded core;
 //! - `caller`: whether its caller is silent, crowded or gone;
-//! - `reserved`: timestamps for the starts of later transactions;
+//! - `reserved`: timestamps for the starts of later transactions; `reservations`: those of reads;
 //! - `timing`: the lines about slow calls;
-//! - `holding`: the bound on the memory of open transactions.
+//! - `holding`: the bound on the memory of open transactions; `large`: who gets it first.
 //!
-//! All work runs in tasks. A connection does not poll its calls while its peer takes no answers,
-//! and a commit must neither pause with its locks nor end with its connection.
+//! No work runs in a call's future. A connection does not poll its calls while its peer takes no
+//! answers, and a commit must neither pause with its locks nor end with its connection.
 
 mod beginning;
 mod caller;
+mod expiries;
+mod gets;
+mod handle;
 mod holding;
+mod large;
+mod plain;
+mod reservations;
 mod reserved;
 mod timing;
 mod transaction;
+
+pub(crate) use reservations::Reservations;
 
 use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::origin::{commit_lane, read_lane};
@@ -23,8 +34,10 @@ use crate::read::{Attempt, Read, Shape};
 use crate::room::Kept;
 use crate::{Gateway, refusal};
 use caller::Remote;
+use expiries::Expiries;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
+use gets::SnapshotGet;
 use holding::Holdings;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::server::AnswerRoom;
@@ -41,7 +54,6 @@ use pinion_txn::compute::Edit;
 use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Key, Mutation};
-use pinion_types::RegionId;
 use reserved::Reserved;
 use std::cell::Cell;
 use std::pin::pin;
@@ -66,10 +78,15 @@ struct Shared {
     reserved: Reserved,
     /// How many tries of its transactions have ended.
     ends: Cell<u64>,
+    /// How many transactions and atomic writes it has had.
+    callers: Cell<u64>,
+    expiries: Rc<Expiries>,
 }
 
 /// The way back to a call's connection. A large answer keeps its room until it is written.
-struct Responder(oneshot::Sender<(Answer, Option<(Kept, AnswerRoom)>)>);
+struct Responder(oneshot::Sender<Response>);
+
+type Response = (Answer, Option<Box<(Kept, AnswerRoom)>>);
 
 /// When a read ends.
 #[derive(Clone, Copy)]
@@ -81,7 +98,7 @@ struct Limit {
 
 impl Session {
     pub(crate) fn new(gateway: Gateway, shard: Shard, room: AnswerRoom) -> Self {
-        let holdings = Holdings::new(room.clone(), gateway.message_bytes_max);
+        let holdings = Holdings::new(gateway.message_bytes_max);
         Self(Rc::new(Shared {
             gateway,
             shard,
@@ -89,14 +106,16 @@ impl Session {
             holdings,
             reserved: Reserved::default(),
             ends: Cell::new(0),
+            callers: Cell::new(0),
+            expiries: Rc::default(),
         }))
     }
 }
 
 impl Host for Session {
     fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise) {
-        let (responder, begun) = Responder::new(Some(self.0.timer(false, RegionId(0))));
-        (Rc::new(transaction::start(self.0.clone(), options, rights, responder)), begun)
+        let (handle, begun) = self.0.clone().begin((options, rights), Vec::new());
+        (Rc::new(handle), begun)
     }
 
     fn call(&self, call: Single, timeout: Option<Duration>) -> Promise {
@@ -104,19 +123,32 @@ impl Host for Session {
     }
 
     fn call_for(&self, call: Single, timeout: Option<Duration>, rights: &Rights) -> Promise {
-        let has_all_keys = rights.has_all_keys();
+        let (session, own) = (self.0.clone(), || Rc::new(rights.clone()));
+        match call {
+            Single::FirstGet(keys, mut options) => {
+                options.timeout = timeout;
+                session.first_get((options, own()), keys)
+            }
+            Single::Commit(mut commit) => {
+                commit.options.timeout = timeout;
+                session.commit_reserved(*commit, own())
+            }
+            call => self.start(call, timeout, rights.has_all_keys()),
+        }
+    }
+}
+
+impl Session {
+    /// Starts a call that is no part of a transaction.
+    fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let (session, deadline) = (self.0.clone(), deadline_after(timeout));
         let (responder, promise) = Responder::new(self.0.time_single(&call));
         let limit = Limit { deadline, extension: extension_of(timeout) };
         match call {
-            Single::Get(keys, at, source) => drop(spawn(async move {
-                let get = async |deadline| {
-                    let snapshot = session.snapshot(at, source, has_all_keys, deadline).await?;
-                    Ok(Reply::Found(snapshot.versions(&keys).await?, snapshot.read_ts()))
-                };
-                session.read(responder, shape_of_keys(&keys), limit, get).await;
-            })),
+            Single::Get(keys, at, source) => {
+                session.get((keys, at), SnapshotGet { source, has_all_keys, limit }, responder);
+            }
             Single::Scan(scan, source) => drop(spawn(async move {
                 let page = async |deadline| {
                     let snapshot =
@@ -188,15 +220,19 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Snapshot, Error> {
         let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
-        // A clock that has stopped understates the age of a shared timestamp.
-        let needs_newest = source.age_max.is_zero() || forwarding::has_quorum_reads(&self.shard);
         let snapshot = match ts {
-            Timestamp::ZERO if needs_newest => cluster.snapshot(At::Now).await?,
+            Timestamp::ZERO if self.needs_newest(source) => cluster.snapshot(At::Now).await?,
             Timestamp::ZERO => cluster.snapshot_within(source.age_max).await?,
             ts => cluster.snapshot(At::Timestamp(ts)).await?,
         };
         snapshot.set_from_replicas(source.from_replica);
         Ok(snapshot.with_deadline(deadline))
+    }
+
+    /// Whether a snapshot of now needs a timestamp of its own.
+    fn needs_newest(&self, source: Source) -> bool {
+        // A clock that has stopped understates the age of a shared timestamp.
+        source.age_max.is_zero() || forwarding::has_quorum_reads(&self.shard)
     }
 
     /// Starts an atomic write.
@@ -297,7 +333,7 @@ impl Shared {
         let reading = pin!(read.run(make_try, Reply::size_bytes));
         match self.while_wanted(&mut responder, deadline + extension, reading).await {
             Ok((reply, kept)) => {
-                drop(responder.0.send((Ok(reply), Some((kept, room.clone())))));
+                responder.send_with(reply, Some(kept), room);
                 None
             }
             Err(failure) => {
@@ -330,12 +366,12 @@ impl Shared {
 impl Responder {
     /// The timer ends with the promise, which its connection has until the call is answered.
     fn new(timer: Option<ForwardTimer>) -> (Self, Promise) {
-        let (sender, receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel::<Response>();
         let answer = async move {
             let _timer = timer;
             // A task ends without an answer only with its core.
             let (answer, kept) = receiver.await.map_err(|_| Refusal::Undetermined)?;
-            if let Some((kept, room)) = kept {
+            if let Some((kept, room)) = kept.map(|both| *both) {
                 Kept::hand_over(kept, &room);
             }
             answer
@@ -346,6 +382,11 @@ impl Responder {
     fn send(self, answer: Answer) {
         // The connection may have ended.
         drop(self.0.send((answer, None)));
+    }
+
+    /// Sends a reply with the room that it has.
+    fn send_with(self, reply: Reply, kept: Option<Kept>, room: &AnswerRoom) {
+        drop(self.0.send((Ok(reply), kept.map(|kept| Box::new((kept, room.clone()))))));
     }
 }
 

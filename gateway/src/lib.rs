@@ -55,6 +55,7 @@ pub struct Gateway {
     room: Rc<OnceCell<CoreRoom>>,
     /// Decides when hosted transactions begin.
     beginnings: Rc<Window>,
+    reservations: Rc<hosted::Reservations>,
     watch: Watch,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -71,6 +72,7 @@ impl Gateway {
             leaders: Rc::default(),
             room: Rc::default(),
             beginnings: Rc::default(),
+            reservations: Rc::default(),
             watch: Watch::default(),
             message_bytes_max: limits.message_bytes_max,
             low: None,

@@ -21,6 +21,12 @@ pub(crate) enum Kind {
     Watch,
 }
 
+impl Kind {
+    pub(crate) fn of_keys(count: usize) -> Self {
+        if count > 1 { Self::Keys } else { Self::Key }
+    }
+}
+
 /// A connection whose calls are forwarded.
 #[derive(Default)]
 pub(crate) struct Origin {

@@ -3,6 +3,7 @@
 use super::ClientBuilder;
 use super::lists::List;
 use super::queue::{Item, Receiver};
+use super::transaction::Taker;
 use crate::{Cluster, Error};
 use futures_channel::oneshot;
 use futures_util::future::select;
@@ -31,6 +32,7 @@ pub(super) struct Places {
 pub(super) fn run(
     builder: ClientBuilder,
     queue: Receiver,
+    steps: Taker,
     ready: oneshot::Sender<Result<u64, Error>>,
 ) {
     let calls_max: usize = builder.options.calls_max.max(1);
@@ -42,6 +44,7 @@ pub(super) fn run(
         match connected {
             Ok(cluster) => {
                 let _ = ready.send(Ok(cluster.id()));
+                spawn(steps.run(cluster.clone()));
                 let serving = pin!(serve(&cluster, &queue, calls_max));
                 select(serving, pin!(queue.look_after_waiters())).await;
                 // Locks that stay after this expire.

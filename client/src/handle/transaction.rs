@@ -1,15 +1,21 @@
 //! A transaction that any thread can use.
 //!
-//! A task on the client's thread owns the [`Transaction`] (`owner`), and runs its tries. Writes
-//! wait in a `buffer` until the next read or the commit.
+//! A small first try is a draft that its caller keeps (`route`), and whose `steps` join the lists
+//! of the client's thread. For anything else, a task on that thread owns the [`Transaction`]
+//! (`owner`), and runs its tries. Writes then wait in a `buffer` until the next read or the commit.
 
 mod buffer;
 mod owner;
+mod route;
+mod steps;
+
+pub(super) use steps::{Steps, Taker};
 
 use super::{Client, ScanStream};
 use crate::{Error, LeaseId, Operation, Timestamp, Transaction, TxnOptions, TxnPage, TxnRange};
 use bytes::Bytes;
-use owner::{Next, Owner};
+use owner::Next;
+use route::Try;
 use std::ops::ControlFlow;
 use std::sync::OnceLock;
 
@@ -22,7 +28,7 @@ use std::sync::OnceLock;
 /// Reads may run concurrently. Dropping the future of a read leaves the transaction usable.
 #[must_use = "dropping a transaction rolls it back"]
 pub struct SendTransaction {
-    owner: Owner,
+    attempt: Try,
     /// The first error of a read that a new transaction may not get.
     retryable: OnceLock<Error>,
 }
@@ -109,7 +115,7 @@ impl Client {
 impl SendTransaction {
     /// The timestamp that identifies the transaction.
     pub fn start_ts(&self) -> Timestamp {
-        self.owner.start_ts
+        self.attempt.start_ts
     }
 
     /// Returns the value of a key, or `None` if it is absent. If another transaction is committing
@@ -132,6 +138,9 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        if let Some(read) = self.attempt.read_as_draft(&[key]).await {
+            return Ok(self.noted(read)?.into_values().next().flatten());
+        }
         let key = key.to_vec();
         self.read(async move |transaction| transaction.get(&key).await).await
     }
@@ -149,6 +158,9 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub async fn batch_get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
+        if let Some(read) = self.attempt.read_as_draft(keys).await {
+            return Ok(self.noted(read)?.into_values().collect());
+        }
         let keys = super::owned(keys);
         self.read(async move |transaction| transaction.batch_get(&keys).await).await
     }
@@ -197,7 +209,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        self.owner.buffer.put(key, value)
+        self.attempt.put(key, value)
     }
 
     /// Deletes a key when the transaction commits. Fails as [`Self::put`] does.
@@ -215,7 +227,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
-        self.owner.buffer.delete(key)
+        self.attempt.delete(key)
     }
 
     /// Makes the commit fail if another transaction changes the key after this one's snapshot. Use
@@ -236,7 +248,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn check(&self, key: &[u8]) -> Result<(), Error> {
-        self.owner.buffer.check(key)
+        self.attempt.check(key)
     }
 
     /// Commits, and returns the commit's timestamp once it is durable. A transaction that has
@@ -266,7 +278,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub async fn commit(self) -> Result<Timestamp, Error> {
-        match self.owner.end(Ok(())).await {
+        match self.attempt.end(Ok(())).await {
             Next::Done(done) => done,
             Next::Try(_) => unreachable!("a closure only borrows its transaction"),
         }
@@ -357,7 +369,7 @@ impl SendTransaction {
     /// Makes the commit fail with [`Error::Lease`] unless the lease lives then. [`Client::lock`]
     /// has an example.
     pub fn demand_lease(&self, lease: LeaseId) {
-        self.owner.buffer.set(move |transaction| transaction.demand_lease(lease));
+        self.attempt.owner().buffer.set(move |transaction| transaction.demand_lease(lease));
     }
 
     /// Sets whether the commit fails if others have changed a key or a range that the transaction
@@ -378,17 +390,23 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn set_serializable(&self, is_serializable: bool) {
-        self.owner.buffer.set(move |transaction| transaction.set_serializable(is_serializable));
+        self.attempt.set_serializable(is_serializable);
     }
 
     /// Whether each get locks its keys; see [`Transaction::set_pessimistic`].
     pub fn set_pessimistic(&self, is_pessimistic: bool) {
-        self.owner.buffer.set(move |transaction| transaction.set_pessimistic(is_pessimistic));
+        self.attempt
+            .owner()
+            .buffer
+            .set(move |transaction| transaction.set_pessimistic(is_pessimistic));
     }
 
     /// Whether followers answer its reads; see [`Transaction::set_from_replicas`].
     pub fn set_from_replicas(&self, from_replicas: bool) {
-        self.owner.buffer.set(move |transaction| transaction.set_from_replicas(from_replicas));
+        self.attempt
+            .owner()
+            .buffer
+            .set(move |transaction| transaction.set_from_replicas(from_replicas));
     }
 
     /// Discards the writes, as dropping the transaction does.
@@ -404,7 +422,11 @@ impl SendTransaction {
         &self,
         read: impl AsyncFnOnce(&Transaction) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let result = self.owner.read(read).await;
+        self.noted(self.attempt.owner().read(read).await)
+    }
+
+    /// Notes the result of a read.
+    fn noted<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result
             && error.is_retryable()
         {
@@ -414,8 +436,8 @@ impl SendTransaction {
     }
 
     async fn start(client: &Client, options: TxnOptions, repeats: bool) -> Result<Self, Error> {
-        match Owner::start(client, options, repeats).await {
-            Next::Try(owner) => Ok(Self { owner, retryable: OnceLock::new() }),
+        match Try::begin(client, options, repeats).await {
+            Next::Try(attempt) => Ok(Self { attempt, retryable: OnceLock::new() }),
             Next::Done(done) => Err(done.expect_err("no try has run")),
         }
     }
@@ -436,8 +458,10 @@ impl SendTransaction {
             (false, Some(retryable)) => Err(retryable),
             (false, None) => return ControlFlow::Break(result),
         };
-        match self.owner.end(end.clone()).await {
-            Next::Try(owner) => ControlFlow::Continue(Self { owner, retryable: OnceLock::new() }),
+        match self.attempt.end(end.clone()).await {
+            Next::Try(attempt) => {
+                ControlFlow::Continue(Self { attempt, retryable: OnceLock::new() })
+            }
             Next::Done(Err(error)) if end.as_ref() != Err(&error) => {
                 ControlFlow::Break(Err(error.into()))
             }

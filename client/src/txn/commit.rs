@@ -16,6 +16,7 @@
 mod blocked;
 mod refresh;
 
+use super::lists::{Commit, Unfinished};
 use super::mutations::condition_bytes;
 use super::region::Part;
 use super::{Seen, Transaction};
@@ -25,6 +26,7 @@ use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use crate::windows::{Admitted, Beginning};
 use bytes::Bytes;
+use futures_channel::oneshot;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
@@ -82,7 +84,7 @@ struct Committing<'a> {
 }
 
 /// The answer to a prewrite.
-type Answer = Result<Result<Prewritten, TxnRefusal>, Failure>;
+pub(super) type Answer = Result<Result<Prewritten, TxnRefusal>, Failure>;
 /// What a prewrite named, and its answer.
 type Answered = (Vec<Mutation>, Answer);
 
@@ -111,6 +113,10 @@ impl Transaction {
 
     /// Commits. Afterwards the transaction is only good for its footprint.
     pub(super) async fn try_commit(&self) -> Result<Timestamp, Error> {
+        if let Some(unfinished) = self.unfinished.take() {
+            self.writes.take();
+            return self.finish_commit(unfinished).await;
+        }
         if let Some(host) = &self.snapshot.hosted {
             return self.commit_at_host(host).await;
         }
@@ -141,23 +147,76 @@ impl Transaction {
         if self.snapshot.is_new() && !self.locking.is_in_use() {
             admitted = self.admit_blind_commit().await?;
         }
-        let mutations = self.take_mutations();
+        let retry = self.snapshot.retry();
+        let commit = Commit {
+            start_ts: self.start_ts,
+            read_ts: self.seen.borrow().has_any().then_some(self.snapshot.read_ts()),
+            observed_ts,
+            begun: self.begun,
+            deadline: retry.deadline,
+            lock_wait: self.options.lock_wait,
+            mutations: self.take_mutations(),
+        };
+        if reads_to_validate.is_some() || self.reads_slowly() {
+            let commit_ts = self.commit_alone(commit, reads_to_validate, admitted).await?;
+            self.locking.forget(&locked);
+            return Ok(commit_ts);
+        }
+        let (caller, ended) = oneshot::channel();
+        cluster.list_commit(commit, move |outcome| drop(caller.send(outcome)));
+        match ended.await.map_err(|_| Error::Ended)? {
+            Ok(commit_ts) => {
+                admitted.answer(retry.time());
+                Ok(commit_ts)
+            }
+            Err(unsent) if unsent.answers.is_empty() => {
+                self.commit_alone(unsent.commit, None, admitted).await
+            }
+            Err(unfinished) => {
+                drop(admitted);
+                self.finish_commit(unfinished).await
+            }
+        }
+    }
+
+    /// Commits without lists.
+    #[compiled_once(?Send)]
+    async fn commit_alone(
+        &self,
+        mut whole: Commit,
+        reads_to_validate: Option<Box<Seen>>,
+        admitted: Admitted,
+    ) -> Result<Timestamp, Error> {
         let may_have_locks = Cell::new(false);
-        let mut commit = Committing::new(self, &mutations, observed_ts, &may_have_locks);
+        let mut commit = Committing::new(self, &whole, &may_have_locks);
         commit.reads_to_validate = reads_to_validate;
+        let mutations: Vec<Mutation> = std::mem::take(&mut whole.mutations);
         // Most commits end with their first call. They need none of the large future of `go_on`.
         let commit_ts = match commit.only_region(&mutations) {
-            None => commit.go_on(mutations, None).await?,
+            None => commit.go_on(mutations, Vec::new()).await?,
             Some(entry) => match commit.send((entry, commit.command(mutations))).await {
                 (_, Ok(Ok(Prewritten::Committed(commit_ts)))) => commit_ts,
-                (mutations, answer) => commit.go_on(mutations, Some(answer)).await?,
+                answered => commit.go_on(answered.0.clone(), vec![answered]).await?,
             },
         };
         if commit.retry.tries == 0 {
             admitted.answer(commit.retry.time());
         }
-        self.locking.forget(&locked);
-        cluster.known.clocks.observe(commit_ts);
+        commit.cluster.known.clocks.observe(commit_ts);
+        Ok(commit_ts)
+    }
+
+    /// Goes on with a commit whose first prewrites a list has sent.
+    #[compiled_once(?Send)]
+    async fn finish_commit(&self, unfinished: Box<Unfinished>) -> Result<Timestamp, Error> {
+        let Unfinished { commit: whole, path, answers } = *unfinished;
+        let may_have_locks = Cell::new(path != CommitPath::OnePhase);
+        let mut commit = Committing::new(self, &whole, &may_have_locks);
+        commit.path = path;
+        let answers = answers.into_iter().map(|(range, it)| (whole.mutations[range].to_vec(), it));
+        let answers: Vec<Answered> = answers.collect();
+        let commit_ts: Timestamp = commit.go_on(whole.mutations, answers).await?;
+        commit.cluster.known.clocks.observe(commit_ts);
         Ok(commit_ts)
     }
 
@@ -187,23 +246,17 @@ impl Transaction {
 }
 
 impl<'a> Committing<'a> {
-    fn new(
-        transaction: &'a Transaction,
-        mutations: &[Mutation],
-        observed_ts: Timestamp,
-        may_have_locks: &'a Cell<bool>,
-    ) -> Self {
-        let Transaction { snapshot, seen, .. } = transaction;
-        let value_len = |there: &&Mutation| there.change.value().map_or(0, <[u8]>::len);
-        let primary = mutations.iter().min_by_key(value_len).expect("there are changes");
+    fn new(transaction: &'a Transaction, commit: &Commit, may_have_locks: &'a Cell<bool>) -> Self {
+        let mut retry = transaction.snapshot.retry();
+        retry.deadline = commit.deadline;
         Self {
-            cluster: snapshot.cluster(),
+            cluster: transaction.snapshot.cluster(),
             transaction,
-            retry: snapshot.retry(),
+            retry,
             path: CommitPath::OnePhase,
-            primary: primary.key.clone(),
-            read_ts: seen.borrow().has_any().then_some(snapshot.read_ts()),
-            observed_ts,
+            primary: primary_of(&commit.mutations).clone(),
+            read_ts: commit.read_ts,
+            observed_ts: commit.observed_ts,
             min_commit_ts: Timestamp::ZERO,
             is_doubtful: false,
             may_have_locks,
@@ -226,12 +279,12 @@ impl<'a> Committing<'a> {
             && self.reads_to_validate.is_none()
     }
 
-    /// Commits all changes of the transaction. `first` is the answer to a one-phase commit of them,
-    /// if one was sent. Boxed, so that crates which commit do not compile all of this again.
+    /// Commits all changes of the transaction. `first` has the answers to a round of prewrites, if
+    /// one was sent. Boxed, so that crates which commit do not compile all of this again.
     fn go_on(
         &mut self,
         mutations: Vec<Mutation>,
-        first: Option<Answer>,
+        first: Vec<Answered>,
     ) -> LocalBoxFuture<'_, Result<Timestamp, Error>> {
         boxed(|| async move {
             let primary = self.primary.clone();
@@ -245,15 +298,15 @@ impl<'a> Committing<'a> {
     async fn run(
         &mut self,
         mutations: Vec<Mutation>,
-        mut first: Option<Answer>,
+        mut first: Vec<Answered>,
     ) -> Result<Timestamp, Error> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         let mut left = mutations;
-        let start = self.cluster.held_cleanups.begin_commit();
+        let start = self.cluster.txn_lists.cleanups.begin_commit();
         while !left.is_empty() {
-            let round = match first.take() {
-                Some(answer) => self.judge(vec![(std::mem::take(&mut left), answer)]).await,
-                None => match self.part(&mut left, &keys).await {
+            let round = match first.is_empty() {
+                false => self.judge(std::mem::take(&mut first)).await,
+                true => match self.part(&mut left, &keys).await {
                     Ok(parts) => self.prewrite(parts).await,
                     Err(failure) => Round::Left(left.clone(), Some(failure)),
                 },
@@ -291,7 +344,7 @@ impl<'a> Committing<'a> {
             return self.give_up(&keys, refusal).await;
         }
         let start_ts = self.transaction.start_ts;
-        let hold_max = self.cluster.held_cleanups.end_commit(start);
+        let hold_max = self.cluster.txn_lists.cleanups.end_commit(start);
         // Others probably wait in line for keys that were locked pessimistically.
         let hold_max = if self.transaction.locking.is_in_use() { Duration::ZERO } else { hold_max };
         self.cluster.resolve_regions_within(hold_max, start_ts, Some(self.min_commit_ts), keys);
@@ -337,12 +390,10 @@ impl<'a> Committing<'a> {
             return CommitPath::OnePhase;
         }
         let is_few = keys.len() <= KEYS_AT_ONCE_MAX && self.reads_to_validate.is_none();
-        let others = keys.iter().filter(|key| **key != self.primary);
-        let secondaries: Vec<Bytes> = others.map(|key| key.caller_key().into()).collect();
-        match is_few && secondaries.iter().map(Bytes::len).sum::<usize>() <= ASYNC_KEY_BYTES_MAX {
-            true => CommitPath::Async { secondaries },
-            false => CommitPath::TwoPhase,
-        }
+        is_few
+            .then(|| async_path(keys.iter(), &self.primary))
+            .flatten()
+            .unwrap_or(CommitPath::TwoPhase)
     }
 
     /// Sends one round of prewrites, to all regions at the same time. The primary key goes first:
@@ -370,13 +421,7 @@ impl<'a> Committing<'a> {
 
     /// The prewrite of some changes.
     fn command(&self, mutations: Vec<Mutation>) -> command::Prewrite {
-        let path = match &self.path {
-            // Only the primary key's lock lists the other keys.
-            CommitPath::Async { .. } if mutations.iter().all(|it| it.key != self.primary) => {
-                CommitPath::Async { secondaries: Vec::new() }
-            }
-            path => path.clone(),
-        };
+        let path = path_of_part(&self.path, &self.primary, &mutations);
         command::Prewrite {
             start_ts: self.transaction.start_ts,
             read_ts: self.read_ts,
@@ -392,7 +437,7 @@ impl<'a> Committing<'a> {
     async fn send(&self, (entry, command): (Rc<Entry>, command::Prewrite)) -> Answered {
         let mut counted = Admitted::default();
         if let Some(core) = self.cluster.leading_core(&entry) {
-            self.cluster.held_cleanups.release_core(core);
+            self.cluster.release_cleanups(core);
             if self.read_ts.is_some() {
                 counted = self.cluster.count_commit(core);
             }
@@ -626,8 +671,35 @@ pub(super) fn refused_key(refusal: &TxnRefusal) -> Option<Key> {
     }
 }
 
+/// The key with the smallest value: its lock is the one that is read and renewed.
+pub(super) fn primary_of(mutations: &[Mutation]) -> &Key {
+    let smallest = mutations.iter().min_by_key(|there| super::value_len(&there.change));
+    &smallest.expect("there are changes").key
+}
+
+/// The async commit of few keys, if they fit the primary key's lock.
+pub(super) fn async_path<'a>(
+    keys: impl Iterator<Item = &'a Key>,
+    primary: &Key,
+) -> Option<CommitPath> {
+    let others = keys.filter(|key| *key != primary);
+    let secondaries: Vec<Bytes> = others.map(|key| key.caller_key().into()).collect();
+    let fits: bool = secondaries.iter().map(Bytes::len).sum::<usize>() <= ASYNC_KEY_BYTES_MAX;
+    fits.then_some(CommitPath::Async { secondaries })
+}
+
+/// The path that the prewrite of some changes names. Only the primary key's lock lists the others.
+pub(super) fn path_of_part(path: &CommitPath, primary: &Key, part: &[Mutation]) -> CommitPath {
+    match path {
+        CommitPath::Async { .. } if part.iter().all(|it| it.key != *primary) => {
+            CommitPath::Async { secondaries: Vec::new() }
+        }
+        path => path.clone(),
+    }
+}
+
 /// For how long a transaction lives from its start on, if its client gives a sign of life now.
-fn ttl_ms(begun: Instant) -> u64 {
+pub(super) fn ttl_ms(begun: Instant) -> u64 {
     TTL_MS.saturating_add(u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX))
 }
 

@@ -52,8 +52,7 @@ impl Transaction {
         if keys.is_empty() {
             return Ok(());
         }
-        let read = async |keys: &[Key]| self.snapshot.versions(keys).await;
-        for (key, found) in keys.iter().zip(self.own_or_read(keys.clone(), read).await?) {
+        for (key, found) in keys.iter().zip(self.own_or_read(keys.clone()).await?) {
             let operations = self.computed.borrow().get(key).cloned();
             if let Some(operations) = operations {
                 let value = compute::apply(key, found.value.as_deref(), &operations)?;

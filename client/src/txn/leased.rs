@@ -189,10 +189,9 @@ impl Transaction {
     }
 
     async fn attach(&self, id: LeaseId, members: Vec<Key>) -> Result<Vec<LeaseId>, Error> {
-        let read = async |keys: &[Key]| self.snapshot.versions(keys).await;
         let count = Record::Count(id).key();
         let (found, counted) =
-            try_join(self.own_or_read(members.clone(), read), self.snapshot.get(&count)).await?;
+            try_join(self.own_or_read(members.clone()), self.snapshot.get(&count)).await?;
         let new = found.iter().filter(|found| found.value.is_none()).count();
         let counted = counted.and_then(|text| str::from_utf8(&text).ok()?.parse::<usize>().ok());
         let is_full = counted.unwrap_or(0).saturating_add(new) > KEYS_MAX;

@@ -1,9 +1,7 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
-use super::{Caller, Patience, Snapshot, Transaction, TxnOptions, value_len};
-use crate::{ClientError, Cluster, Error};
-use futures_util::future::try_join_all;
-use pinion_capnp::client::scope::Scope;
+use super::{Caller, Patience, Read, Snapshot, Transaction, TxnOptions, value_len};
+use crate::{Cluster, Error};
 use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
@@ -12,51 +10,30 @@ use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Up to so many keys join the gets of other transactions. More keys fill calls of their own.
-const SHARED_KEYS_MAX: usize = 8;
-
 impl Snapshot {
     /// The values of keys with the timestamps of their commits, in the order of the keys.
     pub async fn versions(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
-        if keys.len() <= SHARED_KEYS_MAX {
-            if !Scope::is_limited() || keys.len() == 1 {
-                return try_join_all(keys.iter().map(|key| self.find_one(key))).await;
-            }
-            // A gateway takes room for the answer only when it has the sizes of all values.
-            let find = async |key| match self.find_one(key).await {
-                Err(error) if !matches!(error, Error::Failed(ClientError::NoRoom(_))) => Err(error),
-                found => Ok(found),
-            };
-            return try_join_all(keys.iter().map(find)).await?.into_iter().collect();
+        if self.is_hosted() {
+            return self.find_at_host(keys).await;
         }
-        Box::pin(self.find(&keys.iter().map(Key::caller_key).collect::<Vec<_>>())).await
+        if keys.len() > Read::KEYS_MAX {
+            return self.find_in_regions(keys).await;
+        }
+        Ok(self.find_few(keys.iter().map(|key| (key.clone(), None)).collect()).await?.take_found())
     }
 }
 
 impl Transaction {
     /// Like [`Snapshot::versions`], with the transaction's own writes. Their `commit_ts` is 0.
     pub async fn versions(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
-        self.versions_by(keys, async |keys| self.snapshot.versions(keys).await).await
-    }
-
-    /// The same, where `read` gets those from the snapshot that the transaction does not have.
-    pub(super) async fn versions_by(
-        &self,
-        keys: Vec<Key>,
-        read: impl AsyncFn(&[Key]) -> Result<Vec<Found>, Error>,
-    ) -> Result<Vec<Found>, Error> {
         if self.reads_slowly() {
             self.prepare_read(&keys).await?;
         }
-        self.own_or_read(keys, read).await
+        self.own_or_read(keys).await
     }
 
-    /// Like [`Self::versions_by`], but it takes no locks and computes nothing.
-    pub(super) async fn own_or_read(
-        &self,
-        keys: Vec<Key>,
-        read: impl AsyncFn(&[Key]) -> Result<Vec<Found>, Error>,
-    ) -> Result<Vec<Found>, Error> {
+    /// Like [`Self::versions`], but it takes no locks and computes nothing.
+    pub(super) async fn own_or_read(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
         let own: Vec<_> = keys.iter().map(|key| self.own_version(key)).collect();
         let mut is_own = own.iter().map(Option::is_some);
         let mut keys = keys;
@@ -65,11 +42,11 @@ impl Transaction {
         let found = loop {
             let read_ts = self.read_ts();
             let found = match self.locking.versions(&keys, read_ts) {
-                None => read(&keys).await?,
+                None => self.snapshot.versions(&keys).await?,
                 Some(had) => {
                     let lacking = keys.iter().zip(&had).filter(|(_, had)| had.is_none());
                     let lacking: Vec<Key> = lacking.map(|(key, _)| key.clone()).collect();
-                    filled(had, Box::pin(read(&lacking)).await?)
+                    filled(had, Box::pin(self.snapshot.versions(&lacking)).await?)
                 }
             };
             if self.read_ts() == read_ts {
@@ -97,12 +74,7 @@ impl Transaction {
     }
 
     pub(super) fn own_version(&self, key: &Key) -> Option<Found> {
-        let value = match self.writes.borrow().get(key)? {
-            Change::Put(value) => Some(value.clone()),
-            Change::Delete => None,
-            Change::Check => return None,
-        };
-        Some(Found { value, commit_ts: Timestamp::ZERO })
+        version_after(self.writes.borrow().get(key)?)
     }
 
     /// Puts, deletes or checks a key. The commit fails unless the mutation's condition holds for
@@ -155,6 +127,16 @@ impl Transaction {
         let whole = |(key, change)| Mutation { condition: conditions.remove(&key), key, change };
         self.writes.take().into_iter().map(whole).collect()
     }
+}
+
+/// The version that a transaction reads after a change of its own.
+pub(super) fn version_after(change: &Change) -> Option<Found> {
+    let value = match change {
+        Change::Put(value) => Some(value.clone()),
+        Change::Delete => None,
+        Change::Check => return None,
+    };
+    Some(Found { value, commit_ts: Timestamp::ZERO })
 }
 
 /// Fills the gaps of `some` with `rest`, in order.

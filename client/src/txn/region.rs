@@ -20,7 +20,7 @@ impl Cluster {
     /// `lock_wait`, so the cleanups that this client holds for the region leave now.
     pub(super) fn txn_header(&self, entry: &Entry, retry: &Retry, lock_wait: Duration) -> Header {
         if !lock_wait.is_zero() {
-            self.held_cleanups.release_region(entry.region.id);
+            self.release_cleanups_in(entry.region.id);
         }
         Header {
             context: Some(Box::new(entry.context())),

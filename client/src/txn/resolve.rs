@@ -1,14 +1,15 @@
 //! What became of a transaction whose lock is in somebody's way.
 
 use super::commit::{CALLS_MAX, KEYS_AT_ONCE_MAX};
+use super::lists::Cleanup;
 use super::region::Part;
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
-use pinion_capnp::txn::{InRegion, ResolveLocks};
+use pinion_capnp::txn::ResolveLocks;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::command::{
@@ -180,6 +181,7 @@ impl Cluster {
     }
 
     /// Resolves all locks of a transaction in the region of a key.
+    #[compiled_once(?Send)]
     pub(super) async fn resolve_region(
         &self,
         start_ts: Timestamp,
@@ -214,7 +216,7 @@ impl Cluster {
         self.resolve_regions_within(Duration::ZERO, start_ts, commit_ts, keys);
     }
 
-    /// The same, but the calls may be [held](super::cleanups) for `hold_max`.
+    /// The same, but the calls may be held for `hold_max`.
     pub(super) fn resolve_regions_within(
         &self,
         hold_max: Duration,
@@ -228,38 +230,20 @@ impl Cluster {
             let is_small = keys.len() <= KEYS_AT_ONCE_MAX;
             let parts = cluster.part_by_region(keys, Key::stored).await;
             let mut parts: Vec<Part<Key>> = parts.unwrap_or_default();
-            if is_small {
-                let resolve = ResolveLocks { start_ts, commit_ts };
-                let tries =
-                    parts.into_iter().map(|part| cluster.resolve_shared(part, resolve, hold_max));
-                parts = join_all(tries).await.into_iter().flatten().collect();
-            }
+            parts.retain(|(entry, keys)| {
+                let Some(core) = cluster.leading_core(entry).filter(|_| is_small) else {
+                    return true;
+                };
+                let keys = [0, keys.len() - 1].map(|place| keys[place].clone());
+                let cleanup = Cleanup::new(entry.clone(), keys, start_ts, commit_ts);
+                cluster.list_cleanup(core, cleanup, hold_max);
+                false
+            });
             let calls =
                 parts.iter().map(|(_, keys)| cluster.resolve_region(start_ts, commit_ts, &keys[0]));
             stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
             cluster.known.cleanups.update(|count| count - 1);
         }));
-    }
-
-    /// Tries once to resolve the locks of a part, in a call that other cleanups share. Returns the
-    /// part if it may have locks left.
-    async fn resolve_shared(
-        &self,
-        part: Part<Key>,
-        command: ResolveLocks,
-        hold_max: Duration,
-    ) -> Option<Part<Key>> {
-        if let Some(core) = self.leading_core(&part.0) {
-            self.held_cleanups.hold(core, &part, hold_max).await;
-        }
-        let retry = self.retry();
-        let call = InRegion { header: self.txn_header(&part.0, &retry, Duration::ZERO), command };
-        let ask =
-            async |connection: &pinion_capnp::Client| connection.resolve_lock_shared(&call).await;
-        match self.at_leader(&part.0, false, &retry, ask).await {
-            Ok(Ok(resolved)) if !resolved.has_more => None,
-            _ => Some(part),
-        }
     }
 
     /// Waits for the background tasks that remove the locks of this client's finished transactions.

@@ -1,5 +1,6 @@
 //! Reads of a snapshot.
 
+use super::lists::{Failures, Lone, Read};
 use super::{TxnOptions, TxnRange};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -8,6 +9,8 @@ use crate::retry::{Failure, Retry};
 use crate::windows::{Admitted, Beginning};
 use crate::{ClientError, Error};
 use bytes::Bytes;
+use futures_channel::oneshot;
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Call, Method};
@@ -59,6 +62,7 @@ pub struct Snapshot {
     pub(super) deadline: Option<Instant>,
     lock_wait: Duration,
     from_replicas: Cell<bool>,
+    reads_next_alone: Cell<bool>,
     /// Whether a leader has worked for it. Its further calls then go before new work.
     pub(super) has_begun: Cell<bool>,
     pub(super) beginning: Beginning,
@@ -69,6 +73,30 @@ pub struct Snapshot {
 }
 
 impl Cluster {
+    /// The snapshot at a timestamp that is issued.
+    #[doc(hidden)]
+    pub fn snapshot_at_issued(&self, read_ts: Timestamp) -> Snapshot {
+        let options = TxnOptions { timeout: self.options.call_timeout, ..TxnOptions::default() };
+        Snapshot::new(self.clone(), read_ts, &options)
+    }
+
+    /// Finishes a read that lists have handed back.
+    pub(crate) async fn finish_read(&self, read: Read, failures: Failures) -> Result<Read, Error> {
+        let Read { timeout, lock_wait, .. } = read;
+        let options = TxnOptions { timeout, lock_wait, ..TxnOptions::default() };
+        let mut snapshot = Snapshot::new(self.clone(), read.at, &options);
+        snapshot.deadline = read.deadline;
+        let retry: Retry = snapshot.retry();
+        if failures.0.is_empty() && pinion_runtime::now() >= retry.deadline {
+            return Err(Error::timed_out(timeout));
+        }
+        let Some(beginning) = read.beginning else {
+            return snapshot.find_rest((read, failures), retry, Admitted::default()).await;
+        };
+        snapshot.beginning = beginning;
+        snapshot.find_few(read.slots).await
+    }
+
     /// Reads without writing. A state that is older than the retention is refused.
     pub async fn snapshot(&self, at: At) -> Result<Snapshot, Error> {
         let read_ts = match at {
@@ -88,8 +116,7 @@ impl Cluster {
                 Refusal::invalid("the requested time is before the first transaction").into()
             );
         }
-        let options = TxnOptions { timeout: self.options.call_timeout, ..TxnOptions::default() };
-        Ok(Snapshot::new(self.clone(), read_ts, &options))
+        Ok(self.snapshot_at_issued(read_ts))
     }
 }
 
@@ -106,6 +133,7 @@ impl Snapshot {
             deadline: None,
             lock_wait,
             from_replicas: Cell::new(false),
+            reads_next_alone: Cell::new(false),
             has_begun: Cell::new(false),
             beginning: Beginning::Read,
             known: RefCell::default(),
@@ -198,37 +226,77 @@ impl Snapshot {
 
     /// A key's value.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        Ok(self.find_one(&Key::new(key)).await?.value)
+        Ok(self.find_one(Key::new(key)).await?.value)
+    }
+
+    /// Lets its next read make calls of its own, because a list has skipped that read.
+    #[doc(hidden)]
+    pub fn read_next_alone(&self) {
+        self.reads_next_alone.set(true);
     }
 
     /// The version of a key.
-    pub(super) async fn find_one(&self, key: &Key) -> Result<Found, Error> {
+    pub(super) async fn find_one(&self, key: Key) -> Result<Found, Error> {
         if self.is_hosted() {
-            return Ok(self.find_at_host(std::slice::from_ref(key)).await?.remove(0));
+            return Ok(self.find_at_host(std::slice::from_ref(&key)).await?.remove(0));
         }
+        Ok(self.find_few(vec![(key, None)]).await?.slots.remove(0).1.unwrap_or_default())
+    }
+
+    /// Finds the versions of a few keys, in lists with the gets of other callers.
+    pub(super) async fn find_few(&self, slots: Vec<(Key, Option<Found>)>) -> Result<Read, Error> {
         let retry = self.retry();
-        let cached = self.cluster.known.cache.borrow().find(key.stored());
-        let mut admitted = Admitted::default();
-        let shared = match &cached {
-            Some(entry) if !self.from_replicas.get() => {
-                if self.is_new() {
-                    admitted = self.cluster.admit(entry, self.beginning, &retry).await?;
-                }
-                self.cluster.get_shared(entry, (key.clone(), self.read_ts()), &retry).await
-            }
-            _ => Ok(None),
-        };
-        if matches!(shared, Ok(Some(_))) {
+        let options = TxnOptions { timeout: self.timeout, ..TxnOptions::default() };
+        let read: Read = Read::of(slots, self.read_ts(), &options);
+        let Some((first, _)) = read.slots.first() else { return Ok(read) };
+        let mut admitted = self.admit(first.stored(), self.beginning, &retry).await?;
+        let mut listed = (read, Failures::default());
+        if !self.from_replicas.get() && !self.reads_next_alone.take() {
+            let (caller, ended) = oneshot::channel();
+            let terms = (retry.deadline, Lone::HandedBack);
+            self.cluster.list_gets(listed.0, terms, move |listed| drop(caller.send(listed)));
+            listed = ended.await.map_err(|_| Error::Ended)?;
+        }
+        if listed.0.is_complete() {
             self.note_try(true, &mut admitted, &retry);
-        }
-        match shared {
-            Ok(Some(found)) if Scope::is_limited() => {
-                Scope::hold(value_bytes(std::slice::from_ref(&found))).map_err(Error::Failed)?;
-                Ok(found)
+            if !Scope::is_limited() {
+                return Ok(listed.0);
             }
-            Ok(Some(found)) => Ok(found),
-            shared => boxed(|| self.find_alone(key, retry, admitted, shared.err())).await,
         }
+        self.find_rest(listed, retry, admitted).await
+    }
+
+    /// Finds the versions that lists have not brought, and takes room for the others.
+    #[compiled_once(?Send)]
+    async fn find_rest(
+        &self,
+        (mut read, failures): (Read, Failures),
+        retry: Retry,
+        admitted: Admitted,
+    ) -> Result<Read, Error> {
+        let admitted: Cell<Admitted> = Cell::new(admitted);
+        let find = async |(place, (key, slot)): (usize, &mut (Key, Option<Found>))| {
+            let found: Result<Found, Error> = match slot.take() {
+                Some(found) => {
+                    let held = Scope::hold(value_bytes(std::slice::from_ref(&found)));
+                    held.map(|()| found).map_err(Error::Failed)
+                }
+                None => {
+                    let failed = failures.0.iter().find(|it| it.0 == place).map(|it| it.1.clone());
+                    boxed(|| self.find_alone(key, retry.clone(), admitted.take(), failed)).await
+                }
+            };
+            match found {
+                // A gateway takes room for the answer only when it has the sizes of all values.
+                Err(error @ Error::Failed(ClientError::NoRoom(_))) => Ok(Err(error)),
+                found => {
+                    *slot = Some(found?);
+                    Ok::<_, Error>(Ok(()))
+                }
+            }
+        };
+        let ends = try_join_all(read.slots.iter_mut().enumerate().map(find)).await?;
+        ends.into_iter().collect::<Result<(), Error>>().map(|()| read)
     }
 
     /// The version of a key, by calls for it alone. `failed` is the failure of a shared call.
@@ -274,22 +342,14 @@ impl Snapshot {
 
     /// The versions of several keys, in their order.
     pub(super) async fn find(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
-        if self.is_hosted() {
-            let keys: Vec<Key> = keys.iter().map(|key| Key::new(key)).collect();
-            return self.find_at_host(&keys).await;
-        }
-        if let [only] = keys {
-            return Ok(vec![self.find_one(&Key::new(only)).await?]);
-        }
-        self.find_in_regions(keys).await
+        self.versions(&keys.iter().map(|key| Key::new(key)).collect::<Vec<_>>()).await
     }
 
     #[compiled_once(?Send)]
-    async fn find_in_regions(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
+    pub(super) async fn find_in_regions(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
         let mut retry = self.retry();
         let mut found = vec![Found::default(); keys.len()];
-        let mut left: Vec<(usize, Key)> =
-            keys.iter().enumerate().map(|(place, key)| (place, Key::new(key))).collect();
+        let mut left: Vec<(usize, Key)> = keys.iter().cloned().enumerate().collect();
         let Some((_, first)) = left.first() else { return Ok(found) };
         let mut admitted = self.admit(first.stored(), self.beginning, &retry).await?;
         if keys.len() <= CALLS_MAX * KEYS_AT_ONCE && !self.from_replicas.get() {

@@ -83,6 +83,10 @@ impl Clocks {
         (question, place, before)
     }
 
+    pub(super) fn note_issued(&self, ts: Timestamp) {
+        self.issued.set(self.issued.get().max(ts));
+    }
+
     /// Notes the timestamp of a commit or of a snapshot.
     pub(super) fn observe(&self, ts: Timestamp) {
         self.observed.set(self.observed.get().max(ts));
@@ -90,6 +94,22 @@ impl Clocks {
 }
 
 impl Cluster {
+    /// Whether the client knows that a timestamp is issued.
+    #[doc(hidden)]
+    pub fn knows_as_issued(&self, ts: Timestamp) -> bool {
+        ts <= self.known.clocks.issued()
+    }
+
+    /// Lets later commits follow a timestamp that a caller names. Fails, and returns `false`, if
+    /// the timestamp may be one of the future.
+    #[doc(hidden)]
+    pub fn try_observe(&self, ts: Timestamp) -> bool {
+        if self.knows_as_issued(ts) {
+            self.known.clocks.observe(ts);
+        }
+        ts <= self.known.clocks.observed()
+    }
+
     /// A timestamp that is issued after this call.
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
         if self.is_confined() {
@@ -109,7 +129,7 @@ impl Cluster {
         Ok(first..=Timestamp(first.0 + u64::from(count) - 1))
     }
 
-    async fn first_of(&self, count: u32) -> Result<Timestamp, Error> {
+    pub(super) async fn first_of(&self, count: u32) -> Result<Timestamp, Error> {
         let (question, place, before) = self.known.clocks.join_question(count);
         if !self.known.clocks.is_asking.replace(true) {
             drop(pinion_runtime::spawn(self.clone().ask_for_all()));
@@ -135,7 +155,7 @@ impl Cluster {
             return Err(Refusal::Internal("a timestamp of 0".to_owned()).into());
         }
         let last = Timestamp(issued.first.0 + u64::from(count) - 1);
-        self.known.clocks.issued.set(self.known.clocks.issued.get().max(last));
+        self.known.clocks.note_issued(last);
         Ok(issued)
     }
 }

@@ -140,18 +140,36 @@ impl Cluster {
     }
 
     /// The same, with the timestamp of the commit. Every kind of client runs its tries here.
-    pub(crate) async fn run_until_committed<T>(
+    pub(crate) fn run_until_committed<T>(
         &self,
+        options: TxnOptions,
+        patience: Patience,
+        work: impl AsyncFn(&Transaction) -> Result<T, Error>,
+    ) -> impl Future<Output = Result<(T, Timestamp), Error>> {
+        self.go_on_until_committed(None, options, patience, work)
+    }
+
+    /// The same. `first` is the first try, if that has begun as a draft.
+    pub(crate) async fn go_on_until_committed<T>(
+        &self,
+        mut first: Option<Box<Transaction>>,
         options: TxnOptions,
         patience: Patience,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<(T, Timestamp), Error> {
         let (mut retry, mut footprint) = (Retry::new(options.timeout), None);
+        retry.deadline =
+            first.as_ref().and_then(|it| it.snapshot.deadline).unwrap_or(retry.deadline);
         // The error of the last try, if it has left little time for the present one.
         let mut cause = None;
         loop {
-            let beginning = self.begin_until(options.clone(), Some(retry.deadline));
-            let begun = self.known.watch.until(retry.deadline, beginning).await;
+            let begun = match first.take() {
+                Some(first) => Some(Ok(*first)),
+                None => {
+                    let beginning = self.begin_until(options.clone(), Some(retry.deadline));
+                    self.known.watch.until(retry.deadline, beginning).await
+                }
+            };
             let transaction = begun.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
             let transaction = transaction.map_err(|error| error.unless_late_for(cause.take()))?;
             let transaction = Transaction {
@@ -164,7 +182,7 @@ impl Cluster {
                     Box::pin(transaction.follow(footprint)).await?;
                 }
                 let value = work(&transaction).await?;
-                if retry.tries == 0 && options.tries_max > 1 {
+                if retry.tries == 0 && options.tries_max > 1 && !transaction.is_committing() {
                     transaction.give_way_to_waiters()?;
                 }
                 let mut committed = transaction.try_commit().await;

@@ -42,6 +42,11 @@ impl Beginning {
         }
     }
 
+    /// Whether the window has had no room for it.
+    pub(super) fn must_wait(&self) -> bool {
+        self.time.get().is_some() && self.started.get().is_none()
+    }
+
     /// Notes a call of the transaction.
     #[inline]
     pub(super) fn note_call(&self, session: &Shared) {

@@ -2,7 +2,7 @@
 
 use super::Shared;
 use super::beginning::Beginning;
-use pinion_client::Caller;
+use pinion_client::{Caller, Timestamp};
 use pinion_runtime::Instant;
 use pinion_shard::core::forwarding;
 use std::cell::Cell;
@@ -17,17 +17,28 @@ pub(super) struct Remote {
     /// See [`pinion_capnp::txn::hosted::Transaction::ended_as`].
     pub(super) ended_as: Cell<Option<u64>>,
     pub(super) beginning: Beginning,
+    /// See [`pinion_capnp::txn::hosted::Transaction::observe`].
+    pub(super) observed_ts: Cell<Timestamp>,
+    /// How many callers its connection has had before.
+    pub(super) age: u64,
 }
 
 impl Remote {
     pub(super) fn new(session: Rc<Shared>, has_signs_of_life: bool) -> Rc<Self> {
         Rc::new(Self {
+            age: session.callers.replace(session.callers.get() + 1),
+            observed_ts: Cell::default(),
             session,
             has_signs_of_life,
             has_given_up: Cell::new(false),
             ended_as: Cell::new(None),
             beginning: Beginning::default(),
         })
+    }
+
+    /// Notes the end of a try.
+    pub(super) fn note_end(&self) {
+        self.ended_as.set(Some(self.session.ends.replace(self.session.ends.get() + 1)));
     }
 }
 

@@ -1,41 +1,46 @@
 //! The memory that the open transactions of a connection hold.
 
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use super::caller::Remote;
+use super::large::{Line, SMALL_BYTES_MAX};
+use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::{LeasedEdit, ScanKeys};
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Key, Mutation};
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Bytes of one transaction at most, and of all transactions of a connection.
 const BYTES_MAX: usize = 16 << 20;
+/// While large transactions wait, small ones may pass that bound by one part in so many.
+const PASSING_PART: usize = 16;
 /// Bytes that a key, a change or a range takes besides its own.
 const ENTRY_BYTES: usize = 128;
-const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(20) };
+pub(super) const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(20) };
 
 /// The bytes of all transactions of a connection.
 pub(super) struct Holdings {
-    /// The connection is charged for them, so the core's bound on its connections includes them.
-    room: AnswerRoom,
     bytes: Cell<usize>,
     bytes_max: usize,
+    pub(super) line: Line,
 }
 
 /// The bytes of one transaction, until it is dropped.
-pub(super) struct Holding<'a> {
-    all: &'a Holdings,
+pub(super) struct Holding {
+    pub(super) caller: Rc<Remote>,
     bytes: Cell<usize>,
+    /// The connection is charged for them, so the core's bound on its connections includes them.
     charge: Cell<Option<TakenRoom>>,
 }
 
 impl Holdings {
-    pub(super) fn new(room: AnswerRoom, message_bytes_max: usize) -> Self {
-        Self { room, bytes: Cell::new(0), bytes_max: BYTES_MAX.min(message_bytes_max) }
-    }
-
-    pub(super) fn begin(&self) -> Holding<'_> {
-        Holding { all: self, bytes: Cell::new(0), charge: Cell::new(None) }
+    pub(super) fn new(message_bytes_max: usize) -> Self {
+        Self {
+            bytes: Cell::new(0),
+            bytes_max: BYTES_MAX.min(message_bytes_max),
+            line: Line::default(),
+        }
     }
 
     /// Refuses a transaction that would be too large even if it were alone.
@@ -48,14 +53,32 @@ impl Holdings {
     }
 }
 
-impl Holding<'_> {
+impl Holding {
+    pub(super) fn new(caller: &Rc<Remote>) -> Self {
+        Self { caller: caller.clone(), bytes: Cell::new(0), charge: Cell::new(None) }
+    }
+
+    pub(super) fn all(&self) -> &Holdings {
+        &self.caller.session.holdings
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
+    /// Whether the connection has room for so many more bytes of this transaction.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        let all: &Holdings = self.all();
+        let excess: usize = (all.bytes.get() + bytes).saturating_sub(all.bytes_max);
+        excess == 0
+            || (self.bytes() + bytes <= SMALL_BYTES_MAX.min(all.bytes_max)
+                && excess <= all.bytes_max / PASSING_PART
+                && all.line.has_waiters())
+    }
+
     pub(super) fn add(&self, bytes: usize) -> Result<(), TxnRefusal> {
-        self.all.check_size(self.bytes() + bytes)?;
-        if self.all.bytes.get() + bytes > self.all.bytes_max {
+        self.all().check_size(self.bytes() + bytes)?;
+        if !self.has_room(bytes) {
             return Err(BUSY.into());
         }
         self.count(bytes);
@@ -68,14 +91,8 @@ impl Holding<'_> {
         transaction: &Transaction,
         edit: &LeasedEdit,
     ) -> Result<(), TxnRefusal> {
-        if let Some(Edit::Given(Mutation { key, change, .. })) = &edit.edit
-            && let Some(value) = transaction.written_bytes(key)
-        {
-            // A check replaces no value.
-            let value = if *change == Change::Check { 0 } else { value };
-            let replaced = self.bytes().min(key.stored().len() + value + ENTRY_BYTES);
-            self.bytes.update(|own| own - replaced);
-            self.all.bytes.update(|all| all - replaced);
+        if let Some(Edit::Given(mutation)) = &edit.edit {
+            self.release(replaced_by(mutation, transaction.written_bytes(&mutation.key)));
         }
         self.add(of_edit(edit))
     }
@@ -83,19 +100,46 @@ impl Holding<'_> {
     /// Counts bytes that are held already. The next [`add`](Self::add) fails if they are too many.
     pub(super) fn count(&self, bytes: usize) {
         self.bytes.update(|own| own + bytes);
-        self.all.bytes.update(|all| all + bytes);
-        self.charge.set(Some(self.all.room.charge(self.bytes())));
+        self.all().bytes.update(|all| all + bytes);
+        self.charge.set(Some(self.caller.session.room.charge(self.bytes())));
+        if self.bytes() > SMALL_BYTES_MAX {
+            self.all().line.note_progress(self.caller.age);
+        }
+    }
+
+    /// Counts so many bytes less. The connection's charge follows with the next that are counted.
+    pub(super) fn release(&self, bytes: usize) {
+        let bytes: usize = bytes.min(self.bytes());
+        self.bytes.update(|own| own - bytes);
+        self.all().bytes.update(|all| all - bytes);
     }
 }
 
-impl Drop for Holding<'_> {
+impl Drop for Holding {
     fn drop(&mut self) {
-        self.all.bytes.update(|all| all - self.bytes());
+        self.release(self.bytes());
+        self.all().line.leave(self.caller.age);
     }
+}
+
+/// Bytes that a change frees. `written` are those of the key's value, if it has an earlier change.
+pub(super) fn replaced_by(mutation: &Mutation, written: Option<usize>) -> usize {
+    // A check replaces no value.
+    let value = |bytes: usize| if mutation.change == Change::Check { 0 } else { bytes };
+    written.map_or(0, |bytes| of_key(&mutation.key) + value(bytes))
+}
+
+pub(super) fn of_key(key: &Key) -> usize {
+    key.stored().len() + ENTRY_BYTES
 }
 
 pub(super) fn of_keys(keys: &[Key]) -> usize {
-    keys.iter().map(|key| key.stored().len() + ENTRY_BYTES).sum()
+    keys.iter().map(of_key).sum()
+}
+
+/// Bytes of a change that has no condition.
+pub(super) fn of_mutation(Mutation { key, change, .. }: &Mutation) -> usize {
+    of_key(key) + change.value().map_or(0, <[u8]>::len)
 }
 
 pub(super) fn of_range(scan: &ScanKeys) -> usize {

@@ -1,4 +1,4 @@
-//! One hosted transaction: a task that takes its steps from a queue.
+//! The task of a hosted transaction that is not [plain](super::plain). It takes steps from a queue.
 //!
 //! Reads run side by side. Any other step waits for the reads before it, so that they do not see
 //! its writes, and so that the commit knows what was read. Nothing reaches a region's log before
@@ -11,7 +11,7 @@
 use super::caller::Remote;
 use super::holding::{self, Holding};
 use super::{
-    Limit, Responder, Shared, deadline_after, edits_of, range_of, shape_of_keys, shape_of_scan,
+    Limit, Responder, Shared, edits_of, for_caller, range_of, shape_of_keys, shape_of_scan,
     unknown_call, without_leases,
 };
 use crate::origin::commit_lane;
@@ -21,45 +21,48 @@ use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::client::scope::Scope;
-use pinion_capnp::txn::hosted::{self, Answer, Begin, Progress, Promise, Reply, Step};
+use pinion_capnp::txn::hosted::{self, Answer, Begin, Reply, Step};
 use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_client::security::Rights;
 use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
-use pinion_shard::core::forwarding;
+use pinion_shard::core::forwarding::{self, Permit};
 use pinion_txn::Key;
-use pinion_types::RegionId;
-use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Bytes that the connection is charged for a transaction's task.
-const TASK_BYTES: usize = 4 << 10;
-
-/// The connection's end of a transaction.
-pub(super) struct Handle {
-    queue: UnboundedSender<Queued>,
-    /// Whether the step that ends the transaction is queued.
-    is_ending: Cell<bool>,
-    /// Whether that step is a commit.
-    commits: Cell<bool>,
-    caller: Rc<Remote>,
-    /// The region of its latest change, for the line about a slow commit.
-    changed: Cell<RegionId>,
-    progress: Progress,
-}
+/// Bytes that the connection is charged for a transaction.
+pub(super) const TASK_BYTES: usize = 4 << 10;
 
 /// A step, or the error of a write that could not be read.
-type Queued = Result<(Step, Responder), Refusal>;
+pub(super) type Queued = Result<(Step, Responder), Refusal>;
+
+/// What holds for all tries of a transaction.
+#[derive(Clone)]
+pub(super) struct Setting {
+    pub(super) caller: Rc<Remote>,
+    pub(super) options: Begin,
+    pub(super) rights: Rc<Rights>,
+    pub(super) deadline: Instant,
+}
+
+/// How far the first try has come without a task.
+pub(super) enum First {
+    /// It has no timestamp yet. The keys count as read.
+    Begin(Responder, Vec<Key>),
+    Open(Box<Transaction>, Holding),
+    /// Its commit is admitted, and may be under way.
+    Commit(Box<Transaction>, Holding, Permit, Responder),
+}
 
 /// A transaction that has begun and not ended.
 struct Open<'a> {
     session: &'a Shared,
     transaction: Transaction,
-    holding: Holding<'a>,
+    holding: Holding,
     deadline: Instant,
     is_pessimistic: bool,
 }
@@ -74,42 +77,37 @@ struct Ended {
     restart: Option<Responder>,
 }
 
-/// Starts the task. `begun` gets its answer when the transaction has its snapshot, or has failed.
-pub(super) fn start(
-    session: Rc<Shared>,
-    options: Begin,
-    rights: Rc<Rights>,
-    begun: Responder,
-) -> Handle {
-    let ((queue, mut steps), caller) =
-        (unbounded(), Remote::new(session, options.has_signs_of_life));
-    let deadline = deadline_after(options.timeout);
-    caller.beginning.arrive(&caller.session, options.timeout, deadline);
-    let handle = Handle {
-        queue,
-        is_ending: Cell::new(false),
-        commits: Cell::new(false),
-        caller: caller.clone(),
-        changed: Cell::default(),
-        progress: Progress::new(deadline).pessimistic(options.is_pessimistic),
-    };
+/// Starts the task, and returns its queue.
+pub(super) fn spawn_task(setting: Setting, first: First) -> UnboundedSender<Queued> {
+    let (queue, mut steps) = unbounded();
     drop(spawn(async move {
+        let Setting { caller, .. } = &setting;
         let session = &*caller.session;
         let _charge = session.room.charge(TASK_BYTES);
-        let mut next = Some((begun, None));
-        while let Some((begun, footprint)) = next {
+        let mut next = Some((first, None));
+        while let Some((first, footprint)) = next {
             caller.ended_as.set(None);
             let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
-            let ended =
-                match Open::begin(&caller, (options, &rights), deadline, begun, footprint).await {
-                    Ok(open) => open.run(&mut steps).await,
-                    Err(ended) => ended,
-                };
-            caller.ended_as.set(Some(session.ends.replace(session.ends.get() + 1)));
-            next = ended.answer_until_restart(session, &mut steps).await;
+            let opened = match first {
+                First::Begin(begun, read) => Open::begin(&setting, begun, read, footprint).await,
+                First::Open(transaction, holding) => Ok(Open::new(&setting, *transaction, holding)),
+                First::Commit(transaction, holding, permit, responder) => {
+                    let open = Open::new(&setting, *transaction, holding);
+                    let ended = boxed(|| open.commit_admitted(permit)).await;
+                    responder.send(answer_after(&ended.end, &Step::Commit));
+                    Err(ended)
+                }
+            };
+            let ended = match opened {
+                Ok(open) => open.run(&mut steps).await,
+                Err(ended) => ended,
+            };
+            caller.note_end();
+            let restart = ended.answer_until_restart(session, &mut steps).await;
+            next = restart.map(|(begun, footprint)| (First::Begin(begun, Vec::new()), footprint));
         }
     }));
-    handle
+    queue
 }
 
 impl Ended {
@@ -137,90 +135,47 @@ impl Ended {
     }
 }
 
-impl hosted::Transaction for Handle {
-    fn call(&self, mut step: Step) -> Promise {
-        self.progress.note(&step);
-        self.caller.beginning.note_call(&self.caller.session);
-        match step {
-            Step::Commit | Step::CommitSerializable => {
-                self.caller.beginning.note_last_call(&self.caller.session);
-                self.commits.set(self.commits.get() | !self.is_ending.replace(true));
-            }
-            Step::Rollback => self.give_up(),
-            Step::Restart => {
-                self.is_ending.set(false);
-                self.commits.set(false);
-                self.caller.has_given_up.set(false);
-            }
-            // It will be refused, and a slow commit would keep its memory beyond the connection.
-            _ if self.is_ending.get() => step = Step::Write(Vec::new()),
-            _ => {}
-        }
-        let timer = self.caller.session.time_step(&step, &self.changed);
-        let (responder, promise) = Responder::new(timer);
-        drop(self.queue.unbounded_send(Ok((step, responder))));
-        promise
-    }
-
-    fn fail(&self, refusal: Refusal) {
-        self.progress.end();
-        if !self.is_ending.replace(true) {
-            drop(self.queue.unbounded_send(Err(refusal)));
-        }
-    }
-
-    fn ended_as(&self) -> Option<u64> {
-        self.caller.ended_as.get()
-    }
-
-    fn progress(&self) -> Option<&Progress> {
-        Some(&self.progress)
-    }
-}
-
-impl Handle {
-    /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
-    /// queued behind it.
-    fn give_up(&self) {
-        self.caller.beginning.note_last_call(&self.caller.session);
-        self.is_ending.set(true);
-        self.caller.has_given_up.set(!self.commits.get());
-    }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.give_up();
-    }
-}
-
 impl<'a> Open<'a> {
+    /// Goes on with a try that has its snapshot.
+    fn new(setting: &'a Setting, mut transaction: Transaction, holding: Holding) -> Self {
+        let Setting { caller, options, rights, deadline } = setting;
+        transaction.serve(caller.clone(), None);
+        transaction.act_for(rights.clone());
+        let is_pessimistic = options.is_pessimistic;
+        Self { session: &caller.session, transaction, holding, deadline: *deadline, is_pessimistic }
+    }
+
     /// Begins a try. All but the first have a footprint, and wait in line for its keys.
     async fn begin(
-        caller: &'a Rc<Remote>,
-        (options, rights): (Begin, &Rc<Rights>),
-        deadline: Instant,
+        setting: &'a Setting,
         mut begun: Responder,
+        read_keys: Vec<Key>,
         footprint: Option<Footprint>,
     ) -> Result<Self, Ended> {
+        let &Setting { ref caller, options, ref rights, deadline } = setting;
         let (mut transaction, is_first) = (None, footprint.is_none());
         let session = &*caller.session;
-        let holding = session.holdings.begin();
+        let holding = Holding::new(caller);
         let opened = {
             let opening = pin!(async {
                 let has_waited = caller.beginning.wait(session).await?;
                 let permit = forwarding::admit(&session.shard, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
-                let new =
-                    super::for_caller(session.cluster(deadline).await?, rights.has_all_keys())
-                        .begin(strict)
-                        .await?;
+                let cluster = for_caller(session.cluster(deadline).await?, rights.has_all_keys());
+                let new = if is_first && options.reservation.is_some() {
+                    let start =
+                        session.redeem(&options).ok_or(Error::Txn(TxnRefusal::RolledBack))?;
+                    *cluster.transaction_of(cluster.draft(start, strict, None))
+                } else {
+                    cluster.begin(strict).await?
+                };
                 caller.beginning.end(session, true);
                 let new = transaction.insert(new.with_deadline(deadline));
-                if has_waited {
+                if has_waited || !read_keys.is_empty() {
                     new.wait_in_no_window();
                 }
-                let reserved = options.start_ts.filter(|_| is_first);
+                let reserved =
+                    options.start_ts.filter(|_| is_first && options.reservation.is_none());
                 new.serve(
                     caller.clone(),
                     reserved.map(|ts| session.reserved.take(ts)).transpose()?,
@@ -229,6 +184,8 @@ impl<'a> Open<'a> {
                 new.set_pessimistic(options.is_pessimistic);
                 new.act_for(rights.clone());
                 new.set_from_replicas(options.from_replica);
+                holding.add(holding::of_keys(&read_keys)).map_err(Error::Txn)?;
+                new.note_read(read_keys);
                 let Some(footprint) = footprint else { return Ok(()) };
                 // Like any wait in line, this one counts only against its own connection.
                 drop(permit);
@@ -243,10 +200,7 @@ impl<'a> Open<'a> {
         caller.beginning.end(session, false);
         begun.send(if is_first { Ok(Reply::Done) } else { opened.clone().map(|()| Reply::Done) });
         match (opened, transaction) {
-            (Ok(()), Some(transaction)) => {
-                let is_pessimistic = options.is_pessimistic;
-                Ok(Self { session, transaction, holding, deadline, is_pessimistic })
-            }
+            (Ok(()), Some(transaction)) => Ok(Self::new(setting, transaction, holding)),
             (opened, transaction) => {
                 let end = opened.expect_err("a transaction has begun");
                 Err(Ended::new(end, || {
@@ -295,7 +249,7 @@ impl<'a> Open<'a> {
                 }
                 _ => return self.answer_last(unknown_call().into(), &step, responder),
             };
-            if let Err(end) = self.write(edits, &user) {
+            if let Err(end) = self.write(edits, &user).await {
                 responder.send(Err(end.clone()));
                 return self.end(end);
             }
@@ -450,7 +404,11 @@ impl<'a> Open<'a> {
     }
 
     /// Takes changes one by one, so that it does not matter how they are packed into calls.
-    fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
+    async fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
+        let bytes: usize = edits.iter().map(holding::of_edit).sum();
+        if self.holding.needs_turn(bytes) {
+            boxed(|| self.holding.wait_for_turn(bytes, self.deadline)).await?;
+        }
         edits.into_iter().try_for_each(|edit| {
             self.holding.add_edit(&self.transaction, &edit)?;
             self.transaction.edit_leased(edit, user).map_err(refusal::of_hosted)
@@ -459,11 +417,20 @@ impl<'a> Open<'a> {
 
     async fn commit(self) -> Ended {
         let (bytes, has_locks) = (self.holding.bytes(), self.transaction.has_locks());
-        let _permit = match forwarding::admit_step(&self.session.shard, bytes, has_locks) {
-            Ok(permit) => permit,
-            Err(refusal) => return self.end(refusal.into()),
-        };
-        let scope = Scope::new(commit_lane(Some(&self.session.room), bytes));
+        match forwarding::admit_step(&self.session.shard, bytes, has_locks) {
+            Ok(permit) => self.commit_admitted(permit).await,
+            Err(refusal) => self.end(refusal.into()),
+        }
+    }
+
+    async fn commit_admitted(mut self, _permit: Permit) -> Ended {
+        if now() >= self.deadline && !self.transaction.is_committing() {
+            return self.end(Refusal::TimedOut.into());
+        }
+        let caller: &Remote = &self.holding.caller;
+        self.transaction.follow_commit(caller.observed_ts.get());
+        self.session.holdings.line.note_commit(caller.age);
+        let scope = Scope::new(commit_lane(Some(&self.session.room), self.holding.bytes()));
         match scope.run(pin!(self.transaction.commit_or_footprint())).await {
             Ok(commit_ts) => {
                 Ended::new(TxnRefusal::Committed(commit_ts).into(), Footprint::default)
@@ -474,7 +441,7 @@ impl<'a> Open<'a> {
 }
 
 /// The answer to a step of a transaction that has ended.
-fn answer_after(end: &Failure, step: &Step) -> Answer {
+pub(super) fn answer_after(end: &Failure, step: &Step) -> Answer {
     match (step, end) {
         (
             Step::Commit | Step::CommitSerializable,

@@ -31,9 +31,8 @@ pub(crate) struct Shape<'a> {
 
 impl<'a> Shape<'a> {
     pub(crate) fn of_keys(stored_key: &'a [u8], keys: usize, request_bytes: usize) -> Self {
-        let kind = if keys > 1 { Kind::Keys } else { Kind::Key };
         Self {
-            kind,
+            kind: Kind::of_keys(keys),
             stored_key,
             request_bytes,
             large_bytes_min: 0,

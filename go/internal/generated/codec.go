@@ -2755,19 +2755,22 @@ func (x *TxnDoneAnswer) Refusal() any {
 
 type TransactionCommitParams struct {
 	Serializable bool
+	ObservedTs   uint64
 }
 
 func (x *TransactionCommitParams) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 1, 0))
+	x.fill(b, b.Struct(pointer, 2, 0))
 }
 
 func (x *TransactionCommitParams) fill(b *wire.Builder, at int) {
 	b.Bool(at, 0, x.Serializable)
+	b.Uint64(at+8, x.ObservedTs)
 }
 
 func (x *TransactionCommitParams) Decode(s wire.Struct) {
 	*x = TransactionCommitParams{}
 	x.Serializable = s.Bool(0)
+	x.ObservedTs = s.Uint64(8)
 }
 
 type TransactionRollbackParams struct {

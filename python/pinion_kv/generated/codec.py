@@ -4284,12 +4284,13 @@ TXN_DONE_ANSWER = Layout(
 
 
 def read_transaction_commit_params(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x1:
-        (d0,) = _unpack_1(reader.buffer, at)
+    if sizes == 0x2:
+        d0, d1 = _unpack_2(reader.buffer, at)
     else:
-        (d0,) = reader.resized(at, sizes, 0x1)
+        d0, d1 = reader.resized(at, sizes, 0x2)
     value: Struct = {}
     value["serializable"] = bool(d0 & 0x1)
+    value["observedTs"] = d1
     return value
 
 
@@ -4297,15 +4298,19 @@ def write_transaction_commit_params(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     for value in values:
-        d0 = 0
+        d0 = d1 = 0
         if item := value.get("serializable"):
             d0 |= bool(item)
-        heads.append(_pack_1(d0))
+        if item := value.get("observedTs"):
+            if item >> 64:
+                raise wire.out_of_range("observedTs", item)
+            d1 |= item
+        heads.append(_pack_2(d0, d1))
     return b"".join(heads)
 
 
 TRANSACTION_COMMIT_PARAMS = Layout(
-    0x1,
+    0x2,
     read_transaction_commit_params,
     write_transaction_commit_params,
 )

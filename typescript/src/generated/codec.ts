@@ -2870,20 +2870,21 @@ export const TxnDoneAnswer: Codec<TxnDoneAnswer> = {
   write: writeTxnDoneAnswer,
 };
 
-export interface TransactionCommitParams { serializable: boolean }
+export interface TransactionCommitParams { serializable: boolean; observedTs: bigint }
 
 function readTransactionCommitParams(r: StructReader): TransactionCommitParams {
-  return { serializable: r.bool(0) };
+  return { serializable: r.bool(0), observedTs: r.uint64(8) };
 }
 
 function writeTransactionCommitParams(
   w: Writer, at: number, v: Init<TransactionCommitParams>,
 ): void {
   w.bool(at, 0, v.serializable);
+  w.uint64(at + 8, v.observedTs);
 }
 
 export const TransactionCommitParams: Codec<TransactionCommitParams> = {
-  dataWords: 1,
+  dataWords: 2,
   pointers: 0,
   read: readTransactionCommitParams,
   write: writeTransactionCommitParams,

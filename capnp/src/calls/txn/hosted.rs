@@ -43,6 +43,28 @@ pub struct Begin {
     /// The timestamp that was reserved for its first try.
     #[doc(hidden)]
     pub start_ts: Option<Timestamp>,
+    /// The start and the snapshot of its first try, in place of `start_ts`.
+    #[doc(hidden)]
+    pub reservation: Option<Reservation>,
+}
+
+/// A store's proof that it has issued a timestamp for one transaction. Only that store reads it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reservation(pub [u64; 4]);
+
+/// All of a transaction whose reads were calls of `Txn`.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReservedCommit {
+    /// It has a reservation, and no timeout.
+    pub options: Begin,
+    /// The keys that it has read.
+    pub read_keys: Vec<Key>,
+    /// The step that has its changes.
+    pub write: Step,
+    /// See [`Transaction::observe`].
+    pub observed_ts: Timestamp,
 }
 
 impl Begin {
@@ -121,6 +143,12 @@ pub enum Single {
     /// Stands in the line for a lock. The connection sets its user.
     #[doc(hidden)]
     Line(Box<LineCall>),
+    /// The first read of a transaction, which reserves its timestamp. The options have no timeout.
+    #[doc(hidden)]
+    FirstGet(Vec<Key>, Begin),
+    /// Commits such a transaction.
+    #[doc(hidden)]
+    Commit(Box<ReservedCommit>),
 }
 
 /// The result of a call that has succeeded.
@@ -149,6 +177,9 @@ pub enum Reply {
     /// A page as a store sends it, and the snapshot's timestamp.
     #[doc(hidden)]
     FlatPage(Box<FlatPage>, Timestamp),
+    /// A read whose timestamp is reserved.
+    #[doc(hidden)]
+    Reserving(Box<(Reservation, Self)>),
 }
 
 /// A call's reply, or why it has none.
@@ -180,6 +211,10 @@ pub trait Transaction {
 
     /// Ends the transaction in the place of a write that could not be read.
     fn fail(&self, refusal: Refusal);
+
+    /// Lets its commit follow a timestamp that the caller has from another connection.
+    #[doc(hidden)]
+    fn observe(&self, _ts: Timestamp) {}
 
     /// How many tries of its connection had ended before its last one. `None` while it is open.
     #[doc(hidden)]
@@ -222,6 +257,7 @@ impl Reply {
             Self::Page(page, _) => page.words(),
             Self::FlatPage(page, _) => page.words(),
             Self::Started(_, read) => return read.size_bytes(),
+            Self::Reserving(both) => return both.1.size_bytes(),
             Self::Leases(leases) => leases.words(),
             Self::Done | Self::Committed(_) | Self::Deleted(..) | Self::Reserved(_) => 0,
         }

@@ -38,6 +38,20 @@ impl Each {
     }
 }
 
+impl Commands {
+    /// A call whose prewrites have different callers.
+    #[doc(hidden)]
+    pub fn of_callers(commands: Vec<SharedCommand>) -> Self {
+        Self::new(commands, PATIENCE)
+    }
+
+    /// A call for which no caller waits.
+    #[doc(hidden)]
+    pub fn of_cleanups(commands: Vec<SharedCommand>) -> Self {
+        Self::new(commands, CLEANUP_PATIENCE)
+    }
+}
+
 /// Only calls of the same kind share a call, because the kinds take different times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {

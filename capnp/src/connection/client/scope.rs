@@ -105,6 +105,14 @@ impl Scope {
         })
     }
 
+    /// Runs a function in the scope.
+    pub fn enter<T>(mut self, work: impl FnOnce() -> T) -> T {
+        self.swap_with_current();
+        let result: T = work();
+        self.swap_with_current();
+        result
+    }
+
     /// The lane of the future that is being polled.
     #[inline]
     pub fn lane() -> Lane {

@@ -7,7 +7,7 @@ use super::scope::Scope;
 use super::{Client, ClientError, answer, mismatch};
 use crate::calls::raw::answer::read_done;
 use crate::calls::raw::{Each, EachAnswer, Progress, RegionOperations};
-use crate::calls::txn::{Prewrite, ResolveLock, SharedCommand, TxnKv};
+use crate::calls::txn::{CommandResult, Commands, Prewrite, ResolveLock, SharedCommand, TxnKv};
 use crate::connection::methods::{PINION, PINION_LIMITS, RAW, RAW_OUTCOME};
 use crate::generated::{pinion_capnp, raw_capnp};
 use crate::interface::{Call, MESSAGE_WORDS, Method};
@@ -149,6 +149,32 @@ impl Client {
             // An error may say that this call was not executed. The writes may still be.
             Err(error) => Err(ClientError::Closed(format!("a write was under way: {error}"))),
         }
+    }
+
+    /// Sends commands of one kind. All are skipped without a call if the store is too old or takes
+    /// no message of this size, and for a while after it has skipped many.
+    #[doc(hidden)]
+    pub async fn each_command(&self, call: &Commands) -> Result<Vec<CommandResult>, ClientError> {
+        let shared = &self.handle.0;
+        let count: usize = call.commands.len();
+        let kind: Kind = match call.commands.first() {
+            Some(SharedCommand::Prewrite(_)) => Kind::Prewrites,
+            _ => Kind::Cleanups,
+        };
+        let skipped = || vec![CommandResult::Skipped; count];
+        let bytes: usize = call.words() * 8;
+        // The pause counts each command as a caller.
+        if (0..count).filter(|_| shared.may_share(kind, bytes)).count() < count {
+            return Ok(skipped());
+        }
+        let results: Vec<CommandResult> = match self.ask_txn(call).await {
+            Err(error) if skips_all(&error) => skipped(),
+            results => results?,
+        };
+        check_count(count, results.len())?;
+        let taken = results.iter().filter(|result| **result != CommandResult::Skipped);
+        shared.note_outcome(kind, count, taken.count());
+        Ok(results)
     }
 
     /// Sends a prewrite, in one call with the others of this turn of the core.

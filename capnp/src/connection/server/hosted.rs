@@ -7,7 +7,7 @@ use super::exports::{Exports, grant_message};
 use super::page_answer::PageAnswer;
 use super::work::{Answered, Task};
 use crate::RequestLimits;
-use crate::calls::txn::hosted::wire::{LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE};
+use crate::calls::txn::hosted::wire::{COMMIT, LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::hosted::{
     Answer, Begin, Host, Promise, Single, Step, TRANSACTIONS_MAX, Transaction,
 };
@@ -61,6 +61,10 @@ pub(super) fn single(
         *user = guard.user();
     } else if let Single::Line(line) = &mut call {
         line.user = guard.user();
+    } else if let Single::Commit(commit) = &mut call
+        && let Step::EditLeased(_, user) = &mut commit.write
+    {
+        *user = guard.user();
     }
     let timeout = timeout.map(|timeout| timeout.saturating_sub(waited));
     Ok(task(question, results, host.call_for(call, timeout, &guard.rights())))
@@ -85,6 +89,9 @@ pub(super) fn step(
     guard.check_keys(question, |keys| permits::step(keys, &step))?;
     if let Step::EditLeased(_, user) = &mut step {
         *user = guard.user();
+    }
+    if method == COMMIT {
+        transaction.observe(Step::read_observed_ts(params));
     }
     Ok(task(question, results, transaction.call(step)))
 }

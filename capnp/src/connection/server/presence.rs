@@ -83,6 +83,12 @@ impl Presence {
         self.is_full.get() || self.was_full.get().is_some_and(|at| at.elapsed() < CROWDED_FOR)
     }
 
+    /// Whether they keep it from reading now.
+    #[doc(hidden)]
+    pub fn is_full(&self) -> bool {
+        self.is_full.get()
+    }
+
     /// The connection's recent load.
     pub fn weight(&self) -> Weight {
         self.weight.get()

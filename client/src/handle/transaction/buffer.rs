@@ -8,7 +8,7 @@
 use crate::txn::Size;
 use crate::{Error, Transaction};
 use bytes::Bytes;
-use pinion_txn::{Change, Key};
+use pinion_txn::{Change, Key, Mutation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,6 +33,15 @@ struct Writes {
 }
 
 impl Buffer {
+    /// The buffer that has the writes of a draft.
+    pub(super) fn with(mutations: Vec<Mutation>) -> Self {
+        let mut writes = Writes::default();
+        for Mutation { key, change, .. } in mutations {
+            writes.insert(&key.caller_key_inline(), change).expect("a draft is within the limits");
+        }
+        Self(Arc::new(Mutex::new(writes)))
+    }
+
     pub(super) fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let change = Change::Put(Bytes::copy_from_slice(value));
         self.lock().insert(key, change)

@@ -1,10 +1,11 @@
-//! The task that owns a transaction on the client's thread. It ends with the last commit, or when
-//! the handle of a try is dropped.
+//! The task that owns a transaction on the client's thread, once that is no draft any more. It ends
+//! with the last commit, or when the handle of a try is dropped.
 //!
 //! Requests do not pass the client's queue: that may be full of calls which wait for this
 //! transaction's locks. Each has a caller that waits for it, and that bounds them.
 
 use super::buffer::Buffer;
+use super::route::Try;
 use crate::handle::catch_panic;
 use crate::txn::{Caller, Patience};
 use crate::{Client, ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
@@ -12,21 +13,38 @@ use futures_channel::{mpsc, oneshot};
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
-use pinion_runtime::now;
-use std::cell::RefCell;
+use pinion_runtime::{now, spawn};
+use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 
-/// The handle of one try. Any thread may use or drop it.
+/// The caller's end of one try. Any thread may use or drop it.
 pub(super) struct Owner {
-    pub(super) start_ts: Timestamp,
     pub(super) buffer: Buffer,
     requests: mpsc::UnboundedSender<Request>,
 }
 
-/// What the task has for its caller.
+/// The task's end of it.
+pub(super) struct Requests(Buffer, mpsc::UnboundedReceiver<Request>);
+
+/// What all tries of a transaction have in common, besides their options.
+pub(super) struct Terms {
+    /// The client's thread must outlast a commit whose caller is gone.
+    pub(super) client: Client,
+    /// Whether all tries share the timeout. Otherwise there is one try, and each call has it.
+    pub(super) repeats: bool,
+}
+
+/// A first try that has begun as a draft.
+pub(super) struct First {
+    pub(super) transaction: Box<Transaction>,
+    /// `None` if only its commit is left.
+    pub(super) requests: Option<Requests>,
+}
+
+/// What the client's thread has for a caller.
 pub(super) enum Next {
-    Try(Owner),
+    Try(Try),
     Done(Result<Timestamp, Error>),
 }
 
@@ -47,53 +65,70 @@ enum Request {
 }
 
 impl Owner {
-    /// Starts the task. If it `repeats`, all tries share the timeout; otherwise each call has it.
-    pub(super) async fn start(client: &Client, options: TxnOptions, repeats: bool) -> Next {
-        let ((caller, next), kept) = (oneshot::channel(), client.clone());
-        let task = async move |cluster: Cluster| {
-            let caller = Rc::new(Waiting(RefCell::new(Some(caller))));
-            let done = catch_panic(run(&cluster, options, repeats, &caller)).await;
-            if let Some(caller) = caller.0.take() {
-                drop(caller.send(Next::Done(done)));
-            }
-            // The client's thread must outlast a commit whose caller is gone.
-            drop(kept);
-        };
-        client.spawn(task).await;
-        next.await.unwrap_or(Next::Done(Err(Error::Ended)))
+    pub(super) fn new(buffer: Buffer) -> (Self, Requests) {
+        let (requests, received) = mpsc::unbounded();
+        (Self { buffer: buffer.clone(), requests }, Requests(buffer, received))
     }
 
     pub(super) async fn read<T: Send + 'static>(
         &self,
         read: impl AsyncFnOnce(&Transaction) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let (mut answer, answered) = oneshot::channel();
+        let (answer, answered) = oneshot::channel();
         let request = Request::Read(Box::new(move |transaction| {
-            async move {
-                let read = pin!(catch_panic(async {
-                    transaction.check_deadline()?;
-                    read(transaction).await
-                }));
-                if let Either::Left((result, _)) = select(read, answer.cancellation()).await {
-                    drop(answer.send(result));
-                }
-            }
-            .boxed_local()
+            let read = catch_panic(async {
+                transaction.check_deadline()?;
+                read(transaction).await
+            });
+            answer_unless_dropped(answer, read).boxed_local()
         }));
         self.requests.unbounded_send(request).map_err(|_| Error::Ended)?;
         answered.await.map_err(|_| Error::Ended)?
     }
 
-    /// Commits the try, or fails it.
-    pub(super) async fn end(self, result: Result<(), Error>) -> Next {
-        let (caller, next) = oneshot::channel();
-        if self.requests.unbounded_send(Request::End(result, caller)).is_err() {
-            return Next::Done(Err(Error::Ended));
-        }
-        let gone =
-            |_| ClientError::Closed("the client's thread ended during the commit".to_owned());
-        next.await.map_err(gone).unwrap_or_else(|why| Next::Done(Err(Error::Undetermined(why))))
+    /// Has the try committed, or fails it.
+    pub(super) fn end(
+        &self,
+        result: Result<(), Error>,
+        caller: oneshot::Sender<Next>,
+    ) -> Result<(), Error> {
+        self.requests.unbounded_send(Request::End(result, caller)).map_err(|_| Error::Ended)
     }
+}
+
+/// The end of a commit that has got no answer from the client's thread.
+pub(super) fn lost_commit() -> Next {
+    let why = ClientError::Closed("the client's thread ended during the commit".to_owned());
+    Next::Done(Err(Error::Undetermined(why)))
+}
+
+/// Does a read for as long as its caller waits.
+pub(super) async fn answer_unless_dropped<T>(
+    mut caller: oneshot::Sender<T>,
+    read: impl Future<Output = T>,
+) {
+    if let Either::Left((result, _)) = select(pin!(read), caller.cancellation()).await {
+        drop(caller.send(result));
+    }
+}
+
+/// Starts the task. A `caller` waits for the next try or for the end.
+pub(super) fn start(
+    cluster: &Cluster,
+    terms: Terms,
+    options: TxnOptions,
+    caller: Option<oneshot::Sender<Next>>,
+    first: Option<First>,
+) {
+    let cluster: Cluster = cluster.clone();
+    spawn(async move {
+        let caller: Rc<Waiting> = Rc::new(Waiting(RefCell::new(caller)));
+        let done = catch_panic(run(&cluster, options, terms.repeats, &caller, first)).await;
+        if let Some(caller) = caller.0.take() {
+            drop(caller.send(Next::Done(done)));
+        }
+        drop(terms);
+    });
 }
 
 async fn run(
@@ -101,26 +136,49 @@ async fn run(
     options: TxnOptions,
     repeats: bool,
     caller: &Rc<Waiting>,
+    first: Option<First>,
 ) -> Result<Timestamp, Error> {
-    let work = async |transaction: &Transaction| serve(transaction, caller).await;
+    let (first, requests) = first.map(|it| (it.transaction, it.requests)).unzip();
+    let of_first: Cell<Option<Option<Requests>>> = Cell::new(requests);
+    let work = async |transaction: &Transaction| {
+        let requests: Requests = match of_first.take() {
+            None => hand_out(transaction, caller)?,
+            Some(Some(requests)) => requests,
+            Some(None) if transaction.is_committing() => return Ok(()),
+            Some(None) => return transaction.check_deadline(),
+        };
+        serve(transaction, requests, caller).await
+    };
     if repeats {
-        return Ok(cluster
-            .run_until_committed(options, Patience::of(caller.clone()), work)
-            .await?
-            .1);
+        let patience: Patience = Patience::of(caller.clone());
+        return Ok(cluster.go_on_until_committed(first, options, patience, work).await?.1);
     }
     let timeout = options.timeout;
-    let begun = cluster.known.watch.until(now() + timeout, cluster.begin(options)).await;
-    let transaction = begun.ok_or(Error::timed_out(timeout))??;
+    let transaction: Transaction = match first {
+        Some(first) => *first,
+        None => {
+            let begun = cluster.known.watch.until(now() + timeout, cluster.begin(options)).await;
+            begun.ok_or(Error::timed_out(timeout))??
+        }
+    };
     work(&transaction).await?;
     transaction.commit().await
 }
 
-/// Hands a try to the caller, and does its reads until it is to be committed.
-async fn serve(transaction: &Transaction, caller: &Waiting) -> Result<(), Error> {
-    let (buffer, (requests, mut received)) = (Buffer::default(), mpsc::unbounded());
-    let owner = Owner { start_ts: transaction.start_ts(), buffer: buffer.clone(), requests };
-    caller.0.take().ok_or(Error::Ended)?.send(Next::Try(owner)).map_err(|_| Error::Ended)?;
+/// Hands a try to the caller.
+fn hand_out(transaction: &Transaction, caller: &Waiting) -> Result<Requests, Error> {
+    let (owner, requests) = Owner::new(Buffer::default());
+    let next: Next = Next::Try(Try::of_owner(transaction.start_ts(), owner));
+    caller.0.take().ok_or(Error::Ended)?.send(next).map_err(|_| Error::Ended)?;
+    Ok(requests)
+}
+
+/// Does the reads of a try until it is to be committed.
+async fn serve(
+    transaction: &Transaction,
+    Requests(buffer, mut received): Requests,
+    caller: &Waiting,
+) -> Result<(), Error> {
     let mut reads = FuturesUnordered::new();
     loop {
         let request = select_biased! {

@@ -1,10 +1,11 @@
 //! The calls of `Txn` and `Transaction` as messages. `results` has their answers.
 
+mod reserved;
 mod results;
 
 pub(crate) use results::Results;
 
-use super::{Begin, Single, Source, Step};
+use super::{Begin, Reservation, ReservedCommit, Single, Source, Step};
 use crate::RequestLimits;
 use crate::calls::txn::computed::{edit_words, has_computed, read_edits, write_edits};
 use crate::calls::txn::lease::{has_leased, leased_words, read_leased, write_leased};
@@ -20,7 +21,7 @@ use crate::generated::txn_capnp::transaction::{
 };
 use crate::generated::txn_capnp::{
     atomic_write_request, begin_request, delete_range_request, get_request, lease_request,
-    outcome_request, scan_request, transaction, txn,
+    mutation, outcome_request, scan_request, transaction, txn,
 };
 use crate::interface::Call;
 use crate::limits::BOUND_BYTES_MAX;
@@ -43,6 +44,7 @@ pub(crate) const DELETE_RANGE: u16 = 5;
 pub(crate) const OUTCOME: u16 = 6;
 pub(crate) const RESERVE: u16 = 7;
 pub(crate) const LEASE: u16 = 8;
+pub(crate) const TXN_COMMIT: u16 = 9;
 
 pub(crate) const TRANSACTION: u64 = transaction::Client::TYPE_ID;
 pub(crate) const GET: u16 = 0;
@@ -66,6 +68,10 @@ impl Begin {
             from_replica: params.get_from_replica(),
             has_signs_of_life: params.get_signs_of_life(),
             start_ts: read_start_ts(params.get_start_ts()).ok(),
+            reservation: match params.has_reservation() {
+                true => Some(Reservation::read(params.get_reservation()?)),
+                false => None,
+            },
         })
     }
 
@@ -78,6 +84,9 @@ impl Begin {
         params.set_from_replica(self.from_replica);
         params.set_signs_of_life(self.has_signs_of_life);
         params.set_start_ts(self.start_ts.unwrap_or_default().0);
+        if let Some(reservation) = self.reservation {
+            params.set_reservation(&reservation.to_bytes());
+        }
     }
 }
 
@@ -103,16 +112,10 @@ impl Step {
                 Self::Lock(read_some_keys(keys, limits)?)
             }
             SCAN => Self::Scan(read_scan(params, limits)?.command),
-            WRITE => {
-                let mutations = params.get_as::<write_params::Reader<'_>>()?.get_mutations()?;
-                match has_computed(mutations) {
-                    _ if has_leased(mutations) => {
-                        Self::EditLeased(read_leased(mutations, limits)?, String::new())
-                    }
-                    true => Self::Edit(read_edits(mutations, limits)?),
-                    false => Self::Write(read_in_order(mutations, limits)?),
-                }
-            }
+            WRITE => Self::read_write(
+                params.get_as::<write_params::Reader<'_>>()?.get_mutations()?,
+                limits,
+            )?,
             LOCK_FREE if params.get_as::<scan_request::Reader<'_>>()?.get_limit() == 0 => {
                 return Err(Refusal::invalid("lockFree needs a limit of 1 to 256").into());
             }
@@ -125,6 +128,24 @@ impl Step {
             ROLLBACK => Self::Rollback,
             _ => return Err(capnp::NotInSchema(method).into()),
         })
+    }
+
+    fn read_write(
+        mutations: capnp::struct_list::Reader<'_, mutation::Owned>,
+        limits: &RequestLimits,
+    ) -> Result<Self, DecodeError> {
+        Ok(match has_computed(mutations) {
+            _ if has_leased(mutations) => {
+                Self::EditLeased(read_leased(mutations, limits)?, String::new())
+            }
+            true => Self::Edit(read_edits(mutations, limits)?),
+            false => Self::Write(read_in_order(mutations, limits)?),
+        })
+    }
+
+    /// The `observedTs` of a commit.
+    pub(crate) fn read_observed_ts(params: Reader<'_>) -> Timestamp {
+        Timestamp(params.get_as().map_or(0, commit_params::Reader::get_observed_ts))
     }
 
     /// The number of its method, and the words of its parameters, roughly.
@@ -188,10 +209,15 @@ impl Single {
                 let get: get_request::Reader<'_> = params.get_as()?;
                 let source = Source::new(get.get_from_replica(), get.get_age_max_ms());
                 let InRegion { header, command } = GetKeys::read(get, limits)?;
-                (
-                    Self::Get(command.keys, command.read_ts.unwrap_or_default(), source),
-                    header.timeout,
-                )
+                let call = match command.read_ts {
+                    None if get.get_reserve() => {
+                        let options =
+                            Begin { from_replica: source.from_replica, ..Begin::default() };
+                        Self::FirstGet(command.keys, options)
+                    }
+                    at => Self::Get(command.keys, at.unwrap_or_default(), source),
+                };
+                (call, header.timeout)
             }
             TXN_SCAN => {
                 let scan: scan_request::Reader<'_> = params.get_as()?;
@@ -224,6 +250,7 @@ impl Single {
                 let timeout = Header::read(name.get_header()?)?.timeout;
                 (Self::Outcome(read_start_ts(name.get_start_ts())?, key), timeout)
             }
+            TXN_COMMIT => ReservedCommit::read(params.get_as()?, limits)?,
             RESERVE => {
                 let params: txn::reserve_params::Reader<'_> = params.get_as()?;
                 (Self::Reserve, Header::read(params.get_header()?)?.timeout)
@@ -243,7 +270,8 @@ impl Single {
     /// As [`Step::method`].
     pub(crate) fn method(&self) -> (u16, usize) {
         match self {
-            Self::Get(keys, ..) => (TXN_GET, key_words(keys)),
+            Self::Get(keys, ..) | Self::FirstGet(keys, _) => (TXN_GET, key_words(keys)),
+            Self::Commit(it) => (TXN_COMMIT, key_words(&it.read_keys) + it.write.method().1),
             Self::Scan(..) => (TXN_SCAN, 0),
             Self::AtomicWrite(mutations) => (ATOMIC_WRITE, mutation_words(mutations)),
             Self::AtomicEdit(edits) => (ATOMIC_WRITE, edit_words(edits)),
@@ -265,6 +293,13 @@ impl Single {
                 params.set_age_max_ms(millis32(source.age_max));
                 GetKeys { keys, read_ts: Some(at) }.write(&header, params);
             }
+            Self::FirstGet(keys, options) => {
+                let mut params: get_request::Builder<'_> = params.init_as();
+                params.set_from_replica(options.from_replica);
+                params.set_reserve(true);
+                GetKeys { keys, read_ts: None }.write(&header, params);
+            }
+            Self::Commit(commit) => commit.write(header, params.init_as()),
             Self::Scan(scan, source) => {
                 let mut params: scan_request::Builder<'_> = params.init_as();
                 params.set_from_replica(source.from_replica);

@@ -5,7 +5,7 @@
 
 use self::Counted::{
     AtomicWrite, Chunk, CommitOrRestart, Each, Free, Lease, LoadDone, Raw, Rollback, StepKeys,
-    StepScan, StepWrite, TxnDeleteRange, TxnGet, TxnScan, Usage, Watch,
+    StepScan, StepWrite, TxnCommit, TxnDeleteRange, TxnGet, TxnScan, Usage, Watch,
 };
 use crate::calls::admin::Admin;
 use crate::calls::link::Link;
@@ -61,6 +61,7 @@ pub(super) enum Counted {
     TxnGet,
     TxnScan,
     AtomicWrite,
+    TxnCommit,
     TxnDeleteRange,
     Lease,
     /// The steps of a transaction.
@@ -194,6 +195,7 @@ const TXN_METHODS: &[Row] = &[
     ("outcome", rule(WRITE, Free, Hold::Never, Cancel::Never)),
     ("reserve", rule(READ, Free, Hold::Never, Cancel::Never)),
     ("lease", rule(WRITE, Lease, Hold::Never, Cancel::Never)),
+    ("commit", rule(READ, TxnCommit, Hold::Never, Cancel::Never)),
 ];
 
 const TRANSACTION_METHODS: &[Row] = &[

@@ -175,6 +175,8 @@ fn leased_edits(keys: &Prefixes, list: &[LeasedEdit]) -> Permit {
 pub(in crate::connection::server) fn single(keys: &Prefixes, call: &Single) -> Permit {
     match call {
         Single::Get(list, ..) => list.iter().try_for_each(|it| key_or_fence(keys, it)),
+        Single::FirstGet(list, _) => txn_keys(keys, Read, list),
+        Single::Commit(it) => txn_keys(keys, Read, &it.read_keys).and(step(keys, &it.write)),
         Single::Scan(scan, _) => check_range(keys, Read, &scan.start, &scan.end),
         Single::AtomicWrite(list) => list.iter().try_for_each(|it| mutation(keys, it)),
         Single::AtomicEdit(list) => edits(keys, list),

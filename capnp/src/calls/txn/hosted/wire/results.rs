@@ -2,11 +2,11 @@
 
 use super::{
     ATOMIC_WRITE, COMMIT, DELETE_RANGE, GET, LEASE, LOCK, LOCK_FREE, OUTCOME, RESERVE, RESTART,
-    ROLLBACK, SCAN, TRANSACTION, TXN, TXN_GET, TXN_SCAN, WRITE,
+    ROLLBACK, SCAN, TRANSACTION, TXN, TXN_COMMIT, TXN_GET, TXN_SCAN, WRITE,
 };
 use crate::calls::txn::answer::Payload;
 use crate::calls::txn::error::{read_failure, write_failure};
-use crate::calls::txn::hosted::{Answer, Reply, is_retryable};
+use crate::calls::txn::hosted::{Answer, Reply, Reservation, is_retryable};
 use crate::calls::txn::{Failure, Found, Leases, TxnPage};
 use crate::connection::rpc;
 use crate::convert::{DecodeError, sight};
@@ -42,7 +42,7 @@ impl Results {
             (TXN, TXN_SCAN) | (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
             (TRANSACTION, WRITE | ROLLBACK | RESTART) => Some(Self::Done),
             (TXN, DELETE_RANGE) => Some(Self::DeleteRange),
-            (TXN, ATOMIC_WRITE) | (TRANSACTION, COMMIT) => Some(Self::Commit),
+            (TXN, ATOMIC_WRITE | TXN_COMMIT) | (TRANSACTION, COMMIT) => Some(Self::Commit),
             (TXN, OUTCOME) => Some(Self::Outcome),
             (TXN, RESERVE) => Some(Self::Reserve),
             (TXN, LEASE) => Some(Self::Lease),
@@ -100,7 +100,13 @@ impl Results {
             Self::Get => {
                 let results: get_answer::Reader<'_> = results.get_as()?;
                 let read_ts = Timestamp(results.get_read_ts());
-                Vec::<Found>::read(results)?.map(|found| Reply::Found(found, read_ts))
+                let read = Vec::<Found>::read(results)?.map(|found| Reply::Found(found, read_ts));
+                match results.get_reservation()? {
+                    [] => read,
+                    bytes => {
+                        read.map(|it| Reply::Reserving(Box::new((Reservation::read(bytes), it))))
+                    }
+                }
             }
             Self::Scan => {
                 let results: scan_answer::Reader<'_> = results.get_as()?;
@@ -149,7 +155,7 @@ impl Results {
     }
 }
 
-fn write_reply(results: Builder<'_>, reply: &Reply, start_ts: Option<Timestamp>) {
+fn write_reply(mut results: Builder<'_>, reply: &Reply, start_ts: Option<Timestamp>) {
     match reply {
         Reply::Found(found, read_ts) => {
             let mut results: get_answer::Builder<'_> = results.init_as();
@@ -176,6 +182,12 @@ fn write_reply(results: Builder<'_>, reply: &Reply, start_ts: Option<Timestamp>)
             }
         }
         Reply::Started(start_ts, read) => write_reply(results, read, Some(*start_ts)),
+        Reply::Reserving(both) => {
+            write_reply(results.reborrow(), &both.1, start_ts);
+            if let Ok(mut results) = results.get_as::<get_answer::Builder<'_>>() {
+                results.set_reservation(&both.0.to_bytes());
+            }
+        }
         Reply::Reserved(ts) => results.init_as::<reserve_answer::Builder<'_>>().set_start_ts(ts.0),
         Reply::Leases(leases) => leases.write(results.init_as()),
     }

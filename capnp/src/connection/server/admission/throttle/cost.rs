@@ -90,6 +90,7 @@ pub(super) fn of(
         Counted::TxnGet => (single(), read!(txn::get_request, get_keys)),
         Counted::TxnScan => (single(), read!(txn::scan_request)),
         Counted::AtomicWrite => (single(), read!(txn::atomic_write_request, get_mutations)),
+        Counted::TxnCommit => (single(), read!(txn::reserved_commit_request, get_mutations)),
         Counted::TxnDeleteRange => (single(), read!(txn::delete_range_request)),
         Counted::Lease if keeps_or_ends_leases(params.get_as()?) => return Ok(None),
         Counted::Lease => (single(), read!(txn::lease_request)),

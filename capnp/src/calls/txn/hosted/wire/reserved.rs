@@ -1,0 +1,65 @@
+//! Reservations, and the call that commits a transaction with one, as messages.
+
+use super::read_some_keys;
+use crate::RequestLimits;
+use crate::calls::txn::Header;
+use crate::calls::txn::computed::write_edits;
+use crate::calls::txn::hosted::{Begin, Reservation, ReservedCommit, Single, Step};
+use crate::calls::txn::lease::write_leased;
+use crate::calls::txn::parts::{write_keys, write_mutations};
+use crate::convert::{DecodeError, list_length};
+use crate::generated::txn_capnp::reserved_commit_request::{Builder, Reader};
+use std::time::Duration;
+
+impl Reservation {
+    /// Bytes of another length give a reservation that no store has issued.
+    pub(super) fn read(bytes: &[u8]) -> Self {
+        match bytes.as_chunks::<8>() {
+            (&[a, b, c, d], []) => Self([a, b, c, d].map(u64::from_le_bytes)),
+            _ => Self::default(),
+        }
+    }
+
+    pub(super) fn to_bytes(self) -> [u8; 32] {
+        std::array::from_fn(|place| self.0[place / 8].to_le_bytes()[place % 8])
+    }
+}
+
+impl ReservedCommit {
+    /// The call, and how long its caller waits.
+    pub(super) fn read(
+        params: Reader<'_>,
+        limits: &RequestLimits,
+    ) -> Result<(Single, Option<Duration>), DecodeError> {
+        let header: Header = Header::read(params.get_header()?)?;
+        let commit = Self {
+            options: Begin {
+                is_strict: params.get_strict(),
+                is_serializable: params.get_serializable(),
+                reservation: Some(Reservation::read(params.get_reservation()?)),
+                ..Begin::default()
+            },
+            read_keys: read_some_keys(params.get_read_keys()?, limits)?,
+            write: Step::read_write(params.get_mutations()?, limits)?,
+            observed_ts: header.observed_ts,
+        };
+        Ok((Single::Commit(Box::new(commit)), header.timeout))
+    }
+
+    pub(super) fn write(&self, header: Header, mut params: Builder<'_>) {
+        Header { observed_ts: self.observed_ts, ..header }.write(params.reborrow().init_header());
+        params.set_strict(self.options.is_strict);
+        params.set_serializable(self.options.is_serializable);
+        params.set_reservation(&self.options.reservation.unwrap_or_default().to_bytes());
+        let keys = params.reborrow().init_read_keys(list_length(self.read_keys.len()));
+        write_keys(keys, &self.read_keys);
+        match &self.write {
+            Step::Write(all) => write_mutations(params.init_mutations(list_length(all.len())), all),
+            Step::Edit(all) => write_edits(params.init_mutations(list_length(all.len())), all),
+            Step::EditLeased(all, _) => {
+                write_leased(params.init_mutations(list_length(all.len())), all);
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! One try as its caller has it: a draft for as long as that takes its steps, and then the handle
+//! of a task.
+
+#![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
+
+use super::buffer::Buffer;
+use super::owner::{self, Next, Owner, Terms};
+use super::steps::Step;
+use crate::{Client, Draft, Error, Read, Timestamp, TxnOptions};
+use bytes::Bytes;
+use futures_channel::oneshot;
+use pinion_txn::{Change, Key, Mutation};
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+/// Any thread may use or drop it.
+pub(super) struct Try {
+    pub(super) start_ts: Timestamp,
+    /// `None` once it has an owner.
+    draft: Mutex<Option<(Terms, Draft)>>,
+    owner: OnceLock<Owner>,
+}
+
+impl Try {
+    /// Begins the first try. If it `repeats`, all tries share the timeout.
+    pub(super) async fn begin(client: &Client, options: TxnOptions, repeats: bool) -> Next {
+        let (caller, next) = oneshot::channel();
+        drop(client.steps.send(Step::Begin(
+            Terms { client: client.clone(), repeats },
+            options,
+            caller,
+        )));
+        next.await.unwrap_or(Next::Done(Err(Error::Ended)))
+    }
+
+    pub(super) fn of_draft(terms: Terms, draft: Draft) -> Self {
+        let start_ts: Timestamp = draft.start_ts();
+        Self { start_ts, draft: Mutex::new(Some((terms, draft))), owner: OnceLock::new() }
+    }
+
+    pub(super) fn of_owner(start_ts: Timestamp, owner: Owner) -> Self {
+        Self { start_ts, draft: Mutex::new(None), owner: OnceLock::from(owner) }
+    }
+
+    /// The handle of its task. A draft gets one now.
+    pub(super) fn owner(&self) -> &Owner {
+        self.owner.get_or_init(|| {
+            let taken = self.draft.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let (terms, mut draft) = taken.expect("a try without an owner is a draft");
+            let (owner, requests) = Owner::new(Buffer::with(draft.take_writes()));
+            // After a failure the owner's requests fail too.
+            drop(terms.client.steps.clone().send(Step::HandOver(terms, draft, requests)));
+            owner
+        })
+    }
+
+    /// Reads keys. `None` unless it is a draft that takes them.
+    pub(super) async fn read_as_draft(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+    ) -> Option<Result<Read, Error>> {
+        let answered = self.with_draft(|terms, draft| {
+            let read: Read = draft.read(keys.iter().map(|key| Key::new(key.as_ref())))?;
+            let (caller, answered) = oneshot::channel();
+            drop(terms.client.steps.send(Step::Read(read, caller)));
+            Some(answered)
+        })??;
+        let read: Result<Read, Error> = answered.await.unwrap_or(Err(Error::Ended));
+        if read.is_ok() {
+            self.with_draft(|_, draft| draft.note_answer());
+        }
+        Some(read)
+    }
+
+    pub(super) fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let change = || Change::Put(Bytes::copy_from_slice(value));
+        self.write_draft(key, value.len(), change)
+            .map_or_else(|| self.owner().buffer.put(key, value), Ok)
+    }
+
+    pub(super) fn delete(&self, key: &[u8]) -> Result<(), Error> {
+        self.write_draft(key, 0, || Change::Delete)
+            .map_or_else(|| self.owner().buffer.delete(key), Ok)
+    }
+
+    pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
+        self.write_draft(key, 0, || Change::Check)
+            .map_or_else(|| self.owner().buffer.check(key), Ok)
+    }
+
+    pub(super) fn set_serializable(&self, is_serializable: bool) {
+        if self.with_draft(|_, draft| draft.set_serializable(is_serializable)).is_none() {
+            self.owner().buffer.set(move |it| it.set_serializable(is_serializable));
+        }
+    }
+
+    /// Commits the try, or fails it.
+    pub(super) async fn end(mut self, result: Result<(), Error>) -> Next {
+        let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let (caller, next) = oneshot::channel();
+        let sent: Result<(), Error> = match draft.take_if(|_| result.is_ok()) {
+            Some((terms, draft)) => {
+                terms.client.steps.clone().send(Step::Commit(terms, draft, caller))
+            }
+            None => self.owner().end(result, caller),
+        };
+        match sent {
+            Ok(()) => next.await.unwrap_or_else(|_| owner::lost_commit()),
+            Err(error) => Next::Done(Err(error)),
+        }
+    }
+
+    /// `None` unless it is a draft that takes the change.
+    fn write_draft(&self, key: &[u8], bytes: usize, change: impl FnOnce() -> Change) -> Option<()> {
+        self.with_draft(|_, draft| {
+            let is_small: bool = !key.is_empty() && draft.has_room(1, key.len() + bytes);
+            let mutation: Mutation = is_small.then(|| Mutation::new(Key::new(key), change()))?;
+            draft.takes(std::slice::from_ref(&mutation)).then(|| draft.write(mutation))
+        })?
+    }
+
+    fn with_draft<T>(&self, step: impl FnOnce(&Terms, &mut Draft) -> T) -> Option<T> {
+        let mut draft = self.draft.lock().unwrap_or_else(PoisonError::into_inner);
+        draft.as_mut().map(|(terms, draft)| step(terms, draft))
+    }
+}

@@ -1,0 +1,141 @@
+//! The steps of drafts, on their way from the callers to the lists of the client's thread.
+//!
+//! They do not pass the client's queue: that may be full of calls which wait for these
+//! transactions. Each has a caller that waits for it, and that bounds them.
+
+#![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
+
+use super::owner::{self, First, Next, Requests, Terms};
+use super::route::Try;
+use crate::handle::catch_panic;
+use crate::{Cluster, Draft, Error, Read, Timestamp, TxnOptions};
+use futures_channel::oneshot;
+use pinion_runtime::{Instant, now, spawn};
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+
+pub(super) enum Step {
+    Begin(Terms, TxnOptions, oneshot::Sender<Next>),
+    Read(Read, oneshot::Sender<Result<Read, Error>>),
+    Commit(Terms, Draft, oneshot::Sender<Next>),
+    /// Gives a draft a task, which takes its further requests.
+    HandOver(Terms, Draft, Requests),
+}
+
+#[derive(Default)]
+pub(in crate::handle) struct Steps(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    steps: Vec<Step>,
+    taker: Option<Waker>,
+    is_closed: bool,
+}
+
+/// The end of the client's thread. Dropping it drops all steps, now and later.
+pub(in crate::handle) struct Taker(pub(in crate::handle) Arc<Steps>);
+
+impl Steps {
+    /// Fails if the client's thread has ended.
+    pub(super) fn send(&self, step: Step) -> Result<(), Error> {
+        let mut state = self.lock();
+        if state.is_closed {
+            drop(state);
+            return Err(Error::Ended);
+        }
+        state.steps.push(step);
+        let taker: Option<Waker> = state.taker.take();
+        drop(state);
+        taker.into_iter().for_each(Waker::wake);
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Taker {
+    /// Starts the steps as they come.
+    pub(in crate::handle) async fn run(self, cluster: Cluster) {
+        let mut taken: Vec<Step> = Vec::new();
+        poll_fn(|context| {
+            let mut state = self.0.lock();
+            std::mem::swap(&mut state.steps, &mut taken);
+            state.taker.get_or_insert_with(|| context.waker().clone());
+            drop(state);
+            taken.drain(..).for_each(|step| step.start(&cluster));
+            Poll::<()>::Pending
+        })
+        .await;
+    }
+}
+
+impl Drop for Taker {
+    fn drop(&mut self) {
+        let closed = State { is_closed: true, ..State::default() };
+        let left: State = std::mem::replace(&mut *self.0.lock(), closed);
+        drop(left);
+    }
+}
+
+impl Step {
+    /// A caller may be gone, so sending to it may fail.
+    fn start(self, cluster: &Cluster) {
+        match self {
+            // A store runs the transactions of such a client.
+            Self::Begin(terms, options, caller) if cluster.is_confined() => {
+                owner::start(cluster, terms, options, Some(caller), None);
+            }
+            Self::Begin(terms, options, caller) => begin(cluster, terms, options, caller),
+            Self::Read(read, caller) => start_read(cluster, read, caller),
+            Self::Commit(terms, draft, caller) => {
+                let options: TxnOptions = draft.options().clone();
+                let own: Cluster = cluster.clone();
+                cluster.commit_draft(draft, move |end| match end {
+                    Ok(commit_ts) => drop(caller.send(Next::Done(Ok(commit_ts)))),
+                    Err(transaction) => {
+                        let first = First { transaction, requests: None };
+                        owner::start(&own, terms, options, Some(caller), Some(first));
+                    }
+                });
+            }
+            Self::HandOver(terms, draft, requests) => {
+                let options: TxnOptions = draft.options().clone();
+                let transaction = cluster.transaction_of(draft);
+                let first = First { transaction, requests: Some(requests) };
+                owner::start(cluster, terms, options, None, Some(first));
+            }
+        }
+    }
+}
+
+fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::Sender<Next>) {
+    let begun: Instant = now();
+    let deadline: Instant = begun + options.timeout;
+    cluster.list_timestamp(deadline, move |cluster, issued| {
+        let issued: Result<Timestamp, Error> =
+            issued.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
+        drop(caller.send(match issued {
+            Ok(start_ts) => {
+                let deadline: Option<Instant> = terms.repeats.then_some(deadline);
+                Next::Try(Try::of_draft(terms, cluster.draft((start_ts, begun), options, deadline)))
+            }
+            Err(error) => Next::Done(Err(error)),
+        }));
+    });
+}
+
+fn start_read(cluster: &Cluster, read: Read, caller: oneshot::Sender<Result<Read, Error>>) {
+    let own: Cluster = cluster.clone();
+    cluster.list_read(read, move |read, failures| {
+        if read.is_complete() && !read.is_late() {
+            return drop(caller.send(Ok(read)));
+        }
+        spawn(async move {
+            let reading = catch_panic(own.finish_read(read, failures));
+            owner::answer_unless_dropped(caller, reading).await;
+        });
+    });
+}

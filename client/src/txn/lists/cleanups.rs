@@ -1,0 +1,191 @@
+//! The cleanups of concurrent commits leave with the client's next prewrite to their core.
+//!
+//! A cleanup that leaves alone costs the store a packet and a call, only to wait there for its
+//! region's next entry. While it is held here, other clients that need its keys wait. So it is held
+//! no longer than its commit took, and not at all after a lone commit.
+
+use super::Core;
+use crate::cache::Entry;
+use crate::cluster::Cluster;
+use pinion_capnp::Client as Connection;
+use pinion_capnp::server::Ticket;
+use pinion_capnp::txn::{CommandResult, Commands, InRegion, ResolveLocks, SharedCommand};
+use pinion_runtime::{Instant, now, sleep, spawn};
+use pinion_txn::Key;
+use pinion_types::{RegionId, Timestamp};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a cleanup is held at most, however slow its commit was.
+const HOLD_MAX: Duration = Duration::from_millis(5);
+
+/// The cleanups that one client holds.
+#[derive(Default)]
+pub(in crate::txn) struct Cleanups {
+    /// One list for each core at most.
+    held: RefCell<Vec<List>>,
+    /// Counts the starts and the ends of commits.
+    events: Cell<u64>,
+    lists: Cell<u64>,
+}
+
+struct List {
+    core: Core,
+    number: u64,
+    /// When it leaves at the latest.
+    due: Instant,
+    rows: Vec<Cleanup>,
+}
+
+/// The end of a transaction's locks in one region.
+pub(in crate::txn) struct Cleanup {
+    entry: Rc<Entry>,
+    /// The first key and the last.
+    keys: [Key; 2],
+    command: ResolveLocks,
+}
+
+/// When a commit began.
+#[derive(Clone, Copy)]
+pub(in crate::txn) struct CommitStart {
+    time: Instant,
+    event: u64,
+}
+
+impl Cleanup {
+    pub(in crate::txn) fn new(
+        entry: Rc<Entry>,
+        keys: [Key; 2],
+        start_ts: Timestamp,
+        commit_ts: Option<Timestamp>,
+    ) -> Self {
+        Self { entry, keys, command: ResolveLocks { start_ts, commit_ts } }
+    }
+}
+
+impl Cleanups {
+    pub(in crate::txn) fn begin_commit(&self) -> CommitStart {
+        CommitStart { time: now(), event: self.count_event() }
+    }
+
+    /// Returns how long the commit's cleanups may be held.
+    pub(in crate::txn) fn end_commit(&self, start: CommitStart) -> Duration {
+        let was_alone = self.count_event() == start.event + 1;
+        if was_alone { Duration::ZERO } else { start.time.elapsed().min(HOLD_MAX) }
+    }
+
+    fn count_event(&self) -> u64 {
+        self.events.replace(self.events.get() + 1)
+    }
+
+    fn take(&self, is_wanted: impl Fn(&List) -> bool) -> Option<List> {
+        let mut held = self.held.borrow_mut();
+        let place: usize = held.iter().position(is_wanted)?;
+        Some(held.swap_remove(place))
+    }
+}
+
+impl Cluster {
+    /// Adds a cleanup to its core's list, which then leaves within `hold_max`.
+    pub(in crate::txn) fn list_cleanup(&self, core: Core, cleanup: Cleanup, hold_max: Duration) {
+        self.known.cleanups.update(|count| count + 1);
+        let cleanups: &Cleanups = &self.txn_lists.cleanups;
+        let due: Instant = now() + hold_max;
+        let mut held = cleanups.held.borrow_mut();
+        let list: &mut List = match held.iter().position(|list| list.core == core) {
+            Some(place) => &mut held[place],
+            None => {
+                let number: u64 = cleanups.lists.replace(cleanups.lists.get() + 1);
+                held.push_mut(List { core, number, due, rows: Vec::new() })
+            }
+        };
+        if list.rows.is_empty() || due < list.due {
+            list.due = due;
+            spawn(self.clone().release_after(hold_max, list.number));
+        }
+        list.rows.push(cleanup);
+        drop(held);
+        self.release(|list| list.rows.len() == Commands::COUNT_MAX);
+    }
+
+    /// Lets all cleanups for a core leave.
+    pub(in crate::txn) fn release_cleanups(&self, core: Core) {
+        self.release(|list| list.core == core);
+    }
+
+    /// Lets the cleanups leave that a call in this region could wait for.
+    pub(in crate::txn) fn release_cleanups_in(&self, region: RegionId) {
+        self.release(|list| list.rows.iter().any(|row| row.entry.region.id == region));
+    }
+
+    /// Lets the cleanup of this key leave.
+    pub(in crate::txn) fn release_cleanup_of(&self, core: Core, key: &Key) {
+        let has_key = |Cleanup { keys: [first, last], .. }: &Cleanup| first <= key && key <= last;
+        self.release(|list| list.core == core && list.rows.iter().any(has_key));
+    }
+
+    fn release(&self, is_wanted: impl Fn(&List) -> bool) {
+        if let Some(list) = self.txn_lists.cleanups.take(is_wanted) {
+            self.send_soon(list);
+        }
+    }
+
+    fn send_soon(&self, list: List) {
+        let cluster: Self = self.clone();
+        spawn(async move { cluster.send_cleanups(list.rows).await });
+    }
+
+    async fn release_after(self, hold: Duration, number: u64) {
+        if !hold.is_zero() {
+            sleep(hold).await;
+        }
+        self.release(|list| list.number == number);
+    }
+
+    async fn send_cleanups(&self, rows: Vec<Cleanup>) {
+        let retry = self.retry();
+        let command = |row: &Cleanup| {
+            let header = self.txn_header(&row.entry, &retry, Duration::ZERO);
+            SharedCommand::ResolveLock(InRegion { header, command: row.command })
+        };
+        let answer = match rows.as_slice() {
+            [first, _, ..] => {
+                let call = Commands::of_cleanups(rows.iter().map(command).collect());
+                let ask = async |connection: &Connection| {
+                    Ok((connection.each_command(&call).await?, connection.clone()))
+                };
+                self.at_leader(&first.entry, false, &retry, ask).await.ok()
+            }
+            _ => None,
+        };
+        let (results, connection) = answer.unzip();
+        let mut results = results.into_iter().flatten();
+        for row in rows {
+            match results.next() {
+                Some(result) if is_done(&result) => self.known.cleanups.update(|count| count - 1),
+                Some(CommandResult::Pending(ticket)) => {
+                    spawn(self.clone().clean_up_alone(row, connection.clone().zip(Some(ticket))));
+                }
+                _ => drop(spawn(self.clone().clean_up_alone(row, None))),
+            }
+        }
+    }
+
+    async fn clean_up_alone(self, row: Cleanup, pending: Option<(Connection, Ticket)>) {
+        let mut result: Option<CommandResult> = None;
+        if let Some((connection, ticket)) = pending {
+            let ask = async |_: &Connection| connection.ask_txn(&ticket).await;
+            result = self.at_leader(&row.entry, false, &self.retry(), ask).await.ok();
+        }
+        if !result.as_ref().is_some_and(is_done) {
+            let ResolveLocks { start_ts, commit_ts } = row.command;
+            self.resolve_region(start_ts, commit_ts, &row.keys[0]).await;
+        }
+        self.known.cleanups.update(|count| count - 1);
+    }
+}
+
+fn is_done(result: &CommandResult) -> bool {
+    matches!(result, CommandResult::ResolveLock(Ok(resolved)) if !resolved.has_more)
+}

@@ -1,0 +1,157 @@
+//! The connection's end of a hosted transaction, and the calls that are a part of one.
+
+use super::caller::Remote;
+use super::plain::Route;
+use super::transaction::Setting;
+use super::{Responder, Shared, deadline_after};
+use pinion_capnp::txn::hosted::{
+    self, Answer, Begin, Progress, Promise, Reply, ReservedCommit, Step, Transaction as _,
+};
+use pinion_client::security::Rights;
+use pinion_client::{Refusal, Timestamp};
+use pinion_runtime::{Instant, now};
+use pinion_txn::Key;
+use pinion_types::RegionId;
+use std::cell::Cell;
+use std::rc::Rc;
+
+pub(super) struct Handle {
+    route: Rc<Route>,
+    /// Whether the step that ends the transaction is queued.
+    is_ending: Cell<bool>,
+    /// Whether that step is a commit.
+    commits: Cell<bool>,
+    /// The region of its latest change, for the line about a slow commit.
+    changed: Cell<RegionId>,
+    progress: Progress,
+}
+
+impl Shared {
+    /// Begins a transaction that has read these keys. The promise ends when it has its snapshot, or
+    /// has failed.
+    pub(super) fn begin(
+        self: Rc<Self>,
+        (options, rights): (Begin, Rc<Rights>),
+        read_keys: Vec<Key>,
+    ) -> (Handle, Promise) {
+        let (responder, begun) = Responder::new(Some(self.timer(false, RegionId(0))));
+        let caller: Rc<Remote> = Remote::new(self, options.has_signs_of_life);
+        let deadline: Instant = deadline_after(options.timeout);
+        // With a reservation it has had its turn.
+        let timeout = options.timeout.filter(|_| options.reservation.is_none());
+        caller.beginning.arrive(&caller.session, timeout, deadline);
+        let handle = Handle {
+            route: Route::begin(
+                Setting { caller, options, rights, deadline },
+                responder,
+                read_keys,
+            ),
+            is_ending: Cell::new(false),
+            commits: Cell::new(false),
+            changed: Cell::default(),
+            progress: Progress::new(deadline).pessimistic(options.is_pessimistic),
+        };
+        (handle, begun)
+    }
+
+    /// Reads as a new transaction does, and reserves the timestamp of that.
+    pub(super) fn first_get(self: Rc<Self>, terms: (Begin, Rc<Rights>), keys: Vec<Key>) -> Promise {
+        let asked: Instant = now();
+        let (handle, begun) = self.clone().begin(terms, Vec::new());
+        // The connection counts the one call.
+        handle.caller().beginning.note_last_call(&self);
+        let reading: Promise = handle.call(Step::Get(keys));
+        Box::pin(async move {
+            let answer: Answer = reading.await;
+            drop((handle, begun));
+            let reply: Reply = answer?;
+            let Reply::Found(_, read_ts) = reply else { return Ok(reply) };
+            let reservation = self.gateway.reservations.issue(&self.shard, (read_ts, asked));
+            Ok(Reply::Reserving(Box::new((reservation, reply))))
+        })
+    }
+
+    /// Takes the steps of a transaction that has read with a reservation.
+    pub(super) fn commit_reserved(
+        self: Rc<Self>,
+        commit: ReservedCommit,
+        rights: Rc<Rights>,
+    ) -> Promise {
+        let ReservedCommit { options, read_keys, write, observed_ts } = commit;
+        let (handle, begun) = self.begin((options, rights), read_keys);
+        handle.observe(observed_ts);
+        drop(handle.call(write));
+        let committing: Promise = handle.call(Step::Commit);
+        Box::pin(async move {
+            let answer: Answer = committing.await;
+            drop(begun);
+            answer
+        })
+    }
+}
+
+impl hosted::Transaction for Handle {
+    fn call(&self, mut step: Step) -> Promise {
+        let caller: &Remote = self.caller();
+        self.progress.note(&step);
+        caller.beginning.note_call(&caller.session);
+        match step {
+            Step::Commit | Step::CommitSerializable => {
+                caller.beginning.note_last_call(&caller.session);
+                self.commits.set(self.commits.get() | !self.is_ending.replace(true));
+            }
+            Step::Rollback => self.give_up(),
+            Step::Restart => {
+                self.is_ending.set(false);
+                self.commits.set(false);
+                caller.has_given_up.set(false);
+            }
+            // It will be refused, and a slow commit would keep its memory beyond the connection.
+            _ if self.is_ending.get() => step = Step::Write(Vec::new()),
+            _ => {}
+        }
+        let (responder, promise) = Responder::new(caller.session.time_step(&step, &self.changed));
+        self.route.push(Ok((step, responder)));
+        promise
+    }
+
+    fn fail(&self, refusal: Refusal) {
+        self.progress.end();
+        if !self.is_ending.replace(true) {
+            self.route.push(Err(refusal));
+        }
+    }
+
+    fn observe(&self, ts: Timestamp) {
+        self.caller().observed_ts.update(|latest| latest.max(ts));
+    }
+
+    fn ended_as(&self) -> Option<u64> {
+        self.caller().ended_as.get()
+    }
+
+    fn progress(&self) -> Option<&Progress> {
+        Some(&self.progress)
+    }
+}
+
+impl Handle {
+    fn caller(&self) -> &Remote {
+        &self.route.setting.caller
+    }
+
+    /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
+    /// queued behind it.
+    fn give_up(&self) {
+        let caller: &Remote = self.caller();
+        caller.beginning.note_last_call(&caller.session);
+        self.is_ending.set(true);
+        caller.has_given_up.set(!self.commits.get());
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.give_up();
+    }
+}
