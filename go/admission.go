@@ -42,6 +42,7 @@ type admission struct {
 	plain, atomicWrites, watches, transactions gate
 
 	ofTransactions places
+	holdings       holdings
 	// Only these gates let late waiters give way. The calls of the others wait by their nature.
 	paces   map[gate]*pace
 	retries [retryGates]gate

@@ -63,6 +63,8 @@ type link struct {
 	services          [len(serviceMethods)]rpc.Target
 	// Why the store has not granted a service.
 	refusals [len(serviceMethods)]*Error
+	// What the open transactions of the connection may hold together.
+	heldBytesMax int
 	// New calls go to another store. The connection ends when the others are done.
 	isRetired atomic.Bool
 }
@@ -113,6 +115,10 @@ func (l *link) greet(
 		}
 	}
 	l.conn.SetMessageBytesMax(limits.MessageBytesMax)
+	l.heldBytesMax = heldBytesMax
+	if limits.MessageBytesMax < heldBytesMax {
+		l.heldBytesMax = int(limits.MessageBytesMax)
+	}
 	return failure
 }
 

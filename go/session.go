@@ -38,6 +38,9 @@ type session struct {
 	welcome    welcome
 	// The gate of retries that the session is within.
 	retrying gate
+	// The room for the writes of the present attempt.
+	holding      holding
+	mayHoldLocks bool
 }
 
 func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Error) {
@@ -88,6 +91,10 @@ func (s *session) call(
 	if err != nil && effect == reads && err.Kind == "" && err.cause != nil {
 		s.hasAbandonedCall = true
 	}
+	if s.begin.Pessimistic || method == generated.MethodTransactionLock ||
+		method == generated.MethodTransactionRestart {
+		s.mayHoldLocks = true
+	}
 	if s.welcome == notAsked {
 		s.welcome = s.judgeFirstAnswer(method, err)
 	}
@@ -117,6 +124,8 @@ func (s *session) judgeFirstAnswer(method wire.Method, err *Error) welcome {
 
 // release drops the store's transaction, which is rolled back unless its commit has arrived.
 func (s *session) release() {
+	// The store must hear of the release before it gets the writes of the next transaction.
+	defer s.client.admission.holdings.leave(&s.holding)
 	if s.link == nil {
 		return
 	}
@@ -125,7 +134,7 @@ func (s *session) release() {
 		s.link.conn.Ping(s.target, generated.MethodTransactionRollback)
 	}
 	s.link.conn.Release(s.target)
-	s.link, s.hasAbandonedCall = nil, false
+	s.link, s.hasAbandonedCall, s.mayHoldLocks = nil, false, false
 }
 
 func (s *session) close() {
@@ -140,6 +149,10 @@ func (s *session) close() {
 // prepareRetry returns nil when the next attempt may begin, or else the transaction's error.
 func (s *session) prepareRetry(after *Error) *Error {
 	s.client.admission.limit.note(after)
+	if after.Is(ErrConflict) {
+		// The store has dropped the writes, although it keeps the transaction for a restart.
+		s.client.admission.holdings.leave(&s.holding)
+	}
 	if after.Is(ErrConflict) && s.retrying == nil {
 		retries := s.client.admission.retriesOf(after.Key)
 		if err := s.client.admission.enter(retries, &s.budget); err.isAny(ErrTimedOut) {
@@ -178,6 +191,8 @@ type attemptState struct {
 	session *session
 	unsent  []generated.TxnMutation
 	name    TxnName
+	// What the store will count for the mutations that have no room yet.
+	unreservedBytes int
 	// The timestamp of the snapshot, once a read has returned it.
 	readTs     uint64
 	hasWritten bool
@@ -193,6 +208,18 @@ func (a *attemptState) buffer(mutation generated.TxnMutation) {
 	}
 	detach(&mutation)
 	a.unsent = append(a.unsent, mutation)
+	a.unreservedBytes += sizeOf(&mutation) + mutationOverheadBytes
+	if mutation.PutLeased != nil {
+		// The lease has an entry for the key too.
+		a.unreservedBytes += len(mutation.Key) + mutationOverheadBytes
+	}
+}
+
+// reserve waits until the connection has room for the buffered mutations.
+func (a *attemptState) reserve() *Error {
+	bytes := a.unreservedBytes
+	a.unreservedBytes = 0
+	return a.session.client.admission.holdings.reserve(a.session, bytes)
 }
 
 func (a *attemptState) get(keys []string, locks bool) ([]generated.TxnFound, *Error) {
@@ -243,6 +270,10 @@ func (a *attemptState) commit() (Timestamp, *Error) {
 			return 0, err
 		}
 	}
+	// This wait is no part of the time that a commit takes.
+	if err := a.reserve(); err != nil {
+		return 0, err
+	}
 	s := a.session
 	places := &s.client.admission.ofTransactions
 	left := s.budget.left()
@@ -265,6 +296,10 @@ func (a *attemptState) call(
 	method wire.Method, effect effect, params wire.Value, results answer,
 ) *Error {
 	if err := a.session.budget.check(rpc.Now()); err != nil {
+		return err
+	}
+	// A transaction that has not begun waits first, so that its snapshot is recent.
+	if err := a.reserve(); err != nil {
 		return err
 	}
 	if err := a.session.open(); err != nil {
@@ -301,6 +336,7 @@ func (a *attemptState) write() *Error {
 		return fromFailure(failure, s.link.address, reads)
 	}
 	a.unsent, a.hasWritten = a.unsent[count:], true
+	s.client.admission.holdings.noteWrite(&s.holding)
 	return nil
 }
 
