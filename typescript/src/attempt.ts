@@ -14,6 +14,7 @@ import { foundValues } from "./snapshots";
 import { type Answer, Call, call, type Plan, plan, type Success } from "./transport/call";
 import { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
+import { MUTATION_OVERHEAD_BYTES } from "./transport/holding";
 import type { Hosted } from "./transport/hosted";
 
 /** The store's limit for one `get` or `lock`. */
@@ -113,9 +114,11 @@ export class Attempt {
   /** Begins the next try at the store, which first waits in line for the keys of this one. */
   async restart(): Promise<void> {
     const { dispatcher, hosted } = this;
+    hosted.endTry();
     for (;;) {
       try {
         await call(dispatcher, hosted.lane, RESTART, {}, hosted.deadline);
+        hosted.noteAnswer(true);
         return;
       } catch (error) {
         // The transaction has given way in line. The store still has its keys and its age.
@@ -185,6 +188,7 @@ export class Attempt {
     try {
       const value = await call(dispatcher, hosted.lane, plan, params, hosted.deadline);
       hosted.noteEnd(isPlainRead);
+      hosted.noteAnswer(Object.is(plan, LOCK));
       return value;
     } catch (error) {
       hosted.noteEnd(isPlainRead, error);
@@ -197,9 +201,12 @@ export class Attempt {
   private sendWrites(): void {
     let mutations: Mutation[] = [];
     let size = 0;
+    let heldBytes = 0;
     for (const mutation of this.unsent) {
       mutations.push(mutation);
-      size += sizeOf(mutation);
+      const ownSize = sizeOf(mutation);
+      size += ownSize;
+      heldBytes += ownSize + overheadOf(mutation);
       if (mutations.length === WRITE_MUTATIONS_MAX || size >= WRITE_BYTES_MAX) {
         this.write(mutations);
         mutations = [];
@@ -208,6 +215,7 @@ export class Attempt {
     }
     if (mutations.length > 0) this.write(mutations);
     this.unsent = [];
+    if (heldBytes > 0) this.hosted.reserve(heldBytes);
   }
 
   /** If the store refuses the write, it also refuses the commit. */
@@ -218,11 +226,18 @@ export class Attempt {
       if (!write.wasSent) lane.close(error);
       if (error instanceof errors.PermissionDeniedError) this.denial ??= error;
     };
-    const onDone = (): undefined => undefined;
+    const onDone = (): void => this.hosted.noteWrite();
     const write = new Call(this.dispatcher, lane, WRITE, { mutations }, deadline, onDone, onError);
     this.hasWritten = true;
     write.start();
   }
+}
+
+/** Returns the bytes that the store counts for a mutation besides its size. */
+function overheadOf(mutation: Mutation): number {
+  if (mutation.which !== "putLeased") return MUTATION_OVERHEAD_BYTES;
+  // The lease has an entry for the key too.
+  return 2 * MUTATION_OVERHEAD_BYTES + Buffer.byteLength(mutation.key ?? "");
 }
 
 function withValues(

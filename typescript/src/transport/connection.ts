@@ -16,6 +16,7 @@ import * as rpc from "../wire/rpc";
 import type { Exception, Target } from "../wire/rpc";
 import { Writer } from "../wire/writer";
 import type { Identity } from "./credentials";
+import { Holdings } from "./holding";
 import { type Endpoint, openSocket } from "./socket";
 
 /** No call is encoded while so much waits for the socket. */
@@ -48,6 +49,7 @@ export class Connection implements rpc.Receiver {
   readonly name: string;
   /** The store's capabilities by the names of their interfaces, or why they were refused. */
   readonly capabilities = new Map<string, Target | Exception>();
+  readonly holdings = new Holdings(() => this.owner.wake());
   /** Why the connection has ended. */
   end: Exception | undefined;
   /** The socket's error, if that was the cause. */
@@ -124,6 +126,7 @@ export class Connection implements rpc.Receiver {
   /** A larger message would make the store close the connection. */
   limitMessages(bytesMax: number): void {
     this.writer.messageBytesMax = Math.min(this.writer.messageBytesMax, bytesMax);
+    this.holdings.limit(bytesMax);
   }
 
   bootstrap(asker: Asker): void {

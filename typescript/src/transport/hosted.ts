@@ -13,6 +13,7 @@ import type { Asker, Connection } from "./connection";
 import type { Deadline } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import { isShed } from "./failures";
+import { SMALL_BYTES_MAX } from "./holding";
 import { Lane, type Pin, type Queued } from "./lane";
 import type { Welcome } from "./places";
 import type { Waiter } from "./schedule";
@@ -38,6 +39,9 @@ export class Hosted implements Waiter, Queued, Asker {
   private readonly pin: Pin = {};
   /** The lane of all the transaction's calls. */
   readonly lane = new Lane(CALLS_MAX, this.pin);
+  private mayHoldLocks = false;
+  /** What the store counts for the writes of the present try. */
+  private writtenBytes = 0;
   private state: "new" | "begun" | "released" = "new";
   private isAnswered = false;
   private timeoutMs = 0;
@@ -63,6 +67,29 @@ export class Hosted implements Waiter, Queued, Asker {
     if (dispatcher.schedule.add(this, this.deadline.end + 2 * GRACE_MS)) {
       dispatcher.enqueue(dispatcher.lanes.transactions, this);
     }
+  }
+
+  /** Holds back the lane's calls until the connection has room for so many more bytes. */
+  reserve(bytes: number): void {
+    this.writtenBytes += bytes;
+    if (this.writtenBytes <= SMALL_BYTES_MAX || this.state === "released") return;
+    const { lane, writtenBytes, mayHoldLocks, deadline } = this;
+    this.pin.connection?.holdings.reserve(lane, writtenBytes, mayHoldLocks, deadline.isFirstTry);
+  }
+
+  noteWrite(): void {
+    this.pin.connection?.holdings.noteWrite(this.lane);
+  }
+
+  /** Notes that a call has succeeded. In a pessimistic transaction each read may have locked. */
+  noteAnswer(hasLocked: boolean): void {
+    if (hasLocked || this.request.pessimistic) this.mayHoldLocks = true;
+  }
+
+  /** Gives back the room of a try that the store has ended. */
+  endTry(): void {
+    this.writtenBytes = 0;
+    this.pin.connection?.holdings.leave(this.lane);
   }
 
   /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
@@ -101,6 +128,8 @@ export class Hosted implements Waiter, Queued, Asker {
     connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
     connection.addTransaction();
     this.dispatcher.lanes.transactions.occupy(0);
+    // The connection was not known when the first writes were queued.
+    this.reserve(0);
     this.dispatcher.activate(this.lane);
   }
 
@@ -133,6 +162,7 @@ export class Hosted implements Waiter, Queued, Asker {
       dispatcher.wake();
     }
     if (this.isAnswered) this.finish();
+    this.endTry();
     connection.removeTransaction();
     dispatcher.places.note(this.welcome ?? "late");
     dispatcher.vacate(dispatcher.lanes.transactions, 0);

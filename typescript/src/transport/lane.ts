@@ -32,6 +32,8 @@ export class Lane {
   first: Queued | undefined;
   /** Once this is set, no call of the lane is sent. */
   failure: PinionError | undefined;
+  /** No call is sent while the writes of the lane's transaction wait for room. */
+  isPaused = false;
   callsInFlight = 0;
   private bytesInFlight = 0;
   private last: Queued | undefined;
@@ -44,6 +46,7 @@ export class Lane {
   ) {}
 
   get hasRoom(): boolean {
+    if (this.isPaused) return false;
     return this.callsInFlight < this.callsInFlightMax && this.bytesInFlight < BYTES_IN_FLIGHT_MAX;
   }
 
