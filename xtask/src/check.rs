@@ -12,7 +12,7 @@ const FETCH_TIME_MAX: &str = "60s";
 pub(crate) fn run() -> Result<()> {
     // The main workspace and those beside it. A lock file that does not fit its workspace fails
     // here, and not only when somebody wants a benchmark.
-    for folder in [".", "benches/peers", "examples/rust", "tests/fuzz"] {
+    for folder in [".", "benches/clients/tokio", "benches/peers", "examples/rust", "tests/fuzz"] {
         let mut format = shell::command("cargo", ["fmt", "--all", "--check"]);
         shell::run(format.current_dir(workspace::root().join(folder)))?;
         let mut lock = shell::command("cargo", ["update", "--workspace", "--locked", "--quiet"]);

@@ -72,6 +72,18 @@ impl Tree {
         Ok(Self { root, target: folder.join("target") })
     }
 
+    /// The folder of its files.
+    #[doc(hidden)]
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// The folder in which it is built.
+    #[doc(hidden)]
+    pub fn target(&self) -> &Path {
+        &self.target
+    }
+
     /// Builds the program `binary` of `package` optimised, and gives its path.
     pub fn build_release(&self, package: &str, binary: &str, features: &[&str]) -> Result<PathBuf> {
         let features = features.join(",");

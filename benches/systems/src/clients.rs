@@ -6,7 +6,9 @@
 mod language;
 mod many_cores;
 
-use self::language::{Language, Program, Row, ServerKind, Side};
+pub(crate) use self::language::{Language, Program};
+
+use self::language::{Row, ServerKind, Side};
 use crate::bounds::{Bound, Verdicts};
 use crate::cost::{Cost, Figure};
 use crate::load::with_retries;

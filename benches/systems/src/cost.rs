@@ -25,6 +25,8 @@ pub(super) struct Cost {
     pub(super) flushes: Option<f64>,
     /// What the stores read from the disk for an operation, if it was counted.
     pub(super) read_bytes: f64,
+    /// What the client has counted for an operation, if anything.
+    pub(super) count: f64,
     pub(super) usage: Usage,
 }
 

@@ -5,6 +5,7 @@ mod against;
 mod backup;
 mod bounds;
 mod busy;
+mod callers;
 mod callgrind;
 mod clients;
 mod cluster;
@@ -99,6 +100,8 @@ enum Bench {
     Valkey(valkey::ValkeyArguments),
     /// The processor time of each language's client, beside a client of Valkey
     Clients(clients::ClientsArguments),
+    /// Calls and transactions from tokio, Go and Python, beside redis-rs and an earlier commit
+    Callers(callers::CallersArguments),
     /// The server beside Redis, each in turn on one processor, with durable writes
     Redis(redis::RedisArguments),
     /// Three stores beside a cluster of three etcd members, in turn, with durable writes and
@@ -218,6 +221,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::IdleRegions(arguments) => idle_regions::run(arguments),
         Bench::Valkey(arguments) => valkey::run(arguments),
         Bench::Clients(arguments) => clients::run(arguments),
+        Bench::Callers(arguments) => callers::run(arguments),
         Bench::Redis(arguments) => redis::run(arguments),
         Bench::Etcd(arguments) => etcd::run(arguments),
         Bench::Postgres(arguments) => postgres::run(arguments),

@@ -17,6 +17,8 @@ pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
 /// A transaction makes progress for so long after a step. Shorter: waiters are refused beside a
 /// caller who computes between writes. Longer: a nested one waits longer for its refusal.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a transaction with locks waits at most. The commit of another one may wait for those.
+const HOLDER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often the first waiter looks at the others.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
@@ -148,10 +150,12 @@ impl Holding {
     pub(super) async fn wait_for_turn(
         &self,
         bytes: usize,
+        has_locks: bool,
         deadline: Instant,
     ) -> Result<(), TxnRefusal> {
         let line: &Line = &self.all().line;
         let age: u64 = self.caller.age;
+        let end: Instant = if has_locks { deadline.min(now() + HOLDER_WAIT_MAX) } else { deadline };
         loop {
             if now() >= deadline {
                 return Err(Refusal::TimedOut.into());
@@ -164,13 +168,13 @@ impl Holding {
                 self.has_room(bytes),
                 self.caller.session.room.presence().is_full(),
             ) {
-                Turn::Go => {
+                Turn::Refused => return Err(BUSY.into()),
+                Turn::Wait(time, woken) if now() < end => {
+                    timeout(time.min(end.since(now())), woken).await;
+                }
+                Turn::Go | Turn::Wait(..) => {
                     line.stop_waiting(age);
                     return Ok(());
-                }
-                Turn::Refused => return Err(BUSY.into()),
-                Turn::Wait(time, woken) => {
-                    timeout(time.min(deadline.since(now())), woken).await;
                 }
             }
         }

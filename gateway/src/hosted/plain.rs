@@ -17,7 +17,7 @@ use pinion_client::{Cluster, Draft, Error, Read, Timestamp, Transaction, TxnOpti
 use pinion_runtime::{Instant, now};
 use pinion_shard::core::forwarding::{self, Permit};
 use pinion_txn::{Key, Mutation};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -25,6 +25,8 @@ use std::rc::Rc;
 pub(super) struct Route {
     pub(super) setting: Setting,
     state: RefCell<State>,
+    /// A step may end while it starts, and a long pipeline of those must not fill the stack.
+    is_advancing: Cell<bool>,
 }
 
 struct State {
@@ -68,7 +70,7 @@ impl Route {
     /// has its snapshot, or has failed.
     pub(super) fn begin(setting: Setting, begun: Responder, read_keys: Vec<Key>) -> Rc<Self> {
         let state = RefCell::new(State { stage: Stage::Waiting, steps: VecDeque::new() });
-        let route: Rc<Self> = Rc::new(Self { setting, state });
+        let route: Rc<Self> = Rc::new(Self { setting, state, is_advancing: Cell::new(false) });
         let Setting { caller, options, deadline, .. } = &route.setting;
         let session: &Shared = &caller.session;
         let is_plain: bool = !options.is_pessimistic
@@ -164,6 +166,9 @@ impl Route {
 
     /// Starts steps until one has to wait.
     fn advance(self: &Rc<Self>) {
+        if self.is_advancing.replace(true) {
+            return;
+        }
         loop {
             let next: Option<Start> = self.next_start(&mut self.state.borrow_mut());
             match next {
@@ -171,7 +176,7 @@ impl Route {
                 Some(Start::Commit(open, permit, responder)) => {
                     self.commit(open, permit, responder);
                 }
-                None => return,
+                None => return self.is_advancing.set(false),
             }
         }
     }

@@ -407,7 +407,10 @@ impl<'a> Open<'a> {
     async fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
         let bytes: usize = edits.iter().map(holding::of_edit).sum();
         if self.holding.needs_turn(bytes) {
-            boxed(|| self.holding.wait_for_turn(bytes, self.deadline)).await?;
+            boxed(|| {
+                self.holding.wait_for_turn(bytes, self.transaction.has_locks(), self.deadline)
+            })
+            .await?;
         }
         edits.into_iter().try_for_each(|edit| {
             self.holding.add_edit(&self.transaction, &edit)?;

@@ -4165,6 +4165,67 @@ TXN_LEASE_ANSWER = Layout(
 )
 
 
+def read_txn_reserved_commit_request(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x40001:
+        d0, p0, p1, p2, p3 = _unpack_5(reader.buffer, at)
+    else:
+        d0, p0, p1, p2, p3 = reader.resized(at, sizes, 0x40001)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["header"] = reader.struct(p0, at + 8, TXN_HEADER)
+    if p1:
+        value["reservation"] = reader.data(p1, at + 16)
+    if p2:
+        value["readKeys"] = reader.data_list(p2, at + 24)
+    if p3:
+        value["mutations"] = reader.struct_list(p3, at + 32, TXN_MUTATION)
+    value["strict"] = bool(d0 & 0x1)
+    value["serializable"] = bool(d0 >> 1 & 0x1)
+    return value
+
+
+def write_txn_reserved_commit_request(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 5 * len(values)
+    for value in values:
+        d0 = p0 = p1 = p2 = p3 = 0
+        if (item := value.get("header")) is not None:
+            p0, item = wire.one_struct(free - 2, item, TXN_HEADER)
+            tails.append(item)
+            free += len(item) >> 3
+        if (item := value.get("reservation")) is not None:
+            size = len(item)
+            p1 = (free - 3) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        if (item := value.get("readKeys")) is not None:
+            p2, item = wire.data_list(free - 4, item)
+            tails.append(item)
+            free += len(item) >> 3
+        if (item := value.get("mutations")) is not None:
+            p3, item = wire.struct_list(free - 5, item, TXN_MUTATION)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("strict"):
+            d0 |= bool(item)
+        if item := value.get("serializable"):
+            d0 |= bool(item) << 1
+        heads.append(_pack_5(d0, p0, p1, p2, p3))
+        free -= 5
+    heads += tails
+    return b"".join(heads)
+
+
+TXN_RESERVED_COMMIT_REQUEST = Layout(
+    0x40001,
+    read_txn_reserved_commit_request,
+    write_txn_reserved_commit_request,
+)
+
+
 def read_transaction_get_params(reader: Reader, at: int, sizes: int) -> Struct:
     if sizes == 0x10000:
         (p0,) = _unpack_1(reader.buffer, at)
@@ -4732,6 +4793,7 @@ LAYOUTS: dict[str, Layout] = {
     "TxnLeaseRequest": TXN_LEASE_REQUEST,
     "TxnLease": TXN_LEASE,
     "TxnLeaseAnswer": TXN_LEASE_ANSWER,
+    "TxnReservedCommitRequest": TXN_RESERVED_COMMIT_REQUEST,
     "TransactionGetParams": TRANSACTION_GET_PARAMS,
     "TransactionWriteParams": TRANSACTION_WRITE_PARAMS,
     "TxnDoneAnswer": TXN_DONE_ANSWER,
@@ -4969,6 +5031,13 @@ METHODS: dict[str, Method] = {
         8,
         TXN_LEASE_REQUEST,
         TXN_LEASE_ANSWER,
+    ),
+    "Txn.commit": Method(
+        "Txn.commit",
+        0xF3CECBC8E09CC967,
+        9,
+        TXN_RESERVED_COMMIT_REQUEST,
+        TXN_COMMIT_ANSWER,
     ),
     "Transaction.get": Method(
         "Transaction.get",

@@ -35,6 +35,7 @@ _TRANSACTION = FILES["txn"].Transaction
 CALLS = {
     "raw": _methods(FILES["raw"].Raw, *_RAW),
     "commit": _methods(_TRANSACTION, "commit")
+    | _methods(FILES["txn"].Txn, "commit")
     | _methods(FILES["txn"].TxnKv, "prewrite", "prewriteComputed", "each"),
     "watch": _methods(FILES["watch"].Watch, "next"),
 }

@@ -3,9 +3,11 @@
 mod bounds;
 mod callers;
 mod contention;
+mod large;
 mod lists;
 mod owners;
 mod priority;
+mod routes;
 mod silent;
 mod transactions;
 mod waits;

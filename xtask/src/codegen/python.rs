@@ -44,6 +44,7 @@ const METHODS: &[&str] = &[
     "Txn.outcome",
     "Txn.reserve",
     "Txn.lease",
+    "Txn.commit",
     "Transaction.get",
     "Transaction.scan",
     "Transaction.write",

@@ -124,7 +124,9 @@ impl Side {
             (Self::Redis(redis), Operation::Get) => {
                 check(redis.get::<_, Option<Vec<u8>>>(key).await?.as_deref(), value)
             }
-            (Self::Pinion(client), Operation::Put) => Ok(client.put(FAMILY, key, value, None).await?),
+            (Self::Pinion(client), Operation::Put) => {
+                Ok(client.put(FAMILY, key, value, None).await?)
+            }
             (Self::Redis(redis), Operation::Put) => Ok(redis.set(key, value).await?),
             (Self::Pinion(client), Operation::Transfer(choose)) => {
                 transfer(client, two_accounts(choose, random), false).await

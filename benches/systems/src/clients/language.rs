@@ -2,6 +2,7 @@
 //! contract.
 
 use crate::server::output;
+use crate::workspace::Tree;
 use crate::{setup, shell, workspace};
 use anyhow::{Context, Result, ensure};
 use pinion_harness::figures::figure;
@@ -15,16 +16,16 @@ const FOLDER: &str = "benches/clients";
 /// The content of a bench.toml.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Language {
+pub(crate) struct Language {
     /// The name of its folder.
     #[serde(skip)]
-    pub(super) name: String,
+    pub(crate) name: String,
     #[serde(default)]
     debian: Vec<String>,
     requirements: Option<String>,
     build: Option<String>,
     run: String,
-    #[serde(rename = "row")]
+    #[serde(default, rename = "row")]
     pub(super) rows: Vec<Row>,
 }
 
@@ -75,7 +76,7 @@ impl Operation {
 
 impl Language {
     /// All languages, in the order of their names.
-    pub(super) fn all() -> Result<Vec<Self>> {
+    pub(crate) fn all() -> Result<Vec<Self>> {
         let mut languages = Vec::new();
         for entry in std::fs::read_dir(workspace::root().join(FOLDER))? {
             let entry = entry?;
@@ -101,16 +102,28 @@ impl Language {
 
     /// Installs what the program needs, and builds it.
     pub(super) fn build(&self) -> Result<Program> {
+        self.build_in(&Tree::here())
+    }
+
+    /// The same with the client of a tree. That of an earlier commit gets today's program.
+    pub(crate) fn build_in(&self, tree: &Tree) -> Result<Program> {
         setup::debian(&self.debian.iter().map(String::as_str).collect::<Vec<_>>())?;
         let folder = format!("{FOLDER}/{}", self.name);
-        let out = std::path::absolute(workspace::target().join("bench-clients").join(&self.name))?;
+        let out = std::path::absolute(tree.target().join("bench-clients").join(&self.name))?;
         std::fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
-        let mut variables = vec![("ROOT", workspace::root().to_owned()), ("OUT", out)];
+        let mut variables = vec![("ROOT", tree.root().to_owned()), ("OUT", out)];
         if let Some(requirements) = &self.requirements {
             let python = setup::python(&format!("{folder}/{requirements}"))?;
             variables.push(("PYTHON", std::path::absolute(python)?));
         }
-        let folder = workspace::root().join(folder);
+        let ours: PathBuf = workspace::root().join(&folder);
+        let folder: PathBuf = tree.root().join(folder);
+        if folder != ours {
+            shell::run(
+                shell::command("cp", ["--recursive", "--no-target-directory"])
+                    .args([&ours, &folder]),
+            )?;
+        }
         let program = Program { folder, variables, run: self.run.clone() };
         if let Some(build) = &self.build {
             shell::run(&mut program.script(Command::new("sh"), build))?;
@@ -120,7 +133,7 @@ impl Language {
 }
 
 /// A measuring program that is built.
-pub(super) struct Program {
+pub(crate) struct Program {
     folder: PathBuf,
     variables: Vec<(&'static str, PathBuf)>,
     run: String,
@@ -135,12 +148,19 @@ impl Program {
         operation: Operation,
         in_flight: NonZeroU32,
     ) -> Result<f64> {
-        let mut command = self.script(shell, &format!("{} \"$@\"", self.run));
-        command.args(["sh", &side.side, address, operation.name()]);
+        let mut command = self.command(shell);
+        command.args([&side.side, address, operation.name()]);
         command.args([in_flight, side.count].map(|number| number.to_string()));
         let time_us = figure(&output(&mut command)?, "/cpu_us_per_key")?;
         ensure!(time_us > 0.0, "{command:?} has measured no time");
         Ok(time_us)
+    }
+
+    /// The program in `shell`, without its five arguments.
+    pub(crate) fn command(&self, shell: Command) -> Command {
+        let mut command: Command = self.script(shell, &format!("{} \"$@\"", self.run));
+        command.arg("sh");
+        command
     }
 
     fn script(&self, mut shell: Command, script: &str) -> Command {

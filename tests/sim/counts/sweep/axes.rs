@@ -3,7 +3,7 @@
 use super::events::Event;
 use super::marks::Bounds;
 use super::point::{Load, Point};
-use super::workload::Operation;
+use super::workload::{Besides, LARGE_BYTES, Operation};
 
 /// A point of a row.
 pub(super) struct Step {
@@ -59,6 +59,28 @@ pub(super) fn value_size(usual: Point) -> Vec<Step> {
         point.workload.records = 128;
         point.load = Load::Closed { operations: 200 };
         format!("{bytes} bytes")
+    })
+}
+
+/// Transfers also add to one key. They take turns, so only their wait grows with the callers.
+pub(super) fn shared_key(usual: Point) -> Vec<Step> {
+    let bounds = Bounds { work: 3.0, wait: 8.0, ..Bounds::FLAT };
+    steps(usual, &[1, 4, 16, 64], bounds, |point, callers| {
+        point.callers = callers;
+        point.workload.besides = Besides::Counts;
+        point.load = Load::Closed { operations: 200 };
+        format!("{callers} callers")
+    })
+}
+
+/// Transfers also put large values. Each figure may grow with the bytes.
+pub(super) fn transaction_size(usual: Point) -> Vec<Step> {
+    let bounds = Bounds { work: 5.0, rate: 5.0, wait: 6.0 };
+    steps(usual, &[1, 4, 16, 64], bounds, |point, puts| {
+        point.callers = 16;
+        point.workload.besides = Besides::Puts(puts);
+        point.load = Load::Closed { operations: 32 };
+        format!("{} KiB", (puts * LARGE_BYTES) >> 10)
     })
 }
 

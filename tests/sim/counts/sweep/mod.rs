@@ -23,6 +23,7 @@ use events::Event;
 use marks::Measure;
 use point::{Figures, Point};
 use std::fmt::Write as _;
+use workload::Besides;
 use workload::Operation::{self, Get, Put, Scan, Transfer};
 use workload::Route::{self, Routed, Through};
 
@@ -144,7 +145,10 @@ fn sweep(axis: &str, usual: &Part, steps: impl Fn(Point) -> Vec<Step>) {
             let title = format!("{axis}: {operation:?}, {route:?}");
             let steps = steps(Point { seed, ..Point::usual(operation, route) });
             if let Some(asked) = &asked {
-                if asked == "all" || title.contains(asked) {
+                // Only a transfer does anything besides.
+                let applies =
+                    operation == Transfer || steps[0].point.workload.besides == Besides::Nothing;
+                if applies && (asked == "all" || title.contains(asked)) {
                     marks.extend(play_row(axis, &title, &steps, |_| true));
                 }
             } else if (operation, route) == (usual.0, usual.1) {
@@ -231,6 +235,17 @@ fn regions() {
 #[test]
 fn value_size() {
     sweep("value size", &Part(Get, Routed, &["4096 bytes", "16384 bytes"]), axes::value_size);
+}
+
+#[test]
+fn shared_key() {
+    sweep("shared key", &Part(Transfer, Through, &["4 callers", "16 callers"]), axes::shared_key);
+}
+
+#[test]
+fn transaction_size() {
+    let usual = Part(Transfer, Through, &["256 KiB", "1024 KiB"]);
+    sweep("transaction size", &usual, axes::transaction_size);
 }
 
 #[test]

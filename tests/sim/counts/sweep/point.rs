@@ -1,7 +1,7 @@
 //! One point of the sweep: a new cluster, a load on it, and the figures of that load.
 
 use super::events::{Event, Stage};
-use super::workload::{Clients, Operation, Route, TIMEOUT, Workload};
+use super::workload::{Besides, Clients, Operation, Route, TIMEOUT, Workload};
 use crate::cluster::stores::Cluster;
 use crate::counts::bed::Bed;
 use crate::counts::offered::{self, Ended, Outcome};
@@ -69,7 +69,13 @@ impl Point {
     pub(super) fn usual(operation: Operation, route: Route) -> Self {
         Self {
             seed: 1,
-            workload: Workload { operation, route, records: 4096, value_bytes: 100 },
+            workload: Workload {
+                operation,
+                route,
+                records: 4096,
+                value_bytes: 100,
+                besides: Besides::Nothing,
+            },
             load: Load::Closed { operations: 2000 },
             callers: 64,
             regions: 8,

@@ -17,6 +17,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const SCANNED_PAIRS: usize = 20;
 /// Values are slices of so many random bytes, so that tables do not compress them.
 const NOISE_BYTES: usize = 512 << 10;
+pub(super) const LARGE_BYTES: usize = 64 << 10;
+const COUNTER: &[u8] = b"count";
 /// The bounds of one write of many records.
 const FILL_BYTES_MAX: usize = 256 << 10;
 const FILL_RECORDS_MAX: usize = 250;
@@ -45,6 +47,17 @@ pub(super) struct Workload {
     pub(super) route: Route,
     pub(super) records: u64,
     pub(super) value_bytes: usize,
+    pub(super) besides: Besides,
+}
+
+/// What a transfer does besides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Besides {
+    Nothing,
+    /// It adds to a key that all transfers share.
+    Counts,
+    /// It puts so many values of [`LARGE_BYTES`].
+    Puts(usize),
 }
 
 impl Workload {
@@ -113,7 +126,7 @@ impl Clients {
 
     /// Runs the operation with this number. Transfers with near numbers share no record.
     pub(super) async fn run(&self, number: u64, timeout: Duration) -> Result<(), Error> {
-        let Workload { operation, route, records, value_bytes, .. } = self.workload;
+        let Workload { operation, route, records, value_bytes, besides } = self.workload;
         let client = usize::try_from(number).unwrap() % self.routed.len();
         // The first record lies before the ballast.
         let any_key = key(1 + random_u64() % (records - 1));
@@ -128,9 +141,11 @@ impl Clients {
             }
             Operation::Transfer => {
                 let keys = [2 * number, 2 * number + 1].map(|record| key(record % records));
+                let transfer =
+                    Transfer { keys, besides, large: &self.noise[..LARGE_BYTES], timeout };
                 return match route {
-                    Route::Routed => routed_transfer(&self.routed[client], &keys, timeout).await,
-                    Route::Through => hosted_transfer(&self.thin[client], &keys, timeout).await,
+                    Route::Routed => transfer.routed(&self.routed[client]).await,
+                    Route::Through => transfer.hosted(&self.thin[client]).await,
                 };
             }
         };
@@ -149,27 +164,53 @@ impl Clients {
     }
 }
 
-async fn routed_transfer(
-    client: &pinion_client::Cluster,
-    [from, to]: &[Vec<u8>; 2],
+struct Transfer<'a> {
+    keys: [Vec<u8>; 2],
+    besides: Besides,
+    large: &'a [u8],
     timeout: Duration,
-) -> Result<(), Error> {
-    let work = async |transaction: &Transaction| {
-        let (source, target) = futures_util::try_join!(transaction.get(from), transaction.get(to))?;
-        transaction.put(from, &target.unwrap())?;
-        transaction.put(to, &source.unwrap())
-    };
-    client.transact(TxnOptions { timeout, ..TxnOptions::default() }, work).await.map(drop)
 }
 
-async fn hosted_transfer(
-    client: &ThinClient,
-    [from, to]: &[Vec<u8>; 2],
-    timeout: Duration,
-) -> Result<(), Error> {
-    let transaction = client.begin_with(|options| *options = Begin::within(timeout))?;
-    let [source, target]: [Option<Bytes>; 2] = transaction.get([from, to]).await?;
-    transaction.put(from, &target.unwrap());
-    transaction.put(to, &source.unwrap());
-    transaction.commit().await.map(drop)
+impl Transfer<'_> {
+    fn large_keys(&self) -> impl Iterator<Item = Vec<u8>> {
+        let count = if let Besides::Puts(count) = self.besides { count } else { 0 };
+        (0..count).map(|number| [&self.keys[0][..], &number.to_be_bytes()].concat())
+    }
+
+    async fn routed(&self, client: &pinion_client::Cluster) -> Result<(), Error> {
+        let [from, to] = &self.keys;
+        let work = async |transaction: &Transaction| {
+            let (source, target) =
+                futures_util::try_join!(transaction.get(from), transaction.get(to))?;
+            self.large_keys().try_for_each(|key| transaction.put(&key, self.large))?;
+            if self.besides == Besides::Counts {
+                transaction.compute(COUNTER, pinion_client::Operation::add(1))?;
+            }
+            transaction.put(from, &target.unwrap())?;
+            transaction.put(to, &source.unwrap())
+        };
+        let options = TxnOptions { timeout: self.timeout, ..TxnOptions::default() };
+        client.transact(options, work).await.map(drop)
+    }
+
+    /// Only a transfer that shares its counter has further tries.
+    async fn hosted(&self, client: &ThinClient) -> Result<(), Error> {
+        let [from, to] = &self.keys;
+        let transaction = client.begin_with(|options| *options = Begin::within(self.timeout))?;
+        loop {
+            let [source, target]: [Option<Bytes>; 2] = transaction.get([from, to]).await?;
+            self.large_keys().for_each(|key| transaction.put(&key, self.large));
+            if self.besides == Besides::Counts {
+                transaction.compute(COUNTER, pinion_client::Operation::add(1));
+            }
+            transaction.put(from, &target.unwrap());
+            transaction.put(to, &source.unwrap());
+            match transaction.try_commit().await {
+                Err(error) if error.is_retryable() && self.besides == Besides::Counts => {
+                    transaction.restart();
+                }
+                committed => return committed.map(drop),
+            }
+        }
+    }
 }
