@@ -90,7 +90,8 @@ impl Line {
             let is_behind: bool = places.range(..age).any(|(_, place)| place.makes_progress());
             let is_room_coming: bool = places.values().any(|place| place.moved.is_none());
             // The writes of waiters keep the connection from reading those that could end.
-            let is_in_way = |it: &Place| is_full || (it.has_bytes && !is_behind && !is_room_coming);
+            let is_in_way =
+                |it: &Place| !is_room_coming && (is_full || (it.has_bytes && !is_behind));
             let has_progress: bool = places.values().any(Place::makes_progress);
             let mut younger = places.range_mut(age + 1..).rev().map(|(_, place)| place);
             match younger.find(|place| place.is_waiting && is_in_way(place)) {
