@@ -1,6 +1,7 @@
 //! The client library as programs use it that know nothing of our runtime: from a plain thread, and
 //! from tokio.
 
+mod drafts;
 mod examples;
 mod lists;
 mod ranges;

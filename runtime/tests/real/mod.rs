@@ -37,6 +37,7 @@ on_both_machines! {
     a_file_gives_back_what_was_written,
     a_buffer_that_was_made_outside_the_core_is_written,
     a_large_file_that_is_removed_keeps_its_other_names,
+    a_lock_ends_though_a_forked_child_has_its_file,
     cores_talk_by_mailbox,
     a_port_has_one_listener,
     a_task_that_yields_lets_the_reactor_look,
@@ -103,6 +104,22 @@ fn a_large_file_that_is_removed_keeps_its_other_names(io: Io) {
         assert!(fs::read_dir(&dir).await.unwrap().is_empty());
         let missing = fs::remove_large_file(dir.join("other")).await;
         assert_eq!(missing.unwrap_err().kind(), std::io::ErrorKind::NotFound);
+    })
+    .unwrap();
+}
+
+fn a_lock_ends_though_a_forked_child_has_its_file(io: Io) {
+    let path = scratch(io, "forked-lock").canonicalize().unwrap().join("LOCK");
+    io.block_on(async move {
+        let lock = fs::lock(path.clone()).await.unwrap();
+        let mut open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let entry = open.find(|it| it.path().read_link().is_ok_and(|target| target == path));
+        let number = entry.unwrap().file_name().to_str().unwrap().parse().unwrap();
+        // SAFETY: `lock` keeps the descriptor open.
+        let file = unsafe { std::os::fd::BorrowedFd::borrow_raw(number) };
+        let _of_child = file.try_clone_to_owned().unwrap();
+        drop(lock);
+        fs::lock(path).await.unwrap();
     })
     .unwrap();
 }
