@@ -922,6 +922,8 @@ interface Txn {
   # Commits a transaction that has begun with a `reservation`. It does what `begin`, `get`, `write`
   # and `commit` would do together, and has their limits, rights and errors. The header has
   # the `timeoutMs` of `begin`, and the `observedTs` of `Transaction.commit`.
+  #
+  # Do not send it again: that is `rolledBack` even if the first has committed. Ask `outcome`.
 }
 
 struct ReservedCommitRequest {

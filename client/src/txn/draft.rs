@@ -85,6 +85,11 @@ impl Draft {
         Some(read)
     }
 
+    /// See [`Transaction::wait_in_no_window`].
+    pub fn wait_in_no_window(&mut self) {
+        self.has_begun = true;
+    }
+
     /// Notes that a leader has answered a read.
     pub fn note_answer(&mut self) {
         self.has_begun |= !self.seen.is_empty();
@@ -194,7 +199,7 @@ impl Cluster {
             return end(Err(self.transaction_of(draft)));
         };
         let is_strict: bool = draft.options.strict;
-        let mut commit = Commit {
+        let mut commit: Commit = Commit {
             start_ts: draft.start_ts,
             read_ts: (!draft.seen.is_empty()).then_some(draft.start_ts),
             observed_ts: self.known.clocks.observed(),
@@ -216,7 +221,8 @@ impl Cluster {
             return self.list_commit(commit, end);
         }
         let lane: Lane = Scope::lane();
-        self.list_timestamp(deadline, move |cluster, issued: Option<Result<Timestamp, Error>>| {
+        let cluster: Self = self.clone();
+        self.list_timestamp(deadline, move |issued: Option<Result<Timestamp, Error>>| {
             let Some(Ok(issued)) = issued else { return end(Err(Unfinished::unsent(commit))) };
             commit.observed_ts = issued;
             Scope::new(lane).enter(|| cluster.list_commit(commit, end));
@@ -236,9 +242,8 @@ impl Cluster {
 
     fn resume(&self, mut draft: Draft, unfinished: Box<Unfinished>) -> Box<Transaction> {
         draft.writes.clone_from(&unfinished.commit.mutations);
-        let mut transaction: Box<Transaction> = self.transaction_of(draft);
+        let transaction: Box<Transaction> = self.transaction_of(draft);
         if !unfinished.answers.is_empty() {
-            transaction.snapshot.deadline = Some(unfinished.commit.deadline);
             transaction.unfinished.replace(Some(unfinished));
         }
         transaction

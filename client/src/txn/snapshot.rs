@@ -86,15 +86,12 @@ impl Cluster {
         let options = TxnOptions { timeout, lock_wait, ..TxnOptions::default() };
         let mut snapshot = Snapshot::new(self.clone(), read.at, &options);
         snapshot.deadline = read.deadline;
-        let retry: Retry = snapshot.retry();
+        let mut retry: Retry = snapshot.retry();
+        retry.deadline = read.ends_at.unwrap_or(retry.deadline);
         if failures.0.is_empty() && pinion_runtime::now() >= retry.deadline {
             return Err(Error::timed_out(timeout));
         }
-        let Some(beginning) = read.beginning else {
-            return snapshot.find_rest((read, failures), retry, Admitted::default()).await;
-        };
-        snapshot.beginning = beginning;
-        snapshot.find_few(read.slots).await
+        snapshot.find_rest((read, failures), retry, Admitted::default()).await
     }
 
     /// Reads without writing. A state that is older than the retention is refused.

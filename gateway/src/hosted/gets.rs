@@ -107,12 +107,12 @@ impl Shared {
             return self.get_alone(keys, Taken::Asked(at), call, responder);
         };
         let deadline: Instant = call.limit.deadline;
-        cluster.list_timestamp(deadline, move |cluster, now: Option<Result<Timestamp, Error>>| {
+        cluster.clone().list_timestamp(deadline, move |now: Option<Result<Timestamp, Error>>| {
             drop(permit);
             match now {
                 Some(Ok(now)) if at <= now => {
                     let issued: Timestamp = if at == Timestamp::ZERO { now } else { at };
-                    self.get_at(cluster, (keys, issued), call, responder);
+                    self.get_at(&cluster, (keys, issued), call, responder);
                 }
                 _ => self.get_alone(keys, Taken::Asked(at), call, responder),
             }

@@ -1,8 +1,8 @@
 //! A hosted transaction is plain state until it must wait (decision 0106).
 //!
 //! Its beginning, its small reads and its commit are rows of the client's lists, and whatever ends
-//! a row goes on with the next steps. Nothing here refuses a step or answers with an error: the
-//! transaction gets its [task](super::transaction), which takes the step from the start.
+//! a row goes on with the next steps. Only the core's window refuses anything here. For
+//! all else the transaction gets its [task](super::transaction), which takes the step anew.
 
 use super::caller::Remote;
 use super::holding::{self, Holding};
@@ -12,13 +12,15 @@ use crate::origin::commit_lane;
 use futures_channel::mpsc::UnboundedSender;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::server::TakenRoom;
-use pinion_capnp::txn::hosted::{Reply, Step};
-use pinion_client::{Cluster, Draft, Error, Read, Timestamp, Transaction, TxnOptions, TxnRefusal};
-use pinion_runtime::{Instant, now};
+use pinion_capnp::txn::Failure;
+use pinion_capnp::txn::hosted::{Reply, Step, is_retryable};
+use pinion_client::{Cluster, Draft, Read, Timestamp, Transaction, TxnOptions, TxnRefusal};
+use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::core::forwarding::{self, Permit};
 use pinion_txn::{Key, Mutation};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::rc::Rc;
 
 /// The way that the steps of one transaction take.
@@ -40,7 +42,8 @@ enum Stage {
     /// It waits for its timestamp, or for the end of its commit.
     Waiting,
     Open(Open),
-    Committed(Timestamp),
+    /// It has the answer to later steps.
+    Ended(Failure),
     /// A task takes its steps.
     Running(UnboundedSender<Queued>),
 }
@@ -58,6 +61,14 @@ struct Open {
     _charge: TakenRoom,
 }
 
+/// A transaction that has no timestamp yet.
+struct Opening {
+    begun: Responder,
+    /// The keys that count as read.
+    read_keys: Vec<Key>,
+    has_waited: bool,
+}
+
 /// A step that must start without a borrow of the state, because it may end at once.
 #[expect(clippy::large_enum_variant, reason = "it is only returned")]
 enum Start {
@@ -72,40 +83,53 @@ impl Route {
         let state = RefCell::new(State { stage: Stage::Waiting, steps: VecDeque::new() });
         let route: Rc<Self> = Rc::new(Self { setting, state, is_advancing: Cell::new(false) });
         let Setting { caller, options, deadline, .. } = &route.setting;
-        let session: &Shared = &caller.session;
         let is_plain: bool = !options.is_pessimistic
             && !options.from_replica
             && (options.start_ts.is_none() || options.reservation.is_some())
-            && !caller.beginning.must_wait()
             && read_keys.len() <= Draft::KEYS_MAX
             && now() < *deadline;
+        if !is_plain {
+            route.start_task(First::Begin(begun, read_keys));
+        } else if caller.beginning.must_wait() {
+            spawn(route.clone().wait_for_turn(begun));
+        } else {
+            route.take_start(Opening { begun, read_keys, has_waited: false });
+        }
+        route
+    }
+
+    /// Waits in the core's window. Under overload most transactions do, and many are refused, so
+    /// neither may cost the task of a transaction.
+    async fn wait_for_turn(self: Rc<Self>, mut begun: Responder) {
+        let Setting { caller, deadline, .. } = &self.setting;
+        let waiting = pin!(async { Ok(caller.beginning.wait(&caller.session).await?) });
+        match caller.session.while_wanted(&mut begun, *deadline, waiting).await {
+            Ok(has_waited) => self.take_start(Opening { begun, read_keys: Vec::new(), has_waited }),
+            Err(end) => {
+                caller.beginning.end(&caller.session, false);
+                begun.send(Ok(Reply::Done));
+                self.end(end);
+            }
+        }
+    }
+
+    fn take_start(self: &Rc<Self>, opening: Opening) {
+        let Setting { caller, options, deadline, .. } = &self.setting;
+        let session: &Shared = &caller.session;
         let cluster = session.gateway.of(&session.room).client.connected(&session.shard);
         let admit = |cluster| Some((cluster, forwarding::admit(&session.shard, TASK_BYTES).ok()?));
-        let Some((cluster, permit)) = cluster.filter(|_| is_plain).and_then(admit) else {
-            route.start_task(First::Begin(begun, read_keys));
-            return route;
+        let Some((cluster, permit)) = cluster.and_then(admit) else {
+            return self.open(None, opening);
         };
         if options.reservation.is_some() {
-            match session.redeem(options) {
-                Some(start) => route.open(&cluster, start, begun, &read_keys),
-                None => route.start_task(First::Begin(begun, read_keys)),
-            }
-            return route;
+            return self.open(session.redeem(options).map(|start| (cluster, start)), opening);
         }
-        let (waiting, asked): (Rc<Self>, Instant) = (route.clone(), now());
-        cluster.list_timestamp(
-            *deadline,
-            move |cluster, issued: Option<Result<Timestamp, Error>>| {
-                drop(permit);
-                match issued {
-                    Some(Ok(start_ts)) => {
-                        waiting.open(cluster, (start_ts, asked), begun, &read_keys);
-                    }
-                    _ => waiting.start_task(First::Begin(begun, read_keys)),
-                }
-            },
-        );
-        route
+        let route: Rc<Self> = self.clone();
+        let asked: Instant = now();
+        cluster.clone().list_timestamp(*deadline, move |issued| {
+            drop(permit);
+            route.open(issued.and_then(Result::ok).map(|ts| (cluster, (ts, asked))), opening);
+        });
     }
 
     /// Takes a step, after all earlier ones.
@@ -129,13 +153,12 @@ impl Route {
         false
     }
 
-    fn open(
-        self: &Rc<Self>,
-        cluster: &Cluster,
-        start: (Timestamp, Instant),
-        begun: Responder,
-        read_keys: &[Key],
-    ) {
+    /// Opens the transaction with its start. Without one, its task begins it.
+    fn open(self: &Rc<Self>, start: Option<(Cluster, (Timestamp, Instant))>, opening: Opening) {
+        let Opening { begun, read_keys, has_waited } = opening;
+        let Some((cluster, start)) = start else {
+            return self.start_task(First::Begin(begun, read_keys));
+        };
         let Setting { caller, options, rights, deadline } = &self.setting;
         let session: &Shared = &caller.session;
         caller.beginning.end(session, true);
@@ -144,14 +167,16 @@ impl Route {
         draft.set_serializable(options.is_serializable);
         let holding: Holding = Holding::new(caller);
         if !read_keys.is_empty() {
-            holding.count(holding::of_keys(read_keys));
-            for key in read_keys {
+            holding.count(holding::of_keys(&read_keys));
+            for key in &read_keys {
                 draft.note_read(key);
             }
-            draft.note_answer();
+        }
+        if has_waited || !read_keys.is_empty() {
+            draft.wait_in_no_window();
         }
         self.state.borrow_mut().stage = Stage::Open(Open {
-            cluster: for_caller(cluster.clone(), rights.has_all_keys()),
+            cluster: for_caller(cluster, rights.has_all_keys()),
             draft,
             holding,
             reads: 0,
@@ -187,12 +212,16 @@ impl Route {
         loop {
             let open: &mut Open = match &mut state.stage {
                 Stage::Open(open) => open,
-                Stage::Committed(commit_ts) => {
-                    let end = TxnRefusal::Committed(*commit_ts).into();
-                    for (step, responder) in state.steps.drain(..).flatten() {
-                        responder.send(answer_after(&end, &step));
+                Stage::Ended(end) => {
+                    match state.steps.pop_front()? {
+                        Ok((Step::Restart, responder)) if is_retryable(end) => {
+                            self.setting.caller.ended_as.set(None);
+                            state.start_task(&self.setting, First::Again(responder));
+                        }
+                        Ok((step, responder)) => responder.send(answer_after(end, &step)),
+                        Err(_) => {}
                     }
-                    return None;
+                    continue;
                 }
                 Stage::Waiting | Stage::Running(_) => return None,
             };
@@ -264,14 +293,18 @@ impl Route {
         let route: Rc<Self> = self.clone();
         let end = move |end: Result<Timestamp, Box<Transaction>>| match end {
             Ok(commit_ts) => {
-                route.setting.caller.note_end();
                 responder.send(Ok(Reply::Committed(commit_ts)));
-                route.state.borrow_mut().stage = Stage::Committed(commit_ts);
-                route.advance();
+                route.end(TxnRefusal::Committed(commit_ts).into());
             }
             Err(it) => route.start_task(First::Commit(it, holding, permit, responder)),
         };
         scope.enter(|| cluster.commit_draft(draft, end));
+    }
+
+    fn end(self: &Rc<Self>, end: Failure) {
+        self.setting.caller.note_end();
+        self.state.borrow_mut().stage = Stage::Ended(end);
+        self.advance();
     }
 
     fn hand_over(&self, state: &mut State) {

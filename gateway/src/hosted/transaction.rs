@@ -53,6 +53,8 @@ pub(super) struct Setting {
 pub(super) enum First {
     /// It has no timestamp yet. The keys count as read.
     Begin(Responder, Vec<Key>),
+    /// It was refused before it had one, and is restarted.
+    Again(Responder),
     Open(Box<Transaction>, Holding),
     /// Its commit is admitted, and may be under way.
     Commit(Box<Transaction>, Holding, Permit, Responder),
@@ -90,6 +92,10 @@ pub(super) fn spawn_task(setting: Setting, first: First) -> UnboundedSender<Queu
             let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
             let opened = match first {
                 First::Begin(begun, read) => Open::begin(&setting, begun, read, footprint).await,
+                First::Again(begun) => {
+                    let footprint = Some(Footprint::default());
+                    boxed(|| Open::begin(&setting, begun, Vec::new(), footprint)).await
+                }
                 First::Open(transaction, holding) => Ok(Open::new(&setting, *transaction, holding)),
                 First::Commit(transaction, holding, permit, responder) => {
                     let open = Open::new(&setting, *transaction, holding);

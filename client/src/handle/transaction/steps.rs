@@ -114,13 +114,14 @@ impl Step {
 fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::Sender<Next>) {
     let begun: Instant = now();
     let deadline: Instant = begun + options.timeout;
-    cluster.list_timestamp(deadline, move |cluster, issued| {
+    let own: Cluster = cluster.clone();
+    cluster.list_timestamp(deadline, move |issued| {
         let issued: Result<Timestamp, Error> =
             issued.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
         drop(caller.send(match issued {
             Ok(start_ts) => {
                 let deadline: Option<Instant> = terms.repeats.then_some(deadline);
-                Next::Try(Try::of_draft(terms, cluster.draft((start_ts, begun), options, deadline)))
+                Next::Try(Try::of_draft(terms, own.draft((start_ts, begun), options, deadline)))
             }
             Err(error) => Next::Done(Err(error)),
         }));

@@ -5,6 +5,7 @@
 //! no longer than its commit took, and not at all after a lone commit.
 
 use super::Core;
+use crate::Options;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use pinion_capnp::Client as Connection;
@@ -33,6 +34,8 @@ pub(in crate::txn) struct Cleanups {
 struct List {
     core: Core,
     number: u64,
+    /// Those of its first row's client. Whoever lets it leave may have almost no time.
+    options: Rc<Options>,
     /// When it leaves at the latest.
     due: Instant,
     rows: Vec<Cleanup>,
@@ -97,7 +100,13 @@ impl Cluster {
             Some(place) => &mut held[place],
             None => {
                 let number: u64 = cleanups.lists.replace(cleanups.lists.get() + 1);
-                held.push_mut(List { core, number, due, rows: Vec::new() })
+                held.push_mut(List {
+                    core,
+                    number,
+                    options: self.options.clone(),
+                    due,
+                    rows: Vec::new(),
+                })
             }
         };
         if list.rows.is_empty() || due < list.due {
@@ -132,7 +141,7 @@ impl Cluster {
     }
 
     fn send_soon(&self, list: List) {
-        let cluster: Self = self.clone();
+        let cluster: Self = Self { options: list.options, ..self.clone() };
         spawn(async move { cluster.send_cleanups(list.rows).await });
     }
 

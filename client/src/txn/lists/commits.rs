@@ -232,10 +232,12 @@ impl Cluster {
             Err(failure) => (Vec::new().into_iter(), None, Some(failure)),
         };
         for (part, command) in parts.into_iter().zip(call.commands) {
+            // A row that has ended has a result too.
+            let result: Option<CommandResult> = results.next();
             let (Some(entry), SharedCommand::Prewrite(call)) = (entry_of(&part), command) else {
                 continue;
             };
-            let answer: Answer = match (results.next(), &failure) {
+            let answer: Answer = match (result, &failure) {
                 (Some(CommandResult::Prewrite(answer)), _) => {
                     entry.note_answer(store);
                     Ok(answer)

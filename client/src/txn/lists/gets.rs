@@ -6,10 +6,11 @@
 //! names.
 
 use super::{Core, End, while_in_time};
+use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
-use crate::windows::Beginning;
+use crate::windows::{Admitted, Beginning};
 use bytes::Bytes;
 use pinion_capnp::ClientError;
 use pinion_capnp::client::SharingBackoff;
@@ -32,6 +33,8 @@ pub struct Read {
     /// How long it may take, where there is no `deadline`.
     pub(in crate::txn) timeout: Duration,
     pub(in crate::txn) deadline: Option<Instant>,
+    /// When its time ends in either case, once it has begun.
+    pub(in crate::txn) ends_at: Option<Instant>,
     pub(in crate::txn) lock_wait: Duration,
     /// The window that must admit it. `None` if its work has begun.
     pub(in crate::txn) beginning: Option<Beginning>,
@@ -42,6 +45,9 @@ pub struct Read {
 #[doc(hidden)]
 #[derive(Default)]
 pub struct Failures(pub(in crate::txn) Vec<(usize, Failure)>);
+
+/// Goes on with a read that its window has admitted or refused.
+type AfterWait = Box<dyn FnOnce(&Cluster, Read, Result<Admitted, Failures>)>;
 
 /// What becomes of a get that stays alone in its list.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,6 +111,7 @@ impl Read {
             at,
             timeout: options.timeout,
             deadline: None,
+            ends_at: None,
             lock_wait: options.lock_wait,
             beginning: None,
             was_listed: false,
@@ -118,7 +125,7 @@ impl Read {
 
     /// Whether its deadline had passed before a list could take it.
     pub fn is_late(&self) -> bool {
-        !self.was_listed && self.deadline.is_some_and(|deadline| now() >= deadline)
+        !self.was_listed && self.ends_at.is_some_and(|end| now() >= end)
     }
 
     /// Whether a list has taken it. Another list would skip the same keys.
@@ -189,28 +196,65 @@ impl Row {
 }
 
 impl Cluster {
-    /// Reads keys in lists, if their window has room. `end` gets the read with what was found.
+    /// Reads keys in lists, once their window has room. `end` gets the read with what was found.
     #[doc(hidden)]
     pub fn list_read(&self, mut read: Read, end: impl FnOnce(Read, Failures) + 'static) {
         let begun: Instant = now();
-        let deadline: Instant = *read.deadline.get_or_insert(begun + read.timeout);
-        let first: Option<&Key> = read.slots.iter().find(|it| it.1.is_none()).map(|it| &it.0);
-        let admitted = match read.beginning.zip(first) {
-            Some((beginning, key)) => self.admit_key_at_once(key, beginning),
-            None => Some(crate::windows::Admitted::default()),
-        };
-        let Some(admitted) = admitted.filter(|_| begun < deadline) else {
-            return end(read, Failures::default());
-        };
-        self.list_gets(read, (deadline, Lone::Sent), move |(mut read, failures)| {
-            if read.is_complete() {
-                admitted.answer(deadline.since(begun));
-            } else {
-                // The window has admitted it once.
-                read.beginning = read.beginning.filter(|_| !read.was_listed);
-                drop(admitted);
+        let deadline: Instant = read.deadline.unwrap_or(begun + read.timeout);
+        read.ends_at = Some(deadline);
+        let first: Option<usize> = read.slots.iter().position(|(_, found)| found.is_none());
+        let (admitted, beginning) = match read.beginning.take().zip(first) {
+            _ if begun >= deadline => return end(read, Failures::default()),
+            Some((it, first)) => {
+                (self.admit_key_at_once(&read.slots[first].0, it), Some((it, first)))
             }
-            end(read, failures);
+            None => (Some(Admitted::default()), None),
+        };
+        let list = move |cluster: &Self, read: Read, admitted: Result<Admitted, Failures>| {
+            match admitted {
+                Err(failures) => end(read, failures),
+                Ok(admitted) => {
+                    cluster.list_gets(read, (deadline, Lone::Sent), move |(read, failures)| {
+                        match read.is_complete() {
+                            true => admitted.answer(deadline.since(begun)),
+                            false => drop(admitted),
+                        }
+                        end(read, failures);
+                    });
+                }
+            }
+        };
+        match (admitted, beginning) {
+            (None, Some(at)) => self.list_after_wait(read, (at, deadline), Box::new(list)),
+            (admitted, _) => list(self, read, Ok(admitted.unwrap_or_default())),
+        }
+    }
+
+    /// Waits in the window of the key at a place. The task is far smaller than that of a read.
+    fn list_after_wait(
+        &self,
+        read: Read,
+        ((beginning, place), deadline): ((Beginning, usize), Instant),
+        list: AfterWait,
+    ) {
+        let cluster: Self = self.clone();
+        let scope: Scope = Scope::new(Scope::lane());
+        spawn(async move {
+            let waiting = pin!(async {
+                let entry = cluster.known.cache.borrow().find(read.slots[place].0.stored());
+                let admitted: Result<Admitted, Error> = match entry {
+                    Some(it) => {
+                        cluster.admit(&it, beginning, &Retry::until(read.timeout, deadline)).await
+                    }
+                    None => Ok(Admitted::default()),
+                };
+                list(
+                    &cluster,
+                    read,
+                    admitted.map_err(|it| Failures(vec![(place, Failure::Final(it))])),
+                );
+            });
+            scope.run(waiting).await;
         });
     }
 

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::pin::pin;
 
 /// Takes a timestamp, or `None` after the deadline.
-type End = Box<dyn FnOnce(&Cluster, Option<Result<Timestamp, Error>>)>;
+type End = Box<dyn FnOnce(Option<Result<Timestamp, Error>>)>;
 
 #[derive(Default)]
 pub(super) struct Timestamps(RefCell<Vec<(Instant, End)>>);
@@ -20,7 +20,7 @@ impl Cluster {
     pub fn list_timestamp(
         &self,
         deadline: Instant,
-        end: impl FnOnce(&Self, Option<Result<Timestamp, Error>>) + 'static,
+        end: impl FnOnce(Option<Result<Timestamp, Error>>) + 'static,
     ) {
         self.add_timestamp_row(deadline, Box::new(end));
     }
@@ -41,13 +41,13 @@ impl Cluster {
         }
         let count: u32 = u32::try_from(rows.len()).expect("a question has few timestamps");
         let end_late = |now: Instant| {
-            rows.extract_if(.., |row| row.0 <= now).for_each(|(_, end)| end(&self, None));
+            rows.extract_if(.., |row| row.0 <= now).for_each(|(_, end)| end(None));
             rows.iter().map(|row| row.0).min()
         };
         let asking = pin!(self.first_of(count));
         let Some(first) = while_in_time(&self.known.watch, asking, end_late).await else { return };
         for (place, (_, end)) in (0..).zip(rows) {
-            end(&self, Some(first.clone().map(|first| Timestamp(first.0 + place))));
+            end(Some(first.clone().map(|first| Timestamp(first.0 + place))));
         }
     }
 }

@@ -14,9 +14,11 @@ use pinion_capnp::txn::Failure::Refused;
 use pinion_capnp::txn::hosted::{
     Answer, Begin, Reply, Reservation, ReservedCommit, Single, Source, Step, is_retryable,
 };
-use pinion_client::{At, Changes, Timestamp, TxnRefusal, Zone};
+use pinion_client::{
+    At, Changes, Error, ErrorKind, Options, Timestamp, Transaction, TxnOptions, TxnRefusal, Zone,
+};
 use pinion_runtime::sim::meter;
-use pinion_runtime::sleep;
+use pinion_runtime::{now, sleep};
 use pinion_txn::{Change, Key, Mutation};
 use pinion_workload::Random;
 use std::collections::BTreeMap;
@@ -311,5 +313,35 @@ fn a_long_pipeline_of_reads_that_need_no_call_is_answered() {
         for answer in join_all((0..1000).map(|_| transaction.call(&Step::Get(Vec::new())))).await {
             answer.unwrap().unwrap();
         }
+    });
+}
+
+#[test]
+fn a_row_that_is_late_leaves_the_others_of_its_list_their_own_answers() {
+    with_host(1, async |cluster, client, _| {
+        let far = cluster.simulation.add_host("far");
+        let trip = Duration::from_millis(200);
+        for store in &cluster.stores {
+            cluster.simulation.set_network_delay(&far, &store.host, trip..trip * 101 / 100);
+        }
+        let address = cluster.stores[0].address();
+        let commits = far.spawn_core(pinion_types::CoreId(0), async move {
+            let far = Client::connect(&[address], Options::default()).await.unwrap();
+            let mut transactions = Vec::new();
+            for key in [b"a1", b"a2", b"a3"] {
+                let transaction = far.begin(TxnOptions::default()).await.unwrap();
+                transaction.get(key).await.unwrap();
+                transaction.put(key, b"own").unwrap();
+                transactions.push(transaction);
+            }
+            far.atomic_write(Changes::default().put(b"a2", b"rival")).await.unwrap();
+            let late = transactions.remove(0).with_deadline(now() + trip / 4);
+            join_all([late].into_iter().chain(transactions).map(Transaction::commit)).await
+        });
+        let commits = commits.await.unwrap();
+        assert_eq!(commits[1].as_ref().map_err(Error::kind), Err(ErrorKind::Conflict));
+        assert!(commits[2].is_ok(), "{commits:?}");
+        let snapshot = client.snapshot(At::Now).await.unwrap();
+        assert_eq!(snapshot.get(b"a2").await.unwrap().unwrap(), "rival");
     });
 }
