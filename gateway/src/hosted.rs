@@ -3,7 +3,8 @@
 //! - `handle`: the connection's end of a transaction;
 //! - `plain`: its usual steps as rows of lists; `expiries`: its deadline meanwhile;
 //! - `transaction`: the task that runs all other steps in their order;
-//! - `gets`: small reads, with or without a transaction;
+//! - `gets`: its small reads; `snapshots`: those without a transaction;
+//! - `responder`: the way back to a call's connection;
 //! - `beginning`: when it begins on an overloaded core;
 //! - `caller`: whether its caller is silent, crowded or gone;
 //! - `reserved`: timestamps for the starts of later transactions; `reservations`: those of reads;
@@ -23,21 +24,22 @@ mod large;
 mod plain;
 mod reservations;
 mod reserved;
+mod responder;
+mod snapshots;
 mod timing;
 mod transaction;
 
 pub(crate) use reservations::Reservations;
+pub(crate) use snapshots::Snapshots;
 
 use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::origin::{commit_lane, read_lane};
 use crate::read::{Attempt, Read, Shape};
-use crate::room::Kept;
 use crate::{Gateway, refusal};
 use caller::Remote;
 use expiries::Expiries;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
-use gets::SnapshotGet;
 use holding::Holdings;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::server::AnswerRoom;
@@ -45,16 +47,16 @@ use pinion_capnp::txn::hosted::{Answer, Begin, Host, Promise, Reply, Single, Sou
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
 use pinion_client::security::Rights;
 use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
-use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Permit, WaitsFor};
-use pinion_shard::core::slow_calls::ForwardTimer;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Key, Mutation};
 use reserved::Reserved;
+use responder::Responder;
+use snapshots::Terms;
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -82,11 +84,6 @@ struct Shared {
     callers: Cell<u64>,
     expiries: Rc<Expiries>,
 }
-
-/// The way back to a call's connection. A large answer keeps its room until it is written.
-struct Responder(oneshot::Sender<Response>);
-
-type Response = (Answer, Option<Box<(Kept, AnswerRoom)>>);
 
 /// When a read ends.
 #[derive(Clone, Copy)]
@@ -143,12 +140,12 @@ impl Session {
     fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let (session, deadline) = (self.0.clone(), deadline_after(timeout));
-        let (responder, promise) = Responder::new(self.0.time_single(&call));
         let limit = Limit { deadline, extension: extension_of(timeout) };
+        if let Single::Get(keys, at, source) = call {
+            return session.get(keys, Terms { at, source, has_all_keys, limit });
+        }
+        let (responder, promise) = Responder::new(self.0.time_single(&call));
         match call {
-            Single::Get(keys, at, source) => {
-                session.get((keys, at), SnapshotGet { source, has_all_keys, limit }, responder);
-            }
             Single::Scan(scan, source) => drop(spawn(async move {
                 let page = async |deadline| {
                     let snapshot =
@@ -355,38 +352,11 @@ impl Shared {
         deadline: Instant,
         work: impl Future<Output = Result<T, Error>> + Unpin,
     ) -> Result<T, Failure> {
-        match self.gateway.watch.until(deadline, select(work, responder.0.cancellation())).await {
+        match self.gateway.watch.until(deadline, select(work, responder.cancellation())).await {
             Some(Either::Left((outcome, _))) => outcome.map_err(refusal::of_hosted),
             Some(Either::Right(_)) => Err(TxnRefusal::RolledBack.into()),
             None => Err(Refusal::TimedOut.into()),
         }
-    }
-}
-
-impl Responder {
-    /// The timer ends with the promise, which its connection has until the call is answered.
-    fn new(timer: Option<ForwardTimer>) -> (Self, Promise) {
-        let (sender, receiver) = oneshot::channel::<Response>();
-        let answer = async move {
-            let _timer = timer;
-            // A task ends without an answer only with its core.
-            let (answer, kept) = receiver.await.map_err(|_| Refusal::Undetermined)?;
-            if let Some((kept, room)) = kept.map(|both| *both) {
-                Kept::hand_over(kept, &room);
-            }
-            answer
-        };
-        (Self(sender), Box::pin(answer))
-    }
-
-    fn send(self, answer: Answer) {
-        // The connection may have ended.
-        drop(self.0.send((answer, None)));
-    }
-
-    /// Sends a reply with the room that it has.
-    fn send_with(self, reply: Reply, kept: Option<Kept>, room: &AnswerRoom) {
-        drop(self.0.send((Ok(reply), kept.map(|kept| Box::new((kept, room.clone()))))));
     }
 }
 

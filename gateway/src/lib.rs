@@ -56,6 +56,7 @@ pub struct Gateway {
     /// Decides when hosted transactions begin.
     beginnings: Rc<Window>,
     reservations: Rc<hosted::Reservations>,
+    snapshots: Rc<hosted::Snapshots>,
     watch: Watch,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -73,12 +74,18 @@ impl Gateway {
             room: Rc::default(),
             beginnings: Rc::default(),
             reservations: Rc::default(),
+            snapshots: Rc::default(),
             watch: Watch::default(),
             message_bytes_max: limits.message_bytes_max,
             low: None,
         };
         let client = Rc::new(LazyClient::of_low_priority());
-        let low = Some(Rc::new(Self { client, lists: Rc::default(), ..gateway.clone() }));
+        let low = Some(Rc::new(Self {
+            client,
+            lists: Rc::default(),
+            snapshots: Rc::default(),
+            ..gateway.clone()
+        }));
         forwarding::install(shard, Box::new(Self { low, ..gateway }));
     }
 

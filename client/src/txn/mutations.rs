@@ -19,7 +19,8 @@ impl Snapshot {
         if keys.len() > Read::KEYS_MAX {
             return self.find_in_regions(keys).await;
         }
-        Ok(self.find_few(keys.iter().map(|key| (key.clone(), None)).collect()).await?.take_found())
+        let mut read = self.find_few(keys.iter().map(|key| (key.clone(), None)).collect()).await?;
+        Ok(read.take_found_in(0..keys.len()).expect("a read that has succeeded is complete"))
     }
 }
 

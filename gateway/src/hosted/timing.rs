@@ -17,7 +17,6 @@ impl Shared {
     pub(super) fn time_single(&self, call: &Single) -> Option<ForwardTimer> {
         let (is_write, region) = match call {
             Single::Line(_) => return None,
-            Single::Get(keys, ..) => (false, self.region_of(keys.first())),
             Single::Scan(scan, _) => (false, self.region_of(Some(&Key::new(&scan.start)))),
             Single::Outcome(_, key) => (false, self.region_of(Some(key))),
             Single::AtomicWrite(changes) => {
@@ -48,7 +47,7 @@ impl Shared {
         Some(self.timer(!matches!(step, Step::Get(_) | Step::Scan(_)), region))
     }
 
-    fn region_of(&self, key: Option<&Key>) -> RegionId {
+    pub(super) fn region_of(&self, key: Option<&Key>) -> RegionId {
         self.region_of_stored(key.map(Key::stored))
     }
 

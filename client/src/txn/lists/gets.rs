@@ -20,6 +20,7 @@ use pinion_runtime::{Instant, now, spawn};
 use pinion_txn::Key;
 use pinion_types::{Refusal, Timestamp};
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -133,11 +134,11 @@ impl Read {
         self.was_listed
     }
 
-    /// Takes the versions that are known, in the order of their keys.
-    pub fn take_found(&mut self) -> Vec<Found> {
-        let mut found: Vec<Found> = Vec::with_capacity(self.slots.len());
-        found.extend(self.slots.iter_mut().filter_map(|(_, found)| found.take()));
-        found
+    /// Takes the versions of the keys at these places, if all of them are known.
+    pub fn take_found_in(&mut self, places: Range<usize>) -> Option<Vec<Found>> {
+        let slots: &mut [(Key, Option<Found>)] = &mut self.slots[places];
+        let is_complete: bool = slots.iter().all(|(_, found)| found.is_some());
+        is_complete.then(|| slots.iter_mut().map(|it| it.1.take().unwrap_or_default()).collect())
     }
 
     pub(crate) fn into_values(self) -> impl Iterator<Item = Option<Bytes>> {
