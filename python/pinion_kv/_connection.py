@@ -23,6 +23,7 @@ from ._errors import (
 from ._network import Endpoint
 from ._pump import Pump
 from ._questions import NEVER, Call
+from ._room import Room
 from ._spares import Spares
 from ._thread import call_soon, spawn
 from ._tls import Dialer
@@ -44,6 +45,7 @@ class Connection:
 
     def __init__(self, endpoint: Endpoint, failover_after: float, credentials: Credentials) -> None:
         self.spares = Spares(self._reserve)
+        self.room = Room()
         # False once the store is known to be too old for `Txn.reserve` and `Txn.outcome`.
         self.has_outcomes = True
         self.another = functools.partial(Connection, endpoint, failover_after, credentials)
@@ -76,6 +78,7 @@ class Connection:
                 raise PermissionDeniedError(f"{self._name}: {limits}{advice}")
             raise dialer.explain_loss(str(limits), stream.failure)
         self.channel.questions.message_bytes_max = limits["messageBytesMax"]
+        self.room.lower_bound(limits["messageBytesMax"])
         if dialer.token:
             await self._log_in(dialer.token)
         name, low_priority = self._credentials.name, self._credentials.low_priority

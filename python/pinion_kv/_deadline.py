@@ -46,7 +46,8 @@ class Deadline:
     """The time that all tries of a call or a transaction share."""
 
     def __init__(self, timeout: float) -> None:
-        self.end = time.monotonic() + positive_seconds("timeout", timeout)
+        self.began = time.monotonic()
+        self.end = self.began + positive_seconds("timeout", timeout)
         self._pause = _PAUSE_SECONDS_MIN
 
     @classmethod

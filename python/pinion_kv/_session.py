@@ -27,6 +27,7 @@ from ._name import TransactionName
 from ._operations import size_of
 from ._places import Welcome
 from ._question import ask_outcome
+from ._room import Share
 from ._stores import Stores
 from ._thread import call_soon
 
@@ -69,10 +70,12 @@ class Session:
         self._is_committed = False
         self._denial = ""
         self._retry_turn: contextlib.ExitStack | None = None
+        self._share = Share(deadline.began)
 
     def buffer(self, mutation: Struct) -> None:
         if not (self._changed_key or "check" in mutation):
             self._changed_key = mutation.get("key", b"")
+        self._share.count(mutation)
         self._unsent.append(mutation)
 
     def known_name(self) -> TransactionName | None:
@@ -126,12 +129,14 @@ class Session:
 
     def end_after_conflict(self) -> None:
         self._is_released = True
+        self._share.leave()
         if not self._may_restart:
             self.close()
 
     def close(self) -> None:
         """Makes the store drop the transaction and free its locks."""
         self._is_released = True
+        self._share.leave()
         if self._retry_turn:
             self._retry_turn.close()
             self._retry_turn = None
@@ -236,8 +241,17 @@ class Session:
             self._connection = connection
         return self._connection
 
+    async def _wait_for_room(self, connection: Connection) -> None:
+        try:
+            await connection.room.wait(self._share, self.deadline)
+        except TimedOutError:
+            raise self._stores.limit.late_in_line() from None
+        self._check_open()
+
     async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
         connection = await self._begin()
+        if self._unsent:
+            await self._wait_for_room(connection)
         while self._unsent:
             self._write(connection)
         try:
@@ -252,6 +266,7 @@ class Session:
         return answer
 
     def _note_end(self, method: str, error: PinionError | None) -> None:
+        self._share.note_progress()
         if self.welcome:
             return
         welcome = Welcome.of(error, self._timeout_seconds, self.deadline)
@@ -275,9 +290,10 @@ class Session:
             # A caller who ignores the error must not commit without these.
             self._unsent.extendleft(reversed(mutations))
             raise
-        sent.add_done_callback(self._note_denial)
+        sent.add_done_callback(self._note_written)
         self._has_written = True
 
-    def _note_denial(self, write: Reply) -> None:
+    def _note_written(self, write: Reply) -> None:
+        self._share.note_progress()
         if isinstance(answer := write.result(), PermissionDeniedError):
             self._denial = self._denial or str(answer)
