@@ -65,6 +65,8 @@ _CLASSES: dict[str, type[errors.PinionError]] = {
 
 # A store that finds no way to a leader names a shorter pause.
 _SHED_SECONDS_MIN = 0.15
+# A store gives `Txn.get` at most this time, whatever its header says.
+GET_SECONDS_MAX = 60.0
 
 
 def from_error(error: Struct, effect: Effect) -> errors.PinionError:
@@ -110,6 +112,7 @@ def from_exception(kind: str, reason: str, message: str, effect: Effect) -> erro
         reason = codes.REMOTE + _WITHOUT_DOUBT[code]
     exception = _classify(kind, reason, message, effect)
     exception.code = code
+    exception._is_disconnected = kind == "DISCONNECTED"
     return exception
 
 

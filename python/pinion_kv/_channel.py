@@ -36,6 +36,8 @@ class Standing:
     """Whether new calls should go to another store. A client's channels to a store share this."""
 
     is_retired = False
+    # False once the store is known to be too old to reserve the timestamp of a read.
+    has_reservations = True
 
 
 class Answer:

@@ -24,6 +24,7 @@ from ._errors import (
     UndeterminedError,
     WatchLostError,
 )
+from ._first_try import FirstTry
 from ._functions import call_async
 from ._lease import AsyncLease, hold
 from ._lease_calls import LeaseInfo
@@ -474,28 +475,34 @@ class AsyncClient:
         """
         options = _begin_options(strict, serializable, pessimistic, from_replicas)
         session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
-        first_try = session
+        first_session = session
         driver = self._drivers.current()
         gate = driver.transactions
         if gate.is_full:
             await gate.wait(0, session.deadline.end)
         gate.enter(0)
         try:
+            first_try = None
+            if not pessimistic and self._stores.may_reserve():
+                first_try = FirstTry(session, self._stores, self._drivers, self._run)
             while True:
                 try:
-                    async with AsyncTransaction(session, self._run, self) as transaction:
+                    async with AsyncTransaction(session, self._run, self, first_try) as transaction:
                         return await call_async(function, transaction)
                 except PinionError as error:
                     # The function may have committed by itself, and failed in another call.
                     if not error.retryable or session.may_be_committed:
                         raise
+                    if first_try:
+                        first_try.hand_over()
+                        first_try = None
                     following = await self._run(session.next_try(error), session.deadline)
                     if not following:
                         raise
                     session = following
         finally:
             session.close_soon()
-            driver.places.note(first_try.welcome)
+            driver.places.note(first_session.welcome)
             gate.leave(0)
 
     async def outcome(

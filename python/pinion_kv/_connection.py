@@ -9,7 +9,7 @@ import time
 from collections import deque
 from pathlib import Path
 
-from ._answers import Effect, Struct
+from ._answers import GET_SECONDS_MAX, Effect, Struct
 from ._channel import Answer, Channel
 from ._credentials import Credentials
 from ._deadline import Deadline
@@ -168,6 +168,8 @@ class Connection:
         call.margin = deadline.margin()
         if deadline.is_first_try() and target in self._held:
             call.shed_seconds = deadline.end - call.began
+        elif "reserve" in request:
+            call.shed_seconds = min(deadline.end - call.began, GET_SECONDS_MAX)
         self._start(call, target, method, request)
         if effect is Effect.READ and (reads := self._held.get(target)) is not None:
             while reads and reads[0].question < 0:

@@ -5,6 +5,9 @@ or the call must be sent again, the I/O thread takes over. So the rules for retr
 
 A loop's raw calls reach the store in the order of their starts, because their first tries are on
 one connection at a time. Only a failure moves them to another connection while some are in flight.
+
+`try_call` is for the first try of a transaction. It never sends a call again, because a failure
+ends the whole try.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ import os
 import time
 import weakref
 
-from ._answers import Effect, Struct, unanswered
+from ._answers import GET_SECONDS_MAX, Effect, Struct, unanswered
 from ._channel import Answer, Channel
 from ._deadline import Deadline, set_timeout
 from ._errors import PinionError, TimedOutError, UnavailableError
@@ -32,6 +35,10 @@ from ._thread import check_caller, run_async, run_blocking
 _CALLS_MAX = 1000
 # These may wait for each other's locks, so their bound only guards the memory.
 _TRANSACTIONS_MAX = 16_384
+# Transactions that have begun wait behind at most so many that begin.
+_FIRST_READS_MAX = 500
+# With so many calls in flight, those that may wait for a lock should leave room for others.
+_BUSY_CALLS = 256
 _READ = Effect.READ
 
 
@@ -42,6 +49,7 @@ class LoopDriver:
         self.gate = Gate(loop, _CALLS_MAX, stores.limit)
         self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
         self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
+        self.first_reads = Gate(loop, _FIRST_READS_MAX, stores.limit)
         self.places = Places(loop, self.transactions)
         self._stores = stores
         self.loop = loop
@@ -57,17 +65,9 @@ class LoopDriver:
         self.gate.enter(size)
         answer: Struct | PinionError | None = None
         try:
-            pump = self._pump
-            if not (pump and pump.channel.is_usable()):
-                pump = self._replace_pump()
-            if pump and not pump.channel.questions.calls:
-                pump = pump if _survived_pause(pump, effect) else None
-            if pump:
+            if pump := self._ready_pump(effect):
                 reply = self.loop.create_future()
-                try:
-                    call = _timed_call(reply, target, request, effect, end)
-                except TimedOutError as late:
-                    raise self._stores.limit.late_in_line(str(late)) from None
+                call = self._timed_call(reply, target, request, effect, end)
                 answer = pump.send(call, target, method, request) or await reply
                 if isinstance(answer, dict):
                     return answer
@@ -88,6 +88,33 @@ class LoopDriver:
             answer = None
             self.gate.leave(size)
 
+    async def try_call(
+        self, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+    ) -> Struct | None:
+        """Waits at the gate, and sends a call of `Txn`. Returns None if there is no channel."""
+        gate = self.gate
+        if gate.is_full:
+            await gate.wait(size, end)
+        gate.enter(size)
+        answer: Struct | PinionError | None = None
+        try:
+            if not (pump := self._ready_pump(effect)):
+                return None
+            reply: asyncio.Future[Struct | PinionError] = self.loop.create_future()
+            call = self._timed_call(reply, "txn", request, effect, end)
+            answer = pump.send(call, "txn", method, request) or await reply
+            if isinstance(answer, PinionError):
+                # The error's traceback will have this frame, which must not refer to the error.
+                del reply, call
+                raise answer
+            return answer
+        finally:
+            answer = None
+            gate.leave(size)
+
+    def is_busy(self) -> bool:
+        return self.gate.calls_max - self.gate.room() >= _BUSY_CALLS
+
     def give_back(self) -> None:
         """Returns the channel of a closed loop to the pool."""
         pump, self._pump = self._pump, None
@@ -100,6 +127,22 @@ class LoopDriver:
             if channel.questions.unsent:
                 channel.close()
             self._stores.pool.put_back(channel)
+
+    def _ready_pump(self, effect: Effect) -> Pump | None:
+        pump = self._pump
+        if not (pump and pump.channel.is_usable()):
+            pump = self._replace_pump()
+        if pump and not pump.channel.questions.calls and not _survived_pause(pump, effect):
+            return None
+        return pump
+
+    def _timed_call(
+        self, waiter: Waiter, target: str, request: Struct, effect: Effect, end: float
+    ) -> Call:
+        try:
+            return _timed_call(waiter, target, request, effect, end)
+        except TimedOutError as late:
+            raise self._stores.limit.late_in_line(str(late)) from None
 
     def _replace_pump(self) -> Pump | None:
         # A retired channel closes itself after its last answer.
@@ -139,7 +182,7 @@ class _OpenGate:
 class ThreadDriver:
     """The driver of all blocking callers. Its coroutines never suspend."""
 
-    gate = transactions = atomic_writes = places = _OpenGate()
+    gate = transactions = atomic_writes = first_reads = places = _OpenGate()
 
     def __init__(self, stores: Stores) -> None:
         self._stores = stores
@@ -162,6 +205,23 @@ class ThreadDriver:
             return await run_blocking(work, deadline, effect)
         finally:
             answer = None
+
+    async def try_call(
+        self, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+    ) -> Struct | None:
+        check_caller()
+        answer: Struct | PinionError | None = None
+        try:
+            if channel := self._stores.pool.take():
+                answer = self._exchange(channel, "txn", method, request, effect, end)
+            if isinstance(answer, PinionError):
+                raise answer
+            return answer
+        finally:
+            answer = None
+
+    def is_busy(self) -> bool:
+        return False
 
     def _exchange(
         self,
@@ -227,7 +287,10 @@ def _timed_call(waiter: Waiter, target: str, request: Struct, effect: Effect, en
     if end <= now:
         raise TimedOutError("the deadline has passed")
     set_timeout(target, request, end - now)
-    return Call(waiter, effect, now, end)
+    call = Call(waiter, effect, now, end)
+    if "reserve" in request:
+        call.shed_seconds = min(end - now, GET_SECONDS_MAX)
+    return call
 
 
 Driver = LoopDriver | ThreadDriver

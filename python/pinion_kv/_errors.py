@@ -27,6 +27,7 @@ class PinionError(Exception):
     """Nothing was changed, and the same call or a new transaction may succeed."""
 
     _is_unimplemented = False
+    _is_disconnected = False
     _leader_address = ""
     # The pause that a busy store has asked for, in seconds.
     _retry_after = 0.0

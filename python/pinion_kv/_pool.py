@@ -33,6 +33,10 @@ class Pool:
         """Returns whether `take` would find a channel now. Any thread may call this."""
         return any(channel.is_usable() for channel in self._idle.copy())
 
+    def has_usable(self) -> bool:
+        """Returns whether a channel is usable, idle or not. Runs on the I/O thread."""
+        return any(channel.is_usable() for channel in self._channels)
+
     def serves_a_loop(self) -> bool:
         """Returns whether an event loop drives a usable channel. Runs on the I/O thread."""
         return any(channel.on_close and channel.is_usable() for channel in self._channels)
@@ -79,6 +83,7 @@ class Pool:
             await connection.open()
             # Calls are cheaper for the store once their capability has arrived.
             connection.channel.questions.prepare("raw")
+            connection.channel.questions.prepare("txn")
             await connection.send("pinion", "limits", {}, Effect.READ)
         if not connection.is_usable():
             connection.close()

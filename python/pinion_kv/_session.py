@@ -1,17 +1,20 @@
 """The calls of one transaction. The methods run on the I/O thread.
 
 `begin` is pipelined with the first call, and buffered writes with the next read or the commit.
+A session may take over from a `FirstTry`. It then begins with that try's reservation.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import copy
 from collections import deque
 from collections.abc import Collection
 
 from ._answers import Effect, Struct
 from ._connection import Connection, Reply
-from ._deadline import Deadline
+from ._deadline import Deadline, set_timeout
 from ._errors import (
     ClosedError,
     ConflictError,
@@ -27,9 +30,10 @@ from ._name import TransactionName
 from ._operations import size_of
 from ._places import Welcome
 from ._question import ask_outcome
+from ._reservation import Reservation
 from ._room import Share
 from ._stores import Stores
-from ._thread import call_soon
+from ._thread import call_soon, spawn
 
 # The store's limits for a transaction's life and for one `get`.
 _TIMEOUT_MS_MAX = 600_000
@@ -51,40 +55,46 @@ class Session:
     def __init__(
         self, stores: Stores, deadline: Deadline, options: Struct, may_restart: bool = False
     ) -> None:
-        self._unsent: deque[Struct] = deque()
+        self.unsent: deque[Struct] = deque()
+        # The bytes of all mutations so far, as the store counts them.
+        self.buffered_bytes = 0
+        self.reservation: Reservation | None = None
+        # False while the I/O thread has nothing of this try.
+        self.needs_close = True
         self.may_be_committed = False
         self.welcome: Welcome | None = None
         self.is_pessimistic = bool(options["pessimistic"])
         self._stores = stores
         self.deadline = deadline
-        self._options = options
+        self.options = options
         self._may_restart = may_restart
         self._connection: Connection | None = None
         self._target = ""
         self._timeout_seconds = 0.0
         self._read_ts = 0
-        self._start_ts: int | None = None
-        self._changed_key = b""
+        self.start_ts: int | None = None
+        self.changed_key = b""
         self._has_written = False
         self._is_released = False
-        self._is_committed = False
         self._denial = ""
         self._retry_turn: contextlib.ExitStack | None = None
         self._share = Share(deadline.began)
+        # The task that repeats the reads of a `FirstTry`.
+        self._repeating: asyncio.Task[PinionError | None] | None = None
 
     def buffer(self, mutation: Struct) -> None:
-        if not (self._changed_key or "check" in mutation):
-            self._changed_key = mutation.get("key", b"")
-        self._share.count(mutation)
-        self._unsent.append(mutation)
+        if not (self.changed_key or "check" in mutation):
+            self.changed_key = mutation.get("key", b"")
+        self.buffered_bytes += self._share.count(mutation)
+        self.unsent.append(mutation)
 
     def known_name(self) -> TransactionName | None:
-        if self._start_ts and self._changed_key:
-            return TransactionName(self._start_ts, self._changed_key)
+        if self.start_ts and self.changed_key:
+            return TransactionName(self.start_ts, self.changed_key)
         return None
 
     async def name(self) -> TransactionName:
-        if not self._changed_key:
+        if not self.changed_key:
             raise InvalidArgumentError("a transaction has no name before it changes a key")
         await self._learn_start()
         if not (name := self.known_name()):
@@ -93,7 +103,7 @@ class Session:
 
     async def read(self, method: str, request: Struct) -> Struct:
         answer = await self._call(method, request, Effect.READ)
-        self._read_ts, self._start_ts = answer["readTs"], answer["startTs"]
+        self._read_ts, self.start_ts = answer["readTs"], answer["startTs"]
         return answer
 
     async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
@@ -113,19 +123,51 @@ class Session:
 
     async def commit(self) -> int:
         self._check_open()
-        effect = Effect.COMMIT if self._has_written or self._unsent else Effect.READ
+        effect = Effect.COMMIT if self._has_written or self.unsent else Effect.READ
         if effect is Effect.READ and self._read_ts:
             return self._end_committed(self._read_ts)
-        with await self._turn(self._unsent):
-            if self._changed_key:
+        with await self._turn(self.unsent):
+            if self.changed_key:
                 await self._learn_start()
             self.may_be_committed = True
             try:
-                commit_ts = await self._commit(effect)
+                commit_ts = self._stores.note_commit(await self._commit(effect))
             except PinionError as error:
                 self.may_be_committed = isinstance(error, UndeterminedError)
                 raise
         return self._end_committed(commit_ts)
+
+    async def commit_reserved(self, request: Struct) -> Struct:
+        """Sends the `Txn.commit` of a `FirstTry` once."""
+        assert self.reservation
+        unread = [each for each in self.unsent if each.get("key") not in self.reservation.reads]
+        with await self._turn(unread):
+            connection = await self._stores.connection_for(request, self.deadline)
+            try:
+                await self._wait_for_room(connection)
+                set_timeout("txn", request, self.deadline.seconds_left())
+                return await connection.call("txn", "commit", request, Effect.COMMIT, self.deadline)
+            finally:
+                self._share.leave()
+
+    async def find_out(self, doubt: UndeterminedError) -> int | None:
+        """Returns the outcome of the commit, or raises `doubt`."""
+        # A transaction that changes nothing can run again in any case.
+        if not self.changed_key:
+            return None
+        if not (name := self.known_name()):
+            raise doubt
+        deadline = Deadline(max(self.deadline.seconds_left(), _ASK_SECONDS_MIN))
+        try:
+            return await ask_outcome(self._stores, name, deadline)
+        except PinionError as error:
+            raise doubt from error
+
+    def not_committed(self, doubt: UndeterminedError) -> PinionError:
+        """Returns the error of a commit in doubt that is now known to have failed."""
+        failure = TimedOutError if self.deadline.is_near() else UnavailableError
+        cause = str(doubt).partition(": ")[2]
+        return failure(f"the transaction has changed nothing: {cause}")
 
     def end_after_conflict(self) -> None:
         self._is_released = True
@@ -145,19 +187,20 @@ class Session:
             self._connection = None
 
     def close_soon(self) -> None:
-        """Has the I/O thread close the session, unless its commit has. Any thread may call this."""
-        if not self._is_committed:
+        """Has the I/O thread close the session, if it needs that. Any thread may call this."""
+        if self.needs_close:
             call_soon(self.close)
 
     async def next_try(self, after: PinionError) -> Session | None:
         """Returns the session of the next try, or None if there is no time for one."""
         self._stores.limit.note(after)
-        session = Session(self._stores, self.deadline, self._options, may_restart=True)
-        if self._connection and isinstance(after, ConflictError) and not self.deadline.is_near():
+        session = Session(self._stores, self.deadline, self.options, may_restart=True)
+        has_keys = self._connection or (self.reservation and self.reservation.start_ts())
+        if has_keys and isinstance(after, ConflictError) and not self.deadline.is_near():
             # The store may be too old for this, or the wait for the keys may fail.
             with contextlib.suppress(PinionError):
                 await self._admit_retry(session, after)
-                await self._restart(self._connection)
+                await self._restart(self._connection or await self._begin_with_keys())
                 # Both sessions can close it: a cancelled caller never gets the new one.
                 session._connection, session._target = self._connection, self._target
                 return session
@@ -170,8 +213,21 @@ class Session:
 
     def _end_committed(self, commit_ts: int) -> int:
         self.close()
-        self._is_committed = True
+        self.needs_close = False
         return commit_ts
+
+    async def _begin_with_keys(self) -> Connection:
+        """Begins a transaction that uses the keys of a failed `FirstTry`, for a restart."""
+        assert self.reservation
+        connection = await self._stores.connection(self.deadline)
+        self._open(connection, {})
+        written = {mutation["key"]: None for mutation in self.unsent if "key" in mutation}
+        for keys in self.reservation.batches(without=written):
+            connection.send(self._target, "get", {"keys": keys}, Effect.READ)
+        self.unsent = deque({"key": key, "check": None} for key in written)
+        while self.unsent:
+            self._write(connection)
+        return connection
 
     async def _restart(self, connection: Connection) -> None:
         """Restarts again after giving way in line: the store still has the keys and the age."""
@@ -197,33 +253,21 @@ class Session:
         return await self._stores.turn(mutations, self.deadline)
 
     async def _commit(self, effect: Effect) -> int:
+        request = {"observedTs": self._stores.latest_commit_ts}
         try:
-            return int((await self._call("commit", {}, effect))["committedTs"])
+            return int((await self._call("commit", request, effect))["committedTs"])
         except UndeterminedError as doubt:
             if not self._may_restart:
                 raise
             self.close()
-            # A transaction that changes nothing can run again in any case.
-            if self._changed_key and (commit_ts := await self._find_out(doubt)):
+            if commit_ts := await self.find_out(doubt):
                 return commit_ts
-            failure = TimedOutError if self.deadline.is_near() else UnavailableError
-            cause = str(doubt).partition(": ")[2]
-            raise failure(f"the transaction has changed nothing: {cause}") from None
-
-    async def _find_out(self, doubt: UndeterminedError) -> int | None:
-        """Returns the outcome of the commit, or raises `doubt`."""
-        if not (name := self.known_name()):
-            raise doubt
-        deadline = Deadline(max(self.deadline.seconds_left(), _ASK_SECONDS_MIN))
-        try:
-            return await ask_outcome(self._stores, name, deadline)
-        except PinionError as error:
-            raise doubt from error
+            raise self.not_committed(doubt) from None
 
     async def _learn_start(self) -> None:
         """Takes a round trip if no read has brought the start, and there is no spare one."""
         connection = await self._begin(with_spare=True)
-        if self._start_ts is None and connection.has_outcomes:
+        if self.start_ts is None and connection.has_outcomes:
             await self.read("get", {"keys": []})
 
     async def _begin(self, with_spare: bool = False) -> Connection:
@@ -231,15 +275,41 @@ class Session:
         connection = self._connection or await self._stores.connection(self.deadline)
         self._check_open()
         # A concurrent read may have begun the transaction in the meantime.
-        if not self._connection:
-            timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
-            self._timeout_seconds = timeout_ms / 1000
-            request = {"timeoutMs": timeout_ms, **self._options}
-            if with_spare and (spare := connection.spares.take()):
-                self._start_ts = request["startTs"] = spare
-            self._target = connection.begin(request)
-            self._connection = connection
-        return self._connection
+        if self._connection:
+            return self._connection
+        if (reservation := self.reservation) and (start_ts := reservation.start_ts()):
+            self.start_ts = start_ts
+            self._open(connection, {"startTs": start_ts, "reservation": reservation.proof()})
+            self._repeating = spawn(self._repeat_reads(connection, reservation))
+        elif with_spare and (spare := connection.spares.take()):
+            self.start_ts = spare
+            self._open(connection, {"startTs": spare})
+        else:
+            self._open(connection, {})
+        return connection
+
+    def _open(self, connection: Connection, start: Struct) -> None:
+        timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
+        self._timeout_seconds = timeout_ms / 1000
+        self._target = connection.begin({"timeoutMs": timeout_ms, **self.options, **start})
+        self._connection = connection
+
+    async def _repeat_reads(
+        self, connection: Connection, reservation: Reservation
+    ) -> PinionError | None:
+        """Tells the store what a `FirstTry` has read. Returns why the try cannot go on."""
+        try:
+            for keys in reservation.batches() or [[]]:
+                request = {"keys": keys}
+                answer = await connection.call(
+                    self._target, "get", request, Effect.READ, self.deadline
+                )
+                # An older store ignores the reservation.
+                if answer["readTs"] != reservation.start_ts():
+                    return UnavailableError("the client has changed to another store")
+        except PinionError as error:
+            return error
+        return None
 
     async def _wait_for_room(self, connection: Connection) -> None:
         try:
@@ -250,9 +320,14 @@ class Session:
 
     async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
         connection = await self._begin()
-        if self._unsent:
+        # A failed read does not end a transaction, whose commit would then miss conflicts.
+        if repeating := self._repeating:
+            if failure := await asyncio.shield(repeating):
+                raise copy.copy(failure)
+            self._check_open()
+        if self.unsent:
             await self._wait_for_room(connection)
-        while self._unsent:
+        while self.unsent:
             self._write(connection)
         try:
             answer = await connection.call(self._target, method, request, effect, self.deadline)
@@ -278,17 +353,17 @@ class Session:
             raise ClosedError("the transaction has ended")
 
     def _write(self, connection: Connection) -> None:
-        """Sends some of `_unsent`. If the store refuses them, it also refuses the commit."""
+        """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""
         mutations: list[Struct] = []
         size = 0
-        while self._unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
-            mutations.append(self._unsent.popleft())
+        while self.unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
+            mutations.append(self.unsent.popleft())
             size += size_of(mutations[-1])
         try:
             sent = connection.send(self._target, "write", {"mutations": mutations}, Effect.READ)
         except Exception:
             # A caller who ignores the error must not commit without these.
-            self._unsent.extendleft(reversed(mutations))
+            self.unsent.extendleft(reversed(mutations))
             raise
         sent.add_done_callback(self._note_written)
         self._has_written = True

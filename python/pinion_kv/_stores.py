@@ -12,6 +12,7 @@ from typing import Any
 
 from ._admission import Admission
 from ._answers import Effect, Struct
+from ._channel import Standing
 from ._connection import Connection
 from ._credentials import Credentials
 from ._deadline import Deadline, positive_seconds, set_timeout
@@ -43,6 +44,8 @@ class Stores:
     ) -> None:
         self.pool = Pool()
         self.limit = RecentLimit()
+        # A store orders only the commits of one connection. So each commit names the latest one.
+        self.latest_commit_ts = 0
         self._credentials = credentials
         self._listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
         self._addresses = [_parse(address) for address in self._listed]
@@ -130,6 +133,35 @@ class Stores:
             self.pool.grow(self._current)
         return await self.call(target, method, request, effect, deadline)
 
+    async def try_call(
+        self, method: str, request: Struct, effect: Effect, deadline: Deadline
+    ) -> Struct:
+        """Sends a call of a first try once, for a driver that has no channel."""
+        connection = await self.connection_for(request, deadline)
+        set_timeout("txn", request, deadline.seconds_left())
+        return await connection.call("txn", method, request, effect, deadline)
+
+    async def connection_for(self, request: Struct, deadline: Deadline) -> Connection:
+        """Returns the connection for a call of a first try."""
+        if current := self._current:
+            channel = current.channel
+            if current.is_usable():
+                self.pool.grow(current)
+            # The next connection may lead to a store that does not know the reservation.
+            elif not ("reserve" in request or channel.standing.is_retired):
+                raise UnavailableError(f"{channel.name}: {channel.end_reason}")
+        return await self.connection(deadline)
+
+    def standing(self) -> Standing | None:
+        """Returns what is known of the present store. Any thread may call this."""
+        current = self._current
+        return current.channel.standing if current else None
+
+    def may_reserve(self) -> bool:
+        """Returns False if the present store is too old for a `FirstTry`. Any thread may ask."""
+        standing = self.standing()
+        return not standing or standing.has_reservations
+
     async def turn(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
         """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
         keys = (mutation["key"] for mutation in mutations if "key" in mutation)
@@ -149,10 +181,17 @@ class Stores:
         return bool(identity["callsPerSecond"] or identity["bytesPerSecond"])
 
     async def atomic_write(self, mutations: list[Struct], deadline: Deadline) -> int:
-        request = {"mutations": mutations}
+        request = {"header": {"observedTs": self.latest_commit_ts}, "mutations": mutations}
         with await self.turn(mutations, deadline):
             answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
-        return int(answer["committedTs"])
+        return self.note_commit(answer["committedTs"])
+
+    def note_commit(self, commit_ts: int) -> int:
+        """Returns its argument. Any thread may call this."""
+        # Unlike a call of `max`, these lines do not let another thread in between.
+        if commit_ts > self.latest_commit_ts:  # noqa: PLR1730
+            self.latest_commit_ts = commit_ts
+        return commit_ts
 
     def _retire(self) -> None:
         if current := self._current:
@@ -183,8 +222,9 @@ class Stores:
         head_start = min(self._failover_after * _HEAD_START_SHARE, turn)
         addresses = self._addresses
         # A store closes this thread's connection when it is idle. If a loop then had to change
-        # its channel, new calls could overtake those in flight. The present store is the last.
-        if self.pool.serves_a_loop():
+        # its channel, new calls could overtake those in flight. A first try can be handed over
+        # only at the store of its reservation. The present store is the last.
+        if self.pool.has_usable():
             addresses = addresses[-1:] + addresses[:-1]
         if won := await race(addresses, lambda it: self._open(it, head_start), head_start):
             address, connection = won

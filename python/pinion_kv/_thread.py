@@ -1,7 +1,7 @@
 """The I/O thread, which does for all clients of a process what must not depend on the callers.
 
-It opens connections, retries calls, and runs transactions, leases and watches. So heartbeats and
-keep-alives go on while a caller's loop is blocked.
+It opens connections, retries calls, and runs leases, watches and the transactions that a store
+keeps. So heartbeats and keep-alives go on while a caller's loop is blocked.
 
 A finalizer or a signal handler can interrupt any line here and make a call of its own. So callers
 share no lock with each other or with the I/O thread, which rules out `concurrent.futures`.

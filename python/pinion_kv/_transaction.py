@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -15,8 +14,10 @@ from ._errors import (
     PinionError,
     UndeterminedError,
 )
+from ._first_try import FirstTry
 from ._name import TransactionName
 from ._operations import (
+    Change,
     Check,
     Computed,
     Condition,
@@ -48,8 +49,11 @@ class AsyncTransaction:
     it commits at the end of the block, or rolls back after an exception.
     """
 
-    def __init__(self, session: Session, run: Runner, client: object) -> None:
+    def __init__(
+        self, session: Session, run: Runner, client: object, first_try: FirstTry | None = None
+    ) -> None:
         self._session = session
+        self._first_try = first_try
         self._run = run
         # A client closes its connections when it is freed.
         self._client = client
@@ -60,7 +64,7 @@ class AsyncTransaction:
         # `weakref.finalize` does nothing in the `atexit` handlers that run after its own.
         # `_has_ended` stays false, so that a commit in a later finalizer fails and is not skipped.
         if not self._has_ended:
-            call_soon(self._session.close)
+            self._close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -70,7 +74,7 @@ class AsyncTransaction:
             await self.commit()
         elif kind and issubclass(kind, ConflictError) and not self._has_ended:
             self._has_ended = True
-            call_soon(self._session.end_after_conflict)
+            self._end_after_conflict()
         else:
             self.rollback()
 
@@ -80,14 +84,18 @@ class AsyncTransaction:
 
     async def batch_get(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Returns the values in the order of the keys, with one round trip for 256 keys."""
-        read = self._active().get(to_keys(keys))
+        self._active()
+        wanted = to_keys(keys)
+        if self._first_try and (values := await self._first_try.get(wanted)) is not None:
+            return values
+        read = self._hosted().get(wanted)
         if self._session.is_pessimistic:
             return await self._wait_for_locks(read)
         return await self._run(read, self._session.deadline)
 
     async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Waits in line for keys, and returns their newest values. An error ends the try."""
-        return await self._wait_for_locks(self._active().lock(to_keys(keys)))
+        return await self._wait_for_locks(self._hosted().lock(to_keys(keys)))
 
     async def lock_free(
         self, start: Data = b"", end: Data = b"", *, prefix: Data = b"", limit: int = 1
@@ -96,7 +104,7 @@ class AsyncTransaction:
 
         It does not wait in line, so there may be fewer or none. An error ends the try.
         """
-        session = self._active()
+        session = self._hosted()
         if not 1 <= limit <= _LOCK_FREE_MAX:
             raise InvalidArgumentError(f"limit must be from 1 to {_LOCK_FREE_MAX}, not {limit}")
         if (bounds := to_bounds(start, end, prefix)) is None:
@@ -131,27 +139,30 @@ class AsyncTransaction:
 
         With `lease` the key is deleted when that lease ends, unless the key has changed since.
         """
-        self._active().buffer(to_mutation(Put(key, value, condition, lease)))
+        self._buffer(Put(key, value, condition, lease))
 
     def delete(self, key: Data, condition: Condition | None = None) -> None:
         """Buffers the removal of a key."""
-        self._active().buffer(to_mutation(Delete(key, condition)))
+        self._buffer(Delete(key, condition))
 
     def check(self, key: Data, condition: Condition | None = None) -> None:
         """Makes the commit fail if another transaction changes a key that this one has read."""
-        self._active().buffer(to_mutation(Check(key, condition)))
+        self._buffer(Check(key, condition))
 
     def compute(self, change: Computed) -> None:
         """Buffers an `Add`, `Append`, `Max` or `Min`. A key that is not read causes no conflict."""
-        self._active().buffer(to_mutation(change))
+        self._buffer(change)
 
     def demand_lease(self, lease: LeaseRef) -> None:
         """Makes the commit fail with a `LeaseError` unless the lease lives and is the caller's."""
-        self._active().buffer(to_mutation(DemandLease(lease)))
+        self._buffer(DemandLease(lease))
 
     async def name(self) -> TransactionName:
         """Returns the name of this try for the client's `outcome`. Change a key first."""
-        return await self._run(self._active().name(), self._session.deadline)
+        self._active()
+        if self._first_try and (name := await self._first_try.name()):
+            return name
+        return await self._run(self._hosted().name(), self._session.deadline)
 
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
@@ -159,9 +170,13 @@ class AsyncTransaction:
         end: Callable[[], None] = session.close_soon
         try:
             self._has_ended = True
+            if first_try := self._first_try:
+                if commit_ts := await first_try.commit():
+                    return commit_ts
+                first_try.hand_over()
             return await self._run(session.commit(), session.deadline, Effect.COMMIT)
         except ConflictError:
-            end = functools.partial(call_soon, session.end_after_conflict)
+            end = self._end_after_conflict
             raise
         except UndeterminedError as error:
             error.name = session.known_name()
@@ -173,7 +188,25 @@ class AsyncTransaction:
         """Gives the transaction up, without waiting. Does nothing if it has ended."""
         if not self._has_ended:
             self._has_ended = True
-            call_soon(self._session.close)
+            self._close()
+
+    def _buffer(self, change: Change) -> None:
+        session = self._active()
+        mutation = to_mutation(change)
+        session.buffer(mutation)
+        if self._first_try:
+            self._first_try.note(mutation)
+
+    def _close(self) -> None:
+        if self._first_try:
+            self._first_try.end()
+        self._session.close_soon()
+
+    def _end_after_conflict(self) -> None:
+        if self._first_try:
+            self._first_try.end()
+        if self._session.needs_close:
+            call_soon(self._session.end_after_conflict)
 
     async def _wait_for_locks(self, read: Coroutine[Any, Any, T]) -> T:
         try:
@@ -186,7 +219,14 @@ class AsyncTransaction:
             raise
 
     async def _page(self, request: Struct) -> Struct:
-        return await self._run(self._active().read("scan", request), self._session.deadline)
+        return await self._run(self._hosted().read("scan", request), self._session.deadline)
+
+    def _hosted(self) -> Session:
+        """Returns the session for a call that needs a store to keep the transaction."""
+        session = self._active()
+        if self._first_try:
+            self._first_try.hand_over()
+        return session
 
     def _active(self) -> Session:
         if self._has_ended:
