@@ -1,5 +1,7 @@
 """Measures a client's processor time for a key. See ../README.md."""
 
+from __future__ import annotations
+
 import asyncio
 import functools
 import json
