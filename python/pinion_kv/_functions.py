@@ -28,6 +28,9 @@ async def call_async(function: Callable[[A], Awaitable[T]], transaction: A) -> T
         _refuse_generator(pending)
         raise _refusal(pending, "AsyncClient.transact needs an async function")
     result: T = await pending
+    # The checks against abstract classes are slow.
+    if result is None:
+        return result
     if isinstance(result, Coroutine):
         raise _refusal(result, "the function of transact returned a coroutine without awaiting it")
     _refuse_generator(result)

@@ -222,8 +222,10 @@ def to_mutation(change: Change) -> Struct:
 
 def size_of(mutation: Struct) -> int:
     """Returns the bytes of a mutation's key and value."""
+    if "put" in mutation:
+        return len(mutation["key"]) + len(mutation["put"])
     leased = mutation.get("putLeased", {}).get("value", b"")
-    return len(leased) + sum(len(mutation.get(part, b"")) for part in ("key", "put", "append"))
+    return len(mutation.get("key", b"")) + len(leased) + len(mutation.get("append", b""))
 
 
 def written_bytes(request: Struct) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import time
 import weakref
 
 from ._answers import Effect
@@ -21,6 +22,8 @@ from ._thread import spawn
 _CHANNELS_MAX = 16
 # A store may refuse more connections, or the process may lack descriptors.
 _PAUSE_SECONDS_AFTER_FAILURE = 1.0
+# Counting the channels is too slow for each call of the threads that find none.
+_PAUSE_SECONDS_WHEN_FULL = 0.05
 
 
 class Pool:
@@ -28,6 +31,7 @@ class Pool:
         self._idle: list[Channel] = []
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._opening: asyncio.Task[None] | None = None
+        self._full_until = 0.0
 
     def has_idle(self) -> bool:
         """Returns whether `take` would find a channel now. Any thread may call this."""
@@ -64,11 +68,16 @@ class Pool:
 
     def grow(self, beside: Connection) -> None:
         """Opens another channel in the background, within the limits. Runs on the I/O thread."""
+        now = time.monotonic()
+        if now < self._full_until:
+            return
         task = self._opening
         # After a fork the task belongs to the parent's loop.
         if task and not task.done() and task.get_loop() is asyncio.get_running_loop():
             return
-        if not self.has_idle() and sum(each.is_usable() for each in self._channels) < _CHANNELS_MAX:
+        if sum(each.is_usable() for each in self._channels) >= _CHANNELS_MAX:
+            self._full_until = now + _PAUSE_SECONDS_WHEN_FULL
+        elif not self.has_idle():
             self._opening = spawn(self._open(beside))
 
     def close(self, reason: str) -> None:

@@ -17,7 +17,6 @@ from ._errors import (
 from ._first_try import FirstTry
 from ._name import TransactionName
 from ._operations import (
-    Change,
     Check,
     Computed,
     Condition,
@@ -26,6 +25,7 @@ from ._operations import (
     DemandLease,
     LeaseRef,
     Put,
+    to_bytes,
     to_keys,
     to_mutation,
     to_whole,
@@ -139,23 +139,27 @@ class AsyncTransaction:
 
         With `lease` the key is deleted when that lease ends, unless the key has changed since.
         """
-        self._buffer(Put(key, value, condition, lease))
+        if condition is None and lease is None:
+            # Building a `Put` would cost as much as the rest of this call.
+            self._buffer({"key": to_bytes(key), "put": to_bytes(value)})
+        else:
+            self._buffer(to_mutation(Put(key, value, condition, lease)))
 
     def delete(self, key: Data, condition: Condition | None = None) -> None:
         """Buffers the removal of a key."""
-        self._buffer(Delete(key, condition))
+        self._buffer(to_mutation(Delete(key, condition)))
 
     def check(self, key: Data, condition: Condition | None = None) -> None:
         """Makes the commit fail if another transaction changes a key that this one has read."""
-        self._buffer(Check(key, condition))
+        self._buffer(to_mutation(Check(key, condition)))
 
     def compute(self, change: Computed) -> None:
         """Buffers an `Add`, `Append`, `Max` or `Min`. A key that is not read causes no conflict."""
-        self._buffer(change)
+        self._buffer(to_mutation(change))
 
     def demand_lease(self, lease: LeaseRef) -> None:
         """Makes the commit fail with a `LeaseError` unless the lease lives and is the caller's."""
-        self._buffer(DemandLease(lease))
+        self._buffer(to_mutation(DemandLease(lease)))
 
     async def name(self) -> TransactionName:
         """Returns the name of this try for the client's `outcome`. Change a key first."""
@@ -190,10 +194,8 @@ class AsyncTransaction:
             self._has_ended = True
             self._close()
 
-    def _buffer(self, change: Change) -> None:
-        session = self._active()
-        mutation = to_mutation(change)
-        session.buffer(mutation)
+    def _buffer(self, mutation: Struct) -> None:
+        self._active().buffer(mutation)
         if self._first_try:
             self._first_try.note(mutation)
 
