@@ -29,6 +29,8 @@ pub(super) struct Line(RefCell<BTreeMap<u64, Place>>);
 struct Place {
     /// When it last got memory. `None` while it commits, and when it is about to end.
     moved: Option<Instant>,
+    /// Since when it has left free room to an older one.
+    yields_since: Option<Instant>,
     has_bytes: bool,
     is_waiting: bool,
     is_refused: bool,
@@ -84,9 +86,14 @@ impl Line {
         own.is_waiting = true;
         let is_first: bool = !places.range(..age).any(|(_, place)| place.is_waiting);
         if is_first && has_room {
-            return Turn::Go;
-        }
-        if is_first {
+            // If all grew in step, the oldest would soon need the memory of the others again.
+            let is_writing = |it: &Place| it.moved.is_some() && it.makes_progress();
+            let is_behind: bool = places.range(..age).any(|(_, place)| is_writing(place));
+            let own: &mut Place = places.entry(age).or_insert_with(Place::new);
+            if !is_behind || own.yields_since.get_or_insert_with(now).elapsed() >= PATIENCE {
+                return Turn::Go;
+            }
+        } else if is_first {
             let is_behind: bool = places.range(..age).any(|(_, place)| place.makes_progress());
             let is_room_coming: bool = places.values().any(|place| place.moved.is_none());
             // The writes of waiters keep the connection from reading those that could end.
@@ -119,6 +126,7 @@ impl Place {
     fn new() -> Self {
         Self {
             moved: Some(now()),
+            yields_since: None,
             has_bytes: false,
             is_waiting: false,
             is_refused: false,
