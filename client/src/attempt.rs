@@ -12,8 +12,9 @@ use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::{CoreId, Region, StoreId};
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -70,6 +71,34 @@ impl Cluster {
         retry: &Retry,
         call: impl AsyncFnOnce(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
+        let (store, address, connection) = self.reach_leader(entry, is_write, retry).await?;
+        let mut call = pin!(call(&connection).fuse());
+        let mut answer = self.wait(entry, store, address, is_write, retry, call.as_mut()).await;
+        // A write that has never left is surely not done.
+        if is_write
+            && matches!(answer, Err(ClientError::TimedOut(_)))
+            && connection.withdraw_unsent()
+            && let Some(withdrawn) = call.now_or_never()
+        {
+            answer = withdrawn;
+        }
+        match answer {
+            Ok(value) => {
+                entry.note_answer(store);
+                self.learn_cores(store, entry.region.id);
+                Ok(value)
+            }
+            Err(error) => Err(self.judge_try(entry, store, is_write, retry, error)),
+        }
+    }
+
+    /// The connection for a try. The parts of a try that know no type of call are compiled once.
+    async fn reach_leader(
+        &self,
+        entry: &Rc<Entry>,
+        is_write: bool,
+        retry: &Retry,
+    ) -> Result<(StoreId, SocketAddr, Connection), Failure> {
         let Some(store) = entry.target(retry.tries) else {
             self.known.cache.borrow_mut().remove(entry);
             return Err(Failure::Again(
@@ -93,33 +122,29 @@ impl Cluster {
         if is_write && now() >= retry.deadline {
             return Err(Failure::Again(ClientError::TimedOut(retry.timeout), Pause::Growing));
         }
-        let mut call = pin!(call(&connection).fuse());
-        let mut answer = self.wait(entry, store, address, is_write, retry, call.as_mut()).await;
-        // A write that has never left is surely not done.
-        if is_write
-            && matches!(answer, Err(ClientError::TimedOut(_)))
-            && connection.withdraw_unsent()
-            && let Some(withdrawn) = call.now_or_never()
-        {
-            answer = withdrawn;
-        }
-        match answer {
-            Ok(value) => {
-                entry.note_answer(store);
-                self.learn_cores(store, entry.region.id);
-                Ok(value)
-            }
+        Ok((store, address, connection))
+    }
+
+    fn judge_try(
+        &self,
+        entry: &Rc<Entry>,
+        store: StoreId,
+        is_write: bool,
+        retry: &Retry,
+        error: ClientError,
+    ) -> Failure {
+        match error {
             // The wait has found the leader only slow.
-            Err(error @ ClientError::TimedOut(_))
+            ClientError::TimedOut(_)
                 if entry.leader() == Some(store) && now() >= retry.deadline =>
             {
-                Err(if is_write {
+                if is_write {
                     Failure::Final(Error::Undetermined(error))
                 } else {
                     Failure::Again(error, Pause::Growing)
-                })
+                }
             }
-            Err(error) => Err(self.judge(entry, store, is_write, error)),
+            error => self.judge(entry, store, is_write, error),
         }
     }
 
@@ -155,8 +180,22 @@ impl Cluster {
         retry: &Retry,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        let begun = now();
         let mut call = pin!(call);
+        let mut value: Option<T> = None;
+        let storing = poll_fn(|context| call.as_mut().poll(context).map_ok(|it| value = Some(it)));
+        self.wait_for_end(entry, (store, address), is_write, retry, pin!(storing)).await?;
+        Ok(value.expect("the call has succeeded"))
+    }
+
+    async fn wait_for_end(
+        &self,
+        entry: &Rc<Entry>,
+        (store, address): (StoreId, SocketAddr),
+        is_write: bool,
+        retry: &Retry,
+        mut call: Pin<&mut (dyn Future<Output = Result<(), ClientError>> + '_)>,
+    ) -> Result<(), ClientError> {
+        let begun = now();
         let mut doubt_at = retry.doubt_at(begun);
         loop {
             let answers = entry.answers();

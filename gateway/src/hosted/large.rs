@@ -7,7 +7,8 @@ use super::holding::{BUSY, Holding};
 use futures_channel::oneshot;
 use pinion_client::{Refusal, TxnRefusal};
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, now, sleep};
+use pinion_shard::core::forwarding::{self, Permit};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -152,6 +153,22 @@ impl Holding {
         self.bytes() + bytes > SMALL_BYTES_MAX
             && self.all().check_size(self.bytes() + bytes).is_ok()
             && (!self.has_room(bytes) || self.all().line.has_waiters())
+    }
+
+    /// Admits the commit. Without room in the core it waits while another large commit of the
+    /// connection is under way, because a refusal would cost all of its writes again.
+    pub(super) async fn admit_commit(
+        &self,
+        has_locks: bool,
+        deadline: Instant,
+    ) -> Result<Permit, Refusal> {
+        let has_commit = || self.all().line.0.borrow().values().any(|place| place.moved.is_none());
+        loop {
+            match forwarding::admit_step(&self.caller.session.shard, self.bytes(), has_locks) {
+                Err(_) if !has_locks && now() < deadline && has_commit() => sleep(LOOK_EVERY).await,
+                admitted => return admitted,
+            }
+        }
     }
 
     /// Waits until there is room for so many bytes, or until none is to be expected. The

@@ -425,8 +425,7 @@ impl<'a> Open<'a> {
     }
 
     async fn commit(self) -> Ended {
-        let (bytes, has_locks) = (self.holding.bytes(), self.transaction.has_locks());
-        match forwarding::admit_step(&self.session.shard, bytes, has_locks) {
+        match self.holding.admit_commit(self.transaction.has_locks(), self.deadline).await {
             Ok(permit) => self.commit_admitted(permit).await,
             Err(refusal) => self.end(refusal.into()),
         }

@@ -68,9 +68,10 @@ impl Begin {
             from_replica: params.get_from_replica(),
             has_signs_of_life: params.get_signs_of_life(),
             start_ts: read_start_ts(params.get_start_ts()).ok(),
-            reservation: match params.has_reservation() {
-                true => Some(Reservation::read(params.get_reservation()?)),
-                false => None,
+            // Some codecs write an absent field as an empty one.
+            reservation: match params.get_reservation()? {
+                [] => None,
+                bytes => Some(Reservation::read(bytes)),
             },
         })
     }

@@ -63,3 +63,24 @@ impl ReservedCommit {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::generated::txn_capnp::begin_request;
+
+    #[test]
+    fn an_empty_reservation_is_none_and_one_of_another_length_is_not() {
+        let valid = Reservation([1, 2, 3, 4]);
+        for (bytes, expected) in [
+            (&[][..], None),
+            (&valid.to_bytes(), Some(valid)),
+            (&valid.to_bytes()[1..], Some(Reservation::default())),
+        ] {
+            let mut message = capnp::message::Builder::new_default();
+            message.init_root::<begin_request::Builder<'_>>().set_reservation(bytes);
+            let begin = Begin::read(message.get_root_as_reader().unwrap()).unwrap();
+            assert_eq!(begin.reservation, expected);
+        }
+    }
+}
