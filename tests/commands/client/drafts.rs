@@ -25,7 +25,7 @@ async fn play(client: &Client, seed: u64, task_at: Option<usize>) {
     let mut stored = BTreeMap::<String, Vec<u8>>::new();
     for _ in 0..12 {
         let txn = begin(client).await;
-        let mut seen = stored.clone();
+        let mut own = stored.clone();
         let contended = key(random.usize(..40));
         // Some pass the keys or the bytes that a list takes.
         for step in 0..[2, 6, 40][random.usize(..3)] {
@@ -40,21 +40,21 @@ async fn play(client: &Client, seed: u64, task_at: Option<usize>) {
                         found
                             .iter()
                             .map(Option::as_deref)
-                            .eq(keys.iter().map(|it| seen.get(it).map(Vec::as_slice)))
+                            .eq(keys.iter().map(|it| own.get(it).map(Vec::as_slice)))
                     );
                 }
                 1 => {
                     let found = txn.get(keys[0].as_bytes()).await.unwrap();
-                    assert_eq!(found.as_deref(), seen.get(&keys[0]).map(Vec::as_slice));
+                    assert_eq!(found.as_deref(), own.get(&keys[0]).map(Vec::as_slice));
                 }
                 2 => {
                     txn.delete(keys[0].as_bytes()).unwrap();
-                    seen.remove(&keys[0]);
+                    own.remove(&keys[0]);
                 }
                 _ => {
                     let value = vec![random.u8(..); [0, 10, 3000][random.usize(..3)]];
                     txn.put(keys[0].as_bytes(), &value).unwrap();
-                    seen.insert(keys[0].clone(), value);
+                    own.insert(keys[0].clone(), value);
                 }
             }
         }
@@ -66,7 +66,7 @@ async fn play(client: &Client, seed: u64, task_at: Option<usize>) {
             assert_eq!(txn.commit().await.unwrap_err().kind(), ErrorKind::Conflict);
         } else {
             txn.commit().await.unwrap();
-            stored = seen;
+            stored = own;
         }
     }
     let snapshot = client.snapshot(At::Now).await.unwrap();
