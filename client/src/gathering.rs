@@ -39,16 +39,21 @@ impl Gathering {
     pub(crate) fn begin(&self) -> Gathered<'_> {
         Gathered { all: self, bytes: Cell::new(0) }
     }
+
+    /// Refuses a get whose values have so many bytes.
+    pub(crate) fn check_values(&self, got: usize) -> Result<(), Refusal> {
+        let Some(limit) = self.values_bytes_max.get().filter(|limit| got > *limit) else {
+            return Ok(());
+        };
+        let what = "the bytes of the values of one get".to_owned();
+        Err(Refusal::TooLarge { what, limit: limit as u64, got: got as u64 })
+    }
 }
 
 impl Gathered<'_> {
     /// Adds values of transactional keys.
     pub(crate) fn add_values(&self, bytes: usize) -> Result<(), Refusal> {
-        let got = self.bytes.get() + bytes;
-        if let Some(limit) = self.all.values_bytes_max.get().filter(|limit| got > *limit) {
-            let what = "the bytes of the values of one get".to_owned();
-            return Err(Refusal::TooLarge { what, limit: limit as u64, got: got as u64 });
-        }
+        self.all.check_values(self.bytes.get() + bytes)?;
         self.add(bytes)
     }
 

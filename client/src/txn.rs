@@ -540,7 +540,7 @@ impl Transaction {
     /// The values of several keys, in their order. Those of one region take one call.
     pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = keys.iter().map(|key| Key::new(key)).collect();
-        Ok(self.versions(keys).await?.into_iter().map(|found| found.value).collect())
+        self.snapshot.values_of(self.versions(keys).await?)
     }
 
     /// The pairs of a range, in ascending order, up to `scan.limit`.

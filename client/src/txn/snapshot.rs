@@ -334,7 +334,15 @@ impl Snapshot {
 
     /// The values of several keys, in their order.
     pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
-        Ok(self.find(keys).await?.into_iter().map(|found| found.value).collect())
+        self.values_of(self.find(keys).await?)
+    }
+
+    /// The answer of a `batch_get`, within its bound. A transaction's own writes do not count.
+    pub(super) fn values_of(&self, found: Vec<Found>) -> Result<Vec<Option<Bytes>>, Error> {
+        let stored = found.iter().filter(|it| it.commit_ts != Timestamp::ZERO);
+        let bytes: usize = stored.flat_map(|it| &it.value).map(Bytes::len).sum();
+        self.cluster.known.gathering.check_values(bytes)?;
+        Ok(found.into_iter().map(|found| found.value).collect())
     }
 
     /// The versions of several keys, in their order.
