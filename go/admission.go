@@ -58,6 +58,7 @@ func newAdmission(closed <-chan struct{}) *admission {
 		atomicWrites: make(gate, atomicWritesMax),
 		watches:      make(gate, watchCallsMax),
 		transactions: make(gate, transactionsMax),
+		holdings:     holdings{stallTime: stallTimeMax},
 		seed:         maphash.MakeSeed(),
 		closed:       closed,
 	}

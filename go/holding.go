@@ -35,6 +35,7 @@ type holdings struct {
 	members         []*holding
 	bytes, bytesMax int
 	progressedAt    time.Duration
+	stallTime       time.Duration
 }
 
 // A holding is the room of one attempt. Its zero value holds nothing.
@@ -75,10 +76,10 @@ func (hs *holdings) reserve(s *session, bytes int) *Error {
 	h.wantedBytes = h.askedBytes - h.heldBytes
 	h.mayHoldLocks = s.mayHoldLocks
 	h.granted = make(chan struct{})
-	h.dueAt = hs.progressedAt + stallTimeMax
+	h.dueAt = hs.progressedAt + hs.stallTime
 	if s.budget.pause > 0 {
 		// The store has refused an earlier attempt, and would probably refuse this one now.
-		h.dueAt = rpc.Now() + stallTimeMax
+		h.dueAt = rpc.Now() + hs.stallTime
 	}
 	hs.bytesMax = l.heldBytesMax - l.heldBytesMax/sparePart
 	hs.admit()
@@ -188,7 +189,7 @@ func (hs *holdings) noteProgress(h *holding) {
 	}
 	hs.progressedAt = rpc.Now()
 	for _, later := range hs.members[hs.indexOf(h)+1:] {
-		later.dueAt = hs.progressedAt + stallTimeMax
+		later.dueAt = hs.progressedAt + hs.stallTime
 	}
 }
 

@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"pinion.invalid/pinion/internal/rpc"
 )
 
 var sixteenthMiB = make([]byte, 64<<10)
@@ -27,12 +25,12 @@ func (f fixture) hold(name string, countMiB int) *Txn {
 	return tx
 }
 
-// keepWaiters makes later transactions wait as if the holders were making progress all the time.
+// keepWaiters lets no waiter go on because the holders are idle, or the machine is slow.
 func (f fixture) keepWaiters() {
 	hs := &f.admission.holdings
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	hs.progressedAt = rpc.Now() + 2*patience
+	hs.stallTime = 10 * patience
 }
 
 func (f fixture) awaitHoldings(members, waiters int) {
@@ -68,9 +66,10 @@ func (f fixture) writeInBackground(ctx context.Context, name string, countMiB in
 }
 
 func TestLargeTransactionsTakeTurns(t *testing.T) {
-	const count = 24
+	const count = 12
 	for _, locks := range []bool{false, true} {
-		f := alone(t)
+		f := alone(t, WithTimeout(5*patience))
+		f.keepWaiters()
 		var tries atomic.Int64
 		f.crowd(count, func(i int) error {
 			return errorOf(f.Transact(background, func(tx *Txn) (err error) {
@@ -82,8 +81,7 @@ func TestLargeTransactionsTakeTurns(t *testing.T) {
 				return err
 			}))
 		})
-		t.Logf("with locks %v: %d tries for %d commits", locks, tries.Load(), count)
-		f.equal(tries.Load() <= 2*count, true)
+		f.equal(tries.Load(), int64(count))
 		f.awaitHoldings(0, 0)
 	}
 }

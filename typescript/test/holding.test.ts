@@ -23,6 +23,13 @@ function connect(t: TestContext): kv.Client {
   return client;
 }
 
+/** Lets no waiter go on because the holders are idle, or the machine is slow. */
+function keepWaiters(t: TestContext): void {
+  const usual = Holdings.stallMsMax;
+  Holdings.stallMsMax = PATIENT.timeoutMs;
+  t.after(() => (Holdings.stallMsMax = usual));
+}
+
 function putMiB(transaction: kv.Transaction, name: string, count: number): void {
   for (let i = 0; i < 16 * count; i++) transaction.put(`${name}/${i}`, VALUE);
 }
@@ -36,7 +43,8 @@ async function hold(transaction: kv.Transaction, name: string, countMiB: number)
 for (const locks of [false, true]) {
   test(`large transactions ${locks ? "with" : "without"} locks take turns`, async (t) => {
     const client = connect(t);
-    const names = Array.from({ length: 24 }, (_, i) => `turns/${locks}/${i}`);
+    keepWaiters(t);
+    const names = Array.from({ length: 12 }, (_, i) => `turns/${locks}/${i}`);
     let tries = 0;
     const write = (name: string): Promise<void> =>
       client.transact(async (transaction) => {
@@ -45,8 +53,7 @@ for (const locks of [false, true]) {
         putMiB(transaction, name, 4);
       });
     await Promise.all(names.map(write));
-    t.diagnostic(`${tries} tries for ${names.length} commits`);
-    assert.ok(tries <= 2 * names.length);
+    assert.equal(tries, names.length);
   });
 }
 
@@ -72,6 +79,7 @@ test("a transaction over the limit is too large among others", async (t) => {
 
 test("a wait for room ends with its deadline, its signal or the client", async (t) => {
   const client = connect(t);
+  keepWaiters(t);
   const write = (options: kv.TransactionOptions): Promise<void> =>
     client.transact((transaction) => putMiB(transaction, "waiter", 4), options);
   const holder = client.transact(async (transaction) => {
@@ -109,7 +117,8 @@ test("room comes back after an error and after a conflict", async (t) => {
   assert.deepEqual([tries, heldBytes()], [2, 0]);
 });
 
-test("the oldest holder and the owner of a lock pass, and the others keep their order", () => {
+test("the oldest holder and the owner of a lock pass, and the others keep their order", (t) => {
+  keepWaiters(t);
   const holdings = new Holdings(() => undefined);
   const lanes = [new Lane(1), new Lane(1), new Lane(1), new Lane(1)];
   const [oldest, first, second, owner] = lanes;

@@ -85,6 +85,8 @@ async fn one_sequence_has_the_same_answers_in_lists_and_with_tasks() {
 
 #[tokio::test]
 async fn dropped_reads_and_refused_commits_shift_no_answer_of_a_burst() {
+    // Their steps fill about ten lists.
+    const CALLERS: usize = 320;
     let (_store, client) = Store::start(Options::default());
     let keys = |caller: usize| ["a", "z"].map(|letter| format!("{letter}/{caller}"));
     let write = async |caller| {
@@ -94,7 +96,7 @@ async fn dropped_reads_and_refused_commits_shift_no_answer_of_a_burst() {
         }
         txn.commit().await.unwrap();
     };
-    join_all((0..2000).map(write)).await;
+    join_all((0..CALLERS).map(write)).await;
     let change = async |caller: usize| {
         let [from, to] = keys(caller);
         let txn = begin(&client).await;
@@ -111,7 +113,7 @@ async fn dropped_reads_and_refused_commits_shift_no_answer_of_a_burst() {
             loses.then_some(ErrorKind::Conflict)
         );
     };
-    join_all((0..2000).map(change)).await;
+    join_all((0..CALLERS).map(change)).await;
 }
 
 #[tokio::test]

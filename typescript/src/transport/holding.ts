@@ -17,8 +17,6 @@ export const SMALL_BYTES_MAX = 16 << 10;
 const HELD_BYTES_MAX = 16 << 20;
 /** This share of the limit is left for reads and for small transactions. */
 const SPARE_SHARE = 1 / 32;
-/** A waiter goes on without room after this time without progress. */
-const STALL_MS_MAX = 1000;
 
 /** The room of one try. */
 interface Holding {
@@ -35,6 +33,9 @@ interface Holding {
 
 /** The large transactions of a connection, each known by its lane. */
 export class Holdings {
+  /** A waiter goes on without room after this time without progress. */
+  static stallMsMax = 1000;
+
   /** Those that hold room or wait for it, in the order of their arrival. */
   private readonly members = new Map<Lane, Holding>();
   private bytes = 0;
@@ -54,7 +55,7 @@ export class Holdings {
     holding.mayHoldLocks = mayHoldLocks;
     if (!lane.isPaused) {
       // If the store has refused an earlier try, it would probably refuse this one now.
-      holding.dueAt = (isFirstTry ? this.progressedAt : now()) + STALL_MS_MAX;
+      holding.dueAt = (isFirstTry ? this.progressedAt : now()) + Holdings.stallMsMax;
       lane.isPaused = true;
     }
     this.admit();
@@ -142,7 +143,7 @@ export class Holdings {
     this.progressedAt = now();
     let isLater = false;
     for (const member of this.members.values()) {
-      if (isLater) member.dueAt = this.progressedAt + STALL_MS_MAX;
+      if (isLater) member.dueAt = this.progressedAt + Holdings.stallMsMax;
       isLater ||= member === holding;
     }
   }
