@@ -17,6 +17,8 @@ use std::ptr::null_mut;
 /// Bytes of freed blocks that a core keeps. Too small: the blocks of one group of calls do not fit.
 /// Too large: idle cores hold memory.
 const KEPT_BYTES_MAX: usize = 512 << 10;
+/// Bytes that a full cache gives back at once. It is no less than the largest class.
+const TRIMMED_BYTES: usize = 16 << 10;
 /// The alignment of all size classes, and the step between the small ones.
 const ALIGN: usize = 16;
 const SMALL_BYTES_MAX: usize = 1 << 10;
@@ -202,10 +204,9 @@ impl Cache {
     #[inline]
     unsafe fn keep(&self, class: Class, block: *mut u8, inner: &impl GlobalAlloc) -> bool {
         let state = self.state.get();
-        // A full cache is emptied. Otherwise it could stay full of sizes that nobody needs.
         if state == State::Ending || self.bytes.get() + class.bytes() > KEPT_BYTES_MAX {
             // SAFETY: the caller's promise is the same.
-            unsafe { self.clear(inner) };
+            unsafe { self.trim(inner) };
         }
         if state != State::Keeping {
             return false;
@@ -218,19 +219,24 @@ impl Cache {
         true
     }
 
-    /// Gives all blocks back.
+    /// Gives some blocks back, or all if the core has ended. Each class gives one in its turn, so
+    /// the cache does not stay full of sizes that nobody needs.
     ///
     /// # Safety
     /// They are from `inner`.
     #[cold]
-    unsafe fn clear(&self, inner: &impl GlobalAlloc) {
-        for class in (0..CLASSES).map(Class) {
-            while let Some(block) = self.take(class) {
-                // SAFETY: each block has the layout of its class.
-                unsafe { inner.dealloc(block, class.layout()) };
+    unsafe fn trim(&self, inner: &impl GlobalAlloc) {
+        let is_ending: bool = self.state.get() == State::Ending;
+        let kept_max: usize = if is_ending { 0 } else { KEPT_BYTES_MAX - TRIMMED_BYTES };
+        while self.bytes.get() > kept_max {
+            for class in (0..CLASSES).map(Class) {
+                if let Some(block) = self.take(class) {
+                    // SAFETY: each block has the layout of its class.
+                    unsafe { inner.dealloc(block, class.layout()) };
+                }
             }
         }
-        if self.state.get() == State::Ending {
+        if is_ending {
             self.state.set(State::Off);
         }
     }

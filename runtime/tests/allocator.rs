@@ -155,7 +155,7 @@ fn only_a_running_core_keeps_blocks_and_at_most_half_a_mebibyte() {
     let before = HELD.get();
     let overflow = async move {
         assert!(kept_of(10_000) <= 512 << 10);
-        // The cache goes on after it was full. It may be emptied once more in the first round.
+        // The cache goes on after it was full.
         for _ in 0..3 {
             kept_of(300);
         }
@@ -167,4 +167,23 @@ fn only_a_running_core_keeps_blocks_and_at_most_half_a_mebibyte() {
     let left = HELD.get() - before;
     assert!(left < 100 << 10, "{left} bytes are left after the core's end");
     assert_eq!(kept_of(300), 0);
+}
+
+#[test]
+fn a_full_cache_keeps_most_blocks_and_makes_room_for_another_size() {
+    let taken_by = |count, bytes| {
+        let mut blocks = Vec::with_capacity(count);
+        let before = HELD.get();
+        blocks.extend((0..count).map(|_| block(bytes)));
+        HELD.get() - before
+    };
+    let overflow = async move {
+        taken_by(1100, 512);
+        assert!(taken_by(1100, 512) < 100 << 10);
+        for _ in 0..20 {
+            taken_by(1000, 400);
+        }
+        assert_eq!(taken_by(1000, 400), 0);
+    };
+    machine::block_on(overflow).unwrap();
 }
