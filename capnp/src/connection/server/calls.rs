@@ -7,6 +7,7 @@
 //! Wakers have to be thread-safe by their contract, hence the atomics: a
 //! bit for each place, set by its waker and taken by the connection's turn.
 
+use futures_util::future::LocalBoxFuture;
 use futures_util::task::{ArcWake, AtomicWaker, waker};
 use pinion_types::map::HashMap;
 use std::future::Future;
@@ -20,9 +21,9 @@ const PLACES_KEPT: usize = 64;
 /// Places that have their bits from the beginning, at most.
 const FIRST_PLACES_MAX: usize = 16 << 10;
 
-/// Calls in flight, each known by its question.
-pub(super) struct Calls<F> {
-    places: Vec<Place<F>>,
+/// Calls in flight, each known by its question. Each counts with the memory of a future `F`.
+pub(super) struct Calls<F: Future> {
+    places: Vec<Place<F::Output>>,
     free: Vec<usize>,
     by_question: HashMap<u32, usize>,
     /// Places of calls that were never polled, in the order of the calls.
@@ -42,8 +43,8 @@ pub(super) struct Calls<F> {
     dependent: usize,
 }
 
-pub(super) struct Place<F> {
-    future: Option<Pin<Box<F>>>,
+pub(super) struct Place<T> {
+    future: Option<LocalBoxFuture<'static, T>>,
     waker: Waker,
     question: u32,
     bytes: usize,
@@ -131,7 +132,7 @@ impl<F: Future> Calls<F> {
 
     /// Bytes of memory that the calls take: those that they are charged, their futures and places.
     pub(super) fn held_bytes(&self) -> usize {
-        self.bytes + self.len() * size_of::<F>() + self.places.len() * size_of::<Place<F>>()
+        self.bytes + self.len() * size_of::<F>() + size_of_val(self.places.as_slice())
     }
 
     /// The part of the [`bytes`](Self::bytes) that is reserved for answers.
@@ -189,8 +190,8 @@ impl<F: Future> Calls<F> {
         &mut self,
         question: u32,
         bytes: usize,
-        future: Pin<Box<F>>,
-    ) -> &mut Place<F> {
+        future: LocalBoxFuture<'static, F::Output>,
+    ) -> &mut Place<F::Output> {
         let index = self.free.pop().unwrap_or_else(|| self.add_place());
         let place = &mut self.places[index];
         place.question = question;
@@ -321,7 +322,9 @@ mod tests {
     use futures_util::task::noop_waker;
     use pinion_runtime::mailbox::oneshot;
 
-    fn poll<F: Future>(calls: &mut Calls<F>) -> Poll<(u32, F::Output)> {
+    type Calls<T> = super::Calls<std::future::Ready<T>>;
+
+    fn poll<T>(calls: &mut Calls<T>) -> Poll<(u32, T)> {
         calls.poll_next(&mut Context::from_waker(&noop_waker()), true)
     }
 

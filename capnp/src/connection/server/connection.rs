@@ -52,7 +52,7 @@ const ROUNDS_MAX: usize = 16;
 /// The answer to a call that is still in flight when the pool closes.
 const GIVEN_UP: &str = "the store stopped during this call; it may have been executed";
 
-pub(super) struct Connection<S, F, M, J> {
+pub(super) struct Connection<S, F: Future, M, J> {
     stream: S,
     pub(super) limits: Rc<Limits>,
     /// These two limits, lowered to what the pool allows in this turn.

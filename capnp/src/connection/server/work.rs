@@ -36,6 +36,9 @@ use std::time::Duration;
 /// How often a chunk of a bulk load is tried while the store is busy.
 const BUSY_TRIES_MAX: u32 = 100;
 
+/// A call that has its future.
+pub(super) type Running = LocalBoxFuture<'static, Answered>;
+
 /// A call to do.
 pub(super) enum Task {
     Raw { method: RawMethod, request: RawRequest },
@@ -47,7 +50,7 @@ pub(super) enum Task {
     Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
     Watch(Box<WatchCall>),
-    Hosted(LocalBoxFuture<'static, Answered>),
+    Hosted(Running),
     Guarded(Box<Guarded>),
 }
 

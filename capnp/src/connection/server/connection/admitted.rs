@@ -1,6 +1,7 @@
 //! Tells a connection's admission what it needs to know, and starts the calls that it lets go.
 
 use super::{Answered, Calls, Connection, ConnectionError, QueueEnd, Rule, Task};
+use crate::connection::server::work::Running;
 use crate::{LinkHello, Refusal};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::Instant;
@@ -54,13 +55,16 @@ where
 
     /// The future of a call, which has this question, so many bytes and this rule.
     #[inline]
-    pub(super) fn future_of(&mut self, call: (u32, usize, Rule), mut task: Task) -> Pin<Box<F>> {
+    pub(super) fn future_of(&mut self, call: (u32, usize, Rule), mut task: Task) -> Running {
         let start = |task| (self.start)(call.0, task);
         if self.admission.has_special_priority() {
             let core = (&**self.membership.turns(), self.plain.service_forwards());
             task = self.admission.with_low_priority(call, task, core, start);
         }
-        start(task)
+        match task {
+            Task::Hosted(running) => running,
+            task => start(task),
+        }
     }
 }
 
