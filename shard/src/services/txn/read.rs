@@ -35,6 +35,7 @@ use pinion_capnp::txn::{
     FlatPage, Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks,
 };
 use pinion_engine::table::Value;
+use pinion_engine::tree::{Get, Tree, touch_gets};
 use pinion_txn::read::{self, Refreshed};
 use pinion_txn::{Key, record, scan};
 use pinion_types::key::Zone;
@@ -79,24 +80,11 @@ impl Shard {
         KeysAt(gets): &KeysAt,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        let mut peer = self.txn_peer(header)?;
-        if gets.last().is_some_and(|(key, _)| peer.region().contains(key.stored())) {
-            PeerReader(&peer).prefetch(gets.iter().map(|(key, _)| key));
-        } else {
-            for (key, _) in gets {
-                if let Some(route) = self.router().find(key.stored()) {
-                    self.expect_key(route.region.id, key);
-                }
-            }
-            self.prefetch_expected();
-        }
+        let peers: Vec<Option<Rc<Peer>>> = prefetched_peers(self, self.txn_peer(header)?, gets);
         let mut check = ReadCheck::new(self);
         let (mut answers, mut bytes) = (vec![None; gets.len()], 0);
-        for (answer, (key, at)) in answers.iter_mut().zip(gets) {
-            if !peer.region().contains(key.stored()) {
-                let Some(other) = serving_peer_of(self, key.stored()) else { continue };
-                peer = other;
-            }
+        for ((answer, (key, at)), peer) in answers.iter_mut().zip(gets).zip(peers) {
+            let Some(peer) = peer else { continue };
             let found = self.read_at_once(&peer, header, key, *at, &mut check);
             bytes += found.as_ref().map_or(0, value_bytes);
             if bytes > bytes_max {
@@ -456,6 +444,34 @@ impl Shard {
         });
         Ok(page)
     }
+}
+
+/// The serving peer for each get, which has been told to prefetch the key.
+fn prefetched_peers(
+    shard: &Shard,
+    named: Rc<Peer>,
+    gets: &[(Key, Timestamp)],
+) -> Vec<Option<Rc<Peer>>> {
+    let keys = gets.iter().map(|(key, _)| key);
+    let mut last: Rc<Peer> = named;
+    let mut has_others: bool = false;
+    let peer_of = |key: &Key| {
+        if !last.region().contains(key.stored()) {
+            has_others = true;
+            last = serving_peer_of(shard, key.stored())?;
+        }
+        Some(last.clone())
+    };
+    let peers: Vec<Option<Rc<Peer>>> = keys.clone().map(peer_of).collect();
+    if has_others {
+        let trees: Vec<Option<Tree>> = peers.iter().map(|it| Some(it.as_ref()?.tree())).collect();
+        touch_gets(trees.iter().zip(keys).filter_map(|(tree, key)| {
+            Some(Get::new(tree.as_ref()?, ColumnFamily::Write, key.stored()))
+        }));
+    } else {
+        PeerReader(&last).prefetch(keys);
+    }
+    peers
 }
 
 /// Step 5 of a read: it may have waited for the disk.
