@@ -9,7 +9,8 @@ import process from "node:process";
 
 const COMPILER_FOLDER = "build/compiler";
 const COMPILED = "build/compiled";
-const SOURCES = ["src", "tsconfig.build.json", "package-lock.json"];
+const MODULES = "dist/module";
+const SOURCES = ["src", "scripts", "tsconfig.build.json", "package-lock.json"];
 // The options of the npm that runs this script are in the environment, and must not apply.
 const INSTALL =
   "npm ci --prefix . --global=false --dry-run=false --include=dev --ignore-scripts " +
@@ -46,6 +47,27 @@ function provideCompiler() {
   return COMPILER_FOLDER;
 }
 
+/**
+ * Compiles the ES modules that bundlers take, because an ES module cannot `require` Node's modules.
+ * Node itself loads the CommonJS files for both `import` and `require`, so it has each class once.
+ */
+function compileModules(words) {
+  const format = ["--module", "es2022", "--moduleResolution", "bundler", "--declaration", "false"];
+  execFileSync(process.execPath, [...words, ...format, "--outDir", MODULES], options);
+  addExtensions(MODULES);
+  writeFileSync(join(MODULES, "package.json"), JSON.stringify({ type: "module" }));
+}
+
+/** An ES module must name the files that it imports in full. */
+function addExtensions(path) {
+  if (statSync(path).isDirectory()) {
+    for (const name of readdirSync(path)) addExtensions(join(path, name));
+    return;
+  }
+  const source = readFileSync(path, "utf8");
+  writeFileSync(path, source.replace(/ from "(\.[^"]*)";$/gm, ' from "$1.js";'));
+}
+
 if (process.argv.includes("--tools") && !isInstalled(".")) execSync(INSTALL, options);
 if (Math.min(changedAt("dist"), changedAt(COMPILED)) <= Math.max(...SOURCES.map(changedAt))) {
   const folder = provideCompiler();
@@ -54,6 +76,7 @@ if (Math.min(changedAt("dist"), changedAt(COMPILED)) <= Math.max(...SOURCES.map(
   // `npm run lint` checks the types.
   const words = [compilerIn(folder), "--noCheck", "-p", "tsconfig.build.json"];
   execFileSync(process.execPath, words, options);
+  compileModules(words);
   mkdirSync("build", { recursive: true });
   writeFileSync(COMPILED, "");
 }

@@ -6,6 +6,7 @@ import { type LeaseError, PinionError } from "./errors";
 import { KEEP_ALIVE_IDS_MAX, keepAlive, leaseError } from "./lease-calls";
 import { Deadline, now } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
+import { clearTimeout, setTimeout, type Timer } from "./transport/timers";
 
 /** A lease is due after a third of its time to live. After a sixth it joins the call of others. */
 export const DUE_SHARE = 1 / 3;
@@ -53,7 +54,7 @@ export class Held {
 
 export class Renewals {
   private readonly held = new Map<bigint, Held>();
-  private timer: NodeJS.Timeout | undefined;
+  private timer: Timer | undefined;
   private timerDueAt = Infinity;
   private isClosed = false;
 

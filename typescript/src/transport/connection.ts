@@ -18,6 +18,7 @@ import { Writer } from "../wire/writer";
 import type { Identity } from "./credentials";
 import { Holdings } from "./holding";
 import { type Endpoint, openSocket } from "./socket";
+import { clearInterval, setImmediate, setInterval, type Timer } from "./timers";
 
 /** No call is encoded while so much waits for the socket. */
 const UNSENT_BYTES_MAX = 1 << 20;
@@ -63,8 +64,8 @@ export class Connection implements rpc.Receiver {
   private readonly frames = new Frames((message) => rpc.readMessage(message, this));
   private readonly askers: (Asker | undefined)[] = [];
   private readonly freeQuestions: number[] = [];
-  private readonly ticker: NodeJS.Timeout;
-  private heartbeat: NodeJS.Timeout | undefined;
+  private readonly ticker: Timer;
+  private heartbeat: Timer | undefined;
   private unansweredCount = 0;
   private pingCount = 0;
   /** The calls whose callers still wait, and the open transactions. */

@@ -12,6 +12,7 @@ import { Pace } from "./pace";
 import { Places } from "./places";
 import { Schedule, type Waiter } from "./schedule";
 import { Stores, type StoresOwner } from "./stores";
+import { setImmediate } from "./timers";
 
 // A store stops reading from a connection that has 1,024 calls in flight.
 const CALLS_MAX = 512;

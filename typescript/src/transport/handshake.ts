@@ -9,6 +9,7 @@ import type { Asker, Connection } from "./connection";
 import type { Description, Identity } from "./credentials";
 import { fromException } from "./failures";
 import { explainAlert, explainHandshake } from "./socket";
+import { clearTimeout, setTimeout } from "./timers";
 
 /** A store that answers pings, but not these calls, is left after this time. */
 const HANDSHAKE_MS_MAX = 30_000;

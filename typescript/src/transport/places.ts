@@ -5,6 +5,7 @@
 
 import { now } from "./deadline";
 import type { Lane } from "./lane";
+import { clearTimeout, setTimeout, type Timer } from "./timers";
 
 const PLACES_MIN = 16;
 /** A refusal takes its own place, and this share of the free ones. */
@@ -23,7 +24,7 @@ export type Welcome = "prompt" | "late" | "refused";
 export class Places {
   private readonly boundMax: number;
   private refusedAt = -Infinity;
-  private timer: NodeJS.Timeout | undefined;
+  private timer: Timer | undefined;
 
   constructor(
     private readonly lane: Lane,

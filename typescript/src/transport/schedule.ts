@@ -7,6 +7,7 @@
 
 import { AbortError, ClosedError, type PinionError } from "../errors";
 import { type Deadline, now } from "./deadline";
+import { clearTimeout, setTimeout, type Timer } from "./timers";
 
 /** Node fires a longer timer at once. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
@@ -26,7 +27,7 @@ export interface Waiter {
 
 export class Schedule {
   private readonly heap: Waiter[] = [];
-  private timer: NodeJS.Timeout | undefined;
+  private timer: Timer | undefined;
   private timerDueAt = Infinity;
   private foregroundCount = 0;
   private isClosed = false;

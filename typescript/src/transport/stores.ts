@@ -10,6 +10,7 @@ import { Connection, type ConnectionOwner } from "./connection";
 import type { Credentials, Identity } from "./credentials";
 import { shakeHands } from "./handshake";
 import { type Endpoint, mayBePlain } from "./socket";
+import { clearTimeout, setTimeout, type Timer } from "./timers";
 
 /** The share of `failoverAfterMs` for which an address is tried alone: 250 ms by default. */
 const HEAD_START_SHARE = 1 / 12;
@@ -110,7 +111,7 @@ export class Stores implements ConnectionOwner {
     if (refusal) {
       this.owner.refuse(refusal);
     } else if (!this.latest?.isUsable) {
-      await new Promise((resolve) => setTimeout(resolve, this.nextPauseMs()).unref());
+      await new Promise<void>((resolve) => setTimeout(resolve, this.nextPauseMs()).unref());
     }
     this.isConnecting = false;
     this.wake();
@@ -201,7 +202,7 @@ function race<Candidate, Result>(
   return new Promise((resolve, reject) => {
     let started = 0;
     let failed = 0;
-    let timer: NodeJS.Timeout | undefined;
+    let timer: Timer | undefined;
     const onEnd = (result: Result | undefined): void => {
       if (result !== undefined || ++failed === candidates.length) {
         started = candidates.length;
@@ -222,9 +223,9 @@ function race<Candidate, Result>(
 /** Returns at least one IP address, in the order that the system prefers. */
 async function resolve(host: string, patienceMs: number): Promise<string[] | Error> {
   if (isIP(host)) return [host];
-  let timer: NodeJS.Timeout | undefined;
+  let timer: Timer | undefined;
   const late = new Promise<[]>((resolve) => {
-    timer = setTimeout(resolve, patienceMs, []).unref();
+    timer = setTimeout(() => resolve([]), patienceMs).unref();
   });
   try {
     const found = await Promise.race([lookup(host, { all: true }), late]);
