@@ -4,6 +4,7 @@ import { checkAbsent, checkInt64, checkObject, checkUint64, toLeaseId } from "./
 import type { Data, LeaseRef } from "./arguments";
 import { InvalidArgumentError } from "./errors";
 import type { TxnCondition, TxnMutation } from "./generated/codec";
+import { warnOfChange } from "./options";
 import type { Init } from "./wire/writer";
 
 /** What must hold of a key's newest version. `unchangedSince` takes a commit's timestamp. */
@@ -43,6 +44,12 @@ type Take = (name: string, data: Data) => Data;
 
 /** @internal */
 export function toMutation(change: Change, take: Take): Mutation {
+  const mutation = encode(change, take);
+  warnOfChange(change);
+  return mutation;
+}
+
+function encode(change: Change, take: Take): Mutation {
   checkObject("a change", change);
   checkAbsent(change, "ttlMs", "a transactional key expires only with a lease");
   if (change.type === "demandLease") {

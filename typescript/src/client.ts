@@ -6,6 +6,7 @@ import { InvalidArgumentError } from "./errors";
 import { CommonFamily } from "./generated/codec";
 import { hold, type Lease } from "./lease";
 import { describe, type LeaseInfo, revoke } from "./lease-calls";
+import { warnOfUnknown } from "./options";
 import { askOutcome } from "./question";
 import { type Pair, type Range, type ScanOptions, scanPages, toBounds } from "./range";
 import { checkUnconditional, type Operation, type OperationResult } from "./raw";
@@ -66,6 +67,7 @@ export class Client {
   /** `addresses` are stores of one cluster as HOST:PORT, in a list or separated by commas. */
   constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
     const { certs, token, family = "default" } = checkObject("the options", options);
+    warnOfUnknown("new Client", options);
     const timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? TIMEOUT_MS);
     const silenceMs = options.failoverAfterMs ?? FAILOVER_AFTER_MS;
     checkDuration("failoverAfterMs", silenceMs);
@@ -90,6 +92,7 @@ export class Client {
   get(key: Data, options?: CallOptions): Promise<Buffer | null> {
     // An async function would cost `get` and `put` a second promise.
     try {
+      warnOfUnknown("get", options);
       const context = this.#context;
       const request = { key: checkData("a key", key), family: context.family, timeoutMs: 0 };
       return context.call(raw.get, request, context.deadline(options));
@@ -102,6 +105,7 @@ export class Client {
   put(key: Data, value: Data, options?: PutOptions): Promise<void> {
     try {
       checkUnconditional(options);
+      warnOfUnknown("put", options);
       const context = this.#context;
       const request = {
         key: checkData("a key", key),
@@ -119,6 +123,7 @@ export class Client {
   /** Removes a raw key, if it is there. */
   async delete(key: Data, options?: CallOptions): Promise<void> {
     checkUnconditional(options);
+    warnOfUnknown("delete", options);
     const context = this.#context;
     const request = { key: checkData("a key", key), family: context.family };
     await context.call(raw.delete, request, context.deadline(options));
@@ -131,6 +136,7 @@ export class Client {
     value: Data,
     options?: PutOptions,
   ): Promise<boolean> {
+    warnOfUnknown("compareAndSwap", options);
     const context = this.#context;
     const request = {
       key: checkData("a key", key),
@@ -147,6 +153,7 @@ export class Client {
 
   /** Returns the milliseconds that a raw key still lives: Infinity for ever, null if absent. */
   async ttl(key: Data, options?: CallOptions): Promise<number | null> {
+    warnOfUnknown("ttl", options);
     const context = this.#context;
     const request = { key: checkData("a key", key), family: context.family };
     return context.call(raw.ttl, request, context.deadline(options));
@@ -154,6 +161,7 @@ export class Client {
 
   /** Removes the raw keys of a range, region by region. `{ prefix: "" }` means all keys. */
   async deleteRange(range: Range, options?: CallOptions): Promise<void> {
+    warnOfUnknown("deleteRange", options);
     const context = this.#context;
     const bounds = toBounds(range);
     const given = Object.values(range);
@@ -170,15 +178,15 @@ export class Client {
    * writes, which are atomic. Regions fail independently.
    */
   async batch(operations: Iterable<Operation>, options?: PutOptions): Promise<OperationResult[]> {
-    const context = this.#context;
-    const listed = toArray("operations", operations);
-    return runBatch(context, listed, toTtl(options?.ttlMs), context.deadline(options));
+    warnOfUnknown("batch", options);
+    return this.#batch(toArray("operations", operations), options);
   }
 
   /** Returns the values of raw keys in their order, from one snapshot for each region. */
   async batchGet(keys: Iterable<Data>, options?: CallOptions): Promise<(Buffer | null)[]> {
+    warnOfUnknown("batchGet", options);
     const gets = toKeys(keys).map((key) => ({ type: "get", key }) as const);
-    return valuesOf(await this.batch(gets, options), false);
+    return valuesOf(await this.#batch(gets, options), false);
   }
 
   /** Writes raw keys of one region atomically, or any keys with `perRegion`. */
@@ -186,6 +194,7 @@ export class Client {
     entries: Iterable<readonly [key: Data, value: Data]>,
     options?: BatchOptions & PutOptions,
   ): Promise<void> {
+    warnOfUnknown("batchPut", options);
     const context = this.#context;
     const pairs = toArray("entries", entries).map((entry) => {
       if (!Array.isArray(entry)) throw wrong("an entry", "[key, value]", entry);
@@ -193,7 +202,7 @@ export class Client {
     });
     if (options?.perRegion) {
       const puts = pairs.map((pair) => ({ type: "put", ...pair }) as const);
-      valuesOf(await this.batch(puts, options), true);
+      valuesOf(await this.#batch(puts, options), true);
     } else if (pairs.length > 0) {
       const request = { pairs, family: context.family, ttlMs: toTtl(options?.ttlMs) };
       await context.call(raw.batchPut, request, context.deadline(options));
@@ -202,11 +211,12 @@ export class Client {
 
   /** Removes raw keys of one region atomically, or any keys with `perRegion`. */
   async batchDelete(keys: Iterable<Data>, options?: BatchOptions): Promise<void> {
+    warnOfUnknown("batchDelete", options);
     const context = this.#context;
     const request = { keys: toKeys(keys), family: context.family };
     if (options?.perRegion) {
       const deletes = request.keys.map((key) => ({ type: "delete", key }) as const);
-      valuesOf(await this.batch(deletes, options), true);
+      valuesOf(await this.#batch(deletes, options), true);
     } else if (request.keys.length > 0) {
       await context.call(raw.batchDelete, request, context.deadline(options));
     }
@@ -217,6 +227,7 @@ export class Client {
     range: Range,
     options: ScanOptions & CallOptions = {},
   ): AsyncGenerator<Pair, void, undefined> {
+    warnOfUnknown("scan", options);
     const context = this.#context;
     return scanPages(range, options, (request) =>
       context.call(raw.scan, { ...request, family: context.family }, context.deadline(options)),
@@ -239,6 +250,7 @@ export class Client {
     run: (transaction: Transaction) => T | PromiseLike<T>,
     options: TransactionOptions = {},
   ): Promise<T> {
+    warnOfUnknown("transact", options);
     return transact(this.#context, run, options);
   }
 
@@ -247,11 +259,13 @@ export class Client {
    * question bars a commit that has not arrived. No error says anything about the transaction.
    */
   async outcome(transactionName: string, options?: CallOptions): Promise<bigint | null> {
+    warnOfUnknown("outcome", options);
     return askOutcome(this.#context.dispatcher, transactionName, this.#context.deadline(options));
   }
 
   /** Changes transactional keys if all conditions hold. Returns the commit's timestamp. */
   async atomicWrite(changes: Iterable<Change>, options?: CallOptions): Promise<bigint> {
+    warnOfUnknown("atomicWrite", options);
     const { dispatcher } = this.#context;
     const mutations = toArray("changes", changes).map((change) => toMutation(change, checkData));
     const deadline = this.#context.deadline(options);
@@ -261,6 +275,7 @@ export class Client {
 
   /** Reads up to 256 transactional keys from one snapshot. */
   async txnGet(keys: Iterable<Data>, options: SnapshotOptions = {}): Promise<(Buffer | null)[]> {
+    warnOfUnknown("txnGet", options);
     const deadline = this.#context.deadline(options);
     return this.#context.call(txn.get, { keys: toKeys(keys), ...toSnapshot(options) }, deadline);
   }
@@ -270,6 +285,7 @@ export class Client {
     range: Range,
     options: ScanOptions & SnapshotOptions = {},
   ): AsyncGenerator<Pair, void, undefined> {
+    warnOfUnknown("txnScan", options);
     const context = this.#context;
     let pinned: { readTs: bigint; ageMaxMs: number } | undefined;
     return scanPages(range, options, async (bounds) => {
@@ -287,19 +303,27 @@ export class Client {
 
   /** Gets a lease of a second to 30 days, and keeps it alive in the background. */
   lease(ttlMs: number, options?: CallOptions): Promise<Lease> {
+    warnOfUnknown("lease", options);
     return hold(this.#context, this.#renewals, ttlMs, options);
   }
 
   /** Returns a lease with its keys, or throws a `LeaseError`. */
   async describeLease(lease: LeaseRef, options?: CallOptions): Promise<LeaseInfo> {
+    warnOfUnknown("describeLease", options);
     return describe(this.#context.dispatcher, toLeaseId(lease), this.#context.deadline(options));
   }
 
   /** Ends any lease of the user, and deletes its keys. It may always be repeated. */
   async revokeLease(lease: LeaseRef, options?: CallOptions): Promise<void> {
+    warnOfUnknown("revokeLease", options);
     const id = toLeaseId(lease);
     const deadline = this.#context.deadline(options);
     this.#renewals.giveUp(id);
     await revoke(this.#context.dispatcher, id, deadline);
+  }
+
+  #batch(operations: Operation[], options: PutOptions | undefined): Promise<OperationResult[]> {
+    const context = this.#context;
+    return runBatch(context, operations, toTtl(options?.ttlMs), context.deadline(options));
   }
 }

@@ -4,6 +4,7 @@ import { checkAbsent, checkData, checkObject, type Data } from "./arguments";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError, ProtocolError, UndeterminedError } from "./errors";
 import * as codec from "./generated/codec";
+import { warnOfOperation } from "./options";
 import { type Origin, plan, type Success } from "./transport/call";
 import type { Deadline } from "./transport/deadline";
 import { fromError, fromUnknown } from "./transport/failures";
@@ -49,6 +50,7 @@ export async function runBatch(
   deadline: Deadline,
 ): Promise<OperationResult[]> {
   const encoded = operations.map((operation) => encode(operation, context.family, ttlMs));
+  operations.forEach(warnOfOperation);
   const results: OperationResult[] = [];
   let pending = encoded.map((_, index) => index);
   while (pending.length > 0) {

@@ -6,6 +6,7 @@ import { Attempt } from "./attempt";
 import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError } from "./errors";
+import { warnOfUnknown } from "./options";
 import { type Pair, type Range, type ScanOptions, scanPages } from "./range";
 import { Hosted } from "./transport/hosted";
 import { abortError } from "./transport/schedule";
@@ -50,6 +51,7 @@ export class Transaction {
 
   /** Iterates over a range, like the client's `scan`. Use it before the transaction ends. */
   scan(range: Range, options: ScanOptions = {}): AsyncGenerator<Pair, void, undefined> {
+    warnOfUnknown("Transaction.scan", options);
     return scanPages(range, options, (request) => this.#attempt.scan(request));
   }
 
@@ -63,7 +65,9 @@ export class Transaction {
   }
 
   /** Makes changes of any type. It copies their bytes. */
-  write(changes: Iterable<Change>): void {
+  write(changes: Iterable<Change>): void;
+  write(changes: Iterable<Change>, misplaced?: object): void {
+    warnOfUnknown("Transaction.write", misplaced);
     const copy = (name: string, data: Data): Data =>
       typeof data === "string" ? data : toBuffer(name, data);
     this.#attempt.buffer(toArray("changes", changes).map((change) => toMutation(change, copy)));
