@@ -10,7 +10,7 @@ import { ConflictError, type PinionError, UndeterminedError } from "./errors";
 import * as codec from "./generated/codec";
 import { askOutcome, transactionName } from "./question";
 import type { Page, PageRequest } from "./range";
-import { foundValues } from "./snapshots";
+import { checkFound } from "./snapshots";
 import { type Answer, Call, call, type Plan, plan, type Success } from "./transport/call";
 import { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
@@ -25,18 +25,26 @@ const WRITE_BYTES_MAX = 512 << 10;
 /** A store that hangs takes all of a transaction's time, although others can tell its outcome. */
 const ASK_MS_MIN = 2000;
 
-const GET = plan(codec.transactionGet, "read", withValues);
-const LOCK = plan(codec.transactionLock, "read", withValues);
+const GET = plan(codec.transactionGet, "read", withResults);
+const LOCK = plan(codec.transactionLock, "read", withResults);
 const SCAN = plan(codec.transactionScan, "read", (answer) => answer);
 /** Only the commit changes keys. */
 const WRITE = plan(codec.transactionWrite, "read", () => undefined);
-const COMMIT = plan(codec.transactionCommit, "commit", () => undefined);
+const COMMIT = plan(codec.transactionCommit, "commit", (answer) => answer.committedTs);
 const RESTART = plan(codec.transactionRestart, "read", () => undefined);
 const PLAIN_READS = new Set<unknown>([GET, SCAN]);
+
+/** What the answers to all reads have. */
+interface Read {
+  readonly startTs: bigint;
+  readonly readTs: bigint;
+}
 
 export class Attempt {
   /** Whether the store has ended this try because of another transaction. */
   hasConflict = false;
+  /** It is set when the try has committed, unless it has neither read nor written. */
+  commitTs: bigint | undefined;
   private unsent: Mutation[] = [];
   private hasWritten = false;
   private state: "open" | "committing" | "ended" = "open";
@@ -44,6 +52,7 @@ export class Attempt {
   private changedKey: Buffer | undefined;
   /** It is 0 if the store is too old to tell. */
   private startTs: bigint | undefined;
+  private readTs: bigint | undefined;
   private denial: PinionError | undefined;
 
   constructor(
@@ -61,17 +70,17 @@ export class Attempt {
     }
   }
 
-  async get(keys: readonly Data[], mode: "get" | "lock"): Promise<(Buffer | null)[]> {
+  async get(keys: readonly Data[], mode: "get" | "lock"): Promise<codec.TxnFound[]> {
     this.checkOpen();
     const reads = [];
     for (let first = 0; first < keys.length; first += GET_KEYS_MAX) {
       const request = { keys: keys.slice(first, first + GET_KEYS_MAX) };
       reads.push(this.read(mode === "get" ? GET : LOCK, request));
     }
-    return (await Promise.all(reads)).flatMap((read) => read.values);
+    return (await Promise.all(reads)).flatMap((read) => read.results);
   }
 
-  async scan(request: PageRequest): Promise<Page> {
+  async scan(request: PageRequest): Promise<Page<codec.TxnPair>> {
     this.checkOpen();
     return (await this.read(SCAN, request)).page;
   }
@@ -87,23 +96,32 @@ export class Attempt {
     return name;
   }
 
-  async commit(): Promise<void> {
+  async commit(): Promise<bigint | undefined> {
     this.state = "committing";
     if (!this.hasWritten && this.unsent.length === 0) {
       // What was read is from one snapshot, however the transaction has fared since.
       if (this.hosted.lane.failure instanceof errors.AbortError) throw this.hosted.lane.failure;
-      return;
+      this.commitTs = this.readTs;
+      return this.commitTs;
     }
     // If the function has forgotten an `await`, more of its writes may follow these reads.
     if (this.pendingReads.size > 0) await Promise.all(this.pendingReads);
     if (this.changedKey && this.startTs === undefined) await this.read(GET, { keys: [] });
     try {
-      await this.call(COMMIT, {});
+      this.commitTs = await this.call(COMMIT, {});
     } catch (error) {
       if (!(error instanceof UndeterminedError)) throw error;
       this.hosted.release();
-      await this.settle(error);
+      this.commitTs = await this.settle(error);
     }
+    return this.commitTs;
+  }
+
+  /** Gives a timestamp to a committed try that has neither read nor written. */
+  async takeSnapshot(): Promise<bigint> {
+    const { readTs } = await this.read(GET, { keys: [] });
+    this.commitTs = readTs;
+    return readTs;
   }
 
   /** Refuses the caller's later calls, which must not reach the next try. */
@@ -128,8 +146,8 @@ export class Attempt {
     }
   }
 
-  /** Returns if the commit in doubt has succeeded. */
-  private async settle(doubt: UndeterminedError): Promise<void> {
+  /** Returns the timestamp of the commit in doubt, if it has succeeded. */
+  private async settle(doubt: UndeterminedError): Promise<bigint> {
     const { deadline } = this.hosted;
     // A transaction that changes nothing can run again in any case.
     if (this.changedKey) {
@@ -140,7 +158,7 @@ export class Attempt {
       const commitTs = await askOutcome(this.dispatcher, name, patience).catch(() => {
         throw doubt;
       });
-      if (commitTs !== null) return;
+      if (commitTs !== null) return commitTs;
     }
     const failure = deadline.isNear() ? errors.TimedOutError : errors.UnavailableError;
     const reason = doubt.cause instanceof Error ? doubt.cause.message : "";
@@ -162,7 +180,7 @@ export class Attempt {
     throw new errors.ClosedError("the transaction has ended");
   }
 
-  private async read<Params extends object, Results extends Answer, T extends { startTs: bigint }>(
+  private async read<Params extends object, Results extends Answer, T extends Read>(
     plan: Plan<Params, Results, T>,
     params: NoInfer<Params>,
   ): Promise<T> {
@@ -171,6 +189,7 @@ export class Attempt {
     try {
       const answer = await read;
       this.startTs = answer.startTs;
+      this.readTs = answer.readTs;
       return answer;
     } finally {
       this.pendingReads.delete(read);
@@ -240,9 +259,9 @@ function overheadOf(mutation: Mutation): number {
   return 2 * MUTATION_OVERHEAD_BYTES + Buffer.byteLength(mutation.key ?? "");
 }
 
-function withValues(
-  { results, startTs }: Success<codec.TxnGetAnswer>,
+function withResults(
+  { results, startTs, readTs }: Success<codec.TxnGetAnswer>,
   { keys }: { keys?: readonly Data[] },
-): { values: (Buffer | null)[]; startTs: bigint } {
-  return { values: foundValues(results, keys), startTs };
+): Read & { results: codec.TxnFound[] } {
+  return { results: checkFound(results, keys), startTs, readTs };
 }

@@ -3,16 +3,20 @@ import { type LeaseRef, toArray, toKeys, toLeaseId, toTtl, wrong } from "./argum
 import { type Change, toMutation } from "./changes";
 import { Context } from "./context";
 import { InvalidArgumentError } from "./errors";
-import { CommonFamily } from "./generated/codec";
+import { type Estimate, estimate } from "./estimate";
+import { ExplicitTransaction } from "./explicit";
+import { CommonFamily, type TxnPair } from "./generated/codec";
 import { hold, type Lease } from "./lease";
 import { describe, type LeaseInfo, revoke } from "./lease-calls";
 import { warnOfUnknown } from "./options";
 import { askOutcome } from "./question";
-import { type Pair, type Range, type ScanOptions, scanPages, toBounds } from "./range";
+import { type Pair, type Range, type ScanOptions, scanPages, toBoundsToDelete } from "./range";
+import { toPair, toVersionedPair, type VersionedPair } from "./range";
+import { deleteTransactional } from "./range-deletion";
 import { checkUnconditional, type Operation, type OperationResult } from "./raw";
 import { plans as raw, runBatch, valuesOf } from "./raw";
 import { Renewals } from "./renewals";
-import { type SnapshotOptions, toSnapshot, plans as txn } from "./snapshots";
+import { type SnapshotOptions, toSnapshot, plans as txn, type VersionedValue } from "./snapshots";
 import { transact, type Transaction, type TransactionOptions } from "./transaction";
 import { call } from "./transport/call";
 import { Credentials } from "./transport/credentials";
@@ -163,11 +167,7 @@ export class Client {
   async deleteRange(range: Range, options?: CallOptions): Promise<void> {
     warnOfUnknown("deleteRange", options);
     const context = this.#context;
-    const bounds = toBounds(range);
-    const given = Object.values(range);
-    if (given.length === 0 || given.some((bound) => bound === undefined || bound === null)) {
-      throw new InvalidArgumentError("the bounds of a range to delete must not be missing");
-    }
+    const bounds = toBoundsToDelete(range);
     const deadline = context.deadline(options);
     if (!bounds) return;
     await context.call(raw.deleteRange, { ...bounds, family: context.family }, deadline);
@@ -229,7 +229,7 @@ export class Client {
   ): AsyncGenerator<Pair, void, undefined> {
     warnOfUnknown("scan", options);
     const context = this.#context;
-    return scanPages(range, options, (request) =>
+    return scanPages(range, options, toPair, (request) =>
       context.call(raw.scan, { ...request, family: context.family }, context.deadline(options)),
     );
   }
@@ -252,6 +252,19 @@ export class Client {
   ): Promise<T> {
     warnOfUnknown("transact", options);
     return transact(this.#context, run, options);
+  }
+
+  /** Returns a transaction that is not run again. Its first read takes the snapshot. */
+  begin(options: TransactionOptions = {}): ExplicitTransaction {
+    warnOfUnknown("begin", options);
+    return new ExplicitTransaction(this.#context, options);
+  }
+
+  /** Returns the timestamp of the transactional keys as they are now, for `at` and `after`. */
+  async timestamp(options?: CallOptions): Promise<bigint> {
+    warnOfUnknown("timestamp", options);
+    const context = this.#context;
+    return (await context.call(txn.getVersioned, { keys: [] }, context.deadline(options))).readTs;
   }
 
   /**
@@ -280,25 +293,53 @@ export class Client {
     return this.#context.call(txn.get, { keys: toKeys(keys), ...toSnapshot(options) }, deadline);
   }
 
+  /** Like `txnGet`, with each key's version. */
+  async txnGetVersioned(
+    keys: Iterable<Data>,
+    options: SnapshotOptions = {},
+  ): Promise<VersionedValue[]> {
+    warnOfUnknown("txnGetVersioned", options);
+    const deadline = this.#context.deadline(options);
+    const request = { keys: toKeys(keys), ...toSnapshot(options) };
+    return (await this.#context.call(txn.getVersioned, request, deadline)).found;
+  }
+
   /** Iterates over transactional keys. All pages are from one snapshot. */
   txnScan(
     range: Range,
     options: ScanOptions & SnapshotOptions = {},
   ): AsyncGenerator<Pair, void, undefined> {
     warnOfUnknown("txnScan", options);
-    const context = this.#context;
-    let pinned: { readTs: bigint; ageMaxMs: number } | undefined;
-    return scanPages(range, options, async (bounds) => {
-      const request = { ...bounds, ...toSnapshot(options), ...pinned };
-      const { page, readTs } = await context.call(txn.scan, request, context.deadline(options));
-      pinned ??= { readTs, ageMaxMs: 0 };
-      return page;
-    });
+    return this.#txnScan(range, options, toPair);
+  }
+
+  /** Like `txnScan`, with each key's version. */
+  txnScanVersioned(
+    range: Range,
+    options: ScanOptions & SnapshotOptions = {},
+  ): AsyncGenerator<VersionedPair, void, undefined> {
+    warnOfUnknown("txnScanVersioned", options);
+    return this.#txnScan(range, options, toVersionedPair);
+  }
+
+  /**
+   * Removes the transactional keys of a range, and returns their number. Each page is a transaction
+   * with its own timeout, and earlier pages stay removed after an error.
+   */
+  txnDeleteRange(range: Range, options?: CallOptions): Promise<number> {
+    warnOfUnknown("txnDeleteRange", options);
+    return deleteTransactional(this.#context, range, options);
   }
 
   /** Like `watch` for transactional keys. */
   txnWatch(watched: Watched, options: TxnWatchOptions = {}): Promise<Watch> {
     return this.#watches.transactional(watched, options);
+  }
+
+  /** Estimates how much a range holds, without a scan. */
+  async estimate(range: Range, options?: CallOptions): Promise<Estimate> {
+    warnOfUnknown("estimate", options);
+    return estimate(this.#context, range, this.#context.deadline(options));
   }
 
   /** Gets a lease of a second to 30 days, and keeps it alive in the background. */
@@ -325,5 +366,20 @@ export class Client {
   #batch(operations: Operation[], options: PutOptions | undefined): Promise<OperationResult[]> {
     const context = this.#context;
     return runBatch(context, operations, toTtl(options?.ttlMs), context.deadline(options));
+  }
+
+  #txnScan<T>(
+    range: Range,
+    options: ScanOptions & SnapshotOptions,
+    convert: (pair: TxnPair) => T,
+  ): AsyncGenerator<T, void, undefined> {
+    const context = this.#context;
+    let pinned: { readTs: bigint; ageMaxMs: number } | undefined;
+    return scanPages(range, options, convert, async (bounds) => {
+      const request = { ...bounds, ...toSnapshot(options), ...pinned };
+      const { page, readTs } = await context.call(txn.scan, request, context.deadline(options));
+      pinned ??= { readTs, ageMaxMs: 0 };
+      return page;
+    });
   }
 }

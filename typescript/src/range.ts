@@ -2,6 +2,7 @@
 
 import { checkObject, type Data, toBuffer, wrong } from "./arguments";
 import { InvalidArgumentError, ProtocolError } from "./errors";
+import type { TxnPair } from "./generated/codec";
 
 /** Pages double, so a caller who stops early fetches little in vain. */
 const FIRST_PAGE_PAIRS = 1024;
@@ -28,6 +29,11 @@ export interface Pair {
   readonly value: Buffer;
 }
 
+export interface VersionedPair extends Pair {
+  /** The timestamp of the key's last change, for the condition `unchangedSince`. */
+  readonly version: bigint;
+}
+
 /** @internal */
 export interface Bounds {
   start: Buffer;
@@ -38,8 +44,8 @@ export interface Bounds {
 export type PageRequest = Bounds & { limit: number; reverse: boolean; keysOnly: boolean };
 
 /** @internal */
-export interface Page {
-  readonly pairs: readonly Pair[];
+export interface Page<Stored extends Pair = Pair> {
+  readonly pairs: readonly Stored[];
   readonly resumeKey: Buffer;
 }
 
@@ -63,12 +69,33 @@ export function toBounds(range: Range): Bounds | undefined {
   return end.length > 0 && start.compare(end) >= 0 ? undefined : { start, end };
 }
 
+/** @internal A bound that is missing by mistake must not mean all keys. */
+export function toBoundsToDelete(range: Range): Bounds | undefined {
+  const bounds = toBounds(range);
+  const given = Object.values(range);
+  if (given.length === 0 || given.some((bound) => bound === undefined || bound === null)) {
+    throw new InvalidArgumentError("the bounds of a range to delete must not be missing");
+  }
+  return bounds;
+}
+
+/** @internal */
+export function toPair({ key, value }: Pair): Pair {
+  return { key, value };
+}
+
+/** @internal */
+export function toVersionedPair({ key, value, commitTs }: TxnPair): VersionedPair {
+  return { key, value, version: commitTs };
+}
+
 /** @internal Yields the pairs of a range, and reads a page only when it is needed. */
-export async function* scanPages(
+export async function* scanPages<Stored extends Pair, Yielded>(
   range: Range,
   options: ScanOptions,
-  readPage: (request: PageRequest) => Promise<Page>,
-): AsyncGenerator<Pair, void, undefined> {
+  convert: (pair: Stored) => Yielded,
+  readPage: (request: PageRequest) => Promise<Page<Stored>>,
+): AsyncGenerator<Yielded, void, undefined> {
   const bounds = toBounds(range);
   let left = checkObject("the options", options).limit ?? Infinity;
   if (left !== Infinity && !(Number.isInteger(left) && left >= 0)) {
@@ -81,7 +108,7 @@ export async function* scanPages(
     const limit = Math.min(left, pagePairs);
     const { pairs, resumeKey } = await readPage({ ...bounds, limit, reverse, keysOnly });
     if (pairs.length > limit) throw new ProtocolError("a page has more pairs than its limit");
-    for (const { key, value } of pairs) yield { key, value };
+    for (const pair of pairs) yield convert(pair);
     left -= pairs.length;
     if (resumeKey.length === 0) return;
     const side = reverse ? "end" : "start";

@@ -16,9 +16,25 @@ export interface SnapshotOptions extends CallOptions {
   readonly fromReplicas?: boolean | undefined;
 }
 
+/** A transactional key's value, or null, with its version. */
+export interface VersionedValue {
+  readonly value: Buffer | null;
+  /**
+   * The timestamp of the key's last change, for the condition `unchangedSince`. It is 0 for a
+   * transaction's own write, and may be 0 for an absent key.
+   */
+  readonly version: bigint;
+}
+
 /** @internal */
 export const plans = {
-  get: plan(codec.txnGet, "read", (answer, { keys }) => foundValues(answer.results, keys)),
+  get: plan(codec.txnGet, "read", ({ results }, { keys }) =>
+    checkFound(results, keys).map(toValue),
+  ),
+  getVersioned: plan(codec.txnGet, "read", ({ results, readTs }, { keys }) => ({
+    found: checkFound(results, keys).map(toVersionedValue),
+    readTs,
+  })),
   scan: plan(codec.txnScan, "read", (answer) => answer),
   atomicWrite: plan(codec.txnAtomicWrite, "commit", (answer) => answer.committedTs),
 };
@@ -38,13 +54,23 @@ export function toSnapshot({ at, ageMaxMs, fromReplicas = false }: SnapshotOptio
 }
 
 /** @internal */
-export function foundValues(
+export function checkFound(
   results: codec.TxnFound[],
   keys: readonly unknown[] = [],
-): (Buffer | null)[] {
+): codec.TxnFound[] {
   if (results.length !== keys.length) throw new ProtocolError("a get lacks results");
-  return results.map((found) => {
+  for (const found of results) {
     if (found.which === "unknown") throw new ProtocolError("the result of a get is unknown");
-    return found.which === "value" ? found.value : null;
-  });
+  }
+  return results;
+}
+
+/** @internal */
+export function toValue(found: codec.TxnFound): Buffer | null {
+  return found.which === "value" ? found.value : null;
+}
+
+/** @internal */
+export function toVersionedValue(found: codec.TxnFound): VersionedValue {
+  return { value: toValue(found), version: found.commitTs };
 }

@@ -6,10 +6,14 @@ import { Attempt } from "./attempt";
 import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError } from "./errors";
+import type { TxnBeginRequest, TxnFound } from "./generated/codec";
 import { warnOfUnknown } from "./options";
 import { type Pair, type Range, type ScanOptions, scanPages } from "./range";
+import { toPair, toVersionedPair, type VersionedPair } from "./range";
+import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
 import { Hosted } from "./transport/hosted";
 import { abortError } from "./transport/schedule";
+import type { Init } from "./wire/writer";
 
 export interface TransactionOptions extends CallOptions {
   /** The commit fails if anything that was read has changed. This prevents write skew. */
@@ -34,14 +38,27 @@ export class Transaction {
     this.#attempt = attempt;
   }
 
+  /**
+   * The timestamp of its commit, or of its snapshot if it has written nothing. It is undefined
+   * before the commit, and after a `transact` that has neither read nor written.
+   */
+  get commitTs(): bigint | undefined {
+    return this.#attempt.commitTs;
+  }
+
   /** Returns a key's value, or null. */
   get(key: Data): Promise<Buffer | null> {
-    return quietly(this.#get([key]).then(([value]) => value));
+    return quietly(this.#get([key], toValue).then(([value]) => value));
   }
 
   /** Returns the values in the order of the keys. */
   batchGet(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
-    return quietly(this.#get(keys));
+    return quietly(this.#get(keys, toValue));
+  }
+
+  /** Like `batchGet`, with each key's version. */
+  batchGetVersioned(keys: Iterable<Data>): Promise<VersionedValue[]> {
+    return quietly(this.#get(keys, toVersionedValue));
   }
 
   /** Waits in line for keys, and returns their newest values. An error ends the try. */
@@ -52,7 +69,16 @@ export class Transaction {
   /** Iterates over a range, like the client's `scan`. Use it before the transaction ends. */
   scan(range: Range, options: ScanOptions = {}): AsyncGenerator<Pair, void, undefined> {
     warnOfUnknown("Transaction.scan", options);
-    return scanPages(range, options, (request) => this.#attempt.scan(request));
+    return scanPages(range, options, toPair, (request) => this.#attempt.scan(request));
+  }
+
+  /** Like `scan`, with each key's version. That of the transaction's own write is 0. */
+  scanVersioned(
+    range: Range,
+    options: ScanOptions = {},
+  ): AsyncGenerator<VersionedPair, void, undefined> {
+    warnOfUnknown("Transaction.scanVersioned", options);
+    return scanPages(range, options, toVersionedPair, (request) => this.#attempt.scan(request));
   }
 
   /** Writes a key. The commit checks the condition against what others have committed. */
@@ -78,8 +104,8 @@ export class Transaction {
     return quietly(this.#attempt.name());
   }
 
-  async #get(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
-    return this.#attempt.get(toKeys(keys), "get");
+  async #get<T>(keys: Iterable<Data>, convert: (found: TxnFound) => T): Promise<T[]> {
+    return (await this.#attempt.get(toKeys(keys), "get")).map(convert);
   }
 
   async #lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
@@ -87,7 +113,7 @@ export class Transaction {
     // In the order of their bytes, so that two such calls cannot deadlock.
     const ordered = [...new Set(names)].sort();
     const orderedKeys = ordered.map((name) => Buffer.from(name, "latin1"));
-    const values = await this.#attempt.get(orderedKeys, "lock");
+    const values = (await this.#attempt.get(orderedKeys, "lock")).map(toValue);
     const byName = new Map(ordered.map((name, index) => [name, values[index]]));
     return names.map((name) => byName.get(name) ?? null);
   }
@@ -115,8 +141,7 @@ export async function transact<T>(
   const { dispatcher } = context;
   const deadline = context.deadline(options);
   if (deadline.signal?.aborted) throw abortError(deadline.signal);
-  const { serializable, pessimistic, strict, fromReplicas: fromReplica } = options;
-  const request = { serializable, pessimistic, strict, fromReplica };
+  const request = toBeginRequest(options);
   let hosted = new Hosted(dispatcher, request, deadline);
   try {
     for (;;) {
@@ -138,6 +163,12 @@ export async function transact<T>(
   } finally {
     hosted.release();
   }
+}
+
+/** @internal */
+export function toBeginRequest(options: TransactionOptions): Init<TxnBeginRequest> {
+  const { serializable, pessimistic, strict, fromReplicas: fromReplica } = options;
+  return { serializable, pessimistic, strict, fromReplica };
 }
 
 /** Returns false if the next try needs a new transaction. */

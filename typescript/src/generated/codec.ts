@@ -52,6 +52,40 @@ export const PinionRawResults: Codec<PinionRawResults> = {
   write: writePinionRawResults,
 };
 
+export type PinionAdminParams = object;
+
+function readPinionAdminParams(): PinionAdminParams {
+  return {};
+}
+
+function writePinionAdminParams(): void {
+  // It has no fields.
+}
+
+export const PinionAdminParams: Codec<PinionAdminParams> = {
+  dataWords: 0,
+  pointers: 0,
+  read: readPinionAdminParams,
+  write: writePinionAdminParams,
+};
+
+export interface PinionAdminResults { admin: number | null }
+
+function readPinionAdminResults(r: StructReader): PinionAdminResults {
+  return { admin: r.capability(0) };
+}
+
+function writePinionAdminResults(w: Writer, at: number, v: Init<PinionAdminResults>): void {
+  w.capability(at, v.admin);
+}
+
+export const PinionAdminResults: Codec<PinionAdminResults> = {
+  dataWords: 0,
+  pointers: 1,
+  read: readPinionAdminResults,
+  write: writePinionAdminResults,
+};
+
 export type PinionLimitsParams = object;
 
 function readPinionLimitsParams(): PinionLimitsParams {
@@ -2530,6 +2564,76 @@ export const TxnCommitAnswer: Codec<TxnCommitAnswer> = {
   write: writeTxnCommitAnswer,
 };
 
+export interface TxnDeleteRangeRequest { header: TxnHeader; start: Buffer; end: Buffer }
+
+function readTxnDeleteRangeRequest(r: StructReader): TxnDeleteRangeRequest {
+  return { header: TxnHeader.read(r.struct(0)), start: r.data(1), end: r.data(2) };
+}
+
+function writeTxnDeleteRangeRequest(w: Writer, at: number, v: Init<TxnDeleteRangeRequest>): void {
+  w.struct(at, TxnHeader, v.header);
+  w.data(at + 8, v.start);
+  w.data(at + 16, v.end);
+}
+
+export const TxnDeleteRangeRequest: Codec<TxnDeleteRangeRequest> = {
+  dataWords: 0,
+  pointers: 3,
+  read: readTxnDeleteRangeRequest,
+  write: writeTxnDeleteRangeRequest,
+};
+
+export interface TxnDeleteRangeAnswer_page { deleted: bigint; resumeKey: Buffer }
+
+function readTxnDeleteRangeAnswer_page(r: StructReader): TxnDeleteRangeAnswer_page {
+  return { deleted: r.uint64(0), resumeKey: r.data(0) };
+}
+
+function writeTxnDeleteRangeAnswer_page(
+  w: Writer, at: number, v: Init<TxnDeleteRangeAnswer_page>,
+): void {
+  w.uint64(at, v.deleted);
+  w.data(at + 16, v.resumeKey);
+}
+
+export type TxnDeleteRangeAnswer =
+  | { which: "page"; page: TxnDeleteRangeAnswer_page }
+  | { which: "error"; error: TxnError }
+  | { which: "unknown" };
+
+function readTxnDeleteRangeAnswer(r: StructReader): TxnDeleteRangeAnswer {
+  switch (r.uint16(8)) {
+    case 0:
+      return { which: "page", page: readTxnDeleteRangeAnswer_page(r) };
+    case 1:
+      return { which: "error", error: TxnError.read(r.struct(0)) };
+    default:
+      return { which: "unknown" };
+  }
+}
+
+function writeTxnDeleteRangeAnswer(w: Writer, at: number, v: Init<TxnDeleteRangeAnswer>): void {
+  switch (v.which) {
+    case "page":
+      w.uint16(at + 8, 0);
+      if (v.page) writeTxnDeleteRangeAnswer_page(w, at, v.page);
+      break;
+    case "error":
+      w.uint16(at + 8, 1);
+      w.struct(at + 16, TxnError, v.error);
+      break;
+    default:
+      w.uint16(at + 8, 0xffff);
+  }
+}
+
+export const TxnDeleteRangeAnswer: Codec<TxnDeleteRangeAnswer> = {
+  dataWords: 2,
+  pointers: 1,
+  read: readTxnDeleteRangeAnswer,
+  write: writeTxnDeleteRangeAnswer,
+};
+
 export interface TxnOutcomeRequest { header: TxnHeader; startTs: bigint; key: Buffer }
 
 function readTxnOutcomeRequest(r: StructReader): TxnOutcomeRequest {
@@ -3195,12 +3299,167 @@ export const WatchNextAnswer: Codec<WatchNextAnswer> = {
   write: writeWatchNextAnswer,
 };
 
+export interface AdminUsageRange { start: Buffer; end: Buffer }
+
+function readAdminUsageRange(r: StructReader): AdminUsageRange {
+  return { start: r.data(0), end: r.data(1) };
+}
+
+function writeAdminUsageRange(w: Writer, at: number, v: Init<AdminUsageRange>): void {
+  w.data(at, v.start);
+  w.data(at + 8, v.end);
+}
+
+export const AdminUsageRange: Codec<AdminUsageRange> = {
+  dataWords: 0,
+  pointers: 2,
+  read: readAdminUsageRange,
+  write: writeAdminUsageRange,
+};
+
+export interface AdminUsageRequest {
+  ranges: AdminUsageRange[];
+  sampleBytes: bigint;
+  wasteSampleBytes: bigint;
+}
+
+function readAdminUsageRequest(r: StructReader): AdminUsageRequest {
+  return {
+    ranges: r.structList(0, readAdminUsageRange),
+    sampleBytes: r.uint64(0),
+    wasteSampleBytes: r.uint64(8),
+  };
+}
+
+function writeAdminUsageRequest(w: Writer, at: number, v: Init<AdminUsageRequest>): void {
+  w.structList(at + 16, AdminUsageRange, v.ranges);
+  w.uint64(at, v.sampleBytes);
+  w.uint64(at + 8, v.wasteSampleBytes);
+}
+
+export const AdminUsageRequest: Codec<AdminUsageRequest> = {
+  dataWords: 2,
+  pointers: 1,
+  read: readAdminUsageRequest,
+  write: writeAdminUsageRequest,
+};
+
+export interface AdminRangeUsage {
+  range: AdminUsageRange;
+  bytes: bigint;
+  keys: bigint;
+  transactionalBytes: bigint;
+  isComplete: boolean;
+  isOfLeaders: boolean;
+}
+
+function readAdminRangeUsage(r: StructReader): AdminRangeUsage {
+  return {
+    range: AdminUsageRange.read(r.struct(0)),
+    bytes: r.uint64(0),
+    keys: r.uint64(8),
+    transactionalBytes: r.uint64(16),
+    isComplete: r.bool(192),
+    isOfLeaders: r.bool(193),
+  };
+}
+
+function writeAdminRangeUsage(w: Writer, at: number, v: Init<AdminRangeUsage>): void {
+  w.struct(at + 32, AdminUsageRange, v.range);
+  w.uint64(at, v.bytes);
+  w.uint64(at + 8, v.keys);
+  w.uint64(at + 16, v.transactionalBytes);
+  w.bool(at + 24, 0, v.isComplete);
+  w.bool(at + 24, 1, v.isOfLeaders);
+}
+
+export const AdminRangeUsage: Codec<AdminRangeUsage> = {
+  dataWords: 4,
+  pointers: 1,
+  read: readAdminRangeUsage,
+  write: writeAdminRangeUsage,
+};
+
+export interface AdminUsageAnswer_estimate {
+  ranges: AdminRangeUsage[];
+  samples: Buffer[];
+  missing: AdminUsageRange[];
+  silentStoreIds: bigint[];
+  oldStoreIds: bigint[];
+}
+
+function readAdminUsageAnswer_estimate(r: StructReader): AdminUsageAnswer_estimate {
+  return {
+    ranges: r.structList(0, readAdminRangeUsage),
+    samples: r.dataList(1),
+    missing: r.structList(2, readAdminUsageRange),
+    silentStoreIds: r.uint64List(3),
+    oldStoreIds: r.uint64List(4),
+  };
+}
+
+function writeAdminUsageAnswer_estimate(
+  w: Writer, at: number, v: Init<AdminUsageAnswer_estimate>,
+): void {
+  w.structList(at + 8, AdminRangeUsage, v.ranges);
+  w.dataList(at + 16, v.samples);
+  w.structList(at + 24, AdminUsageRange, v.missing);
+  w.uint64List(at + 32, v.silentStoreIds);
+  w.uint64List(at + 40, v.oldStoreIds);
+}
+
+export type AdminUsageAnswer =
+  | { which: "estimate"; estimate: AdminUsageAnswer_estimate }
+  | { which: "error"; error: CommonError }
+  | { which: "unknown" };
+
+function readAdminUsageAnswer(r: StructReader): AdminUsageAnswer {
+  switch (r.uint16(0)) {
+    case 0:
+      return { which: "estimate", estimate: readAdminUsageAnswer_estimate(r) };
+    case 1:
+      return { which: "error", error: CommonError.read(r.struct(0)) };
+    default:
+      return { which: "unknown" };
+  }
+}
+
+function writeAdminUsageAnswer(w: Writer, at: number, v: Init<AdminUsageAnswer>): void {
+  switch (v.which) {
+    case "estimate":
+      w.uint16(at, 0);
+      if (v.estimate) writeAdminUsageAnswer_estimate(w, at, v.estimate);
+      break;
+    case "error":
+      w.uint16(at, 1);
+      w.struct(at + 8, CommonError, v.error);
+      break;
+    default:
+      w.uint16(at, 0xffff);
+  }
+}
+
+export const AdminUsageAnswer: Codec<AdminUsageAnswer> = {
+  dataWords: 1,
+  pointers: 5,
+  read: readAdminUsageAnswer,
+  write: writeAdminUsageAnswer,
+};
+
 export const pinionRaw: Method<Init<PinionRawParams>, PinionRawResults> = {
   interfaceName: "Pinion",
   interfaceId: 0x8fdd6f11ffb7126dn,
   number: 0,
   params: PinionRawParams,
   read: readPinionRawResults,
+};
+
+export const pinionAdmin: Method<Init<PinionAdminParams>, PinionAdminResults> = {
+  interfaceName: "Pinion",
+  interfaceId: 0x8fdd6f11ffb7126dn,
+  number: 1,
+  params: PinionAdminParams,
+  read: readPinionAdminResults,
 };
 
 export const pinionLimits: Method<Init<PinionLimitsParams>, PinionLimitsResults> = {
@@ -3355,6 +3614,14 @@ export const txnAtomicWrite: Method<Init<TxnAtomicWriteRequest>, TxnCommitAnswer
   read: readTxnCommitAnswer,
 };
 
+export const txnDeleteRange: Method<Init<TxnDeleteRangeRequest>, TxnDeleteRangeAnswer> = {
+  interfaceName: "Txn",
+  interfaceId: 0xf3cecbc8e09cc967n,
+  number: 5,
+  params: TxnDeleteRangeRequest,
+  read: readTxnDeleteRangeAnswer,
+};
+
 export const txnOutcome: Method<Init<TxnOutcomeRequest>, TxnCommitAnswer> = {
   interfaceName: "Txn",
   interfaceId: 0xf3cecbc8e09cc967n,
@@ -3433,4 +3700,12 @@ export const watchNext: Method<Init<WatchNextRequest>, WatchNextAnswer> = {
   number: 0,
   params: WatchNextRequest,
   read: readWatchNextAnswer,
+};
+
+export const adminUsage: Method<Init<AdminUsageRequest>, AdminUsageAnswer> = {
+  interfaceName: "Admin",
+  interfaceId: 0xd1f844750b30a836n,
+  number: 41,
+  params: AdminUsageRequest,
+  read: readAdminUsageAnswer,
 };

@@ -94,7 +94,7 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   send(connection: Connection, time: number): void {
     const { method } = this.plan;
-    const target = this.lane.pin?.target ?? connection.capabilities.get(method.interfaceName);
+    const target = this.lane.pin?.target ?? connection.capability(method.interfaceName);
     if (time >= this.deadline.end || !target) {
       this.onDue(time);
     } else if ("reason" in target) {

@@ -8,7 +8,7 @@
 import type { Socket } from "node:net";
 
 import { ProtocolError } from "../errors";
-import { pinionLimits } from "../generated/codec";
+import { pinionAdmin, pinionLimits } from "../generated/codec";
 import type { Method } from "../wire/codec";
 import { Frames } from "../wire/frames";
 import type { StructReader } from "../wire/reader";
@@ -137,6 +137,11 @@ export class Connection implements rpc.Receiver {
     this.capabilities.set("Pinion", { kind: "bootstrap", id: question });
   }
 
+  /** Few clients need `Admin`, so the handshake does not ask for it. */
+  capability(name: string): Target | Exception | undefined {
+    return this.capabilities.get(name) ?? (name === "Admin" ? this.askForAdmin() : undefined);
+  }
+
   /** Encodes a call for the next `flush`, and returns its size. If this throws, nothing is sent. */
   ask<Params>(
     asker: Asker,
@@ -227,6 +232,21 @@ export class Connection implements rpc.Receiver {
 
   onAbort(reason: string): void {
     this.lose(reason);
+  }
+
+  /** Calls are pipelined on the answer, and so get its exception too. */
+  private askForAdmin(): Target | Exception | undefined {
+    const pinion = this.capabilities.get("Pinion");
+    if (!pinion || "reason" in pinion) return pinion;
+    const admin: Target = { kind: "result", id: this.nextQuestion };
+    const onException = (): void => {
+      this.capabilities.delete("Admin");
+      this.finish(admin.id);
+    };
+    const asker = { keepsQuestion: true, onResults: () => undefined, onException };
+    this.ask(asker, pinion, pinionAdmin, {});
+    this.capabilities.set("Admin", admin);
+    return admin;
   }
 
   private lose(reason: string): void {

@@ -10,6 +10,7 @@ pub(super) const BACK_END: BackEnd = BackEnd {
     path: "typescript/src/generated/codec.ts",
     methods: &[
         "Pinion.raw",
+        "Pinion.admin",
         "Pinion.limits",
         "Pinion.txn",
         "Pinion.watch",
@@ -29,6 +30,7 @@ pub(super) const BACK_END: BackEnd = BackEnd {
         "Txn.get",
         "Txn.scan",
         "Txn.atomicWrite",
+        "Txn.deleteRange",
         "Txn.outcome",
         "Txn.lease",
         "Transaction.get",
@@ -39,6 +41,7 @@ pub(super) const BACK_END: BackEnd = BackEnd {
         "Transaction.lock",
         "Transaction.restart",
         "Watch.next",
+        "Admin.usage",
     ],
     write,
 };

@@ -1,0 +1,53 @@
+/** A transaction that its caller ends, and that is not run again. */
+
+import { Attempt } from "./attempt";
+import type { Context } from "./context";
+import { ClosedError } from "./errors";
+import { toBeginRequest, Transaction, type TransactionOptions } from "./transaction";
+import { Hosted } from "./transport/hosted";
+
+/**
+ * A transaction from `Client.begin`. End it with `commit` or `rollback`, also after an error. Its
+ * timeout and its signal roll it back too.
+ */
+export class ExplicitTransaction extends Transaction {
+  readonly #attempt: Attempt;
+  readonly #hosted: Hosted;
+  #hasEnded = false;
+
+  /** @internal */
+  constructor(context: Context, options: TransactionOptions) {
+    const deadline = context.deadline(options);
+    const hosted = new Hosted(context.dispatcher, toBeginRequest(options), deadline);
+    const attempt = new Attempt(context.dispatcher, hosted);
+    super(attempt);
+    this.#attempt = attempt;
+    this.#hosted = hosted;
+  }
+
+  /**
+   * Commits, and returns the timestamp. The transaction ends even if this fails. If the commit gets
+   * no answer, the client asks for its outcome, as in `Client.transact`.
+   */
+  async commit(): Promise<bigint> {
+    if (this.#hasEnded) throw new ClosedError("the transaction has ended");
+    this.#hasEnded = true;
+    try {
+      return (await this.#attempt.commit()) ?? (await this.#attempt.takeSnapshot());
+    } finally {
+      this.#release();
+    }
+  }
+
+  /** Gives the transaction up, without waiting. It does nothing once `commit` was called. */
+  rollback(): void {
+    if (this.#hasEnded) return;
+    this.#hasEnded = true;
+    this.#release();
+  }
+
+  #release(): void {
+    this.#attempt.end();
+    this.#hosted.release();
+  }
+}
