@@ -8,6 +8,9 @@ import { ExplicitTransaction } from "./explicit";
 import { CommonFamily, type TxnPair } from "./generated/codec";
 import { hold, type Lease } from "./lease";
 import { describe, type LeaseInfo, revoke } from "./lease-calls";
+import { Election } from "./locks/election";
+import type { Lock, LockOptions } from "./locks/lock";
+import { Locks } from "./locks/locks";
 import { warnOfUnknown } from "./options";
 import { askOutcome } from "./question";
 import { type Pair, type Range, type ScanOptions, scanPages, toBoundsToDelete } from "./range";
@@ -60,13 +63,15 @@ export interface BatchOptions extends CallOptions {
  * A client of a cluster. It connects at its first call, and keeps the process alive only while a
  * call is pending.
  *
- * Transactions, `atomicWrite`, leases and the methods that begin with `txn` use transactional keys,
- * and the other methods raw keys. These are different keys, even if their bytes are equal.
+ * Transactions, `atomicWrite`, leases, locks and the methods that begin with `txn` use
+ * transactional keys, and the other methods raw keys. These are different keys, even if their bytes
+ * are equal.
  */
 export class Client {
   readonly #context: Context;
   readonly #watches: Watches;
   readonly #renewals: Renewals;
+  readonly #locks: Locks;
 
   /** `addresses` are stores of one cluster as HOST:PORT, in a list or separated by commas. */
   constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
@@ -84,6 +89,7 @@ export class Client {
     this.#context = new Context(dispatcher, timeoutMs, CommonFamily.indexOf(family));
     this.#watches = new Watches(this.#context);
     this.#renewals = new Renewals(dispatcher);
+    this.#locks = new Locks(this.#context, this.#renewals, this.#watches);
   }
 
   /** Fails the pending calls, and rolls transactions back. Leases end after their time to live. */
@@ -361,6 +367,21 @@ export class Client {
     const deadline = this.#context.deadline(options);
     this.#renewals.giveUp(id);
     await revoke(this.#context.dispatcher, id, deadline);
+  }
+
+  /**
+   * Waits until the transactional key `name` is absent, and puts it with a new lease. Waiters are
+   * served in the order of their arrival, and outlast times in which the cluster is away. With
+   * `waitMs`, the cluster may also be away at first.
+   */
+  lock(name: Data, options: LockOptions = {}): Promise<Lock> {
+    warnOfUnknown("lock", options);
+    return this.#locks.acquire(name, "", options);
+  }
+
+  /** Returns the election whose leader holds the lock of this name. */
+  election(name: Data): Election {
+    return new Election(this.#locks, name);
   }
 
   #batch(operations: Operation[], options: PutOptions | undefined): Promise<OperationResult[]> {

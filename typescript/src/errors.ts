@@ -63,6 +63,11 @@ export class LeaseError extends PinionError {
   declare lease?: bigint;
 }
 
+/** The lock `key` has another holder or earlier waiters, and the wait for it is over. */
+export class LockHeldError extends PinionError {
+  override name = "LockHeldError";
+}
+
 /** An argument is not valid: for example, a key is empty. */
 export class InvalidArgumentError extends PinionError {
   override name = "InvalidArgumentError";

@@ -8,6 +8,8 @@ export type { Estimate } from "./estimate";
 export type { ExplicitTransaction } from "./explicit";
 export type { Lease } from "./lease";
 export type { LeaseInfo } from "./lease-calls";
+export type { Election, Leader } from "./locks/election";
+export type { Lock, LockOptions } from "./locks/lock";
 export type { Pair, Range, ScanOptions, VersionedPair } from "./range";
 export type { Operation, OperationResult } from "./raw";
 export type { SnapshotOptions, VersionedValue } from "./snapshots";

@@ -69,19 +69,19 @@ export async function describe(
   return only(await question.ask(deadline));
 }
 
-/** @internal */
+/** @internal Returns the lease as it was, unless a try without an answer may have ended it. */
 export async function revoke(
   dispatcher: Dispatcher,
   id: bigint,
   deadline: Deadline,
-): Promise<void> {
+): Promise<LeaseInfo | undefined> {
   const question = new Question(dispatcher, LEASE, { which: "revoke", revoke: id });
   try {
-    only(await question.ask(deadline));
+    return only(await question.ask(deadline));
   } catch (error) {
     if (!(error instanceof PinionError)) throw error;
     // A try without an answer may have ended the lease.
-    if (error.kind === "leaseEnded" && question.tries > 1) return;
+    if (error.kind === "leaseEnded" && question.tries > 1) return undefined;
     const refusals = [errors.PermissionDeniedError, errors.InvalidArgumentError];
     const refusedTries = refusals.some((refusal) => error instanceof refusal) ? 1 : 0;
     if (error instanceof LeaseError || question.tries <= refusedTries) throw error;
@@ -101,7 +101,8 @@ export function leaseError(id: bigint, why: string, kind = "leaseEnded"): LeaseE
   return Object.assign(new LeaseError(`lease ${id} ${why}`), { kind, lease: id });
 }
 
-function toState(lease: codec.TxnLease): LeaseInfo | LeaseError {
+/** @internal */
+export function toState(lease: codec.TxnLease): LeaseInfo | LeaseError {
   switch (lease.which) {
     case "alive": {
       const { ttlMs, leftMs, owner, keys } = lease.alive;

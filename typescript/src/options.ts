@@ -5,6 +5,7 @@ const PUT = [...CALL, "ttlMs"];
 const SCAN = ["limit", "reverse", "keysOnly"];
 const SNAPSHOT = [...CALL, "at", "ageMaxMs", "fromReplicas"];
 const TRANSACTION = [...CALL, "serializable", "pessimistic", "strict", "fromReplicas"];
+const LOCK = ["ttlMs", "waitMs", "signal"];
 const CHANGE = ["type", "key", "if"];
 
 type Known = Record<string, readonly string[]>;
@@ -38,7 +39,13 @@ const METHODS = {
   lease: CALL,
   describeLease: CALL,
   revokeLease: CALL,
+  lock: LOCK,
+  "Election.campaign": LOCK,
+  "Election.leader": CALL,
+  "Election.observe": CALL,
   "Lease.revoke": CALL,
+  "Lock.proclaim": CALL,
+  "Lock.release": CALL,
   "Transaction.scan": SCAN,
   "Transaction.scanVersioned": SCAN,
   "Transaction.write": [],

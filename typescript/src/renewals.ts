@@ -67,9 +67,9 @@ export class Renewals {
   }
 
   /** Loses a lease that is about to be revoked, if this client holds it. */
-  giveUp(id: bigint): void {
+  giveUp(id: bigint, why = "is revoked"): void {
     const held = this.held.get(id);
-    if (held) this.lose(held, leaseError(id, "is revoked"));
+    if (held) this.lose(held, leaseError(id, why));
   }
 
   /** Returns whether the lease is lost, which it is when its time is over. */

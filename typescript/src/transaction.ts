@@ -11,6 +11,7 @@ import { warnOfUnknown } from "./options";
 import { type Pair, type Range, type ScanOptions, scanPages } from "./range";
 import { toPair, toVersionedPair, type VersionedPair } from "./range";
 import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
+import type { Deadline } from "./transport/deadline";
 import { Hosted } from "./transport/hosted";
 import { abortError } from "./transport/schedule";
 import type { Init } from "./wire/writer";
@@ -136,10 +137,11 @@ export async function transact<T>(
   context: Context,
   run: (transaction: Transaction) => T | PromiseLike<T>,
   options: TransactionOptions,
+  sharedDeadline?: Deadline,
 ): Promise<T> {
   if (typeof run !== "function") throw wrong("a transaction", "a function", run);
   const { dispatcher } = context;
-  const deadline = context.deadline(options);
+  const deadline = sharedDeadline ?? context.deadline(options);
   if (deadline.signal?.aborted) throw abortError(deadline.signal);
   const request = toBeginRequest(options);
   let hosted = new Hosted(dispatcher, request, deadline);

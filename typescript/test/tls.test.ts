@@ -43,6 +43,19 @@ test("the variables name the folder and the token, and the process ends by itsel
   assert.equal(await runScript(script, env), `${3 << 20}\nPermissionDeniedError\n`);
 });
 
+test("a user estimates, locks and observes within its prefix", async () => {
+  const client = new kv.Client(store.address, { ...PATIENT, certs: path("token") });
+  assert.ok((await client.estimate({ prefix: "app/" })).isComplete);
+  await assert.rejects(client.estimate({}), kv.PermissionDeniedError);
+  await assert.rejects(client.lock("other"), kv.PermissionDeniedError);
+  const election = client.election("app/leader");
+  const lock = await election.campaign("first");
+  await lock.proclaim("second");
+  assert.deepEqual(await election.leader(), { value: Buffer.from("second"), fence: lock.fence });
+  await lock.release();
+  client.close();
+});
+
 test("each missing or damaged file is named", () => {
   const damages: [string, (file: string) => void][] = [
     ["ca.crt", (file) => writeFileSync(file, "")],

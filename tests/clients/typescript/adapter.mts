@@ -33,6 +33,7 @@ const running = new Map<string, AbortController>();
 let client: kv.Client;
 let watch: kv.Watch | undefined;
 let lease: kv.Lease;
+let lock: kv.Lock;
 
 const requests: Record<string, Request> = {
   connect([addresses, timeout, failover, certs, token]) {
@@ -84,6 +85,11 @@ const requests: Record<string, Request> = {
     if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
   },
   revoke: () => lease.revoke(),
+  async lock([name, ttl]) {
+    lock = await client.lock(bytes(name), { ttlMs: Number(ttl) });
+    return [String(lock.fence)];
+  },
+  unlock: () => lock.release(),
   cancel: ([id]) => running.get(id)?.abort(),
   flood,
   structs: structNames,

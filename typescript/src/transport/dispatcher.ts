@@ -21,6 +21,7 @@ const TRANSACTIONS_MAX = 256;
 const POLLS_MAX = 256;
 const QUESTIONS_MAX = 128;
 const RENEWALS_MAX = 32;
+const LINES_MAX = 128;
 
 export class Dispatcher implements StoresOwner {
   readonly schedule = new Schedule();
@@ -33,6 +34,7 @@ export class Dispatcher implements StoresOwner {
     polls: new Lane(POLLS_MAX),
     questions: new Lane(QUESTIONS_MAX),
     renewals: new Lane(RENEWALS_MAX),
+    lines: new Lane(LINES_MAX),
   };
   readonly places = new Places(this.lanes.transactions, () => this.wake());
 
@@ -71,7 +73,13 @@ export class Dispatcher implements StoresOwner {
   async backOff(deadline: Deadline, after?: PinionError): Promise<boolean> {
     const pauseMs = deadline.nextPauseMs(after?.retryAfterMs);
     if (pauseMs === undefined) return false;
-    await new Promise<void>((resolve, reject) => {
+    await this.pause(pauseMs, deadline);
+    return true;
+  }
+
+  /** Fails if the signal is aborted or the client closed. `onStart` gets a function to end it. */
+  pause(pauseMs: number, deadline: Deadline, onStart?: (end: () => void) => void): Promise<void> {
+    return new Promise((resolve, reject) => {
       const end = (error?: PinionError): void => {
         this.schedule.remove(pause);
         if (error) reject(error);
@@ -79,8 +87,8 @@ export class Dispatcher implements StoresOwner {
       };
       const pause: Waiter = { deadline, dueAt: 0, heapIndex: -1, onDue: () => end(), stop: end };
       this.schedule.add(pause, now() + pauseMs);
+      onStart?.(() => end());
     });
-    return true;
   }
 
   wake(): void {

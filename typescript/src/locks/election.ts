@@ -1,0 +1,128 @@
+/** Elections: a lock whose value names the leader. */
+
+import { type CallOptions, checkObject, type Data } from "../arguments";
+import { PermissionDeniedError, PinionError, TooLargeError, WatchLostError } from "../errors";
+import { warnOfUnknown } from "../options";
+import { plans as txn } from "../snapshots";
+import type { Deadline } from "../transport/deadline";
+import type { WatchEvent } from "../watch";
+import type { Lock, LockOptions } from "./lock";
+import { type Locks, toName } from "./locks";
+import { isTransient, pause } from "./patience";
+
+/** A fence record has this before the lock's name. Its value is the format 1 and the number. */
+const FENCE_RECORDS = Buffer.from("\xff\xff\xffpinion/lease/k\0\0\0\0\0\0\0\0", "latin1");
+const FENCE_RECORD_BYTES = 9;
+const FENCE_FORMAT = 1;
+
+/** The leader's present value, and the fencing number of its campaign. */
+export interface Leader {
+  readonly value: Buffer;
+  readonly fence: bigint;
+}
+
+/** An election as one candidate or observer sees it. */
+export class Election {
+  readonly #locks: Locks;
+  readonly #name: Buffer;
+
+  /** @internal */
+  constructor(locks: Locks, name: Data) {
+    this.#locks = locks;
+    this.#name = toName(name);
+  }
+
+  /**
+   * Waits until this candidate leads, as `Client.lock` does. The leader changes its value with the
+   * lock's `proclaim`, and resigns with its `release`.
+   */
+  campaign(value: Data, options: LockOptions = {}): Promise<Lock> {
+    warnOfUnknown("Election.campaign", options);
+    return this.#locks.acquire(this.#name, value, options);
+  }
+
+  /** Returns the present leader, or null. */
+  async leader(options?: CallOptions): Promise<Leader | null> {
+    warnOfUnknown("Election.leader", options);
+    return (await this.#read(0n, this.#locks.context.deadline(options))).leader;
+  }
+
+  /**
+   * Yields the present leader or null, and then each change. After the first it outlasts times in
+   * which the cluster is away, and may skip the leaders of such a time. `signal` makes it throw.
+   */
+  async *observe(options: CallOptions = {}): AsyncGenerator<Leader | null, void, undefined> {
+    warnOfUnknown("Election.observe", options);
+    const { signal, timeoutMs } = checkObject("the options", options);
+    let known: Leader | null | undefined;
+    for (;;) {
+      try {
+        for await (const leader of this.#follow({ signal, timeoutMs })) {
+          if (known !== undefined && isSame(leader, known)) continue;
+          known = leader;
+          yield leader && { value: Buffer.from(leader.value), fence: leader.fence };
+        }
+      } catch (error) {
+        if (known === undefined || !mayPass(error)) throw error;
+      }
+      await pause(this.#locks.context.dispatcher, signal);
+    }
+  }
+
+  /** Yields the present leader, and the leader after each change of the key. */
+  async *#follow(options: CallOptions): AsyncGenerator<Leader | null, void, undefined> {
+    const { context, watches } = this.#locks;
+    const present = await this.#read(0n, context.deadline(options));
+    let { leader } = present;
+    yield leader;
+    const resumed = { ...options, after: present.readTs };
+    for await (const events of await watches.transactional({ key: this.#name }, resumed)) {
+      for (const event of events) {
+        leader = await this.#leaderAfter(event, leader, options);
+        yield leader;
+      }
+    }
+  }
+
+  async #leaderAfter(
+    event: WatchEvent,
+    earlier: Leader | null,
+    options: CallOptions,
+  ): Promise<Leader | null> {
+    if (event.type !== "put") return null;
+    if (!earlier) return { value: event.value, fence: event.commitTs };
+    // A put of a key that is present may be a proclamation.
+    return (await this.#read(event.commitTs, this.#locks.context.deadline(options))).leader;
+  }
+
+  /** Reads the leader at a timestamp, or with 0 the present one. */
+  async #read(at: bigint, deadline: Deadline): Promise<{ leader: Leader | null; readTs: bigint }> {
+    const { context } = this.#locks;
+    const name = this.#name;
+    const request = { keys: [name, Buffer.concat([FENCE_RECORDS, name])], readTs: at };
+    const { found, readTs } = await context
+      .call(txn.getVersioned, request, deadline)
+      .catch((error: unknown) => {
+        // A store of release 0.2.0 shows a user no record, and a long name can have none.
+        const isRefused = error instanceof PermissionDeniedError || error instanceof TooLargeError;
+        if (!isRefused) throw error;
+        return context.call(txn.getVersioned, { keys: [name], readTs: at }, deadline);
+      });
+    const [{ value, version }] = found;
+    if (value === null) return { leader: null, readTs };
+    const record = found.at(1);
+    const bytes = record && record.version >= version ? record.value : null;
+    const hasFence = bytes?.length === FENCE_RECORD_BYTES && bytes[0] === FENCE_FORMAT;
+    return { leader: { value, fence: hasFence ? bytes.readBigUInt64LE(1) : version }, readTs };
+  }
+}
+
+function isSame(left: Leader | null, right: Leader | null): boolean {
+  if (!left || !right) return left === right;
+  return left.fence === right.fence && left.value.equals(right.value);
+}
+
+function mayPass(error: unknown): boolean {
+  const isTooOld = error instanceof PinionError && error.kind === "tooOld";
+  return isTransient(error) || isTooOld || error instanceof WatchLostError;
+}
