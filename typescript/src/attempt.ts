@@ -11,7 +11,7 @@ import * as codec from "./generated/codec";
 import { askOutcome, transactionName } from "./question";
 import type { Page, PageRequest } from "./range";
 import { checkFound } from "./snapshots";
-import { type Answer, Call, call, type Plan, plan, type Success } from "./transport/call";
+import { type Answer, Call, call, firstKey, type Plan, plan, type Success } from "./transport/call";
 import { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
 import { MUTATION_OVERHEAD_BYTES } from "./transport/holding";
@@ -202,7 +202,7 @@ export class Attempt {
   ): Promise<Value> {
     const { dispatcher, hosted } = this;
     const isPlainRead = PLAIN_READS.has(plan);
-    hosted.begin();
+    hosted.begin(firstKey(params) ?? this.changedKey);
     this.sendWrites();
     try {
       const value = await call(dispatcher, hosted.lane, plan, params, hosted.deadline);

@@ -16,6 +16,8 @@ import type { Init } from "./wire/writer";
 const WAIT_MS_MAX = 1000;
 /** Polls are repeated without end, so each may as well have time for some pauses. */
 const POLL_MS_MIN = 500;
+/** A watch is active for so many polls after a change. The first often returns at once, empty. */
+const ACTIVE_POLLS = 3;
 
 const NEXT = plan(codec.watchNext, "read", (answer) => answer);
 const LOST =
@@ -59,9 +61,12 @@ interface Loop {
   stopPoll?: (error: PinionError) => void;
 }
 
-/** @internal A client's watches. If they outnumber its polls in flight, each waits less. */
+/**
+ * @internal A client's watches. If they outnumber its polls in flight, each waits less, and those
+ * that are new or have just had changes get places of their own.
+ */
 export class Watches {
-  private pollCount = 0;
+  private readonly pollCounts = { polls: 0, activePolls: 0 };
 
   constructor(readonly context: Context) {}
 
@@ -89,11 +94,14 @@ export class Watches {
   async poll(
     request: Request,
     deadline: Deadline,
+    isActive: boolean,
     onStart?: (stop: (error: PinionError) => void) => void,
   ): Promise<Batch> {
     const { dispatcher } = this.context;
-    const lane = dispatcher.lanes.polls;
-    const share = Math.min(lane.callsInFlightMax / ++this.pollCount, 1);
+    const passes = isActive && this.isFull("polls") && !this.isFull("activePolls");
+    const name = passes ? "activePolls" : "polls";
+    const lane = dispatcher.lanes[name];
+    const share = Math.min(lane.callsInFlightMax / ++this.pollCounts[name], 1);
     const waitMs = Math.ceil(Math.min(deadline.leftMs() / 2, WAIT_MS_MAX) * share);
     try {
       const answer = await new Promise<Success<codec.WatchNextAnswer>>((resolve, reject) => {
@@ -108,13 +116,17 @@ export class Watches {
       if (!(error instanceof PinionError && error.kind === "tooOld")) throw error;
       throw Object.assign(new WatchLostError(error.message), { kind: error.kind });
     } finally {
-      this.pollCount--;
+      this.pollCounts[name]--;
     }
+  }
+
+  private isFull(name: "polls" | "activePolls"): boolean {
+    return this.pollCounts[name] >= this.context.dispatcher.lanes[name].callsInFlightMax;
   }
 
   private async begin(request: Request, deadline: Deadline): Promise<Watch> {
     const { keys, start, end } = request;
-    const first = await this.poll({ ...request, waitMs: 1 }, deadline);
+    const first = await this.poll({ ...request, waitMs: 1 }, deadline, true);
     const mark = request.which === "afterTs" ? request.afterTs : first.mark;
     const unread = request.which === "afterTs" ? first : undefined;
     return new Watch(this, { keys, start, end }, deadline.signal, first.position, mark, unread);
@@ -137,6 +149,8 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
   #unread: Batch | undefined;
   /** The loop whose poll is pending. */
   #polling: Loop | undefined;
+  /** The polls since its beginning or its latest change. */
+  #quietPollCount = 0;
   #isClosed = false;
 
   /** @internal */
@@ -203,7 +217,9 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
     const deadline = new Deadline(Math.max(watches.context.timeoutMs, POLL_MS_MIN), this.#signal);
     this.#polling = loop;
     try {
-      const batch = await watches.poll(request, deadline, (stop) => (loop.stopPoll = stop));
+      const isActive = this.#quietPollCount++ < ACTIVE_POLLS;
+      const batch = await watches.poll(request, deadline, isActive, (it) => (loop.stopPoll = it));
+      if (batch.events.length > 0) this.#quietPollCount = 0;
       return loop.isLeft ? [] : this.#accept(batch);
     } catch (error) {
       const mayPass = error instanceof TimedOutError || (error as PinionError).retryable;

@@ -32,12 +32,16 @@ export class Store {
   address = "127.0.0.1:0";
   private child: ChildProcess | undefined;
 
+  /** With `founder`, it joins that store's cluster. */
+  constructor(private readonly founder?: Store) {}
+
   /** After `kill`, this starts it with the same data and address. */
   async start(initFlags = ""): Promise<void> {
     const isNew = !existsSync(join(this.home, "data"));
-    if (isNew) await this.command(`init --data-dir data ${initFlags}`.trim());
+    if (isNew && !this.founder) await this.command(`init --data-dir data ${initFlags}`.trim());
     const flags = `--listen ${this.address} --status 127.0.0.1:0 --cores 1 --cpus none --memory 1G`;
     const words = ["server", "--data-dir", "data", ...flags.split(" ")];
+    if (this.founder) words.push("--join", this.founder.address);
     const child = spawn(program(), words, { cwd: this.home, stdio: ["ignore", "pipe", "ignore"] });
     this.child = child;
     process.prependListener("exit", () => child.kill("SIGKILL"));

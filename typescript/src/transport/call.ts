@@ -15,7 +15,7 @@ import { type Deadline, now } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import * as failures from "./failures";
 import type { Effect } from "./failures";
-import type { Lane, Queued } from "./lane";
+import type { Lane, Occupant, Queued } from "./lane";
 import { UNSENT } from "./limit";
 import type { Waiter } from "./schedule";
 
@@ -53,6 +53,16 @@ interface Timed {
   header?: { timeoutMs?: number };
 }
 
+/** The fields in which requests have their keys. */
+interface Keyed {
+  key?: Occupant["key"];
+  start?: Occupant["key"];
+  keys?: readonly Occupant["key"][];
+  pairs?: readonly Keyed[];
+  operations?: readonly Keyed[];
+  mutations?: readonly Keyed[];
+}
+
 export class Call<Params extends object, Results extends Answer, Value>
   implements Waiter, Queued, Asker, Origin
 {
@@ -69,10 +79,11 @@ export class Call<Params extends object, Results extends Answer, Value>
   private sentAt = 0;
   private tryMs = 0;
   private refusal: PinionError | undefined = undefined;
+  private heir: Abandoned | undefined = undefined;
 
   constructor(
     private readonly dispatcher: Dispatcher,
-    private readonly lane: Lane,
+    readonly lane: Lane,
     private readonly plan: Plan<Params, Results, Value>,
     private readonly params: Params,
     readonly deadline: Deadline,
@@ -82,6 +93,14 @@ export class Call<Params extends object, Results extends Answer, Value>
 
   get keepsQuestion(): boolean {
     return false;
+  }
+
+  get key(): Occupant["key"] {
+    return firstKey(this.params);
+  }
+
+  get pendingSince(): number | undefined {
+    return this.connection ? this.sentAt : this.heir?.pendingSince;
   }
 
   /** A try gets at most `tryMs` from when it is sent. */
@@ -160,7 +179,8 @@ export class Call<Params extends object, Results extends Answer, Value>
     }
     // Only a poll waits long at the store without doing any work.
     const mayCancel = plan.method.interfaceName === "Watch";
-    connection.abandon(this.question, new Abandoned(dispatcher, lane, this.bytes), mayCancel);
+    this.heir = new Abandoned(dispatcher, lane, this.bytes, this.key, this.sentAt);
+    connection.abandon(this.question, this.heir, mayCancel);
     connection.removeUser();
     this.connection = undefined;
     this.fail(failures.unanswered(error, plan.effect));
@@ -244,6 +264,20 @@ export function plan<Params, Results, Value>(
   return { method, effect, convert, isOneTry };
 }
 
+/** Returns the first key of a request, if it has one. */
+export function firstKey(params: object): Occupant["key"] {
+  const { key, start, keys, pairs, operations, mutations }: Keyed = params;
+  // The `keys` of a watch are no list, but a watch has a `start`.
+  return key ?? start ?? keys?.[0] ?? (pairs ?? operations ?? mutations)?.[0]?.key;
+}
+
+/** Returns the calls of a lane that are in flight on a connection. */
+export function occupantsOf(connection: Connection, lane: Lane): Occupant[] {
+  return connection.askers.flatMap((asker) =>
+    (asker instanceof Call || asker instanceof Abandoned) && asker.lane === lane ? asker : [],
+  );
+}
+
 /** Says why a call was not sent by its deadline. */
 export function unsentError(dispatcher: Dispatcher, lane: Lane): PinionError {
   const unreachable = lane.pin?.connection ? undefined : dispatcher.stores.failure();
@@ -257,16 +291,19 @@ export function refusedCapability(connection: Connection, exception: Exception):
 }
 
 /** Stands in for a call whose caller has gone. It counts as in flight until its answer comes. */
-class Abandoned implements Asker {
+class Abandoned implements Asker, Occupant {
   readonly keepsQuestion = false;
 
   constructor(
     private readonly dispatcher: Dispatcher,
-    private readonly lane: Lane,
+    readonly lane: Lane,
     private readonly bytes: number,
+    readonly key: Occupant["key"],
+    public pendingSince: number | undefined,
   ) {}
 
   onResults(): void {
+    this.pendingSince = undefined;
     this.dispatcher.vacate(this.lane, this.bytes);
   }
 

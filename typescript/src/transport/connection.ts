@@ -50,6 +50,8 @@ export class Connection implements rpc.Receiver {
   readonly name: string;
   /** The store's capabilities by the names of their interfaces, or why they were refused. */
   readonly capabilities = new Map<string, Target | Exception>();
+  /** By the ids of their unanswered questions. */
+  readonly askers: (Asker | undefined)[] = [];
   readonly holdings = new Holdings(() => this.owner.wake());
   /** Why the connection has ended. */
   end: Exception | undefined;
@@ -58,15 +60,14 @@ export class Connection implements rpc.Receiver {
   /** Whether TCP and TLS have connected. */
   isReady = false;
   isEstablished = false;
+  unansweredCount = 0;
 
   private readonly socket: Socket;
   private readonly writer = new Writer();
   private readonly frames = new Frames((message) => rpc.readMessage(message, this));
-  private readonly askers: (Asker | undefined)[] = [];
   private readonly freeQuestions: number[] = [];
   private readonly ticker: Timer;
   private heartbeat: Timer | undefined;
-  private unansweredCount = 0;
   private pingCount = 0;
   /** The calls whose callers still wait, and the open transactions. */
   private userCount = 0;

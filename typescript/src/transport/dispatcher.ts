@@ -4,10 +4,13 @@
  */
 
 import { type PinionError, TimedOutError, UnavailableError } from "../errors";
+import { Bypass } from "./bypass";
+import { occupantsOf } from "./call";
 import type { Credentials } from "./credentials";
 import { type Deadline, now } from "./deadline";
-import { Lane, type Queued } from "./lane";
+import { Lane, type Occupant, type Queued } from "./lane";
 import { RecentLimit, UNSENT } from "./limit";
+import { Nesting } from "./nesting";
 import { Pace } from "./pace";
 import { Places } from "./places";
 import { Schedule, type Waiter } from "./schedule";
@@ -19,9 +22,14 @@ const CALLS_MAX = 512;
 const ATOMIC_WRITES_MAX = 256;
 const TRANSACTIONS_MAX = 256;
 const POLLS_MAX = 256;
+const ACTIVE_POLLS_MAX = 64;
 const QUESTIONS_MAX = 128;
 const RENEWALS_MAX = 32;
 const LINES_MAX = 128;
+/** All lanes together may have so many calls on a connection, which leaves room for a bypass. */
+const SHARED_CALLS_MAX = 784;
+/** A lane has so many places whatever the others take. */
+const OWN_CALLS_MIN = 16;
 
 export class Dispatcher implements StoresOwner {
   readonly schedule = new Schedule();
@@ -32,15 +40,19 @@ export class Dispatcher implements StoresOwner {
     atomicWrites: new Lane(ATOMIC_WRITES_MAX, undefined, new Pace()),
     transactions: new Lane(TRANSACTIONS_MAX, undefined, new Pace()),
     polls: new Lane(POLLS_MAX),
+    activePolls: new Lane(ACTIVE_POLLS_MAX),
     questions: new Lane(QUESTIONS_MAX),
     renewals: new Lane(RENEWALS_MAX),
     lines: new Lane(LINES_MAX),
   };
   readonly places = new Places(this.lanes.transactions, () => this.wake());
+  readonly nesting = new Nesting(this.lanes.transactions, () => this.wake());
 
   /** The lanes in which calls may be waiting. */
   private readonly active = new Set<Lane>();
   private isAwake = false;
+  /** Whether a lane waits for a place that another lane has. */
+  private isCrowded = false;
 
   constructor(
     addresses: string | readonly string[],
@@ -49,6 +61,14 @@ export class Dispatcher implements StoresOwner {
     timeoutMs: number,
   ) {
     this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs);
+    const wake = (): void => this.wake();
+    const { calls, atomicWrites, transactions, polls, questions } = this.lanes;
+    for (const lane of [calls, atomicWrites, polls, questions]) {
+      const list = (): Occupant[] =>
+        [...this.stores.connections].flatMap((connection) => occupantsOf(connection, lane));
+      lane.bypass = new Bypass(lane, list, wake);
+    }
+    transactions.bypass = new Bypass(transactions, () => [...this.nesting.open], wake);
   }
 
   enqueue(lane: Lane, call: Queued): void {
@@ -66,7 +86,7 @@ export class Dispatcher implements StoresOwner {
   /** Tells the dispatcher that a call of the lane is in flight no more. */
   vacate(lane: Lane, bytes: number): void {
     lane.vacate(bytes);
-    if (lane.first) this.wake();
+    if (lane.first || this.isCrowded) this.wake();
   }
 
   /** Pauses before the next try. Returns false if there is no time for one. */
@@ -113,6 +133,7 @@ export class Dispatcher implements StoresOwner {
       this.wake();
       return;
     }
+    this.isCrowded = false;
     const served: Lane[] = [];
     for (const lane of this.active) {
       const { first } = lane;
@@ -137,10 +158,22 @@ export class Dispatcher implements StoresOwner {
     }
     for (let call = lane.first; call && lane.hasRoom; call = lane.first) {
       if (connection.isCongested) return;
+      if (connection.unansweredCount >= SHARED_CALLS_MAX && !hasOwnPlace(lane)) {
+        this.isCrowded = true;
+        break;
+      }
       const passes = time >= call.deadline.end || lane.passes(call, time);
       lane.remove(call);
       if (passes) call.send(connection, time);
       else call.stop(this.limit.unsentError() ?? new TimedOutError(UNSENT));
     }
+    if (!lane.first) return;
+    lane.bypass?.send(connection, time);
+    if (lane === this.lanes.transactions) this.nesting.send(connection, time);
   }
+}
+
+/** The calls of a transaction that has begun never wait for other lanes. */
+function hasOwnPlace(lane: Lane): boolean {
+  return lane.pin !== undefined || lane.callsInFlight < OWN_CALLS_MIN;
 }

@@ -10,11 +10,11 @@ import { transactionRollback, txnBegin, type TxnBeginRequest } from "../generate
 import type { Init } from "../wire/writer";
 import { GRACE_MS, refusedCapability, unsentError } from "./call";
 import type { Asker, Connection } from "./connection";
-import type { Deadline } from "./deadline";
+import { type Deadline, now } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import { isShed } from "./failures";
 import { SMALL_BYTES_MAX } from "./holding";
-import { Lane, type Pin, type Queued } from "./lane";
+import { Lane, type Occupant, type Pin, type Queued } from "./lane";
 import type { Welcome } from "./places";
 import type { Waiter } from "./schedule";
 
@@ -36,6 +36,13 @@ export class Hosted implements Waiter, Queued, Asker {
   heapIndex = -1;
   previous: Queued | undefined = undefined;
   next: Queued | undefined = undefined;
+  /** The key of its latest call that has one. */
+  key: Occupant["key"] = undefined;
+  /** When it has joined the line, has got its place, and has got its latest answer. */
+  queuedAt = 0;
+  begunAt = 0;
+  answeredAt = 0;
+  private calledAt = 0;
   private readonly pin: Pin = {};
   /** The lane of all the transaction's calls. */
   readonly lane = new Lane(CALLS_MAX, this.pin);
@@ -58,10 +65,19 @@ export class Hosted implements Waiter, Queued, Asker {
     return this.state === "begun" && this.pin.connection?.end === undefined && !this.lane.failure;
   }
 
-  /** Begins the transaction, unless that was done. */
-  begin(): void {
+  get pendingSince(): number | undefined {
+    const { lane } = this;
+    if (this.state !== "begun" || (lane.callsInFlight === 0 && !lane.first)) return undefined;
+    return Math.max(this.begunAt, this.calledAt, this.answeredAt);
+  }
+
+  /** Notes a call, and begins the transaction unless that was done. */
+  begin(key: Occupant["key"]): void {
+    this.key = key ?? this.key;
+    this.calledAt = now();
     if (this.state !== "new") return;
     this.state = "begun";
+    this.queuedAt = this.calledAt;
     const { dispatcher } = this;
     // The transaction's calls get their own grace first.
     if (dispatcher.schedule.add(this, this.deadline.end + 2 * GRACE_MS)) {
@@ -94,6 +110,7 @@ export class Hosted implements Waiter, Queued, Asker {
 
   /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
   noteEnd(isPlainRead: boolean, error?: unknown): void {
+    this.answeredAt = now();
     if (this.welcome) return;
     const { deadline, timeoutMs } = this;
     if (error instanceof PinionError && deadline.isFirstTry && isShed(error, timeoutMs)) {
@@ -128,6 +145,8 @@ export class Hosted implements Waiter, Queued, Asker {
     connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
     connection.addTransaction();
     this.dispatcher.lanes.transactions.occupy(0);
+    this.dispatcher.nesting.open.add(this);
+    this.begunAt = time;
     // The connection was not known when the first writes were queued.
     this.reserve(0);
     this.dispatcher.activate(this.lane);
@@ -164,6 +183,7 @@ export class Hosted implements Waiter, Queued, Asker {
     if (this.isAnswered) this.finish();
     this.endTry();
     connection.removeTransaction();
+    dispatcher.nesting.noteEnd(this);
     dispatcher.places.note(this.welcome ?? "late");
     dispatcher.vacate(dispatcher.lanes.transactions, 0);
   }

@@ -1,13 +1,22 @@
 import type { PinionError } from "../errors";
 import type { Target } from "../wire/rpc";
+import type { Bypass } from "./bypass";
 import type { Connection } from "./connection";
 import type { Deadline } from "./deadline";
 import type { Pace } from "./pace";
 
 const BYTES_IN_FLIGHT_MAX = 16 << 20;
 
+/** What can take a place of a lane. */
+export interface Occupant {
+  /** The first key that it is about. */
+  readonly key: string | Uint8Array | undefined;
+  /** Since when it waits for an answer, if it does. */
+  readonly pendingSince: number | undefined;
+}
+
 /** What waits in a lane. */
-export interface Queued {
+export interface Queued extends Occupant {
   /** These two belong to the lane. */
   previous: Queued | undefined;
   next: Queued | undefined;
@@ -30,13 +39,14 @@ export interface Pin {
  */
 export class Lane {
   first: Queued | undefined;
+  last: Queued | undefined;
+  bypass: Bypass | undefined;
   /** Once this is set, no call of the lane is sent. */
   failure: PinionError | undefined;
   /** No call is sent while the writes of the lane's transaction wait for room. */
   isPaused = false;
   callsInFlight = 0;
   private bytesInFlight = 0;
-  private last: Queued | undefined;
 
   /** The calls of a lane with a pin are never retried. With a pace, late calls give way. */
   constructor(
@@ -48,6 +58,17 @@ export class Lane {
   get hasRoom(): boolean {
     if (this.isPaused) return false;
     return this.callsInFlight < this.callsInFlightMax && this.bytesInFlight < BYTES_IN_FLIGHT_MAX;
+  }
+
+  /** Returns whether the lane has room if its bounds are larger by this share. */
+  hasSpareRoom(share: number): boolean {
+    if (this.bytesInFlight >= BYTES_IN_FLIGHT_MAX * (1 + share)) return false;
+    return this.callsInFlight < this.callsInFlightMax * (1 + share);
+  }
+
+  /** Returns whether the call waits in the lane. */
+  has(call: Queued): boolean {
+    return call.previous !== undefined || this.first === call;
   }
 
   /** Returns whether the first call should take its turn. */
@@ -62,6 +83,7 @@ export class Lane {
     if (this.last) this.last.next = call;
     else this.first = call;
     this.last = call;
+    this.bypass?.note(call);
   }
 
   /** Does nothing if the call does not wait in the lane. */
