@@ -28,6 +28,8 @@ const (
 	rawService service = iota
 	txnService
 	watchService
+	// Each call asks for this one.
+	adminService
 )
 
 var serviceMethods = [...]wire.Method{
@@ -139,6 +141,9 @@ func (l *link) isUsable() bool {
 
 // callService sends a request once.
 func (l *link) callService(b *budget, r *request) *Error {
+	if r.service == adminService {
+		return l.callAdmin(b, r)
+	}
 	if refusal := l.refusals[r.service]; refusal != nil {
 		return refusal
 	}

@@ -136,16 +136,16 @@ func (c *Client) TTL(ctx context.Context, key string) (left time.Duration, found
 // Scan iterates over the raw keys of a range. Each page has its own snapshot. It takes [WithLimit],
 // [WithReverse] and [WithKeysOnly].
 func (c *Client) Scan(ctx context.Context, keys Range, opts ...Option) *Iterator {
-	return newIterator(keys, opts, func(q pageQuery) ([]KeyValue, string, error) {
+	return newIterator(keys, opts, func(q pageQuery) ([]scanned, string, error) {
 		params := &generated.RawScanRequest{
 			Start: q.Start, End: q.End, Limit: q.limit, Reverse: q.reverse, KeysOnly: q.keysOnly,
 			Family: c.family,
 		}
 		var results generated.RawScanAnswer
 		err := c.raw(ctx, generated.MethodRawScan, reads, params, &params.TimeoutMs, &results)
-		pairs := make([]KeyValue, len(results.Page.Pairs))
+		pairs := make([]scanned, len(results.Page.Pairs))
 		for i, pair := range results.Page.Pairs {
-			pairs[i] = KeyValue(pair)
+			pairs[i].KeyValue = KeyValue(pair)
 		}
 		return pairs, results.Page.ResumeKey, err
 	})

@@ -25,9 +25,14 @@ type Iterator struct {
 	query   pageQuery
 	left    int
 	isLast  bool
-	page    []KeyValue
-	current KeyValue
+	page    []scanned
+	current scanned
 	err     error
+}
+
+type scanned struct {
+	KeyValue
+	version Timestamp
 }
 
 type pageQuery struct {
@@ -37,7 +42,7 @@ type pageQuery struct {
 }
 
 // A pageReader returns a page, and the key at which the range goes on, which is empty at its end.
-type pageReader func(pageQuery) (pairs []KeyValue, resumeKey string, err error)
+type pageReader func(pageQuery) (pairs []scanned, resumeKey string, err error)
 
 func newIterator(keys Range, opts []Option, read pageReader) *Iterator {
 	o, err := parseOptions("Scan", scanOptions, opts)
@@ -53,7 +58,7 @@ func newIterator(keys Range, opts []Option, read pageReader) *Iterator {
 
 // Next moves to the next pair. It returns false at the end, and after an error.
 func (it *Iterator) Next() bool {
-	it.current = KeyValue{}
+	it.current = scanned{}
 	for it.err == nil && it.left > 0 {
 		if len(it.page) > 0 {
 			it.current, it.page = it.page[0], it.page[1:]
@@ -74,6 +79,10 @@ func (it *Iterator) Key() string { return it.current.Key }
 
 // Value returns the value of the current pair, which the caller may keep.
 func (it *Iterator) Value() []byte { return it.current.Value }
+
+// Version returns the version of the current transactional key, as in [Versioned]. It is 0 for a
+// raw key.
+func (it *Iterator) Version() Timestamp { return it.current.version }
 
 // Err returns the error that has ended the iteration, or nil.
 func (it *Iterator) Err() error { return it.err }

@@ -49,21 +49,25 @@ func (s *Snapshot) Get(ctx context.Context, key string) ([]byte, error) {
 // BatchGet returns the values of keys in their order, with one round trip for 256 keys.
 func (s *Snapshot) BatchGet(ctx context.Context, keys ...string) ([][]byte, error) {
 	b := newBudget(ctx, s.client.timeout)
-	return getInParts(keys, func(part []string) (found []generated.TxnFound, err *Error) {
+	return getInParts(keys, valueOf, s.getter(&b))
+}
+
+func (s *Snapshot) getter(b *budget) partGetter {
+	return func(part []string) (found []generated.TxnFound, err *Error) {
 		err = s.read(func(at uint64, ageMaxMs uint32) (uint64, *Error) {
 			params := &generated.TxnGetRequest{Keys: part, ReadTs: at, AgeMaxMs: ageMaxMs}
 			params.FromReplica = s.options.has(replicasOption)
-			results, err := s.client.readVersions(&b, s.client.admission.plain, params)
+			results, err := s.client.readVersions(b, s.client.admission.plain, params)
 			found = results.Results
 			return results.ReadTs, err
 		})
 		return found, err
-	})
+	}
 }
 
 // Scan iterates over a range. It takes [WithLimit], [WithReverse] and [WithKeysOnly].
 func (s *Snapshot) Scan(ctx context.Context, keys Range, opts ...Option) *Iterator {
-	return newIterator(keys, opts, func(q pageQuery) ([]KeyValue, string, error) {
+	return newIterator(keys, opts, func(q pageQuery) ([]scanned, string, error) {
 		var results generated.TxnScanAnswer
 		err := s.read(func(at uint64, ageMaxMs uint32) (uint64, *Error) {
 			params := q.txnRequest()
@@ -180,11 +184,14 @@ func txnRequest(
 	return &request{txnService, effect, method, params, results, &(*header).TimeoutMs}
 }
 
+// A partGetter reads keys in one call.
+type partGetter func([]string) ([]generated.TxnFound, *Error)
+
 // getInParts reads keys in calls that the store's limits allow.
-func getInParts(
-	keys []string, get func([]string) ([]generated.TxnFound, *Error),
-) ([][]byte, error) {
-	values := make([][]byte, 0, len(keys))
+func getInParts[T any](
+	keys []string, convert func(*generated.TxnFound) T, get partGetter,
+) ([]T, error) {
+	values := make([]T, 0, len(keys))
 	for len(values) < len(keys) {
 		part := keys[len(values):clamp(len(values)+getKeysMax, 0, len(keys))]
 		found, err := get(part)
@@ -192,7 +199,7 @@ func getInParts(
 			return nil, err
 		}
 		for i := range found {
-			values = append(values, valueOf(&found[i]))
+			values = append(values, convert(&found[i]))
 		}
 	}
 	return values, nil
@@ -218,10 +225,10 @@ func (q pageQuery) txnRequest() *generated.TxnScanRequest {
 	}
 }
 
-func pairsOf(results *generated.TxnScanAnswer) []KeyValue {
-	pairs := make([]KeyValue, len(results.Page.Pairs))
+func pairsOf(results *generated.TxnScanAnswer) []scanned {
+	pairs := make([]scanned, len(results.Page.Pairs))
 	for i, pair := range results.Page.Pairs {
-		pairs[i] = KeyValue{pair.Key, pair.Value}
+		pairs[i] = scanned{KeyValue{pair.Key, pair.Value}, Timestamp(pair.CommitTs)}
 	}
 	return pairs
 }

@@ -83,19 +83,23 @@ func (tx *Txn) Lock(keys ...string) ([][]byte, error) {
 }
 
 func (tx *Txn) get(keys []string, locks bool) ([][]byte, error) {
-	return getInParts(keys, func(part []string) (found []generated.TxnFound, err *Error) {
+	return getInParts(keys, valueOf, tx.getter(locks))
+}
+
+func (tx *Txn) getter(locks bool) partGetter {
+	return func(part []string) (found []generated.TxnFound, err *Error) {
 		err = tx.read(func() (err *Error) {
 			found, err = tx.attemptState.get(part, locks)
 			return err
 		})
 		return found, err
-	})
+	}
 }
 
 // Scan iterates over a range, before the transaction ends. It takes [WithLimit], [WithReverse] and
 // [WithKeysOnly].
 func (tx *Txn) Scan(keys Range, opts ...Option) *Iterator {
-	return newIterator(keys, opts, func(q pageQuery) ([]KeyValue, string, error) {
+	return newIterator(keys, opts, func(q pageQuery) ([]scanned, string, error) {
 		var results generated.TxnScanAnswer
 		err := tx.read(func() *Error { return tx.scan(q.txnRequest(), &results) })
 		return pairsOf(&results), results.Page.ResumeKey, err.public()

@@ -7,11 +7,13 @@ import "pinion.invalid/pinion/internal/wire"
 
 var (
 	MethodPinionRaw           = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 0}
+	MethodPinionAdmin         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 1}
 	MethodPinionLimits        = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 4}
 	MethodPinionTxn           = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 5}
 	MethodPinionWatch         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 6}
 	MethodPinionLogin         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 7}
 	MethodPinionDescribe      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 11}
+	MethodAdminUsage          = wire.Method{Interface: 0xd1f844750b30a836, Number: 41}
 	MethodRawGet              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 0}
 	MethodRawPut              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 1}
 	MethodRawDelete           = wire.Method{Interface: 0xff6269c0561dc46c, Number: 2}
@@ -44,6 +46,8 @@ func All() []wire.Value {
 	return []wire.Value{
 		new(PinionRawParams),
 		new(PinionRawResults),
+		new(PinionAdminParams),
+		new(PinionAdminResults),
 		new(PinionLimitsParams),
 		new(PinionLimitsResults),
 		new(PinionTxnParams),
@@ -54,12 +58,16 @@ func All() []wire.Value {
 		new(PinionIdentity),
 		new(PinionDescribeParams),
 		new(PinionDescribeResults),
-		new(CommonEpoch),
+		new(AdminUsageRange),
+		new(AdminUsageRequest),
+		new(AdminRangeUsage),
 		new(CommonPeer),
-		new(CommonContext),
-		new(RawGetRequest),
+		new(CommonEpoch),
 		new(CommonRegion),
 		new(CommonError),
+		new(AdminUsageAnswer),
+		new(CommonContext),
+		new(RawGetRequest),
 		new(RawGetAnswer),
 		new(RawPutRequest),
 		new(RawDoneAnswer),
@@ -116,14 +124,6 @@ func All() []wire.Value {
 	}
 }
 
-type CommonFamily uint16
-
-const (
-	CommonFamilyDefault CommonFamily = 0
-	CommonFamilyLock    CommonFamily = 1
-	CommonFamilyWrite   CommonFamily = 2
-)
-
 type CommonPeerRole uint16
 
 const (
@@ -132,6 +132,14 @@ const (
 	CommonPeerRoleIncomingVoter CommonPeerRole = 2
 	CommonPeerRoleDemotingVoter CommonPeerRole = 3
 	CommonPeerRoleLeavingVoter  CommonPeerRole = 4
+)
+
+type CommonFamily uint16
+
+const (
+	CommonFamilyDefault CommonFamily = 0
+	CommonFamilyLock    CommonFamily = 1
+	CommonFamilyWrite   CommonFamily = 2
 )
 
 type CommonReadFrom uint16
@@ -178,6 +186,37 @@ func (x *PinionRawResults) fill(b *wire.Builder, at int) {
 func (x *PinionRawResults) Decode(s wire.Struct) {
 	*x = PinionRawResults{}
 	x.Raw = s.Capability(0)
+}
+
+type PinionAdminParams struct {
+}
+
+func (x *PinionAdminParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 0))
+}
+
+func (x *PinionAdminParams) fill(b *wire.Builder, at int) {
+}
+
+func (x *PinionAdminParams) Decode(s wire.Struct) {
+	*x = PinionAdminParams{}
+}
+
+type PinionAdminResults struct {
+	Admin wire.Capability
+}
+
+func (x *PinionAdminResults) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 1))
+}
+
+func (x *PinionAdminResults) fill(b *wire.Builder, at int) {
+	b.Capability(at, x.Admin)
+}
+
+func (x *PinionAdminResults) Decode(s wire.Struct) {
+	*x = PinionAdminResults{}
+	x.Admin = s.Capability(0)
 }
 
 type PinionLimitsParams struct {
@@ -392,24 +431,91 @@ func (x *PinionDescribeResults) Decode(s wire.Struct) {
 	*x = PinionDescribeResults{}
 }
 
-type CommonEpoch struct {
-	ConfVer uint64
-	Version uint64
+type AdminUsageRange struct {
+	Start string
+	End   string
 }
 
-func (x *CommonEpoch) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 2, 0))
+func (x *AdminUsageRange) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 2))
 }
 
-func (x *CommonEpoch) fill(b *wire.Builder, at int) {
-	b.Uint64(at, x.ConfVer)
-	b.Uint64(at+8, x.Version)
+func (x *AdminUsageRange) fill(b *wire.Builder, at int) {
+	b.Key(at, x.Start)
+	b.Key(at+8, x.End)
 }
 
-func (x *CommonEpoch) Decode(s wire.Struct) {
-	*x = CommonEpoch{}
-	x.ConfVer = s.Uint64(0)
-	x.Version = s.Uint64(8)
+func (x *AdminUsageRange) Decode(s wire.Struct) {
+	*x = AdminUsageRange{}
+	x.Start = s.Key(0)
+	x.End = s.Key(1)
+}
+
+type AdminUsageRequest struct {
+	Ranges           []AdminUsageRange
+	SampleBytes      uint64
+	WasteSampleBytes uint64
+}
+
+func (x *AdminUsageRequest) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 2, 1))
+}
+
+func (x *AdminUsageRequest) fill(b *wire.Builder, at int) {
+	for i, first := 0, b.Structs(at+16, len(x.Ranges), 0, 2); i < len(x.Ranges); i++ {
+		x.Ranges[i].fill(b, first+16*i)
+	}
+	b.Uint64(at, x.SampleBytes)
+	b.Uint64(at+8, x.WasteSampleBytes)
+}
+
+func (x *AdminUsageRequest) Decode(s wire.Struct) {
+	*x = AdminUsageRequest{}
+	if list := s.List(0, 2); list.Len > 0 {
+		x.Ranges = make([]AdminUsageRange, list.Len)
+		for i := range x.Ranges {
+			x.Ranges[i].Decode(list.At(i))
+		}
+	}
+	x.SampleBytes = s.Uint64(0)
+	x.WasteSampleBytes = s.Uint64(8)
+}
+
+type AdminRangeUsage struct {
+	Range              *AdminUsageRange
+	Bytes              uint64
+	Keys               uint64
+	TransactionalBytes uint64
+	IsComplete         bool
+	IsOfLeaders        bool
+}
+
+func (x *AdminRangeUsage) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 4, 1))
+}
+
+func (x *AdminRangeUsage) fill(b *wire.Builder, at int) {
+	if x.Range != nil {
+		x.Range.Encode(b, at+32)
+	}
+	b.Uint64(at, x.Bytes)
+	b.Uint64(at+8, x.Keys)
+	b.Uint64(at+16, x.TransactionalBytes)
+	b.Bool(at, 192, x.IsComplete)
+	b.Bool(at, 193, x.IsOfLeaders)
+}
+
+func (x *AdminRangeUsage) Decode(s wire.Struct) {
+	*x = AdminRangeUsage{}
+	if s.Has(0) {
+		x.Range = new(AdminUsageRange)
+		x.Range.Decode(s.Struct(0))
+	}
+	x.Bytes = s.Uint64(0)
+	x.Keys = s.Uint64(8)
+	x.TransactionalBytes = s.Uint64(16)
+	x.IsComplete = s.Bool(192)
+	x.IsOfLeaders = s.Bool(193)
 }
 
 type CommonPeer struct {
@@ -438,77 +544,24 @@ func (x *CommonPeer) Decode(s wire.Struct) {
 	x.Role = CommonPeerRole(s.Uint16(18))
 }
 
-type CommonContext struct {
-	RegionId uint64
-	Epoch    *CommonEpoch
-	Peer     *CommonPeer
-	Term     uint64
-	ReadFrom CommonReadFrom
-	AgeMaxMs uint32
+type CommonEpoch struct {
+	ConfVer uint64
+	Version uint64
 }
 
-func (x *CommonContext) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 3, 2))
+func (x *CommonEpoch) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 2, 0))
 }
 
-func (x *CommonContext) fill(b *wire.Builder, at int) {
-	b.Uint64(at, x.RegionId)
-	if x.Epoch != nil {
-		x.Epoch.Encode(b, at+24)
-	}
-	if x.Peer != nil {
-		x.Peer.Encode(b, at+32)
-	}
-	b.Uint64(at+8, x.Term)
-	b.Uint16(at+16, uint16(x.ReadFrom))
-	b.Uint32(at+20, x.AgeMaxMs)
+func (x *CommonEpoch) fill(b *wire.Builder, at int) {
+	b.Uint64(at, x.ConfVer)
+	b.Uint64(at+8, x.Version)
 }
 
-func (x *CommonContext) Decode(s wire.Struct) {
-	*x = CommonContext{}
-	x.RegionId = s.Uint64(0)
-	if s.Has(0) {
-		x.Epoch = new(CommonEpoch)
-		x.Epoch.Decode(s.Struct(0))
-	}
-	if s.Has(1) {
-		x.Peer = new(CommonPeer)
-		x.Peer.Decode(s.Struct(1))
-	}
-	x.Term = s.Uint64(8)
-	x.ReadFrom = CommonReadFrom(s.Uint16(16))
-	x.AgeMaxMs = s.Uint32(20)
-}
-
-type RawGetRequest struct {
-	Key       string
-	Family    CommonFamily
-	TimeoutMs uint32
-	Context   *CommonContext
-}
-
-func (x *RawGetRequest) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 1, 2))
-}
-
-func (x *RawGetRequest) fill(b *wire.Builder, at int) {
-	b.Key(at+8, x.Key)
-	b.Uint16(at, uint16(x.Family))
-	b.Uint32(at+4, x.TimeoutMs)
-	if x.Context != nil {
-		x.Context.Encode(b, at+16)
-	}
-}
-
-func (x *RawGetRequest) Decode(s wire.Struct) {
-	*x = RawGetRequest{}
-	x.Key = s.Key(0)
-	x.Family = CommonFamily(s.Uint16(0))
-	x.TimeoutMs = s.Uint32(4)
-	if s.Has(1) {
-		x.Context = new(CommonContext)
-		x.Context.Decode(s.Struct(1))
-	}
+func (x *CommonEpoch) Decode(s wire.Struct) {
+	*x = CommonEpoch{}
+	x.ConfVer = s.Uint64(0)
+	x.Version = s.Uint64(8)
 }
 
 type CommonRegion struct {
@@ -719,6 +772,158 @@ func (x *CommonError) Decode(s wire.Struct) {
 	case CommonErrorIsClusterNotMatch:
 		x.ClusterNotMatch.RequestedClusterId = s.Uint64(8)
 		x.ClusterNotMatch.ActualClusterId = s.Uint64(16)
+	}
+}
+
+type AdminUsageAnswer struct {
+	Which    uint16
+	Estimate AdminUsageAnswerEstimateGroup
+	Error    *CommonError
+}
+
+const (
+	AdminUsageAnswerIsEstimate = 0
+	AdminUsageAnswerIsError    = 1
+)
+
+type AdminUsageAnswerEstimateGroup struct {
+	Ranges         []AdminRangeUsage
+	Samples        []string
+	Missing        []AdminUsageRange
+	SilentStoreIds []uint64
+	OldStoreIds    []uint64
+}
+
+func (x *AdminUsageAnswer) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 1, 5))
+}
+
+func (x *AdminUsageAnswer) fill(b *wire.Builder, at int) {
+	b.Uint16(at, x.Which)
+	switch x.Which {
+	case AdminUsageAnswerIsEstimate:
+		for i, first := 0, b.Structs(at+8, len(x.Estimate.Ranges), 4, 1); i < len(x.Estimate.Ranges); i++ {
+			x.Estimate.Ranges[i].fill(b, first+40*i)
+		}
+		b.Keys(at+16, x.Estimate.Samples)
+		for i, first := 0, b.Structs(at+24, len(x.Estimate.Missing), 0, 2); i < len(x.Estimate.Missing); i++ {
+			x.Estimate.Missing[i].fill(b, first+16*i)
+		}
+		b.Uint64s(at+32, x.Estimate.SilentStoreIds)
+		b.Uint64s(at+40, x.Estimate.OldStoreIds)
+	case AdminUsageAnswerIsError:
+		if x.Error != nil {
+			x.Error.Encode(b, at+8)
+		}
+	}
+}
+
+func (x *AdminUsageAnswer) Decode(s wire.Struct) {
+	*x = AdminUsageAnswer{}
+	x.Which = s.Uint16(0)
+	switch x.Which {
+	case AdminUsageAnswerIsEstimate:
+		if list := s.List(0, 5); list.Len > 0 {
+			x.Estimate.Ranges = make([]AdminRangeUsage, list.Len)
+			for i := range x.Estimate.Ranges {
+				x.Estimate.Ranges[i].Decode(list.At(i))
+			}
+		}
+		x.Estimate.Samples = s.Keys(1)
+		if list := s.List(2, 2); list.Len > 0 {
+			x.Estimate.Missing = make([]AdminUsageRange, list.Len)
+			for i := range x.Estimate.Missing {
+				x.Estimate.Missing[i].Decode(list.At(i))
+			}
+		}
+		x.Estimate.SilentStoreIds = s.Uint64s(3)
+		x.Estimate.OldStoreIds = s.Uint64s(4)
+	case AdminUsageAnswerIsError:
+		x.Error = new(CommonError)
+		x.Error.Decode(s.Struct(0))
+	}
+}
+
+func (x *AdminUsageAnswer) Refusal() any {
+	if x.Which == AdminUsageAnswerIsError {
+		return x.Error
+	}
+	if x.Which >= 2 {
+		return wire.UnknownMember(x.Which)
+	}
+	return nil
+}
+
+type CommonContext struct {
+	RegionId uint64
+	Epoch    *CommonEpoch
+	Peer     *CommonPeer
+	Term     uint64
+	ReadFrom CommonReadFrom
+	AgeMaxMs uint32
+}
+
+func (x *CommonContext) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 3, 2))
+}
+
+func (x *CommonContext) fill(b *wire.Builder, at int) {
+	b.Uint64(at, x.RegionId)
+	if x.Epoch != nil {
+		x.Epoch.Encode(b, at+24)
+	}
+	if x.Peer != nil {
+		x.Peer.Encode(b, at+32)
+	}
+	b.Uint64(at+8, x.Term)
+	b.Uint16(at+16, uint16(x.ReadFrom))
+	b.Uint32(at+20, x.AgeMaxMs)
+}
+
+func (x *CommonContext) Decode(s wire.Struct) {
+	*x = CommonContext{}
+	x.RegionId = s.Uint64(0)
+	if s.Has(0) {
+		x.Epoch = new(CommonEpoch)
+		x.Epoch.Decode(s.Struct(0))
+	}
+	if s.Has(1) {
+		x.Peer = new(CommonPeer)
+		x.Peer.Decode(s.Struct(1))
+	}
+	x.Term = s.Uint64(8)
+	x.ReadFrom = CommonReadFrom(s.Uint16(16))
+	x.AgeMaxMs = s.Uint32(20)
+}
+
+type RawGetRequest struct {
+	Key       string
+	Family    CommonFamily
+	TimeoutMs uint32
+	Context   *CommonContext
+}
+
+func (x *RawGetRequest) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 1, 2))
+}
+
+func (x *RawGetRequest) fill(b *wire.Builder, at int) {
+	b.Key(at+8, x.Key)
+	b.Uint16(at, uint16(x.Family))
+	b.Uint32(at+4, x.TimeoutMs)
+	if x.Context != nil {
+		x.Context.Encode(b, at+16)
+	}
+}
+
+func (x *RawGetRequest) Decode(s wire.Struct) {
+	*x = RawGetRequest{}
+	x.Key = s.Key(0)
+	x.Family = CommonFamily(s.Uint16(0))
+	x.TimeoutMs = s.Uint32(4)
+	if s.Has(1) {
+		x.Context = new(CommonContext)
+		x.Context.Decode(s.Struct(1))
 	}
 }
 

@@ -13,11 +13,13 @@ pub(super) const BACK_END: BackEnd =
 
 const METHODS: &[&str] = &[
     "Pinion.raw",
+    "Pinion.admin",
     "Pinion.limits",
     "Pinion.txn",
     "Pinion.watch",
     "Pinion.login",
     "Pinion.describe",
+    "Admin.usage",
     "Raw.get",
     "Raw.put",
     "Raw.delete",
