@@ -52,6 +52,8 @@ from ._operations import (
     UnchangedSince,
 )
 from ._transaction import AsyncTransaction
+from ._usage import Usage
+from ._versions import Versioned
 from ._watch import AsyncWatch, Batch, Event
 
 __version__ = "0.5.0"
@@ -109,6 +111,8 @@ __all__ = [
     "UnavailableError",
     "UnchangedSince",
     "UndeterminedError",
+    "Usage",
+    "Versioned",
     "Watch",
     "WatchLostError",
 ]

@@ -53,11 +53,13 @@ from ._operations import (
 from ._past import timestamp_ago, to_snapshot
 from ._question import ask_outcome
 from ._renewals import Renewals
-from ._scan import scan_pages, to_bounds
+from ._scan import scan_pages, to_bounds, to_pairs
 from ._session import Session
 from ._stores import Stores
 from ._thread import Runner, call_soon, run_async
 from ._transaction import AsyncTransaction
+from ._usage import Usage, to_usage
+from ._versions import Versioned, to_versioned, to_versioned_pairs
 from ._waiter import Waiter
 from ._watch import AsyncWatch, Polls
 
@@ -291,7 +293,26 @@ class AsyncClient:
         async def read_page(request: Struct) -> Struct:
             return await self._raw("scan", request, Effect.READ, timeout)
 
-        return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+        bounds = to_bounds(start, end, prefix)
+        return scan_pages(read_page, bounds, limit, reverse, keys_only, to_pairs)
+
+    async def estimate(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        timeout: float | None = None,
+    ) -> Usage:
+        """Returns the approximate size of a range, for raw and transactional keys together.
+
+        The range is as in `scan`. This needs the right to read it, and no scan or quorum.
+        """
+        deadline = self._deadline(timeout)
+        if (bounds := to_bounds(start, end, prefix)) is None:
+            return Usage(0, 0, is_complete=True)
+        call = self._stores.call("admin", "usage", {"ranges": [bounds]}, Effect.READ, deadline)
+        return to_usage(await self._run(call, deadline))
 
     async def atomic_write(self, changes: Iterable[Change], *, timeout: float | None = None) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
@@ -323,6 +344,20 @@ class AsyncClient:
         answer = await self._call("txn", "get", request, Effect.READ, self._end(timeout))
         return [found.get("value") for found in answer["results"]]
 
+    async def txn_get_versioned(
+        self,
+        keys: Iterable[Data],
+        *,
+        at: int | None = None,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> list[Versioned]:
+        """Like `txn_get`, and also returns the version of each key."""
+        request = {"keys": to_keys(keys), **to_snapshot(at, age_max, from_replicas)}
+        answer = await self._call("txn", "get", request, Effect.READ, self._end(timeout))
+        return list(map(to_versioned, answer["results"]))
+
     def txn_scan(
         self,
         start: Data = b"",
@@ -338,15 +373,39 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> AsyncIterator[tuple[bytes, bytes]]:
         """Like `scan` for transactional keys. All pages have one snapshot, as in `txn_get`."""
-        snapshot = to_snapshot(at, age_max, from_replicas)
+        read_page = self._page_reader(to_snapshot(at, age_max, from_replicas), timeout)
+        bounds = to_bounds(start, end, prefix)
+        return scan_pages(read_page, bounds, limit, reverse, keys_only, to_pairs)
 
+    def txn_scan_versioned(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        at: int | None = None,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[bytes, bytes, int]]:
+        """Like `txn_scan`, and yields each key with its value and its version."""
+        read_page = self._page_reader(to_snapshot(at, age_max, from_replicas), timeout)
+        bounds = to_bounds(start, end, prefix)
+        return scan_pages(read_page, bounds, limit, reverse, keys_only, to_versioned_pairs)
+
+    def _page_reader(
+        self, snapshot: Struct, timeout: float | None
+    ) -> Callable[[Struct], Awaitable[Struct]]:
         async def read_page(request: Struct) -> Struct:
             request.update(snapshot)
             answer = await self._call("txn", "scan", request, Effect.READ, self._end(timeout))
             snapshot.update(readTs=answer["readTs"], ageMaxMs=0)
             return answer
 
-        return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+        return read_page
 
     async def timestamp(self, *, ago: float = 0, timeout: float | None = None) -> int:
         """Returns the timestamp of the transactional keys as they are, or were `ago` seconds ago.

@@ -61,7 +61,8 @@ class FirstTry:
         """Keeps the reads in flight from returning their values."""
         self._reservation.is_closed = True
 
-    async def get(self, keys: list[bytes]) -> list[bytes | None] | None:
+    async def find(self, keys: list[bytes]) -> list[Struct] | None:
+        """Returns a `Found` of txn.capnp for each key."""
         if self._reservation.is_closed:
             return None
         if not keys:
@@ -73,10 +74,10 @@ class FirstTry:
         # The store computes the other changes.
         if not all("put" in change or "delete" in change for change in own.values()):
             return None
-        if (values := await self._read([key for key in keys if key not in own])) is None:
+        if (results := await self._read([key for key in keys if key not in own])) is None:
             return None
-        others = iter(values)
-        return [own[key].get("put") if key in own else next(others) for key in keys]
+        others = iter(results)
+        return [_as_found(own[key]) if key in own else next(others) for key in keys]
 
     async def name(self) -> TransactionName | None:
         key = self._session.changed_key
@@ -150,7 +151,7 @@ class FirstTry:
                 return answer
         return await self._run(session.commit_reserved(request), session.deadline, _COMMIT)
 
-    async def _read(self, keys: list[bytes]) -> list[bytes | None] | None:
+    async def _read(self, keys: list[bytes]) -> list[Struct] | None:
         """Reads keys from the snapshot, which it takes if there is none."""
         reservation = self._reservation
         driver = self._drivers.current()
@@ -176,7 +177,8 @@ class FirstTry:
             return None
         if not (answer and reservation.accept(keys, answer)):
             return None
-        return [found.get("value") for found in answer["results"]]
+        results: list[Struct] = answer["results"]
+        return results
 
     async def _reserve(self, driver: Driver, request: Struct) -> Struct | None:
         """Makes the first read. At most a part of a loop's calls are such reads."""
@@ -225,3 +227,8 @@ class FirstTry:
         if header := request.get("header"):
             seconds = min(header["timeoutMs"] / 1000, GET_SECONDS_MAX)
             self._session.welcome = Welcome.of(error, seconds, self._session.deadline)
+
+
+def _as_found(change: Struct) -> Struct:
+    """Returns what a store would answer for a transaction's own put or delete."""
+    return {"value": change.get("put"), "commitTs": 0}

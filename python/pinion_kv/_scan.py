@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import TypeVar
 
 from ._answers import Struct
 from ._errors import InvalidArgumentError
 from ._operations import Data, to_bytes, to_whole
 
+T = TypeVar("T")
+
 # Pages double, so a caller who stops early fetches little in vain. The store bounds their bytes.
 _FIRST_PAGE_PAIRS = 1024
 _PAGE_PAIRS_MAX = 8192
+
+
+def to_pairs(page: Struct) -> list[tuple[bytes, bytes]]:
+    return [(pair.get("key", b""), pair.get("value", b"")) for pair in page.get("pairs", [])]
 
 
 async def scan_pages(
@@ -20,7 +27,8 @@ async def scan_pages(
     limit: int | None,
     reverse: bool,
     keys_only: bool,
-) -> AsyncIterator[tuple[bytes, bytes]]:
+    convert: Callable[[Struct], list[T]],
+) -> AsyncIterator[T]:
     """Yields the pairs within `bounds`, and reads a page only when it is needed."""
     left = sys.maxsize if limit is None else to_whole(limit)
     if left < 0:
@@ -29,9 +37,9 @@ async def scan_pages(
     while bounds and left > 0:
         options = {"limit": min(left, page_pairs), "reverse": reverse, "keysOnly": keys_only}
         page = (await read_page({**bounds, **options}))["page"]
-        for pair in page.get("pairs", []):
+        for pair in convert(page):
             left -= 1
-            yield pair.get("key", b""), pair.get("value", b"")
+            yield pair
         if not page.get("resumeKey"):
             return
         bounds["end" if reverse else "start"] = page["resumeKey"]

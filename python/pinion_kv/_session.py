@@ -107,13 +107,17 @@ class Session:
         return answer
 
     async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
-        values: list[bytes | None] = []
+        return [found.get("value") for found in await self.find(keys, method)]
+
+    async def find(self, keys: list[bytes], method: str = "get") -> list[Struct]:
+        """Returns a `Found` of txn.capnp for each key."""
+        results: list[Struct] = []
         locked = keys if method == "lock" or self.is_pessimistic else []
         with await self._turn([{"key": key} for key in locked]):
             for first in range(0, len(keys), _GET_KEYS_MAX):
                 answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
-                values += [found.get("value") for found in answer["results"]]
-        return values
+                results += answer["results"]
+        return results
 
     async def lock(self, keys: list[bytes]) -> list[bytes | None]:
         # In key order, so that two such calls cannot deadlock.

@@ -30,9 +30,10 @@ from ._operations import (
     to_mutation,
     to_whole,
 )
-from ._scan import scan_pages, to_bounds
+from ._scan import scan_pages, to_bounds, to_pairs
 from ._session import Session
 from ._thread import Runner, call_soon
+from ._versions import Versioned, to_versioned, to_versioned_pairs
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -80,18 +81,15 @@ class AsyncTransaction:
 
     async def get(self, key: Data) -> bytes | None:
         """Returns a key's value, or None."""
-        return (await self.batch_get([key]))[0]
+        return (await self._find([key]))[0].get("value")
 
     async def batch_get(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Returns the values in the order of the keys, with one round trip for 256 keys."""
-        self._active()
-        wanted = to_keys(keys)
-        if self._first_try and (values := await self._first_try.get(wanted)) is not None:
-            return values
-        read = self._hosted().get(wanted)
-        if self._session.is_pessimistic:
-            return await self._wait_for_locks(read)
-        return await self._run(read, self._session.deadline)
+        return [found.get("value") for found in await self._find(keys)]
+
+    async def get_versioned(self, keys: Iterable[Data]) -> list[Versioned]:
+        """Like `batch_get`, and also returns the version of each key."""
+        return list(map(to_versioned, await self._find(keys)))
 
     async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Waits in line for keys, and returns their newest values. An error ends the try."""
@@ -111,8 +109,7 @@ class AsyncTransaction:
             return []
         request = {**bounds, "limit": to_whole(limit)}
         answer = await self._wait_for_locks(session.read("lockFree", request))
-        pairs = answer["page"].get("pairs", [])
-        return [(pair.get("key", b""), pair.get("value", b"")) for pair in pairs]
+        return to_pairs(answer["page"])
 
     def scan(
         self,
@@ -125,7 +122,22 @@ class AsyncTransaction:
         keys_only: bool = False,
     ) -> AsyncIterator[tuple[bytes, bytes]]:
         """Iterates over a range, like the client's `scan`. Use it before the transaction ends."""
-        return scan_pages(self._page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+        bounds = to_bounds(start, end, prefix)
+        return scan_pages(self._page, bounds, limit, reverse, keys_only, to_pairs)
+
+    def scan_versioned(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+    ) -> AsyncIterator[tuple[bytes, bytes, int]]:
+        """Like `scan`, and yields each key with its value and its version, as in `Versioned`."""
+        bounds = to_bounds(start, end, prefix)
+        return scan_pages(self._page, bounds, limit, reverse, keys_only, to_versioned_pairs)
 
     def put(
         self,
@@ -219,6 +231,16 @@ class AsyncTransaction:
             if not isinstance(error, PinionError) and not self._has_ended:
                 call_soon(self._session.close)
             raise
+
+    async def _find(self, keys: Iterable[Data]) -> list[Struct]:
+        self._active()
+        wanted = to_keys(keys)
+        if self._first_try and (results := await self._first_try.find(wanted)) is not None:
+            return results
+        read = self._hosted().find(wanted)
+        if self._session.is_pessimistic:
+            return await self._wait_for_locks(read)
+        return await self._run(read, self._session.deadline)
 
     async def _page(self, request: Struct) -> Struct:
         return await self._run(self._hosted().read("scan", request), self._session.deadline)

@@ -26,12 +26,6 @@ _pack_7 = struct.Struct("<7Q").pack
 _unpack_7 = struct.Struct("<7Q").unpack_from
 _pack_9 = struct.Struct("<9Q").pack
 _unpack_9 = struct.Struct("<9Q").unpack_from
-_COMMON_FAMILY: dict[int, str] = {
-    0: "default",
-    1: "lock",
-    2: "write",
-}
-_COMMON_FAMILY_NUMBERS: dict[str, int] = wire.inverted(_COMMON_FAMILY)
 _COMMON_PEER_ROLE: dict[int, str] = {
     0: "voter",
     1: "learner",
@@ -40,6 +34,12 @@ _COMMON_PEER_ROLE: dict[int, str] = {
     4: "leavingVoter",
 }
 _COMMON_PEER_ROLE_NUMBERS: dict[str, int] = wire.inverted(_COMMON_PEER_ROLE)
+_COMMON_FAMILY: dict[int, str] = {
+    0: "default",
+    1: "lock",
+    2: "write",
+}
+_COMMON_FAMILY_NUMBERS: dict[str, int] = wire.inverted(_COMMON_FAMILY)
 _COMMON_READ_FROM: dict[int, str] = {
     0: "leader",
     1: "replica",
@@ -647,38 +647,150 @@ ADMIN_STORE_INFO = Layout(
 )
 
 
-def read_common_epoch(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x2:
-        d0, d1 = _unpack_2(reader.buffer, at)
+def read_admin_usage_range(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x20000:
+        p0, p1 = _unpack_2(reader.buffer, at)
     else:
-        d0, d1 = reader.resized(at, sizes, 0x2)
+        p0, p1 = reader.resized(at, sizes, 0x20000)
+    at += (sizes & 0xFFFF) << 3
     value: Struct = {}
-    value["confVer"] = d0
-    value["version"] = d1
+    if p0:
+        value["start"] = reader.data(p0, at + 8)
+    if p1:
+        value["end"] = reader.data(p1, at + 16)
     return value
 
 
-def write_common_epoch(values: Sequence[Struct]) -> bytes:
+def write_admin_usage_range(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 2 * len(values)
     for value in values:
-        d0 = d1 = 0
-        if item := value.get("confVer"):
-            if item >> 64:
-                raise wire.out_of_range("confVer", item)
-            d0 |= item
-        if item := value.get("version"):
-            if item >> 64:
-                raise wire.out_of_range("version", item)
-            d1 |= item
-        heads.append(_pack_2(d0, d1))
+        p0 = p1 = 0
+        if (item := value.get("start")) is not None:
+            size = len(item)
+            p0 = (free - 1) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        if (item := value.get("end")) is not None:
+            size = len(item)
+            p1 = (free - 2) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        heads.append(_pack_2(p0, p1))
+        free -= 2
+    heads += tails
     return b"".join(heads)
 
 
-COMMON_EPOCH = Layout(
-    0x2,
-    read_common_epoch,
-    write_common_epoch,
+ADMIN_USAGE_RANGE = Layout(
+    0x20000,
+    read_admin_usage_range,
+    write_admin_usage_range,
+)
+
+
+def read_admin_usage_request(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10002:
+        d0, d1, p0 = _unpack_3(reader.buffer, at)
+    else:
+        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["ranges"] = reader.struct_list(p0, at + 8, ADMIN_USAGE_RANGE)
+    value["sampleBytes"] = d0
+    value["wasteSampleBytes"] = d1
+    return value
+
+
+def write_admin_usage_request(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 3 * len(values)
+    for value in values:
+        d0 = d1 = p0 = 0
+        if (item := value.get("ranges")) is not None:
+            p0, item = wire.struct_list(free - 3, item, ADMIN_USAGE_RANGE)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("sampleBytes"):
+            if item >> 64:
+                raise wire.out_of_range("sampleBytes", item)
+            d0 |= item
+        if item := value.get("wasteSampleBytes"):
+            if item >> 64:
+                raise wire.out_of_range("wasteSampleBytes", item)
+            d1 |= item
+        heads.append(_pack_3(d0, d1, p0))
+        free -= 3
+    heads += tails
+    return b"".join(heads)
+
+
+ADMIN_USAGE_REQUEST = Layout(
+    0x10002,
+    read_admin_usage_request,
+    write_admin_usage_request,
+)
+
+
+def read_admin_range_usage(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10004:
+        d0, d1, d2, d3, p0 = _unpack_5(reader.buffer, at)
+    else:
+        d0, d1, d2, d3, p0 = reader.resized(at, sizes, 0x10004)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["range"] = reader.struct(p0, at + 8, ADMIN_USAGE_RANGE)
+    value["bytes"] = d0
+    value["keys"] = d1
+    value["transactionalBytes"] = d2
+    value["isComplete"] = bool(d3 & 0x1)
+    value["isOfLeaders"] = bool(d3 >> 1 & 0x1)
+    return value
+
+
+def write_admin_range_usage(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 5 * len(values)
+    for value in values:
+        d0 = d1 = d2 = d3 = p0 = 0
+        if (item := value.get("range")) is not None:
+            p0, item = wire.one_struct(free - 5, item, ADMIN_USAGE_RANGE)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("bytes"):
+            if item >> 64:
+                raise wire.out_of_range("bytes", item)
+            d0 |= item
+        if item := value.get("keys"):
+            if item >> 64:
+                raise wire.out_of_range("keys", item)
+            d1 |= item
+        if item := value.get("transactionalBytes"):
+            if item >> 64:
+                raise wire.out_of_range("transactionalBytes", item)
+            d2 |= item
+        if item := value.get("isComplete"):
+            d3 |= bool(item)
+        if item := value.get("isOfLeaders"):
+            d3 |= bool(item) << 1
+        heads.append(_pack_5(d0, d1, d2, d3, p0))
+        free -= 5
+    heads += tails
+    return b"".join(heads)
+
+
+ADMIN_RANGE_USAGE = Layout(
+    0x10004,
+    read_admin_range_usage,
+    write_admin_range_usage,
 )
 
 
@@ -723,114 +835,38 @@ COMMON_PEER = Layout(
 )
 
 
-def read_common_context(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x20003:
-        d0, d1, d2, p0, p1 = _unpack_5(reader.buffer, at)
+def read_common_epoch(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x2:
+        d0, d1 = _unpack_2(reader.buffer, at)
     else:
-        d0, d1, d2, p0, p1 = reader.resized(at, sizes, 0x20003)
-    at += (sizes & 0xFFFF) << 3
+        d0, d1 = reader.resized(at, sizes, 0x2)
     value: Struct = {}
-    value["regionId"] = d0
-    if p0:
-        value["epoch"] = reader.struct(p0, at + 8, COMMON_EPOCH)
-    if p1:
-        value["peer"] = reader.struct(p1, at + 16, COMMON_PEER)
-    value["term"] = d1
-    value["readFrom"] = _COMMON_READ_FROM.get(d2 & 0xFFFF, d2 & 0xFFFF)
-    value["ageMaxMs"] = d2 >> 32
+    value["confVer"] = d0
+    value["version"] = d1
     return value
 
 
-def write_common_context(values: Sequence[Struct]) -> bytes:
+def write_common_epoch(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
-    tails: list[bytes] = []
-    free = 5 * len(values)
     for value in values:
-        d0 = d1 = d2 = p0 = p1 = 0
-        if item := value.get("regionId"):
+        d0 = d1 = 0
+        if item := value.get("confVer"):
             if item >> 64:
-                raise wire.out_of_range("regionId", item)
+                raise wire.out_of_range("confVer", item)
             d0 |= item
-        if (item := value.get("epoch")) is not None:
-            p0, item = wire.one_struct(free - 4, item, COMMON_EPOCH)
-            tails.append(item)
-            free += len(item) >> 3
-        if (item := value.get("peer")) is not None:
-            p1, item = wire.one_struct(free - 5, item, COMMON_PEER)
-            tails.append(item)
-            free += len(item) >> 3
-        if item := value.get("term"):
+        if item := value.get("version"):
             if item >> 64:
-                raise wire.out_of_range("term", item)
+                raise wire.out_of_range("version", item)
             d1 |= item
-        if (item := value.get("readFrom")) is not None:
-            d2 |= _COMMON_READ_FROM_NUMBERS[item]
-        if item := value.get("ageMaxMs"):
-            if item >> 32:
-                raise wire.out_of_range("ageMaxMs", item)
-            d2 |= item << 32
-        heads.append(_pack_5(d0, d1, d2, p0, p1))
-        free -= 5
-    heads += tails
+        heads.append(_pack_2(d0, d1))
     return b"".join(heads)
 
 
-COMMON_CONTEXT = Layout(
-    0x20003,
-    read_common_context,
-    write_common_context,
-)
-
-
-def read_raw_get_request(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x20001:
-        d0, p0, p1 = _unpack_3(reader.buffer, at)
-    else:
-        d0, p0, p1 = reader.resized(at, sizes, 0x20001)
-    at += (sizes & 0xFFFF) << 3
-    value: Struct = {}
-    if p0:
-        value["key"] = reader.data(p0, at + 8)
-    value["family"] = _COMMON_FAMILY.get(d0 & 0xFFFF, d0 & 0xFFFF)
-    value["timeoutMs"] = d0 >> 32
-    if p1:
-        value["context"] = reader.struct(p1, at + 16, COMMON_CONTEXT)
-    return value
-
-
-def write_raw_get_request(values: Sequence[Struct]) -> bytes:
-    item: Any
-    heads: list[bytes] = []
-    tails: list[bytes] = []
-    free = 3 * len(values)
-    for value in values:
-        d0 = p0 = p1 = 0
-        if (item := value.get("key")) is not None:
-            size = len(item)
-            p0 = (free - 2) << 2 | 0x200000001 | size << 35
-            tails += item, PADDING[size & 7]
-            free += (size + 7) >> 3
-        if (item := value.get("family")) is not None:
-            d0 |= _COMMON_FAMILY_NUMBERS[item]
-        if item := value.get("timeoutMs"):
-            if item >> 32:
-                raise wire.out_of_range("timeoutMs", item)
-            d0 |= item << 32
-        if (item := value.get("context")) is not None:
-            p1, item = wire.one_struct(free - 3, item, COMMON_CONTEXT)
-            tails.append(item)
-            free += len(item) >> 3
-        heads.append(_pack_3(d0, p0, p1))
-        free -= 3
-    heads += tails
-    return b"".join(heads)
-
-
-RAW_GET_REQUEST = Layout(
-    0x20001,
-    read_raw_get_request,
-    write_raw_get_request,
+COMMON_EPOCH = Layout(
+    0x2,
+    read_common_epoch,
+    write_common_epoch,
 )
 
 
@@ -1138,6 +1174,195 @@ COMMON_ERROR = Layout(
     0x60003,
     read_common_error,
     write_common_error,
+)
+
+
+def read_admin_usage_answer(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x50001:
+        d0, p0, p1, p2, p3, p4 = _unpack_6(reader.buffer, at)
+    else:
+        d0, p0, p1, p2, p3, p4 = reader.resized(at, sizes, 0x50001)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    tag = d0 & 0xFFFF
+    if tag == 0:
+        value_estimate: Struct = {}
+        if p0:
+            value_estimate["ranges"] = reader.struct_list(p0, at + 8, ADMIN_RANGE_USAGE)
+        if p1:
+            value_estimate["samples"] = reader.data_list(p1, at + 16)
+        if p2:
+            value_estimate["missing"] = reader.struct_list(p2, at + 24, ADMIN_USAGE_RANGE)
+        if p3:
+            value_estimate["silentStoreIds"] = reader.number_list(p3, at + 32)
+        if p4:
+            value_estimate["oldStoreIds"] = reader.number_list(p4, at + 40)
+        value["estimate"] = value_estimate
+    elif tag == 1:
+        value["error"] = reader.struct(p0, at + 8, COMMON_ERROR)
+    else:
+        value["unknown"] = tag
+        reader.has_unknown = True
+    return value
+
+
+def write_admin_usage_answer(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 6 * len(values)
+    for value in values:
+        d0 = p0 = p1 = p2 = p3 = p4 = 0
+        if "estimate" in value:
+            item = value["estimate"]
+            value_estimate = item
+            if (item := value_estimate.get("ranges")) is not None:
+                p0, item = wire.struct_list(free - 2, item, ADMIN_RANGE_USAGE)
+                tails.append(item)
+                free += len(item) >> 3
+            if (item := value_estimate.get("samples")) is not None:
+                p1, item = wire.data_list(free - 3, item)
+                tails.append(item)
+                free += len(item) >> 3
+            if (item := value_estimate.get("missing")) is not None:
+                p2, item = wire.struct_list(free - 4, item, ADMIN_USAGE_RANGE)
+                tails.append(item)
+                free += len(item) >> 3
+            if (item := value_estimate.get("silentStoreIds")) is not None:
+                p3, item = wire.number_list(free - 5, item)
+                tails.append(item)
+                free += len(item) >> 3
+            if (item := value_estimate.get("oldStoreIds")) is not None:
+                p4, item = wire.number_list(free - 6, item)
+                tails.append(item)
+                free += len(item) >> 3
+        elif "error" in value:
+            d0 |= 0x1
+            item = value["error"]
+            p0, item = wire.one_struct(free - 2, item, COMMON_ERROR)
+            tails.append(item)
+            free += len(item) >> 3
+        heads.append(_pack_6(d0, p0, p1, p2, p3, p4))
+        free -= 6
+    heads += tails
+    return b"".join(heads)
+
+
+ADMIN_USAGE_ANSWER = Layout(
+    0x50001,
+    read_admin_usage_answer,
+    write_admin_usage_answer,
+)
+
+
+def read_common_context(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x20003:
+        d0, d1, d2, p0, p1 = _unpack_5(reader.buffer, at)
+    else:
+        d0, d1, d2, p0, p1 = reader.resized(at, sizes, 0x20003)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    value["regionId"] = d0
+    if p0:
+        value["epoch"] = reader.struct(p0, at + 8, COMMON_EPOCH)
+    if p1:
+        value["peer"] = reader.struct(p1, at + 16, COMMON_PEER)
+    value["term"] = d1
+    value["readFrom"] = _COMMON_READ_FROM.get(d2 & 0xFFFF, d2 & 0xFFFF)
+    value["ageMaxMs"] = d2 >> 32
+    return value
+
+
+def write_common_context(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 5 * len(values)
+    for value in values:
+        d0 = d1 = d2 = p0 = p1 = 0
+        if item := value.get("regionId"):
+            if item >> 64:
+                raise wire.out_of_range("regionId", item)
+            d0 |= item
+        if (item := value.get("epoch")) is not None:
+            p0, item = wire.one_struct(free - 4, item, COMMON_EPOCH)
+            tails.append(item)
+            free += len(item) >> 3
+        if (item := value.get("peer")) is not None:
+            p1, item = wire.one_struct(free - 5, item, COMMON_PEER)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("term"):
+            if item >> 64:
+                raise wire.out_of_range("term", item)
+            d1 |= item
+        if (item := value.get("readFrom")) is not None:
+            d2 |= _COMMON_READ_FROM_NUMBERS[item]
+        if item := value.get("ageMaxMs"):
+            if item >> 32:
+                raise wire.out_of_range("ageMaxMs", item)
+            d2 |= item << 32
+        heads.append(_pack_5(d0, d1, d2, p0, p1))
+        free -= 5
+    heads += tails
+    return b"".join(heads)
+
+
+COMMON_CONTEXT = Layout(
+    0x20003,
+    read_common_context,
+    write_common_context,
+)
+
+
+def read_raw_get_request(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x20001:
+        d0, p0, p1 = _unpack_3(reader.buffer, at)
+    else:
+        d0, p0, p1 = reader.resized(at, sizes, 0x20001)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["key"] = reader.data(p0, at + 8)
+    value["family"] = _COMMON_FAMILY.get(d0 & 0xFFFF, d0 & 0xFFFF)
+    value["timeoutMs"] = d0 >> 32
+    if p1:
+        value["context"] = reader.struct(p1, at + 16, COMMON_CONTEXT)
+    return value
+
+
+def write_raw_get_request(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 3 * len(values)
+    for value in values:
+        d0 = p0 = p1 = 0
+        if (item := value.get("key")) is not None:
+            size = len(item)
+            p0 = (free - 2) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        if (item := value.get("family")) is not None:
+            d0 |= _COMMON_FAMILY_NUMBERS[item]
+        if item := value.get("timeoutMs"):
+            if item >> 32:
+                raise wire.out_of_range("timeoutMs", item)
+            d0 |= item << 32
+        if (item := value.get("context")) is not None:
+            p1, item = wire.one_struct(free - 3, item, COMMON_CONTEXT)
+            tails.append(item)
+            free += len(item) >> 3
+        heads.append(_pack_3(d0, p0, p1))
+        free -= 3
+    heads += tails
+    return b"".join(heads)
+
+
+RAW_GET_REQUEST = Layout(
+    0x20001,
+    read_raw_get_request,
+    write_raw_get_request,
 )
 
 
@@ -4735,12 +4960,16 @@ LAYOUTS: dict[str, Layout] = {
     "PinionDescribeResults": PINION_DESCRIBE_RESULTS,
     "AdminInfoParams": ADMIN_INFO_PARAMS,
     "AdminStoreInfo": ADMIN_STORE_INFO,
-    "CommonEpoch": COMMON_EPOCH,
+    "AdminUsageRange": ADMIN_USAGE_RANGE,
+    "AdminUsageRequest": ADMIN_USAGE_REQUEST,
+    "AdminRangeUsage": ADMIN_RANGE_USAGE,
     "CommonPeer": COMMON_PEER,
-    "CommonContext": COMMON_CONTEXT,
-    "RawGetRequest": RAW_GET_REQUEST,
+    "CommonEpoch": COMMON_EPOCH,
     "CommonRegion": COMMON_REGION,
     "CommonError": COMMON_ERROR,
+    "AdminUsageAnswer": ADMIN_USAGE_ANSWER,
+    "CommonContext": COMMON_CONTEXT,
+    "RawGetRequest": RAW_GET_REQUEST,
     "RawGetAnswer": RAW_GET_ANSWER,
     "RawPutRequest": RAW_PUT_REQUEST,
     "RawDoneAnswer": RAW_DONE_ANSWER,
@@ -4877,6 +5106,13 @@ METHODS: dict[str, Method] = {
         2,
         ADMIN_INFO_PARAMS,
         ADMIN_STORE_INFO,
+    ),
+    "Admin.usage": Method(
+        "Admin.usage",
+        0xD1F844750B30A836,
+        41,
+        ADMIN_USAGE_REQUEST,
+        ADMIN_USAGE_ANSWER,
     ),
     "Raw.get": Method(
         "Raw.get",

@@ -22,6 +22,7 @@ const METHODS: &[&str] = &[
     "Pinion.identity",
     "Pinion.describe",
     "Admin.info",
+    "Admin.usage",
     "Raw.get",
     "Raw.put",
     "Raw.delete",
