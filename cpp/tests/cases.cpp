@@ -267,6 +267,143 @@ void transactions(Case& it) {
   KJ_ASSERT((it.wait(it.client.snapshot({it.key(0), it.key(1)})) == pinion::Values{"new", "new"}));
 }
 
+using pinion::Condition;
+using pinion::Transaction;
+
+// Commits a put, and returns its version.
+pinion::Timestamp commit(Case& it, size_t number, const std::string& value) {
+  it.wait(it.client.transact([&](Transaction& txn) { txn.put(it.key(number), value); }));
+  return it.wait(it.client.snapshotVersioned({it.key(number)})).front().version;
+}
+
+void conditions(Case& it) {
+  pinion::Timestamp version = commit(it, 0, "old");
+  auto holds = [&](size_t checked, const Condition& condition, std::optional<size_t> changed) {
+    auto committed = it.client.transact([&](Transaction& txn) {
+      txn.check(it.key(checked), condition);
+      if (changed) txn.put(it.key(*changed), "new");
+    });
+    return it.wait(committed.then([] { return true; }, [](kj::Exception&& exception) {
+      KJ_ASSERT(pinion::errorOf(exception).value().kind == ErrorKind::CONDITION_FAILED, exception);
+      return false;
+    }));
+  };
+  KJ_ASSERT(holds(0, Condition::exists(), {}) && !holds(1, Condition::exists(), {}));
+  KJ_ASSERT(holds(1, Condition::absent(), {}) && !holds(0, Condition::absent(), 1));
+  KJ_ASSERT(holds(0, Condition::equals("old"), 2) && !holds(0, Condition::equals(""), 1));
+  KJ_ASSERT(holds(0, Condition::unchangedSince(version), 0));
+  KJ_ASSERT(!holds(0, Condition::unchangedSince(version), 1));
+  auto found = it.wait(it.client.snapshot({it.key(0), it.key(1), it.key(2)}));
+  KJ_ASSERT((found == pinion::Values{"new", std::nullopt, "new"}));
+  auto twice = it.client.transact([&](Transaction& txn) {
+    txn.check(it.key(0), Condition::exists());
+    txn.check(it.key(0), Condition::absent());
+  });
+  KJ_ASSERT(it.errorOf(kj::mv(twice)).kind == ErrorKind::INVALID_ARGUMENT);
+}
+
+void versions(Case& it) {
+  pinion::Timestamp first = commit(it, 0, "old");
+  pinion::Timestamp second = commit(it, 1, "old");
+  KJ_ASSERT(0 < first && first < second);
+  auto found = it.wait(it.client.transact([&](Transaction& txn) {
+    txn.put(it.key(1), "own");
+    return txn.getVersioned({it.key(0), it.key(1), it.key(2)});
+  }));
+  KJ_ASSERT(found[0].value == "old" && found[0].version == first);
+  KJ_ASSERT(found[1].value == "own" && found[1].version == 0);
+  KJ_ASSERT(!found[2].value && found[2].version == 0);
+}
+
+// Returns the rest of a scan as text. A pair without a version has a star.
+kj::Promise<std::string> describe(Case& it, pinion::TxnScan scan, const std::string& text = "") {
+  return scan.next().then([&it, scan, all = text](auto page) mutable -> kj::Promise<std::string> {
+    if (page.empty()) return all;
+    for (const auto& [key, value, version] : page) {
+      all += key.substr(it.prefix.size()) + value + (version == 0 ? "* " : " ");
+    }
+    return describe(it, scan, all);
+  });
+}
+
+void snapshotScans(Case& it) {
+  pinion::Timestamp first = commit(it, 0, "a");
+  for (size_t number : {1, 2}) commit(it, number, "a");
+  auto scan = it.client.txnScan(pinion::Range::prefix(it.prefix), {false, false, 1});
+  KJ_ASSERT(it.wait(scan.next()).at(0).version == first);
+  commit(it, 2, "later");
+  KJ_ASSERT(it.wait(describe(it, scan)) == "1a 2a ");
+  KJ_ASSERT(it.wait(it.client.txnScan({"a", "a"}).next()).empty());
+  KJ_ASSERT(it.errorOf(it.client.txnScan({"b", "a"}).next()).kind == ErrorKind::INVALID_ARGUMENT);
+}
+
+void transactionScans(Case& it) {
+  for (size_t number : {2, 3, 4, 6}) commit(it, number, "a");
+  auto scanned = [&](pinion::ScanOptions options) {
+    std::string text;
+    auto undone = it.client.transact([&](Transaction& txn) {
+      for (size_t number : {0, 1, 4, 5, 7, 8}) txn.put(it.key(number), "b");
+      txn.remove(it.key(3));
+      // The error keeps the changes from the next scan.
+      txn.check(it.key(2), Condition::absent());
+      auto all = describe(it, txn.scan({it.key(1), it.key(8)}, options));
+      return all.then([&](const std::string& found) { text = found; });
+    });
+    KJ_ASSERT(it.errorOf(kj::mv(undone)).kind == ErrorKind::CONDITION_FAILED);
+    return text;
+  };
+  for (uint32_t pairs : {1, 2, 100}) {
+    KJ_ASSERT(scanned({false, false, pairs}) == "1b* 2a 4b* 5b* 6a 7b* ", pairs);
+    KJ_ASSERT(scanned({true, true, pairs}) == "7* 6 5* 4* 2 1* ", pairs);
+  }
+  auto late = it.wait(it.client.transact([](Transaction& txn) { return txn.scan({}); }));
+  KJ_ASSERT(it.errorOf(late.next()).kind == ErrorKind::CLOSED);
+}
+
+// A key that appears in a scanned range makes a serializable transaction run again.
+void phantom(Case& it) {
+  std::vector<std::string> seen;
+  auto count = [&](Transaction& txn) {
+    return describe(it, txn.scan({it.key(0), it.key(5)})).then([&](const std::string& text) {
+      seen.push_back(text);
+      txn.put(it.key(9), text);
+      if (seen.size() > 1) return kj::Promise<void>(kj::READY_NOW);
+      return it.client.transact([&it](Transaction& other) { other.put(it.key(1), "a"); });
+    });
+  };
+  it.wait(it.client.transact(count, pinion::Isolation::SERIALIZABLE));
+  KJ_ASSERT((seen == std::vector<std::string>{"", "1a "}));
+}
+
+void commits(Case& it) {
+  auto range = pinion::Range::prefix(it.prefix);
+  auto watch = it.wait(it.client.txnWatch(range));
+  it.wait(it.client.transact([&](Transaction& txn) {
+    for (size_t number : {1, 0}) txn.put(it.key(number), "a");
+  }));
+  pinion::Commit both = it.wait(watch.next()).at(0);
+  KJ_ASSERT(both.events.size() == 2 && both.events[0].key == it.key(0));
+  pinion::Timestamp version = commit(it, 2, "b");
+  auto resumed = it.wait(it.client.txnWatch(range, both.timestamp));
+  pinion::Commit later = it.wait(resumed.next()).at(0);
+  KJ_ASSERT(later.timestamp == version && later.events.at(0).value == "b");
+}
+
+void estimate(Case& it) {
+  std::mt19937 random(1);
+  std::string value(10'000, 0);
+  for (size_t number = 0; number < 50; number++) {
+    for (char& byte : value) byte = static_cast<char>(random());
+    it.wait(it.client.put(it.key(number), value));
+    commit(it, number, value);
+  }
+  pinion::Usage usage = it.wait(it.client.estimate(pinion::Range::prefix(it.prefix)));
+  KJ_ASSERT(usage.isComplete && usage.keys > 0);
+  KJ_ASSERT(750'000 < usage.bytes && usage.bytes < 2'000'000, usage.bytes);
+  KJ_ASSERT(it.wait(it.client.estimate({"a", "a"})).bytes == 0);
+  KJ_ASSERT(it.errorOf(it.client.estimate({"b", "a"})).kind == ErrorKind::INVALID_ARGUMENT);
+}
+
 void arguments(Case& it) {
   auto refuses = [&](const std::vector<std::string>& addresses, const pinion::Options& options) {
     auto made = kj::evalLater([&] { pinion::Client(*it.io.provider, addresses, options); });
@@ -331,9 +468,12 @@ int main(int argc, char** argv) try {
   const std::map<std::string, void (*)(Case&)> cases = {
       {"arguments", arguments},
       {"combined", combined},
+      {"commits", commits},
+      {"conditions", conditions},
       {"described", described},
       {"destroyed", destroyed},
       {"dropped", dropped},
+      {"estimate", estimate},
       {"frames", frames},
       {"gone_callers", impatient<true>},
       {"hasty_callers", impatient<false>},
@@ -345,9 +485,13 @@ int main(int argc, char** argv) try {
       {"own_timeout", ownTimeout},
       {"pages", pages},
       {"pending_read", pendingRead},
+      {"phantom", phantom},
       {"quota", quota},
+      {"snapshot_scans", snapshotScans},
       {"swallowed_error", swallowedError},
+      {"transaction_scans", transactionScans},
       {"transactions", transactions},
+      {"versions", versions},
       {"wrapped_error", wrappedError},
   };
   KJ_REQUIRE(argc == 3, "usage: cases NAME ADDRESS");

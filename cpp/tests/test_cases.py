@@ -75,6 +75,9 @@ def raw_calls(proxy):
     "name",
     [
         "arguments",
+        "commits",
+        "conditions",
+        "estimate",
         "frames",
         "large_commits",
         "large_values",
@@ -82,8 +85,12 @@ def raw_calls(proxy):
         "own_errors",
         "pages",
         "pending_read",
+        "phantom",
+        "snapshot_scans",
         "swallowed_error",
+        "transaction_scans",
         "transactions",
+        "versions",
     ],
 )
 def test_a_case_that_checks_itself(store, name):

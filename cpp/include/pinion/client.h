@@ -5,11 +5,15 @@
 
 #include "cursor.h"
 #include "error.h"
+#include "internal/estimate.h"
 #include "internal/raw.h"
 #include "internal/sources.h"
 #include "internal/tries.h"
+#include "internal/txn_watch.h"
 #include "transaction.h"
 #include "types.h"
+#include "usage.h"
+#include "versions.h"
 
 namespace pinion {
 
@@ -20,8 +24,8 @@ namespace pinion {
 // an `Error`, which `errorOf` returns. Dropping a promise cancels its call; a write that was
 // already sent may still take effect.
 //
-// `transact` and `snapshot` use transactional keys, and the other calls raw keys. These are
-// different keys, even if their bytes are equal.
+// `transact` and the calls that begin with `snapshot` or `txn` use transactional keys, and the
+// other calls raw keys. These are different keys, even if their bytes are equal.
 class Client {
  public:
   // `addresses` are stores as HOST:PORT. Throws if one of them or an option is invalid.
@@ -76,7 +80,33 @@ class Client {
 
   // Reads up to 256 transactional keys from one snapshot.
   kj::Promise<Values> snapshot(std::vector<std::string> keys) const {
-    return internal::readSnapshot(*dispatcher, deadline(), std::move(keys));
+    return internal::readSnapshot<Value>(*dispatcher, deadline(), std::move(keys));
+  }
+
+  // Like `snapshot`, and also returns the version of each key.
+  kj::Promise<std::vector<Versioned>> snapshotVersioned(std::vector<std::string> keys) const {
+    return internal::readSnapshot<Versioned>(*dispatcher, deadline(), std::move(keys));
+  }
+
+  // Reads a range of transactional keys page by page. The first page takes the snapshot of all.
+  TxnScan txnScan(Range range, ScanOptions options = {}) const {
+    using Source = internal::SnapshotScanSource;
+    internal::PageQuery query{std::move(range), options};
+    return TxnScan(std::make_shared<Source>(dispatcher, timeout, std::move(query)));
+  }
+
+  // Begins a watch of transactional keys, which gives their commits in order. It sees those after
+  // this promise has ended, or else after the timestamp `after`, such as that of an earlier commit.
+  kj::Promise<TxnWatch> txnWatch(Range range, std::optional<Timestamp> after = {}) const {
+    using Source = internal::TxnWatchSource;
+    auto source = std::make_shared<Source>(dispatcher, timeout, std::move(range), after);
+    return source->fetch().then([source] { return TxnWatch(source); });
+  }
+
+  // Returns the approximate size of a range, for raw and transactional keys together. It needs the
+  // right to read the range, and no scan or quorum.
+  kj::Promise<Usage> estimate(Range range) const {
+    return kj::evalNow([&] { return internal::estimate(*dispatcher, deadline(), kj::mv(range)); });
   }
 
   // Runs `function(Transaction&)`, waits for the promise that it may return, commits, and returns

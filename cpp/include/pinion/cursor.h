@@ -3,6 +3,7 @@
 
 #include "error.h"
 #include "types.h"
+#include "versions.h"
 
 #include <functional>
 #include <utility>
@@ -27,6 +28,7 @@ struct Source {
 }  // namespace internal
 
 class Client;
+class Transaction;
 
 template <typename Item>
 class Cursor {
@@ -47,6 +49,8 @@ class Cursor {
 
  private:
   friend class Client;
+  friend class Transaction;
+class Transaction;
 
   explicit Cursor(std::shared_ptr<Source> source) : source(std::move(source)) {}
 
@@ -60,5 +64,7 @@ class Cursor {
 
 using Scan = Cursor<Pair>;
 using Watch = Cursor<Event>;
+using TxnScan = Cursor<VersionedPair>;
+using TxnWatch = Cursor<Commit>;
 
 }  // namespace pinion

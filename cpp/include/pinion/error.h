@@ -36,6 +36,8 @@ enum class ErrorKind {
   CLOSED,
   // Any other failure of a store, such as damaged data or a malformed answer.
   FAILED,
+  // A condition of a transaction does not hold.
+  CONDITION_FAILED,
 };
 
 struct Error {
@@ -55,9 +57,10 @@ namespace internal {
 
 inline constexpr std::string_view ERROR_PREFIX = "pinion: ";
 // In the order of `ErrorKind`.
-inline constexpr std::array<std::string_view, 12> KIND_NAMES = {
+inline constexpr std::array<std::string_view, 13> KIND_NAMES = {
     "undetermined",     "unavailable", "timedOut",  "conflict", "invalidArgument", "tooLarge",
-    "permissionDenied", "tls",         "watchLost", "diskFull", "closed",          "failed"};
+    "permissionDenied", "tls",         "watchLost", "diskFull", "closed",          "failed",
+    "conditionFailed"};
 
 inline std::string_view descriptionOf(const kj::Exception& exception) {
   return {exception.getDescription().cStr(), exception.getDescription().size()};

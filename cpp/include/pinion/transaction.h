@@ -1,20 +1,12 @@
 // One try of a transaction, as the function of `Client::transact` sees it.
 #pragma once
 
-#include "internal/session.h"
+#include "internal/txn_scans.h"
 
 namespace pinion {
 
 namespace internal {
 class Tries;
-
-// The state of one try's reads, whose promises may outlive the try.
-struct Reads {
-  size_t pending = 0;
-  // The first error that the function was given.
-  std::optional<kj::Exception> failure;
-  bool hasTryEnded = false;
-};
 }  // namespace internal
 
 // The first read takes the snapshot, and reads see the transaction's own changes. The reference is
@@ -32,46 +24,59 @@ class Transaction {
 
   // Reads up to 256 keys in one round trip, and returns their values in the same order.
   kj::Promise<Values> getMany(std::vector<std::string> keys) {
-    std::vector<std::pair<size_t, std::optional<Bytes>>> own;
-    for (size_t index = 0; index < keys.size(); index++) {
-      auto change = changes.find(keys[index]);
-      if (change != changes.end()) own.emplace_back(index, change->second);
-    }
-    return track(session->get(std::move(keys))).then([own = std::move(own)](Values values) {
-      for (const auto& [index, value] : own) {
-        values[index] = value ? Value(value->view()) : std::nullopt;
-      }
-      return values;
-    });
+    return read<Value>(std::move(keys));
+  }
+
+  // Like `getMany`, and also returns the version of each key.
+  kj::Promise<std::vector<Versioned>> getVersioned(std::vector<std::string> keys) {
+    return read<Versioned>(std::move(keys));
+  }
+
+  // Reads a range page by page, with the changes that the transaction has made before this call.
+  // Those may make a page longer than `pagePairsMax`.
+  TxnScan scan(Range range, ScanOptions options = {}) {
+    using Source = internal::TransactionScanSource;
+    internal::PageQuery query{std::move(range), options};
+    return TxnScan(std::make_shared<Source>(session, reads, std::move(query), changes));
   }
 
   // The client keeps changes until the commit.
   void put(std::string key, Bytes value) { changes[std::move(key)] = std::move(value); }
   void remove(std::string key) { changes[std::move(key)].reset(); }
 
+  // Makes the commit depend on what others have committed for a key, which this transaction may
+  // also change. Throws if the key has a condition already.
+  void check(std::string key, Condition condition) {
+    if (!conditions.emplace(std::move(key), std::move(condition)).second) {
+      internal::fail(ErrorKind::INVALID_ARGUMENT, "a key may have only one condition");
+    }
+  }
+
  private:
   friend class internal::Tries;
 
   explicit Transaction(std::shared_ptr<internal::Session> session) : session(std::move(session)) {}
 
-  // KJ runs these steps together with the caller's next one, which may use this transaction.
-  kj::Promise<Values> track(kj::Promise<Values> read) {
-    reads->pending++;
-    auto checked = read.then(
-        [reads = reads](Values values) {
-          if (reads->hasTryEnded) internal::fail(ErrorKind::CLOSED, "the transaction has ended");
-          return values;
-        },
-        [reads = reads](kj::Exception&& exception) -> Values {
-          if (!reads->failure) reads->failure.emplace(exception);
-          kj::throwFatalException(kj::mv(exception));
-        });
-    return checked.attach(kj::defer([reads = reads] { reads->pending--; }));
+  template <typename Item>
+  kj::Promise<std::vector<Item>> read(std::vector<std::string> keys) {
+    std::vector<std::pair<size_t, std::optional<Bytes>>> own;
+    for (size_t index = 0; index < keys.size(); index++) {
+      auto change = changes.find(keys[index]);
+      if (change != changes.end()) own.emplace_back(index, change->second);
+    }
+    auto found = internal::track(reads, session->get<Item>(std::move(keys)));
+    return found.then([own = std::move(own)](std::vector<Item> items) {
+      for (const auto& [index, value] : own) {
+        items[index] = Item{value ? Value(value->view()) : std::nullopt};
+      }
+      return items;
+    });
   }
 
   std::shared_ptr<internal::Reads> reads = std::make_shared<internal::Reads>();
   std::shared_ptr<internal::Session> session;
   internal::Changes changes;
+  internal::Conditions conditions;
 };
 
 }  // namespace pinion

@@ -64,6 +64,7 @@ const char* classOf(const kj::Exception& exception) {
     case ErrorKind::TLS: return "tls";
     case ErrorKind::INVALID_ARGUMENT:
     case ErrorKind::TOO_LARGE: return "invalid";
+    case ErrorKind::CONDITION_FAILED: return "condition";
     case ErrorKind::CONFLICT: return "conflict";
     case ErrorKind::WATCH_LOST: return "watch-lost";
     case ErrorKind::TIMED_OUT:
@@ -92,7 +93,8 @@ struct Steps {
     if (step == "fail") {
       return kj::Exception(kj::Exception::Type::FAILED, __FILE__, __LINE__, kj::str(ABANDONED));
     }
-    if (step == "put") {
+    if (step == "insert") txn.check(key, pinion::Condition::absent());
+    if (step == "put" || step == "insert") {
       txn.put(key, toBytes(argument));
       return kj::READY_NOW;
     }
@@ -162,19 +164,15 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     }
     if (request == "scan") return readAll(client->scan({toBytes(words[1]), toBytes(words[2])}), "");
     if (request == "transact") return transact(words);
-    if (request == "watch") {
-      auto begun = client->watch({toBytes(words[2]), toBytes(words[3])});
-      return done(begun.then([this](const pinion::Watch& begun) { watch = begun; }));
-    }
-    if (request == "next") {
-      return watch->next().then([](const Events& events) { return describe(events); });
-    }
+    if (request == "watch") return beginWatch(words);
+    if (request == "next") return nextEvents();
     KJ_REQUIRE(request == "flood", "unknown request");
     return flood(words);
   }
 
   Result connect(const Words& words) {
     watch.reset();
+    txnWatch.reset();
     client.reset();
     pinion::Options options{toTime(words[2]), toTime(words[3])};
     if (words[4] != "-") {
@@ -193,6 +191,25 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
       if (page.empty()) return kj::mv(text);
       for (const auto& [key, value] : page) text += toWord(key) + toWord(value);
       return readAll(scan, kj::mv(text));
+    });
+  }
+
+  Result beginWatch(const Words& words) {
+    watch.reset();
+    txnWatch.reset();
+    pinion::Range range{toBytes(words[2]), toBytes(words[3])};
+    if (words[1] == "raw") {
+      return done(client->watch(range).then([this](const pinion::Watch& it) { watch = it; }));
+    }
+    return done(client->txnWatch(range).then([this](const pinion::TxnWatch& it) { txnWatch = it; }));
+  }
+
+  Result nextEvents() {
+    if (watch) return watch->next().then([](const Events& events) { return describe(events); });
+    return txnWatch->next().then([](const std::vector<pinion::Commit>& commits) {
+      std::string text;
+      for (const auto& commit : commits) text += describe(commit.events);
+      return text;
     });
   }
 
@@ -241,6 +258,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
   kj::AsyncIoProvider& io;
   std::optional<pinion::Client> client;
   std::optional<pinion::Watch> watch;
+  std::optional<pinion::TxnWatch> txnWatch;
   std::map<std::string, kj::Own<kj::PromiseFulfiller<void>>> cancels;
   kj::TaskSet tasks{*this};
 };

@@ -130,7 +130,7 @@ class CallFor : public Call {
   kj::Promise<void> await(Flight& flight, kj::Promise<Answer> sent, Read read) {
     return sent.then([this, &flight, read = std::move(read)](Answer answer) {
       if (answer.isError()) {
-        flight.refusals.emplace_back(0, failureOf(answer.getError(), flight.effect));
+        flight.refusals.emplace_back(0, failureIn(answer, flight.effect));
       } else if (flight.calls.front() != nullptr) {
         if constexpr (std::is_void_v<Result>) {
           read(answer);

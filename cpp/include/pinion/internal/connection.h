@@ -88,7 +88,7 @@ class Connection {
     });
   }
 
-  // These three need an open connection.
+  // These four need an open connection.
   Raw::Client& raw() {
     if (!rpc->raw.get()) rpc->raw = kj::heap(rpc->pinion.rawRequest().send().getRaw());
     return *rpc->raw;
@@ -103,6 +103,8 @@ class Connection {
     if (!rpc->watch.get()) rpc->watch = kj::heap(rpc->pinion.watchRequest().send().getWatch());
     return *rpc->watch;
   }
+
+  Admin::Client admin() { return rpc->pinion.adminRequest().send().getAdmin(); }
 
   const std::string& name() const { return address; }
 

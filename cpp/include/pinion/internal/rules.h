@@ -8,6 +8,7 @@
 #include <kj/time.h>
 
 #include <algorithm>
+#include <type_traits>
 
 namespace pinion::internal {
 
@@ -105,8 +106,9 @@ inline Failure failureOf(pinion_txn::Error::Reader refusal, Effect effect) {
       return {{ErrorKind::CONFLICT, "the transaction is rolled back", std::string(ROLLED_BACK)}};
     case Refusal::TOO_LARGE:
       return {error(ErrorKind::TOO_LARGE)};
-    case Refusal::COMMIT_TS_TOO_LOW:
     case Refusal::CONDITION_FAILED:
+      return {error(ErrorKind::CONDITION_FAILED)};
+    case Refusal::COMMIT_TS_TOO_LOW:
     case Refusal::FROM_FUTURE:
     case Refusal::LEASE_ENDED:
     case Refusal::LEASE_FOREIGN:
@@ -118,6 +120,17 @@ inline Failure failureOf(pinion_txn::Error::Reader refusal, Effect effect) {
     default:
       return unanswered(error(ErrorKind::FAILED), effect);
   }
+}
+
+// Converts the member `error` of an answer.
+template <typename Answer>
+Failure failureIn(const Answer& answer, Effect effect) {
+  Failure failure = failureOf(answer.getError(), effect);
+  if constexpr (std::is_base_of_v<pinion_watch::NextAnswer::Reader, Answer>) {
+    // The versions after the watch's mark are removed.
+    if (answer.getError().isTooOld()) failure.error.kind = ErrorKind::WATCH_LOST;
+  }
+  return failure;
 }
 
 inline bool isDenial(const kj::Exception& exception) {

@@ -3,11 +3,14 @@
 #pragma once
 
 #include "dispatcher.h"
+#include "pages.h"
 
 namespace pinion::internal {
 
 // The changes of a transaction, by key. An absent value removes the key.
 using Changes = std::map<std::string, std::optional<Bytes>, std::less<>>;
+// At most one for each key. A key without a change is only checked.
+using Conditions = std::map<std::string, Condition, std::less<>>;
 using Keys = std::vector<std::string>;
 
 // What a key or a change adds to a request beside its bytes.
@@ -23,23 +26,32 @@ inline void setKeys(capnp::List<capnp::Data>::Builder list, const Keys& keys) {
   for (size_t index = 0; index < keys.size(); index++) list.set(index, toData(keys[index]));
 }
 
-inline Values toValues(pinion_txn::GetAnswer::Reader answer, size_t count) {
+// An `Item` is a `Value` or a `Versioned`.
+template <typename Item>
+std::vector<Item> toItems(pinion_txn::GetAnswer::Reader answer, size_t count) {
   expect(answer.isResults());
   auto results = answer.getResults();
   expect(results.size() == count);
-  Values values;
-  for (auto found : results) values.push_back(toValue(found));
-  return values;
+  std::vector<Item> items;
+  for (auto found : results) {
+    if constexpr (std::is_same_v<Item, Versioned>) {
+      items.push_back({toValue(found), found.getCommitTs()});
+    } else {
+      items.push_back(toValue(found));
+    }
+  }
+  return items;
 }
 
 inline void readCommit(pinion_txn::CommitAnswer::Reader answer) {
   expect(answer.isCommittedTs() && answer.getCommittedTs() != 0);
 }
 
-inline kj::Promise<Values> readSnapshot(Dispatcher& dispatcher, Deadline deadline, Keys keys) {
+template <typename Item>
+kj::Promise<std::vector<Item>> readSnapshot(Dispatcher& dispatcher, Deadline deadline, Keys keys) {
   Plan plan{Lane::READS, Effect::READ, deadline, bytesOf(keys)};
   auto read = [count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
-    return toValues(answer, count);
+    return toItems<Item>(answer, count);
   };
   auto send = [keys = kj::mv(keys)](Connection& to, const Plan& plan) {
     auto request = to.txn().getRequest(plan.sizeHint());
@@ -47,7 +59,7 @@ inline kj::Promise<Values> readSnapshot(Dispatcher& dispatcher, Deadline deadlin
     setKeys(request.initKeys(keys.size()), keys);
     return request.send().dropPipeline();
   };
-  return dispatcher.call<Values>(kj::mv(plan), kj::mv(send), read);
+  return dispatcher.call<std::vector<Item>>(kj::mv(plan), kj::mv(send), read);
 }
 
 // Succeeds if the transaction is committed. The code `ROLLED_BACK` says that it never will be.
@@ -99,28 +111,47 @@ class Session : public std::enable_shared_from_this<Session> {
   // Of the present try. It is 0 before the first read, and from a store that lacks `Txn.outcome`.
   uint64_t startTs() const { return knownStartTs; }
 
-  kj::Promise<Values> get(Keys keys) {
+  template <typename Item>
+  kj::Promise<std::vector<Item>> get(Keys keys) {
     Plan plan = planFor(Effect::READ, bytesOf(keys));
     auto read = [this, count = keys.size()](pinion_txn::GetAnswer::Reader answer) {
       knownStartTs = answer.getStartTs();
-      return toValues(answer, count);
+      return toItems<Item>(answer, count);
     };
     auto send = [self = shared_from_this(), keys = kj::mv(keys)](Connection&, const Plan& plan) {
       auto request = self->transaction().getRequest(plan.sizeHint());
       setKeys(request.initKeys(keys.size()), keys);
       return request.send().dropPipeline();
     };
-    return dispatcher->call<Values>(kj::mv(plan), kj::mv(send), read);
+    return dispatcher->call<std::vector<Item>>(kj::mv(plan), kj::mv(send), read);
+  }
+
+  kj::Promise<Page> scan(const PageQuery& query) {
+    auto read = [this, query](pinion_txn::ScanAnswer::Reader answer) {
+      knownStartTs = answer.getStartTs();
+      return query.read(answer);
+    };
+    auto send = [self = shared_from_this(), query](Connection&, const Plan& plan) {
+      auto request = self->transaction().scanRequest(plan.sizeHint());
+      query.write(request);
+      return request.send().dropPipeline();
+    };
+    return dispatcher->call<Page>(planFor(Effect::READ, query.bytes()), kj::mv(send), read);
   }
 
   // The changes and the commit are one call here, so that a commit never goes without its changes.
-  kj::Promise<void> commit(Changes changes) {
+  kj::Promise<void> commit(Changes changes, Conditions conditions) {
     size_t bytes = 0;
     for (const auto& [key, value] : changes) {
       bytes += key.size() + (value ? value->size() : 0) + ITEM_BYTES;
     }
-    return dispatcher->start<void, Commit>(planFor(Effect::COMMIT, bytes), shared_from_this(),
-                                           kj::mv(changes));
+    for (const auto& [key, condition] : conditions) {
+      bytes += (changes.count(key) > 0 ? 0 : key.size()) + condition.value.size() + ITEM_BYTES;
+    }
+    // A commit that only checks keys changes nothing, so its outcome is never in doubt.
+    Plan plan = planFor(changes.empty() ? Effect::READ : Effect::COMMIT, bytes);
+    return dispatcher->start<void, Commit>(kj::mv(plan), shared_from_this(), kj::mv(changes),
+                                           kj::mv(conditions));
   }
 
   // Begins the next try, which first waits in line for the keys of the earlier ones.
@@ -155,11 +186,14 @@ class Session : public std::enable_shared_from_this<Session> {
   class Commit : public CallFor<void> {
    public:
     Commit(kj::PromiseFulfiller<void>& fulfiller, Plan plan, std::shared_ptr<Session> session,
-           Changes changes)
-        : CallFor(fulfiller, kj::mv(plan)), session(kj::mv(session)), changes(kj::mv(changes)) {}
+           Changes changes, Conditions conditions)
+        : CallFor(fulfiller, kj::mv(plan)),
+          session(kj::mv(session)),
+          changes(kj::mv(changes)),
+          conditions(kj::mv(conditions)) {}
 
     kj::Promise<void> send(Flight& flight) override {
-      auto written = session->write(changes, plan);
+      auto written = session->write(changes, conditions, plan);
       auto sent = session->transaction().commitRequest(capnp::MessageSize{4, 0}).send();
       // The commit may wait for a lock, whose owner needs room for its own calls.
       auto committed = written.then(
@@ -173,6 +207,7 @@ class Session : public std::enable_shared_from_this<Session> {
    private:
     std::shared_ptr<Session> session;
     Changes changes;
+    Conditions conditions;
   };
 
   Plan planFor(Effect effect, size_t bytes) const {
@@ -190,9 +225,11 @@ class Session : public std::enable_shared_from_this<Session> {
   }
 
   // The commit repeats the error of a failed write, except for a denial.
-  kj::Promise<void> write(const Changes& changes, const Plan& plan) {
+  kj::Promise<void> write(const Changes& changes, const Conditions& conditions, const Plan& plan) {
     auto request = transaction().writeRequest(plan.sizeHint());
-    auto mutations = request.initMutations(changes.size());
+    auto isCheck = [&](const auto& condition) { return changes.count(condition.first) == 0; };
+    size_t checks = std::count_if(conditions.begin(), conditions.end(), isCheck);
+    auto mutations = request.initMutations(changes.size() + checks);
     size_t index = 0;
     for (const auto& [key, value] : changes) {
       auto mutation = mutations[index++];
@@ -202,10 +239,28 @@ class Session : public std::enable_shared_from_this<Session> {
       } else {
         mutation.setDelete();
       }
+      auto condition = conditions.find(key);
+      if (condition != conditions.end()) setCondition(mutation.initCondition(), condition->second);
+    }
+    for (const auto& condition : conditions) {
+      if (!isCheck(condition)) continue;
+      auto mutation = mutations[index++];
+      mutation.setKey(toData(condition.first));
+      mutation.setCheck();
+      setCondition(mutation.initCondition(), condition.second);
     }
     return request.send().ignoreResult().catch_([](kj::Exception&& exception) {
       if (isDenial(exception)) kj::throwFatalException(kj::mv(exception));
     });
+  }
+
+  static void setCondition(pinion_txn::Condition::Builder target, const Condition& condition) {
+    switch (condition.kind) {
+      case Condition::Kind::EXISTS: return target.setExists();
+      case Condition::Kind::ABSENT: return target.setAbsent();
+      case Condition::Kind::EQUALS: return target.setEquals(toData(condition.value));
+      case Condition::Kind::UNCHANGED_SINCE: return target.setUnchangedSince(condition.since);
+    }
   }
 
   std::shared_ptr<Dispatcher> dispatcher;

@@ -54,16 +54,32 @@ class ScanSource final : public Source<Pair> {
   ScanOptions options;
 };
 
-class WatchSource final : public Source<Event> {
+inline Event toEvent(pinion_watch::Event::Reader event) {
+  std::string key = toString(event.getKey());
+  if (event.isDeleteRange()) {
+    return {Event::Kind::REMOVE_RANGE, std::move(key), "", toString(event.getDeleteRange())};
+  }
+  expect(!key.empty());
+  if (event.isPut()) return {Event::Kind::PUT, std::move(key), toString(event.getPut())};
+  expect(event.isDelete());
+  return {Event::Kind::REMOVE, std::move(key)};
+}
+
+// The calls of a watch, of raw or transactional keys.
+class Polls {
  public:
-  WatchSource(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, Range range)
+  using Batch = pinion_watch::NextAnswer::Batch::Reader;
+
+  Polls(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, Range range)
       : dispatcher(kj::mv(dispatcher)), timeout(timeout), range(kj::mv(range)) {}
 
-  // The first call begins the watch, and does not wait for changes.
-  kj::Promise<void> fetch() override {
-    auto send = [this](Connection& to, const Plan& plan) {
+  // The first call begins the watch, and does not wait for changes. `write(request)` sets the keys
+  // and the beginning, and `read(batch)` takes the events.
+  template <typename Write, typename Read>
+  kj::Promise<void> next(Write write, Read read) {
+    auto send = [this, write](Connection& to, const Plan& plan) {
       auto request = to.watch().nextRequest(plan.sizeHint());
-      request.initKeys().setRaw(Family::DEFAULT);
+      write(request);
       request.setStart(toData(range.start));
       request.setEnd(toData(range.end));
       if (position) request.setPosition(toData(*position));
@@ -71,43 +87,48 @@ class WatchSource final : public Source<Event> {
       request.setTimeoutMs(plan.timeoutMs());
       return request.send().dropPipeline();
     };
+    auto reader = [this, read](pinion_watch::NextAnswer::Reader answer) {
+      if (answer.isLost()) fail(ErrorKind::WATCH_LOST, LOST);
+      expect(answer.isBatch());
+      std::string following = toString(answer.getBatch().getPosition());
+      read(answer.getBatch());
+      position = std::move(following);
+    };
     size_t bytes = range.start.size() + range.end.size() + (position ? position->size() : 0);
     Plan plan{position ? Lane::WATCHES : Lane::READS, Effect::READ, Deadline(timeout), bytes};
-    auto reader = [this](pinion_watch::NextAnswer::Reader answer) { read(answer); };
     return dispatcher->call<void>(plan, send, reader);
   }
 
  private:
   static constexpr uint32_t WAIT_MS_MAX = 1000;
-
-  void read(pinion_watch::NextAnswer::Reader answer) {
-    if (answer.isLost()) {
-      fail(ErrorKind::WATCH_LOST,
-           "the stores no longer have the changes after this position: begin a new watch, and scan "
-           "the range again");
-    }
-    expect(answer.isBatch());
-    std::vector<Event> events;
-    for (auto event : answer.getBatch().getEvents()) events.push_back(toEvent(event));
-    position = toString(answer.getBatch().getPosition());
-    items = std::move(events);
-  }
-
-  static Event toEvent(pinion_watch::Event::Reader event) {
-    std::string key = toString(event.getKey());
-    if (event.isDeleteRange()) {
-      return {Event::Kind::REMOVE_RANGE, std::move(key), "", toString(event.getDeleteRange())};
-    }
-    expect(!key.empty());
-    if (event.isPut()) return {Event::Kind::PUT, std::move(key), toString(event.getPut())};
-    expect(event.isDelete());
-    return {Event::Kind::REMOVE, std::move(key)};
-  }
+  static constexpr const char* LOST =
+      "the stores no longer have the changes after this position: begin a new watch, and scan the "
+      "range again";
 
   std::shared_ptr<Dispatcher> dispatcher;
   kj::Duration timeout;
   Range range;
   std::optional<std::string> position;
+};
+
+class WatchSource final : public Source<Event> {
+ public:
+  WatchSource(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, Range range)
+      : polls(kj::mv(dispatcher), timeout, kj::mv(range)) {}
+
+  kj::Promise<void> fetch() override {
+    auto write = [](pinion_watch::NextRequest::Builder request) {
+      request.initKeys().setRaw(Family::DEFAULT);
+    };
+    return polls.next(write, [this](Polls::Batch batch) {
+      std::vector<Event> events;
+      for (auto event : batch.getEvents()) events.push_back(toEvent(event));
+      items = std::move(events);
+    });
+  }
+
+ private:
+  Polls polls;
 };
 
 }  // namespace pinion::internal

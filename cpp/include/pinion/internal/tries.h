@@ -50,14 +50,19 @@ class Tries {
       fail(ErrorKind::INVALID_ARGUMENT,
            "the transaction's function has ended before one of its reads: return that promise");
     }
-    if (transaction->changes.empty()) return kj::READY_NOW;
+    if (transaction->changes.empty()) {
+      if (transaction->conditions.empty()) return kj::READY_NOW;
+      return transaction->session->commit({}, std::move(transaction->conditions));
+    }
     if (transaction->session->startTs() != 0) return commit();
-    return transaction->session->get({}).then([this](const Values& /*none*/) { return commit(); });
+    auto started = transaction->session->get<Value>({});
+    return started.then([this](const Values& /*none*/) { return commit(); });
   }
 
   kj::Promise<void> commit() {
     std::string key = transaction->changes.begin()->first;
-    auto committed = transaction->session->commit(std::move(transaction->changes));
+    auto committed = transaction->session->commit(std::move(transaction->changes),
+                                                  std::move(transaction->conditions));
     return committed.catch_([this, key](kj::Exception&& exception) -> kj::Promise<void> {
       uint64_t startTs = transaction->session->startTs();
       if (!is(exception, ErrorKind::UNDETERMINED) || startTs == 0) return kj::mv(exception);

@@ -1,0 +1,39 @@
+// The reads of one try of a transaction, whose promises may outlive the try.
+#pragma once
+
+#include "../error.h"
+
+#include <kj/async.h>
+
+#include <memory>
+
+namespace pinion::internal {
+
+struct Reads {
+  size_t pending = 0;
+  // The first error that the function was given.
+  std::optional<kj::Exception> failure;
+  bool hasTryEnded = false;
+
+  void checkOpen() const {
+    if (hasTryEnded) fail(ErrorKind::CLOSED, "the transaction has ended");
+  }
+};
+
+// KJ runs these steps together with the caller's next one, which may use the transaction.
+template <typename Result>
+kj::Promise<Result> track(const std::shared_ptr<Reads>& reads, kj::Promise<Result> read) {
+  reads->pending++;
+  auto checked = read.then(
+      [reads](Result result) {
+        reads->checkOpen();
+        return result;
+      },
+      [reads](kj::Exception&& exception) -> Result {
+        if (!reads->failure) reads->failure.emplace(exception);
+        kj::throwFatalException(kj::mv(exception));
+      });
+  return checked.attach(kj::defer([reads] { reads->pending--; }));
+}
+
+}  // namespace pinion::internal
