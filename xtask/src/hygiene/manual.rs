@@ -1,4 +1,4 @@
-//! Bounds the length of the manual: the pages in docs, without decisions and generated pages.
+//! Bounds the length of the manual: the pages in docs, without decisions and references.
 
 use super::Fault;
 use crate::docs;
@@ -7,8 +7,13 @@ use std::path::{Path, PathBuf};
 
 /// Words are separated by white space, as for `wc -w`.
 const WORDS_MAX: usize = 58_000;
-const NOT_COUNTED: [&str; 4] =
-    ["docs/commands.md", "docs/decisions", "docs/metrics.md", "docs/settings.md"];
+const NOT_COUNTED: [&str; 5] = [
+    "docs/commands.md",
+    "docs/decisions",
+    "docs/formats.md",
+    "docs/metrics.md",
+    "docs/settings.md",
+];
 
 /// A fault if the manual among `files` is too long.
 pub(super) fn check(root: &Path, files: &[PathBuf]) -> Result<Option<Fault>> {
