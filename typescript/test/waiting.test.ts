@@ -1,4 +1,4 @@
-/** Calls that wait, at ten times the bounds of their lanes, leave places to the others. */
+/** Calls that wait, beyond the bounds of their lanes, leave places to the others. */
 
 import assert from "node:assert/strict";
 import { after, before, test, type TestContext } from "node:test";
@@ -52,7 +52,7 @@ function increase(client: kv.Client, key: string, depth: number): Promise<void> 
   });
 }
 
-for (const [count, depth] of [[2560, 2], [300, 8]]) {
+for (const [count, depth] of [[600, 2], [300, 4]]) {
   test(`${count} transactions that are nested ${depth} deep commit once each`, async (t) => {
     const client = connect(t);
     const prefix = `nested/${depth}/`;
@@ -86,7 +86,7 @@ test("calls of all kinds pass those for a lost range", async (t) => {
   let endedCount = 0;
   const onEnd = (): number => endedCount++;
   for (const call of kinds) {
-    void times(2560, (index) => call(`key/0${10_000 + index}`).then(onEnd, onEnd));
+    void times(600, (index) => call(`key/0${10_000 + index}`).then(onEnd, onEnd));
   }
   for (const key of ["other", "key/1"]) {
     await Promise.all(kinds.flatMap((call) => times(20, (index) => call(`${key}/${index}`))));

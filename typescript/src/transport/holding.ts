@@ -8,6 +8,7 @@
 
 import { now } from "./deadline";
 import type { Lane } from "./lane";
+import { clearTimeout, setTimeout, type Timer } from "./timers";
 
 /** The store counts so many bytes for a mutation besides its key and its values. */
 export const MUTATION_OVERHEAD_BYTES = 128;
@@ -28,7 +29,7 @@ interface Holding {
   isOverdue: boolean;
   /** When the wait ends, unless an earlier member makes progress. */
   dueAt: number;
-  timer: NodeJS.Timeout | undefined;
+  timer: Timer | undefined;
 }
 
 /** The large transactions of a connection, each known by its lane. */
