@@ -16,7 +16,8 @@ func TestAnEstimateCountsRawAndTransactionalKeys(t *testing.T) {
 	}
 	usage := must(f.Estimate(background, Prefix(f.prefix)))
 	written := uint64(2 * count * len(value))
-	if !usage.IsComplete || usage.Keys == 0 || usage.Bytes < written*3/4 || usage.Bytes > 2*written {
+	isNear := written*3/4 < usage.Bytes && usage.Bytes < 2*written
+	if !usage.IsComplete || usage.Keys == 0 || !isNear {
 		t.Fatalf("the estimate of %d bytes is %+v", written, usage)
 	}
 	f.equal(must(f.Estimate(background, Range{"a", "a"})), Usage{IsComplete: true})
