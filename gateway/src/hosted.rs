@@ -50,6 +50,7 @@ use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, 
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Permit, WaitsFor};
+use pinion_shard::core::slow_calls::ForwardTimer;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
@@ -139,7 +140,8 @@ impl Session {
     /// Starts a call that is no part of a transaction.
     fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
-        let (session, deadline) = (self.0.clone(), deadline_after(timeout));
+        let session: Rc<Shared> = self.0.clone();
+        let deadline: Instant = ForwardTimer::arrival(&session.shard) + time_for(timeout);
         let limit = Limit { deadline, extension: extension_of(timeout) };
         if let Single::Get(keys, at, source) = call {
             return session.get(keys, Terms { at, source, has_all_keys, limit });
@@ -380,8 +382,8 @@ fn first_key(edits: &[LeasedEdit]) -> Option<&[u8]> {
     Some(key.stored())
 }
 
-fn deadline_after(timeout: Option<Duration>) -> Instant {
-    now() + timeout.unwrap_or(TIMEOUT).min(TIMEOUT_MAX)
+fn time_for(timeout: Option<Duration>) -> Duration {
+    timeout.unwrap_or(TIMEOUT).min(TIMEOUT_MAX)
 }
 
 fn range_of(scan: &ScanKeys) -> TxnRange {

@@ -3,7 +3,7 @@
 use super::caller::Remote;
 use super::plain::Route;
 use super::transaction::Setting;
-use super::{Responder, Shared, deadline_after};
+use super::{Responder, Shared, time_for};
 use pinion_capnp::txn::hosted::{
     self, Answer, Begin, Progress, Promise, Reply, ReservedCommit, Step, Transaction as _,
 };
@@ -36,7 +36,7 @@ impl Shared {
     ) -> (Handle, Promise) {
         let (responder, begun) = Responder::new(Some(self.timer(false, RegionId(0))));
         let caller: Rc<Remote> = Remote::new(self, options.has_signs_of_life);
-        let deadline: Instant = deadline_after(options.timeout);
+        let deadline: Instant = now() + time_for(options.timeout);
         // With a reservation it has had its turn.
         let timeout = options.timeout.filter(|_| options.reservation.is_none());
         caller.beginning.arrive(&caller.session, timeout, deadline);

@@ -159,11 +159,15 @@ impl SlowCall {
 impl ForwardTimer {
     /// Begins to time a transactional call of the connection whose turn runs.
     pub fn begin(shard: &Shard, is_write: bool, region: RegionId) -> Self {
-        let metrics = &shard.0.metrics;
-        let caller = metrics.running();
-        let begun = if caller == CallerId::default() { now() } else { metrics.arrived() };
+        let (caller, begun) = (shard.0.metrics.running(), Self::arrival(shard));
         let kind = if is_write { CallKind::TxnWrite } else { CallKind::TxnRead };
         Self { shard: shard.clone(), kind, begun, caller, region }
+    }
+
+    /// When the call came that begins now. Within a connection's turn it reads no clock.
+    pub fn arrival(shard: &Shard) -> Instant {
+        let metrics: &Metrics = &shard.0.metrics;
+        if metrics.running() == CallerId::default() { now() } else { metrics.arrived() }
     }
 }
 

@@ -5,7 +5,7 @@ use super::admission::methods::Rule;
 use super::admission::{Arrival, Resumed, permits};
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
-use super::plain_message::PlainMessage;
+use super::plain_message::PlainCall;
 use super::work::{Answered, Loader, Task};
 use super::{ConnectionError, Ticket, hosted};
 use crate::calls::admin::{Admin, AdminCall};
@@ -13,7 +13,9 @@ use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{read_pairs, read_plain, read_request};
-use crate::calls::txn::hosted::wire::{BEGIN, LOCK, LOCK_FREE, REGIONS, TRANSACTION, TXN, WRITE};
+use crate::calls::txn::hosted::wire::{
+    BEGIN, LOCK, LOCK_FREE, REGIONS, Results, TRANSACTION, TXN, WRITE,
+};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::{Watch, WatchCall};
 use crate::connection::frame::{MessageReader, read_message};
@@ -61,8 +63,11 @@ where
     /// Queues the message if it is a plain call that passes all checks. Any other message needs
     /// [`Self::handle`].
     pub(super) fn queue_message(&mut self, message: &[u8], now: Instant) -> bool {
-        let Some(plain) = PlainMessage::read(message, &self.limits.request) else { return false };
-        let PlainMessage { question, export, operation, timeout_ms } = plain;
+        let Some(call) = PlainCall::read(message) else { return false };
+        let Some((operation, timeout_ms)) = call.raw(&self.limits.request) else {
+            return self.start_txn_get(&call, message.len());
+        };
+        let PlainCall { question, export, .. } = call;
         let may_start = matches!(self.exports.imported(export), Some(Target::Raw))
             && self.check_question(question).is_ok()
             && self.admission.pay_plain(message.len(), now);
@@ -75,6 +80,26 @@ where
             self.admission.undo_plain(message.len());
         }
         is_queued
+    }
+
+    /// Starts the call if it is a small `Txn.get` that no user's limit has to judge.
+    #[inline(never)]
+    fn start_txn_get(&mut self, call: &PlainCall<'_>, bytes: usize) -> bool {
+        let PlainCall { question, export, method, .. } = *call;
+        let Some(Target::Host(host)) = self.exports.imported(export) else { return false };
+        let may_start: bool = !self.admission.is_limited() && self.check_question(question).is_ok();
+        let get = may_start.then(|| call.txn_get(&self.limits.request)).flatten();
+        let Some((get, rule)) = get.zip(Rule::of(method)) else { return false };
+        let guard: &Guard = self.admission.guard();
+        let start = |()| hosted::start(&*host, guard, (question, Results::Get), get);
+        match guard.admit(question, method).and_then(start) {
+            Ok(task) => self.start(question, bytes, rule, task),
+            Err(answer) => {
+                self.failed.note(question, &answer, false);
+                self.send.push(&answer);
+            }
+        }
+        true
     }
 
     /// Does what the message says. An error ends the connection.

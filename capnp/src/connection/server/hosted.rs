@@ -54,8 +54,19 @@ pub(super) fn single(
     waited: Duration,
 ) -> Started {
     let results = Results::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
-    let (mut call, timeout) =
+    let (call, timeout) =
         Single::read(method, params, limits).map_err(|error| refuse(question, results, error))?;
+    let timeout = timeout.map(|timeout| timeout.saturating_sub(waited));
+    start(host, guard, (question, results), (call, timeout))
+}
+
+/// Starts a call that has been read, with the time that is left to it.
+pub(super) fn start(
+    host: &dyn Host,
+    guard: &Guard,
+    (question, results): (u32, Results),
+    (mut call, timeout): (Single, Option<Duration>),
+) -> Started {
     guard.check_keys(question, |keys| permits::single(keys, &call))?;
     if let Single::AtomicLeased(_, user) | Single::Lease(LeaseCall { user, .. }) = &mut call {
         *user = guard.user();
@@ -66,7 +77,6 @@ pub(super) fn single(
     {
         *user = guard.user();
     }
-    let timeout = timeout.map(|timeout| timeout.saturating_sub(waited));
     Ok(task(question, results, host.call_for(call, timeout, &guard.rights())))
 }
 

@@ -1,10 +1,14 @@
-//! Recognises a raw `get`, `put` or `delete` without a context, as stock clients send it.
+//! Recognises a raw `get`, `put` or `delete` without a context, as stock clients send it, and a
+//! small `Txn.get`.
 //!
 //! The library's reader takes as long for the six pointers of such a call as the lookup does. This
 //! one knows only messages of one segment, and leaves all else to the library, errors included.
 
+mod txn_get;
+
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::ttl;
+use crate::calls::txn::hosted::wire::{TXN, TXN_GET};
 use crate::connection::methods::RAW;
 use crate::convert::region::read_family;
 use crate::limits::{KEY_BYTES_MAX, RequestLimits};
@@ -20,30 +24,37 @@ const BYTES: u32 = 2;
 
 type Word = [u8; 8];
 
-#[derive(Debug, PartialEq)]
-pub(super) struct PlainMessage<'a> {
+/// A call on an imported capability.
+pub(super) struct PlainCall<'a> {
     pub(super) question: u32,
     /// The capability that is called.
     pub(super) export: u32,
-    pub(super) operation: Operation<'a>,
-    pub(super) timeout_ms: u32,
+    pub(super) method: (u64, u16),
+    params: Struct<'a>,
 }
 
-impl<'a> PlainMessage<'a> {
+impl<'a> PlainCall<'a> {
     /// Reads one whole message, with its header.
     #[inline]
-    pub(super) fn read(message: &'a [u8], limits: &RequestLimits) -> Option<Self> {
+    pub(super) fn read(message: &'a [u8]) -> Option<Self> {
         let [[0, 0, 0, 0, ..], segment @ ..] = message.as_chunks::<8>().0 else { return None };
         let root = Struct::at(segment, 0).filter(|root| root.u16(0) == Some(CALL))?;
         let call = root.child(0)?;
-        let is_raw = call.field(1) == Some(RAW.to_le_bytes());
-        let method = RawMethod::of(call.u16(2)?).filter(|_| is_raw)?;
+        let method: (u64, u16) = (u64::from_le_bytes(call.field(1)?), call.u16(2)?);
         // The tags 0 say that the results go to the caller, and that the target is imported.
-        if call.u16(3)? != 0 {
+        if !matches!(method, (RAW, _) | (TXN, TXN_GET)) || call.u16(3)? != 0 {
             return None;
         }
         let target = call.child(0).filter(|target| target.u16(2) == Some(0))?;
-        let request = call.child(1)?.child(0)?;
+        let params: Struct<'a> = call.child(1)?.child(0)?;
+        Some(Self { question: call.u32(0)?, export: target.u32(0)?, method, params })
+    }
+
+    /// The operation of a raw call, and its timeout in milliseconds.
+    #[inline]
+    pub(super) fn raw(&self, limits: &RequestLimits) -> Option<(Operation<'a>, u32)> {
+        let method = RawMethod::of(self.method.1).filter(|_| self.method.0 == RAW)?;
+        let request: &Struct<'a> = &self.params;
         let (kind, context, key_bytes_max) = match method {
             RawMethod::Get => (OperationKind::Get, 1, KEY_BYTES_MAX),
             RawMethod::Delete => (OperationKind::Delete, 1, KEY_BYTES_MAX),
@@ -54,16 +65,12 @@ impl<'a> PlainMessage<'a> {
             }
             _ => return None,
         };
-        if request.pointer(context).is_some_and(|context| segment[context] != [0; 8]) {
+        if !request.is_null(context) {
             return None;
         }
         let (family, key) = (read_family(request.u16(0)?.try_into()).ok()?, request.bytes(0)?);
-        (1..=key_bytes_max).contains(&key.len()).then_some(Self {
-            question: call.u32(0)?,
-            export: target.u32(0)?,
-            operation: Operation { family, key, kind },
-            timeout_ms: request.u32(1)?,
-        })
+        let operation: Operation<'a> = Operation { family, key, kind };
+        (1..=key_bytes_max).contains(&key.len()).then_some((operation, request.u32(1)?))
     }
 }
 
@@ -110,10 +117,20 @@ impl<'a> Struct<'a> {
 
     #[inline]
     fn bytes(&self, index: usize) -> Option<&'a [u8]> {
-        let (start, size) = follow(self.segment, self.pointer(index)?, LIST)?;
-        let rest = self.segment.get(start..).filter(|_| size & 7 == BYTES)?;
-        rest.as_flattened().get(..(size >> 3) as usize)
+        bytes_at(self.segment, self.pointer(index)?)
     }
+
+    #[inline]
+    fn is_null(&self, index: usize) -> bool {
+        self.pointer(index).is_none_or(|pointer| self.segment[pointer] == [0; 8])
+    }
+}
+
+#[inline]
+fn bytes_at(segment: &[Word], pointer: usize) -> Option<&[u8]> {
+    let (start, size) = follow(segment, pointer, LIST)?;
+    let rest = segment.get(start..).filter(|_| size & 7 == BYTES)?;
+    rest.as_flattened().get(..(size >> 3) as usize)
 }
 
 /// The word that a pointer of this kind leads to, and the pointer's upper half.
@@ -163,7 +180,12 @@ mod tests {
         capnp::serialize::write_message_to_words(&builder)
     }
 
-    fn assert_that_the_library_agrees(bytes: &[u8], plain: &PlainMessage<'_>) {
+    fn read(bytes: &[u8]) -> Option<(u32, u32, (Operation<'_>, u32))> {
+        let call = PlainCall::read(bytes)?;
+        Some((call.question, call.export, call.raw(&limits())?))
+    }
+
+    fn assert_that_the_library_agrees(bytes: &[u8]) {
         let reader = capnp::serialize::read_message(bytes, ReaderOptions::new()).unwrap();
         let root: message::Reader<'_> = reader.get_root().unwrap();
         let Ok(message::Call(Ok(call))) = root.which() else { panic!("no call") };
@@ -178,10 +200,7 @@ mod tests {
         let (operation, context, timeout_ms) =
             read_plain(method, params, &limits()).unwrap().unwrap();
         assert_eq!(context, Context::default());
-        assert_eq!(
-            *plain,
-            PlainMessage { question: call.get_question_id(), export, operation, timeout_ms }
-        );
+        assert_eq!(read(bytes), Some((call.get_question_id(), export, (operation, timeout_ms))));
     }
 
     #[test]
@@ -189,9 +208,9 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..20_000 {
             let mut bytes = built(&mut random);
-            assert!(PlainMessage::read(&bytes, &limits()).is_some());
-            while let Some(plain) = PlainMessage::read(&bytes, &limits()) {
-                assert_that_the_library_agrees(&bytes, &plain);
+            assert!(read(&bytes).is_some());
+            while read(&bytes).is_some() {
+                assert_that_the_library_agrees(&bytes);
                 let place = random.usize(8..bytes.len());
                 bytes[place] ^= if random.bool() { 1 << random.u8(..8) } else { random.u8(..) };
             }

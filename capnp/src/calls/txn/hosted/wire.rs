@@ -92,7 +92,7 @@ impl Begin {
 }
 
 impl Source {
-    fn new(from_replica: bool, age_max_ms: u32) -> Self {
+    pub(crate) fn new(from_replica: bool, age_max_ms: u32) -> Self {
         Self { from_replica, age_max: Duration::from_millis(age_max_ms.into()) }
     }
 }
@@ -210,15 +210,8 @@ impl Single {
                 let get: get_request::Reader<'_> = params.get_as()?;
                 let source = Source::new(get.get_from_replica(), get.get_age_max_ms());
                 let InRegion { header, command } = GetKeys::read(get, limits)?;
-                let call = match command.read_ts {
-                    None if get.get_reserve() => {
-                        let options =
-                            Begin { from_replica: source.from_replica, ..Begin::default() };
-                        Self::FirstGet(command.keys, options)
-                    }
-                    at => Self::Get(command.keys, at.unwrap_or_default(), source),
-                };
-                (call, header.timeout)
+                let at: Timestamp = command.read_ts.unwrap_or_default();
+                (Self::of_get(command.keys, at, source, get.get_reserve()), header.timeout)
             }
             TXN_SCAN => {
                 let scan: scan_request::Reader<'_> = params.get_as()?;
@@ -266,6 +259,15 @@ impl Single {
             }
             _ => return Err(capnp::NotInSchema(method).into()),
         })
+    }
+
+    /// The call `Txn.get`.
+    pub(crate) fn of_get(keys: Vec<Key>, at: Timestamp, source: Source, reserves: bool) -> Self {
+        if reserves && at == Timestamp::ZERO {
+            let options: Begin = Begin { from_replica: source.from_replica, ..Begin::default() };
+            return Self::FirstGet(keys, options);
+        }
+        Self::Get(keys, at, source)
     }
 
     /// As [`Step::method`].
