@@ -17,6 +17,7 @@ mod raw;
 mod scan;
 
 mod load;
+mod versions;
 mod watch;
 
 mod lease;
@@ -27,6 +28,7 @@ pub use load::{LoadError, LoadOptions};
 pub use scan::{ScanIter, ScanStream};
 pub use snapshot::SendSnapshot;
 pub use transaction::SendTransaction;
+pub use versions::Versioned;
 pub use watch::SendWatcher;
 
 use crate::{Cluster, Error, Options};

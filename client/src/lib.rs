@@ -118,7 +118,7 @@ pub use error::Error;
 pub use error_kind::ErrorKind;
 pub use handle::{
     Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,
-    ScanIter, ScanStream, SendSnapshot, SendTransaction, SendWatcher,
+    ScanIter, ScanStream, SendSnapshot, SendTransaction, SendWatcher, Versioned,
 };
 #[doc(hidden)]
 pub use health::Verdict;

@@ -8,6 +8,7 @@ mod ranges;
 #[path = "../released/mod.rs"]
 mod released;
 mod transactions;
+mod versions;
 
 use super::process::{Server, scratch};
 use pinion_client::{At, Client, ColumnFamily, Error, Operations, Options, TxnOptions, Zone};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 /// A [`SendTransaction`] whose reads and commit block the thread.
 #[must_use = "dropping a transaction rolls it back"]
-pub struct BlockingTransaction(SendTransaction);
+pub struct BlockingTransaction(pub(super) SendTransaction);
 
 /// A [`SendSnapshot`] whose reads block the thread.
 #[derive(Clone)]
-pub struct BlockingSnapshot(SendSnapshot);
+pub struct BlockingSnapshot(pub(super) SendSnapshot);
 
 impl Blocking<'_> {
     /// Begins a transaction; see [`Client::begin`](crate::Client::begin).

@@ -109,7 +109,7 @@ impl SendSnapshot {
         })
     }
 
-    async fn read<T: Send + 'static>(
+    pub(super) async fn read<T: Send + 'static>(
         self,
         read: impl AsyncFnOnce(Snapshot) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {

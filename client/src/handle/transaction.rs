@@ -414,11 +414,11 @@ impl SendTransaction {
         drop(self);
     }
 
-    async fn scan_page(&self, range: TxnRange) -> Result<TxnPage, Error> {
+    pub(super) async fn scan_page(&self, range: TxnRange) -> Result<TxnPage, Error> {
         self.read(async move |transaction| transaction.scan_page(&range).await).await
     }
 
-    async fn read<T: Send + 'static>(
+    pub(super) async fn read<T: Send + 'static>(
         &self,
         read: impl AsyncFnOnce(&Transaction) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
