@@ -201,7 +201,8 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     if (words[1] == "raw") {
       return done(client->watch(range).then([this](const pinion::Watch& it) { watch = it; }));
     }
-    return done(client->txnWatch(range).then([this](const pinion::TxnWatch& it) { txnWatch = it; }));
+    return done(
+        client->txnWatch(range).then([this](const pinion::TxnWatch& it) { txnWatch = it; }));
   }
 
   Result nextEvents() {

@@ -40,7 +40,8 @@ struct PageQuery {
     expect(answer.isPage());
     Page page{{}, toString(answer.getPage().getResumeKey()), answer.getReadTs()};
     for (auto pair : answer.getPage().getPairs()) {
-      page.pairs.push_back({toString(pair.getKey()), toString(pair.getValue()), pair.getCommitTs()});
+      page.pairs.push_back(
+          {toString(pair.getKey()), toString(pair.getValue()), pair.getCommitTs()});
       expect(!page.pairs.back().key.empty());
     }
     // A scan that does not advance would never end.
