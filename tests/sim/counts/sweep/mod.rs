@@ -115,6 +115,14 @@ const LIMITS: &[Limit] = &[
         statement: "| open transactions | 1,024 |",
     },
     Limit {
+        axis: "transaction size",
+        operations: &[Transfer],
+        routes: &[Through],
+        steps: &["4096 KiB"],
+        measures: &[Measure::Failure],
+        statement: "A client that sends more without waiting must repeat some of them",
+    },
+    Limit {
         axis: "regions",
         operations: &[Get],
         routes: BOTH,
