@@ -159,7 +159,8 @@ impl SlowCall {
 impl ForwardTimer {
     /// Begins to time a transactional call of the connection whose turn runs.
     pub fn begin(shard: &Shard, is_write: bool, region: RegionId) -> Self {
-        let (caller, begun) = (shard.0.metrics.running(), Self::arrival(shard));
+        let caller: CallerId = shard.0.metrics.running();
+        let begun: Instant = Self::arrival(shard);
         let kind = if is_write { CallKind::TxnWrite } else { CallKind::TxnRead };
         Self { shard: shard.clone(), kind, begun, caller, region }
     }

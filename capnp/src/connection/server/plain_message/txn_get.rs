@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_get_is_read_as_the_library_reads_it_or_not_at_all() {
-        let (mut random, limits) = (fastrand::Rng::with_seed(1), RequestLimits::default());
+        let mut random = fastrand::Rng::with_seed(1);
+        let limits = RequestLimits::default();
         let read = |bytes: &[u8]| PlainCall::read(bytes)?.txn_get(&limits);
         for _ in 0..20_000 {
             let mut bytes = built(&mut random);
