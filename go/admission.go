@@ -45,6 +45,7 @@ type admission struct {
 	holdings       holdings
 	// Only these gates let late waiters give way. The calls of the others wait by their nature.
 	paces   map[gate]*pace
+	stalls  map[gate]*stall
 	retries [retryGates]gate
 	seed    maphash.Seed
 	alarms  alarms
@@ -70,6 +71,24 @@ func newAdmission(closed <-chan struct{}) *admission {
 	return a
 }
 
+// watchForStalls gives each gate its stall.
+func (a *admission) watchForStalls(stores *stores) {
+	relieve := func(isStalled func() bool) bool { return stores.relieve(&a.limit, isStalled) }
+	// A retry keeps the link of its transaction.
+	hasRoom := func(func() bool) bool { return true }
+	a.stalls = map[gate]*stall{}
+	add := func(g gate, patience time.Duration, makeRoom func(func() bool) bool) {
+		a.stalls[g] = &stall{gate: g, patience: patience, limit: &a.limit, makeRoom: makeRoom}
+	}
+	add(a.plain, stallPatience, relieve)
+	add(a.atomicWrites, stallPatience, relieve)
+	add(a.transactions, stallPatience, relieve)
+	add(a.watches, longStallPatience, relieve)
+	for _, g := range a.retries {
+		add(g, longStallPatience, hasRoom)
+	}
+}
+
 func (a *admission) retriesOf(key string) gate {
 	return a.retries[maphash.String(a.seed, key)%retryGates]
 }
@@ -82,20 +101,42 @@ var (
 	errClientClosed   = newError(ErrClosed, "the client is closed")
 )
 
-// enter waits for a gate. Unless it fails, the caller must leave the gate.
+// enter waits for a gate. Unless it fails, the caller must leave the budget's place, or else the
+// gate if that has no stall.
 func (a *admission) enter(g gate, b *budget) *Error {
 	if g == nil {
 		return nil
 	}
+	s := a.stalls[g]
 	select {
 	case g <- struct{}{}:
-		return nil
 	default:
-		return a.wait(g, b)
+		if err := a.wait(g, s, b); err != nil {
+			return err
+		}
 	}
+	if s != nil {
+		b.place = s.take()
+	}
+	return nil
 }
 
-func (a *admission) wait(g gate, b *budget) *Error {
+// rejoin makes a caller that was set aside wait again, before it uses the current link.
+func (a *admission) rejoin(b *budget) *Error {
+	if !b.place.isAside() {
+		return nil
+	}
+	g := b.place.stall.gate
+	// The deadline 0 keeps this from counting as progress.
+	b.place.leave(0)
+	return a.enter(g, b)
+}
+
+func (a *admission) wait(g gate, s *stall, b *budget) *Error {
+	if s != nil {
+		s.join()
+		defer s.part()
+	}
 	latest := b.deadline - clamp(b.left()/4, 0, admittedTimeMin)
 	p := a.paces[g]
 	if p != nil {
@@ -104,6 +145,9 @@ func (a *admission) wait(g gate, b *budget) *Error {
 	}
 	select {
 	case g <- struct{}{}:
+		if s != nil {
+			s.hasPassed.Store(true)
+		}
 		bound := cap(g)
 		if g == a.transactions {
 			bound = a.ofTransactions.bound()

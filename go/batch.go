@@ -79,7 +79,7 @@ func (c *Client) writeWhole(
 	if err := c.admission.enter(c.admission.plain, &b); err != nil {
 		return err
 	}
-	defer c.admission.plain.leave()
+	defer b.leave()
 	complete()
 	r := request{rawService, writesRaw, method, params, done(), timeoutMs}
 	return c.call(&b, nil, &r).public()
@@ -91,7 +91,7 @@ func (c *Client) batch(ctx context.Context, count int, op func(int) Op) ([]Resul
 	if err := c.admission.enter(c.admission.plain, &b); err != nil {
 		return nil, err
 	}
-	defer c.admission.plain.leave()
+	defer b.leave()
 	run := batchRun{
 		pending: make([]generated.RawOperation, count),
 		indexes: make([]int, count),
@@ -108,7 +108,7 @@ func (c *Client) batch(ctx context.Context, count int, op func(int) Op) ([]Resul
 	for len(run.pending) > 0 {
 		refusal, err := run.try(c, &b)
 		if err == nil && refusal != nil {
-			err = b.backOff(refusal)
+			err = c.awaitRetry(&b, refusal)
 		}
 		if err != nil && len(run.pending) == count {
 			return nil, err

@@ -29,6 +29,8 @@ type budget struct {
 	// A value of rpc.Now, and no later than the context's deadline.
 	deadline time.Duration
 	pause    time.Duration
+	// Where the call has entered last.
+	place place
 }
 
 // newBudget ends with the context's deadline if there is one, and otherwise after the timeout.
@@ -48,6 +50,9 @@ func budgetWithin(ctx context.Context, timeout time.Duration) budget {
 func (b *budget) within(timeout time.Duration) budget {
 	return budget{ctx: b.ctx, deadline: clamp(rpc.Now()+timeout, 0, b.deadline)}
 }
+
+// leave gives up the call's place, if it has one.
+func (b *budget) leave() { b.place.leave(b.deadline) }
 
 func (b *budget) left() time.Duration { return b.deadline - rpc.Now() }
 

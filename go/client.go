@@ -142,6 +142,7 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 		addresses: addresses,
 		links:     map[*link]struct{}{},
 	}
+	c.admission.watchForStalls(c.stores)
 	c.renewals = newRenewals(c)
 	c.lines = &lines{client: c, byName: map[string]*line{}}
 	return c, nil
@@ -168,7 +169,9 @@ func (c *Client) call(b *budget, g gate, r *request) *Error {
 	if err := c.admission.enter(g, b); err != nil {
 		return err
 	}
-	defer g.leave()
+	if g != nil {
+		defer b.leave()
+	}
 	for isFirst := true; ; isFirst = false {
 		l, err := c.stores.link(b)
 		if err != nil {
@@ -183,13 +186,25 @@ func (c *Client) call(b *budget, g gate, r *request) *Error {
 			return err
 		}
 		// The first try may have met a connection that had just ended.
-		if isFirst && !l.isUsable() && r.effect == reads {
+		if isFirst && !l.isUsable() && r.effect == reads && !b.place.isAside() {
 			continue
 		}
-		if err = b.backOff(err); err != nil {
+		if err = c.awaitRetry(b, err); err != nil {
 			return err
 		}
 	}
+}
+
+// awaitRetry returns nil when the next try of a call may begin, or else the call's error.
+func (c *Client) awaitRetry(b *budget, last *Error) *Error {
+	if err := b.backOff(last); err != nil {
+		return err
+	}
+	err := c.admission.rejoin(b)
+	if err.isAny(ErrTimedOut) {
+		return last.because(context.DeadlineExceeded)
+	}
+	return err
 }
 
 // ask makes a call that may always be repeated, at one store after another. It returns how often it
@@ -198,7 +213,9 @@ func (c *Client) ask(b *budget, g gate, r *request) (tries int, err *Error) {
 	if err := c.admission.enter(g, b); err != nil {
 		return 0, err
 	}
-	defer g.leave()
+	if g != nil {
+		defer b.leave()
+	}
 	share := tryTime(b.left())
 	for {
 		var l *link
@@ -212,7 +229,7 @@ func (c *Client) ask(b *budget, g gate, r *request) (tries int, err *Error) {
 		if !err.isTransient() || asksOutcome && err.Kind == "rolledBack" {
 			return tries, err
 		}
-		if err = b.backOff(err); err != nil {
+		if err = c.awaitRetry(b, err); err != nil {
 			return tries, err
 		}
 	}

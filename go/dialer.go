@@ -63,7 +63,7 @@ func (d *dialer) openEndpoint(ctx context.Context, address, endpoint string) (*l
 	if hasTLS {
 		token = identity.token
 	}
-	l := &link{address: address, endpoint: endpoint, failover: d.failover}
+	l := &link{address: address, endpoint: endpoint, failover: d.failover, commits: &commitOrder{}}
 	l.conn, l.pinion = rpc.NewConn(socket)
 	if failure := l.greet(ctx, token, d.description); failure != nil {
 		l.conn.Close(failure)

@@ -38,7 +38,7 @@ func (c *Client) hold(b *budget, ttl time.Duration) (*Lease, *Error) {
 	if err := c.admission.enter(c.admission.plain, b); err != nil {
 		return nil, err
 	}
-	defer c.admission.plain.leave()
+	defer b.leave()
 	since := bootTime()
 	id, err := c.grant(b, nil, ttl)
 	// The grant may have waited for an election.

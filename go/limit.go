@@ -14,6 +14,8 @@ const limitRecentFor = 2 * time.Second
 // run out of time behind those that the limit holds back.
 type recentLimit struct {
 	last atomic.Pointer[limitRefusal]
+	// Whether the user had a limit at the latest stall.
+	isSet atomic.Bool
 }
 
 type limitRefusal struct {
@@ -29,6 +31,8 @@ func (r *recentLimit) note(err *Error) {
 		r.last.Store(&limitRefusal{rpc.Now(), &late})
 	}
 }
+
+func (r *recentLimit) isRecent() bool { return r.lateInLine() != errLateInLine }
 
 // lateInLine returns the error of a call whose time has run out at a gate.
 func (r *recentLimit) lateInLine() *Error {

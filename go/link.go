@@ -67,6 +67,7 @@ type link struct {
 	refusals [len(serviceMethods)]*Error
 	// What the open transactions of the connection may hold together.
 	heldBytesMax int
+	commits      *commitOrder
 	// New calls go to another store. The connection ends when the others are done.
 	isRetired atomic.Bool
 }
@@ -159,6 +160,9 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 	if r.timeoutMs != nil {
 		*r.timeoutMs = b.timeoutMs(began)
 	}
+	if r.effect == commits {
+		l.commits.follow(r.params)
+	}
 	var err *Error
 	failure := l.conn.Do(b.ctx, &rpc.Call{
 		Target: target, Method: r.method, Params: r.params, Results: r.results,
@@ -178,6 +182,9 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 		l.judge(err, b, began)
 	}
 	if failure == nil && r.results.Refusal() == nil {
+		if commit, ok := r.results.(*generated.TxnCommitAnswer); ok {
+			l.commits.note(commit.CommittedTs)
+		}
 		return nil
 	}
 	return err

@@ -41,7 +41,7 @@ func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
 }
 
 func (c *Client) get(b *budget, key string) (value []byte, err error) {
-	defer c.admission.plain.leave()
+	defer b.leave()
 	call := getCalls.Get().(*getCall)
 	params, results := &call.params, &call.results
 	params.Key, params.Family = key, c.family
@@ -69,7 +69,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...Opti
 }
 
 func (c *Client) put(b *budget, key string, value []byte, ttlMs uint64) *Error {
-	defer c.admission.plain.leave()
+	defer b.leave()
 	call := putCalls.Get().(*putCall)
 	params, results := &call.params, &call.results
 	params.Key, params.Value, params.Family, params.TtlMs = key, value, c.family, ttlMs

@@ -33,11 +33,9 @@ type session struct {
 	target rpc.Target
 	// The store may still work on a call that was given up.
 	hasAbandonedCall bool
-	// Whether it has a place among the client's transactions.
-	isAdmitted bool
-	welcome    welcome
-	// The gate of retries that the session is within.
-	retrying gate
+	welcome          welcome
+	// Its place at a gate of retries. The budget has its place among the client's transactions.
+	retrying place
 	// The room for the writes of the present attempt.
 	holding      holding
 	mayHoldLocks bool
@@ -54,7 +52,7 @@ func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Er
 	if err := c.admission.enter(c.admission.transactions, &b); err != nil {
 		return nil, err
 	}
-	s := &session{client: c, budget: b, begin: o.begin, isAdmitted: true}
+	s := &session{client: c, budget: b, begin: o.begin}
 	s.begin.FromReplica, s.begin.SignsOfLife = o.has(replicasOption), true
 	return s, nil
 }
@@ -63,6 +61,9 @@ func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Er
 func (s *session) open() *Error {
 	if s.link != nil {
 		return nil
+	}
+	if err := s.client.admission.rejoin(&s.budget); err != nil {
+		return err
 	}
 	l, err := s.client.stores.link(&s.budget)
 	if err != nil {
@@ -139,11 +140,15 @@ func (s *session) release() {
 
 func (s *session) close() {
 	s.release()
-	if s.isAdmitted {
-		s.client.admission.ofTransactions.leave(s.welcome)
+	if stall := s.budget.place.stall; s.budget.place.vacate(s.budget.deadline) {
+		places := &s.client.admission.ofTransactions
+		places.leave(s.welcome)
+		// While the bound falls, transactions end and no waiter passes. That is no stall.
+		if places.withheld.Load() > 0 {
+			stall.hasPassed.Store(true)
+		}
 	}
-	s.retrying.leave()
-	s.isAdmitted, s.retrying = false, nil
+	s.retrying.leave(s.budget.deadline)
 }
 
 // prepareRetry returns nil when the next attempt may begin, or else the transaction's error.
@@ -153,14 +158,15 @@ func (s *session) prepareRetry(after *Error) *Error {
 		// The store has dropped the writes, although it keeps the transaction for a restart.
 		s.client.admission.holdings.leave(&s.holding)
 	}
-	if after.Is(ErrConflict) && s.retrying == nil {
+	if after.Is(ErrConflict) && s.retrying.stall == nil {
 		retries := s.client.admission.retriesOf(after.Key)
-		if err := s.client.admission.enter(retries, &s.budget); err.isAny(ErrTimedOut) {
+		b := s.budget
+		if err := s.client.admission.enter(retries, &b); err.isAny(ErrTimedOut) {
 			return after.because(context.DeadlineExceeded)
 		} else if err != nil {
 			return err
 		}
-		s.retrying = retries
+		s.retrying = b.place
 	}
 	// The store may be too old for a restart, or the wait for the keys may fail.
 	if s.link != nil && after.Is(ErrConflict) && !s.budget.isNear() && s.restart() == nil {
@@ -281,7 +287,8 @@ func (a *attemptState) commit() (Timestamp, *Error) {
 		return 0, errLateCommit
 	}
 	var results generated.TxnCommitAnswer
-	err := a.call(generated.MethodTransactionCommit, effect, nil, &results)
+	params := &generated.TransactionCommitParams{}
+	err := a.call(generated.MethodTransactionCommit, effect, params, &results)
 	places.noteCommit(left - s.budget.left())
 	if err == nil {
 		return Timestamp(results.CommittedTs), nil

@@ -103,7 +103,7 @@ func (c *Client) AtomicWrite(ctx context.Context, ops ...Op) (Timestamp, error) 
 	if err := c.admission.enter(c.admission.atomicWrites, &b); err != nil {
 		return 0, err
 	}
-	defer c.admission.atomicWrites.leave()
+	defer b.leave()
 	params := &generated.TxnAtomicWriteRequest{Mutations: make([]generated.TxnMutation, len(ops))}
 	for i := range ops {
 		var err *Error

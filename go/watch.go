@@ -135,12 +135,19 @@ func (w *Watcher) next(ctx context.Context, wait time.Duration) ([]Event, *Error
 		return early, nil
 	}
 	c := w.client
-	// Watchers beyond the gate's size take turns. Shorter waits keep a round within a second.
-	turns := 1 + (c.polls.Add(1)-1)/watchCallsMax
+	c.polls.Add(1)
 	defer c.polls.Add(-1)
 	b := budgetWithin(ctx, c.timeout)
-	wait = clamp(wait, 0, pollWaitMax/time.Duration(turns))
-	return w.poll(&b, c.admission.watches, clamp(wait, 0, b.left()/2))
+	if err := c.admission.enter(c.admission.watches, &b); err != nil {
+		return nil, err
+	}
+	defer b.leave()
+	// Watchers beyond the gate's size take turns. Shorter waits keep a round within a second, and
+	// well within the timeout.
+	if turns := 1 + (c.polls.Load()-1)/watchCallsMax; turns > 1 {
+		wait = clamp(wait, 0, clamp(c.timeout/4, 0, pollWaitMax)/time.Duration(turns))
+	}
+	return w.poll(&b, nil, clamp(wait, 0, b.left()/2))
 }
 
 func (w *Watcher) poll(b *budget, g gate, wait time.Duration) ([]Event, *Error) {

@@ -12,6 +12,7 @@ var (
 	MethodPinionTxn           = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 5}
 	MethodPinionWatch         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 6}
 	MethodPinionLogin         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 7}
+	MethodPinionIdentity      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 8}
 	MethodPinionDescribe      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 11}
 	MethodAdminUsage          = wire.Method{Interface: 0xd1f844750b30a836, Number: 41}
 	MethodRawGet              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 0}
@@ -56,6 +57,7 @@ func All() []wire.Value {
 		new(PinionWatchResults),
 		new(PinionLoginParams),
 		new(PinionIdentity),
+		new(PinionIdentityParams),
 		new(PinionDescribeParams),
 		new(PinionDescribeResults),
 		new(AdminUsageRange),
@@ -392,6 +394,20 @@ func (x *PinionIdentity) Decode(s wire.Struct) {
 		x.User.Read = s.Keys(1)
 		x.User.Write = s.Keys(2)
 	}
+}
+
+type PinionIdentityParams struct {
+}
+
+func (x *PinionIdentityParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 0))
+}
+
+func (x *PinionIdentityParams) fill(b *wire.Builder, at int) {
+}
+
+func (x *PinionIdentityParams) Decode(s wire.Struct) {
+	*x = PinionIdentityParams{}
 }
 
 type PinionDescribeParams struct {

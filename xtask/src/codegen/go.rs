@@ -18,6 +18,7 @@ const METHODS: &[&str] = &[
     "Pinion.txn",
     "Pinion.watch",
     "Pinion.login",
+    "Pinion.identity",
     "Pinion.describe",
     "Admin.usage",
     "Raw.get",
