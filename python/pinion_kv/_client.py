@@ -320,12 +320,12 @@ class AsyncClient:
         gate = self._drivers.current().atomic_writes
         if gate.is_full:
             await gate.wait(0, deadline.end)
-        gate.enter(0)
+        generation = gate.enter(0)
         try:
             write = self._stores.atomic_write(mutations, deadline)
             return await self._run(write, deadline, Effect.COMMIT)
         finally:
-            gate.leave(0)
+            gate.leave(0, generation, deadline.end)
 
     async def txn_get(
         self,
@@ -539,7 +539,7 @@ class AsyncClient:
         gate = driver.transactions
         if gate.is_full:
             await gate.wait(0, session.deadline.end)
-        gate.enter(0)
+        generation = gate.enter(0)
         try:
             first_try = None
             if not pessimistic and self._stores.may_reserve():
@@ -562,7 +562,7 @@ class AsyncClient:
         finally:
             session.close_soon()
             driver.places.note(first_session.welcome)
-            gate.leave(0)
+            gate.leave(0, generation, session.deadline.end)
 
     async def outcome(
         self, name: TransactionName | str, *, timeout: float | None = None

@@ -50,7 +50,7 @@ class Connection:
         self.has_outcomes = True
         self.another = functools.partial(Connection, endpoint, failover_after, credentials)
         self._credentials = credentials
-        self._endpoint = endpoint
+        self.endpoint = endpoint
         self._name = f"{endpoint.host}:{endpoint.port}"
         self._failover_after = failover_after
         self._pump: Pump | None = None
@@ -62,7 +62,7 @@ class Connection:
     async def open(self) -> None:
         """Connects, and waits for the store's first answer. Must not be cancelled."""
         identity = self._credentials.reload()
-        dialer = Dialer(self._endpoint, identity, self._failover_after)
+        dialer = Dialer(self.endpoint, identity, self._failover_after)
         try:
             stream = await dialer.connect()
         except (OSError, UnicodeError, asyncio.TimeoutError) as error:
@@ -102,9 +102,13 @@ class Connection:
         """Returns whether new calls and transactions should use this connection."""
         return self._pump is not None and self.channel.is_usable()
 
+    def load(self) -> int:
+        """Returns the calls in flight or the open transactions, whichever are more."""
+        return max(len(self.channel.questions.calls), self.channel.holders)
+
     def inherit_standing(self, previous: Connection) -> bool:
         """Shares the standing of a connection to the same store. Returns False for another one."""
-        is_same_store = self._endpoint == previous._endpoint
+        is_same_store = self.endpoint == previous.endpoint
         if is_same_store:
             self.channel.standing = previous.channel.standing
         return is_same_store

@@ -4,7 +4,8 @@ A driver makes the first try of a call, on a channel from the client's pool. If 
 or the call must be sent again, the I/O thread takes over. So the rules for retries stand once.
 
 A loop's raw calls reach the store in the order of their starts, because their first tries are on
-one connection at a time. Only a failure moves them to another connection while some are in flight.
+one connection at a time. Only a failure or a stall moves them to another connection while some are
+in flight.
 
 `try_call` is for the first try of a transaction. It never sends a call again, because a failure
 ends the whole try.
@@ -13,10 +14,12 @@ ends the whole try.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import os
 import time
 import weakref
+from collections.abc import Callable
 
 from ._answers import GET_SECONDS_MAX, Effect, Struct, unanswered
 from ._channel import Answer, Channel
@@ -26,10 +29,11 @@ from ._gate import Gate
 from ._network import reserve_in_children
 from ._places import Places, Welcome
 from ._pump import Pump
-from ._questions import Call, Waiter
+from ._questions import NEVER, Call, Waiter
 from ._relay import Relay
+from ._stall import to_identity
 from ._stores import Stores
-from ._thread import check_caller, run_async, run_blocking
+from ._thread import call_soon, check_caller, run_async, run_blocking, spawn
 
 # A store stops reading a connection at 1,024 calls, and would then not answer a ping.
 _CALLS_MAX = 1000
@@ -46,10 +50,10 @@ class LoopDriver:
     """The driver of one event loop. It keeps its channel until the loop is closed or freed."""
 
     def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
-        self.gate = Gate(loop, _CALLS_MAX, stores.limit)
-        self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
-        self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit)
-        self.first_reads = Gate(loop, _FIRST_READS_MAX, stores.limit)
+        self.gate = Gate(loop, _CALLS_MAX, stores.limit, self._probe)
+        self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
+        self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
+        self.first_reads = Gate(loop, _FIRST_READS_MAX, stores.limit, self._probe)
         self.places = Places(loop, self.transactions)
         self._stores = stores
         self.loop = loop
@@ -62,7 +66,7 @@ class LoopDriver:
         self, target: str, method: str, request: Struct, effect: Effect, end: float, size: int = 0
     ) -> Struct:
         """Makes a call of about `size` bytes, for which the caller has waited at the gate."""
-        self.gate.enter(size)
+        generation = self.gate.enter(size)
         answer: Struct | PinionError | None = None
         try:
             if pump := self._ready_pump(effect):
@@ -77,16 +81,16 @@ class LoopDriver:
             if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
                 raise answer
             assert not isinstance(answer, dict)
-            if answer is None and target == "raw":
+            if answer is None and target == "raw" and not self.gate.stall.aside_count:
                 first_try = functools.partial(
-                    self._stores.take_over, target, method, request, effect, deadline, None
+                    self._stores.take_over, target, method, request, effect, deadline, None, True
                 )
                 return await self._relay.run(first_try, deadline, effect)
             work = self._stores.take_over(target, method, request, effect, deadline, answer)
             return await run_async(work, deadline, effect)
         finally:
             answer = None
-            self.gate.leave(size)
+            self.gate.leave(size, generation, end)
 
     async def try_call(
         self, method: str, request: Struct, effect: Effect, end: float, size: int = 0
@@ -95,7 +99,7 @@ class LoopDriver:
         gate = self.gate
         if gate.is_full:
             await gate.wait(size, end)
-        gate.enter(size)
+        generation = gate.enter(size)
         answer: Struct | PinionError | None = None
         try:
             if not (pump := self._ready_pump(effect)):
@@ -110,7 +114,7 @@ class LoopDriver:
             return answer
         finally:
             answer = None
-            gate.leave(size)
+            gate.leave(size, generation, end)
 
     def is_busy(self) -> bool:
         return self.gate.calls_max - self.gate.room() >= _BUSY_CALLS
@@ -134,7 +138,28 @@ class LoopDriver:
             pump = self._replace_pump()
         if pump and not pump.channel.questions.calls and not _survived_pause(pump, effect):
             return None
+        # The calls that were set aside may fill the channel. The I/O thread has more connections.
+        if self.gate.stall.aside_count and pump and len(pump.channel.questions.calls) >= _CALLS_MAX:
+            return None
         return pump
+
+    def _probe(self, tell: Callable[[Struct | None], None]) -> None:
+        """Finds out whether the store has read the calls in flight."""
+
+        async def ask_on_io_thread() -> None:
+            identity = await self._stores.probe()
+            # The loop may be closed by now.
+            with contextlib.suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(tell, identity)
+
+        pump = self._pump
+        if not (pump and pump.channel.is_usable()):
+            call_soon(lambda: spawn(ask_on_io_thread()))
+            return
+        reply: asyncio.Future[Struct | PinionError] = self.loop.create_future()
+        reply.add_done_callback(lambda _: tell(to_identity(reply.result())))
+        if refusal := pump.send(Call(reply, _READ, 0, NEVER), "pinion", "identity", {}):
+            reply.set_result(refusal)
 
     def _timed_call(
         self, waiter: Waiter, target: str, request: Struct, effect: Effect, end: float
@@ -150,7 +175,7 @@ class LoopDriver:
         # A forked child shares its parent's loop with it.
         if not self._can_drive or self._process != os.getpid():
             return None
-        if self._relay.is_busy():
+        if self._relay.is_busy() and not self.gate.stall.aside_count:
             if self._stores.pool.has_idle():
                 self._relay.drain()
         elif channel := self._stores.pool.take():
@@ -169,10 +194,10 @@ class _OpenGate:
     def wait(self, size: int, end: float) -> asyncio.Future[None]:
         raise AssertionError("the blocking client has no queue")
 
-    def enter(self, size: int) -> None:
-        pass
+    def enter(self, size: int) -> int:
+        return 0
 
-    def leave(self, size: int) -> None:
+    def leave(self, size: int, generation: int, end: float) -> None:
         pass
 
     def note(self, welcome: Welcome | None) -> None:

@@ -187,11 +187,11 @@ class FirstTry:
         try:
             if gate.is_full:
                 await gate.wait(0, self._session.deadline.end)
-            gate.enter(0)
+            generation = gate.enter(0)
             try:
                 return await self._send_first_read(driver, request)
             finally:
-                gate.leave(0)
+                gate.leave(0, generation, self._session.deadline.end)
         finally:
             for turn in self._followers.pop(driver, ()):
                 # The garbage collector ends the calls of a closed loop.

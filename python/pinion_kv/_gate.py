@@ -13,6 +13,7 @@ from collections import deque
 from ._deadline import TRY_SECONDS_MIN
 from ._limit import RecentLimit
 from ._pace import Pace
+from ._stall import Probe, Stall
 
 _BYTES_MAX = 16 << 20
 # Looking at all waiters takes a tenth of this for each, so deadlines cost little in a long queue.
@@ -25,7 +26,16 @@ _PAUSE_SHARE_MAX = 1 / 4
 class Gate:
     """A caller awaits `wait` if the gate `is_full`. It calls `enter` before it waits again."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, calls_max: int, limit: RecentLimit) -> None:
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        calls_max: int,
+        limit: RecentLimit,
+        probe: Probe = lambda tell: tell(None),
+    ) -> None:
+        self.stall = Stall(loop, probe, lambda: bool(self._waiters), self._set_aside)
+        # The holders of earlier generations are set aside.
+        self._generation = 0
         self.is_full = False
         self._loop = loop
         self.calls_max: float = calls_max
@@ -54,18 +64,25 @@ class Gate:
             if self._paused_until:
                 self.pause(self._paused_until - time.monotonic())
         self._admit_soon()
+        self.stall.watch()
         return turn
 
-    def enter(self, size: int) -> None:
+    def enter(self, size: int) -> int:
+        """Returns the generation for `leave`."""
         self._calls += 1
         self._bytes += size
         if self._calls >= self.calls_max or self._bytes >= _BYTES_MAX:
             self.is_full = self._is_crowded = True
+        return self._generation
 
-    def leave(self, size: int) -> None:
+    def leave(self, size: int, generation: int, end: float) -> None:
+        if generation != self._generation:
+            self.stall.note_aside_end(end)
+            return
         self._calls -= 1
         self._bytes -= size
         if self.is_full:
+            self.stall.has_moved = True
             self._admit_soon()
 
     def room(self) -> float:
@@ -95,6 +112,14 @@ class Gate:
             self._admit_soon()
             self._pause_timer.cancel()
             self._pause_timer = None
+
+    def _set_aside(self) -> None:
+        # More calls would not get past a pause or the user's limit either.
+        if self._is_crowded and not self._limit.is_recent():
+            self.stall.aside_count += self._calls
+            self._generation += 1
+            self._calls = self._bytes = 0
+            self._admit_soon()
 
     def _admit_soon(self) -> None:
         # The garbage collector ends the calls of a closed loop.

@@ -22,6 +22,10 @@ class RecentLimit:
         if error.code == RATE_LIMITED and error.kind:
             self._last = (time.monotonic(), str(error))
 
+    def is_recent(self) -> bool:
+        last = self._last
+        return last is not None and time.monotonic() - last[0] < _RECENT_SECONDS
+
     def late_in_line(self, text: str = _LATE) -> TimedOutError:
         """Returns the error of a call whose time has run out in the client."""
         last = self._last

@@ -28,12 +28,16 @@ from ._errors import (
 from ._limit import RecentLimit
 from ._network import Endpoint
 from ._operations import size_of
+from ._overflow import Overflow
 from ._pool import Pool
 from ._race import open_first, race
+from ._stall import to_identity
 from ._thread import call_soon, spawn
 
 # The share of `failover_after` for which a store is tried alone: 0.25 s by default.
 _HEAD_START_SHARE = 1 / 12
+# A store reads no further call of a connection that has so many in flight.
+_CONNECTION_CALLS_MAX = 1024
 
 
 class Stores:
@@ -54,6 +58,7 @@ class Stores:
         self._failover_after = positive_seconds("failover_after", failover_after)
         self._current: Connection | None = None
         self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
+        self._overflow = Overflow()
         self._connecting: _Attempt | None = None
         self._failures: dict[tuple[str, int], PinionError] = {}
         # By process: a forked child must not wait behind its parent's calls.
@@ -81,14 +86,23 @@ class Stores:
             others._addresses.insert(0, _parse(first))
         return others
 
-    async def connection(self, deadline: Deadline) -> Connection:
-        """Returns a usable connection. Concurrent callers share one attempt to connect."""
+    async def connection(self, deadline: Deadline, in_order: bool = False) -> Connection:
+        """Returns a usable connection. Concurrent callers share one attempt to connect.
+
+        Callers that are `in_order` get the same connection, even if it is crowded.
+        """
         if self._connecting and self._connecting.is_waking():
             await self._connecting.follow_waiters()
         is_retry = False
         while not self._is_closed:
-            if self._current and self._current.is_usable():
-                return self._current
+            if (main := self._current) and main.is_usable():
+                if chosen := main if in_order else self._overflow.find(main):
+                    return chosen
+                if deadline.seconds_left() <= 0:
+                    raise self.limit.late_in_line()
+                await self._overflow.grow(main, self._new_connection, deadline)
+                is_retry = False
+                continue
             if is_retry and (refusal := self._refusal()):
                 raise refusal
             if is_retry and not await deadline.back_off():
@@ -101,11 +115,18 @@ class Stores:
         raise ClosedError("the client is closed")
 
     async def call(
-        self, target: str, method: str, request: Struct, effect: Effect, deadline: Deadline
+        self,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        deadline: Deadline,
+        in_order: bool = False,
     ) -> Struct:
         """Makes a call, and repeats it only after errors that say that nothing was changed."""
         while True:
-            connection = await self.connection(deadline)
+            connection = await self.connection(deadline, in_order)
+            in_order = False
             timed = request.copy()
             set_timeout(target, timed, deadline.seconds_left())
             try:
@@ -123,6 +144,7 @@ class Stores:
         effect: Effect,
         deadline: Deadline,
         refusal: PinionError | None,
+        in_order: bool = False,
     ) -> Struct:
         """Makes a call for a driver that has no channel, or whose try has changed nothing."""
         if refusal:
@@ -131,7 +153,18 @@ class Stores:
         # A client that makes only one call needs only one connection.
         elif self._current and self._current.is_usable():
             self.pool.grow(self._current)
-        return await self.call(target, method, request, effect, deadline)
+        return await self.call(target, method, request, effect, deadline, in_order)
+
+    async def probe(self) -> Struct | None:
+        """Returns the result of a `Probe` of the main connection."""
+        try:
+            # The callers in flight may be transactions that have made no call yet.
+            main = await self.connection(Deadline(self._failover_after), in_order=True)
+        except PinionError:
+            return None
+        if len(main.channel.questions.calls) >= _CONNECTION_CALLS_MAX:
+            return {}
+        return to_identity(await main.send("pinion", "identity", {}, Effect.READ))
 
     async def try_call(
         self, method: str, request: Struct, effect: Effect, deadline: Deadline
