@@ -404,6 +404,18 @@ void estimate(Case& it) {
   KJ_ASSERT(it.errorOf(it.client.estimate({"b", "a"})).kind == ErrorKind::INVALID_ARGUMENT);
 }
 
+// Ten times as many watches wait as a connection has places for.
+void quietWatches(Case& it) {
+  std::vector<kj::Promise<pinion::Watch>> begun;
+  while (begun.size() < 2560) begun.push_back(it.client.watch(pinion::Range::prefix(it.prefix)));
+  std::vector<pinion::Watch> watches;
+  for (auto& watch : begun) watches.push_back(it.wait(kj::mv(watch)));
+  Case::pause();
+  std::vector<kj::Promise<std::vector<pinion::Event>>> polls;
+  for (auto& watch : watches) polls.push_back(watch.next());
+  it.fill(1);
+}
+
 void arguments(Case& it) {
   auto refuses = [&](const std::vector<std::string>& addresses, const pinion::Options& options) {
     auto made = kj::evalLater([&] { pinion::Client(*it.io.provider, addresses, options); });
@@ -486,6 +498,7 @@ int main(int argc, char** argv) try {
       {"pages", pages},
       {"pending_read", pendingRead},
       {"phantom", phantom},
+      {"quiet_watches", quietWatches},
       {"quota", quota},
       {"snapshot_scans", snapshotScans},
       {"swallowed_error", swallowedError},

@@ -17,6 +17,7 @@ from schemas import FILES, RPC
 from scripted import ScriptedStore
 
 RAW = FILES["raw"].Raw.schema
+WATCH = FILES["watch"].Watch.schema
 
 
 @pytest.fixture(scope="module")
@@ -133,6 +134,18 @@ def test_the_gets_of_a_failed_batch_go_alone(proxy, answer):
     calls = raw_calls(proxy)
     assert calls[0] == (256, 100)
     assert calls.count("get") >= 256
+
+
+def test_watches_that_take_turns_share_a_second(proxy):
+    with Case("quiet_watches", proxy) as case, case.paused():
+        pass
+    stream, waits = io.BytesIO(proxy.requests), []
+    while data := wire.read_message(stream):
+        with RPC.Message.from_bytes(data) as message:
+            if message.which() == "call" and message.call.interfaceId == WATCH.node.id:
+                request = message.call.params.content.as_struct(FILES["watch"].NextRequest)
+                waits.append(request.waitMs)
+    assert waits[:256] == [100] * 256
 
 
 def test_dropped_calls_harm_no_other(proxy):

@@ -53,6 +53,8 @@ struct Flight {
   std::vector<Call*> calls{};
   // The errors in the answer, each with the index of its call.
   std::vector<std::pair<size_t, Failure>> refusals{};
+  // Its lane has stalled, and later calls have got another connection.
+  bool isAside = false;
 };
 
 class Call {

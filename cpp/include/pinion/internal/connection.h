@@ -88,7 +88,29 @@ class Connection {
     });
   }
 
-  // These four need an open connection.
+  // A store orders only the commits of one connection. So connections that replace each other
+  // share their latest commit.
+  void follow(Connection& old) {
+    commits = old.commits;
+    commits->isShared = true;
+  }
+
+  void noteCommit(uint64_t timestamp) { commits->latest = std::max(commits->latest, timestamp); }
+
+  // The timestamp that the next commit must follow, or 0 if the store knows it.
+  uint64_t observedTs() const { return commits->isShared ? commits->latest : 0; }
+
+  // These five need an open connection.
+  kj::Promise<bool> hasLimit() {
+    return rpc->pinion.identityRequest().send().then(
+        [](auto user) { return user.getCallsPerSecond() > 0 || user.getBytesPerSecond() > 0; },
+        [](kj::Exception&& exception) {
+          // An old store refuses the call.
+          if (exception.getType() == kj::Exception::Type::UNIMPLEMENTED) return false;
+          kj::throwFatalException(kj::mv(exception));
+        });
+  }
+
   Raw::Client& raw() {
     if (!rpc->raw.get()) rpc->raw = kj::heap(rpc->pinion.rawRequest().send().getRaw());
     return *rpc->raw;
@@ -176,8 +198,14 @@ class Connection {
     kj::Promise<void> ping = nullptr;
   };
 
+  struct Commits {
+    uint64_t latest = 0;
+    bool isShared = false;
+  };
+
   std::string address;
   kj::Own<Rpc> rpc;
+  std::shared_ptr<Commits> commits = std::make_shared<Commits>();
   std::array<Load, LANES.size()> loads{};
   size_t messageBytesMax = ENVELOPE_BYTES;
   size_t silentTicks = 0;

@@ -7,6 +7,7 @@
 
 #include "gets.h"
 #include "pace.h"
+#include "relief.h"
 #include "stores.h"
 
 #include <list>
@@ -45,6 +46,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   kj::Promise<void> sleepUntil(kj::TimePoint time) { return timer.atTime(time); }
 
+  size_t waitingCount(Lane lane) { return waitingIn(lane).size(); }
+
   // The store has taken the flight's bytes, so they no longer hold up the calls of its lane.
   void releaseBytes(Flight& flight) {
     flight.connection->load(flight.lane).bytes -= std::exchange(flight.bytes, 0);
@@ -59,6 +62,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   // A call that its user's limit holds back is refused again within this time.
   static constexpr kj::Duration LIMIT_RECENT_FOR = 2 * kj::SECONDS;
   static constexpr const char* RATE_LIMITED = "rateLimited";
+  static constexpr size_t CONNECTIONS_MAX = 64;
 
   template <typename Subclass>
   struct Started final : Subclass {
@@ -129,11 +133,27 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     kj::TimePoint time = now();
     if (time >= nextTick) tick(time);
     expire(time);
-    for (Lane lane : LANES) dispatch(lane, time);
+    for (Lane lane : LANES) relief.noteBlocked(lane, dispatch(lane, time));
+    if (relief.tick(time)) relieve(time);
     setAlarm();
   }
 
-  // Closes the connections that are silent, or retired and unused.
+  // Sets the requests in flight aside, if the stall lasts.
+  void relieve(kj::TimePoint time) {
+    auto old = stores.current();
+    // More calls would not get past the user's limit either.
+    if (!old || connections.size() >= CONNECTIONS_MAX || isLimited(time)) return;
+    tasks.add(relief.relieve(old).then([this](const std::shared_ptr<Connection>& fresh) {
+      if (!fresh) return;
+      connections.push_back(fresh);
+      for (Flight& flight : flights) {
+        if (!std::exchange(flight.isAside, true)) relief.stallOf(flight.lane).noteAside();
+      }
+      wake();
+    }));
+  }
+
+  // Closes the connections that are silent, or no longer current and unused.
   void tick(kj::TimePoint time) {
     nextTick = time + failoverAfter / SILENT_TICKS_MAX;
     for (const auto& connection : connections) {
@@ -146,7 +166,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         isInUse = isInUse || isTransaction || hasCaller(flight);
       }
       connection->tick();
-      if (!connection->isUsable() && !isInUse) connection->close("the connection is closed");
+      bool isCurrent = connection == stores.current();
+      if (!isCurrent && !isInUse) connection->close("the connection is closed");
     }
     connections.remove_if([](const auto& connection) { return connection->whyClosed(); });
   }
@@ -177,8 +198,12 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   // The calls before an unsent one may have waited for the user's limit.
   Error unsentError(kj::TimePoint time) const {
     std::string message = "the time ran out before a store took the call";
-    if (!limitedAt || time - *limitedAt >= LIMIT_RECENT_FOR) return {ErrorKind::TIMED_OUT, message};
+    if (!isLimited(time)) return {ErrorKind::TIMED_OUT, message};
     return {ErrorKind::TIMED_OUT, message + ": " + limitMessage, RATE_LIMITED};
+  }
+
+  bool isLimited(kj::TimePoint time) const {
+    return limitedAt && time - *limitedAt < LIMIT_RECENT_FOR;
   }
 
   void noteLimit(const Error& error) {
@@ -187,11 +212,22 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     limitMessage = error.message;
   }
 
-  void dispatch(Lane lane, kj::TimePoint time) {
-    while (Call* call = firstOf(waitingIn(lane))) {
+  // Returns whether a call waits for room on the current connection.
+  bool dispatch(Lane lane, kj::TimePoint time) {
+    Schedule& queue = waitingIn(lane);
+    // The connections on which an earlier call waits. Its followers there must not pass it.
+    std::vector<Connection*> full;
+    auto lastKept = queue.end();
+    while (true) {
+      auto next = lastKept == queue.end() ? queue.begin() : std::next(lastKept);
+      if (next == queue.end()) break;
+      Call* call = next->second;
       const Plan& plan = call->plan;
       auto connection = plan.pinned ? plan.pinned : stores.current();
-      if (!connection) return connect();
+      if (!connection) {
+        connect();
+        return false;
+      }
       if (!connection->isOpen()) {
         call->reject({ErrorKind::UNAVAILABLE, connection->name() + ": the connection was lost"});
       } else if (plan.bytes > connection->payloadBytesMax()) {
@@ -201,17 +237,25 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       } else if (lane == Lane::GETS && !startsBatch(*connection)) {
         call->plan.lane = Lane::READS;
         enqueue(*call);
-      } else if (!connection->hasRoom(lane, plan.bytes)) {
-        return;
+      } else if (isAmong(full, *connection) || !connection->hasRoom(lane, plan.bytes)) {
+        if (!isAmong(full, *connection)) full.push_back(connection.get());
+        // Only the calls of transactions wait for different connections.
+        if (!plan.pinned || full.size() >= connections.size()) break;
+        lastKept = next;
       } else if (givesWay(*call, time)) {
         call->reject(unsentError(time));
       } else {
         paceOf(lane).count(time, connection->load(lane).requests);
         flights.push_front({connection, lane, plan.effect, 0, time, plan.deadline.end()});
-        fill(flights.front());
+        fill(flights.front(), *call);
         launch(flights.begin());
       }
     }
+    return !full.empty() && stores.current() && isAmong(full, *stores.current());
+  }
+
+  static bool isAmong(const std::vector<Connection*>& some, const Connection& connection) {
+    return std::find(some.begin(), some.end(), &connection) != some.end();
   }
 
   // Polls wait by their nature, and the calls of a transaction go on with work that has begun.
@@ -233,14 +277,14 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     return bytes <= batchBytesMax(connection);
   }
 
-  // Puts the lane's first call into the flight, and as many further gets as a batch takes.
-  void fill(Flight& flight) {
+  // Puts a call into the flight, and as many further gets as a batch takes.
+  void fill(Flight& flight, Call& first) {
     const Schedule& queue = waitingIn(flight.lane);
     size_t callsMax = std::min(queue.size(), flight.lane == Lane::GETS ? BATCH_KEYS_MAX : 1);
     size_t bytesMax = batchBytesMax(*flight.connection);
     flight.calls.reserve(callsMax);
     while (flight.calls.size() < callsMax) {
-      Call& call = *firstOf(queue);
+      Call& call = flight.calls.empty() ? first : *firstOf(queue);
       if (!flight.calls.empty() && flight.bytes + call.plan.bytes > bytesMax) return;
       flight.bytes += call.plan.bytes;
       flight.deadline = std::max(flight.deadline, call.plan.deadline.end());
@@ -293,6 +337,11 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       } else {
         call->reject(failure.error);
       }
+    }
+    if (flight->isAside) {
+      relief.stallOf(flight->lane).noteAsideEnd(flight->deadline - now());
+    } else {
+      relief.stallOf(flight->lane).noteEnd();
     }
     flight->connection->load(flight->lane).requests--;
     releaseBytes(*flight);
@@ -349,6 +398,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     auto consider = [&](kj::TimePoint time) { earliest = std::min(earliest.value_or(time), time); };
     bool hasRetired = connections.size() > (stores.current() ? 1U : 0U);
     if (!flights.empty() || hasRetired) consider(nextTick);
+    if (auto due = relief.dueAt()) consider(*due);
     if (!paused.empty()) consider(paused.begin()->first);
     if (!sent.empty()) consider(sent.begin()->first);
     for (const Schedule& queue : waiting) {
@@ -369,7 +419,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   kj::Timer& timer;
   kj::Duration failoverAfter;
   Stores stores;
-  // The current connection, and retired ones that are still in use.
+  Relief relief{timer, stores};
+  // The current connection, and earlier ones that are still in use.
   std::list<std::shared_ptr<Connection>> connections;
   // By lane: the calls that wait for a connection or for room, by their last start.
   std::array<Schedule, LANES.size()> waiting;

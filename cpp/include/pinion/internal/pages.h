@@ -40,9 +40,9 @@ struct PageQuery {
     expect(answer.isPage());
     Page page{{}, toString(answer.getPage().getResumeKey()), answer.getReadTs()};
     for (auto pair : answer.getPage().getPairs()) {
-      page.pairs.push_back(
-          {toString(pair.getKey()), toString(pair.getValue()), pair.getCommitTs()});
-      expect(!page.pairs.back().key.empty());
+      std::string key = toString(pair.getKey());
+      expect(!key.empty());
+      page.pairs.push_back({std::move(key), toString(pair.getValue()), pair.getCommitTs()});
     }
     // A scan that does not advance would never end.
     bool advances = options.reverse ? rest.end.empty() || page.resumeKey < rest.end

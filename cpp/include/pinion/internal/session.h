@@ -194,14 +194,20 @@ class Session : public std::enable_shared_from_this<Session> {
 
     kj::Promise<void> send(Flight& flight) override {
       auto written = session->write(changes, conditions, plan);
-      auto sent = session->transaction().commitRequest(capnp::MessageSize{4, 0}).send();
+      auto request = session->transaction().commitRequest(capnp::MessageSize{4, 0});
+      request.setObservedTs(flight.connection->observedTs());
+      auto sent = request.send();
       // The commit may wait for a lock, whose owner needs room for its own calls.
       auto committed = written.then(
           [&dispatcher = *session->dispatcher, &flight, answer = sent.dropPipeline()]() mutable {
             dispatcher.releaseBytes(flight);
             return kj::mv(answer);
           });
-      return await(flight, kj::mv(committed), readCommit);
+      auto read = [&flight](pinion_txn::CommitAnswer::Reader answer) {
+        readCommit(answer);
+        flight.connection->noteCommit(answer.getCommittedTs());
+      };
+      return await(flight, kj::mv(committed), read);
     }
 
    private:

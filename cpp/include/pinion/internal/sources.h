@@ -83,7 +83,7 @@ class Polls {
       request.setStart(toData(range.start));
       request.setEnd(toData(range.end));
       if (position) request.setPosition(toData(*position));
-      request.setWaitMs(std::min(plan.timeoutMs() / 2, WAIT_MS_MAX));
+      request.setWaitMs(std::min(plan.timeoutMs() / 2, waitMs(to)));
       request.setTimeoutMs(plan.timeoutMs());
       return request.send().dropPipeline();
     };
@@ -104,6 +104,16 @@ class Polls {
   static constexpr const char* LOST =
       "the stores no longer have the changes after this position: begin a new watch, and scan the "
       "range again";
+
+  // Watches beyond the lane's bound take turns. Shorter waits keep a round within a second, and
+  // well within the timeout.
+  uint32_t waitMs(Connection& to) const {
+    size_t polls = to.load(Lane::WATCHES).requests + dispatcher->waitingCount(Lane::WATCHES);
+    size_t pollsMax = REQUESTS_MAX.at(static_cast<size_t>(Lane::WATCHES));
+    if (polls <= pollsMax) return WAIT_MS_MAX;
+    size_t roundMs = std::min<size_t>(timeout / 4 / kj::MILLISECONDS, WAIT_MS_MAX);
+    return std::max<size_t>(roundMs * pollsMax / polls, 1);
+  }
 
   std::shared_ptr<Dispatcher> dispatcher;
   kj::Duration timeout;

@@ -33,6 +33,18 @@ class Stores {
     return won.attach(kj::mv(race));
   }
 
+  // Opens another connection to the store of `old`, and makes it the current one. The result is
+  // null if `old` is not current by then.
+  kj::Promise<Opened> replace(const Opened& old) {
+    auto isOld = [&](const Store& store) { return store.address == old->name(); };
+    auto opened = open(*std::find_if(stores.begin(), stores.end(), isOld));
+    return opened.then([this, old](const Opened& fresh) {
+      if (current() != old) return Opened();
+      fresh->follow(*old);
+      return latest = fresh;
+    });
+  }
+
   // The error of the latest `connect`, if another one would not help.
   std::optional<Error> refusal() const {
     bool isAllTls = true;

@@ -1,0 +1,79 @@
+// Gives the calls behind a stalled lane a new connection to the same store.
+#pragma once
+
+#include "stall.h"
+#include "stores.h"
+
+namespace pinion::internal {
+
+class Relief {
+  using Opened = std::shared_ptr<Connection>;
+
+ public:
+  Relief(kj::Timer& timer, Stores& stores) : timer(timer), stores(stores) {}
+
+  Stall& stallOf(Lane lane) { return stalls.at(static_cast<size_t>(lane)); }
+
+  // Notes whether the lane's first call waits for room on the current connection.
+  void noteBlocked(Lane lane, bool isBlocked) {
+    blocked.at(static_cast<size_t>(lane)) = isBlocked;
+    if (!isBlocked) stallOf(lane).reset();
+  }
+
+  // When `tick` is due, if calls wait for room.
+  std::optional<kj::TimePoint> dueAt() const {
+    bool isAnyBlocked = std::find(blocked.begin(), blocked.end(), true) != blocked.end();
+    return isAnyBlocked ? std::optional(nextTick) : std::nullopt;
+  }
+
+  // Returns whether the caller should call `relieve`.
+  bool tick(kj::TimePoint time) {
+    if (time < nextTick || !dueAt()) return false;
+    nextTick = time + Stall::TICK;
+    isStalled = false;
+    for (Lane lane : LANES) {
+      if (!blocked.at(static_cast<size_t>(lane))) continue;
+      bool isSlow = lane == Lane::WATCHES || hasLimit;
+      kj::Duration patience = isSlow ? Stall::LONG_PATIENCE : Stall::PATIENCE;
+      isStalled = stallOf(lane).tick(patience) || isStalled;
+    }
+    return isStalled && !isRelieving;
+  }
+
+  // Returns the connection that has replaced the current one, or null. Another connection would
+  // not help if the store is silent, or if the requests are still on their way.
+  kj::Promise<Opened> relieve(const Opened& old) {
+    isRelieving = true;
+    auto waited = old->hasLimit().then([this](bool isLimited) {
+      hasLimit = isLimited;
+      isStalled = false;
+      // A store that has just resumed answers this before the other calls. So a tick must confirm.
+      return timer.atTime(now() + 2 * Stall::TICK);
+    });
+    auto opened = waited.then([this, old]() -> kj::Promise<Opened> {
+      return isStalled && dueAt() ? stores.replace(old) : Opened();
+    });
+    auto ended = opened.catch_([](kj::Exception&& /*seenByTheCalls*/) { return Opened(); });
+    return ended.then([this](Opened fresh) {
+      isRelieving = false;
+      if (!fresh) {
+        for (Stall& stall : stalls) stall.reset();
+      }
+      return fresh;
+    });
+  }
+
+ private:
+  kj::Timer& timer;
+  Stores& stores;
+  std::array<Stall, LANES.size()> stalls;
+  std::array<bool, LANES.size()> blocked{};
+  kj::TimePoint nextTick = now();
+  // At the latest tick.
+  bool isStalled = false;
+  bool isRelieving = false;
+  // Whether the user had a limit at the latest stall.
+  bool hasLimit = false;
+};
+
+}  // namespace pinion::internal

@@ -1,0 +1,53 @@
+// Finds out when a lane is stalled: calls wait for room, and no request has ended for a while.
+//
+// The requests in flight may wait for a lost range or for a lock, and an open transaction for one
+// that is nested in it. They are then set aside: they keep their connection, and later calls get a
+// new one. An overloaded store still answers some calls, so it stalls no lane.
+#pragma once
+
+#include <kj/time.h>
+
+#include <cstddef>
+#include <utility>
+
+namespace pinion::internal {
+
+class Stall {
+ public:
+  // Ticks are counted, so that a pause of this process is no stall.
+  static constexpr kj::Duration TICK = 20 * kj::MILLISECONDS;
+  // How long a lane must stand still.
+  static constexpr kj::Duration PATIENCE = 250 * kj::MILLISECONDS;
+  // The same for polls, which wait up to a second by their nature, and for a user with a limit. If
+  // that holds the calls back, it refuses one within this time.
+  static constexpr kj::Duration LONG_PATIENCE = 2 * kj::SECONDS;
+
+  void noteAside() { asideCount++; }
+  void noteEnd() { hasMoved = true; }
+
+  void noteAsideEnd(kj::Duration timeLeft) {
+    asideCount--;
+    hasAsideEnded = hasAsideEnded || timeLeft > PATIENCE;
+  }
+
+  // Returns whether the lane is stalled. While the requests that were set aside stay stuck, the
+  // next ones get only a tick, so that a long line of stuck calls passes quickly.
+  bool tick(kj::Duration patience) {
+    bool hadMoved = std::exchange(hasMoved, false);
+    bool isProgress = std::exchange(hasAsideEnded, false) || (hadMoved && asideCount == 0);
+    stillFor = isProgress ? 0 * kj::SECONDS : stillFor + TICK;
+    return !hadMoved && stillFor >= patience;
+  }
+
+  // Lets the patience begin anew.
+  void reset() { stillFor = 0 * kj::SECONDS; }
+
+ private:
+  size_t asideCount = 0;
+  kj::Duration stillFor = 0 * kj::SECONDS;
+  // Since the last tick, a request has ended that counts, or one in time that was set aside.
+  bool hasMoved = false;
+  bool hasAsideEnded = false;
+};
+
+}  // namespace pinion::internal
