@@ -166,6 +166,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     if (request == "transact") return transact(words);
     if (request == "watch") return beginWatch(words);
     if (request == "next") return nextEvents();
+    if (request == "watches") return beginWatches(words);
     KJ_REQUIRE(request == "flood", "unknown request");
     return flood(words);
   }
@@ -173,6 +174,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
   Result connect(const Words& words) {
     watch.reset();
     txnWatch.reset();
+    watches.clear();
     client.reset();
     pinion::Options options{toTime(words[2]), toTime(words[3])};
     if (words[4] != "-") {
@@ -201,8 +203,8 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     if (words[1] == "raw") {
       return done(client->watch(range).then([this](const pinion::Watch& it) { watch = it; }));
     }
-    return done(
-        client->txnWatch(range).then([this](const pinion::TxnWatch& it) { txnWatch = it; }));
+    auto begun = client->txnWatch(range);
+    return done(begun.then([this](const pinion::TxnWatch& it) { txnWatch = it; }));
   }
 
   Result nextEvents() {
@@ -231,15 +233,39 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     });
   }
 
+  Result beginWatches(const Words& words) {
+    std::string key = toBytes(words[2]);
+    auto begun = kj::heapArrayBuilder<kj::Promise<pinion::Watch>>(std::stoul(words[1]));
+    while (!begun.isFull()) begun.add(client->watch({key, key + '\0'}));
+    return done(kj::joinPromises(begun.finish()).then([this](kj::Array<pinion::Watch> all) {
+      watches.assign(all.begin(), all.end());
+    }));
+  }
+
+  // Runs a transaction that reads and writes its key, with so many levels of them within it.
+  kj::Promise<void> nest(const std::string& key, int levels) {
+    return client->transact([this, key, levels](pinion::Transaction& txn) {
+      return txn.get(key).then([this, &txn, key, levels](const pinion::Value& /*old*/) {
+        txn.put(key, "v");
+        return levels == 0 ? kj::Promise<void>(kj::READY_NOW) : nest(key + "/", levels - 1);
+      });
+    });
+  }
+
   Result flood(const Words& words) {
     bool isPut = words[2] == "put";
-    auto key = std::make_shared<std::string>(toBytes(words[3]));
+    auto key = std::make_shared<std::string>(words[2] == "next" ? "" : toBytes(words[3]));
     auto value = std::make_shared<std::string>(isPut ? toBytes(words[4]) : "");
+    auto begin = [&](size_t number) {
+      if (words[2] == "nest") return nest(*key + std::to_string(number), std::stoi(words[4]));
+      if (words[2] == "next") return watches.at(number).next().ignoreResult();
+      return isPut ? client->put(key, value) : client->get(key).ignoreResult();
+    };
     // Done, undetermined and failed.
     auto counts = std::make_shared<std::array<size_t, 3>>();
     auto calls = kj::heapArrayBuilder<kj::Promise<void>>(std::stoul(words[1]));
     while (!calls.isFull()) {
-      auto call = isPut ? client->put(key, value) : client->get(key).ignoreResult();
+      auto call = begin(calls.size());
       auto counted = call.then([counts] { counts->at(0)++; },
                                [counts](kj::Exception&& exception) {
                                  auto kind = pinion::errorOf(exception).value().kind;
@@ -260,6 +286,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
   std::optional<pinion::Client> client;
   std::optional<pinion::Watch> watch;
   std::optional<pinion::TxnWatch> txnWatch;
+  std::vector<pinion::Watch> watches;
   std::map<std::string, kj::Own<kj::PromiseFulfiller<void>>> cancels;
   kj::TaskSet tasks{*this};
 };

@@ -13,10 +13,11 @@ import (
 )
 
 type adapter struct {
-	client  atomic.Pointer[pinion.Client]
-	watcher atomic.Pointer[pinion.Watcher]
-	lease   atomic.Pointer[pinion.Lease]
-	lock    atomic.Pointer[pinion.Lock]
+	client   atomic.Pointer[pinion.Client]
+	watcher  atomic.Pointer[pinion.Watcher]
+	lease    atomic.Pointer[pinion.Lease]
+	lock     atomic.Pointer[pinion.Lock]
+	watchers atomic.Pointer[[]*pinion.Watcher]
 	// The function that cancels each request, by its id.
 	cancels sync.Map
 }
@@ -38,6 +39,8 @@ func (a *adapter) serve(ctx context.Context, request string, args []string) ([]s
 		return a.transact(ctx, args)
 	case "flood":
 		return a.flood(ctx, must(strconv.Atoi(args[0])), args[1], args[2:]), nil
+	case "watches":
+		return nil, a.beginWatches(ctx, must(strconv.Atoi(args[0])), toKey(args[1]))
 	case "watch", "next":
 		return a.watch(ctx, request, args)
 	case "lease", "lease-lost", "revoke", "lock", "unlock":
@@ -198,18 +201,12 @@ func (a *adapter) coordinate(ctx context.Context, request string, args []string)
 }
 
 func (a *adapter) flood(ctx context.Context, count int, request string, args []string) []string {
-	client, key, value := a.client.Load(), toKey(args[0]), toBytes(args[len(args)-1])
+	run := a.floodCall(ctx, request, args)
 	var done, undetermined, failed atomic.Int64
 	var calls sync.WaitGroup
-	call := func() {
+	call := func(number int) {
 		defer calls.Done()
-		var err error
-		if request == "get" {
-			_, err = client.Get(ctx, key)
-		} else {
-			err = client.Put(ctx, key, value)
-		}
-		switch {
+		switch err := run(number); {
 		case err == nil:
 			done.Add(1)
 		case errors.Is(err, pinion.ErrUndetermined):
@@ -220,8 +217,61 @@ func (a *adapter) flood(ctx context.Context, count int, request string, args []s
 	}
 	calls.Add(count)
 	for i := 0; i < count; i++ {
-		go call()
+		go call(i)
 	}
 	calls.Wait()
 	return []string{fmt.Sprint(done.Load(), undetermined.Load(), failed.Load())}
 }
+
+// floodCall returns the function that makes one call of a flood.
+func (a *adapter) floodCall(ctx context.Context, request string, args []string) func(int) error {
+	if request == "next" {
+		watchers := *a.watchers.Load()
+		return func(number int) error { return errorOf(watchers[number].Next(ctx)) }
+	}
+	client := a.client.Load()
+	key := toKey(args[0])
+	switch request {
+	case "get":
+		return func(int) error { return errorOf(client.Get(ctx, key)) }
+	case "nest":
+		levels := must(strconv.Atoi(args[1]))
+		return func(number int) error { return nest(ctx, client, fmt.Sprint(key, number), levels) }
+	}
+	value := toBytes(args[1])
+	return func(int) error { return client.Put(ctx, key, value) }
+}
+
+// nest runs a transaction that reads and writes its key, with so many levels of them within it.
+func nest(ctx context.Context, client *pinion.Client, key string, levels int) error {
+	return errorOf(client.Transact(ctx, func(tx *pinion.Txn) error {
+		_, err := tx.Get(key)
+		tx.Put(key, []byte("v"))
+		if err != nil || levels == 0 {
+			return err
+		}
+		return nest(ctx, client, key+"/", levels-1)
+	}))
+}
+
+func (a *adapter) beginWatches(ctx context.Context, count int, key string) error {
+	watchers := make([]*pinion.Watcher, count)
+	errs := make(chan error, count)
+	keys := pinion.Range{Start: key, End: key + "\x00"}
+	for i := range watchers {
+		go func(i int) {
+			var err error
+			watchers[i], err = a.client.Load().Watch(ctx, keys)
+			errs <- err
+		}(i)
+	}
+	for range watchers {
+		if err := <-errs; err != nil {
+			return err
+		}
+	}
+	a.watchers.Store(&watchers)
+	return nil
+}
+
+func errorOf[T any](_ T, err error) error { return err }

@@ -52,6 +52,7 @@ class Adapter:
     def __init__(self):
         self.tasks = {}
         self._client = self._watch = self._lease = self._lock = None
+        self._watches = []
 
     async def connect(self, addresses, timeout, failover, certs, token):
         if self._client:
@@ -115,8 +116,12 @@ class Adapter:
         begin = self._client.watch if keys == "raw" else self._client.txn_watch
         self._watch = await begin(start=data(start), end=data(end))
 
-    async def next(self):
-        async for batch in self._watch:
+    async def watches(self, count, key):
+        begun = (self._client.watch(data(key)) for _ in range(int(count)))
+        self._watches = await asyncio.gather(*begun)
+
+    async def next(self, watch=None):
+        async for batch in watch or self._watch:
             if batch.events:
                 return [word for event in batch.events for word in words([event.key, event.value])]
 
@@ -141,18 +146,36 @@ class Adapter:
             task.cancel()
 
     async def flood(self, count, verb, *arguments):
-        call, arguments = getattr(self._client, verb), [data(word) for word in arguments]
+        call = self._flood_call(verb, arguments)
         ends = Counter()
 
-        async def one():
+        async def one(number):
             try:
-                await call(*arguments)
+                await call(number)
                 ends["done"] += 1
             except kv.PinionError as error:
                 ends["undetermined" if isinstance(error, kv.UndeterminedError) else "failed"] += 1
 
-        await asyncio.gather(*(one() for _ in range(int(count))))
+        await asyncio.gather(*map(one, range(int(count))))
         return [str(ends[end]) for end in ("done", "undetermined", "failed")]
+
+    def _flood_call(self, verb, arguments):
+        if verb == "next":
+            return lambda number: self.next(self._watches[number])
+        if verb == "nest":
+            prefix, levels = arguments
+            return lambda number: self._nest(data(prefix) + b"%d" % number, int(levels))
+        shared = [data(word) for word in arguments]
+        return lambda _: getattr(self._client, verb)(*shared)
+
+    async def _nest(self, key, levels):
+        async def run(transaction):
+            await transaction.get(key)
+            transaction.put(key, "v")
+            if levels:
+                await self._nest(key + b"/", levels - 1)
+
+        await self._client.transact(run)
 
     async def structs(self):
         return list(LAYOUTS)

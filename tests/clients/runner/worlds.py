@@ -138,6 +138,24 @@ class ThreeStores(World):
         return self.cluster.servers[int(number) - 1]
 
 
+class LostRange(World):
+    """Two stores, of which the second is killed. Only the keys that begin with `lost/` need it."""
+
+    def found(self, directory):
+        (directory / "pinion.toml").write_text("replicas = 0\n")
+        flags = ["--config", directory / "pinion.toml"]
+        cluster = self.enter_context(Cluster(directory, stores=2, flags=flags))
+        cluster.command("balance", "off")
+        cluster.command("split", "lost/", "lost0")
+        cluster.command("split", "--txn", "lost/", "lost0")
+        for region in cluster.regions():
+            if b"lost/" in bytes.fromhex(region["start"]):
+                cluster.command("add-peer", region["id"], "2")
+        cluster.servers[1].kill()
+        self.stores = cluster.addresses[:1]
+        self._start_witness(self.stores)
+
+
 class Proxied(World):
     """One store behind a proxy that holds back all calls or all answers."""
 
@@ -262,6 +280,7 @@ class Secure(World):
 WORLDS = {
     "forwarding": Forwarding,
     "faults": ThreeStores,
+    "lost": LostRange,
     "overloaded": Overloaded,
     "proxied": Proxied,
     "scripted": Scripted,
