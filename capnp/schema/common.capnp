@@ -210,6 +210,8 @@ struct Error {
   #   does not answer. A later try may succeed.
   # - "rateLimited" (`serverBusy`): the user is over its limit of calls or bytes a second. No part
   #   of the call was done, and the store is healthy.
+  # - "cutOff" (`notLeader`): the store has reached no majority of the stores for some seconds.
+  #   Use another store.
   # - "quotaExceeded" (`diskFull`): the keys with a prefix take more space than `quota` allows.
 
   quota @28 :Text;

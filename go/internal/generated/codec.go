@@ -14,6 +14,8 @@ var (
 	MethodPinionLogin         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 7}
 	MethodPinionIdentity      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 8}
 	MethodPinionDescribe      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 11}
+	MethodAdminInfo           = wire.Method{Interface: 0xd1f844750b30a836, Number: 2}
+	MethodAdminStores         = wire.Method{Interface: 0xd1f844750b30a836, Number: 4}
 	MethodAdminUsage          = wire.Method{Interface: 0xd1f844750b30a836, Number: 41}
 	MethodRawGet              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 0}
 	MethodRawPut              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 1}
@@ -31,6 +33,7 @@ var (
 	MethodTxnAtomicWrite      = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 3}
 	MethodTxnDeleteRange      = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 5}
 	MethodTxnOutcome          = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 6}
+	MethodTxnReserve          = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 7}
 	MethodTxnLease            = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 8}
 	MethodTransactionGet      = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 0}
 	MethodTransactionScan     = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 1}
@@ -60,13 +63,18 @@ func All() []wire.Value {
 		new(PinionIdentityParams),
 		new(PinionDescribeParams),
 		new(PinionDescribeResults),
-		new(AdminUsageRange),
-		new(AdminUsageRequest),
-		new(AdminRangeUsage),
+		new(AdminInfoParams),
+		new(AdminStoreInfo),
+		new(AdminStoresParams),
+		new(AdminStoreRecord),
 		new(CommonPeer),
 		new(CommonEpoch),
 		new(CommonRegion),
 		new(CommonError),
+		new(AdminStoresAnswer),
+		new(AdminUsageRange),
+		new(AdminUsageRequest),
+		new(AdminRangeUsage),
 		new(AdminUsageAnswer),
 		new(CommonContext),
 		new(RawGetRequest),
@@ -108,6 +116,8 @@ func All() []wire.Value {
 		new(TxnDeleteRangeRequest),
 		new(TxnDeleteRangeAnswer),
 		new(TxnOutcomeRequest),
+		new(TxnReserveParams),
+		new(TxnReserveAnswer),
 		new(TxnLineRequest),
 		new(TxnLeaseRequest),
 		new(TxnLease),
@@ -447,91 +457,93 @@ func (x *PinionDescribeResults) Decode(s wire.Struct) {
 	*x = PinionDescribeResults{}
 }
 
-type AdminUsageRange struct {
-	Start string
-	End   string
+type AdminInfoParams struct {
 }
 
-func (x *AdminUsageRange) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 0, 2))
+func (x *AdminInfoParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 0))
 }
 
-func (x *AdminUsageRange) fill(b *wire.Builder, at int) {
-	b.Key(at, x.Start)
-	b.Key(at+8, x.End)
+func (x *AdminInfoParams) fill(b *wire.Builder, at int) {
 }
 
-func (x *AdminUsageRange) Decode(s wire.Struct) {
-	*x = AdminUsageRange{}
-	x.Start = s.Key(0)
-	x.End = s.Key(1)
+func (x *AdminInfoParams) Decode(s wire.Struct) {
+	*x = AdminInfoParams{}
 }
 
-type AdminUsageRequest struct {
-	Ranges           []AdminUsageRange
-	SampleBytes      uint64
-	WasteSampleBytes uint64
+type AdminStoreInfo struct {
+	StoreId   uint64
+	ClusterId uint64
+	Version   wire.Text
+	Cores     uint16
+	Addresses []wire.Text
+	UptimeMs  uint64
+	Replicas  uint16
 }
 
-func (x *AdminUsageRequest) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 2, 1))
+func (x *AdminStoreInfo) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 4, 2))
 }
 
-func (x *AdminUsageRequest) fill(b *wire.Builder, at int) {
-	for i, first := 0, b.Structs(at+16, len(x.Ranges), 0, 2); i < len(x.Ranges); i++ {
-		x.Ranges[i].fill(b, first+16*i)
-	}
-	b.Uint64(at, x.SampleBytes)
-	b.Uint64(at+8, x.WasteSampleBytes)
+func (x *AdminStoreInfo) fill(b *wire.Builder, at int) {
+	b.Uint64(at, x.StoreId)
+	b.Uint64(at+8, x.ClusterId)
+	b.Text(at+32, x.Version)
+	b.Uint16(at+16, x.Cores)
+	b.Texts(at+40, x.Addresses)
+	b.Uint64(at+24, x.UptimeMs)
+	b.Uint16(at+18, x.Replicas^0x3)
 }
 
-func (x *AdminUsageRequest) Decode(s wire.Struct) {
-	*x = AdminUsageRequest{}
-	if list := s.List(0, 2); list.Len > 0 {
-		x.Ranges = make([]AdminUsageRange, list.Len)
-		for i := range x.Ranges {
-			x.Ranges[i].Decode(list.At(i))
-		}
-	}
-	x.SampleBytes = s.Uint64(0)
-	x.WasteSampleBytes = s.Uint64(8)
+func (x *AdminStoreInfo) Decode(s wire.Struct) {
+	*x = AdminStoreInfo{}
+	x.StoreId = s.Uint64(0)
+	x.ClusterId = s.Uint64(8)
+	x.Version = s.Text(0)
+	x.Cores = s.Uint16(16)
+	x.Addresses = s.Texts(1)
+	x.UptimeMs = s.Uint64(24)
+	x.Replicas = s.Uint16(18) ^ 0x3
 }
 
-type AdminRangeUsage struct {
-	Range              *AdminUsageRange
-	Bytes              uint64
-	Keys               uint64
-	TransactionalBytes uint64
-	IsComplete         bool
-	IsOfLeaders        bool
+type AdminStoresParams struct {
 }
 
-func (x *AdminRangeUsage) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 4, 1))
+func (x *AdminStoresParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 0))
 }
 
-func (x *AdminRangeUsage) fill(b *wire.Builder, at int) {
-	if x.Range != nil {
-		x.Range.Encode(b, at+32)
-	}
-	b.Uint64(at, x.Bytes)
-	b.Uint64(at+8, x.Keys)
-	b.Uint64(at+16, x.TransactionalBytes)
-	b.Bool(at, 192, x.IsComplete)
-	b.Bool(at, 193, x.IsOfLeaders)
+func (x *AdminStoresParams) fill(b *wire.Builder, at int) {
 }
 
-func (x *AdminRangeUsage) Decode(s wire.Struct) {
-	*x = AdminRangeUsage{}
-	if s.Has(0) {
-		x.Range = new(AdminUsageRange)
-		x.Range.Decode(s.Struct(0))
-	}
-	x.Bytes = s.Uint64(0)
-	x.Keys = s.Uint64(8)
-	x.TransactionalBytes = s.Uint64(16)
-	x.IsComplete = s.Bool(192)
-	x.IsOfLeaders = s.Bool(193)
+func (x *AdminStoresParams) Decode(s wire.Struct) {
+	*x = AdminStoresParams{}
+}
+
+type AdminStoreRecord struct {
+	Id        uint64
+	Addresses []wire.Text
+	Version   uint64
+	Removed   bool
+}
+
+func (x *AdminStoreRecord) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 3, 1))
+}
+
+func (x *AdminStoreRecord) fill(b *wire.Builder, at int) {
+	b.Uint64(at, x.Id)
+	b.Texts(at+24, x.Addresses)
+	b.Uint64(at+8, x.Version)
+	b.Bool(at, 128, x.Removed)
+}
+
+func (x *AdminStoreRecord) Decode(s wire.Struct) {
+	*x = AdminStoreRecord{}
+	x.Id = s.Uint64(0)
+	x.Addresses = s.Texts(0)
+	x.Version = s.Uint64(8)
+	x.Removed = s.Bool(128)
 }
 
 type CommonPeer struct {
@@ -789,6 +801,149 @@ func (x *CommonError) Decode(s wire.Struct) {
 		x.ClusterNotMatch.RequestedClusterId = s.Uint64(8)
 		x.ClusterNotMatch.ActualClusterId = s.Uint64(16)
 	}
+}
+
+type AdminStoresAnswer struct {
+	Which  uint16
+	Stores []AdminStoreRecord
+	Error  *CommonError
+}
+
+const (
+	AdminStoresAnswerIsStores = 0
+	AdminStoresAnswerIsError  = 1
+)
+
+func (x *AdminStoresAnswer) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 1, 1))
+}
+
+func (x *AdminStoresAnswer) fill(b *wire.Builder, at int) {
+	b.Uint16(at, x.Which)
+	switch x.Which {
+	case AdminStoresAnswerIsStores:
+		for i, first := 0, b.Structs(at+8, len(x.Stores), 3, 1); i < len(x.Stores); i++ {
+			x.Stores[i].fill(b, first+32*i)
+		}
+	case AdminStoresAnswerIsError:
+		if x.Error != nil {
+			x.Error.Encode(b, at+8)
+		}
+	}
+}
+
+func (x *AdminStoresAnswer) Decode(s wire.Struct) {
+	*x = AdminStoresAnswer{}
+	x.Which = s.Uint16(0)
+	switch x.Which {
+	case AdminStoresAnswerIsStores:
+		if list := s.List(0, 4); list.Len > 0 {
+			x.Stores = make([]AdminStoreRecord, list.Len)
+			for i := range x.Stores {
+				x.Stores[i].Decode(list.At(i))
+			}
+		}
+	case AdminStoresAnswerIsError:
+		x.Error = new(CommonError)
+		x.Error.Decode(s.Struct(0))
+	}
+}
+
+func (x *AdminStoresAnswer) Refusal() any {
+	if x.Which == AdminStoresAnswerIsError {
+		return x.Error
+	}
+	if x.Which >= 2 {
+		return wire.UnknownMember(x.Which)
+	}
+	return nil
+}
+
+type AdminUsageRange struct {
+	Start string
+	End   string
+}
+
+func (x *AdminUsageRange) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 2))
+}
+
+func (x *AdminUsageRange) fill(b *wire.Builder, at int) {
+	b.Key(at, x.Start)
+	b.Key(at+8, x.End)
+}
+
+func (x *AdminUsageRange) Decode(s wire.Struct) {
+	*x = AdminUsageRange{}
+	x.Start = s.Key(0)
+	x.End = s.Key(1)
+}
+
+type AdminUsageRequest struct {
+	Ranges           []AdminUsageRange
+	SampleBytes      uint64
+	WasteSampleBytes uint64
+}
+
+func (x *AdminUsageRequest) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 2, 1))
+}
+
+func (x *AdminUsageRequest) fill(b *wire.Builder, at int) {
+	for i, first := 0, b.Structs(at+16, len(x.Ranges), 0, 2); i < len(x.Ranges); i++ {
+		x.Ranges[i].fill(b, first+16*i)
+	}
+	b.Uint64(at, x.SampleBytes)
+	b.Uint64(at+8, x.WasteSampleBytes)
+}
+
+func (x *AdminUsageRequest) Decode(s wire.Struct) {
+	*x = AdminUsageRequest{}
+	if list := s.List(0, 2); list.Len > 0 {
+		x.Ranges = make([]AdminUsageRange, list.Len)
+		for i := range x.Ranges {
+			x.Ranges[i].Decode(list.At(i))
+		}
+	}
+	x.SampleBytes = s.Uint64(0)
+	x.WasteSampleBytes = s.Uint64(8)
+}
+
+type AdminRangeUsage struct {
+	Range              *AdminUsageRange
+	Bytes              uint64
+	Keys               uint64
+	TransactionalBytes uint64
+	IsComplete         bool
+	IsOfLeaders        bool
+}
+
+func (x *AdminRangeUsage) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 4, 1))
+}
+
+func (x *AdminRangeUsage) fill(b *wire.Builder, at int) {
+	if x.Range != nil {
+		x.Range.Encode(b, at+32)
+	}
+	b.Uint64(at, x.Bytes)
+	b.Uint64(at+8, x.Keys)
+	b.Uint64(at+16, x.TransactionalBytes)
+	b.Bool(at, 192, x.IsComplete)
+	b.Bool(at, 193, x.IsOfLeaders)
+}
+
+func (x *AdminRangeUsage) Decode(s wire.Struct) {
+	*x = AdminRangeUsage{}
+	if s.Has(0) {
+		x.Range = new(AdminUsageRange)
+		x.Range.Decode(s.Struct(0))
+	}
+	x.Bytes = s.Uint64(0)
+	x.Keys = s.Uint64(8)
+	x.TransactionalBytes = s.Uint64(16)
+	x.IsComplete = s.Bool(192)
+	x.IsOfLeaders = s.Bool(193)
 }
 
 type AdminUsageAnswer struct {
@@ -2680,6 +2835,77 @@ func (x *TxnOutcomeRequest) Decode(s wire.Struct) {
 	}
 	x.StartTs = s.Uint64(0)
 	x.Key = s.Key(1)
+}
+
+type TxnReserveParams struct {
+	Header *TxnHeader
+}
+
+func (x *TxnReserveParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 0, 1))
+}
+
+func (x *TxnReserveParams) fill(b *wire.Builder, at int) {
+	if x.Header != nil {
+		x.Header.Encode(b, at)
+	}
+}
+
+func (x *TxnReserveParams) Decode(s wire.Struct) {
+	*x = TxnReserveParams{}
+	if s.Has(0) {
+		x.Header = new(TxnHeader)
+		x.Header.Decode(s.Struct(0))
+	}
+}
+
+type TxnReserveAnswer struct {
+	Which   uint16
+	StartTs uint64
+	Error   *TxnError
+}
+
+const (
+	TxnReserveAnswerIsStartTs = 0
+	TxnReserveAnswerIsError   = 1
+)
+
+func (x *TxnReserveAnswer) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 2, 1))
+}
+
+func (x *TxnReserveAnswer) fill(b *wire.Builder, at int) {
+	b.Uint16(at+8, x.Which)
+	switch x.Which {
+	case TxnReserveAnswerIsStartTs:
+		b.Uint64(at, x.StartTs)
+	case TxnReserveAnswerIsError:
+		if x.Error != nil {
+			x.Error.Encode(b, at+16)
+		}
+	}
+}
+
+func (x *TxnReserveAnswer) Decode(s wire.Struct) {
+	*x = TxnReserveAnswer{}
+	x.Which = s.Uint16(8)
+	switch x.Which {
+	case TxnReserveAnswerIsStartTs:
+		x.StartTs = s.Uint64(0)
+	case TxnReserveAnswerIsError:
+		x.Error = new(TxnError)
+		x.Error.Decode(s.Struct(0))
+	}
+}
+
+func (x *TxnReserveAnswer) Refusal() any {
+	if x.Which == TxnReserveAnswerIsError {
+		return x.Error
+	}
+	if x.Which >= 2 {
+		return wire.UnknownMember(x.Which)
+	}
+	return nil
 }
 
 type TxnLineRequest struct {

@@ -84,6 +84,15 @@ func (b *Builder) Keys(pointer int, values []string) {
 	}
 }
 
+// Texts appends a list of Text.
+func (b *Builder) Texts(pointer int, values []Text) {
+	at := b.allocate(len(values))
+	b.point(pointer, at, listPointer, uint32(len(values)<<3|pointerElements))
+	for i, value := range values {
+		b.Text(at+8*i, value)
+	}
+}
+
 // Uint64s appends a list of numbers.
 func (b *Builder) Uint64s(pointer int, values []uint64) {
 	at := b.allocate(len(values))

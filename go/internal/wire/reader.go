@@ -81,17 +81,22 @@ func (s Struct) Text(index uint16) Text {
 }
 
 // Keys returns a list of Data as strings.
-func (s Struct) Keys(index uint16) []string {
+func (s Struct) Keys(index uint16) []string { return pointerList(s, index, Struct.Key) }
+
+// Texts returns a list of Text.
+func (s Struct) Texts(index uint16) []Text { return pointerList(s, index, Struct.Text) }
+
+func pointerList[T any](s Struct, index uint16, read func(Struct, uint16) T) []T {
 	list := s.List(index, 1)
 	if list.Len > 0 && list.first.pointers == 0 {
 		s.message.fail("a list has no pointers")
 		return nil
 	}
-	keys := make([]string, list.Len)
-	for i := range keys {
-		keys[i] = list.At(i).Key(0)
+	values := make([]T, list.Len)
+	for i := range values {
+		values[i] = read(list.At(i), 0)
 	}
-	return keys
+	return values
 }
 
 // Uint64s returns a list of numbers.

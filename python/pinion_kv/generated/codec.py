@@ -647,150 +647,68 @@ ADMIN_STORE_INFO = Layout(
 )
 
 
-def read_admin_usage_range(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x20000:
-        p0, p1 = _unpack_2(reader.buffer, at)
-    else:
-        p0, p1 = reader.resized(at, sizes, 0x20000)
-    at += (sizes & 0xFFFF) << 3
+def read_admin_stores_params(reader: Reader, at: int, sizes: int) -> Struct:
     value: Struct = {}
-    if p0:
-        value["start"] = reader.data(p0, at + 8)
-    if p1:
-        value["end"] = reader.data(p1, at + 16)
     return value
 
 
-def write_admin_usage_range(values: Sequence[Struct]) -> bytes:
-    item: Any
-    heads: list[bytes] = []
-    tails: list[bytes] = []
-    free = 2 * len(values)
-    for value in values:
-        p0 = p1 = 0
-        if (item := value.get("start")) is not None:
-            size = len(item)
-            p0 = (free - 1) << 2 | 0x200000001 | size << 35
-            tails += item, PADDING[size & 7]
-            free += (size + 7) >> 3
-        if (item := value.get("end")) is not None:
-            size = len(item)
-            p1 = (free - 2) << 2 | 0x200000001 | size << 35
-            tails += item, PADDING[size & 7]
-            free += (size + 7) >> 3
-        heads.append(_pack_2(p0, p1))
-        free -= 2
-    heads += tails
-    return b"".join(heads)
+def write_admin_stores_params(values: Sequence[Struct]) -> bytes:
+    return b""
 
 
-ADMIN_USAGE_RANGE = Layout(
-    0x20000,
-    read_admin_usage_range,
-    write_admin_usage_range,
+ADMIN_STORES_PARAMS = Layout(
+    0x0,
+    read_admin_stores_params,
+    write_admin_stores_params,
 )
 
 
-def read_admin_usage_request(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x10002:
-        d0, d1, p0 = _unpack_3(reader.buffer, at)
+def read_admin_store_record(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10003:
+        d0, d1, d2, p0 = _unpack_4(reader.buffer, at)
     else:
-        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
+        d0, d1, d2, p0 = reader.resized(at, sizes, 0x10003)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
+    value["id"] = d0
     if p0:
-        value["ranges"] = reader.struct_list(p0, at + 8, ADMIN_USAGE_RANGE)
-    value["sampleBytes"] = d0
-    value["wasteSampleBytes"] = d1
+        value["addresses"] = reader.text_list(p0, at + 8)
+    value["version"] = d1
+    value["removed"] = bool(d2 & 0x1)
     return value
 
 
-def write_admin_usage_request(values: Sequence[Struct]) -> bytes:
+def write_admin_store_record(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 3 * len(values)
+    free = 4 * len(values)
     for value in values:
-        d0 = d1 = p0 = 0
-        if (item := value.get("ranges")) is not None:
-            p0, item = wire.struct_list(free - 3, item, ADMIN_USAGE_RANGE)
+        d0 = d1 = d2 = p0 = 0
+        if item := value.get("id"):
+            if item >> 64:
+                raise wire.out_of_range("id", item)
+            d0 |= item
+        if (item := value.get("addresses")) is not None:
+            p0, item = wire.text_list(free - 4, item)
             tails.append(item)
             free += len(item) >> 3
-        if item := value.get("sampleBytes"):
+        if item := value.get("version"):
             if item >> 64:
-                raise wire.out_of_range("sampleBytes", item)
-            d0 |= item
-        if item := value.get("wasteSampleBytes"):
-            if item >> 64:
-                raise wire.out_of_range("wasteSampleBytes", item)
+                raise wire.out_of_range("version", item)
             d1 |= item
-        heads.append(_pack_3(d0, d1, p0))
-        free -= 3
+        if item := value.get("removed"):
+            d2 |= bool(item)
+        heads.append(_pack_4(d0, d1, d2, p0))
+        free -= 4
     heads += tails
     return b"".join(heads)
 
 
-ADMIN_USAGE_REQUEST = Layout(
-    0x10002,
-    read_admin_usage_request,
-    write_admin_usage_request,
-)
-
-
-def read_admin_range_usage(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x10004:
-        d0, d1, d2, d3, p0 = _unpack_5(reader.buffer, at)
-    else:
-        d0, d1, d2, d3, p0 = reader.resized(at, sizes, 0x10004)
-    at += (sizes & 0xFFFF) << 3
-    value: Struct = {}
-    if p0:
-        value["range"] = reader.struct(p0, at + 8, ADMIN_USAGE_RANGE)
-    value["bytes"] = d0
-    value["keys"] = d1
-    value["transactionalBytes"] = d2
-    value["isComplete"] = bool(d3 & 0x1)
-    value["isOfLeaders"] = bool(d3 >> 1 & 0x1)
-    return value
-
-
-def write_admin_range_usage(values: Sequence[Struct]) -> bytes:
-    item: Any
-    heads: list[bytes] = []
-    tails: list[bytes] = []
-    free = 5 * len(values)
-    for value in values:
-        d0 = d1 = d2 = d3 = p0 = 0
-        if (item := value.get("range")) is not None:
-            p0, item = wire.one_struct(free - 5, item, ADMIN_USAGE_RANGE)
-            tails.append(item)
-            free += len(item) >> 3
-        if item := value.get("bytes"):
-            if item >> 64:
-                raise wire.out_of_range("bytes", item)
-            d0 |= item
-        if item := value.get("keys"):
-            if item >> 64:
-                raise wire.out_of_range("keys", item)
-            d1 |= item
-        if item := value.get("transactionalBytes"):
-            if item >> 64:
-                raise wire.out_of_range("transactionalBytes", item)
-            d2 |= item
-        if item := value.get("isComplete"):
-            d3 |= bool(item)
-        if item := value.get("isOfLeaders"):
-            d3 |= bool(item) << 1
-        heads.append(_pack_5(d0, d1, d2, d3, p0))
-        free -= 5
-    heads += tails
-    return b"".join(heads)
-
-
-ADMIN_RANGE_USAGE = Layout(
-    0x10004,
-    read_admin_range_usage,
-    write_admin_range_usage,
+ADMIN_STORE_RECORD = Layout(
+    0x10003,
+    read_admin_store_record,
+    write_admin_store_record,
 )
 
 
@@ -1174,6 +1092,202 @@ COMMON_ERROR = Layout(
     0x60003,
     read_common_error,
     write_common_error,
+)
+
+
+def read_admin_stores_answer(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10001:
+        d0, p0 = _unpack_2(reader.buffer, at)
+    else:
+        d0, p0 = reader.resized(at, sizes, 0x10001)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    tag = d0 & 0xFFFF
+    if tag == 0:
+        value["stores"] = reader.struct_list(p0, at + 8, ADMIN_STORE_RECORD)
+    elif tag == 1:
+        value["error"] = reader.struct(p0, at + 8, COMMON_ERROR)
+    else:
+        value["unknown"] = tag
+        reader.has_unknown = True
+    return value
+
+
+def write_admin_stores_answer(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 2 * len(values)
+    for value in values:
+        d0 = p0 = 0
+        if "stores" in value:
+            item = value["stores"]
+            p0, item = wire.struct_list(free - 2, item, ADMIN_STORE_RECORD)
+            tails.append(item)
+            free += len(item) >> 3
+        elif "error" in value:
+            d0 |= 0x1
+            item = value["error"]
+            p0, item = wire.one_struct(free - 2, item, COMMON_ERROR)
+            tails.append(item)
+            free += len(item) >> 3
+        heads.append(_pack_2(d0, p0))
+        free -= 2
+    heads += tails
+    return b"".join(heads)
+
+
+ADMIN_STORES_ANSWER = Layout(
+    0x10001,
+    read_admin_stores_answer,
+    write_admin_stores_answer,
+)
+
+
+def read_admin_usage_range(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x20000:
+        p0, p1 = _unpack_2(reader.buffer, at)
+    else:
+        p0, p1 = reader.resized(at, sizes, 0x20000)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["start"] = reader.data(p0, at + 8)
+    if p1:
+        value["end"] = reader.data(p1, at + 16)
+    return value
+
+
+def write_admin_usage_range(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 2 * len(values)
+    for value in values:
+        p0 = p1 = 0
+        if (item := value.get("start")) is not None:
+            size = len(item)
+            p0 = (free - 1) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        if (item := value.get("end")) is not None:
+            size = len(item)
+            p1 = (free - 2) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        heads.append(_pack_2(p0, p1))
+        free -= 2
+    heads += tails
+    return b"".join(heads)
+
+
+ADMIN_USAGE_RANGE = Layout(
+    0x20000,
+    read_admin_usage_range,
+    write_admin_usage_range,
+)
+
+
+def read_admin_usage_request(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10002:
+        d0, d1, p0 = _unpack_3(reader.buffer, at)
+    else:
+        d0, d1, p0 = reader.resized(at, sizes, 0x10002)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["ranges"] = reader.struct_list(p0, at + 8, ADMIN_USAGE_RANGE)
+    value["sampleBytes"] = d0
+    value["wasteSampleBytes"] = d1
+    return value
+
+
+def write_admin_usage_request(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 3 * len(values)
+    for value in values:
+        d0 = d1 = p0 = 0
+        if (item := value.get("ranges")) is not None:
+            p0, item = wire.struct_list(free - 3, item, ADMIN_USAGE_RANGE)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("sampleBytes"):
+            if item >> 64:
+                raise wire.out_of_range("sampleBytes", item)
+            d0 |= item
+        if item := value.get("wasteSampleBytes"):
+            if item >> 64:
+                raise wire.out_of_range("wasteSampleBytes", item)
+            d1 |= item
+        heads.append(_pack_3(d0, d1, p0))
+        free -= 3
+    heads += tails
+    return b"".join(heads)
+
+
+ADMIN_USAGE_REQUEST = Layout(
+    0x10002,
+    read_admin_usage_request,
+    write_admin_usage_request,
+)
+
+
+def read_admin_range_usage(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x10004:
+        d0, d1, d2, d3, p0 = _unpack_5(reader.buffer, at)
+    else:
+        d0, d1, d2, d3, p0 = reader.resized(at, sizes, 0x10004)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    if p0:
+        value["range"] = reader.struct(p0, at + 8, ADMIN_USAGE_RANGE)
+    value["bytes"] = d0
+    value["keys"] = d1
+    value["transactionalBytes"] = d2
+    value["isComplete"] = bool(d3 & 0x1)
+    value["isOfLeaders"] = bool(d3 >> 1 & 0x1)
+    return value
+
+
+def write_admin_range_usage(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 5 * len(values)
+    for value in values:
+        d0 = d1 = d2 = d3 = p0 = 0
+        if (item := value.get("range")) is not None:
+            p0, item = wire.one_struct(free - 5, item, ADMIN_USAGE_RANGE)
+            tails.append(item)
+            free += len(item) >> 3
+        if item := value.get("bytes"):
+            if item >> 64:
+                raise wire.out_of_range("bytes", item)
+            d0 |= item
+        if item := value.get("keys"):
+            if item >> 64:
+                raise wire.out_of_range("keys", item)
+            d1 |= item
+        if item := value.get("transactionalBytes"):
+            if item >> 64:
+                raise wire.out_of_range("transactionalBytes", item)
+            d2 |= item
+        if item := value.get("isComplete"):
+            d3 |= bool(item)
+        if item := value.get("isOfLeaders"):
+            d3 |= bool(item) << 1
+        heads.append(_pack_5(d0, d1, d2, d3, p0))
+        free -= 5
+    heads += tails
+    return b"".join(heads)
+
+
+ADMIN_RANGE_USAGE = Layout(
+    0x10004,
+    read_admin_range_usage,
+    write_admin_range_usage,
 )
 
 
@@ -4960,13 +5074,16 @@ LAYOUTS: dict[str, Layout] = {
     "PinionDescribeResults": PINION_DESCRIBE_RESULTS,
     "AdminInfoParams": ADMIN_INFO_PARAMS,
     "AdminStoreInfo": ADMIN_STORE_INFO,
-    "AdminUsageRange": ADMIN_USAGE_RANGE,
-    "AdminUsageRequest": ADMIN_USAGE_REQUEST,
-    "AdminRangeUsage": ADMIN_RANGE_USAGE,
+    "AdminStoresParams": ADMIN_STORES_PARAMS,
+    "AdminStoreRecord": ADMIN_STORE_RECORD,
     "CommonPeer": COMMON_PEER,
     "CommonEpoch": COMMON_EPOCH,
     "CommonRegion": COMMON_REGION,
     "CommonError": COMMON_ERROR,
+    "AdminStoresAnswer": ADMIN_STORES_ANSWER,
+    "AdminUsageRange": ADMIN_USAGE_RANGE,
+    "AdminUsageRequest": ADMIN_USAGE_REQUEST,
+    "AdminRangeUsage": ADMIN_RANGE_USAGE,
     "AdminUsageAnswer": ADMIN_USAGE_ANSWER,
     "CommonContext": COMMON_CONTEXT,
     "RawGetRequest": RAW_GET_REQUEST,
@@ -5106,6 +5223,13 @@ METHODS: dict[str, Method] = {
         2,
         ADMIN_INFO_PARAMS,
         ADMIN_STORE_INFO,
+    ),
+    "Admin.stores": Method(
+        "Admin.stores",
+        0xD1F844750B30A836,
+        4,
+        ADMIN_STORES_PARAMS,
+        ADMIN_STORES_ANSWER,
     ),
     "Admin.usage": Method(
         "Admin.usage",

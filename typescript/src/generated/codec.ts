@@ -334,6 +334,23 @@ export const PinionIdentity: Codec<PinionIdentity> = {
   write: writePinionIdentity,
 };
 
+export type PinionIdentityParams = object;
+
+function readPinionIdentityParams(): PinionIdentityParams {
+  return {};
+}
+
+function writePinionIdentityParams(): void {
+  // It has no fields.
+}
+
+export const PinionIdentityParams: Codec<PinionIdentityParams> = {
+  dataWords: 0,
+  pointers: 0,
+  read: readPinionIdentityParams,
+  write: writePinionIdentityParams,
+};
+
 export interface PinionDescribeParams { name: string; lowPriority: boolean; storeId: bigint }
 
 function readPinionDescribeParams(r: StructReader): PinionDescribeParams {
@@ -2653,6 +2670,61 @@ export const TxnOutcomeRequest: Codec<TxnOutcomeRequest> = {
   write: writeTxnOutcomeRequest,
 };
 
+export interface TxnReserveParams { header: TxnHeader }
+
+function readTxnReserveParams(r: StructReader): TxnReserveParams {
+  return { header: TxnHeader.read(r.struct(0)) };
+}
+
+function writeTxnReserveParams(w: Writer, at: number, v: Init<TxnReserveParams>): void {
+  w.struct(at, TxnHeader, v.header);
+}
+
+export const TxnReserveParams: Codec<TxnReserveParams> = {
+  dataWords: 0,
+  pointers: 1,
+  read: readTxnReserveParams,
+  write: writeTxnReserveParams,
+};
+
+export type TxnReserveAnswer =
+  | { which: "startTs"; startTs: bigint }
+  | { which: "error"; error: TxnError }
+  | { which: "unknown" };
+
+function readTxnReserveAnswer(r: StructReader): TxnReserveAnswer {
+  switch (r.uint16(8)) {
+    case 0:
+      return { which: "startTs", startTs: r.uint64(0) };
+    case 1:
+      return { which: "error", error: TxnError.read(r.struct(0)) };
+    default:
+      return { which: "unknown" };
+  }
+}
+
+function writeTxnReserveAnswer(w: Writer, at: number, v: Init<TxnReserveAnswer>): void {
+  switch (v.which) {
+    case "startTs":
+      w.uint16(at + 8, 0);
+      w.uint64(at, v.startTs);
+      break;
+    case "error":
+      w.uint16(at + 8, 1);
+      w.struct(at + 16, TxnError, v.error);
+      break;
+    default:
+      w.uint16(at + 8, 0xffff);
+  }
+}
+
+export const TxnReserveAnswer: Codec<TxnReserveAnswer> = {
+  dataWords: 2,
+  pointers: 1,
+  read: readTxnReserveAnswer,
+  write: writeTxnReserveAnswer,
+};
+
 export interface TxnLineRequest {
   key: Buffer;
   waiting: bigint[];
@@ -3299,6 +3371,142 @@ export const WatchNextAnswer: Codec<WatchNextAnswer> = {
   write: writeWatchNextAnswer,
 };
 
+export type AdminInfoParams = object;
+
+function readAdminInfoParams(): AdminInfoParams {
+  return {};
+}
+
+function writeAdminInfoParams(): void {
+  // It has no fields.
+}
+
+export const AdminInfoParams: Codec<AdminInfoParams> = {
+  dataWords: 0,
+  pointers: 0,
+  read: readAdminInfoParams,
+  write: writeAdminInfoParams,
+};
+
+export interface AdminStoreInfo {
+  storeId: bigint;
+  clusterId: bigint;
+  version: string;
+  cores: number;
+  addresses: string[];
+  uptimeMs: bigint;
+  replicas: number;
+}
+
+function readAdminStoreInfo(r: StructReader): AdminStoreInfo {
+  return {
+    storeId: r.uint64(0),
+    clusterId: r.uint64(8),
+    version: r.text(0),
+    cores: r.uint16(16),
+    addresses: r.textList(1),
+    uptimeMs: r.uint64(24),
+    replicas: r.uint16(18) ^ 3,
+  };
+}
+
+function writeAdminStoreInfo(w: Writer, at: number, v: Init<AdminStoreInfo>): void {
+  w.uint64(at, v.storeId);
+  w.uint64(at + 8, v.clusterId);
+  w.text(at + 32, v.version);
+  w.uint16(at + 16, v.cores);
+  w.textList(at + 40, v.addresses);
+  w.uint64(at + 24, v.uptimeMs);
+  if (v.replicas !== undefined) w.uint16(at + 18, v.replicas ^ 3);
+}
+
+export const AdminStoreInfo: Codec<AdminStoreInfo> = {
+  dataWords: 4,
+  pointers: 2,
+  read: readAdminStoreInfo,
+  write: writeAdminStoreInfo,
+};
+
+export type AdminStoresParams = object;
+
+function readAdminStoresParams(): AdminStoresParams {
+  return {};
+}
+
+function writeAdminStoresParams(): void {
+  // It has no fields.
+}
+
+export const AdminStoresParams: Codec<AdminStoresParams> = {
+  dataWords: 0,
+  pointers: 0,
+  read: readAdminStoresParams,
+  write: writeAdminStoresParams,
+};
+
+export interface AdminStoreRecord {
+  id: bigint;
+  addresses: string[];
+  version: bigint;
+  removed: boolean;
+}
+
+function readAdminStoreRecord(r: StructReader): AdminStoreRecord {
+  return { id: r.uint64(0), addresses: r.textList(0), version: r.uint64(8), removed: r.bool(128) };
+}
+
+function writeAdminStoreRecord(w: Writer, at: number, v: Init<AdminStoreRecord>): void {
+  w.uint64(at, v.id);
+  w.textList(at + 24, v.addresses);
+  w.uint64(at + 8, v.version);
+  w.bool(at + 16, 0, v.removed);
+}
+
+export const AdminStoreRecord: Codec<AdminStoreRecord> = {
+  dataWords: 3,
+  pointers: 1,
+  read: readAdminStoreRecord,
+  write: writeAdminStoreRecord,
+};
+
+export type AdminStoresAnswer =
+  | { which: "stores"; stores: AdminStoreRecord[] }
+  | { which: "error"; error: CommonError }
+  | { which: "unknown" };
+
+function readAdminStoresAnswer(r: StructReader): AdminStoresAnswer {
+  switch (r.uint16(0)) {
+    case 0:
+      return { which: "stores", stores: r.structList(0, readAdminStoreRecord) };
+    case 1:
+      return { which: "error", error: CommonError.read(r.struct(0)) };
+    default:
+      return { which: "unknown" };
+  }
+}
+
+function writeAdminStoresAnswer(w: Writer, at: number, v: Init<AdminStoresAnswer>): void {
+  switch (v.which) {
+    case "stores":
+      w.uint16(at, 0);
+      w.structList(at + 8, AdminStoreRecord, v.stores);
+      break;
+    case "error":
+      w.uint16(at, 1);
+      w.struct(at + 8, CommonError, v.error);
+      break;
+    default:
+      w.uint16(at, 0xffff);
+  }
+}
+
+export const AdminStoresAnswer: Codec<AdminStoresAnswer> = {
+  dataWords: 1,
+  pointers: 1,
+  read: readAdminStoresAnswer,
+  write: writeAdminStoresAnswer,
+};
+
 export interface AdminUsageRange { start: Buffer; end: Buffer }
 
 function readAdminUsageRange(r: StructReader): AdminUsageRange {
@@ -3494,6 +3702,14 @@ export const pinionLogin: Method<Init<PinionLoginParams>, PinionIdentity> = {
   read: readPinionIdentity,
 };
 
+export const pinionIdentity: Method<Init<PinionIdentityParams>, PinionIdentity> = {
+  interfaceName: "Pinion",
+  interfaceId: 0x8fdd6f11ffb7126dn,
+  number: 8,
+  params: PinionIdentityParams,
+  read: readPinionIdentity,
+};
+
 export const pinionDescribe: Method<Init<PinionDescribeParams>, PinionDescribeResults> = {
   interfaceName: "Pinion",
   interfaceId: 0x8fdd6f11ffb7126dn,
@@ -3630,6 +3846,14 @@ export const txnOutcome: Method<Init<TxnOutcomeRequest>, TxnCommitAnswer> = {
   read: readTxnCommitAnswer,
 };
 
+export const txnReserve: Method<Init<TxnReserveParams>, TxnReserveAnswer> = {
+  interfaceName: "Txn",
+  interfaceId: 0xf3cecbc8e09cc967n,
+  number: 7,
+  params: TxnReserveParams,
+  read: readTxnReserveAnswer,
+};
+
 export const txnLease: Method<Init<TxnLeaseRequest>, TxnLeaseAnswer> = {
   interfaceName: "Txn",
   interfaceId: 0xf3cecbc8e09cc967n,
@@ -3700,6 +3924,22 @@ export const watchNext: Method<Init<WatchNextRequest>, WatchNextAnswer> = {
   number: 0,
   params: WatchNextRequest,
   read: readWatchNextAnswer,
+};
+
+export const adminInfo: Method<Init<AdminInfoParams>, AdminStoreInfo> = {
+  interfaceName: "Admin",
+  interfaceId: 0xd1f844750b30a836n,
+  number: 2,
+  params: AdminInfoParams,
+  read: readAdminStoreInfo,
+};
+
+export const adminStores: Method<Init<AdminStoresParams>, AdminStoresAnswer> = {
+  interfaceName: "Admin",
+  interfaceId: 0xd1f844750b30a836n,
+  number: 4,
+  params: AdminStoresParams,
+  read: readAdminStoresAnswer,
 };
 
 export const adminUsage: Method<Init<AdminUsageRequest>, AdminUsageAnswer> = {

@@ -22,6 +22,7 @@ const METHODS: &[&str] = &[
     "Pinion.identity",
     "Pinion.describe",
     "Admin.info",
+    "Admin.stores",
     "Admin.usage",
     "Raw.get",
     "Raw.put",

@@ -181,8 +181,7 @@ impl Place<'_> {
     }
 }
 
-/// The method of the builder and of the reader for a pointer. No call of the module has a list of
-/// texts, so the generator refuses one.
+/// The method of the builder and of the reader for a pointer.
 fn accessor(field: &Field, target: &Target) -> &'static str {
     match target {
         Target::Data if is_key(field) => "Key",
@@ -190,7 +189,7 @@ fn accessor(field: &Field, target: &Target) -> &'static str {
         Target::Text => "Text",
         Target::Capability => "Capability",
         Target::DataList => "Keys",
-        Target::TextList => panic!("add lists of texts to go/internal/wire: {}", field.name),
+        Target::TextList => "Texts",
         Target::UInt64List => "Uint64s",
         Target::Struct(_) => "Struct",
         Target::StructList(_) => "Structs",
