@@ -48,6 +48,9 @@ class World(contextlib.ExitStack):
     def reset(self):
         """Undoes what a scenario has left."""
 
+    def all_meet(self):
+        """Only waits for all players."""
+
     def _start_witness(self, addresses, certs="-"):
         self.witness = self.enter_context(Driver(language("python")))
         patience = 1000 * PATIENCE_SECONDS
@@ -90,9 +93,6 @@ class Forwarding(World):
         self.stores = self._cluster.addresses[::-1]
         self.holders = Holders()
         self._start_witness(self.stores)
-
-    def all_meet(self):
-        """Only waits for all players."""
 
     def step_split(self, player, keys, key):
         kind = ["--txn"] if keys == "txn" else []
