@@ -3,6 +3,7 @@
 PINION_SERVER   the pinion binary.
 PINION_CLIENTS  the languages, with spaces between them; by default all.
 PINION_FLOOD    how many calls a flood starts at once.
+PINION_CAMPAIGN if it is set, the long scenarios are played too.
 PINION_SEED     the seed of the codecs' test.
 """
 
@@ -11,9 +12,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from importlib.metadata import distributions
 
 import pytest
-from language import FOLDER, selected
+from language import FOLDER, features_left_out, selected
 from player import play
-from worlds import WORLDS
+from world_list import WORLDS
 
 # `import capnp` would also find the crate's folder.
 HAS_PYCAPNP = any(distributions(name="pycapnp"))
@@ -24,7 +25,8 @@ collect_ignore = [name for name in LEFT_OUT if name.endswith(".py")]
 
 
 def pytest_report_header():
-    return [f"left out without pycapnp: {name}*" for name in LEFT_OUT]
+    lines = [f"left out without pycapnp: {name}*" for name in LEFT_OUT]
+    return lines + [f"left out: scenarios that need `{it}`" for it in sorted(features_left_out())]
 
 
 @pytest.fixture(scope="session")

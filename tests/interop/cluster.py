@@ -27,18 +27,19 @@ def wait_until(holds):
 class Cluster(contextlib.ExitStack):
     """Store n has `addresses[n - 1]` and `servers[n - 1]`, and logs to `directory`/n.log.
 
-    Each store gets the `flags` of `pinion server`.
+    Each store gets the `flags` of `pinion server`, and store n also `flags_of(n)`.
     """
 
-    def __init__(self, directory, stores=3, flags=()):
+    def __init__(self, directory, stores=3, flags=(), flags_of=lambda _: ()):
         super().__init__()
+        self._flags_of = flags_of
         self._directory, self._flags = directory, ["--memory", "1G", *flags]
         self.program = os.environ["PINION_SERVER"]
         self.addresses, self.servers = [], []
         try:
-            output(self.program, "init", "--data-dir", directory / "1")
-            for number in range(1, stores + 1):
-                self._start(directory / str(number))
+            self.id = output(self.program, "init", "--data-dir", directory / "1").strip()
+            for _ in range(stores):
+                self.join()
             if stores > 2:
                 self._spread_regions()
         except BaseException:
@@ -56,13 +57,18 @@ class Cluster(contextlib.ExitStack):
     def restart(self, number):
         """Starts a store that has ended, at the address that it had."""
         data, address = self._directory / str(number), self.addresses[number - 1]
-        flags = [*self._flags, "--listen", address]
+        flags = [*self._flags, *self._flags_of(number)]
+        flags += [] if "--listen" in flags else ["--listen", address]
         server = Server(self.program, data, data.with_suffix(".log"), *flags)
         self.servers[number - 1] = self.enter_context(server)
 
-    def _start(self, data):
-        join = ["--join", self.addresses[0]] if self.addresses else []
-        server = Server(self.program, data, data.with_suffix(".log"), *self._flags, *join)
+    def join(self):
+        """Starts a further store."""
+        number = len(self.servers) + 1
+        data = self._directory / str(number)
+        flags = [*self._flags, *self._flags_of(number)]
+        flags += ["--join", self.addresses[0]] if self.addresses else []
+        server = Server(self.program, data, data.with_suffix(".log"), *flags)
         self.servers.append(self.enter_context(server))
         self.addresses.append(server.address)
 

@@ -18,6 +18,20 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 COMMAND_SECONDS_MAX = 1000
 # pytest changes os.environ while other threads start adapters.
 ENVIRONMENT = dict(os.environ)
+# Runs a command with another file of hosts, which is the first argument.
+WITH_HOSTS = ["unshare", "--map-root-user", "--mount", "sh", "-ec"]
+WITH_HOSTS += ['mount --bind "$0" /etc/hosts; exec "$@"']
+
+
+@functools.cache
+def features_left_out():
+    """The features that no language has in this run."""
+    left_out = set() if "PINION_CAMPAIGN" in ENVIRONMENT else {"campaign"}
+    try:
+        subprocess.run([*WITH_HOSTS, "/etc/hosts", "true"], check=True, capture_output=True)
+    except (OSError, subprocess.CalledProcessError):
+        left_out.add("names")
+    return left_out
 
 
 @dataclass(frozen=True)
@@ -38,7 +52,7 @@ class Language:
     lint_needs: tuple = ()
 
     def has(self, *features):
-        return not set(features) & set(self.lacks)
+        return not set(features) & {*self.lacks, *features_left_out()}
 
     def run(self, commands):
         """Runs commands that must succeed."""
@@ -53,9 +67,10 @@ class Language:
             )
             assert done.returncode == 0, f"`{command}` has failed:\n{done.stdout}"
 
-    def start(self, command, *arguments, **streams):
+    def start(self, command, *arguments, hosts=None, **streams):
         """Starts one simple command, which takes the place of the shell."""
-        words = ["sh", "-c", f'exec {command} "$@"', "sh", *arguments]
+        words = [*WITH_HOSTS, hosts] if hosts else []
+        words += ["sh", "-c", f'exec {command} "$@"', "sh", *arguments]
         return subprocess.Popen(words, **streams, **self._options())
 
     def _options(self):

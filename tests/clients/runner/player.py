@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from cluster import PATIENCE_SECONDS
 from driver import Driver, data_of, word
+from steady import Steady
 
 FLOOD_CALLS = int(os.environ.get("PINION_FLOOD", "20000"))
 # What an adapter may take beside the `call_bytes` of a flood.
@@ -25,7 +26,8 @@ def play(scenario, world, languages):
     with contextlib.ExitStack() as stack:
         stack.callback(world.reset)
         pool = stack.enter_context(ThreadPoolExecutor(len(languages)))
-        players = [Player(it, stack.enter_context(Driver(it)), world) for it in languages]
+        hosts = world.hosts if "names" in scenario.needs else None
+        players = [Player(it, stack.enter_context(Driver(it, hosts)), world) for it in languages]
         for is_shared, steps in itertools.groupby(scenario.steps, lambda it: it.words[0] == "all"):
             steps = list(steps)
             if is_shared:
@@ -47,6 +49,7 @@ class Player:
         self._world = world
         self._started = {}
         self._flood_calls = 0
+        self._steady = None
 
     def take(self, steps):
         for step in steps:
@@ -101,12 +104,18 @@ class Player:
         addresses = self._world.addresses(chosen.get("to"))
         credentials = self._world.credentials(chosen["certs"], chosen["token"])
         times = chosen["timeout"], chosen["failover"]
-        return self.driver.call("connect", addresses, *times, *credentials)
+        options = ["discover"] if "discover" in chosen else []
+        if "cluster" in chosen:
+            options.append(f"cluster={self._world.cluster_id(chosen['cluster'])}")
+        return self.driver.call("connect", addresses, *times, *credentials, *options)
 
     def step_try(self, *settings):
         """Connects and reads, so that an error counts wherever the client reports it."""
         connected = self.step_connect(*settings)
         return self._run("get", "@absent") if connected[0] == "ok" else connected
+
+    def step_if(self, feature, *step):
+        return self._run(*step) if self.language.has(feature) else None
 
     def step_start(self, name, *request):
         self._started[name] = self.driver.start(*map(self.encode, request))
@@ -136,6 +145,16 @@ class Player:
         with self._world.holders.holding(self.language.name, int(fence)):
             time.sleep(0.02)
         return self.driver.call("unlock")
+
+    def step_steady(self, what):
+        if what == "begin":
+            self._steady = Steady(self.driver, self.prefix + b"steady")
+        else:
+            {"advance": self._steady.advance, "end": self._steady.end}[what]()
+
+    def step_noticed(self):
+        """Whether the client has reported a failover, a lost lease and an unknown outcome."""
+        return ["ok", *("no" if it == "0" else "yes" for it in self.driver.results("notices"))]
 
     def step_sleep(self, milliseconds):
         time.sleep(int(milliseconds) / 1000)

@@ -28,6 +28,8 @@ class World(contextlib.ExitStack):
         super().__init__()
         self.stores = []
         self.witness = None
+        # The file of hosts for the scenarios that need `names`.
+        self.hosts = None
 
     def found(self, directory):
         """Starts the stores."""
@@ -103,9 +105,12 @@ class ThreeStores(World):
     """Stores that are killed, stopped and paused."""
 
     def found(self, directory):
-        self.cluster = self.enter_context(Cluster(directory))
+        self.cluster = self.enter_context(Cluster(directory, flags_of=self._flags_of))
         self.stores = self.cluster.addresses
         self._start_witness(self.stores[::-1])
+
+    def _flags_of(self, number):
+        return []
 
     def reset(self):
         for number, server in enumerate(self.cluster.servers, 1):
@@ -133,6 +138,9 @@ class ThreeStores(World):
 
     def all_restart(self):
         self.reset()
+
+    def all_settle(self):
+        self.cluster.command("status", "--wait")
 
     def _server(self, number):
         return self.cluster.servers[int(number) - 1]
@@ -275,14 +283,3 @@ class Secure(World):
         for name in "ca.crt", "tls.crt", "tls.key":
             file = home.mix(home / f"cut-{name}", ca="app", crt="app", key="app") / name
             file.write_text(file.read_text()[:100])
-
-
-WORLDS = {
-    "forwarding": Forwarding,
-    "faults": ThreeStores,
-    "lost": LostRange,
-    "overloaded": Overloaded,
-    "proxied": Proxied,
-    "scripted": Scripted,
-    "secure": Secure,
-}
