@@ -44,7 +44,8 @@ class Steady:
                 while not (has_end and self._is_ending):
                     step()
                     time.sleep(_PAUSE_SECONDS * has_end)
-            except AssertionError as error:
+            # The driver raises the second when the scenario has ended.
+            except (AssertionError, ValueError) as error:
                 self._failures.append(f"{step.__name__[1:]}: {error}")
 
         thread = threading.Thread(target=run, daemon=True)
