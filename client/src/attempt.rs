@@ -4,7 +4,7 @@ use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::hosted::time_for_store;
 use crate::retry::{DOUBT_AFTER, Failure, Pause, Retry};
-use crate::{Error, Refusal};
+use crate::{Error, Refusal, notices};
 use futures_util::FutureExt as _;
 use pinion_capnp::admin;
 use pinion_capnp::{Client as Connection, ClientError, RawReply, RawRequest, RegionInfo};
@@ -220,6 +220,7 @@ impl Cluster {
         }
         entry.is_not_leader(store);
         self.pool.forget(store, address);
+        notices::failover(self, store, &ClientError::TimedOut(begun.elapsed()));
         let answer = match is_write {
             true => self.known.watch.until(retry.deadline, call).await,
             false => None,
@@ -237,6 +238,7 @@ impl Cluster {
         if entry.leader() == Some(store) {
             entry.is_not_leader(store);
             self.known.cache.borrow().avoid(store);
+            notices::failover(self, store, &error);
         }
         if retry.tries % UNREACHED_MAX == UNREACHED_MAX - 1 {
             self.known.cache.borrow_mut().remove(entry);
@@ -258,6 +260,7 @@ impl Cluster {
             matches!(error, ClientError::Closed(_) | ClientError::Io(_) | ClientError::TimedOut(_));
         if is_lost {
             entry.is_not_leader(store);
+            notices::failover(self, store, &error);
         }
         if is_write && error.may_be_done() {
             return Failure::Final(Error::Undetermined(error));
@@ -296,6 +299,7 @@ impl Cluster {
             Refusal::ServerBusy { retry_after } => self.pause_for_busy(*retry_after),
             Refusal::ShuttingDown => {
                 self.known.leaves(store);
+                notices::failover(self, store, &refused);
                 entry.is_not_leader(store);
                 self.pause_for_leader(entry)
             }

@@ -6,6 +6,7 @@ use crate::elections::Elections;
 use crate::gathering::Gathering;
 use crate::lease::records::Shown;
 use crate::lease::{LockLines, Renewals};
+use crate::notices::Failovers;
 use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
@@ -67,6 +68,7 @@ pub(crate) struct Known {
     leaving: RefCell<SmallMap<StoreId, Instant>>,
     pub(crate) silent_stores: SilentStores,
     pub(crate) elections: Elections,
+    pub(crate) failovers: Failovers,
     /// How often a store said that it was busy.
     pub(crate) busy: Cell<u64>,
     /// See [`Cluster::set_waits_for_limit`].
@@ -193,6 +195,7 @@ impl Cluster {
                 leaving: RefCell::default(),
                 silent_stores: SilentStores::default(),
                 elections: Elections::default(),
+                failovers: Failovers::default(),
                 busy: Cell::default(),
                 waits_for_limit: Cell::default(),
                 was_limited: Cell::default(),
@@ -284,7 +287,10 @@ impl Cluster {
 
     /// Asks the stores for the region of a stored key; the leader's word counts most, then the
     /// newest.
-    fn look_up<'a>(&'a self, stored: &'a [u8]) -> LocalBoxFuture<'a, Result<Rc<Entry>, Failure>> {
+    pub(crate) fn look_up<'a>(
+        &'a self,
+        stored: &'a [u8],
+    ) -> LocalBoxFuture<'a, Result<Rc<Entry>, Failure>> {
         Box::pin(async move {
             let ask = async |connection: &Connection| {
                 connection.ask(&admin::FindRegion { stored_key: stored.to_vec() }).await
@@ -294,7 +300,10 @@ impl Cluster {
                 // The region may be on stores that have joined since the list was read.
                 self.learn_stores().await;
             }
-            let answers = answers.map_err(|error| Failure::Again(error, Pause::Growing))?;
+            let answers = match answers {
+                Ok(answers) => answers,
+                Err(error) => return self.after_failed_lookup(stored, error),
+            };
             let rank = |info: &RegionInfo| {
                 let epoch = info.region.epoch;
                 (epoch.version, epoch.conf_ver, info.is_leader, info.term)

@@ -8,11 +8,13 @@
 //!   that refuses calls does not get them faster than their own pauses allow.
 //! - The try comes late, by [`HOLD_MAX`] at most, while no member says that it leads. It would be
 //!   refused, or would follow a stale hint to a store that hangs.
+//! - After [`LOST_AFTER`] the region counts as lost, and thousands of calls may wait for it. They
+//!   make almost no tries then. The search looks the region up for them, in case it has moved.
 
 use crate::cache::Entry;
 use crate::cluster::{ASK_MAX, Cluster};
-use crate::retry::{PAUSE_MAX, Pause};
-use futures_util::future::select_all;
+use crate::retry::{Failure, PAUSE_MAX, Pause};
+use futures_util::future::{Either, select, select_all};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::{ClientError, Refusal, RegionInfo, admin};
 use pinion_runtime::time::timeout;
@@ -23,6 +25,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
 use std::rc::Rc;
+use std::task::Waker;
 use std::time::Duration;
 
 /// The pause between two probes of a member doubles from the first value to the second.
@@ -34,17 +37,28 @@ const PROBE_PAUSE_PER_SEARCH: Duration = Duration::from_micros(250);
 const AGE_PARTS: u32 = 128;
 /// How long a call goes without a try of its own.
 const HOLD_MAX: Duration = Duration::from_secs(1);
+/// The age of a search from which on that time is [`LOST_HOLD_MAX`].
+const LOST_AFTER: Duration = Duration::from_secs(2);
+const LOST_HOLD_MAX: Duration = Duration::from_secs(10);
 
 /// The searches of a client.
 #[derive(Default)]
-pub(crate) struct Elections(RefCell<BTreeMap<RegionId, Rc<Search>>>);
+pub(crate) struct Elections {
+    searches: RefCell<BTreeMap<RegionId, Rc<Search>>>,
+    lost_calls: Cell<usize>,
+    /// The task that admits the client's calls.
+    admitter: Cell<Option<Waker>>,
+}
+
+/// Counts a call that waits for a lost region, until this is dropped.
+struct LostCall<'a>(&'a Elections);
 
 /// The region whose leader a call lacks.
 #[derive(Clone)]
 pub(crate) struct Election {
     cluster: Cluster,
     entry: Rc<Entry>,
-    hold_max: Duration,
+    may_hold: bool,
 }
 
 struct Search {
@@ -53,6 +67,8 @@ struct Search {
     outcome: Cell<Option<Outcome>>,
     /// Members whose last probe has failed.
     failed: Cell<usize>,
+    /// Whether a member denies probes or does not know them, so that it could lead unnoticed.
+    is_blind: Cell<bool>,
     changed: Notify,
 }
 
@@ -67,32 +83,76 @@ enum Outcome {
 impl Cluster {
     /// The pause of a call that has not found the leader of this region.
     pub(crate) fn pause_for_leader(&self, entry: &Rc<Entry>) -> Pause {
+        if self.known.silent_stores.is_cut_off() {
+            return Pause::GiveUp;
+        }
         if entry.region.peers.is_empty() {
             return Pause::Growing;
         }
-        let election = Election { cluster: self.clone(), entry: entry.clone(), hold_max: HOLD_MAX };
+        let election = Election { cluster: self.clone(), entry: entry.clone(), may_hold: true };
         Pause::ForLeader(Box::new(election))
+    }
+
+    /// No store that answers has the key. If calls wait for its region, further ones join them.
+    pub(crate) fn after_failed_lookup(
+        &self,
+        stored: &[u8],
+        error: ClientError,
+    ) -> Result<Rc<Entry>, Failure> {
+        if self.known.silent_stores.is_cut_off() {
+            return Err(Failure::Again(error, Pause::GiveUp));
+        }
+        let searches = self.known.elections.searches.borrow();
+        let found = searches.values().find(|it| it.entry.region.contains(stored) && it.is_lost());
+        let search: &Search = found.ok_or(Failure::Again(error, Pause::Growing))?;
+        Ok(self.known.cache.borrow_mut().insert(search.entry.region.clone(), None))
+    }
+}
+
+impl Elections {
+    #[inline]
+    pub(crate) fn calls_for_lost_regions(&self) -> usize {
+        self.lost_calls.get()
+    }
+
+    pub(crate) fn wake_at_next_lost_call(&self, waker: &Waker) {
+        self.admitter.set(Some(waker.clone()));
+    }
+
+    fn count_lost_call(&self) -> LostCall<'_> {
+        self.lost_calls.update(|count| count + 1);
+        self.admitter.take().into_iter().for_each(Waker::wake);
+        LostCall(self)
+    }
+}
+
+impl Drop for LostCall<'_> {
+    fn drop(&mut self) {
+        self.0.lost_calls.update(|count| count - 1);
     }
 }
 
 impl Election {
     /// Lets the next try come no later than usual, because it also serves other regions.
     pub(crate) fn hold_nothing(&mut self) {
-        self.hold_max = Duration::ZERO;
+        self.may_hold = false;
     }
 
     /// Waits in place of a `pause`. The call keeps the time for a last try before its `deadline`.
     #[compiled_once(?Send)]
     pub(crate) async fn wait(&self, pause: Duration, deadline: Instant) {
-        let hold = self.hold_max.min(deadline.since(now()).saturating_sub(PAUSE_MAX));
         let search = self.join_search();
-        if timeout(pause, search.until(Search::has_elected)).await.is_none() && hold > pause {
+        let lost = search.is_lost().then(|| self.cluster.known.elections.count_lost_call());
+        let hold_max: Duration = if lost.is_some() { LOST_HOLD_MAX } else { HOLD_MAX };
+        let hold = hold_max.min(deadline.since(now()).saturating_sub(PAUSE_MAX));
+        let is_elected: bool = timeout(pause, search.until(Search::has_elected)).await.is_some();
+        if !is_elected && self.may_hold && hold > pause {
             timeout(hold.saturating_sub(pause), search.until(Search::releases_calls)).await;
         }
     }
 
     fn join_search(&self) -> Rc<Search> {
-        let mut searches = self.cluster.known.elections.0.borrow_mut();
+        let mut searches = self.cluster.known.elections.searches.borrow_mut();
         let region = self.entry.region.id;
         if let Some(search) = searches.get(&region) {
             return search.clone();
@@ -102,6 +162,7 @@ impl Election {
             begun: now(),
             outcome: Cell::default(),
             failed: Cell::default(),
+            is_blind: Cell::default(),
             changed: Notify::default(),
         });
         searches.insert(region, search.clone());
@@ -124,9 +185,14 @@ impl Search {
         self.outcome.get() == Some(Outcome::Elected)
     }
 
-    /// If no member answers, the calls' own tries must look the region up anew.
+    fn is_lost(&self) -> bool {
+        !self.is_blind.get() && self.begun.elapsed() >= LOST_AFTER
+    }
+
+    /// If no member answers, the calls' own tries look the region up anew, until it counts as lost.
     fn releases_calls(&self) -> bool {
-        self.outcome.get().is_some() || self.failed.get() == self.entry.region.peers.len()
+        let have_all_failed: bool = self.failed.get() == self.entry.region.peers.len();
+        self.outcome.get().is_some() || have_all_failed && !self.is_lost()
     }
 
     async fn until(&self, is_reached: fn(&Self) -> bool) {
@@ -154,10 +220,22 @@ impl Prober {
     async fn run(&self) {
         let region = &self.search.entry.region;
         let members = region.peers.iter().map(|member| Box::pin(self.watch(member.store)));
-        let outcome = select_all(members).await.0;
-        self.cluster.known.elections.0.borrow_mut().remove(&region.id);
+        let outcome: Outcome = match select(select_all(members), pin!(self.until_moved())).await {
+            Either::Left(((outcome, ..), _)) => outcome,
+            Either::Right(_) => Outcome::Released,
+        };
+        self.cluster.known.elections.searches.borrow_mut().remove(&region.id);
         self.search.outcome.set(Some(outcome));
         self.search.changed.notify();
+    }
+
+    /// Asks all stores for a lost region, until it has other members or bounds.
+    async fn until_moved(&self) {
+        let known = &self.search.entry.region;
+        sleep(LOST_AFTER).await;
+        while !self.cluster.look_up(&known.start).await.is_ok_and(|it| it.region != *known) {
+            sleep(HOLD_MAX).await;
+        }
     }
 
     /// Probes one member until it has news, or no call waits.
@@ -166,10 +244,13 @@ impl Prober {
         let mut has_failed = false;
         loop {
             sleep(pause).await;
-            if !self.has_waiters() {
+            if !self.has_waiters() || self.cluster.known.silent_stores.is_cut_off() {
                 return Outcome::Released;
             }
             let answer = self.cluster.known.watch.until(now() + ASK_MAX, self.probe(store)).await;
+            if let Some(Err(ClientError::Denied(_) | ClientError::Unimplemented(_))) = answer {
+                self.search.is_blind.set(true);
+            }
             let info = answer.and_then(Result::ok);
             self.search.count_failure(has_failed, info.is_none());
             has_failed = info.is_none();
@@ -190,7 +271,7 @@ impl Prober {
     }
 
     fn usual_pause(&self) -> Duration {
-        let searches = self.cluster.known.elections.0.borrow().len();
+        let searches = self.cluster.known.elections.searches.borrow().len();
         let shared = PROBE_PAUSE_PER_SEARCH * u32::try_from(searches).unwrap_or(u32::MAX);
         shared.max(self.search.begun.elapsed() / AGE_PARTS).clamp(PROBE_PAUSE, PAUSE_MAX)
     }

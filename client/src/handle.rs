@@ -22,6 +22,8 @@ mod watch;
 
 mod lease;
 
+mod deadline;
+
 pub use blocking::{BlockingSnapshot, BlockingTransaction};
 pub use builder::ClientBuilder;
 pub use load::{LoadError, LoadOptions};
@@ -31,7 +33,8 @@ pub use transaction::SendTransaction;
 pub use versions::Versioned;
 pub use watch::SendWatcher;
 
-use crate::{Cluster, Error, Options};
+use crate::{Cluster, Error, Options, notices};
+use deadline::Deadline;
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use pinion_capnp::ClientError;
@@ -44,6 +47,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 use transaction::{Steps, Taker};
 
 /// The client of a cluster, for any thread and any executor. [`Client::builder`] connects one.
@@ -64,6 +68,8 @@ pub struct Client {
     queue: Arc<queue::Sender>,
     steps: Arc<Steps>,
     id: u64,
+    /// See [`Self::with_timeout`].
+    timeout: Option<Duration>,
 }
 
 /// # Blocking calls, and the client's thread
@@ -89,7 +95,7 @@ impl Client {
             .spawn(move || serving::run(builder, jobs, taker, ready))
             .map_err(failed)?;
         let id = connected.await.map_err(|_| Error::Ended)??;
-        Ok(Self { queue: Arc::new(queue), steps, id })
+        Ok(Self { queue: Arc::new(queue), steps, id, timeout: None })
     }
 
     /// Like [`Self::connect`], but blocks the thread.
@@ -137,7 +143,7 @@ impl Client {
 
     /// Waits until a call may copy so many bytes.
     pub(crate) async fn make_room(&self, bytes: usize) -> Result<LargeCall, Error> {
-        self.queue.make_room(bytes).await
+        self.queue.make_room(bytes, self.deadline()).await
     }
 
     /// Like [`Self::run`], for work that holds copies.
@@ -149,9 +155,11 @@ impl Client {
     {
         let (answer, answered) = oneshot::channel();
         let is_large: bool = copies.has_bytes();
+        let deadline: Option<Deadline> = copies.deadline.or_else(|| self.deadline());
         let job: Job = Box::new(move |cluster| {
             async move {
-                let result = catch_panic(async move { work(cluster).await }).await;
+                let result = catch_panic(async move { work(cluster?).await }).await;
+                notices::if_undetermined(result.as_ref().err());
                 copies.end(result.as_ref().err());
                 // Nobody may wait for it any more.
                 let _ = answer.send(result);
@@ -159,8 +167,8 @@ impl Client {
             .boxed_local()
         });
         match is_large {
-            true => self.queue.send_at_once(job)?,
-            false => self.queue.send(job).await?,
+            true => self.queue.send_at_once(job, deadline)?,
+            false => self.queue.send(job, deadline).await?,
         }
         answered.await.unwrap_or_else(|_| Err(thread_has_ended()))
     }
@@ -171,9 +179,9 @@ impl Client {
         &self,
         task: impl FnOnce(Cluster) -> F + Send + 'static,
     ) {
-        let job: Job =
-            Box::new(move |cluster| async move { drop(spawn(task(cluster))) }.boxed_local());
-        drop(self.queue.send(job).await);
+        let start = move |cluster: Cluster| drop(spawn(task(cluster)));
+        let job: Job = Box::new(|cluster| async move { drop(cluster.map(start)) }.boxed_local());
+        drop(self.queue.send(job, None).await);
     }
 }
 

@@ -10,7 +10,7 @@ mod transaction;
 pub(crate) use transaction::{Hosted, outcome};
 
 use crate::retry::{Failure, Pause, Retry};
-use crate::{ClientError, Cluster, Error, ErrorCode, Refusal, Timestamp, TxnPage};
+use crate::{ClientError, Cluster, Error, ErrorCode, Refusal, Timestamp, TxnPage, notices};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::txn::hosted::{Reply, Single, Source};
 use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
@@ -18,7 +18,7 @@ use pinion_runtime::{Instant, compiled_once, now, random_u64};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseAction;
-use pinion_types::TxnRefusal;
+use pinion_types::{StoreId, TxnRefusal};
 use std::time::Duration;
 
 /// Keys of one read at most: a store takes no more.
@@ -44,9 +44,11 @@ impl Cluster {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
-            if let Failure::Again(_, Pause::Growing) | Failure::Final(Error::Undetermined(_)) =
-                failure
+            if let Failure::Again(why, Pause::Growing) | Failure::Final(Error::Undetermined(why)) =
+                &failure
             {
+                let store: StoreId = self.known.stores.borrow().in_turn(turn).0;
+                notices::failover(self, store, why);
                 self.known.host_turn.set(Some(turn.wrapping_add(1)));
                 self.learn_stores().await;
             }

@@ -104,6 +104,7 @@ mod within;
 mod access;
 mod admin;
 mod merge;
+mod notices;
 mod recover;
 mod restores;
 

@@ -17,7 +17,9 @@ pub struct Options {
     /// data. Default 10 minutes.
     pub admin_timeout: Duration,
     /// Calls in flight at most; the next one waits. Default 4096. Smaller bounds throttle, larger
-    /// ones take memory. The steps of a [`SendTransaction`](crate::SendTransaction) do not count.
+    /// ones take memory. The steps of a [`SendTransaction`](crate::SendTransaction) and the waits
+    /// of watches do not count, nor do 32 times as many calls for regions that have had no leader
+    /// for seconds.
     pub calls_max: usize,
     /// The name of a [`Client`](crate::Client)'s thread. Default `pinion-client`.
     pub name: String,

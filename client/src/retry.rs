@@ -15,6 +15,8 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 const ASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long an answer may take before others are asked.
 pub(crate) const DOUBT_AFTER: Duration = Duration::from_secs(1);
+/// How long a store that is cut off keeps a call. Its clients connect anew after each refusal.
+const GIVE_UP_AFTER: Duration = Duration::from_millis(50);
 /// Tries in a row without a pause: each follows a refusal that said who to ask instead.
 const AT_ONCE_MAX: u32 = 3;
 /// Tries of a call that waits for its user's limit: an hour's worth or more, if the debt is large.
@@ -44,6 +46,8 @@ pub(crate) enum Pause {
     AtLeast(Duration),
     /// The same, and the call's time begins anew afterwards.
     ForLimit(Duration),
+    /// There is no next try: the client runs in a store that is cut off.
+    GiveUp,
 }
 
 /// A call's tries.
@@ -151,6 +155,10 @@ impl Retry {
         };
         self.tries += 1;
         let wait = match pause {
+            Pause::GiveUp => {
+                sleep(GIVE_UP_AFTER.min(self.deadline.since(now()) / 2)).await;
+                return Err(Error::TimedOut { after: self.timeout, last: Refusal::CUT_OFF.into() });
+            }
             Pause::None if self.at_once < AT_ONCE_MAX => {
                 self.at_once += 1;
                 Duration::ZERO

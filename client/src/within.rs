@@ -40,11 +40,19 @@ impl Home {
 /// Which stores the client's home knows to be silent. Their connections may still be open, and a
 /// write that is sent there would end with an unknown outcome.
 #[derive(Default)]
-pub(crate) struct SilentStores(OnceCell<Box<dyn Fn(StoreId) -> bool>>);
+pub(crate) struct SilentStores {
+    is_silent: OnceCell<Box<dyn Fn(StoreId) -> bool>>,
+    is_cut_off: OnceCell<Box<dyn Fn() -> bool>>,
+}
 
 impl SilentStores {
+    /// Whether so many are silent that the callers should use another store.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.get().is_some_and(|is_cut_off| is_cut_off())
+    }
+
     pub(crate) fn check(&self, store: StoreId) -> Result<(), ClientError> {
-        if self.0.get().is_some_and(|is_silent| is_silent(store)) {
+        if self.is_silent.get().is_some_and(|is_silent| is_silent(store)) {
             return Err(ClientError::Closed(format!("store {store} does not answer")));
         }
         Ok(())
@@ -55,7 +63,13 @@ impl Cluster {
     /// Sends nothing to a store while `is_silent` says so. Call it once.
     #[doc(hidden)]
     pub fn avoid_stores(&self, is_silent: Box<dyn Fn(StoreId) -> bool>) {
-        self.known.silent_stores.0.get_or_init(|| is_silent);
+        self.known.silent_stores.is_silent.get_or_init(|| is_silent);
+    }
+
+    /// While `is_cut_off` says so, a call that finds no leader times out at once. Call it once.
+    #[doc(hidden)]
+    pub fn give_up_while(&self, is_cut_off: Box<dyn Fn() -> bool>) {
+        self.known.silent_stores.is_cut_off.get_or_init(|| is_cut_off);
     }
 
     /// Connects from a core of one of the cluster's stores. `open` connects to that core. With

@@ -74,6 +74,7 @@ impl LazyClient {
         match own_client::connect_with_priority(&shard, self.is_low_priority).await {
             Ok(cluster) => {
                 cluster.limit_batch_get_bytes(pinion_capnp::raw::VALUES_BYTES_MAX);
+                own_client::refuse_when_cut_off(&shard, &cluster);
                 *self.cluster.borrow_mut() = Some(cluster);
             }
             Err(error) => log::debug!("the gateway cannot connect: {error}"),

@@ -8,6 +8,7 @@
 //! Invariants:
 //! - A forwarded call has a context, so no store forwards it again.
 //! - A write whose outcome is unknown is answered with `undetermined`, and is not sent again.
+//! - While the store is cut off, a call that lacks a leader is refused, and does not wait.
 //! - No write or commit begins after the caller's deadline.
 //! - An answer has room before it is read from the leader's socket, and a call that waits
 //!   for a leader holds none (`room`, `read`).

@@ -175,12 +175,19 @@ pub(crate) async fn send(
     lane: Lane,
 ) -> RawAnswer {
     let is_write = request.call.is_write();
-    let goes_in_steps = matches!(request.call, RawCall::DeleteRange { .. });
     let cluster = client_until(gateway, shard, request.deadline, is_write).await?;
+    if let RawCall::DeleteRange { family, start, end } = &request.call {
+        let mut regions_done: usize = 0;
+        let deleting =
+            boxed(|| cluster.delete_range_counting(*family, start, end, &mut regions_done));
+        let outcome: Result<(), Error> = Scope::new(lane).run(pin!(deleting)).await;
+        return match outcome {
+            Ok(()) => Ok(RawReply::Done),
+            Err(error) => Err(refusal::of_range_deletion(error, regions_done)),
+        };
+    }
     match Scope::new(lane).run(pin!(call(&cluster, request.call))).await {
         Ok(reply) => Ok(for_caller(reply)),
-        // Some regions may be done.
-        Err(Error::TimedOut { .. }) if goes_in_steps => Err(Refusal::TimedOut),
         Err(error) => Err(refusal::of_forwarded(error, is_write)),
     }
 }

@@ -30,6 +30,19 @@ pub(crate) fn of_forwarded(error: Error, is_write: bool) -> Refusal {
     if is_write { not_done(refusal) } else { refusal }
 }
 
+/// The same for a range's deletion, which goes from region to region.
+pub(crate) fn of_range_deletion(error: Error, regions_done: usize) -> Refusal {
+    match error {
+        Error::TimedOut { .. } if regions_done > 0 || !is_cut_off(&error) => Refusal::TimedOut,
+        error => of_forwarded(error, true),
+    }
+}
+
+fn is_cut_off(error: &Error) -> bool {
+    let Error::TimedOut { last: ClientError::Refused(last), .. } = error else { return false };
+    *last == Refusal::CUT_OFF
+}
+
 /// The refusal of a hosted transaction's call. Only `undetermined` stands for a commit that may be
 /// done; [`of_commit`] tells that to a caller.
 pub(crate) fn of_hosted(error: Error) -> Failure {
@@ -38,6 +51,7 @@ pub(crate) fn of_hosted(error: Error) -> Failure {
         Error::Compute(error) => Failure::Compute(error),
         Error::Deadlock(deadlock) => Failure::Deadlock(deadlock),
         Error::Lease(error) => Failure::Lease(error),
+        error if is_cut_off(&error) => Refusal::CUT_OFF.into(),
         Error::TimedOut { .. } => Refusal::TimedOut.into(),
         error if error.is_undetermined() => Refusal::Undetermined.into(),
         other => of_forwarded(other, false).into(),

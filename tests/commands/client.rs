@@ -7,6 +7,7 @@ mod lists;
 mod ranges;
 #[path = "../released/mod.rs"]
 mod released;
+mod timeouts;
 mod transactions;
 mod versions;
 

@@ -5,9 +5,9 @@
 //! Stores of 0.3.0 and earlier send the same words, and no field. Only this module reads the words.
 //!
 //! `ServerBusy` has no text. The wire has its pause in whole milliseconds, so one nanosecond more
-//! stands for its code.
+//! stands for its code. The code of `NotLeader` is the region 0, which does not exist.
 
-use crate::{Refusal, TxnRefusal};
+use crate::{Refusal, RegionId, TxnRefusal};
 use std::fmt;
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub enum ErrorCode {
     /// The user is over its limit of calls or bytes a second. The store is healthy, and has done no
     /// part of the call.
     RateLimited,
+    /// The store has reached no majority of the stores for some seconds. Use another one.
+    CutOff,
 }
 
 /// The words with which the text of a refusal with a code begins. Released clients match them, so
@@ -85,6 +87,7 @@ impl ErrorCode {
             Self::StoppedDuringCall => "stoppedDuringCall",
             Self::QuotaExceeded => "quotaExceeded",
             Self::RateLimited => "rateLimited",
+            Self::CutOff => "cutOff",
         }
     }
 }
@@ -96,6 +99,10 @@ impl fmt::Display for ErrorCode {
 }
 
 impl Refusal {
+    /// The refusal of a store that reaches no majority of the stores.
+    #[doc(hidden)]
+    pub const CUT_OFF: Self = Self::NotLeader { region: RegionId(0), leader: None };
+
     /// Which case of its variant this refusal is, if that case has a code.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -103,6 +110,7 @@ impl Refusal {
             Self::InvalidArgument(why) => code_of(INVALID_ARGUMENT, why),
             Self::TooLarge { what, .. } => code_of(TOO_LARGE, what),
             _ if self.is_over_limit() => Some(ErrorCode::RateLimited),
+            _ if *self == Self::CUT_OFF => Some(ErrorCode::CutOff),
             _ => None,
         }
     }

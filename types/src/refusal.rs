@@ -13,7 +13,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The peer does not lead the region.
-    #[error("not the leader of region {region}; {}", leader_hint(.leader.as_ref()))]
+    #[error("{}", not_leader(*.region, .leader.as_ref()))]
     NotLeader {
         /// The region that was asked for.
         region: RegionId,
@@ -156,9 +156,13 @@ impl Refusal {
     }
 }
 
-fn leader_hint(leader: Option<&Peer>) -> String {
-    leader.map_or_else(
-        || "no leader is known, come back later".into(),
-        |peer| format!("ask peer {} on store {}", peer.id, peer.store),
-    )
+fn not_leader(region: RegionId, leader: Option<&Peer>) -> String {
+    let hint: String = match leader {
+        None if region == RegionId(0) => {
+            return "the store reaches no majority of the stores; use another one".into();
+        }
+        None => "no leader is known, come back later".into(),
+        Some(peer) => format!("ask peer {} on store {}", peer.id, peer.store),
+    };
+    format!("not the leader of region {region}; {hint}")
 }

@@ -33,7 +33,8 @@ impl Client {
     /// ```
     pub async fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let client = Some(self.clone());
-        self.run(async move |cluster| Lease::hold(&cluster, ttl, client).await).await
+        let hold = async move |cluster| Lease::hold(&cluster, ttl, client).await;
+        self.without_timeout().run(hold).await
     }
 
     /// Waits for a lock, or to be elected. Waiters are served in the order of their arrival, and

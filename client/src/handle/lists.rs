@@ -2,6 +2,7 @@
 
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
+use super::deadline::Deadline;
 use super::serving::Places;
 use crate::raw::listed::{Outcome, Outcomes};
 use crate::{Cluster, Error, Operations};
@@ -18,8 +19,8 @@ use std::task::{Context, Poll, Waker};
 const OPERATIONS_MAX: usize = 256;
 
 /// Operations in the order of their callers. Dropping it fails those that have not started.
-#[derive(Default)]
 pub(super) struct List {
+    pub(super) deadline: Option<Deadline>,
     operations: Operations,
     message_bytes: usize,
     started: usize,
@@ -52,6 +53,11 @@ struct Started {
 }
 
 impl List {
+    pub(super) fn new(deadline: Option<Deadline>) -> Self {
+        let operations: Operations = Operations::default();
+        Self { deadline, operations, message_bytes: 0, started: 0, slots: Arc::default() }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.operations.len()
     }
@@ -83,6 +89,12 @@ impl List {
         self.started = indexes.end;
         let started = Started { slots: self.slots.clone(), indexes: indexes.clone(), places };
         cluster.start_listed(&self.operations, indexes, Rc::new(started));
+    }
+
+    /// Fails the operations that have not started.
+    pub(super) fn fail(mut self, error: &Error) {
+        self.slots.fail(self.started..self.len(), || error.clone());
+        self.started = self.len();
     }
 }
 
@@ -132,7 +144,7 @@ impl Slots {
         count
     }
 
-    fn fail(&self, indexes: Range<usize>, error: fn() -> Error) {
+    fn fail(&self, indexes: Range<usize>, error: impl Fn() -> Error) {
         if !indexes.is_empty() {
             self.answer(&mut indexes.map(|index| (index, Err(Box::new(error())))));
         }

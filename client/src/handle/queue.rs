@@ -5,12 +5,13 @@
 
 #![expect(clippy::disallowed_types, reason = "none of these threads is a store's core")]
 
+use super::deadline::Deadline;
 use super::lists::{Answer, List};
 use super::room::{Room, Ticket};
 use crate::{Cluster, Error};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::Operation;
-use pinion_runtime::{now, sleep};
+use pinion_runtime::{Instant, now, sleep};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -30,13 +31,29 @@ const LARGE_BYTES_MAX: usize = 64 << 20;
 /// How long a woken waiter that is not polled can hold up the next ones.
 const TICK: Duration = Duration::from_millis(10);
 
-/// A call on its way to the client's thread.
-pub(super) type Job = Box<dyn FnOnce(Cluster) -> LocalBoxFuture<'static, ()> + Send>;
+/// A call on its way to the client's thread. It gets an error if its deadline has passed.
+pub(super) type Job = Box<dyn FnOnce(Result<Cluster, Error>) -> LocalBoxFuture<'static, ()> + Send>;
 
 pub(super) enum Item {
     /// A job, and the bytes that it has taken in the queue.
-    Job(Job, usize),
+    Job(Job, usize, Option<Deadline>),
     List(List),
+}
+
+impl Item {
+    pub(super) fn deadline(&self) -> Option<Deadline> {
+        match self {
+            Self::Job(.., deadline) => *deadline,
+            Self::List(list) => list.deadline,
+        }
+    }
+
+    fn queued_bytes(&self) -> usize {
+        match self {
+            Self::Job(_, bytes, _) => *bytes,
+            Self::List(list) => list.size_bytes() + list.len() * OPERATION_BYTES,
+        }
+    }
 }
 
 /// The callers' end. The queue closes when it is dropped.
@@ -47,7 +64,11 @@ pub(super) struct Receiver(Arc<Queue>);
 
 /// The bytes of a large call, until this is dropped. By default there are none.
 #[derive(Default)]
-pub(crate) struct LargeCall(Option<(Arc<Queue>, usize)>);
+pub(crate) struct LargeCall {
+    bytes: Option<(Arc<Queue>, usize)>,
+    /// It has begun before the wait for the bytes.
+    pub(super) deadline: Option<Deadline>,
+}
 
 struct Queue {
     state: Mutex<State>,
@@ -56,9 +77,11 @@ struct Queue {
 
 struct State {
     items: VecDeque<Item>,
+    /// Whether an item may have a deadline.
+    has_deadlines: bool,
     /// One for each [`Bound`].
     rooms: [Room; 2],
-    /// The thread, while it waits for an item, and while it waits for a room to have waiters.
+    /// The thread, while it waits for an item, and while it waits for waiters or deadlines.
     taker: Option<Waker>,
     ticker: Option<Waker>,
     /// Whether one of the ends is gone.
@@ -77,11 +100,13 @@ struct Entering<'a> {
     bound: Bound,
     bytes: usize,
     ticket: Option<Ticket>,
+    deadline: Option<Deadline>,
 }
 
 pub(super) fn new(call_timeout: Duration) -> (Sender, Receiver) {
     let state = Mutex::new(State {
         items: VecDeque::new(),
+        has_deadlines: false,
         rooms: [QUEUED_BYTES_MAX, LARGE_BYTES_MAX].map(Room::new),
         taker: None,
         ticker: None,
@@ -92,13 +117,13 @@ pub(super) fn new(call_timeout: Duration) -> (Sender, Receiver) {
 }
 
 impl Sender {
-    pub(super) async fn send(&self, job: Job) -> Result<(), Error> {
-        let mut entering = Entering::new(&self.0, Bound::Queued, JOB_BYTES);
-        let mut job: Option<Item> = Some(Item::Job(job, JOB_BYTES));
+    pub(super) async fn send(&self, job: Job, deadline: Option<Deadline>) -> Result<(), Error> {
+        let mut entering = Entering::new(&self.0, Bound::Queued, JOB_BYTES, deadline);
+        let mut job: Option<Item> = Some(Item::Job(job, JOB_BYTES, deadline));
         poll_fn(|context| {
             let mut state = ready!(entering.poll(context))?;
             state.items.extend(job.take());
-            wake_taker(state);
+            announce(state, deadline);
             Poll::Ready(Ok(()))
         })
         .await
@@ -106,38 +131,46 @@ impl Sender {
 
     /// Queues the job of a [`LargeCall`]. If it waited, a caller that is not polled again would
     /// keep its bytes for ever.
-    pub(super) fn send_at_once(&self, job: Job) -> Result<(), Error> {
+    pub(super) fn send_at_once(&self, job: Job, deadline: Option<Deadline>) -> Result<(), Error> {
         let mut state = self.0.lock();
         if state.is_closed {
             drop(state);
             return Err(Error::Ended);
         }
-        state.items.push_back(Item::Job(job, 0));
-        wake_taker(state);
+        state.items.push_back(Item::Job(job, 0, deadline));
+        announce(state, deadline);
         Ok(())
     }
 
     /// Copies a small operation to a list.
-    pub(super) async fn enlist(&self, operation: Operation<'_>) -> Result<Answer, Error> {
+    pub(super) async fn enlist(
+        &self,
+        operation: Operation<'_>,
+        deadline: Option<Deadline>,
+    ) -> Result<Answer, Error> {
         let bytes: usize = operation.size_bytes() + OPERATION_BYTES;
-        let mut entering = Entering::new(&self.0, Bound::Queued, bytes);
+        let mut entering = Entering::new(&self.0, Bound::Queued, bytes, deadline);
         poll_fn(|context| {
             let mut state = ready!(entering.poll(context))?;
-            let answer: Answer = state.enlist(operation);
-            wake_taker(state);
+            let answer: Answer = state.enlist(operation, deadline);
+            announce(state, deadline);
             Poll::Ready(Ok(answer))
         })
         .await
     }
 
     /// Waits until a call may copy so many bytes.
-    pub(super) async fn make_room(&self, bytes: usize) -> Result<LargeCall, Error> {
+    pub(super) async fn make_room(
+        &self,
+        bytes: usize,
+        deadline: Option<Deadline>,
+    ) -> Result<LargeCall, Error> {
         if bytes <= SMALL_BYTES_MAX {
             return Ok(LargeCall::default());
         }
-        let mut entering = Entering::new(&self.0, Bound::Large, bytes);
+        let mut entering = Entering::new(&self.0, Bound::Large, bytes, deadline);
         poll_fn(|context| entering.poll(context).map_ok(drop)).await?;
-        Ok(LargeCall(Some((self.0.clone(), bytes))))
+        Ok(LargeCall { bytes: Some((self.0.clone(), bytes)), deadline })
     }
 }
 
@@ -145,7 +178,7 @@ impl Drop for Sender {
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.is_closed = true;
-        wake_taker(state);
+        announce(state, None);
     }
 }
 
@@ -154,8 +187,7 @@ impl Receiver {
     pub(super) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Item>> {
         self.0.change(|state, woken| {
             let bytes: usize = match state.items.front() {
-                Some(Item::Job(_, bytes)) => *bytes,
-                Some(Item::List(list)) => list.size_bytes() + list.len() * OPERATION_BYTES,
+                Some(item) => item.queued_bytes(),
                 None if state.is_closed => 0,
                 None => {
                     state.taker.get_or_insert_with(|| context.waker().clone());
@@ -168,13 +200,14 @@ impl Receiver {
     }
 
     /// Keeps the lines moving, and ends the waits for a cluster that takes no large call.
-    pub(super) async fn look_after_waiters(&self) -> Infallible {
+    /// `end` gets the items whose deadlines have passed.
+    pub(super) async fn look_after_waiters(&self, end: impl Fn(Item)) -> Infallible {
         // The calls that time out first make room, so that some for other stores can succeed.
         let patience: Duration = self.0.call_timeout.saturating_add(self.0.call_timeout / 4);
         loop {
             poll_fn(|context| {
                 let mut state = self.0.lock();
-                if state.rooms.iter().any(Room::has_waiters) {
+                if state.has_deadlines || state.rooms.iter().any(Room::has_waiters) {
                     return Poll::Ready(());
                 }
                 state.ticker.get_or_insert_with(|| context.waker().clone());
@@ -184,9 +217,12 @@ impl Receiver {
             sleep(TICK).await;
             self.0.change(|State { rooms: [queued, large], .. }, woken| {
                 large.refuse_after(now(), patience, woken);
-                large.tick(woken);
-                queued.tick(woken);
+                for room in [large, queued] {
+                    room.wake_late(now(), woken);
+                    room.tick(woken);
+                }
             });
+            self.0.change(|state, woken| state.take_late(now(), woken)).into_iter().for_each(&end);
         }
     }
 }
@@ -206,14 +242,14 @@ impl Drop for Receiver {
 
 impl LargeCall {
     pub(super) fn has_bytes(&self) -> bool {
-        self.0.is_some()
+        self.bytes.is_some()
     }
 
     pub(super) fn end(self, error: Option<&Error>) {
         let is_late =
             |error: &Error| error.is_undetermined() || matches!(error, Error::TimedOut { .. });
         if !error.is_some_and(is_late)
-            && let Some((queue, _)) = &self.0
+            && let Some((queue, _)) = &self.bytes
         {
             queue.lock().rooms[Bound::Large as usize].note_answer();
         }
@@ -222,7 +258,7 @@ impl LargeCall {
 
 impl Drop for LargeCall {
     fn drop(&mut self) {
-        if let Some((queue, bytes)) = &self.0 {
+        if let Some((queue, bytes)) = &self.bytes {
             queue.change(|state, woken| state.rooms[Bound::Large as usize].release(*bytes, woken));
         }
     }
@@ -243,22 +279,36 @@ impl Queue {
 }
 
 impl State {
-    fn enlist(&mut self, operation: Operation<'_>) -> Answer {
+    fn enlist(&mut self, operation: Operation<'_>, deadline: Option<Deadline>) -> Answer {
         if let Some(Item::List(list)) = self.items.back_mut()
             && list.takes(operation)
+            && Deadline::may_share(deadline, list.deadline)
         {
             return list.push(operation);
         }
-        let mut list = List::default();
+        let mut list = List::new(deadline);
         let answer: Answer = list.push(operation);
         self.items.push_back(Item::List(list));
         answer
     }
+
+    fn take_late(&mut self, now: Instant, woken: &mut Vec<Waker>) -> VecDeque<Item> {
+        if !self.has_deadlines {
+            return VecDeque::new();
+        }
+        let is_late = |item: &Item| item.deadline().is_some_and(|deadline| deadline.at <= now);
+        let late: VecDeque<Item>;
+        (late, self.items) = self.items.drain(..).partition(is_late);
+        self.has_deadlines = self.items.iter().any(|item| item.deadline().is_some());
+        let bytes: usize = late.iter().map(Item::queued_bytes).sum();
+        self.rooms[Bound::Queued as usize].release(bytes, woken);
+        late
+    }
 }
 
 impl<'a> Entering<'a> {
-    fn new(queue: &'a Queue, bound: Bound, bytes: usize) -> Self {
-        Self { queue, bound, bytes, ticket: None }
+    fn new(queue: &'a Queue, bound: Bound, bytes: usize, deadline: Option<Deadline>) -> Self {
+        Self { queue, bound, bytes, ticket: None, deadline }
     }
 
     fn poll(&mut self, context: &Context<'_>) -> Poll<Result<MutexGuard<'a, State>, Error>> {
@@ -271,6 +321,12 @@ impl<'a> Entering<'a> {
             Poll::Ready(true) => Poll::Ready(Ok(state)),
             Poll::Ready(false) => Poll::Ready(Err(Error::timed_out(self.queue.call_timeout))),
             Poll::Pending => {
+                if let Some((deadline, ticket)) = self.deadline.zip(self.ticket) {
+                    if deadline.at <= now() {
+                        return Poll::Ready(Err(deadline.error()));
+                    }
+                    room.wake_at(deadline.at, ticket);
+                }
                 let ticker: Option<Waker> = state.ticker.take();
                 drop(state);
                 ticker.into_iter().for_each(Waker::wake);
@@ -289,8 +345,11 @@ impl Drop for Entering<'_> {
     }
 }
 
-fn wake_taker(mut state: MutexGuard<'_, State>) {
+/// Tells the thread of a change, which may have added an item with this deadline.
+fn announce(mut state: MutexGuard<'_, State>, deadline: Option<Deadline>) {
     let taker: Option<Waker> = state.taker.take();
+    let ticker: Option<Waker> = deadline.and_then(|_| state.ticker.take());
+    state.has_deadlines |= deadline.is_some();
     drop(state);
-    taker.into_iter().for_each(Waker::wake);
+    taker.into_iter().chain(ticker).for_each(Waker::wake);
 }

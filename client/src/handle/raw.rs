@@ -92,7 +92,7 @@ impl Client {
         if operation.size_bytes() > SMALL_BYTES_MAX {
             return Box::pin(self.operate_alone(operation)).await;
         }
-        self.queue.enlist(operation).await?.await.map_err(|error| *error)
+        self.queue.enlist(operation, self.deadline()).await?.await.map_err(|error| *error)
     }
 
     async fn operate_alone(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {

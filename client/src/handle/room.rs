@@ -4,7 +4,7 @@
 //! and the room that it does not take is offered to the next ones at the next tick.
 
 use pinion_runtime::Instant;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub(super) struct Room {
     marks: VecDeque<(Instant, Ticket)>,
     /// The waiters with lower tickets have waited too long.
     refused_below: Ticket,
+    /// The deadlines of waiters, and of some that have left.
+    deadlines: BTreeSet<(Instant, Ticket)>,
 }
 
 impl Room {
@@ -35,6 +37,7 @@ impl Room {
             next: 0,
             marks: VecDeque::new(),
             refused_below: 0,
+            deadlines: BTreeSet::new(),
         }
     }
 
@@ -91,6 +94,22 @@ impl Room {
     pub(super) fn tick(&mut self, woken: &mut Vec<Waker>) {
         self.offered = 0;
         self.release(0, woken);
+    }
+
+    pub(super) fn wake_at(&mut self, deadline: Instant, ticket: Ticket) {
+        // Old ones would pile up if their deadlines are far away.
+        if self.deadlines.len() > 2 * self.line.len() {
+            self.deadlines.retain(|(_, ticket)| self.line.contains_key(ticket));
+        }
+        self.deadlines.insert((deadline, ticket));
+    }
+
+    /// Adds the waiters whose deadlines have passed to `woken`.
+    pub(super) fn wake_late(&mut self, now: Instant, woken: &mut Vec<Waker>) {
+        while let Some(&(_, ticket)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
+            self.deadlines.pop_first();
+            woken.extend(self.line.get(&ticket).map(|(_, waker)| waker.clone()));
+        }
     }
 
     /// Notes that a store has answered a call, so the line moves.

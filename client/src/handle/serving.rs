@@ -1,6 +1,7 @@
 //! The client's thread: it connects, and starts the calls of the queue.
 
 use super::ClientBuilder;
+use super::deadline::Deadline;
 use super::lists::List;
 use super::queue::{Item, Receiver};
 use super::transaction::Taker;
@@ -14,9 +15,13 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
+/// Calls that wait for a lost region take no place, up to so many times the bound.
+const WAITING_TIMES_MAX: usize = 32;
+
 /// The calls under way.
-#[derive(Default)]
 struct Running {
+    cluster: Cluster,
+    count_max: usize,
     count: Cell<usize>,
     /// The task that waits for fewer.
     waker: Cell<Option<Waker>>,
@@ -46,7 +51,7 @@ pub(super) fn run(
                 let _ = ready.send(Ok(cluster.id()));
                 spawn(steps.run(cluster.clone()));
                 let serving = pin!(serve(&cluster, &queue, calls_max));
-                select(serving, pin!(queue.look_after_waiters())).await;
+                select(serving, pin!(queue.look_after_waiters(end_late))).await;
                 // Locks that stay after this expire.
                 drop(cluster.finish_cleanups().await);
             }
@@ -58,42 +63,81 @@ pub(super) fn run(
     }
 }
 
-async fn serve(cluster: &Cluster, queue: &Receiver, calls_max: usize) {
-    let running: Rc<Running> = Rc::default();
+async fn serve(cluster: &Cluster, queue: &Receiver, count_max: usize) {
+    let running: Rc<Running> = Rc::new(Running {
+        cluster: cluster.clone(),
+        count_max,
+        count: Cell::default(),
+        waker: Cell::default(),
+    });
     loop {
-        running.until_below(calls_max).await;
+        running.free_places().await;
         match poll_fn(|context| queue.poll_next(context)).await {
-            Some(Item::Job(job, _)) => {
+            Some(Item::Job(job, _, deadline)) => {
                 let place: Places = running.add(1);
-                let call = job(cluster.clone());
+                let call = job(limit(cluster, deadline));
                 spawn(async move {
                     call.await;
                     drop(place);
                 });
             }
-            Some(Item::List(list)) => start_list(cluster, list, &running, calls_max).await,
-            None => return running.until_below(1).await,
+            Some(Item::List(list)) => start_list(list, &running).await,
+            None => return running.until(|| (running.count.get() == 0).then_some(())).await,
         }
     }
 }
 
-async fn start_list(cluster: &Cluster, mut list: List, running: &Rc<Running>, calls_max: usize) {
+fn limit(cluster: &Cluster, deadline: Option<Deadline>) -> Result<Cluster, Error> {
+    deadline.map_or_else(|| Ok(cluster.clone()), |deadline| deadline.limit(cluster))
+}
+
+async fn start_list(mut list: List, running: &Rc<Running>) {
     while list.left() > 0 {
-        running.until_below(calls_max).await;
-        list.start(cluster, running.add(list.left().min(calls_max - running.count.get())));
+        let free: usize = match list.deadline {
+            None => running.free_places().await,
+            Some(Deadline { at, .. }) => {
+                let free = running.cluster.known.watch.until(at, running.free_places()).await;
+                free.unwrap_or(0)
+            }
+        };
+        match limit(&running.cluster, list.deadline) {
+            Ok(cluster) => list.start(&cluster, running.add(list.left().min(free))),
+            Err(error) => return list.fail(&error),
+        }
+    }
+}
+
+/// Fails the calls of an item whose deadline has passed in the queue.
+fn end_late(item: Item) {
+    let error: Error = item.deadline().expect("only such an item is late").error();
+    match item {
+        Item::Job(job, ..) => drop(spawn(job(Err(error)))),
+        Item::List(list) => list.fail(&error),
     }
 }
 
 impl Running {
-    async fn until_below(&self, bound: usize) {
+    /// Waits until a place is free, and returns how many are.
+    async fn free_places(&self) -> usize {
+        self.until(|| {
+            let waiting: usize = self.cluster.known.elections.calls_for_lost_regions();
+            let more: usize = waiting.min(self.count_max.saturating_mul(WAITING_TIMES_MAX));
+            let free: usize = self.count_max.saturating_add(more).saturating_sub(self.count.get());
+            (free > 0).then_some(free)
+        })
+        .await
+    }
+
+    async fn until<T>(&self, look: impl Fn() -> Option<T>) -> T {
         poll_fn(|context| {
-            if self.count.get() < bound {
-                return Poll::Ready(());
+            if let Some(found) = look() {
+                return Poll::Ready(found);
             }
             self.waker.set(Some(context.waker().clone()));
+            self.cluster.known.elections.wake_at_next_lost_call(context.waker());
             Poll::Pending
         })
-        .await;
+        .await
     }
 
     fn add(self: &Rc<Self>, count: usize) -> Places {

@@ -1,8 +1,11 @@
 //! Watches for any executor, and for programs without one.
 
-use super::{Blocking, Client, block_on};
-use crate::{Error, Timestamp, WatchBatch, WatchFrom, WatchRange};
+use super::{Blocking, Client, block_on, catch_panic};
+use crate::{Cluster, Error, Timestamp, WatchBatch, WatchFrom, WatchRange};
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
 use pinion_capnp::watch::WAIT_MAX;
+use std::pin::pin;
 
 /// The watch that [`Client::watch`] returns, for any thread. Dropping it ends the watch.
 pub struct SendWatcher {
@@ -87,12 +90,7 @@ impl SendWatcher {
     /// ```
     pub async fn next(&mut self) -> Result<WatchBatch, Error> {
         loop {
-            // The client's thread does a call to its end, so each call must have one.
-            let (range, from) = (self.range.clone(), WatchFrom::Position(self.position.clone()));
-            let batch = self.client.run(move |cluster| async move {
-                cluster.watch(&range, from).await?.poll(WAIT_MAX).await
-            });
-            let batch = batch.await?;
+            let batch: WatchBatch = self.poll().await?;
             self.position.clone_from(&batch.position);
             if std::mem::replace(&mut self.mark, batch.mark) < batch.mark
                 || !batch.events.is_empty()
@@ -100,6 +98,22 @@ impl SendWatcher {
                 return Ok(batch);
             }
         }
+    }
+
+    /// Waits for a batch, which may be empty. Quiet watches take no places from other calls.
+    async fn poll(&self) -> Result<WatchBatch, Error> {
+        let range: WatchRange = self.range.clone();
+        let from: WatchFrom = WatchFrom::Position(self.position.clone());
+        let (mut caller, answered) = oneshot::channel();
+        let poll = async move |cluster: Cluster| {
+            let batch =
+                catch_panic(async { cluster.watch(&range, from).await?.poll(WAIT_MAX).await });
+            if let Either::Left((batch, _)) = select(pin!(batch), caller.cancellation()).await {
+                drop(caller.send(batch));
+            }
+        };
+        self.client.spawn(poll).await;
+        answered.await.map_err(|_| Error::Ended)?
     }
 
     /// The same, blocking the thread.

@@ -2,7 +2,7 @@
 
 use super::holder::KeyReads;
 use crate::handle::block_on;
-use crate::{Client, Cluster, Error};
+use crate::{Client, Cluster, Error, notices};
 use futures_channel::oneshot;
 use futures_util::future::Shared;
 use futures_util::{FutureExt as _, select_biased};
@@ -183,6 +183,9 @@ async fn tend(
         _ = (&mut key_gone).fuse() => None,
         () = keep(cluster, id, ttl, since, &expiry).fuse() => None,
     };
+    if caller.is_none() {
+        notices::lost_lease(id);
+    }
     drop(is_held);
     let caller = if let Some(caller) = caller { caller } else { revoked.await };
     cluster.known.cleanups.update(|count| count + 1);

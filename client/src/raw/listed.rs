@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::handle::catch_panic;
 use crate::retry::{Failure, Pause, Retry};
 use crate::windows::{Admitted, Beginning};
-use crate::{Error, OperationKind, OperationResult, Operations, Refusal};
+use crate::{Error, OperationKind, OperationResult, Operations, Refusal, notices};
 use bytes::Bytes;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
 use pinion_capnp::server::Ticket;
@@ -185,6 +185,7 @@ impl Listed {
         spawn(async move {
             let ending = cluster.end_alone(&stored, call, retry, handover);
             let outcome: Outcome = catch_panic(ending).await.map_err(Box::new);
+            notices::if_undetermined(outcome.as_ref().err().map(Box::as_ref));
             outcomes.deliver(&mut std::iter::once((index, outcome)));
         });
     }

@@ -52,3 +52,12 @@ pub fn connect_with_priority(
         Ok(cluster)
     })
 }
+
+/// Lets the calls of a core's client end at once, if they lack a leader while the store is cut off.
+#[doc(hidden)]
+pub fn refuse_when_cut_off(shard: &Shard, cluster: &Cluster) {
+    let core = Rc::downgrade(&shard.0);
+    cluster.give_up_while(Box::new(move || {
+        core.upgrade().is_some_and(|core| core.transport.reachability().is_cut_off())
+    }));
+}

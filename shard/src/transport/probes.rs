@@ -44,7 +44,8 @@ impl Transport {
     ) {
         let (routes, scheduler, rules) = Default::default();
         let own_faults = Box::new(own_faults);
-        let probes = Rc::new(Probes { replicas, own_faults, routes, scheduler, rules });
+        let begun: Instant = now();
+        let probes = Rc::new(Probes { begun, replicas, own_faults, routes, scheduler, rules });
         let ask = async move |_: &Probes| timeout(ASK_TIMEOUT, own_rules()).await?;
         probes.clone().seek_scheduler(self, self.store, ask);
         loop {
@@ -76,6 +77,7 @@ impl Transport {
 }
 
 struct Probes {
+    begun: Instant,
     replicas: usize,
     own_faults: Box<dyn Fn() -> Vec<Fault>>,
     /// The other stores that a task probes.
@@ -118,8 +120,11 @@ impl Probes {
 
     /// Gives the results to all cores, if they have changed.
     fn publish(&self, transport: &Transport) {
+        let scheduler: Option<StoreId> = self.scheduler_within(SCHEDULER_SILENCE_MAX);
+        let has_sought: bool = self.begun.elapsed() >= SCHEDULER_SILENCE_MAX;
         let mut probed = Probed {
-            scheduler: self.scheduler_within(SCHEDULER_SILENCE_MAX),
+            scheduler,
+            has_lost_scheduler: scheduler.is_none() && has_sought,
             replicas: self.replicas,
             rules: self.rules.borrow().clone(),
             ..Probed::default()

@@ -50,6 +50,14 @@ impl Reachability {
         self.is_withdrawn.get()
     }
 
+    /// Whether this store has reached neither the scheduler nor a majority of the stores for
+    /// several election timeouts.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let Probed { judgement, has_lost_scheduler, .. } = &*self.probed();
+        let silent: usize = judgement.absent.iter().filter(|it| !self.is_live(**it)).count();
+        *has_lost_scheduler && 2 * silent >= judgement.absent.len() + judgement.reports.len()
+    }
+
     /// The round trip to a store. It is zero unless the store is far away.
     pub(crate) fn round_trip(&self, store: StoreId) -> Duration {
         self.probed().round_trips.get(&store).copied().unwrap_or_default()
@@ -91,6 +99,8 @@ pub(crate) struct Probed {
     pub(super) judgement: Judgement,
     /// The store that leads the system region, while it confirms that with a quorum.
     pub(super) scheduler: Option<StoreId>,
+    /// Whether there is no such store, although this one has run long enough to find it.
+    pub(super) has_lost_scheduler: bool,
     /// The highest setting `replicas` of the stores that answer.
     pub(super) replicas: usize,
     /// The version of each other store, as it last told it.

@@ -95,6 +95,40 @@ fn many_waiting_calls_ask_the_stores_no_more_than_one_does() {
     }
 }
 
+/// The packets of 5 s in which so many gets wait for a region without a majority, and how long after
+/// the next election the last of them has ended.
+fn wait_for_lost_region(gets: u32) -> (u64, Duration) {
+    with_leader(1, async |cluster, client, region| {
+        let client = client.with_timeout(60_000 * MS);
+        client.get(FAMILY, b"k").await.unwrap();
+        for place in [LEADER, 2] {
+            cluster.cut_power(place);
+        }
+        let get = async |number: u32| {
+            client.get(FAMILY, &number.to_be_bytes()).await.unwrap();
+            now()
+        };
+        let observe = async {
+            sleep(4000 * MS).await;
+            let before = meter::packets();
+            sleep(5000 * MS).await;
+            let packets = meter::packets() - before;
+            cluster.restart(2, 1).await;
+            (packets, until_led(cluster, region).await)
+        };
+        let (ends, (packets, elected)) = join(join_all((0..gets).map(get)), observe).await;
+        (packets, ends.into_iter().max().unwrap().since(elected))
+    })
+}
+
+#[test]
+fn calls_for_a_lost_region_make_no_tries_until_it_is_back() {
+    let (of_one, _) = wait_for_lost_region(1);
+    let (of_many, late) = wait_for_lost_region(1000);
+    assert!(of_many <= of_one * 3 / 2, "{of_many} packets against {of_one}");
+    assert!(late < 500 * MS, "{late:?}");
+}
+
 #[test]
 fn a_store_that_has_said_that_it_stops_gets_calls_as_soon_as_it_leads_again() {
     with_leader(1, async |cluster, client, region| {

@@ -3,6 +3,7 @@
 mod bounds;
 mod callers;
 mod contention;
+mod cut_off;
 mod large;
 mod lists;
 mod owners;

@@ -6,7 +6,7 @@
 use super::buffer::Buffer;
 use super::owner::{self, Next, Owner, Terms};
 use super::steps::Step;
-use crate::{Client, Draft, Error, Read, Timestamp, TxnOptions};
+use crate::{Client, Draft, Error, Read, Timestamp, TxnOptions, notices};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use pinion_txn::{Change, Key, Mutation};
@@ -26,7 +26,7 @@ impl Try {
         let (caller, next) = oneshot::channel();
         drop(client.steps.send(Step::Begin(
             Terms { client: client.clone(), repeats },
-            options,
+            client.within_timeout(options),
             caller,
         )));
         next.await.unwrap_or(Next::Done(Err(Error::Ended)))
@@ -103,10 +103,14 @@ impl Try {
             }
             None => self.owner().end(result, caller),
         };
-        match sent {
+        let next: Next = match sent {
             Ok(()) => next.await.unwrap_or_else(|_| owner::lost_commit()),
             Err(error) => Next::Done(Err(error)),
+        };
+        if let Next::Done(done) = &next {
+            notices::if_undetermined(done.as_ref().err());
         }
+        next
     }
 
     /// `None` unless it is a draft that takes the change.

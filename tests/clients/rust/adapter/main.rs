@@ -1,5 +1,6 @@
 //! Plays the requests of the suite with the Rust client. ../../README.md describes them.
 
+mod notices;
 mod requests;
 mod words;
 
@@ -16,6 +17,7 @@ use std::rc::Rc;
 type Running = Rc<RefCell<BTreeMap<String, AbortHandle>>>;
 
 fn main() -> anyhow::Result<()> {
+    notices::listen();
     let (sender, lines) = mpsc::unbounded();
     std::thread::Builder::new().spawn(move || {
         let mut input = std::io::stdin().lines().map_while(Result::ok);

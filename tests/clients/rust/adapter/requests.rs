@@ -1,14 +1,15 @@
 //! Turns each request into calls of the client.
 
+use crate::notices;
 use crate::words::{bytes, present, time, word};
 use anyhow::{Context as _, Result, bail};
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pinion_client::security::Secret;
 use pinion_client::{
-    Client, ColumnFamily, Commits, Credentials, Error, Event, EventKind, Lease, LeaseId, Lock,
-    LockOptions, OperationResult, Operations, Options, Scan, SendTransaction, SendWatcher,
+    Client, ColumnFamily, Commits, Condition, Credentials, Error, Event, EventKind, Lease, LeaseId,
+    Lock, LockOptions, OperationResult, Operations, Options, Scan, SendTransaction, SendWatcher,
     TxnOptions, WatchFrom, WatchRange,
 };
 use std::cell::{Cell, RefCell};
@@ -35,6 +36,7 @@ pub(crate) struct Adapter {
     timeout: Cell<Duration>,
     /// A watch of transactional keys has `Commits`.
     watch: Cell<Option<(SendWatcher, Option<Commits>)>>,
+    watches: Cell<Vec<SendWatcher>>,
     lease: RefCell<Option<Rc<Lease>>>,
     lock: Cell<Option<Lock>>,
 }
@@ -42,8 +44,13 @@ pub(crate) struct Adapter {
 impl Adapter {
     pub(crate) async fn play(&self, request: &str) -> Answer {
         let words: Vec<&str> = request.split(' ').collect();
-        if let ["connect", addresses, timeout, _failover, certs, token] = words[..] {
-            self.connect(addresses, time(timeout)?, present(certs), present(token)).await?;
+        if let ["connect", addresses, timeout, _failover, certs, token, ref options @ ..] =
+            words[..]
+        {
+            let id = options.iter().find_map(|option| option.strip_prefix("cluster="));
+            let cluster = id.map(|id| u64::from_str_radix(id, 16)).transpose()?;
+            let options = Options { call_timeout: time(timeout)?, cluster, ..Options::default() };
+            self.connect(addresses, options, present(certs), present(token)).await?;
             return Ok(Vec::new());
         }
         let client = self.client.borrow().clone().context("no client is connected")?;
@@ -72,6 +79,24 @@ impl Adapter {
                 return Ok(vec![fence.to_string()]);
             }
             ["unlock"] => self.lock.take().context("no lock is held")?.release().await?,
+            ["notices"] => return Ok(notices::counts()),
+            ["watches", count, key] => {
+                let key = bytes(key)?;
+                let range = WatchRange::raw(&key, &[&key[..], &[0]].concat());
+                let begin = |_| client.watch(&range, WatchFrom::Now);
+                self.watches.set(try_join_all((0..count.parse::<usize>()?).map(begin)).await?);
+            }
+            ["flood", _, "next"] => {
+                let next = async |mut watcher: SendWatcher| watcher.next().await.map(drop);
+                return Ok(count_ends(self.watches.take().into_iter().map(next)).await);
+            }
+            ["flood", count, "nest", prefix, levels] => {
+                let prefix = bytes(prefix)?;
+                let levels = levels.parse()?;
+                let key = |number: usize| [&prefix, number.to_string().as_bytes()].concat();
+                let start = |number| nest(&client, self.txn_options(), key(number), levels);
+                return Ok(count_ends((0..count.parse()?).map(start)).await);
+            }
             ["flood", count, ref call @ ..] => return flood(&client, count.parse()?, call).await,
             _ => return raw(&client, &words).await,
         }
@@ -81,7 +106,7 @@ impl Adapter {
     async fn connect(
         &self,
         addresses: &str,
-        timeout: Duration,
+        options: Options,
         certs: Option<&str>,
         token: Option<&str>,
     ) -> Result<()> {
@@ -89,12 +114,13 @@ impl Adapter {
         self.lease.take();
         self.lock.take();
         self.client.take();
-        self.timeout.set(timeout);
+        self.watches.take();
+        self.timeout.set(options.call_timeout);
+        notices::forget();
         let mut credentials = certs.map(Credentials::open).transpose()?.unwrap_or_default();
         if let Some(token) = token {
             credentials = credentials.with_token(Secret::new(token));
         }
-        let options = Options { call_timeout: timeout, ..Options::default() };
         let builder = Client::builder(addresses.split(',')).options(options);
         let client = builder.credentials(credentials).connect().await?;
         self.client.replace(Some(client));
@@ -105,8 +131,12 @@ impl Adapter {
         self.lease.borrow().clone().context("no lease was granted")
     }
 
+    fn txn_options(&self) -> TxnOptions {
+        TxnOptions { timeout: self.timeout.get(), ..TxnOptions::default() }
+    }
+
     async fn transact(&self, client: &Client, steps: &[&str]) -> Answer {
-        let options = TxnOptions { timeout: self.timeout.get(), ..TxnOptions::default() };
+        let options = self.txn_options();
         let lease = self.lease().ok().map(|lease| lease.id());
         client.transact_with(options, async |txn| attempt(txn, steps, lease).await).await
     }
@@ -200,6 +230,9 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
                 let sum = str::from_utf8(&text)?.parse::<i64>()? + amount.parse::<i64>()?;
                 txn.put(&key, sum.to_string().as_bytes())?;
             }
+            ["insert", key, value] => {
+                txn.put_if(Condition::Absent, &bytes(key)?, &bytes(value)?).await?;
+            }
             ["attach", key, value] => {
                 let lease = lease.context("no lease was granted")?;
                 txn.put_leased(&bytes(key)?, &bytes(value)?, lease).await?;
@@ -221,7 +254,32 @@ async fn flood(client: &Client, count: usize, call: &[&str]) -> Answer {
             None => client.get(FAMILY, &key).map(|value| value.map(drop)).boxed_local(),
         }
     };
-    let mut calls: FuturesUnordered<_> = (0..count).map(start).collect();
+    Ok(count_ends((0..count).map(start)).await)
+}
+
+fn nest(
+    client: &Client,
+    options: TxnOptions,
+    key: Vec<u8>,
+    levels: u32,
+) -> LocalBoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        let work = async |txn: &SendTransaction| {
+            txn.get(&key).await?;
+            txn.put(&key, b"v")?;
+            match levels.checked_sub(1) {
+                Some(left) => nest(client, options.clone(), [&key[..], b"/"].concat(), left).await,
+                None => Ok(()),
+            }
+        };
+        client.transact_with(options.clone(), work).await
+    })
+}
+
+async fn count_ends(
+    calls: impl Iterator<Item = impl Future<Output = Result<(), Error>>>,
+) -> Vec<String> {
+    let mut calls: FuturesUnordered<_> = calls.collect();
     let [mut done, mut undetermined, mut failed] = [0_usize; 3];
     while let Some(result) = calls.next().await {
         match result {
@@ -230,5 +288,5 @@ async fn flood(client: &Client, count: usize, call: &[&str]) -> Answer {
             Err(_) => failed += 1,
         }
     }
-    Ok([done, undetermined, failed].map(|count| count.to_string()).to_vec())
+    [done, undetermined, failed].map(|count| count.to_string()).to_vec()
 }

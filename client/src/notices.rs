@@ -1,0 +1,42 @@
+//! What a client reports through the crate `log`, at the level `info`.
+
+use crate::{Cluster, Error};
+use pinion_runtime::{Instant, now};
+use pinion_txn::lease::LeaseId;
+use pinion_types::StoreId;
+use pinion_types::small_map::SmallMap;
+use std::cell::RefCell;
+use std::fmt::Display;
+use std::time::Duration;
+
+/// Many calls meet the failure of one store. It is reported at most once in this time.
+const REPEAT_AFTER: Duration = Duration::from_secs(10);
+
+/// When each store was last reported.
+#[derive(Default)]
+pub(crate) struct Failovers(RefCell<SmallMap<StoreId, Instant>>);
+
+/// Reports that calls leave a store. A store's own client is silent: its probes report the same.
+#[cold]
+pub(crate) fn failover(cluster: &Cluster, store: StoreId, why: &dyn Display) {
+    let mut reported = cluster.known.failovers.0.borrow_mut();
+    let is_known: bool = reported.get(&store).is_some_and(|at| at.elapsed() < REPEAT_AFTER);
+    if cluster.known.dialer.home.is_none() && !is_known {
+        reported.insert(store, now());
+        drop(reported);
+        log::info!("failover from store {store}: {why}");
+    }
+}
+
+#[cold]
+pub(crate) fn lost_lease(id: LeaseId) {
+    log::info!("lost lease {id}");
+}
+
+/// Reports the error of a call, if its outcome is unknown.
+#[inline]
+pub(crate) fn if_undetermined(error: Option<&Error>) {
+    if let Some(error) = error.filter(|error| error.is_undetermined()) {
+        log::info!("unknown outcome: {error}");
+    }
+}

@@ -1,0 +1,58 @@
+//! Calls with a timeout of their own.
+
+use super::{FAMILY, Store};
+use futures_util::future::{join, join_all};
+use futures_util::poll;
+use pinion_client::{Client, Error, ErrorKind, Options, TxnOptions};
+use rustix::process::Signal;
+use std::time::Duration;
+
+const SHORT: Duration = Duration::from_millis(100);
+const LONG: Duration = Duration::from_hours(1);
+
+async fn put_sizes(client: &Client, count: usize) -> Vec<Result<(), Error>> {
+    let values = [vec![7; 1], vec![7; 8000], vec![7; 1 << 20]];
+    let put = |number: usize| client.put(FAMILY, b"late", &values[number % 3], None);
+    join_all((0..count).map(put)).await
+}
+
+#[tokio::test]
+async fn the_timeout_covers_each_wait_behind_other_calls_and_nothing_is_written_later() {
+    let options = Options { calls_max: 1, call_timeout: LONG, ..Options::default() };
+    let (store, client) = Store::start(options);
+    let hasty = client.with_timeout(SHORT);
+    store.server.signal(Signal::STOP);
+    let mut first = Box::pin(client.timestamp());
+    assert!(poll!(&mut first).is_pending());
+    // The larger number fills both the queue and the room of large calls.
+    for count in [3, 3000] {
+        for put in put_sizes(&hasty, count).await {
+            assert_eq!(put.unwrap_err().kind(), ErrorKind::TimedOut);
+        }
+    }
+    assert_eq!(hasty.timestamp().await.unwrap_err().kind(), ErrorKind::TimedOut);
+    let options = TxnOptions { timeout: LONG, ..TxnOptions::default() };
+    let read = hasty.transact_with(options, async |txn| txn.get(b"late").await).await;
+    assert_eq!(read.unwrap_err().kind(), ErrorKind::TimedOut);
+    store.server.signal(Signal::CONT);
+    first.await.unwrap();
+    assert_eq!(client.get(FAMILY, b"late").await, Ok(None));
+    assert!(put_sizes(&client.with_timeout(LONG), 300).await.iter().all(Result::is_ok));
+}
+
+#[tokio::test]
+async fn calls_that_start_together_keep_their_own_timeouts() {
+    let (store, client) = Store::start(Options { call_timeout: LONG, ..Options::default() });
+    client.put(FAMILY, b"a", b"1", None).await.unwrap();
+    store.server.signal(Signal::STOP);
+    let clients = [client.with_timeout(SHORT), client.with_timeout(Duration::MAX), client];
+    let hasty = async {
+        let read = clients[0].get(FAMILY, b"a").await;
+        store.server.signal(Signal::CONT);
+        read
+    };
+    let patient = join_all(clients[1..].iter().map(|client| client.get(FAMILY, b"a")));
+    let (hasty, patient) = join(hasty, patient).await;
+    assert_eq!(hasty.unwrap_err().kind(), ErrorKind::TimedOut);
+    assert_eq!(patient, vec![Ok(Some("1".into())); 2]);
+}
