@@ -478,10 +478,28 @@ impl Cluster {
             Some(answer) => vec![answer],
             None => self.ask_around(ask, |_| true).await.unwrap_or_default(),
         };
+        if answers.is_empty() && self.known.dialer.home.is_none() {
+            join_all(self.known.given.iter().map(|address| self.learn_stores_at(*address))).await;
+        }
         let mut stores = self.known.stores.borrow_mut();
         for record in answers.into_iter().flat_map(|(_, records)| records) {
             stores.note(record);
         }
+    }
+
+    /// Asks a given address, because the stores do not answer where they say that they listen.
+    async fn learn_stores_at(&self, address: SocketAddr) -> Option<()> {
+        let ask = async {
+            let connecting = pool::connect(address, None, pool::STEP_MAX, &self.known.dialer);
+            let (connection, info) =
+                connecting.await.ok().filter(|it| it.1.cluster == self.id())?;
+            Some((info, connection.ask(&admin::Stores).await.ok()?))
+        };
+        let (info, records) = self.known.watch.until(now() + ASK_MAX, ask).await??;
+        let mut stores = self.known.stores.borrow_mut();
+        stores.note_itself(&info, address);
+        records.into_iter().for_each(|record| stores.note(record));
+        Some(())
     }
 
     /// The same beside the calls.

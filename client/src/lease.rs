@@ -2,7 +2,7 @@
 //!
 //! - `records`: which keys are the records of leases;
 //! - `members`: the keys of a lease, and their deletion;
-//! - `held`: a lease that the client keeps alive;
+//! - `held`: a lease that the client keeps alive; `keep_alive`: its calls;
 //! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
 //! - `lock`: locks and elections;
 //! - `waiter`: how one caller takes a lock;
@@ -11,6 +11,7 @@
 mod failover;
 mod held;
 mod holder;
+mod keep_alive;
 mod leader;
 mod line;
 mod lock;

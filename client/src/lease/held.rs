@@ -1,6 +1,7 @@
 //! A lease that its client keeps alive. Each has a task, and those that are due share a call.
 
 use super::holder::KeyReads;
+use super::keep_alive::{self, LastConnection};
 use crate::handle::block_on;
 use crate::{Client, Cluster, Error, notices};
 use futures_channel::oneshot;
@@ -9,7 +10,7 @@ use futures_util::{FutureExt as _, select_biased};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep, spawn};
 use pinion_txn::lease::{LeaseId, LeaseInfo};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,6 +50,9 @@ pub(crate) struct Renewals {
     /// The keep-alives that have not left yet. Each is told when its call was sent if the lease
     /// lives, and nothing if the call has failed.
     due: RefCell<Vec<(LeaseId, oneshot::Sender<Option<Instant>>)>>,
+    /// When the first of their leases ends.
+    first_end: Cell<Instant>,
+    pub(super) last: LastConnection,
     awake: RefCell<Weak<()>>,
     pub(super) key_reads: KeyReads,
 }
@@ -156,6 +160,7 @@ async fn grant(cluster: &Cluster, ttl: Duration) -> Result<(LeaseId, Instant), E
         asked = now();
         cluster.keep_alive(&[id]).await?.remove(0)?;
     }
+    keep_alive::note_connection(cluster);
     Ok((id, asked))
 }
 
@@ -195,10 +200,10 @@ async fn tend(
 
 /// Prolongs a lease until it is lost. It lives for `ttl` from `since` on.
 async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant, expiry: &Expiry) {
-    let _awake = stay_awake(&cluster.known.renewals);
+    let _awake = stay_awake(cluster);
     loop {
         sleep((since + ttl / 3).since(now())).await;
-        match timeout((since + ttl).since(now()), renew(cluster, id)).await {
+        match timeout((since + ttl).since(now()), renew(cluster, id, since + ttl)).await {
             Some(Ok(Some(sent))) if expiry.prolong(sent + ttl) => since = sent,
             Some(Err(_)) if since.elapsed() < ttl => {}
             _ => return,
@@ -208,34 +213,43 @@ async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant,
 
 /// Wakes the thread regularly until the result is dropped. The system's timers may stand still
 /// during a suspension, so a long sleep would end long after the lease.
-fn stay_awake(renewals: &Renewals) -> Rc<()> {
+fn stay_awake(cluster: &Cluster) -> Rc<()> {
+    let renewals: &Renewals = &cluster.known.renewals;
     let running = renewals.awake.borrow().upgrade();
     running.unwrap_or_else(|| {
         let awake = Rc::new(());
         let wanted = Rc::downgrade(&awake);
         renewals.awake.replace(wanted.clone());
+        let known = Rc::downgrade(&cluster.known);
         drop(spawn(async move {
             while wanted.strong_count() > 0 {
                 sleep(SLEEP_MAX).await;
+            }
+            // No lease needs the connection any more, unless a new one is held by now.
+            if let Some(known) = known.upgrade()
+                && known.renewals.awake.borrow().strong_count() == 0
+            {
+                known.renewals.last.forget();
             }
         }));
         awake
     })
 }
 
-fn renew(cluster: &Cluster, id: LeaseId) -> oneshot::Receiver<Option<Instant>> {
+fn renew(cluster: &Cluster, id: LeaseId, end: Instant) -> oneshot::Receiver<Option<Instant>> {
     let (sender, renewed) = oneshot::channel();
     let mut due = cluster.known.renewals.due.borrow_mut();
     due.push((id, sender));
     let (is_first, cluster) = (due.len() == 1, cluster.clone());
     drop(due);
+    cluster.known.renewals.first_end.update(|first| if is_first { end } else { first.min(end) });
     if is_first {
         drop(spawn(async move {
             sleep(GATHER_FOR).await;
             let (ids, senders): (Vec<_>, Vec<_>) =
                 cluster.known.renewals.due.take().into_iter().unzip();
-            let (sent, ask) = (now(), async |cluster: &Cluster| cluster.keep_alive(&ids).await);
-            let states = super::failover::at_keeper(&cluster, ask).await.unwrap_or_default();
+            let left: Duration = cluster.known.renewals.first_end.get().since(now());
+            let (sent, states) = keep_alive::send(&cluster, &ids, left).await.unwrap_or_default();
             for (sender, state) in senders.into_iter().zip(states) {
                 // The lease may have been dropped.
                 let _ = sender.send(state.is_ok().then_some(sent));

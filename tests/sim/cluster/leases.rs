@@ -152,6 +152,30 @@ fn a_locked_key_holds_up_only_its_own_leases_keys() {
 }
 
 #[test]
+fn a_held_lease_outlasts_slow_answers_and_forgotten_connections() {
+    with_two_regions(async |cluster, client| {
+        let held = client.hold_lease(10 * SECOND).await.unwrap();
+        let simulation = cluster.simulation;
+        for delay in [SECOND * 22 / 10, SECOND / 1000] {
+            for store in &cluster.stores {
+                simulation.set_network_delay(
+                    &store.host,
+                    simulation.driver(),
+                    delay..delay * 11 / 10,
+                );
+            }
+            sleep(30 * SECOND).await;
+            assert!(!held.is_lost(), "{delay:?}");
+        }
+        for store in &cluster.stores {
+            simulation.silence_connections(&store.host, simulation.driver());
+        }
+        sleep(30 * SECOND).await;
+        assert!(!held.is_lost());
+    });
+}
+
+#[test]
 fn held_leases_outlast_their_keepers_and_others_do_not() {
     with_two_regions(async |cluster, client| {
         let held = join_all((0..100).map(|_| client.hold_lease(5 * SECOND))).await;

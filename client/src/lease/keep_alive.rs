@@ -1,0 +1,111 @@
+//! The keep-alives of held leases.
+//!
+//! An ordinary call leaves a connection that is silent for a second, and a new one needs round
+//! trips of under a second. So slow answers would lose every lease. A keep-alive therefore goes
+//! over the connection that has served the last one, and stays open there. If it is overdue, an
+//! ordinary call runs beside it.
+
+use super::{check_count, failover};
+use crate::{ClientError, Cluster, Error, Zone};
+use futures_channel::oneshot;
+use futures_util::future::{LocalBoxFuture, select_ok};
+use pinion_capnp::Client as Connection;
+use pinion_capnp::txn::hosted::{Reply, Single};
+use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, boxed, now};
+use pinion_txn::lease::{AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseId, LeaseState};
+use pinion_types::{RegionId, StoreId};
+use std::cell::RefCell;
+use std::time::Duration;
+
+/// The ordinary call begins after this part of the time that the leases have left.
+const OVERDUE_PARTS: u32 = 16;
+const OVERDUE_MAX: Duration = Duration::from_millis(500);
+
+/// The connection that has served the last grant or keep-alive.
+#[derive(Default)]
+pub(super) struct LastConnection(RefCell<Option<Connection>>);
+
+impl LastConnection {
+    pub(super) fn forget(&self) {
+        self.0.take();
+    }
+}
+
+/// When the answered request was sent, and a state for each lease.
+type Renewed = (Instant, Vec<LeaseState>);
+
+/// Remembers the connection over which an ordinary call about leases has just succeeded.
+pub(super) fn note_connection(cluster: &Cluster) {
+    let known = &cluster.known;
+    let stores = known.stores.borrow();
+    let address = match known.host_turn.get().filter(|_| cluster.is_confined()) {
+        Some(turn) => {
+            let (store, core) = stores.in_turn(turn);
+            Some((store, stores.addresses(store, core)))
+        }
+        None => keeper(cluster)
+            .map(|(store, region)| (store, stores.addresses(store, stores.core_of(store, region)))),
+    };
+    let open = |(store, addresses): (StoreId, Vec<_>)| {
+        addresses.into_iter().find_map(|address| cluster.pool.ready(store, address))
+    };
+    known.renewals.last.0.replace(address.and_then(open));
+}
+
+fn keeper(cluster: &Cluster) -> Option<(StoreId, RegionId)> {
+    let entry = cluster.known.cache.borrow().find(&[Zone::System.prefix()])?;
+    Some((entry.leader()?, entry.region.id))
+}
+
+/// Prolongs leases. The first of them ends after `left`.
+pub(super) async fn send(
+    cluster: &Cluster,
+    ids: &[LeaseId],
+    left: Duration,
+) -> Result<Renewed, Error> {
+    let (has_failed, failure) = oneshot::channel::<()>();
+    let patient: LocalBoxFuture<'_, Result<Renewed, Error>> = boxed(|| async move {
+        let renewed = over_last_connection(cluster, ids).await;
+        drop(has_failed);
+        renewed
+    });
+    let ordinary: LocalBoxFuture<'_, Result<Renewed, Error>> = boxed(|| async move {
+        timeout((left / OVERDUE_PARTS).min(OVERDUE_MAX), failure).await;
+        let sent: Instant = now();
+        let ask = async |cluster: &Cluster| cluster.keep_alive(ids).await;
+        let states: Vec<LeaseState> = failover::at_keeper(cluster, ask).await?;
+        note_connection(cluster);
+        Ok((sent, states))
+    });
+    Ok(select_ok([patient, ordinary]).await?.0)
+}
+
+async fn over_last_connection(cluster: &Cluster, ids: &[LeaseId]) -> Result<Renewed, Error> {
+    let last: Option<Connection> = cluster.known.renewals.last.0.borrow().clone();
+    let connection: Connection = last.ok_or(Error::Ended)?;
+    let connection: Connection = connection.with_timeout(cluster.options.call_timeout);
+    let sent: Instant = now();
+    let mut states: Vec<LeaseState> = Vec::with_capacity(ids.len());
+    for ids in ids.chunks(AT_ONCE_MAX) {
+        let call = LeaseCall { action: LeaseAction::KeepAlive(ids.to_vec()), user: String::new() };
+        let answer = ask(cluster, &connection, call).await.map_err(Error::Failed)?;
+        states.extend(check_count(answer.unwrap_or_default(), ids.len())?);
+    }
+    Ok((sent, states))
+}
+
+/// `None` if the store refuses the call.
+async fn ask(
+    cluster: &Cluster,
+    connection: &Connection,
+    call: LeaseCall,
+) -> Result<Option<Vec<LeaseState>>, ClientError> {
+    if !cluster.is_confined() {
+        return Ok(connection.ask_txn(&call).await?.ok().map(|leases| leases.0));
+    }
+    Ok(match connection.host().await?.call(Single::Lease(call)).await? {
+        Ok(Reply::Leases(leases)) => Some(leases.0),
+        _ => None,
+    })
+}
