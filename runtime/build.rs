@@ -1,4 +1,5 @@
-//! Ends a build for another kernel than Linux with one message, before the compiler reports errors.
+//! Chooses the parts that the target's system can have. macOS gets only what a client needs. Any
+//! other build without Linux ends with one message, before the compiler reports errors.
 //!
 //! Sets `DEP_PINION_RUNTIME_ONE_RING`, which the build scripts of dependents may pass to the
 //! linker. No program needs it, so it is an argument that rustc passes anyway.
@@ -7,7 +8,15 @@ fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:one_ring=-Wl,-z,noexecstack");
     let system = std::env::var("CARGO_CFG_TARGET_OS").unwrap_or_default();
-    if !matches!(system.as_str(), "linux" | "android") {
+    let has = |feature: &str| std::env::var_os(format!("CARGO_FEATURE_{feature}")).is_some();
+    let is_linux: bool = matches!(system.as_str(), "linux" | "android");
+    for (name, is_wanted) in [("linux", true), ("glommio", has("GLOMMIO")), ("sim", has("SIM"))] {
+        println!("cargo::rustc-check-cfg=cfg({name})");
+        if is_linux && is_wanted {
+            println!("cargo::rustc-cfg={name}");
+        }
+    }
+    if !is_linux && (system != "macos" || has("STORE")) {
         println!(
             "cargo::error=Pinion runs only on Linux. Use a container or a virtual machine: see \
              \"macOS and Windows\" in docs/install.md."

@@ -7,10 +7,10 @@ use crate::dispatch::Machine;
 /// The result has no meaning on a thread that runs no core.
 pub fn io_backend() -> &'static str {
     match Machine::current() {
-        #[cfg(feature = "glommio")]
+        #[cfg(glommio)]
         Machine::Glommio => "io_uring",
         Machine::Portable => "portable",
-        #[cfg(feature = "sim")]
+        #[cfg(sim)]
         Machine::Simulated => "simulated",
     }
 }

@@ -94,7 +94,7 @@ fn buffer_unordered<'a>(
     futures.buffer_unordered(at_once).boxed_local()
 }
 
-#[cfg(all(test, feature = "sim"))]
+#[cfg(all(test, sim))]
 mod tests {
     use super::{ColdBuffer as _, join_all};
     use crate::sim::{self, Config};

@@ -14,18 +14,18 @@ thread_local! {
 /// The machines of this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Machine {
-    #[cfg(feature = "glommio")]
+    #[cfg(glommio)]
     Glommio,
     Portable,
-    #[cfg(feature = "sim")]
+    #[cfg(sim)]
     Simulated,
 }
 
 impl Machine {
     /// The machine of a thread that runs no core. Such a thread may read clocks and make buffers.
-    #[cfg(feature = "glommio")]
+    #[cfg(glommio)]
     const OUTSIDE: Self = Self::Glommio;
-    #[cfg(not(feature = "glommio"))]
+    #[cfg(not(glommio))]
     const OUTSIDE: Self = Self::Portable;
 
     /// This thread's machine.
@@ -59,7 +59,7 @@ impl Drop for Entered {
 macro_rules! dispatch {
     (real $(($machine:ident))? => $real:expr, simulated $(($here:ident))? => $simulated:expr,) => {
         match $crate::dispatch::Machine::current() {
-            #[cfg(feature = "glommio")]
+            #[cfg(glommio)]
             $crate::dispatch::Machine::Glommio => {
                 $(use $crate::glommio_machine as $machine;)?
                 $real
@@ -68,7 +68,7 @@ macro_rules! dispatch {
                 $(use $crate::portable as $machine;)?
                 $real
             }
-            #[cfg(feature = "sim")]
+            #[cfg(sim)]
             $crate::dispatch::Machine::Simulated => {
                 $(let $here = $crate::sim::current().expect("simulated code has a place");)?
                 $simulated
@@ -81,10 +81,10 @@ macro_rules! dispatch {
         simulated($simulated_inner:pat) => $simulated:expr,
     ) => {
         match $value {
-            #[cfg(feature = "glommio")]
+            #[cfg(glommio)]
             $name::Glommio($inner) => $real,
             $name::Portable($inner) => $real,
-            #[cfg(feature = "sim")]
+            #[cfg(sim)]
             $name::Simulated($simulated_inner) => $simulated,
         }
     };
@@ -99,17 +99,17 @@ macro_rules! per_machine {
     ($(#[$attribute:meta])* enum $name:ident = $module:ident::$type:ident) => {
         $(#[$attribute])*
         enum $name {
-            #[cfg(feature = "glommio")]
+            #[cfg(glommio)]
             Glommio($crate::glommio_machine::$module::$type),
             Portable($crate::portable::$module::$type),
-            #[cfg(feature = "sim")]
+            #[cfg(sim)]
             Simulated($crate::sim::$module::$type),
         }
 
-        #[cfg(feature = "glommio")]
+        #[cfg(glommio)]
         per_machine!($name::Glommio($crate::glommio_machine::$module::$type));
         per_machine!($name::Portable($crate::portable::$module::$type));
-        #[cfg(feature = "sim")]
+        #[cfg(sim)]
         per_machine!($name::Simulated($crate::sim::$module::$type));
     };
     ($name:ident::$variant:ident($inner:ty)) => {
@@ -123,7 +123,7 @@ macro_rules! per_machine {
             fn from(any: $name) -> Self {
                 match any {
                     $name::$variant(inner) => inner,
-                    #[cfg(any(feature = "glommio", feature = "sim"))]
+                    #[cfg(any(glommio, sim))]
                     _ => panic!("a value belongs to the machine on which it was made"),
                 }
             }

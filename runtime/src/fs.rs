@@ -17,7 +17,7 @@ pub use identity::{Anchor, FileId, Stat, anchor, stat_all};
 
 use crate::dispatch::{Machine, dispatch, per_machine};
 use crate::os;
-#[cfg(feature = "sim")]
+#[cfg(sim)]
 use crate::sim::fs as simulated;
 use std::io;
 use std::path::Path;
@@ -54,10 +54,10 @@ impl Buffer {
     /// may be another machine's, and is then copied.
     fn on_this_machine(self) -> Self {
         let maker = match self.0 {
-            #[cfg(feature = "glommio")]
+            #[cfg(glommio)]
             Memory::Glommio(_) => Machine::Glommio,
             Memory::Portable(_) => Machine::Portable,
-            #[cfg(feature = "sim")]
+            #[cfg(sim)]
             Memory::Simulated(_) => Machine::Simulated,
         };
         if maker == Machine::current() {
@@ -227,7 +227,7 @@ impl File {
     }
 
     /// The file's length in bytes.
-    #[cfg_attr(not(feature = "sim"), expect(clippy::unused_async, reason = "the simulator waits"))]
+    #[cfg_attr(not(sim), expect(clippy::unused_async, reason = "the simulator waits"))]
     pub async fn len(&self) -> io::Result<u64> {
         dispatch! { Handle, &self.0;
             real(file) => file.len(),

@@ -9,7 +9,8 @@
 //! - **the simulator** (`sim`): one thread runs every core of every store in virtual time, from a
 //!   seed.
 //!
-//! glommio and the simulator are the default features `glommio` and `sim`.
+//! glommio and the simulator are the default features `glommio` and `sim`. macOS has only the
+//! portable machine, on kqueue and without files.
 //!
 //! Invariants:
 //! - Everything that waits, waits here. Code above never blocks its thread.
@@ -24,8 +25,9 @@ mod boxed;
 pub mod cold;
 mod copy;
 mod dispatch;
+#[cfg_attr(not(linux), path = "macos/fs.rs")]
 pub mod fs;
-#[cfg(feature = "glommio")]
+#[cfg(glommio)]
 mod glommio_machine;
 mod lanes;
 pub mod machine;
@@ -37,7 +39,7 @@ mod portable;
 mod prefetch;
 pub mod random;
 pub mod signal;
-#[cfg(feature = "sim")]
+#[cfg(sim)]
 pub mod sim;
 mod sync;
 pub mod task;

@@ -1,7 +1,7 @@
 //! TCP sockets, with futures' `AsyncRead` and `AsyncWrite`; and the addresses of hosts.
 
 use crate::dispatch::{dispatch, per_machine};
-#[cfg(feature = "sim")]
+#[cfg(sim)]
 use crate::sim::net as simulated;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::io;
@@ -155,7 +155,7 @@ pub struct DetachedStream(Detached);
 
 enum Detached {
     Real(OwnedFd),
-    #[cfg(feature = "sim")]
+    #[cfg(sim)]
     Simulated(simulated::Detached),
 }
 
@@ -167,7 +167,7 @@ impl DetachedStream {
                 real(machine) => Ok(TcpStream(machine::net::TcpStream::attach(socket)?.into())),
                 simulated => Err(io::ErrorKind::Unsupported.into()),
             },
-            #[cfg(feature = "sim")]
+            #[cfg(sim)]
             Detached::Simulated(mut socket) => Ok(TcpStream(socket.attach()?.into())),
         }
     }

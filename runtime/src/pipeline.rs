@@ -29,7 +29,7 @@ pub async fn pipeline<T, E>(
     }
 }
 
-#[cfg(all(test, feature = "sim"))]
+#[cfg(all(test, sim))]
 mod tests {
     use super::pipeline;
     use crate::sim::{self, Config};

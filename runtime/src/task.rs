@@ -102,7 +102,7 @@ impl<T> JoinHandle<T> {
     }
 
     /// Whether the task has ended or was dropped.
-    #[cfg(feature = "sim")]
+    #[cfg(sim)]
     pub(crate) fn is_over(&self) -> bool {
         self.0.is_over.get()
     }

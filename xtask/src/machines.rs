@@ -63,6 +63,8 @@ enum Part {
     Aarch64,
     /// Build with musl, and run that program
     Musl,
+    /// Check that the Rust client compiles for macOS; nothing is run
+    Macos,
 }
 
 /// Runs the parts, also those after one that has failed.
@@ -90,7 +92,7 @@ pub(crate) fn run(arguments: &MachinesArguments) -> Result<()> {
 
 impl Part {
     fn run(self, name: &str, arguments: &MachinesArguments) -> Result<()> {
-        let suite = self.suite();
+        let Some(suite) = self.suite() else { return builds::check_client_for_macos() };
         let guest = Guest::new(name, suite)?;
         let built = match self {
             Self::Bullseye | Self::Bookworm | Self::Trixie | Self::Newest => {
@@ -102,21 +104,23 @@ impl Part {
             Self::Systemd => return systemd::check(&guest, suite, &arguments.program()?),
             Self::Sid => builds::in_root(suite)?,
             Self::Aarch64 => builds::aarch64()?,
+            Self::Macos => unreachable!("it has no machine"),
             Self::Musl => return storage::check(&guest, &builds::musl()?, Rounds::Backends),
         };
         guest.add_packages(&["libc6", "libgcc-s1"])?;
         storage::check(&guest, &built, Rounds::Backends)
     }
 
-    fn suite(self) -> Suite {
+    fn suite(self) -> Option<Suite> {
         let (name, architecture) = match self {
             Self::Bullseye => ("bullseye", Architecture::Amd64),
             Self::Bookworm => ("bookworm", Architecture::Amd64),
             Self::Trixie | Self::Systemd | Self::Musl => ("trixie", Architecture::Amd64),
             Self::Newest | Self::Sid => ("sid", Architecture::Amd64),
             Self::Aarch64 => ("trixie", Architecture::Arm64),
+            Self::Macos => return None,
         };
-        Suite { name, architecture }
+        Some(Suite { name, architecture })
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{File, Handle};
 use crate::dispatch::dispatch;
 use crate::os;
-#[cfg(feature = "sim")]
+#[cfg(sim)]
 use crate::sim::fs as simulated;
 use std::any::Any;
 use std::io;

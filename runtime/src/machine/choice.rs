@@ -2,7 +2,7 @@
 
 use super::{MachineConfig, MachineError};
 use crate::dispatch::dispatch;
-#[cfg(feature = "glommio")]
+#[cfg(glommio)]
 use crate::glommio_machine::{self, check, locked_memory::BufferPool};
 use crate::{os, portable, task};
 use pinion_types::CoreId;
@@ -74,7 +74,7 @@ impl Io {
         }
         match self.choose(config, falls_back) {
             Err(_) if falls_back => Self::Portable.executor(config, false),
-            #[cfg(feature = "glommio")]
+            #[cfg(glommio)]
             Ok((Choice::Portable { refusal: Some(refusal) }, executor)) if !falls_back => {
                 log::warn!("falling back to portable I/O, because {refusal}");
                 Ok(executor)
@@ -94,7 +94,7 @@ impl Io {
             return portable(None);
         }
         let is_auto = self == Self::Auto;
-        #[cfg(feature = "glommio")]
+        #[cfg(glommio)]
         {
             if let Some(refusal) = is_auto.then(check::refusal).flatten() {
                 return portable(Some(refusal));
@@ -109,7 +109,7 @@ impl Io {
                 Err(error) => Err(error),
             }
         }
-        #[cfg(not(feature = "glommio"))]
+        #[cfg(not(glommio))]
         match is_auto || falls_back {
             true => portable(Some(MachineError::IoUringNotBuilt)),
             false => Err(MachineError::IoUringNotBuilt),
@@ -118,7 +118,7 @@ impl Io {
 }
 
 /// Whether the rings do not fit into the limit on locked memory or on open files.
-#[cfg(feature = "glommio")]
+#[cfg(glommio)]
 fn is_limit(error: &MachineError) -> bool {
     match error {
         MachineError::IoUringRefused { source } => {
@@ -135,7 +135,7 @@ fn is_limit(error: &MachineError) -> bool {
 pub(super) enum Executor {
     /// A check that has passed is no promise: other processes of the user may lock memory in the
     /// meantime. So a single core may fall back too.
-    #[cfg(feature = "glommio")]
+    #[cfg(glommio)]
     Glommio {
         pool: BufferPool,
         cores: usize,
@@ -166,10 +166,11 @@ impl Executor {
     ) -> io::Result<T> {
         let (work, handle) = task::with_handle(future);
         let others = cpu.map(os::process::pin).transpose()?;
+        #[cfg(linux)]
         os::process::ask_for_short_slice();
         let _caching = crate::allocator::begin();
         match self {
-            #[cfg(feature = "glommio")]
+            #[cfg(glommio)]
             Self::Glommio { pool, cores, is_auto, falls_back } => {
                 let mut work = Some(work);
                 let ran = glommio_machine::executor::run(others.as_ref(), pool, cores, &mut work);

@@ -51,7 +51,7 @@ pub(super) fn is_in_memory(path: &Path) -> io::Result<bool> {
     Ok(matches!(rustix::fs::statfs(path)?.f_type, TMPFS_MAGIC | RAMFS_MAGIC))
 }
 
-#[cfg(feature = "glommio")]
+#[cfg(glommio)]
 pub(crate) fn is_on_tmpfs(file: BorrowedFd<'_>) -> io::Result<bool> {
     Ok(rustix::fs::fstatfs(file)?.f_type == TMPFS_MAGIC)
 }

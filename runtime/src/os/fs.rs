@@ -36,7 +36,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     }
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
     blocking(move || {
         let mut entries = Vec::new();
@@ -61,59 +61,59 @@ pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
     .await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn create_dir_all(path: PathBuf) -> io::Result<()> {
     check_anchor(&path).await?;
     blocking(move || std::fs::create_dir_all(path)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn rename(from: PathBuf, to: PathBuf) -> io::Result<()> {
     check_anchor(&to).await?;
     blocking(move || std::fs::rename(from, to)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn hard_link(from: PathBuf, to: PathBuf) -> io::Result<()> {
     check_anchor(&to).await?;
     blocking(move || std::fs::hard_link(from, to)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn avoid_copy_on_write(path: PathBuf) -> io::Result<bool> {
     blocking(move || super::btrfs::avoid_copy_on_write(&path)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn remove_file(path: PathBuf) -> io::Result<()> {
     check_anchor(&path).await?;
     blocking(move || std::fs::remove_file(path)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn has_other_names(path: PathBuf) -> io::Result<bool> {
     use std::os::unix::fs::MetadataExt;
     // An open makes NFS ask its server, where a look at the name may be answered from a cache.
     blocking(move || Ok(std::fs::File::open(path)?.metadata()?.nlink() > 1)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn remove_dir_all(path: PathBuf) -> io::Result<()> {
     check_anchor(&path).await?;
     blocking(move || std::fs::remove_dir_all(path)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn exists(path: PathBuf) -> io::Result<bool> {
     blocking(move || std::fs::exists(path)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn sync_dir(path: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::File::open(path)?.sync_all()).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
     use std::os::unix::ffi::OsStrExt;
     let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
@@ -137,12 +137,12 @@ pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
     .await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn is_in_memory(path: PathBuf) -> io::Result<bool> {
     blocking(move || device::is_in_memory(&path)).await
 }
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {
     check_anchor(&path).await?;
     blocking(move || {

@@ -1,7 +1,8 @@
 //! The processors and the limits of this process.
 
 use crate::machine::{MachineConfig, MachineError};
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+pub(crate) use rustix::thread::CpuSet;
+use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use std::io;
 
 /// The shortest slice that the kernel gives.

@@ -38,7 +38,7 @@ const LOCAL_TYPES: [FsWord; 6] = [
 /// The command of `fcntl` that replaces SIGIO by another signal.
 const F_SETSIG: i32 = 10;
 
-#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
+#[cfg_attr(glommio, crate::compiled_once(?Send))]
 pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
     check_anchor(&path).await?;
     let bytes = part_bytes();

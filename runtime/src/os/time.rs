@@ -1,7 +1,14 @@
 //! The operating system's clocks.
 
+use rustix::time::ClockId;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+#[cfg(linux)]
+const BOOT_CLOCK: ClockId = ClockId::Boottime;
+/// On macOS, this one goes on while the machine sleeps.
+#[cfg(not(linux))]
+const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
 /// Nanoseconds since the process first asked, by the clock that goes on while the machine sleeps: a
 /// lease must not outlast a suspension.
@@ -12,7 +19,7 @@ pub(crate) fn monotonic_nanos() -> u64 {
 }
 
 fn boot_nanos() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let time = rustix::time::clock_gettime(BOOT_CLOCK);
     let part = |number: i64| u64::try_from(number).unwrap_or(0);
     part(time.tv_sec) * 1_000_000_000 + part(time.tv_nsec)
 }
@@ -24,7 +31,7 @@ pub(crate) fn wall_clock() -> Duration {
 
 /// This thread's processor time.
 pub(crate) fn cpu_time() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    let time = rustix::time::clock_gettime(ClockId::ThreadCPUTime);
     // It is never negative, and a clock's nanoseconds are less than a second.
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }

@@ -1,12 +1,13 @@
 //! A core's loop. Each turn runs the latency lane, then the throughput lane, and then looks at
 //! sockets, timers and other threads. It sleeps there if no task is ready.
 
+#[cfg(linux)]
 use super::file_threads::FileThreads;
 use super::reactor::{Reactor, Sources};
 use crate::dispatch::Machine;
 use crate::lanes::{Lanes, Next};
+use crate::os::process::CpuSet;
 use crate::task::Work;
-use rustix::thread::CpuSet;
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
@@ -20,6 +21,7 @@ thread_local! {
 /// The parts of a core that its tasks use.
 pub(super) struct Core {
     pub(super) sources: Rc<Sources>,
+    #[cfg(linux)]
     pub(super) files: FileThreads,
 }
 
@@ -34,12 +36,16 @@ pub(super) fn try_core() -> Option<Rc<Core>> {
 }
 
 /// Does `work` on this thread, and runs its file threads on `file_cpus`.
+#[cfg_attr(not(linux), expect(unused_variables, reason = "there are no file threads"))]
 pub(crate) fn run(file_cpus: Option<&CpuSet>, work: Work) -> io::Result<()> {
     assert!(try_core().is_none(), "an executor is already running on this thread");
     let _entered = Machine::Portable.enter();
     let mut reactor = Reactor::new()?;
-    let core =
-        Rc::new(Core { sources: reactor.sources(), files: FileThreads::new(file_cpus.copied()) });
+    let core = Rc::new(Core {
+        sources: reactor.sources(),
+        #[cfg(linux)]
+        files: FileThreads::new(file_cpus.copied()),
+    });
     CORE.set(Some(core.clone()));
     let _end = End(&core);
     let waker = Arc::new(ReactorWaker(reactor.waker()?)).into();
@@ -62,10 +68,12 @@ impl Wake for ReactorWaker {
 }
 
 /// Ends a core, also after a panic.
+#[cfg_attr(not(linux), expect(dead_code, reason = "there are no file threads"))]
 struct End<'a>(&'a Core);
 
 impl Drop for End<'_> {
     fn drop(&mut self) {
+        #[cfg(linux)]
         self.0.files.finish();
         CORE.take();
     }

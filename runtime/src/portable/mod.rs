@@ -9,9 +9,14 @@
 //! Cost: each read and write of a socket is a system call, and each operation on a file wakes
 //! another thread and then the core. See docs/decisions/0029-portable-machine.md.
 
+#[cfg_attr(not(linux), path = "../macos/alarm.rs")]
+mod alarm;
+#[cfg(linux)]
 mod buffer;
 pub(crate) mod executor;
+#[cfg(linux)]
 mod file_threads;
+#[cfg(linux)]
 pub(crate) mod fs;
 pub(crate) mod net;
 mod reactor;

@@ -2,19 +2,14 @@
 //!
 //! Events are edge-triggered: a socket counts as ready from an event until a call would block.
 
+use super::alarm::Alarm;
 use super::executor::core;
 use crate::{Instant, now};
 use mio::event::Source;
-use mio::unix::SourceFd;
 use mio::{Events, Interest, Registry, Token};
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
-};
 use slab::Slab;
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -29,9 +24,7 @@ pub(super) struct Reactor {
     poll: mio::Poll,
     events: Events,
     sources: Rc<Sources>,
-    /// A timerfd, because epoll's own timeout counts whole milliseconds.
-    alarm: OwnedFd,
-    alarm_at: Instant,
+    alarm: Alarm,
 }
 
 /// The sockets that a reactor watches.
@@ -70,11 +63,10 @@ impl Reactor {
     pub(super) fn new() -> io::Result<Self> {
         let poll = mio::Poll::new()?;
         let registry = poll.registry().try_clone()?;
-        let alarm = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
-        registry.register(&mut SourceFd(&alarm.as_raw_fd()), WAKE_UP, Interest::READABLE)?;
+        let alarm: Alarm = Alarm::new(&registry, WAKE_UP)?;
         let sources = Rc::new(Sources { registry, all: RefCell::default() });
         let events = Events::with_capacity(EVENTS_MAX);
-        Ok(Self { poll, events, sources, alarm, alarm_at: Instant::default() })
+        Ok(Self { poll, events, sources, alarm })
     }
 
     pub(super) fn sources(&self) -> Rc<Sources> {
@@ -94,18 +86,12 @@ impl Reactor {
     /// The same, but first sleeps until there is an event, or until `deadline` at the latest.
     pub(super) fn wait(&mut self, deadline: Option<Instant>) -> io::Result<()> {
         let now = now();
-        match deadline {
-            Some(deadline) if deadline <= now => return self.look(),
-            // An alarm that rings too early is kept, because most timers are cancelled.
-            Some(deadline) if self.alarm_at <= now || deadline < self.alarm_at => {
-                let it_value = deadline.since(now).try_into().map_err(io::Error::other)?;
-                let once = Itimerspec { it_interval: Timespec::default(), it_value };
-                timerfd_settime(&self.alarm, TimerfdTimerFlags::empty(), &once)?;
-                self.alarm_at = deadline;
-            }
-            _ => {}
-        }
-        self.poll(None)
+        let timeout: Option<Duration> = match deadline {
+            Some(deadline) if deadline <= now => Some(Duration::ZERO),
+            Some(deadline) => self.alarm.set(deadline, now)?,
+            None => None,
+        };
+        self.poll(timeout)
     }
 
     fn poll(&mut self, timeout: Option<Duration>) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! A build for another system than Linux must end with one message, and no compiler error.
+//! A store's build for another system than Linux must end with one message, and no compiler error.
 
 use crate::{shell, workspace};
 use std::process::Command;
@@ -9,7 +9,12 @@ fn the_build_script_refuses_other_systems_and_names_a_section_of_the_manual() {
     let script = folder.path().join("script");
     let mut rustc = shell::command("rustc", ["--edition=2024", "runtime/build.rs", "-o"]);
     shell::quietly(rustc.arg(&script).current_dir(workspace::root())).unwrap();
-    let run = |system| shell::output(Command::new(&script).env("CARGO_CFG_TARGET_OS", system));
+    let build = |system, feature| {
+        shell::output(Command::new(&script).env("CARGO_CFG_TARGET_OS", system).env(feature, "1"))
+    };
+    let run = |system| build(system, "CARGO_FEATURE_STORE");
+    let of_client = build("macos", "CARGO_FEATURE_GLOMMIO").unwrap();
+    assert!(!of_client.contains("cargo::error") && !of_client.contains("cargo::rustc-cfg"));
     assert!(!run("linux").unwrap().contains("cargo::error"));
     let manual = std::fs::read_to_string(workspace::root().join("docs/install.md")).unwrap();
     for system in ["macos", "windows", "freebsd"] {
