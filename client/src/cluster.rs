@@ -498,7 +498,9 @@ impl Cluster {
         let (info, records) = self.known.watch.until(now() + ASK_MAX, ask).await??;
         let mut stores = self.known.stores.borrow_mut();
         stores.note_itself(&info, address);
-        records.into_iter().for_each(|record| stores.note(record));
+        for record in records {
+            stores.note(record);
+        }
         Some(())
     }
 

@@ -59,6 +59,8 @@ class Partitioned(ThreeStores):
         reserved.bind(("127.0.0.1", 0))
         self._port = reserved.getsockname()[1]
         self._isolated = None
+        # Maps the source of a connection to whether the isolated store has it.
+        self._sources = {}
         self._relays = [self._start_relay(number) for number in (1, 2, 3)]
         self.hosts = directory / "hosts"
         self.hosts.write_text("".join(f"{LISTEN_HOST.format(it)} {NAME}\n" for it in (1, 2, 3)))
@@ -74,6 +76,9 @@ class Partitioned(ThreeStores):
 
     def all_isolate(self, number):
         self._isolated = int(number)
+        # A search takes long on a busy machine, and must not hold up the other stores' links.
+        self._sources = {}
+        self._find_sources(1, 2, 3)
         for relay in self._relays:
             relay.is_whole.clear()
 
@@ -81,16 +86,18 @@ class Partitioned(ThreeStores):
         listen = f"{LISTEN_HOST.format(number)}:{self._port}"
         return ["--listen", listen, "--advertise", RELAY_HOST.format(number)]
 
-    def _start_relay(self, number):
-        # Maps a connection's source to whether a store's process has it.
-        known = {}
+    def _find_sources(self, *numbers):
+        for number in numbers:
+            for local, _ in connections_of(self._server(number).pid):
+                self._sources[local] = number == self._isolated
 
+    def _start_relay(self, number):
         def is_affected(source):
-            pid = self._server(self._isolated).pid
-            if (source, pid) not in known:
-                sources = {local for local, _ in connections_of(pid)}
-                known[source, pid] = "{}:{}".format(*source) in sources
-            return number == self._isolated or known[source, pid]
+            name = "{}:{}".format(*source)
+            if number != self._isolated and name not in self._sources:
+                self._find_sources(self._isolated)
+                self._sources.setdefault(name, False)
+            return number == self._isolated or self._sources[name]
 
         ends = [(host.format(number), self._port) for host in (RELAY_HOST, LISTEN_HOST)]
         relay = Relay(*ends, is_affected)
