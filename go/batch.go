@@ -128,6 +128,8 @@ type batchRun struct {
 	pending []generated.RawOperation
 	indexes []int
 	results []Result
+	// The outcome of an operation is unknown. One notice tells of all such.
+	hasDoubt bool
 }
 
 // try sends the pending operations. It returns why some of them are still pending, if any are.
@@ -141,7 +143,7 @@ func (run *batchRun) try(c *Client, b *budget) (refusal, err *Error) {
 	var answer generated.RawBatchAnswer
 	r := request{rawService, effect, generated.MethodRawBatch, params, &answer, &params.TimeoutMs}
 	if err = c.call(b, nil, &r); err == nil {
-		err = wrongCount(len(answer.Results), len(run.pending), effect)
+		err = c.notices.noteResult(wrongCount(len(answer.Results), len(run.pending), effect))
 	}
 	if err != nil {
 		return nil, err
@@ -155,6 +157,10 @@ func (run *batchRun) try(c *Client, b *budget) (refusal, err *Error) {
 			kept++
 		} else {
 			run.results[run.indexes[i]] = Result{value, err.public()}
+		}
+		if err.isAny(ErrUndetermined) && !run.hasDoubt {
+			run.hasDoubt = true
+			c.notices.noteResult(err)
 		}
 	}
 	run.pending, run.indexes = run.pending[:kept], run.indexes[:kept]

@@ -31,6 +31,10 @@ type budget struct {
 	pause    time.Duration
 	// Where the call has entered last.
 	place place
+	// The cluster that has served a call of the budget, or nil. Later calls go to no other.
+	cluster *cluster
+	// The caller asks for the outcome of a lost commit, so it need not wait on a silent link.
+	asksOutcome bool
 }
 
 // newBudget ends with the context's deadline if there is one, and otherwise after the timeout.
@@ -48,7 +52,13 @@ func budgetWithin(ctx context.Context, timeout time.Duration) budget {
 }
 
 func (b *budget) within(timeout time.Duration) budget {
-	return budget{ctx: b.ctx, deadline: clamp(rpc.Now()+timeout, 0, b.deadline)}
+	return budget{ctx: b.ctx, deadline: clamp(rpc.Now()+timeout, 0, b.deadline), cluster: b.cluster}
+}
+
+// in returns a budget for the calls of something that belongs to a cluster, or to none yet.
+func (b budget) in(c *cluster) budget {
+	b.cluster = c
+	return b
 }
 
 // leave gives up the call's place, if it has one.

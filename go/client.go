@@ -1,7 +1,8 @@
 // Package pinion is a client of Pinion, a distributed transactional key-value store.
 //
-// A [Client] sends everything to one store, which routes it, and fails over to the next address.
-// Goroutines should share one client, because their calls then share system calls.
+// A [Client] sends everything to one store, which routes it. It fails over to the next address, and
+// returns when an earlier one serves. Goroutines should share one client, because their calls then
+// share system calls.
 //
 // Keys are strings of any bytes. Values are slices: nil stands for an absent key, and an empty
 // value is not nil. The client keeps no slice of the caller's after a call has returned.
@@ -16,6 +17,7 @@ package pinion
 
 import (
 	"context"
+	"hash/maphash"
 	"os"
 	"sync/atomic"
 	"time"
@@ -43,6 +45,7 @@ type Client struct {
 	admission *admission
 	renewals  *renewals
 	lines     *lines
+	notices   *notices
 	// The number of calls of Watcher.Next that are under way.
 	polls atomic.Int64
 	// Ends when the client is closed.
@@ -58,6 +61,10 @@ type settings struct {
 	family, certs      string
 	token, tokenSource string
 	description        generated.PinionDescribeParams
+	discovers          bool
+	// It is nil if the user has given none.
+	clusterID *string
+	onNotice  func(Notice)
 }
 
 // WithTimeout sets the time for a call, a page of a scan or a transaction, with all retries, if its
@@ -102,6 +109,32 @@ func WithLowPriority() ClientOption {
 	return func(s *settings) { s.description.LowPriority = true }
 }
 
+// WithDiscovery lets the client learn the cluster's stores, and prefer them to the given addresses,
+// in a random order of its own. Clients then spread by themselves, and outlast the replacement of
+// all stores. A learned address that the client cannot reach delays no call.
+func WithDiscovery() ClientOption {
+	return func(s *settings) { s.discovers = true }
+}
+
+// WithClusterID makes the client use only this cluster. The id has 16 hexadecimal digits, as
+// "pinion init" prints it. If all addresses lead to other clusters, a call fails at once with
+// [ErrStore] and the Kind "clusterNotMatch".
+//
+// Without an id, the client stays in the first cluster that it reaches. It follows another one if
+// all addresses lead there, or if its own has been out of reach for the client's timeout. Leases,
+// locks and watches are then lost, and open transactions, snapshots, scans and waits for locks
+// fail.
+func WithClusterID(id string) ClientOption {
+	return func(s *settings) { s.clusterID = &id }
+}
+
+// WithNotices sets a function that hears of failovers, moves, lost leases and unknown outcomes. It
+// gets one [Notice] at a time, in order, on another goroutine, and possibly after [Client.Close].
+// It may call the client. Its panics are ignored, and it misses notices while 4,096 wait for it.
+func WithNotices(callback func(Notice)) ClientOption {
+	return func(s *settings) { s.onNotice = callback }
+}
+
 var families = map[string]generated.CommonFamily{
 	"default": generated.CommonFamilyDefault,
 	"lock":    generated.CommonFamilyLock,
@@ -128,6 +161,12 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	var wanted wantedCluster
+	if s.clusterID != nil {
+		if wanted, err = parseClusterID(*s.clusterID); err != nil {
+			return nil, err
+		}
+	}
 	credentials, err := newCredentials(s.certs, s.token, s.tokenSource)
 	if err != nil {
 		return nil, err
@@ -135,12 +174,17 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 	c := &Client{timeout: clamp(s.timeout, 0, durationMax), family: family}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.admission = newAdmission(c.ctx.Done())
+	c.notices = &notices{callback: s.onNotice, ctx: c.ctx}
 	c.stores = &stores{
-		dialer:    dialer{credentials, clamp(s.failover, 0, durationMax), s.description},
-		alarms:    &c.admission.alarms,
-		ctx:       c.ctx,
-		addresses: addresses,
-		links:     map[*link]struct{}{},
+		dialer:     dialer{credentials, clamp(s.failover, 0, durationMax), s.description},
+		alarms:     &c.admission.alarms,
+		ctx:        c.ctx,
+		limit:      &c.admission.limit,
+		notices:    c.notices,
+		order:      order{salt: maphash.MakeSeed(), given: addresses},
+		membership: membership{wanted: wanted, patience: c.timeout},
+		upkeep:     upkeep{discovers: s.discovers, returnPeriod: returnPeriodMin},
+		links:      map[*link]struct{}{},
 	}
 	c.admission.watchForStalls(c.stores)
 	c.renewals = newRenewals(c)
@@ -164,6 +208,14 @@ func (c *Client) do(ctx context.Context, g gate, r *request) *Error {
 	return c.call(&b, g, r)
 }
 
+// doPage makes a call for one page, with a budget of its own. All pages come from one cluster.
+func (c *Client) doPage(ctx context.Context, g gate, r *request, origin **cluster) *Error {
+	b := newBudget(ctx, c.timeout).in(*origin)
+	err := c.call(&b, g, r)
+	*origin = b.cluster
+	return err
+}
+
 // call repeats a request only after errors that say that nothing was changed.
 func (c *Client) call(b *budget, g gate, r *request) *Error {
 	if err := c.admission.enter(g, b); err != nil {
@@ -183,7 +235,7 @@ func (c *Client) call(b *budget, g gate, r *request) *Error {
 		c.admission.limit.note(err)
 		// A store has its own bound on a call's time, which may be less than the caller's.
 		if !err.Retryable && (!err.Is(ErrTimedOut) || b.isNear()) {
-			return err
+			return c.notices.noteResult(err)
 		}
 		// The first try may have met a connection that had just ended.
 		if isFirst && !l.isUsable() && r.effect == reads && !b.place.isAside() {
@@ -225,6 +277,7 @@ func (c *Client) ask(b *budget, g gate, r *request) (tries int, err *Error) {
 		tries++
 		try := b.within(share)
 		err = l.callService(&try, r)
+		b.cluster = try.cluster
 		asksOutcome := r.method == generated.MethodTxnOutcome
 		if !err.isTransient() || asksOutcome && err.Kind == "rolledBack" {
 			return tries, err

@@ -30,31 +30,29 @@ type dialer struct {
 	description generated.PinionDescribeParams
 }
 
-// open returns a link to the first of a name's addresses at which a store answers.
-func (d *dialer) open(ctx context.Context, address string, lead time.Duration) (*link, *Error) {
+// lookUp returns the sockets of an address, in the resolver's order.
+func (d *dialer) lookUp(ctx context.Context, address string) ([]string, *Error) {
 	host, port, _ := net.SplitHostPort(address)
-	lookup, cancel := context.WithTimeout(ctx, d.failover)
-	endpoints, err := net.DefaultResolver.LookupHost(lookup, host)
-	cancel()
+	ctx, cancel := context.WithTimeout(ctx, d.failover)
+	defer cancel()
+	ips, err := net.DefaultResolver.LookupHost(ctx, host)
 	if err != nil {
 		return nil, newError(ErrUnavailable, "%s: %v", address, err)
 	}
-	open := func(ctx context.Context, ip string) (*link, *Error) {
-		return d.openEndpoint(ctx, address, net.JoinHostPort(ip, port))
+	sockets := make([]string, len(ips))
+	for i, ip := range ips {
+		sockets[i] = net.JoinHostPort(ip, port)
 	}
-	_, l, failures := race(ctx, endpoints, lead, open)
-	if l == nil {
-		return nil, summary(failures, true)
-	}
-	return l, nil
+	return sockets, nil
 }
 
-func (d *dialer) openEndpoint(ctx context.Context, address, endpoint string) (*link, *Error) {
+// open returns a link to the store at an endpoint.
+func (d *dialer) open(ctx context.Context, e endpoint) (*link, *Error) {
 	identity, err := d.credentials.reload()
 	if err != nil {
 		return nil, err
 	}
-	socket, err := d.connect(ctx, address, endpoint, identity)
+	socket, err := d.connect(ctx, e.address, e.socket, identity)
 	if err != nil {
 		return nil, err
 	}
@@ -63,11 +61,11 @@ func (d *dialer) openEndpoint(ctx context.Context, address, endpoint string) (*l
 	if hasTLS {
 		token = identity.token
 	}
-	l := &link{address: address, endpoint: endpoint, failover: d.failover, commits: &commitOrder{}}
+	l := &link{endpoint: e, failover: d.failover}
 	l.conn, l.pinion = rpc.NewConn(socket)
 	if failure := l.greet(ctx, token, d.description); failure != nil {
 		l.conn.Close(failure)
-		return nil, explainGreeting(failure, address, identity, hasTLS)
+		return nil, explainGreeting(failure, e.address, identity, hasTLS)
 	}
 	return l, nil
 }

@@ -66,6 +66,8 @@ type observer struct {
 	observe     func(*Leader) error
 	known       *Leader
 	hasReported bool
+	// The cluster of the first read, or nil.
+	cluster *cluster
 	// The error of the caller's function.
 	stop error
 }
@@ -73,12 +75,13 @@ type observer struct {
 // follow reports changes until a call fails, or the caller's function does.
 func (o *observer) follow() *Error {
 	e, c := o.election, o.election.client
-	b := budgetWithin(o.ctx, c.timeout)
+	b := budgetWithin(o.ctx, c.timeout).in(o.cluster)
 	leader, at, err := e.read(&b, 0)
+	o.cluster = b.cluster
 	if err != nil || !o.report(leader) {
 		return err
 	}
-	b = budgetWithin(o.ctx, c.timeout)
+	b = budgetWithin(o.ctx, c.timeout).in(o.cluster)
 	watcher, err := c.watch(&b, Key(e.name), transactionalKeys, &options{
 		given: afterOption, timestamp: at,
 	})
@@ -102,7 +105,7 @@ func (o *observer) leaderAfter(event Event) (*Leader, *Error) {
 		return &Leader{event.Value, event.Commit}, nil
 	}
 	// A put of a key that is present may be a proclamation.
-	b := budgetWithin(o.ctx, o.election.client.timeout)
+	b := budgetWithin(o.ctx, o.election.client.timeout).in(o.cluster)
 	leader, _, err := o.election.read(&b, event.Commit)
 	return leader, err
 }

@@ -90,6 +90,8 @@ type Error struct {
 	cause error
 	// The pause that a busy store has asked for.
 	retryAfter time.Duration
+	// The store that has left an outcome unknown, if there is one.
+	address string
 }
 
 func (e *Error) Error() string { return "pinion: " + e.message }

@@ -10,16 +10,19 @@ import (
 // A program may be paused between any check and its next step. So let each transaction that depends
 // on the lease write [OpDemandLease].
 type Lease struct {
-	client *Client
-	id     LeaseID
-	ttl    time.Duration
-	done   chan struct{}
+	client  *Client
+	id      LeaseID
+	ttl     time.Duration
+	done    chan struct{}
+	cluster *cluster
 
 	// The mutex of the client's renewals guards the rest.
 
 	// The lease lives for its time to live from this value of bootTime.
 	since      time.Duration
 	isRenewing bool
+	// The user has revoked it by its id, so its end is no loss.
+	isRevoked bool
 	// The lock that the lease holds, or nil; when its key is next read; and whether it is now.
 	claim     *claim
 	readDue   time.Duration
@@ -50,6 +53,7 @@ func (c *Client) hold(b *budget, ttl time.Duration) (*Lease, *Error) {
 		return nil, err
 	}
 	lease := &Lease{client: c, id: id, ttl: ttl, done: make(chan struct{}), since: since}
+	lease.cluster = b.cluster
 	c.renewals.add(lease)
 	return lease, nil
 }
@@ -68,12 +72,15 @@ func (l *Lease) Done() <-chan struct{} {
 // keep-alives stop even if the call fails.
 func (l *Lease) Revoke(ctx context.Context) error {
 	_, err := l.end(ctx, false)
-	return err.public()
+	return l.client.notices.noteResult(err).public()
 }
 
 func (l *Lease) end(ctx context.Context, isRepeated bool) (*LeaseInfo, *Error) {
 	c := l.client
-	c.renewals.lose(l)
+	c.renewals.drop(l)
+	if l.cluster.isLeft.Load() {
+		return nil, leftBehind(l.id)
+	}
 	b := newBudget(ctx, c.timeout)
 	info, err := c.revoke(&b, c.admission.atomicWrites, l.id, isRepeated)
 	if err != nil && ctx.Err() != nil {

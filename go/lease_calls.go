@@ -53,8 +53,9 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (LeaseInfo, erro
 // Revoke ends a lease and deletes its keys. It may be repeated after [ErrUndetermined].
 func (c *Client) Revoke(ctx context.Context, id LeaseID) error {
 	b := newBudget(ctx, c.timeout)
+	c.renewals.expectEnd(id)
 	_, err := c.revoke(&b, c.admission.atomicWrites, id, false)
-	return err.public()
+	return c.notices.noteResult(err).public()
 }
 
 // DescribeLease returns a lease with its keys.
@@ -93,6 +94,9 @@ func (c *Client) grant(b *budget, g gate, ttl time.Duration) (LeaseID, *Error) {
 	params := &generated.TxnLeaseRequest{Which: generated.TxnLeaseRequestIsGrant}
 	params.Grant = uint32((ttl + time.Millisecond - 1).Milliseconds())
 	info, err := c.askLease(b, g, params)
+	if err == nil {
+		c.stores.origins.leases.note(uint64(info.ID), b.cluster)
+	}
 	return info.ID, err
 }
 

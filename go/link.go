@@ -3,6 +3,7 @@ package pinion
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -11,15 +12,8 @@ import (
 	"pinion.invalid/pinion/internal/wire"
 )
 
-const (
-	// A store frees the locks of a connection that has sent nothing for 3 s.
-	heartbeatPeriod = 500 * time.Millisecond
-	// Silence is counted in ticks, so that a pause of this process is not blamed on the store.
-	silentTicksMax         = 4
-	silentTicksBeforeProbe = 2
-	// A call that had less time says nothing about the store when it times out.
-	tellingTimeMin = 150 * time.Millisecond
-)
+// A call that had less time says nothing about the store when it times out.
+const tellingTimeMin = 150 * time.Millisecond
 
 // A service is a capability that each connection asks for.
 type service uint8
@@ -58,22 +52,33 @@ type request struct {
 // A link is a connection to a store, with its capabilities and its health.
 type link struct {
 	conn *rpc.Conn
-	// The address as the user has given it, and as it was resolved.
-	address, endpoint string
-	failover          time.Duration
-	pinion            rpc.Target
-	services          [len(serviceMethods)]rpc.Target
+	endpoint
+	// These are 0 if the store does not tell them.
+	storeID, clusterID uint64
+	failover           time.Duration
+	pinion             rpc.Target
+	services           [len(serviceMethods)]rpc.Target
 	// Why the store has not granted a service.
 	refusals [len(serviceMethods)]*Error
 	// What the open transactions of the connection may hold together.
 	heldBytesMax int
-	commits      *commitOrder
+
+	// These are set when the client begins to use the link.
+	cluster  *cluster
+	origins  *origins
+	openedAt time.Duration
+
 	// New calls go to another store. The connection ends when the others are done.
 	isRetired atomic.Bool
+	// The error that has retired the link, or nil.
+	fault       atomic.Pointer[Error]
+	isEvacuated atomic.Bool
+	// A call was made since the last background work, and a call has ever been served.
+	isUsed, hasServed atomic.Bool
 }
 
 // greet asks for the store's limits, logs in if there is a token, describes the client, and asks
-// for the services.
+// for the services and the store's cluster.
 func (l *link) greet(
 	ctx context.Context, token string, description generated.PinionDescribeParams,
 ) *rpc.Failure {
@@ -102,7 +107,8 @@ func (l *link) greet(
 		}
 		failure = nil
 	}
-	failures := make(chan *rpc.Failure, len(serviceMethods))
+	failures := make(chan *rpc.Failure, len(serviceMethods)+1)
+	go func() { failures <- l.identify(ctx) }()
 	for i := range serviceMethods {
 		go func(i int) {
 			failure := call(rpc.Call{Method: serviceMethods[i], Import: &l.services[i]})
@@ -112,7 +118,7 @@ func (l *link) greet(
 			failures <- failure
 		}(i)
 	}
-	for range serviceMethods {
+	for i := 0; i < cap(failures); i++ {
 		if each := <-failures; each != nil {
 			failure = each
 		}
@@ -123,6 +129,40 @@ func (l *link) greet(
 		l.heldBytesMax = int(limits.MessageBytesMax)
 	}
 	return failure
+}
+
+// identify asks which store and cluster the link leads to.
+func (l *link) identify(ctx context.Context) *rpc.Failure {
+	var info generated.AdminStoreInfo
+	failure := l.askAdmin(ctx, generated.MethodAdminInfo, &info)
+	if isDeclined(failure) {
+		return nil
+	}
+	l.storeID = info.StoreId
+	l.clusterID = info.ClusterId
+	return failure
+}
+
+// askAdmin makes a call without parameters, in one round trip. Its failure retires no link.
+func (l *link) askAdmin(ctx context.Context, method wire.Method, results wire.Value) *rpc.Failure {
+	deadline := rpc.Now() + l.failover
+	call := rpc.Call{Target: l.pinion, Method: generated.MethodPinionAdmin, Deadline: deadline}
+	admin, failure := l.conn.Open(ctx, &call)
+	if failure != nil {
+		return failure
+	}
+	defer l.conn.Release(admin)
+	call = rpc.Call{Target: admin, Method: method, Results: results, Deadline: deadline}
+	return l.conn.Do(ctx, &call)
+}
+
+// isDeclined reports whether a store is too old for a call, or denies it to this user.
+func isDeclined(failure *rpc.Failure) bool {
+	var exception *rpc.Exception
+	if failure == nil || !errors.As(failure, &exception) || exception.IsAbort {
+		return false
+	}
+	return exception.Type == rpc.Unimplemented || strings.HasPrefix(exception.Reason, deniedWords)
 }
 
 // isMissingService reports whether a store is too old for a service. It may have the others.
@@ -137,6 +177,33 @@ func (l *link) isUsable() bool {
 		return false
 	default:
 		return !l.isRetired.Load()
+	}
+}
+
+// fail retires the link because of an error.
+func (l *link) fail(err *Error) {
+	// The caller may still change its error, so the link keeps a copy.
+	l.fault.CompareAndSwap(nil, err.because(err.cause))
+	l.isRetired.Store(true)
+}
+
+func (l *link) close() { l.conn.Close(errClientClosed) }
+
+// admit refuses a call that would carry something from another cluster into the link's.
+func (l *link) admit(b *budget, params any) *Error {
+	if err := l.origins.check(params, l.cluster); err != nil {
+		return err
+	}
+	if b.cluster != nil && b.cluster != l.cluster {
+		return errClusterLeft
+	}
+	return nil
+}
+
+// raise sets a flag. It mostly only reads, so that callers do not contend for the cache line.
+func raise(flag *atomic.Bool) {
+	if !flag.Load() {
+		flag.Store(true)
 	}
 }
 
@@ -157,37 +224,63 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 	if err := b.check(began); err != nil {
 		return err
 	}
+	if err := l.admit(b, r.params); err != nil {
+		return err
+	}
+	raise(&l.isUsed)
 	if r.timeoutMs != nil {
 		*r.timeoutMs = b.timeoutMs(began)
 	}
 	if r.effect == commits {
-		l.commits.follow(r.params)
+		l.cluster.commits.follow(r.params)
 	}
 	var err *Error
 	failure := l.conn.Do(b.ctx, &rpc.Call{
 		Target: target, Method: r.method, Params: r.params, Results: r.results,
 		Deadline: b.deadline,
 		// A lease must not expire, nor a waiter lose its place, behind large writes.
-		IsUrgent: r.method == generated.MethodTxnLease,
+		IsUrgent:     r.method == generated.MethodTxnLease,
+		Wait:         askedWait(r.params),
+		IsRecallable: r.effect == reads || b.asksOutcome,
 	})
 	if failure != nil {
-		if isDisconnect(failure) {
-			l.isRetired.Store(true)
-		}
 		err = fromFailure(failure, l.address, r.effect)
+		if isDisconnect(failure) {
+			l.fail(err)
+		}
 	} else {
 		err = fromRefusal(firstRefusal(r.results), r.effect)
 	}
 	if err != nil {
 		l.judge(err, b, began)
 	}
+	if failure == nil && !l.isRetired.Load() {
+		raise(&l.hasServed)
+	}
 	if failure == nil && r.results.Refusal() == nil {
+		b.cluster = l.cluster
 		if commit, ok := r.results.(*generated.TxnCommitAnswer); ok {
-			l.commits.note(commit.CommittedTs)
+			l.cluster.commits.note(commit.CommittedTs)
 		}
 		return nil
 	}
+	if err.Is(ErrUndetermined) {
+		err.address = l.address
+	}
 	return err
+}
+
+// askedWait returns how long a request asks the store to hold its answer.
+func askedWait(params any) time.Duration {
+	switch params := params.(type) {
+	case *generated.WatchNextRequest:
+		return milliseconds(params.WaitMs)
+	case *generated.TxnLeaseRequest:
+		if params.Line != nil {
+			return milliseconds(params.Line.WaitMs)
+		}
+	}
+	return 0
 }
 
 // firstRefusal returns a call's error, or else one among the results of a batch.
@@ -220,67 +313,6 @@ func (l *link) judge(err *Error, b *budget, began time.Duration) {
 		retires = took > l.failover || b.isNear() && (b.pause > 0 || took >= tellingTimeMin)
 	}
 	if retires {
-		l.isRetired.Store(true)
-	}
-}
-
-// supervise sends heartbeats, and closes the connection when it is silent, or retired and unused.
-// The probe reports whether the store answers on a second connection.
-func (l *link) supervise(probe func() bool) {
-	heartbeats := time.NewTicker(heartbeatPeriod)
-	defer heartbeats.Stop()
-	ticks := time.NewTicker(clamp(l.failover/silentTicksMax, time.Millisecond, durationMax))
-	defer ticks.Stop()
-	var silence silence
-	for {
-		select {
-		case <-l.conn.Done():
-			return
-		case <-heartbeats.C:
-			if l.conn.Activity().Open > 0 {
-				l.ping()
-			}
-		case <-ticks.C:
-			if l.isRetired.Load() {
-				l.conn.CloseIfUnused()
-			}
-			silence.tick(l, probe)
-		}
-	}
-}
-
-// ping asks something that a store answers even while other calls wait for a lock or a leader.
-func (l *link) ping() { l.conn.Ping(l.pinion, generated.MethodPinionLimits) }
-
-// A silence counts the ticks in which a link has had calls in flight and has read nothing.
-type silence struct {
-	ticks  int
-	reads  uint64
-	probed chan bool
-}
-
-func (s *silence) tick(l *link, probe func() bool) {
-	activity := l.conn.Activity()
-	if activity.Reads != s.reads {
-		*s = silence{reads: activity.Reads}
-	}
-	switch {
-	case activity.Unanswered == 0:
-		s.ticks = 0
-	case s.ticks < silentTicksMax:
-		s.ticks++
-		l.ping()
-		// A store does not read the ping if the connection has too much in flight.
-		if s.ticks == silentTicksBeforeProbe {
-			probed := make(chan bool, 1)
-			s.probed = probed
-			go func() { probed <- probe() }()
-		}
-	case len(s.probed) > 0 && <-s.probed:
-		// The calls in flight may still be answered, but new ones would not be read.
-		l.isRetired.Store(true)
-		s.ticks = 0
-	default:
-		l.conn.Close(newError(ErrUnavailable, "%s: no answer for %v", l.address, l.failover))
+		l.fail(err)
 	}
 }

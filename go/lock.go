@@ -50,7 +50,7 @@ func (c *Client) lock(
 	}
 	lease, fence, err := newWaiter(ctx, c, name, value, o).acquire()
 	if err != nil {
-		return nil, err
+		return nil, c.notices.noteResult(err)
 	}
 	lock := &Lock{lease: lease, fence: fence, claim: &claim{name: name, lease: lease.id}}
 	lock.claim.advance(uint64(fence))
@@ -72,7 +72,7 @@ func (l *Lock) Done() <-chan struct{} { return l.lease.Done() }
 // that the lock is lost. After other errors the call may be repeated.
 func (l *Lock) Proclaim(ctx context.Context, value []byte) error {
 	c := l.lease.client
-	b := newBudget(ctx, c.timeout)
+	b := newBudget(ctx, c.timeout).in(l.lease.cluster)
 	put := func(tx *Txn) error {
 		unchanged := IfUnchangedSince(Timestamp(l.claim.version.Load()))
 		tx.Put(l.claim.name, value, unchanged, WithLease(l.lease.id))
@@ -84,10 +84,10 @@ func (l *Lock) Proclaim(ctx context.Context, value []byte) error {
 		case err == nil:
 			l.claim.advance(uint64(committed))
 			return nil
-		case err.Is(ErrLeaseEnded):
-			c.renewals.lose(l.lease)
+		case err.Is(ErrLeaseEnded), err == errClusterLeft:
+			c.renewals.lose(l.lease, "it has ended")
 		case !err.Is(ErrConditionFailed):
-			return err
+			return c.notices.noteResult(err)
 		default:
 			if err := c.renewals.check(l.lease, &b); err != nil {
 				return err
@@ -110,7 +110,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	case err.isAny(ErrLeaseEnded):
 		wasHeld = false
 	case err != nil:
-		return err
+		return l.lease.client.notices.noteResult(err)
 	case info != nil:
 		// An answer with no time left lists the keys that the lease had at its end.
 		wasHeld = info.Left > 0 || contains(info.Keys, l.claim.name)
@@ -131,7 +131,7 @@ func (l *Lock) lost() *Error {
 
 // transactInternally runs a function that returns only errors of this package.
 func (c *Client) transactInternally(b budget, function func(*Txn) error) (Timestamp, *Error) {
-	committed, err := c.transact(b, function, nil)
+	committed, _, err := c.transact(b, function, nil)
 	if err != nil {
 		return 0, err.(*Error)
 	}

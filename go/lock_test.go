@@ -75,13 +75,18 @@ func TestAKeepAliveCountsEvenIfItsAnswerIsSlow(t *testing.T) {
 	client.renewals.mu.Lock()
 	lease.since -= lease.ttl / 2
 	client.renewals.mu.Unlock()
-	f.eventually(first.isRetired.Load)
+	f.eventually(func() bool {
+		client.stores.mu.Lock()
+		defer client.stores.mu.Unlock()
+		return client.stores.spare.usedAt != 0
+	})
 	slow.answers.Unlock()
 	f.eventually(func() bool {
 		client.renewals.mu.Lock()
 		defer client.renewals.mu.Unlock()
 		return lease.since > granted
 	})
+	f.equal(first.isUsable(), true)
 }
 
 func TestAWaiterGetsNoLockThatIsAlreadyLost(t *testing.T) {

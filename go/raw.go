@@ -136,13 +136,16 @@ func (c *Client) TTL(ctx context.Context, key string) (left time.Duration, found
 // Scan iterates over the raw keys of a range. Each page has its own snapshot. It takes [WithLimit],
 // [WithReverse] and [WithKeysOnly].
 func (c *Client) Scan(ctx context.Context, keys Range, opts ...Option) *Iterator {
+	var origin *cluster
 	return newIterator(keys, opts, func(q pageQuery) ([]scanned, string, error) {
 		params := &generated.RawScanRequest{
 			Start: q.Start, End: q.End, Limit: q.limit, Reverse: q.reverse, KeysOnly: q.keysOnly,
 			Family: c.family,
 		}
 		var results generated.RawScanAnswer
-		err := c.raw(ctx, generated.MethodRawScan, reads, params, &params.TimeoutMs, &results)
+		method := generated.MethodRawScan
+		r := request{rawService, reads, method, params, &results, &params.TimeoutMs}
+		err := c.doPage(ctx, c.admission.plain, &r, &origin).public()
 		pairs := make([]scanned, len(results.Page.Pairs))
 		for i, pair := range results.Page.Pairs {
 			pairs[i].KeyValue = KeyValue(pair)

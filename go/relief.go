@@ -29,22 +29,16 @@ func (s *stores) relieve(limit *recentLimit, isStalled func() bool) bool {
 	if !sleep(s.ctx, stallTick) || !isStalled() {
 		return false
 	}
-	l, err := s.dialer.openEndpoint(s.ctx, old.address, old.endpoint)
-	if err != nil {
-		return false
-	}
+	s.mu.Lock()
+	r := s.newRace(lane{{endpoint: old.endpoint}})
+	s.mu.Unlock()
+	l, _ := r.run(s.ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ctx.Err() != nil || s.current.Load() != old || !old.isUsable() {
-		l.conn.Close(errClientClosed)
+	if l == nil || !s.mayReplace(old, l) {
 		return false
 	}
-	l.commits = old.commits
-	l.commits.isShared.Store(true)
-	s.links[l] = struct{}{}
-	s.current.Store(l)
-	old.isRetired.Store(true)
-	go s.supervise(l)
+	s.use(l)
 	return true
 }
 
@@ -72,8 +66,8 @@ func (s *stores) hasRead(l *link, limit *recentLimit) bool {
 	return failure == nil || isMissingService(failure)
 }
 
-// A commitOrder orders the commits of links that have relieved each other. A store orders only
-// those of one connection.
+// A commitOrder orders the commits of a client's links to one cluster. A store orders only those of
+// one connection.
 type commitOrder struct {
 	latest   atomic.Uint64
 	isShared atomic.Bool
@@ -99,6 +93,8 @@ func (o *commitOrder) follow(params any) {
 	case *generated.TransactionCommitParams:
 		params.ObservedTs = o.observed()
 	case *generated.TxnAtomicWriteRequest:
+		params.Header.ObservedTs = o.observed()
+	case *generated.TxnDeleteRangeRequest:
 		params.Header.ObservedTs = o.observed()
 	}
 }

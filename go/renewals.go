@@ -62,10 +62,29 @@ func (r *renewals) addClaim(lease *Lease, claim *claim) {
 	lease.claim, lease.readDue = claim, bootTime()+claimReadPeriod
 }
 
-func (r *renewals) lose(lease *Lease) {
+// drop ends the keep-alives of a lease that its holder gives up.
+func (r *renewals) drop(lease *Lease) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.remove(lease)
+}
+
+func (r *renewals) lose(lease *Lease, why string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.removeLost(lease, why)
+}
+
+// expectEnd prevents the notice for a held lease that the user revokes by its id.
+func (r *renewals) expectEnd(id LeaseID) {
+	if r.client.notices.callback == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for lease := range r.held {
+		lease.isRevoked = lease.isRevoked || lease.id == id
+	}
 }
 
 func (r *renewals) loseAll() {
@@ -84,10 +103,28 @@ func (r *renewals) remove(lease *Lease) {
 	}
 }
 
+// removeLost needs the mutex.
+func (r *renewals) removeLost(lease *Lease, why string) {
+	if _, isHeld := r.held[lease]; !isHeld {
+		return
+	}
+	// The ledger may have forgotten a lease that was held for long.
+	r.client.stores.origins.leases.note(uint64(lease.id), lease.cluster)
+	if !lease.isRevoked {
+		r.client.notices.send(NoticeLeaseLost, "", "lease %d is lost: %s", lease.id, why)
+	}
+	r.remove(lease)
+}
+
 // isLost needs the mutex. Once it has returned true, a late keep-alive changes nothing.
 func (r *renewals) isLost(lease *Lease, now time.Duration) bool {
-	if now >= lease.since+lease.ttl || r.client.ctx.Err() != nil {
+	switch {
+	case r.client.ctx.Err() != nil:
 		r.remove(lease)
+	case lease.cluster.isLeft.Load():
+		r.removeLost(lease, "the client has followed another cluster")
+	case now >= lease.since+lease.ttl:
+		r.removeLost(lease, "no keep-alive was answered in time")
 	}
 	_, isHeld := r.held[lease]
 	return !isHeld
@@ -144,22 +181,48 @@ func (r *renewals) startRenewals(leases []*Lease, now time.Duration) {
 	}
 }
 
-// renew sends one keep-alive. If that fails, the leases are still due at the next tick.
+// renew sends a keep-alive, and again on the spare link if the answer is slow. Either answer
+// counts, even after this has returned. Until one has, the leases are still due at the next tick.
 func (r *renewals) renew(leases []*Lease, patience, timeout time.Duration) {
-	var once sync.Once
-	allowNext := func() { once.Do(func() { r.endRenewal(leases) }) }
-	defer allowNext()
-	b := budgetWithin(r.client.ctx, timeout)
-	l, err := r.client.stores.link(&b)
-	if err != nil {
-		return
-	}
-	// The store may be cut off, or only slow. So the next store is asked, and either answer counts.
-	impatience := time.AfterFunc(patience, func() {
-		l.isRetired.Store(true)
-		allowNext()
-	})
+	defer r.endRenewal(leases)
+	stores := r.client.stores
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		r.keepAlive(leases, timeout, stores.link)
+	}()
+	impatience := time.NewTimer(patience)
 	defer impatience.Stop()
+	select {
+	case <-ended:
+		return
+	case <-impatience.C:
+	}
+	renewed := make(chan struct{})
+	go func() {
+		spare := func(b *budget) (*link, *Error) { return stores.spareLink(b, patience) }
+		if r.keepAlive(leases, timeout, spare) {
+			close(renewed)
+		}
+	}()
+	impatience.Reset(patience)
+	select {
+	case <-ended:
+	case <-renewed:
+	case <-impatience.C:
+		stores.retireSpare()
+	}
+}
+
+// keepAlive makes one call, and reports whether it was answered.
+func (r *renewals) keepAlive(
+	leases []*Lease, timeout time.Duration, choose func(*budget) (*link, *Error),
+) bool {
+	b := budgetWithin(r.client.ctx, timeout).in(leases[0].cluster)
+	l, err := choose(&b)
+	if err != nil {
+		return false
+	}
 	ids := make([]uint64, len(leases))
 	for i, lease := range leases {
 		ids[i] = uint64(lease.id)
@@ -167,9 +230,11 @@ func (r *renewals) renew(leases []*Lease, patience, timeout time.Duration) {
 	var results generated.TxnLeaseAnswer
 	sent := bootTime()
 	err = l.callService(&b, leaseRequest(keepAliveRequest(ids...), &results))
-	if err == nil && len(results.Leases) == len(leases) {
-		r.noteStates(leases, results.Leases, sent)
+	if err != nil || len(results.Leases) != len(leases) {
+		return false
 	}
+	r.noteStates(leases, results.Leases, sent)
+	return true
 }
 
 func (r *renewals) noteStates(leases []*Lease, states []generated.TxnLease, sent time.Duration) {
@@ -178,7 +243,7 @@ func (r *renewals) noteStates(leases []*Lease, states []generated.TxnLease, sent
 	now := bootTime()
 	for i, lease := range leases {
 		if states[i].Which != generated.TxnLeaseIsAlive {
-			r.remove(lease)
+			r.removeLost(lease, "it has ended")
 		} else if !r.isLost(lease, now) && sent > lease.since {
 			lease.since = sent
 		}
@@ -209,7 +274,7 @@ func (r *renewals) readClaims(leases []*Lease) {
 	for i, lease := range leases {
 		names[i] = lease.claim.name
 	}
-	b := budgetWithin(r.client.ctx, claimReadTimeMax)
+	b := budgetWithin(r.client.ctx, claimReadTimeMax).in(leases[0].cluster)
 	versions, _ := readClaimed(r.client, &b, names, 0)
 	var checks sync.WaitGroup
 	for i := range versions {
@@ -240,10 +305,11 @@ func (r *renewals) check(lease *Lease, b *budget) *Error {
 		return err
 	}
 	revocation := budgetWithin(r.client.ctx, revocationWaitMax)
-	if _, err := r.client.revoke(&revocation, nil, lease.id, false); err != nil {
+	_, err = r.client.revoke(&revocation, nil, lease.id, false)
+	r.lose(lease, "the key of its lock was deleted or overwritten")
+	if err != nil {
 		r.abandon(lease)
 	}
-	r.lose(lease)
 	return nil
 }
 
@@ -252,6 +318,9 @@ func (r *renewals) abandon(lease *Lease) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.remove(lease)
+	if lease.cluster.isLeft.Load() {
+		return
+	}
 	r.abandoned = append(r.abandoned, lease)
 	if r.revokers < choresMax {
 		r.revokers++
@@ -267,7 +336,7 @@ func (r *renewals) revokeAbandoned() {
 		r.abandoned = r.abandoned[1:]
 		r.mu.Unlock()
 		// If this fails, the lease expires.
-		b := budgetWithin(r.client.ctx, lease.ttl)
+		b := budgetWithin(r.client.ctx, lease.ttl).in(lease.cluster)
 		r.client.revoke(&b, nil, lease.id, false)
 		r.mu.Lock()
 	}

@@ -39,6 +39,8 @@ type session struct {
 	// The room for the writes of the present attempt.
 	holding      holding
 	mayHoldLocks bool
+	// The client asks for the outcome of a lost commit.
+	asksOutcome bool
 }
 
 func (c *Client) newSession(b budget, call string, opts []Option) (*session, *Error) {
@@ -65,8 +67,20 @@ func (s *session) open() *Error {
 	if err := s.client.admission.rejoin(&s.budget); err != nil {
 		return err
 	}
-	l, err := s.client.stores.link(&s.budget)
-	if err != nil {
+	for {
+		l, err := s.client.stores.link(&s.budget)
+		if err != nil {
+			return err
+		}
+		// The client may have left the link just now. Nothing was sent then.
+		if err = s.beginOn(l); !err.isAny(ErrUnavailable) || l.isUsable() {
+			return err
+		}
+	}
+}
+
+func (s *session) beginOn(l *link) *Error {
+	if err := l.admit(&s.budget, nil); err != nil {
 		return err
 	}
 	if err := l.refusals[txnService]; err != nil {
@@ -90,6 +104,9 @@ func (s *session) call(
 	r := request{effect: effect, method: method, params: params, results: results}
 	err := s.link.call(&s.budget, s.target, &r)
 	if err != nil && effect == reads && err.Kind == "" && err.cause != nil {
+		s.hasAbandonedCall = true
+	}
+	if err != nil && effect == reads && s.link.isEvacuated.Load() {
 		s.hasAbandonedCall = true
 	}
 	if s.begin.Pessimistic || method == generated.MethodTransactionLock ||
@@ -288,15 +305,23 @@ func (a *attemptState) commit() (Timestamp, *Error) {
 	}
 	var results generated.TxnCommitAnswer
 	params := &generated.TransactionCommitParams{}
+	s.budget.asksOutcome = s.asksOutcome && a.name.isKnown()
 	err := a.call(generated.MethodTransactionCommit, effect, params, &results)
 	places.noteCommit(left - s.budget.left())
 	if err == nil {
 		return Timestamp(results.CommittedTs), nil
 	}
 	if err.Is(ErrUndetermined) && a.name.isKnown() {
-		err.Txn = a.name
+		err.Txn = a.publishName()
 	}
 	return 0, err
+}
+
+// publishName returns the attempt's name for the user, who may ask for its outcome at any time.
+func (a *attemptState) publishName() TxnName {
+	s := a.session
+	s.client.stores.origins.transactions.note(uint64(a.name.Start), s.budget.cluster)
+	return a.name
 }
 
 func (a *attemptState) call(
@@ -333,10 +358,14 @@ func (a *attemptState) write() *Error {
 		count++
 	}
 	s := a.session
+	params := &generated.TransactionWriteParams{Mutations: a.unsent[:count]}
+	if err := s.link.admit(&s.budget, params); err != nil {
+		return err
+	}
 	failure := s.link.conn.Send(s.budget.ctx, &rpc.Call{
 		Target:   s.target,
 		Method:   generated.MethodTransactionWrite,
-		Params:   &generated.TransactionWriteParams{Mutations: a.unsent[:count]},
+		Params:   params,
 		Deadline: s.budget.deadline,
 	}, a.noteDenial)
 	if failure != nil {

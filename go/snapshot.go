@@ -26,13 +26,16 @@ type Snapshot struct {
 	options *options
 	err     *Error
 	at      atomic.Uint64
+	// The cluster of the timestamp. It is set before the timestamp.
+	cluster atomic.Pointer[cluster]
 }
 
 // Snapshot returns a snapshot. It takes [AtTimestamp], [WithAgeMax] and [WithReplicas].
 func (c *Client) Snapshot(opts ...Option) *Snapshot {
 	s := &Snapshot{client: c}
 	s.options, s.err = parseOptions("Snapshot", atOption|ageOption|replicasOption, opts)
-	if s.err == nil {
+	if s.err == nil && s.options.has(atOption) {
+		s.cluster.Store(c.stores.cluster.Load())
 		s.at.Store(uint64(s.options.timestamp))
 	}
 	return s
@@ -54,7 +57,7 @@ func (s *Snapshot) BatchGet(ctx context.Context, keys ...string) ([][]byte, erro
 
 func (s *Snapshot) getter(b *budget) partGetter {
 	return func(part []string) (found []generated.TxnFound, err *Error) {
-		err = s.read(func(at uint64, ageMaxMs uint32) (uint64, *Error) {
+		err = s.read(b, func(at uint64, ageMaxMs uint32) (uint64, *Error) {
 			params := &generated.TxnGetRequest{Keys: part, ReadTs: at, AgeMaxMs: ageMaxMs}
 			params.FromReplica = s.options.has(replicasOption)
 			results, err := s.client.readVersions(b, s.client.admission.plain, params)
@@ -69,12 +72,13 @@ func (s *Snapshot) getter(b *budget) partGetter {
 func (s *Snapshot) Scan(ctx context.Context, keys Range, opts ...Option) *Iterator {
 	return newIterator(keys, opts, func(q pageQuery) ([]scanned, string, error) {
 		var results generated.TxnScanAnswer
-		err := s.read(func(at uint64, ageMaxMs uint32) (uint64, *Error) {
+		b := newBudget(ctx, s.client.timeout)
+		err := s.read(&b, func(at uint64, ageMaxMs uint32) (uint64, *Error) {
 			params := q.txnRequest()
 			params.ReadTs, params.AgeMaxMs = at, ageMaxMs
 			params.FromReplica = s.options.has(replicasOption)
 			r := txnRequest(generated.MethodTxnScan, reads, params, &params.Header, &results)
-			err := s.client.do(ctx, s.client.admission.plain, r)
+			err := s.client.call(&b, s.client.admission.plain, r)
 			return results.ReadTs, err
 		})
 		return pairsOf(&results), results.Page.ResumeKey, err.public()
@@ -82,18 +86,33 @@ func (s *Snapshot) Scan(ctx context.Context, keys Range, opts ...Option) *Iterat
 }
 
 // read makes a call, and repeats it if a concurrent first read has taken another timestamp.
-func (s *Snapshot) read(call func(at uint64, ageMaxMs uint32) (uint64, *Error)) *Error {
+func (s *Snapshot) read(b *budget, call func(at uint64, ageMaxMs uint32) (uint64, *Error)) *Error {
 	if s.err != nil {
 		return s.err
 	}
 	if s.at.Load() == 0 {
 		at, err := call(0, uint32(clamp(s.options.age.Milliseconds(), 0, math.MaxUint32)))
+		if err == nil {
+			err = s.stayIn(b.cluster)
+		}
 		if err != nil || s.at.CompareAndSwap(0, at) {
 			return err
 		}
 	}
-	_, err := call(s.at.Load(), 0)
-	return err
+	b.cluster = s.cluster.Load()
+	if _, err := call(s.at.Load(), 0); err != nil {
+		return err
+	}
+	return s.stayIn(b.cluster)
+}
+
+// stayIn fails unless all reads of the snapshot have gone to this cluster.
+func (s *Snapshot) stayIn(served *cluster) *Error {
+	s.cluster.CompareAndSwap(nil, served)
+	if s.cluster.Load() != served {
+		return errClusterLeft
+	}
+	return nil
 }
 
 // AtomicWrite changes transactional keys of any regions in one round trip, if all conditions hold.
@@ -125,11 +144,12 @@ func (c *Client) TxnDeleteRange(ctx context.Context, keys Range) (deleted uint64
 	if err := keys.check(); err != nil {
 		return 0, err
 	}
+	var origin *cluster
 	for !keys.isEmpty() {
 		params := &generated.TxnDeleteRangeRequest{Start: keys.Start, End: keys.End}
 		var results generated.TxnDeleteRangeAnswer
 		r := txnRequest(generated.MethodTxnDeleteRange, commits, params, &params.Header, &results)
-		if err := c.do(ctx, c.admission.atomicWrites, r); err != nil {
+		if err := c.doPage(ctx, c.admission.atomicWrites, r, &origin); err != nil {
 			return deleted, inPart(err, deleted)
 		}
 		deleted += results.Page.Deleted

@@ -2,55 +2,49 @@ package pinion
 
 import (
 	"context"
-	"net"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pinion.invalid/pinion/internal/rpc"
 )
 
-// An address is tried alone for this share of the failover time: 0.25 s by default.
-const headStartShare = 12
+// While every store refuses the client's calls, it opens a connection about this often.
+const restMax = time.Second
 
-// stores uses one store until it fails, and then the next one of the list.
+// stores uses one store until it fails, or until a preferred one serves.
 type stores struct {
-	dialer dialer
-	alarms *alarms
+	dialer  dialer
+	alarms  *alarms
+	limit   *recentLimit
+	notices *notices
 	// Ends when the client is closed.
-	ctx     context.Context
+	ctx context.Context
+	// The link for new calls. It stays here after it has failed, until there is another one.
 	current atomic.Pointer[link]
+	// The cluster of the current link.
+	cluster atomic.Pointer[cluster]
+	origins origins
 
-	mu sync.Mutex
-	// The next one to try is first.
-	addresses []string
-	attempt   *attempt
-	pause     time.Duration
+	mu         sync.Mutex
+	order      order
+	membership membership
+	upkeep     upkeep
+	spare      spare
+	attempt    *attempt
+	// The pause after a failed attempt.
+	pause time.Duration
+	// A link that has served no call is replaced only so long after it was opened.
+	rest time.Duration
 	// Why the latest attempt has failed, or nil.
 	failure *Error
 	links   map[*link]struct{}
 }
 
-// An attempt tries each address once. Concurrent callers share it.
+// An attempt tries each endpoint once. Concurrent callers share it.
 type attempt struct {
 	done chan struct{}
 	err  *Error
-}
-
-func parseAddresses(given []string) ([]string, *Error) {
-	if len(given) == 0 {
-		return nil, invalid("a client needs the address of at least one store")
-	}
-	addresses := strings.Split(strings.Join(given, ","), ",")
-	for i := range addresses {
-		addresses[i] = strings.TrimSpace(addresses[i])
-		host, port, _ := net.SplitHostPort(addresses[i])
-		number, err := strconv.ParseUint(port, 10, 16)
-		if err != nil || number == 0 || host == "" || strings.Contains(host, "/") {
-			return nil, invalid("%q is not an address of the form HOST:PORT", addresses[i])
-		}
-	}
-	return addresses, nil
 }
 
 // link returns a usable connection.
@@ -84,11 +78,16 @@ func (s *stores) unreachable(b *budget) *Error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure == nil {
-		return ended(context.DeadlineExceeded, "before a store was reached")
+	if s.failure != nil {
+		err := newError(ErrUnavailable, "cannot reach a store: %s", s.failure.message)
+		return err.because(context.DeadlineExceeded)
 	}
-	err := newError(ErrUnavailable, "cannot reach a store: %s", s.failure.message)
-	return err.because(context.DeadlineExceeded)
+	if l := s.current.Load(); l != nil {
+		if fault := l.fault.Load(); fault.isAny(ErrUnavailable) && fault.Kind == "notLeader" {
+			return fault.because(context.DeadlineExceeded)
+		}
+	}
+	return ended(context.DeadlineExceeded, "before a store was reached")
 }
 
 // join returns the attempt that is under way, or begins one.
@@ -99,27 +98,52 @@ func (s *stores) join(left time.Duration) *attempt {
 		return s.attempt
 	}
 	a := &attempt{done: make(chan struct{})}
-	if l := s.current.Load(); l != nil && l.isUsable() {
+	old := s.current.Load()
+	if old != nil && old.isUsable() {
 		close(a.done)
 		return a
 	}
 	s.attempt = a
-	// Even the last address gets more than half of the caller's time.
-	turn := left / time.Duration(2*len(s.addresses)+1)
-	go s.connect(a, s.addresses, s.pause, clamp(turn, 0, s.dialer.failover/headStartShare))
+	pause := s.pause
+	if old != nil && !old.hasServed.Load() {
+		pause = longer(pause, old.openedAt+s.rest-rpc.Now())
+	}
+	r := s.raceAfter(old, left)
+	r.onFailure = s.noteFirstFailure
+	go s.connect(a, r, pause)
 	return a
 }
 
-func (s *stores) connect(a *attempt, addresses []string, pause, headStart time.Duration) {
-	sleep(s.ctx, jitter(pause))
-	open := func(ctx context.Context, address string) (*link, *Error) {
-		l, err := s.dialer.open(ctx, address, headStart)
-		if err != nil && ctx.Err() == nil {
-			s.noteFirstFailure(err)
-		}
-		return l, err
+// newRace needs the mutex.
+func (s *stores) newRace(lanes ...lane) *race {
+	return &race{
+		dialer: &s.dialer, order: s.order, lanes: lanes, wanted: s.membership.wanted,
+		headStart: s.dialer.failover / headStartShare,
 	}
-	won, l, failures := race(s.ctx, addresses, headStart, open)
+}
+
+// raceAfter returns a race that tries a link's endpoint last. The link may be nil. It needs the
+// mutex.
+func (s *stores) raceAfter(l *link, left time.Duration) *race {
+	if l == nil {
+		l = &link{}
+	}
+	r := s.newRace(s.order.after(l.endpoint, l.storeID)...)
+	r.failed = l.socket
+	// Even the last address gets more than half of the caller's time.
+	r.headStart = clamp(left/time.Duration(2*len(s.order.given)+1), 0, r.headStart)
+	return r
+}
+
+func (s *stores) connect(a *attempt, r *race, pause time.Duration) {
+	began := rpc.Now()
+	sleep(s.ctx, jitter(pause))
+	l, failures := r.run(s.ctx)
+	if l == nil {
+		if other := s.raceToFollow(failures, rpc.Now()-began); other != nil {
+			l, failures = other.run(s.ctx)
+		}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer close(a.done)
@@ -128,37 +152,77 @@ func (s *stores) connect(a *attempt, addresses []string, pause, headStart time.D
 	case s.ctx.Err() != nil:
 		a.err = errClientClosed
 		if l != nil {
-			l.conn.Close(errClientClosed)
+			l.close()
 		}
 	case l == nil:
-		a.err = summary(failures, false)
+		a.err = s.membership.explain(failures)
 		s.failure, s.pause = a.err, clamp(2*s.pause, pauseMin, pauseMax)
 	default:
-		s.addresses = append(append([]string{}, addresses[won+1:]...), addresses[:won+1]...)
 		s.failure, s.pause = nil, 0
-		s.links[l] = struct{}{}
-		s.current.Store(l)
-		go s.supervise(l)
+		s.failOver(l)
 	}
 }
 
 // noteFirstFailure gives a reason to the callers whose time ends before the first attempt does.
-func (s *stores) noteFirstFailure(err *Error) {
+func (s *stores) noteFirstFailure(first failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure == nil && s.attempt != nil {
-		s.failure = err
+	if s.failure == nil && !first.isLearned {
+		s.failure = first.err
 	}
 }
 
-func (s *stores) supervise(l *link) {
-	l.supervise(func() bool {
-		second, _ := s.dialer.openEndpoint(s.ctx, l.address, l.endpoint)
-		if second != nil {
-			second.conn.Close(errClientClosed)
-		}
-		return second != nil
-	})
+// failOver makes a link the current one, in place of none or of one that has failed. It needs the
+// mutex.
+func (s *stores) failOver(l *link) {
+	old := s.current.Load()
+	if old == nil || old.hasServed.Load() {
+		s.rest = 0
+	} else {
+		s.rest = clamp(2*s.rest, pauseMin, restMax)
+	}
+	s.upkeep.noteFailover(old)
+	if s.membership.wanted.check(l) != nil {
+		s.follow(l)
+	} else if old != nil {
+		s.notices.send(NoticeFailover, l.address, "the client has failed over from %v to %v: %s",
+			old.endpoint, l.endpoint, reasonOf(old.fault.Load()))
+	}
+	s.use(l)
+}
+
+// mayReplace reports whether a new link may take the place of one that was usable when the search
+// for it began. Otherwise it closes the new link. It needs the mutex.
+func (s *stores) mayReplace(old, l *link) bool {
+	isCurrent := s.current.Load() == old && old.isUsable()
+	if s.ctx.Err() != nil || !isCurrent || s.membership.wanted.check(l) != nil {
+		l.close()
+		return false
+	}
+	return true
+}
+
+// use sends new calls to a link. The earlier one keeps its calls and transactions. It needs the
+// mutex.
+func (s *stores) use(l *link) {
+	s.enter(l)
+	s.add(l)
+	if old := s.current.Swap(l); old != nil {
+		old.isRetired.Store(true)
+	}
+	go s.supervise(l)
+}
+
+// add needs the mutex. The link must be supervised next.
+func (s *stores) add(l *link) {
+	l.cluster = s.cluster.Load()
+	l.origins = &s.origins
+	l.openedAt = rpc.Now()
+	l.isUsed.Store(true)
+	s.links[l] = struct{}{}
+}
+
+func (s *stores) remove(l *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.links, l)
@@ -169,74 +233,6 @@ func (s *stores) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for l := range s.links {
-		l.conn.Close(errClientClosed)
+		l.close()
 	}
-}
-
-// race opens the first of several addresses at which a store answers, as in RFC 8305. It tries the
-// next address after each failure or head start, and returns the winner's index or all failures.
-func race(
-	ctx context.Context, addresses []string, headStart time.Duration,
-	open func(context.Context, string) (*link, *Error),
-) (int, *link, []*Error) {
-	type outcome struct {
-		index int
-		link  *link
-		err   *Error
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	outcomes, over := make(chan outcome), make(chan struct{})
-	defer close(over)
-	try := func(index int) {
-		l, err := open(ctx, addresses[index])
-		select {
-		case outcomes <- outcome{index, l, err}:
-		case <-over:
-			if l != nil {
-				l.conn.Close(errClientClosed)
-			}
-		}
-	}
-	var failures []*Error
-	for next := 0; len(failures) < len(addresses); next++ {
-		var impatience <-chan time.Time
-		if next < len(addresses) {
-			go try(next)
-			impatience = time.After(headStart)
-		}
-		select {
-		case <-impatience:
-		case tried := <-outcomes:
-			if tried.link != nil {
-				return tried.index, tried.link, nil
-			}
-			failures = append(failures, tried.err)
-		}
-	}
-	return 0, nil, failures
-}
-
-// summary joins the failures of a race. It is not retryable if another race would not help. Among
-// the addresses of one name, a failure of TLS matters more than an address without a store.
-func summary(failures []*Error, isOneName bool) *Error {
-	var messages []string
-	seen, tlsFailures := map[string]bool{}, 0
-	for _, failure := range failures {
-		if failure.Is(ErrPermissionDenied) {
-			return failure
-		}
-		if failure.Is(ErrTLS) {
-			tlsFailures++
-		}
-		if !seen[failure.message] {
-			seen[failure.message] = true
-			messages = append(messages, failure.message)
-		}
-	}
-	class := ErrUnavailable
-	if tlsFailures == len(failures) || isOneName && tlsFailures > 0 {
-		class = ErrTLS
-	}
-	return newError(class, "%s", strings.Join(messages, "; "))
 }

@@ -23,23 +23,29 @@ const outcomeTimeMin = 2 * time.Second
 func (c *Client) Transact(
 	ctx context.Context, function func(tx *Txn) error, opts ...Option,
 ) (Timestamp, error) {
-	return c.transact(newBudget(ctx, c.timeout), function, opts)
+	committed, failure, err := c.transact(newBudget(ctx, c.timeout), function, opts)
+	c.notices.noteResult(failure)
+	return committed, err
 }
 
-func (c *Client) transact(b budget, function func(*Txn) error, opts []Option) (Timestamp, error) {
+// transact returns the transaction's own failure, and the error for the caller.
+func (c *Client) transact(
+	b budget, function func(*Txn) error, opts []Option,
+) (Timestamp, *Error, error) {
 	s, refusal := c.newSession(b, "Transact", opts)
 	if refusal != nil {
-		return 0, refusal
+		return 0, refusal, refusal
 	}
 	defer s.close()
+	s.asksOutcome = true
 	for {
 		tx := &Txn{attemptState: attemptState{session: s}}
 		committed, failure, err := tx.run(function)
 		if failure == nil || !failure.Retryable {
-			return committed, err
+			return committed, failure, err
 		}
 		if failure = s.prepareRetry(failure); failure != nil {
-			return 0, failure
+			return 0, failure, failure
 		}
 	}
 }
@@ -82,6 +88,7 @@ func (a *attemptState) findOut(doubt *Error) (Timestamp, *Error) {
 			return 0, doubt
 		}
 		b := budgetWithin(s.budget.ctx, clamp(s.budget.left(), outcomeTimeMin, durationMax))
+		b.cluster = s.budget.cluster
 		committed, err := s.client.outcome(&b, nil, a.name)
 		if err != nil && b.ctx.Err() != nil {
 			return 0, doubt.because(b.ctx.Err())

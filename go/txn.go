@@ -148,7 +148,9 @@ func (tx *Txn) Name() (name TxnName, err error) {
 			return invalid("a transaction has no name before it changes a key")
 		}
 		err := tx.learnStart()
-		name = tx.name
+		if err == nil {
+			name = tx.publishName()
+		}
 		return err
 	}).public()
 	if err == nil && !name.isKnown() {
@@ -171,7 +173,7 @@ func (tx *Txn) Commit() (Timestamp, error) {
 		return 0, err
 	}
 	committed, err := tx.commit()
-	return committed, err.public()
+	return committed, tx.session.client.notices.noteResult(err).public()
 }
 
 // Rollback gives the transaction up, without waiting for the store. It does nothing after the end.

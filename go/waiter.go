@@ -28,6 +28,8 @@ type waiter struct {
 	// The caller has said how long it waits, so the cluster may be away at first.
 	hasEnd  bool
 	watcher *Watcher
+	// The cluster of the first lease, or nil.
+	cluster *cluster
 }
 
 func newWaiter(ctx context.Context, c *Client, name string, value []byte, o *options) *waiter {
@@ -47,7 +49,7 @@ func (w *waiter) left() time.Duration { return w.end - rpc.Now() }
 
 // budget returns the time for one call of the wait.
 func (w *waiter) budget() *budget {
-	b := budgetWithin(w.ctx, w.client.timeout)
+	b := budgetWithin(w.ctx, w.client.timeout).in(w.cluster)
 	return &b
 }
 
@@ -71,6 +73,7 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 		if err != nil {
 			return nil, 0, err
 		}
+		w.cluster = lease.cluster
 		ticket := w.client.lines.enter(w.name, lease.id)
 		fence, err := w.standInLine(ticket, lease)
 		ticket.leave()
@@ -82,7 +85,7 @@ func (w *waiter) acquire() (*Lease, Timestamp, *Error) {
 		}
 		if err.Is(ErrLockHeld) {
 			// The caller's next try must not find this lease in line.
-			lease.Revoke(w.ctx)
+			lease.end(w.ctx, false)
 			return nil, 0, err
 		}
 		// This takes back a put whose outcome is unknown.
@@ -109,7 +112,7 @@ func (w *waiter) outlasts(err *Error) bool {
 // grant gives the first try its whole time. Later ones end with the wait.
 func (w *waiter) grant(retries bool) (*Lease, *Error) {
 	for timeout := w.client.timeout; ; timeout = clamp(w.left(), grantTimeMin, timeout) {
-		b := budgetWithin(w.ctx, timeout)
+		b := budgetWithin(w.ctx, timeout).in(w.cluster)
 		lease, err := w.client.hold(&b, w.ttl)
 		if err == nil || !retries || !w.outlasts(err) {
 			return lease, err

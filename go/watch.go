@@ -43,6 +43,8 @@ type Watcher struct {
 	// The next call. It has the position after the first one.
 	params generated.WatchNextRequest
 	mark   Timestamp
+	// The cluster of the position, or nil.
+	cluster *cluster
 	// The events above the mark. The store may send them again.
 	pending map[eventName]Event
 	// The events of the first call, and the mark before them.
@@ -75,6 +77,9 @@ func (c *Client) TxnWatch(ctx context.Context, keys Range, opts ...Option) (*Wat
 		return nil, err
 	}
 	b := newBudget(ctx, c.timeout)
+	if o.has(afterOption) {
+		b.cluster = c.stores.cluster.Load()
+	}
 	w, err := c.watch(&b, keys, transactionalKeys, o)
 	return w, err.public()
 }
@@ -91,6 +96,7 @@ func (c *Client) watch(
 	w.params = generated.WatchNextRequest{Keys: keys, Start: r.Start, End: r.End}
 	if o.has(positionOption) {
 		w.params.Which, w.params.Position = generated.WatchNextRequestIsPosition, o.position
+		w.cluster = c.stores.cluster.Load()
 		return w, nil
 	}
 	if o.has(afterOption) {
@@ -155,8 +161,13 @@ func (w *Watcher) poll(b *budget, g gate, wait time.Duration) ([]Event, *Error) 
 	var results generated.WatchNextAnswer
 	r := request{watchService, reads, generated.MethodWatchNext, &w.params, &results, nil}
 	r.timeoutMs = &w.params.TimeoutMs
-	switch err := w.client.call(b, g, &r); {
-	case err.isAny(ErrTooOld):
+	if w.cluster != nil {
+		b.cluster = w.cluster
+	}
+	err := w.client.call(b, g, &r)
+	w.cluster = b.cluster
+	switch {
+	case err.isAny(ErrTooOld), err == errClusterLeft:
 		lost := newError(ErrWatchLost, "%s", err.message)
 		lost.Kind = err.Kind
 		return nil, lost

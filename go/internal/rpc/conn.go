@@ -43,6 +43,12 @@ type Call struct {
 	Deadline time.Duration
 	// IsUrgent lets a small call pass those that wait for room in the buffer.
 	IsUrgent bool
+	// Wait is how long the call asks the store to hold its answer. It does not count for Age.
+	Wait time.Duration
+	// IsRecallable lets Recall fail the call even after it was sent.
+	IsRecallable bool
+	// IsProbe makes Age and CloseIfUnused ignore the call.
+	IsProbe bool
 }
 
 // A Conn is a connection to a store. Any goroutine may use it.
@@ -50,8 +56,8 @@ type Conn struct {
 	socket net.Conn
 	// Closed when the connection has ended.
 	done chan struct{}
-	// The number of reads that have brought bytes.
-	reads atomic.Uint64
+	// The number of reads that have ended within a message.
+	pieces atomic.Uint64
 	// The callers that have their answer and have not run yet, plus one while the reader has
 	// messages left. The writer waits for them, so that their next calls share its write.
 	resuming   atomic.Int32
@@ -65,6 +71,8 @@ type Conn struct {
 	messageBytesMax int
 	timer           *time.Timer
 	timerDue        time.Duration
+	// The argument of Recall, or nil.
+	recalled error
 }
 
 // NewConn takes over a socket, and returns the store's bootstrap capability.
@@ -100,9 +108,12 @@ var waiters = sync.Pool{New: func() any { return make(chan *Failure, 1) }}
 func (c *Conn) Do(ctx context.Context, call *Call) *Failure {
 	waiter := waiters.Get().(chan *Failure)
 	id, failure := c.start(ctx, call, question{
-		recipient: recipient{waiter: waiter, results: call.Results, imported: call.Import},
-		isKept:    call.Import != nil,
-		deadline:  call.Deadline,
+		recipient:    recipient{waiter: waiter, results: call.Results, imported: call.Import},
+		isKept:       call.Import != nil,
+		deadline:     call.Deadline,
+		age:          -call.Wait,
+		isRecallable: call.IsRecallable,
+		isProbe:      call.IsProbe,
 	})
 	if failure == nil {
 		failure = c.wait(ctx, id, waiter)
@@ -120,7 +131,8 @@ func (c *Conn) Send(ctx context.Context, call *Call, onException func(*Exception
 
 // Ping sends a call without parameters. It never waits.
 func (c *Conn) Ping(target Target, method wire.Method) {
-	c.start(context.Background(), &Call{Target: target, Method: method, IsUrgent: true}, question{})
+	call := Call{Target: target, Method: method, IsUrgent: true}
+	c.start(context.Background(), &call, question{isPing: true})
 }
 
 // Open sends a call that returns a capability, which takes calls at once. It needs a Release.
@@ -142,8 +154,8 @@ func (c *Conn) Release(target Target) {
 
 // Activity is what a connection is doing.
 type Activity struct {
-	// Reads grows whenever bytes arrive.
-	Reads uint64
+	// Pieces grows whenever a part of a message arrives.
+	Pieces uint64
 	// Unanswered includes the calls that their callers have given up.
 	Unanswered int
 	// Open counts the capabilities that await their Release.
@@ -154,7 +166,38 @@ type Activity struct {
 func (c *Conn) Activity() Activity {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Activity{c.reads.Load(), c.questions.unanswered, c.questions.open}
+	return Activity{c.pieces.Load(), c.questions.unanswered, c.questions.open}
+}
+
+// Age adds a time to the age of each unanswered call, and returns the largest age. So a call need
+// not read a clock. Calls that their callers have given up count too.
+func (c *Conn) Age(step time.Duration) (oldest time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id := range c.questions.byID {
+		if q := &c.questions.byID[id]; q.isUnanswered && !q.isProbe {
+			q.age += step
+			if q.age > oldest {
+				oldest = q.age
+			}
+		}
+	}
+	return oldest
+}
+
+// Recall fails the calls that are recallable or not yet sent, and all later ones but pings. The
+// other calls still get their answers.
+func (c *Conn) Recall(cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.recalled = cause
+	for id := range c.questions.byID {
+		q := &c.questions.byID[id]
+		if waiter := q.waiter; waiter != nil && (q.isRecallable || q.write == c.outbox.write) {
+			c.wake(waiter, c.abandon(uint32(id), cause))
+		}
+	}
+	c.roomLine.wakeAll()
 }
 
 // Done returns a channel that is closed when the connection has ended.
@@ -221,6 +264,9 @@ func (c *Conn) encode(call *Call, q question) (uint32, error) {
 	}
 	if c.err != nil {
 		return 0, c.err
+	}
+	if c.recalled != nil && !q.isPing {
+		return 0, c.recalled
 	}
 	if c.questions.unanswered == 0 {
 		c.outbox.followsIdle = true

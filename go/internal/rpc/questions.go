@@ -27,6 +27,7 @@ type recipient struct {
 type question struct {
 	recipient
 	deadline time.Duration
+	age      time.Duration
 	// The number of the write that carries the call, and the call's bytes in it.
 	write uint64
 	bytes span
@@ -36,6 +37,8 @@ type question struct {
 	isKept     bool
 	isOpen     bool
 	isFinished bool
+
+	isRecallable, isProbe, isPing bool
 }
 
 type questions struct {
@@ -95,7 +98,7 @@ func (t *questions) release(id uint32) {
 
 func (t *questions) hasWaiter() bool {
 	for id := range t.byID {
-		if t.byID[id].waiter != nil {
+		if t.byID[id].waiter != nil && !t.byID[id].isProbe {
 			return true
 		}
 	}

@@ -58,10 +58,12 @@ func (c *Conn) readAll() {
 	for {
 		err := in.fill(c.socket)
 		if err == nil {
-			c.reads.Add(1)
 			c.resuming.Add(1)
 			err = c.handleAll(&in, &message)
 			message.Forget()
+			if in.start < in.end {
+				c.pieces.Add(1)
+			}
 			c.resumed()
 		}
 		if err != nil {

@@ -41,6 +41,9 @@ func (c *Conn) waitForRoom(ctx context.Context, deadline time.Duration) error {
 	defer c.roomLine.wakeFirst()
 	defer c.roomLine.callers.Remove(place)
 	for c.err == nil {
+		if c.recalled != nil {
+			return c.recalled
+		}
 		if err := ctx.Err(); err != nil {
 			return err
 		}

@@ -18,6 +18,10 @@ type adapter struct {
 	lease    atomic.Pointer[pinion.Lease]
 	lock     atomic.Pointer[pinion.Lock]
 	watchers atomic.Pointer[[]*pinion.Watcher]
+	// The arguments of the last `connect`, what its client has reported, and the further clients.
+	connected atomic.Pointer[[]string]
+	notices   atomic.Pointer[noticeCounts]
+	others    atomic.Pointer[[]*pinion.Client]
 	// The function that cancels each request, by its id.
 	cancels sync.Map
 }
@@ -26,6 +30,12 @@ func (a *adapter) serve(ctx context.Context, request string, args []string) ([]s
 	switch request {
 	case "connect":
 		return nil, a.connect(args)
+	case "others":
+		return nil, a.makeOthers(must(strconv.Atoi(args[0])))
+	case "others-get":
+		return nil, a.getWithOthers(ctx, toKey(args[0]))
+	case "notices":
+		return a.notices.Load().words(), nil
 	case "cancel":
 		if cancel, ok := a.cancels.Load(args[0]); ok {
 			cancel.(context.CancelFunc)()
@@ -47,17 +57,6 @@ func (a *adapter) serve(ctx context.Context, request string, args []string) ([]s
 		return a.coordinate(ctx, request, args)
 	}
 	return a.raw(ctx, request, args)
-}
-
-func (a *adapter) connect(args []string) error {
-	if old := a.client.Load(); old != nil {
-		old.Close()
-	}
-	client, err := pinion.New(args[:1],
-		pinion.WithTimeout(toTime(args[1])), pinion.WithFailoverAfter(toTime(args[2])),
-		pinion.WithCerts(toText(args[3])), pinion.WithToken(toText(args[4])))
-	a.client.Store(client)
-	return err
 }
 
 func (a *adapter) raw(ctx context.Context, request string, args []string) ([]string, error) {

@@ -1,0 +1,208 @@
+package pinion
+
+// A race opens the first of several endpoints at which a store of the cluster answers, as in
+// RFC 8305. It tries the next endpoint of a lane after each failure or head start.
+
+import (
+	"context"
+	"strings"
+	"time"
+)
+
+// An endpoint is tried alone for this share of the failover time: 0.25 s by default.
+const headStartShare = 12
+
+// A race runs once.
+type race struct {
+	dialer *dialer
+	order  order
+	// The lanes run side by side.
+	lanes []lane
+	// This socket is tried last.
+	failed    string
+	headStart time.Duration
+	// The cluster that the store must belong to.
+	wanted wantedCluster
+	// The store must also pass a probe.
+	probes bool
+	// If this is not nil, it hears of each failure at once.
+	onFailure func(failure)
+
+	// What is tried when the lanes are empty.
+	last     lane
+	seen     map[endpoint]bool
+	pending  int
+	outcomes chan raceOutcome
+	over     chan struct{}
+}
+
+// A failure says why an endpoint or a name is of no use.
+type failure struct {
+	endpoint
+	err *Error
+	// A store has answered, but not as one of the wanted cluster. Its id is 0 if it has not told.
+	isForeign bool
+	clusterID uint64
+}
+
+// A raceOutcome has a link, or the endpoints of a name, or a failure.
+type raceOutcome struct {
+	lane     int
+	link     *link
+	resolved lane
+	failure  failure
+}
+
+// run returns the winner, or else all failures.
+func (r *race) run(ctx context.Context) (*link, []failure) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r.seen = map[endpoint]bool{}
+	r.outcomes = make(chan raceOutcome)
+	r.over = make(chan struct{})
+	defer close(r.over)
+	var failures []failure
+	r.advanceAll(ctx)
+	for impatience := time.After(r.headStart); r.pending > 0 || r.startLast(ctx); {
+		select {
+		case <-impatience:
+			if !r.advanceAll(ctx) && !r.startLast(ctx) {
+				continue
+			}
+		case outcome := <-r.outcomes:
+			r.pending--
+			if outcome.link != nil {
+				return outcome.link, nil
+			}
+			if outcome.failure.err != nil {
+				failures = append(failures, outcome.failure)
+				if r.onFailure != nil && ctx.Err() == nil {
+					r.onFailure(outcome.failure)
+				}
+			}
+			r.enqueue(outcome.lane, outcome.resolved)
+			r.advance(ctx, outcome.lane)
+		}
+		impatience = time.After(r.headStart)
+	}
+	return nil, failures
+}
+
+// enqueue puts the endpoints of a name at the front of their lane.
+func (r *race) enqueue(index int, resolved lane) {
+	var next lane
+	for _, c := range resolved {
+		switch {
+		case r.seen[c.endpoint]:
+		case c.isLast || c.socket == r.failed:
+			r.last = append(r.last, c)
+		default:
+			next = append(next, c)
+		}
+		r.seen[c.endpoint] = true
+	}
+	r.lanes[index] = append(next, r.lanes[index]...)
+}
+
+// advanceAll reports whether any lane had a candidate left.
+func (r *race) advanceAll(ctx context.Context) bool {
+	before := r.pending
+	for index := range r.lanes {
+		r.advance(ctx, index)
+	}
+	return r.pending > before
+}
+
+func (r *race) advance(ctx context.Context, index int) {
+	if len(r.lanes[index]) > 0 {
+		r.start(ctx, index, r.lanes[index][0])
+		r.lanes[index] = r.lanes[index][1:]
+	}
+}
+
+func (r *race) startLast(ctx context.Context) bool {
+	if len(r.last) == 0 {
+		return false
+	}
+	r.start(ctx, 0, r.last[0])
+	r.last = r.last[1:]
+	return true
+}
+
+func (r *race) start(ctx context.Context, index int, c candidate) {
+	r.pending++
+	go func() {
+		outcome := raceOutcome{lane: index, failure: failure{endpoint: c.endpoint}}
+		if c.socket == "" {
+			outcome.resolved, outcome.failure.err = r.order.resolve(ctx, r.dialer, c)
+		} else {
+			outcome.link, outcome.failure = r.open(ctx, c.endpoint)
+		}
+		select {
+		case r.outcomes <- outcome:
+		case <-r.over:
+			if outcome.link != nil {
+				outcome.link.close()
+			}
+		}
+	}()
+}
+
+func (r *race) open(ctx context.Context, e endpoint) (*link, failure) {
+	l, err := r.dialer.open(ctx, e)
+	if err != nil {
+		return nil, failure{endpoint: e, err: err}
+	}
+	if err = r.wanted.check(l); err != nil {
+		l.close()
+		return nil, failure{endpoint: e, err: err, isForeign: true, clusterID: l.clusterID}
+	}
+	if r.probes {
+		if err = l.probe(ctx, l.failover); err != nil {
+			l.close()
+			return nil, failure{endpoint: e, err: err}
+		}
+	}
+	return l, failure{}
+}
+
+// byGivenAddress groups the failures of the given addresses. The user has not chosen the learned
+// ones, so these decide no call's error.
+func byGivenAddress(failures []failure) (groups [][]failure) {
+	indexes := map[string]int{}
+	for _, each := range failures {
+		if each.isLearned {
+			continue
+		}
+		if _, ok := indexes[each.address]; !ok {
+			indexes[each.address] = len(groups)
+			groups = append(groups, nil)
+		}
+		index := indexes[each.address]
+		groups[index] = append(groups[index], each)
+	}
+	return groups
+}
+
+// summary joins the failures of a race. It is not retryable if another race would not help. Among
+// the endpoints of one name, a failure of TLS matters more than an endpoint without a store.
+func summary(failures []failure) *Error {
+	var messages []string
+	class := ErrTLS
+	for _, group := range byGivenAddress(failures) {
+		hasTLSFailure := false
+		for _, each := range group {
+			if each.err.Is(ErrPermissionDenied) {
+				return each.err
+			}
+			hasTLSFailure = hasTLSFailure || each.err.Is(ErrTLS)
+			if !contains(messages, each.err.message) {
+				messages = append(messages, each.err.message)
+			}
+		}
+		if !hasTLSFailure {
+			class = ErrUnavailable
+		}
+	}
+	return newError(class, "%s", strings.Join(messages, "; "))
+}
