@@ -103,10 +103,8 @@ func (s *session) call(
 ) *Error {
 	r := request{effect: effect, method: method, params: params, results: results}
 	err := s.link.call(&s.budget, s.target, &r)
-	if err != nil && effect == reads && err.Kind == "" && err.cause != nil {
-		s.hasAbandonedCall = true
-	}
-	if err != nil && effect == reads && s.link.isEvacuated.Load() {
+	isUnanswered := err != nil && effect == reads && err.Kind == ""
+	if isUnanswered && (err.cause != nil || s.link.isEvacuated.Load()) {
 		s.hasAbandonedCall = true
 	}
 	if s.begin.Pessimistic || method == generated.MethodTransactionLock ||

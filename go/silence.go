@@ -75,7 +75,7 @@ func (s *stores) examine(l *link, examined chan<- struct{}) {
 	patience, endPatience := context.WithCancel(doubt)
 	defer endPatience()
 	go func() {
-		err := l.probe(doubt, doubtTimes*clamp(l.failover, 0, durationMax/doubtTimes/2))
+		err := l.probe(doubt, doubtTimes*clamp(l.failover, 0, durationMax/doubtTimes))
 		if err != nil && (err.Kind == "notLeader" || err.Kind == "shuttingDown") {
 			l.fail(err)
 			endPatience()
@@ -121,8 +121,10 @@ func (s *stores) findServing(ctx context.Context, silent *link) bool {
 	if current == silent {
 		return s.search(ctx, silent)
 	}
-	if err = current.probe(ctx, current.failover); err != nil && ctx.Err() == nil {
-		current.fail(err)
+	began := rpc.Now()
+	b = budgetWithin(ctx, current.failover)
+	if err = current.probe(ctx, current.failover); err != nil {
+		current.judge(err, &b, began)
 	}
 	return err == nil
 }

@@ -30,20 +30,42 @@ func TestMain(m *testing.M) {
 	if program == "" {
 		program = "pinion"
 	}
-	store := exec.Command(program, "demo", "--cores", "1", "--port", "0", "--memory", "512M")
-	output := must(store.StdoutPipe())
-	if err := store.Start(); err != nil {
+	var stop func()
+	var err error
+	if address, stop, err = startCluster("--memory", "512M"); err != nil {
 		fmt.Println("the tests need the store's program as PINION_SERVER:", err)
 		os.Exit(1)
+	}
+	code := m.Run()
+	stop()
+	os.Exit(code)
+}
+
+// startCluster returns the address of a new cluster's first store.
+func startCluster(flags ...string) (address string, stop func(), err error) {
+	usual := []string{"demo", "--cores", "1", "--port", "0"}
+	store := exec.Command(program, append(usual, flags...)...)
+	output := must(store.StdoutPipe())
+	if err := store.Start(); err != nil {
+		return "", nil, err
 	}
 	for lines := bufio.NewScanner(output); address == "" && lines.Scan(); {
 		_, address, _ = strings.Cut(lines.Text(), "listen=")
 	}
 	go io.Copy(io.Discard, output)
-	code := m.Run()
-	store.Process.Signal(os.Interrupt)
-	store.Wait()
-	os.Exit(code)
+	return address, func() {
+		store.Process.Signal(os.Interrupt)
+		store.Wait()
+	}, nil
+}
+
+func newCluster(t *testing.T, stores string) string {
+	address, stop, err := startCluster("--memory", "256M", "--stores", stores)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(stop)
+	return address
 }
 
 func must[T any](value T, err error) T {
