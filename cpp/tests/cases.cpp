@@ -284,7 +284,8 @@ void conditions(Case& it) {
       if (changed) txn.put(it.key(*changed), "new");
     });
     return it.wait(committed.then([] { return true; }, [](kj::Exception&& exception) {
-      KJ_ASSERT(pinion::errorOf(exception).value().kind == ErrorKind::CONDITION_FAILED, exception);
+      pinion::Error error = pinion::errorOf(exception).value();
+      KJ_ASSERT(error.kind == ErrorKind::FAILED && error.code == "conditionFailed", exception);
       return false;
     }));
   };
@@ -349,7 +350,7 @@ void transactionScans(Case& it) {
       auto all = describe(it, txn.scan({it.key(1), it.key(8)}, options));
       return all.then([&](const std::string& found) { text = found; });
     });
-    KJ_ASSERT(it.errorOf(kj::mv(undone)).kind == ErrorKind::CONDITION_FAILED);
+    KJ_ASSERT(it.errorOf(kj::mv(undone)).code == "conditionFailed");
     return text;
   };
   for (uint32_t pairs : {1, 2, 100}) {

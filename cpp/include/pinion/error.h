@@ -34,10 +34,9 @@ enum class ErrorKind {
   DISK_FULL,
   // The client was destroyed, or the transaction has ended, before the call ended.
   CLOSED,
-  // Any other failure of a store, such as damaged data or a malformed answer.
+  // Any other failure, such as damaged data or a malformed answer. With the code "conditionFailed",
+  // a condition of a transaction does not hold.
   FAILED,
-  // A condition of a transaction does not hold.
-  CONDITION_FAILED,
 };
 
 struct Error {
@@ -57,10 +56,9 @@ namespace internal {
 
 inline constexpr std::string_view ERROR_PREFIX = "pinion: ";
 // In the order of `ErrorKind`.
-inline constexpr std::array<std::string_view, 13> KIND_NAMES = {
+inline constexpr std::array<std::string_view, 12> KIND_NAMES = {
     "undetermined",     "unavailable", "timedOut",  "conflict", "invalidArgument", "tooLarge",
-    "permissionDenied", "tls",         "watchLost", "diskFull", "closed",          "failed",
-    "conditionFailed"};
+    "permissionDenied", "tls",         "watchLost", "diskFull", "closed",          "failed"};
 
 inline std::string_view descriptionOf(const kj::Exception& exception) {
   return {exception.getDescription().cStr(), exception.getDescription().size()};

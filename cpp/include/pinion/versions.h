@@ -37,7 +37,7 @@ struct Commit {
 };
 
 // What must hold of a key's newest committed version. Otherwise the commit changes nothing, and
-// fails with `CONDITION_FAILED`.
+// fails with the kind `FAILED` and the code "conditionFailed".
 class Condition {
  public:
   static Condition exists() { return {Kind::EXISTS, "", 0}; }

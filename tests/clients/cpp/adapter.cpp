@@ -64,12 +64,11 @@ const char* classOf(const kj::Exception& exception) {
     case ErrorKind::TLS: return "tls";
     case ErrorKind::INVALID_ARGUMENT:
     case ErrorKind::TOO_LARGE: return "invalid";
-    case ErrorKind::CONDITION_FAILED: return "condition";
     case ErrorKind::CONFLICT: return "conflict";
     case ErrorKind::WATCH_LOST: return "watch-lost";
     case ErrorKind::TIMED_OUT:
     case ErrorKind::UNAVAILABLE: return "unavailable";
-    default: return "failed";
+    default: return error->code == "conditionFailed" ? "condition" : "failed";
   }
 }
 

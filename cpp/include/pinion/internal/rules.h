@@ -107,7 +107,7 @@ inline Failure failureOf(pinion_txn::Error::Reader refusal, Effect effect) {
     case Refusal::TOO_LARGE:
       return {error(ErrorKind::TOO_LARGE)};
     case Refusal::CONDITION_FAILED:
-      return {error(ErrorKind::CONDITION_FAILED)};
+      return {{ErrorKind::FAILED, toString(refusal.getMessage()), "conditionFailed"}};
     case Refusal::COMMIT_TS_TOO_LOW:
     case Refusal::FROM_FUTURE:
     case Refusal::LEASE_ENDED:
