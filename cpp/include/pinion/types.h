@@ -1,9 +1,12 @@
 // The arguments and results of the client's calls.
 #pragma once
 
+#include "notice.h"
+
 #include <kj/async-io.h>
 #include <kj/time.h>
 
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -97,8 +100,8 @@ class Security {
 struct Options {
   // The time for a call or a transaction, with all its retries.
   kj::Duration timeout = 10 * kj::SECONDS;
-  // The client leaves a store that answers nothing for this long. With too short a time it leaves
-  // healthy stores, and the writes in flight become undetermined.
+  // If a call and a probe of its connection are unanswered for this long, the client looks for
+  // another store. With too short a time it leaves healthy stores, and runs transactions again.
   kj::Duration failoverAfter = 3 * kj::SECONDS;
   // Without it, connections have no TLS.
   std::shared_ptr<Security> security{};
@@ -106,6 +109,16 @@ struct Options {
   std::string name{};
   // Lets the client's calls wait while a store has other callers.
   bool lowPriority = false;
+  // Lets the client learn the cluster's stores, and prefer one of them at random. They must be
+  // reachable at the addresses that they advertise.
+  bool discover = false;
+  // The only cluster that the client may use, as the 16 hexadecimal digits that `pinion init`
+  // prints. If all addresses lead to others, a call fails with `FAILED` and the code
+  // "clusterNotMatch". Without an id, the client follows a cluster that has replaced its own.
+  std::string clusterId{};
+  // Hears of failovers, moves and unknown outcomes, on the event loop and until the client is
+  // destroyed. It may start calls, and cannot wait for them. Its exceptions are ignored.
+  std::function<void(const Notice&)> onNotice{};
 };
 
 }  // namespace pinion

@@ -166,6 +166,9 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     if (request == "watch") return beginWatch(words);
     if (request == "next") return nextEvents();
     if (request == "watches") return beginWatches(words);
+    if (request == "others") return makeOthers(std::stoul(words[1]));
+    if (request == "others-get") return getWithOthers(toBytes(words[1]));
+    if (request == "notices") return countNotices();
     KJ_REQUIRE(request == "flood", "unknown request");
     return flood(words);
   }
@@ -174,8 +177,16 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     watch.reset();
     txnWatch.reset();
     watches.clear();
+    others.clear();
     client.reset();
-    pinion::Options options{toTime(words[2]), toTime(words[3])};
+    notices.clear();
+    addresses = split(words[1], ',');
+    options = {toTime(words[2]), toTime(words[3])};
+    for (size_t at = 6; at < words.size(); at++) {
+      Words option = split(words[at], '=');
+      if (option[0] == "discover") options.discover = true;
+      if (option[0] == "cluster") options.clusterId = option.at(1);
+    }
     if (words[4] != "-") {
       options.security = std::make_shared<pinion::Tls>(words[4], words[5] == "-" ? "" : words[5]);
     } else if (words[5] != "-") {
@@ -183,8 +194,33 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
       setenv("PINION_TOKEN", words[5].c_str(), 1);
       options.security = pinion::Tls::fromEnvironment();
     }
-    client.emplace(io, split(words[1], ','), options);
+    pinion::Options heard = options;
+    heard.onNotice = [this](const pinion::Notice& notice) { notices[notice.kind]++; };
+    client.emplace(io, addresses, heard);
     return std::string();
+  }
+
+  Result makeOthers(size_t count) {
+    others.clear();
+    Words rotated = addresses;
+    while (others.size() < count) {
+      others.emplace_back(io, rotated, options);
+      std::rotate(rotated.begin(), rotated.begin() + 1, rotated.end());
+    }
+    return std::string();
+  }
+
+  Result getWithOthers(const std::string& key) {
+    auto gets = kj::heapArrayBuilder<kj::Promise<void>>(others.size());
+    for (const auto& other : others) gets.add(other.get(key).ignoreResult());
+    return done(kj::joinPromises(gets.finish()));
+  }
+
+  // The client has no leases to lose.
+  Result countNotices() {
+    using Kind = pinion::Notice::Kind;
+    auto counts = kj::str(" ", notices[Kind::FAILOVER], " 0 ", notices[Kind::UNDETERMINED]);
+    return std::string(counts.cStr());
   }
 
   static Result readAll(pinion::Scan scan, std::string text) {
@@ -282,7 +318,11 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
   void taskFailed(kj::Exception&& exception) override { KJ_LOG(FATAL, exception); }
 
   kj::AsyncIoProvider& io;
+  Words addresses;
+  pinion::Options options;
+  std::map<pinion::Notice::Kind, size_t> notices;
   std::optional<pinion::Client> client;
+  std::vector<pinion::Client> others;
   std::optional<pinion::Watch> watch;
   std::optional<pinion::TxnWatch> txnWatch;
   std::vector<pinion::Watch> watches;

@@ -23,6 +23,9 @@ using Schedule = std::multimap<kj::TimePoint, Call*>;
 // Far enough from the limits of the clock's arithmetic.
 inline constexpr kj::Duration TIMEOUT_MAX = 3650 * kj::DAYS;
 
+// The longest time for which a watch's poll asks the store to wait.
+inline constexpr uint32_t WAIT_MS_MAX = 1000;
+
 // What the dispatcher knows of a call.
 struct Plan {
   Lane lane;

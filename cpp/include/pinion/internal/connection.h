@@ -1,9 +1,12 @@
-// One connection to a store: its capabilities, its load, and the detection of a silent store.
+// One connection to a store: its capabilities, its load, and its probes.
 #pragma once
 
 #include "../error.h"
+#include "doubt.h"
+#include "endpoints.h"
 #include "frames.h"
 #include "pinion.capnp.h"
+#include "rules.h"
 
 #include <capnp/rpc-twoparty.h>
 
@@ -36,13 +39,17 @@ inline constexpr std::array LANES = {
 inline constexpr std::array<size_t, LANES.size()> REQUESTS_MAX = {16, 256, 256, 256, 128, 160};
 // For each lane. A larger request goes alone.
 inline constexpr size_t REQUEST_BYTES_MAX = size_t{2} << 20;
-// A store may be silent for so many ticks, and for one more for each MiB that it may be receiving.
-inline constexpr unsigned SILENT_TICKS_MAX = 4;
-inline constexpr size_t BYTES_OF_TICK = size_t{1} << 20;
 // Room for the fields of a request and of the RPC protocol.
 inline constexpr size_t ENVELOPE_BYTES = 1024;
 // A store keeps less of a client's name.
 inline constexpr size_t NAME_BYTES_MAX = 256;
+
+// A store orders only the commits of one connection. So the connections to one cluster share their
+// latest commit.
+struct Commits {
+  uint64_t latest = 0;
+  size_t connectionCount = 0;
+};
 
 class Connection {
  public:
@@ -52,14 +59,26 @@ class Connection {
     size_t bytes = 0;
   };
 
-  Connection(std::string address, kj::Own<kj::AsyncIoStream> socket)
-      : address(std::move(address)), rpc(kj::heap<Rpc>(kj::mv(socket))) {}
+  Connection(Endpoint endpoint, kj::Own<kj::AsyncIoStream> socket)
+      : remote(std::move(endpoint)), rpc(kj::heap<Rpc>(kj::mv(socket))) {}
 
   // Waits for the store's first answer.
   kj::Promise<void> greet() {
     return rpc->pinion.limitsRequest().send().then([this](auto limits) {
       messageBytesMax = std::max<uint64_t>(limits.getMessageBytesMax(), ENVELOPE_BYTES);
     });
+  }
+
+  // Learns the ids of the store and its cluster. They stay unknown if the store refuses the call.
+  kj::Promise<void> askInfo() {
+    return admin().infoRequest().send().then(
+        [this](auto info) {
+          knownStoreId = info.getStoreId();
+          knownClusterId = info.getClusterId();
+        },
+        [](kj::Exception&& exception) {
+          if (!isDeclined(exception)) kj::throwFatalException(kj::mv(exception));
+        });
   }
 
   // The library accepts a private key of another certificate, and then shows no certificate.
@@ -88,19 +107,50 @@ class Connection {
     });
   }
 
-  // A store orders only the commits of one connection. So connections that replace each other
-  // share their latest commit.
-  void follow(Connection& old) {
-    commits = old.commits;
-    commits->isShared = true;
+  // Makes this a connection of the client's cluster, before it takes calls.
+  void join(uint64_t generation, std::shared_ptr<Commits> shared) {
+    clusterGeneration = generation;
+    commits = std::move(shared);
+    commits->connectionCount++;
   }
 
   void noteCommit(uint64_t timestamp) { commits->latest = std::max(commits->latest, timestamp); }
 
   // The timestamp that the next commit must follow, or 0 if the store knows it.
-  uint64_t observedTs() const { return commits->isShared ? commits->latest : 0; }
+  uint64_t observedTs() const { return commits->connectionCount > 1 ? commits->latest : 0; }
 
-  // These five need an open connection.
+  // The probe has no timeout, because the answer `timedOut` would count as a sign of life.
+  kj::Promise<Verdict> probe() {
+    if (!isOpen()) return Verdict::REFUSES;
+    return txn().reserveRequest(capnp::MessageSize{8, 0}).send().then(
+        [](auto answer) {
+          if (!answer.isError()) return Verdict::SERVES;
+          if (!answer.getError().isStore()) return Verdict::ANSWERS;
+          auto error = answer.getError().getStore();
+          bool isRefusal = error.isNotLeader() || error.isShuttingDown();
+          return isRefusal ? Verdict::REFUSES : Verdict::ANSWERS;
+        },
+        [](kj::Exception&& exception) {
+          if (isDeclined(exception)) return Verdict::SERVES;
+          bool hasEnded = exception.getType() == kj::Exception::Type::DISCONNECTED;
+          return hasEnded ? Verdict::REFUSES : Verdict::ANSWERS;
+        });
+  }
+
+  // These six need an open connection.
+  kj::Promise<std::vector<Address>> askStores() {
+    return admin().storesRequest().send().then([](auto answer) {
+      KJ_REQUIRE(answer.isStores(), "the store does not name the stores");
+      std::vector<Address> addresses;
+      for (auto store : answer.getStores()) {
+        if (store.getRemoved() || store.getId() == 0 || store.getAddresses().size() == 0) continue;
+        auto address = Address::parse(toString(store.getAddresses()[0]), store.getId());
+        if (address) addresses.push_back(*address);
+      }
+      return addresses;
+    });
+  }
+
   kj::Promise<bool> hasLimit() {
     return rpc->pinion.identityRequest().send().then(
         [](auto user) { return user.getCallsPerSecond() > 0 || user.getBytesPerSecond() > 0; },
@@ -128,7 +178,17 @@ class Connection {
 
   Admin::Client admin() { return rpc->pinion.adminRequest().send().getAdmin(); }
 
-  const std::string& name() const { return address; }
+  const std::string& name() const { return remote.address.text; }
+  const Endpoint& endpoint() const { return remote; }
+  std::optional<uint64_t> clusterId() const { return knownClusterId; }
+  uint64_t generation() const { return clusterGeneration; }
+
+  // It is 0 if it is unknown.
+  uint64_t storeId() const { return knownStoreId; }
+
+  bool hasStoreOf(const Connection& other) const {
+    return knownStoreId == 0 ? remote.text == other.remote.text : knownStoreId == other.storeId();
+  }
 
   // The store would close the connection after a request with more bytes of keys and values.
   size_t payloadBytesMax() const { return messageBytesMax - ENVELOPE_BYTES; }
@@ -144,10 +204,26 @@ class Connection {
   bool isOpen() const { return rpc.get() != nullptr && !rpc->frames.hasEnded(); }
 
   // Whether new calls and transactions should use this connection.
-  bool isUsable() const { return isOpen() && !isRetired; }
+  bool isUsable() const { return isOpen() && retireReason == nullptr; }
+
+  // Whether the open transactions may go on.
+  bool isAlive() const { return isOpen() && !isAbandoned; }
+
+  bool isFailing() const { return isAlive() && doubt.isFailing(); }
 
   // Lets the calls in flight and the open transactions finish, and takes no new ones.
-  void retire() { isRetired = true; }
+  void retire(const char* reason) {
+    if (isUsable()) retireReason = reason;
+  }
+
+  // Takes no more calls, not even those of open transactions.
+  void abandon(const char* reason) {
+    retire(reason);
+    isAbandoned = true;
+  }
+
+  // Why the connection is not usable.
+  const char* whyLeft() const { return retireReason != nullptr ? retireReason : ENDED; }
 
   // Fails the requests in flight, and makes the store roll back the open transactions.
   void close(const char* reason) {
@@ -159,23 +235,18 @@ class Connection {
   // Why the client has closed the connection, or null.
   const char* whyClosed() const { return closeReason; }
 
-  // Pings a silent store, and closes the connection if it stays silent. Ticks are counted instead
-  // of time, so that a pause of this process is not blamed on the store.
-  void tick() {
-    if (rpc.get() == nullptr) return;
-    Load total;
-    for (const Load& lane : loads) {
-      total.requests += lane.requests;
-      total.bytes += lane.bytes;
-    }
-    silentTicks = rpc->frames.takeProgress() || total.requests == 0 ? 0 : silentTicks + 1;
-    if (silentTicks == 1) {
-      // A store answers this even while other calls wait for a lock or a leader.
-      auto ping = rpc->pinion.limitsRequest().send().ignoreResult();
-      rpc->ping = ping.eagerlyEvaluate([](kj::Exception&& /*seenByTheCalls*/) {});
-    }
-    if (silentTicks >= SILENT_TICKS_MAX + total.bytes / BYTES_OF_TICK) close("the store is silent");
+  // Probes the connection while a call is late.
+  void tick(bool hasLateCall) {
+    if (!isAlive()) return;
+    size_t bytes = 0;
+    for (const Load& lane : loads) bytes += lane.bytes;
+    if (!doubt.tick({hasLateCall, rpc->frames.takeProgress(), bytes})) return;
+    auto judged = probe().catch_([](kj::Exception&& /*malformed*/) { return Verdict::ANSWERS; });
+    auto noted = judged.then([this](Verdict verdict) { doubt.noteAnswer(verdict); });
+    rpc->probe = noted.eagerlyEvaluate(nullptr);
   }
+
+  static constexpr const char* ENDED = "the connection has ended";
 
  private:
   struct Rpc {
@@ -195,22 +266,28 @@ class Connection {
     kj::Own<Raw::Client> raw;
     kj::Own<pinion_txn::Txn::Client> txn;
     kj::Own<pinion_watch::Watch::Client> watch;
-    kj::Promise<void> ping = nullptr;
+    kj::Promise<void> probe = nullptr;
   };
 
-  struct Commits {
-    uint64_t latest = 0;
-    bool isShared = false;
-  };
+  // Whether the store is too old for a call, or the user may not make it.
+  static bool isDeclined(const kj::Exception& exception) {
+    return exception.getType() == kj::Exception::Type::UNIMPLEMENTED || isDenial(exception);
+  }
 
-  std::string address;
+  Endpoint remote;
   kj::Own<Rpc> rpc;
-  std::shared_ptr<Commits> commits = std::make_shared<Commits>();
+  std::shared_ptr<Commits> commits;
   std::array<Load, LANES.size()> loads{};
   size_t messageBytesMax = ENVELOPE_BYTES;
-  size_t silentTicks = 0;
+  uint64_t knownStoreId = 0;
+  std::optional<uint64_t> knownClusterId;
+  uint64_t clusterGeneration = 0;
+  Doubt doubt;
   const char* closeReason = nullptr;
-  bool isRetired = false;
+  const char* retireReason = nullptr;
+  bool isAbandoned = false;
 };
+
+using Opened = std::shared_ptr<Connection>;
 
 }  // namespace pinion::internal

@@ -13,14 +13,22 @@ namespace pinion::internal {
 // An event loop's timer stands still while the program does not wait, so deadlines use this clock.
 inline kj::TimePoint now() { return kj::systemPreciseMonotonicClock().now(); }
 
+// Returns a random part of a time, between two percentages.
+inline kj::Duration jittered(kj::Duration time, int64_t percentMin, int64_t percentMax) {
+  thread_local std::minstd_rand random(std::random_device{}());
+  return time * std::uniform_int_distribution<int64_t>(percentMin, percentMax)(random) / 100;
+}
+
+// Keeps the periodic work of many clients apart.
+inline kj::Duration about(kj::Duration period) { return jittered(period, 80, 120); }
+
 // Pauses that double, with jitter.
 class Backoff {
  public:
-  kj::Duration next() {
-    thread_local std::minstd_rand random(std::random_device{}());
+  kj::Duration next(kj::Duration pauseMax = PAUSE_MAX) {
     kj::Duration longest = pause;
-    pause = std::min(2 * pause, PAUSE_MAX);
-    return longest * std::uniform_int_distribution<int64_t>(50, 100)(random) / 100;
+    pause = std::min(2 * pause, pauseMax);
+    return jittered(longest, 50, 100);
   }
 
  private:

@@ -20,14 +20,15 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
              const Options& options)
       : timer(io.getTimer()),
         failoverAfter(options.failoverAfter),
-        stores(io, addresses, options) {}
+        notifier(options.onNotice),
+        stores(io, addresses, options, notifier) {}
 
   ~Dispatcher() noexcept(false) {
     Error closed{ErrorKind::CLOSED, "the client was destroyed"};
     while (Call* call = firstOf(sent)) call->reject(unanswered(closed, call->plan.effect).error);
     while (Call* call = firstOf(paused)) call->reject(closed);
     for (Lane lane : LANES) rejectWaiting(lane, closed);
-    for (const auto& connection : connections) connection->close("the client was destroyed");
+    for (const Opened& open : stores.connections()) open->close("the client was destroyed");
   }
 
   // Starts a call of a subclass of `CallFor<Result>`, whose constructor gets the arguments.
@@ -46,6 +47,11 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   kj::Promise<void> sleepUntil(kj::TimePoint time) { return timer.atTime(time); }
 
+  const Notices& notices() const { return notifier; }
+
+  // The generation of the client's cluster, for `checkGeneration`.
+  uint64_t generation() const { return stores.generation(); }
+
   size_t waitingCount(Lane lane) { return waitingIn(lane).size(); }
 
   // The store has taken the flight's bytes, so they no longer hold up the calls of its lane.
@@ -62,6 +68,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   // A call that its user's limit holds back is refused again within this time.
   static constexpr kj::Duration LIMIT_RECENT_FOR = 2 * kj::SECONDS;
   static constexpr const char* RATE_LIMITED = "rateLimited";
+  static constexpr const char* CUT_OFF = "cutOff";
+  static constexpr const char* LATE = "a call got no answer in time";
   static constexpr size_t CONNECTIONS_MAX = 64;
 
   template <typename Subclass>
@@ -135,6 +143,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     expire(time);
     for (Lane lane : LANES) relief.noteBlocked(lane, dispatch(lane, time));
     if (relief.tick(time)) relieve(time);
+    // Only calls cause turns, so an idle client does neither of these.
+    if (stores.isDiscoveryDue(time)) tasks.add(stores.discover());
+    if (stores.isReturnDue(time)) tasks.add(stores.tryReturn().then([this] { wake(); }));
     setAlarm();
   }
 
@@ -142,10 +153,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   void relieve(kj::TimePoint time) {
     auto old = stores.current();
     // More calls would not get past the user's limit either.
-    if (!old || connections.size() >= CONNECTIONS_MAX || isLimited(time)) return;
+    if (!old || stores.connections().size() >= CONNECTIONS_MAX || isLimited(time)) return;
     tasks.add(relief.relieve(old).then([this](const std::shared_ptr<Connection>& fresh) {
       if (!fresh) return;
-      connections.push_back(fresh);
       for (Flight& flight : flights) {
         if (!std::exchange(flight.isAside, true)) relief.stallOf(flight.lane).noteAside();
       }
@@ -153,23 +163,66 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     }));
   }
 
-  // Closes the connections that are silent, or no longer current and unused.
   void tick(kj::TimePoint time) {
-    nextTick = time + failoverAfter / SILENT_TICKS_MAX;
-    for (const auto& connection : connections) {
+    nextTick = time + failoverAfter / Doubt::TICKS_OF_FAILOVER;
+    checkConnections(time);
+    // A store that limits the user's rate is healthy, however late it answers.
+    if (stores.hasFailing() && !isLimited(time)) search();
+  }
+
+  // Probes the connections with late calls, and closes those that are not current and unused.
+  void checkConnections(kj::TimePoint time) {
+    struct Use {
       bool isInUse = false;
-      for (const Flight& flight : flights) {
-        if (flight.connection != connection) continue;
-        bool isTransaction = flight.lane == Lane::TRANSACTIONS;
-        // If the callers have gone, nothing else notices that the request is overdue.
-        if (!isTransaction && time > flight.deadline + GRACE) connection->retire();
-        isInUse = isInUse || isTransaction || hasCaller(flight);
-      }
-      connection->tick();
-      bool isCurrent = connection == stores.current();
-      if (!isCurrent && !isInUse) connection->close("the connection is closed");
+      bool hasLateCall = false;
+    };
+    std::map<const Connection*, Use> uses;
+    for (const Flight& flight : flights) {
+      bool isTransaction = flight.lane == Lane::TRANSACTIONS;
+      // If the callers have gone, nothing else notices that the request is overdue.
+      if (!isTransaction && time > flight.deadline + GRACE) flight.connection->retire(LATE);
+      kj::Duration wait = (flight.lane == Lane::WATCHES ? WAIT_MS_MAX : 0) * kj::MILLISECONDS;
+      Use& use = uses[flight.connection.get()];
+      use.isInUse = use.isInUse || isTransaction || hasCaller(flight);
+      use.hasLateCall = use.hasLateCall || time - flight.sentAt >= wait + failoverAfter / 2;
     }
-    connections.remove_if([](const auto& connection) { return connection->whyClosed(); });
+    for (const Opened& connection : stores.connections()) {
+      const Use& use = uses[connection.get()];
+      bool isCurrent = connection == stores.current();
+      if (!isCurrent && !use.isInUse) connection->close("the connection is closed");
+      connection->tick(use.hasLateCall);
+    }
+    stores.dropClosed();
+  }
+
+  void search() {
+    if (std::exchange(isSearching, true)) return;
+    auto ended = stores.search().then([this] {
+      recall();
+      return timer.atTime(now() + failoverAfter / 2);
+    });
+    tasks.add(ended.then([this] { isSearching = false; }));
+  }
+
+  // Takes the calls off the abandoned connections. A raw write stays until its deadline, because
+  // only its answer can tell its outcome. Another store can tell that of a commit.
+  void recall() {
+    kj::TimePoint time = now();
+    for (Flight& flight : flights) {
+      // The calls of a connection that has ended fail by themselves.
+      const Connection& old = *flight.connection;
+      if (old.isAlive() || !old.isOpen() || flight.effect == Effect::RAW_WRITE) continue;
+      for (Call* call : flight.calls) {
+        if (call == nullptr) continue;
+        if (call->plan.pinned) {
+          Error left{ErrorKind::UNAVAILABLE, old.name() + ": " + old.whyLeft()};
+          call->reject(unanswered(left, flight.effect).error);
+        } else if (time < call->plan.deadline.lastStart()) {
+          enqueue(*call);
+        }
+      }
+    }
+    wake();
   }
 
   static bool hasCaller(const Flight& flight) {
@@ -179,9 +232,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   void expire(kj::TimePoint time) {
     while (Call* call = firstDue(paused, time)) enqueue(*call);
     while (Call* call = firstDue(sent, time)) {
-      call->connection().retire();
+      call->connection().retire(LATE);
       Error late{ErrorKind::TIMED_OUT, call->connection().name() + " did not answer in time"};
-      call->reject(unanswered(late, call->plan.effect).error);
+      rejectSent(*call, unanswered(late, call->plan.effect).error);
     }
     for (Lane lane : LANES) {
       while (Call* call = firstDue(waitingIn(lane), time)) {
@@ -193,6 +246,14 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         }
       }
     }
+  }
+
+  // `Tries` reports a commit, after it has asked for the outcome.
+  void rejectSent(Call& call, const Error& error) {
+    if (error.kind == ErrorKind::UNDETERMINED && call.plan.effect == Effect::RAW_WRITE) {
+      notifier.postUndetermined("a write", call.connection().endpoint().text);
+    }
+    call.reject(error);
   }
 
   // The calls before an unsent one may have waited for the user's limit.
@@ -228,7 +289,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
         connect();
         return false;
       }
-      if (!connection->isOpen()) {
+      if (!connection->isAlive()) {
         call->reject({ErrorKind::UNAVAILABLE, connection->name() + ": the connection was lost"});
       } else if (plan.bytes > connection->payloadBytesMax()) {
         auto message = kj::str("the call has ", plan.bytes, " bytes, and the store's limit is ",
@@ -240,7 +301,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       } else if (isAmong(full, *connection) || !connection->hasRoom(lane, plan.bytes)) {
         if (!isAmong(full, *connection)) full.push_back(connection.get());
         // Only the calls of transactions wait for different connections.
-        if (!plan.pinned || full.size() >= connections.size()) break;
+        if (!plan.pinned || full.size() >= stores.connections().size()) break;
         lastKept = next;
       } else if (givesWay(*call, time)) {
         call->reject(unsentError(time));
@@ -313,7 +374,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       std::string message = connection.name() + ": " + connection.whyClosed();
       failure = unanswered({ErrorKind::UNAVAILABLE, message}, flight.effect);
     }
-    if (isDisconnected || failure.leavesStore) connection.retire();
+    if (isDisconnected) connection.retire(Connection::ENDED);
+    if (failure.leavesStore) connection.retire(reasonOf(failure));
     flight.refusals.clear();
     for (size_t index = 0; index < flight.calls.size(); index++) {
       flight.refusals.emplace_back(index, failure);
@@ -328,14 +390,14 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
       // A get that goes again alone will show whether the store or the batch was at fault.
       bool goesAlone = isBatch && call != nullptr &&
                        now() + failure.retryAfter < call->plan.deadline.lastStart();
-      if (!goesAlone) judgeStore(*flight, failure);
+      if (!goesAlone || failure.error.code == CUT_OFF) judgeStore(*flight, failure);
       if (call == nullptr) continue;
       if (isBatch) {
         sendAlone(*call, failure);
       } else if (failure.mayRepeat && !call->plan.pinned) {
         repeatLater(*call, failure);
       } else {
-        call->reject(failure.error);
+        rejectSent(*call, failure.error);
       }
     }
     if (flight->isAside) {
@@ -348,14 +410,23 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     flights.erase(flight);
   }
 
-  void judgeStore(const Flight& flight, const Failure& failure) const {
+  void judgeStore(const Flight& flight, const Failure& failure) {
+    if (failure.isLeaderless) return stores.leaveLeaderless(*flight.connection);
     // A prompt refusal means load. A late one may mean that the store reaches no leader.
     kj::Duration promptMax = std::min(failoverAfter, (flight.deadline - flight.sentAt) / 2);
     bool isLate = now() - flight.sentAt > promptMax;
     // A store that limits the user's rate is healthy.
     bool isUnavailable =
         failure.error.kind == ErrorKind::UNAVAILABLE && failure.error.code != RATE_LIMITED;
-    if (failure.leavesStore || (isLate && isUnavailable)) flight.connection->retire();
+    bool leaves = failure.leavesStore || (isLate && isUnavailable);
+    if (leaves) flight.connection->retire(reasonOf(failure));
+  }
+
+  // For a notice. The store's own message may name a key.
+  static const char* reasonOf(const Failure& failure) {
+    if (failure.error.kind == ErrorKind::TIMED_OUT) return LATE;
+    if (failure.error.kind == ErrorKind::UNDETERMINED) return "the outcome of a write is unknown";
+    return "the store is stopping, or does not take calls";
   }
 
   // The error of a batch may be another key's, or may come from the batch's short time.
@@ -373,17 +444,16 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   void connect() {
     if (std::exchange(isConnecting, true)) return;
-    auto ended = stores.connect().then([this](const std::shared_ptr<Connection>& connection) {
-      if (connection) {
-        connections.push_back(connection);
-        connectBackoff = {};
-      } else if (auto refusal = stores.refusal()) {
+    auto ended = stores.connect().then([this](const std::optional<Error>& refusal) {
+      if (refusal) {
         for (Lane lane : LANES) {
           if (lane != Lane::TRANSACTION_CALLS) rejectWaiting(lane, *refusal);
         }
+      } else if (stores.current()) {
+        connectBackoff = {};
+        recall();
       }
       // A store that ends each connection at once must not make the client spin.
-      if (connection) wake();
       return timer.atTime(now() + connectBackoff.next());
     });
     tasks.add(ended.then([this] {
@@ -396,7 +466,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   void setAlarm() {
     std::optional<kj::TimePoint> earliest;
     auto consider = [&](kj::TimePoint time) { earliest = std::min(earliest.value_or(time), time); };
-    bool hasRetired = connections.size() > (stores.current() ? 1U : 0U);
+    bool hasRetired = stores.connections().size() > (stores.current() ? 1U : 0U);
     if (!flights.empty() || hasRetired) consider(nextTick);
     if (auto due = relief.dueAt()) consider(*due);
     if (!paused.empty()) consider(paused.begin()->first);
@@ -418,10 +488,9 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
 
   kj::Timer& timer;
   kj::Duration failoverAfter;
+  Notices notifier;
   Stores stores;
   Relief relief{timer, stores};
-  // The current connection, and earlier ones that are still in use.
-  std::list<std::shared_ptr<Connection>> connections;
   // By lane: the calls that wait for a connection or for room, by their last start.
   std::array<Schedule, LANES.size()> waiting;
   std::array<Pace, LANES.size()> paces;
@@ -438,6 +507,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   std::string limitMessage;
   bool isAwake = false;
   bool isConnecting = false;
+  bool isSearching = false;
   // Declared last, so that the promises are cancelled before what they use is freed.
   kj::Promise<void> alarm = nullptr;
   kj::TaskSet tasks{*this};

@@ -28,8 +28,8 @@ class Frames final : public capnp::MessageStream {
   // Whether the store or the library has ended the connection.
   bool hasEnded() const { return isEnded; }
 
-  // Returns whether any byte has arrived since the last call.
-  bool takeProgress() { return std::exchange(hasProgress, false); }
+  // Returns whether a message is incomplete, and any byte has arrived since the last call.
+  bool takeProgress() { return std::exchange(hasProgress, false) && filledBytes > 0; }
 
   Read tryReadMessage(kj::ArrayPtr<kj::AutoCloseFd> /*descriptors*/,
                       capnp::ReaderOptions /*options*/,

@@ -7,8 +7,6 @@
 namespace pinion::internal {
 
 class Relief {
-  using Opened = std::shared_ptr<Connection>;
-
  public:
   Relief(kj::Timer& timer, Stores& stores) : timer(timer), stores(stores) {}
 

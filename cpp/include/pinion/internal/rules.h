@@ -23,6 +23,8 @@ struct Failure {
   bool leavesStore = false;
   // Above zero if the store is busy.
   kj::Duration retryAfter = 0 * kj::SECONDS;
+  // The store finds no leader, which may be true of all stores.
+  bool isLeaderless = false;
 };
 
 // The library puts this before the reason of an exception or an `Abort` of the store.
@@ -55,6 +57,7 @@ inline Failure failureOf(::Error::Reader refusal, Effect effect) {
       return {error(ErrorKind::UNAVAILABLE), true, false, afterMs * kj::MILLISECONDS};
     }
     case ::Error::NOT_LEADER:
+      return {error(ErrorKind::UNAVAILABLE), true, true, 0 * kj::SECONDS, true};
     case ::Error::SHUTTING_DOWN:
       return {error(ErrorKind::UNAVAILABLE), true, true};
     case ::Error::EPOCH_NOT_MATCH:

@@ -43,8 +43,9 @@ std::vector<Item> toItems(pinion_txn::GetAnswer::Reader answer, size_t count) {
   return items;
 }
 
-inline void readCommit(pinion_txn::CommitAnswer::Reader answer) {
+inline Timestamp readCommit(pinion_txn::CommitAnswer::Reader answer) {
   expect(answer.isCommittedTs() && answer.getCommittedTs() != 0);
+  return answer.getCommittedTs();
 }
 
 template <typename Item>
@@ -62,20 +63,21 @@ kj::Promise<std::vector<Item>> readSnapshot(Dispatcher& dispatcher, Deadline dea
   return dispatcher.call<std::vector<Item>>(kj::mv(plan), kj::mv(send), read);
 }
 
-// Succeeds if the transaction is committed. The code `ROLLED_BACK` says that it never will be.
-inline kj::Promise<void> askOutcome(Dispatcher& dispatcher, kj::Duration timeout, uint64_t startTs,
-                                    std::string key) {
+// Returns the commit's timestamp. The code `ROLLED_BACK` says that there will never be one.
+inline kj::Promise<Timestamp> askOutcome(Dispatcher& dispatcher, kj::Duration timeout,
+                                         uint64_t startTs, std::string key, uint64_t generation) {
   // A store that is cut off from the others uses all the time that it gets.
   kj::Duration tryMax = std::min(timeout / 4, 3 * kj::SECONDS);
   Plan plan{Lane::READS, Effect::READ, Deadline(timeout), key.size(), tryMax};
-  auto send = [startTs, key = kj::mv(key)](Connection& to, const Plan& plan) {
+  auto send = [startTs, key = kj::mv(key), generation](Connection& to, const Plan& plan) {
+    checkGeneration(generation, to, ErrorKind::FAILED);
     auto request = to.txn().outcomeRequest(plan.sizeHint());
     request.initHeader().setTimeoutMs(plan.timeoutMs());
     request.setStartTs(startTs);
     request.setKey(toData(key));
     return request.send().dropPipeline();
   };
-  return dispatcher.call<void>(kj::mv(plan), kj::mv(send), readCommit);
+  return dispatcher.call<Timestamp>(kj::mv(plan), kj::mv(send), readCommit);
 }
 
 // A transaction at one store. It begins there with its first call, and is rolled back when the
@@ -88,10 +90,11 @@ class Session : public std::enable_shared_from_this<Session> {
     kj::Own<kj::PromiseFulfiller<void>> release;
   };
 
-  // Waits for a connection and for a permit.
+  // Waits for a connection and for a permit. `generation` is that of an earlier try, or 0.
   static kj::Promise<std::shared_ptr<Session>> open(std::shared_ptr<Dispatcher> dispatcher,
-                                                    Deadline deadline, Isolation isolation) {
-    auto admitted = dispatcher->start<Permit, Admission>(deadline);
+                                                    Deadline deadline, Isolation isolation,
+                                                    uint64_t generation) {
+    auto admitted = dispatcher->start<Permit, Admission>(deadline, generation);
     return admitted.then([dispatcher = kj::mv(dispatcher), deadline, isolation](Permit permit) {
       return std::make_shared<Session>(dispatcher, kj::mv(permit), deadline, isolation);
     });
@@ -107,6 +110,8 @@ class Session : public std::enable_shared_from_this<Session> {
   ~Session() { permit.release->fulfill(); }
 
   bool isUsable() const { return permit.connection->isUsable(); }
+
+  const Opened& connection() const { return permit.connection; }
 
   // Of the present try. It is 0 before the first read, and from a store that lacks `Txn.outcome`.
   uint64_t startTs() const { return knownStartTs; }
@@ -172,15 +177,20 @@ class Session : public std::enable_shared_from_this<Session> {
   // Sends nothing. Its flight lasts as long as the permit.
   class Admission : public CallFor<Permit> {
    public:
-    Admission(kj::PromiseFulfiller<Permit>& fulfiller, Deadline deadline)
-        : CallFor(fulfiller, {Lane::TRANSACTIONS, Effect::READ, deadline, 0}) {}
+    Admission(kj::PromiseFulfiller<Permit>& fulfiller, Deadline deadline, uint64_t generation)
+        : CallFor(fulfiller, {Lane::TRANSACTIONS, Effect::READ, deadline, 0}),
+          generation(generation) {}
 
     kj::Promise<void> send(Flight& flight) override {
+      checkGeneration(generation, *flight.connection, ErrorKind::FAILED);
       auto [released, release] = kj::newPromiseAndFulfiller<void>();
       fulfill(Permit{flight.connection, kj::mv(release)});
       // The caller may drop the permit before it becomes a session.
       return released.catch_([](kj::Exception&& /*dropped*/) {});
     }
+
+   private:
+    uint64_t generation;
   };
 
   class Commit : public CallFor<void> {
@@ -204,8 +214,7 @@ class Session : public std::enable_shared_from_this<Session> {
             return kj::mv(answer);
           });
       auto read = [&flight](pinion_txn::CommitAnswer::Reader answer) {
-        readCommit(answer);
-        flight.connection->noteCommit(answer.getCommittedTs());
+        flight.connection->noteCommit(readCommit(answer));
       };
       return await(flight, kj::mv(committed), read);
     }

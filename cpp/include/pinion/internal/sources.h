@@ -17,6 +17,7 @@ class ScanSource final : public Source<Pair> {
       return toException({ErrorKind::INVALID_ARGUMENT, "pagePairsMax must be positive"});
     }
     auto send = [this](Connection& to, const Plan& plan) {
+      origin.checkAndNote(to, ErrorKind::FAILED);
       auto request = to.raw().scanRequest(plan.sizeHint());
       request.setStart(toData(rest.start));
       request.setEnd(toData(rest.end));
@@ -43,6 +44,7 @@ class ScanSource final : public Source<Pair> {
     bool advances = options.reverse ? rest.end.empty() || resumeKey < rest.end
                                     : resumeKey > rest.start;
     expect(resumeKey.empty() || advances);
+    origin.fix();
     items = std::move(pairs);
     hasEnded = resumeKey.empty();
     (options.reverse ? rest.end : rest.start) = std::move(resumeKey);
@@ -52,6 +54,7 @@ class ScanSource final : public Source<Pair> {
   kj::Duration timeout;
   Range rest;
   ScanOptions options;
+  Origin origin;
 };
 
 inline Event toEvent(pinion_watch::Event::Reader event) {
@@ -73,11 +76,15 @@ class Polls {
   Polls(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, Range range)
       : dispatcher(kj::mv(dispatcher)), timeout(timeout), range(kj::mv(range)) {}
 
+  // For a watch that begins at a timestamp of the present cluster.
+  void stayInCluster() { origin.fixAt(dispatcher->generation()); }
+
   // The first call begins the watch, and does not wait for changes. `write(request)` sets the keys
   // and the beginning, and `read(batch)` takes the events.
   template <typename Write, typename Read>
   kj::Promise<void> next(Write write, Read read) {
     auto send = [this, write](Connection& to, const Plan& plan) {
+      origin.checkAndNote(to, ErrorKind::WATCH_LOST);
       auto request = to.watch().nextRequest(plan.sizeHint());
       write(request);
       request.setStart(toData(range.start));
@@ -93,6 +100,7 @@ class Polls {
       std::string following = toString(answer.getBatch().getPosition());
       read(answer.getBatch());
       position = std::move(following);
+      origin.fix();
     };
     size_t bytes = range.start.size() + range.end.size() + (position ? position->size() : 0);
     Plan plan{position ? Lane::WATCHES : Lane::READS, Effect::READ, Deadline(timeout), bytes};
@@ -100,7 +108,6 @@ class Polls {
   }
 
  private:
-  static constexpr uint32_t WAIT_MS_MAX = 1000;
   static constexpr const char* LOST =
       "the stores no longer have the changes after this position: begin a new watch, and scan the "
       "range again";
@@ -119,6 +126,7 @@ class Polls {
   kj::Duration timeout;
   Range range;
   std::optional<std::string> position;
+  Origin origin;
 };
 
 class WatchSource final : public Source<Event> {

@@ -1,176 +1,227 @@
-// Failover: the client uses one store until it fails, and then the next one of its list.
+// Chooses the connection for new calls, by the rules of "Choosing a store" in
+// docs/clients/your-own.md.
 #pragma once
 
-#include "../types.h"
-#include "connection.h"
-#include "deadline.h"
-#include "rules.h"
+#include "notices.h"
+#include "race.h"
+#include "returns.h"
 
-#include <algorithm>
-#include <charconv>
+#include <list>
 
 namespace pinion::internal {
 
 class Stores {
-  using Opened = std::shared_ptr<Connection>;
-
  public:
-  Stores(kj::AsyncIoProvider& io, const std::vector<std::string>& addresses, Options options)
-      : io(io), options(std::move(options)) {
-    if (addresses.empty()) fail(ErrorKind::INVALID_ARGUMENT, "a client needs a store's address");
-    for (const auto& address : addresses) stores.push_back({address, hostOf(address)});
-  }
+  Stores(kj::AsyncIoProvider& io, const std::vector<std::string>& addresses, const Options& options,
+         const Notices& notices)
+      : timeout(options.timeout),
+        discovers(options.discover),
+        notices(notices),
+        order(addresses),
+        cluster(options.clusterId),
+        dialer(io, options) {}
 
   // The connection for new calls, or null.
   Opened current() const { return latest && latest->isUsable() ? latest : nullptr; }
 
-  // Tries each address once. The next one begins when an attempt has failed or has had a head
-  // start, so a silent store costs little. The result is null if all have failed.
-  kj::Promise<Opened> connect() {
-    auto [won, winner] = kj::newPromiseAndFulfiller<Opened>();
-    auto race = kj::heap<Race>(Race{kj::mv(winner)});
-    start(*race, 0);
-    return won.attach(kj::mv(race));
+  // The current connection, and earlier ones that are still in use.
+  const std::list<Opened>& connections() const { return all; }
+
+  void dropClosed() {
+    all.remove_if([](const Opened& connection) { return connection->whyClosed(); });
   }
 
-  // Opens another connection to the store of `old`, and makes it the current one. The result is
+  // Tells the clusters apart that the client has belonged to.
+  uint64_t generation() const { return cluster.generation(); }
+
+  // Tries each endpoint once, to get a current connection. Returns an error if another try would
+  // not help. If the client follows another cluster, all earlier connections are abandoned.
+  kj::Promise<std::optional<Error>> connect() {
+    auto findings = std::make_shared<Findings>();
+    if (!failure) failure = findings;
+    return failOver(false, findings).then([this, findings, began = now()] {
+      return current() ? std::nullopt : conclude(findings, began);
+    });
+  }
+
+  bool hasFailing() const {
+    return std::any_of(all.begin(), all.end(), [](const Opened& one) { return one->isFailing(); });
+  }
+
+  // Abandons the failing connections, if a store passes a probe before they answer theirs.
+  kj::Promise<void> search() {
+    auto used = current();
+    if (!used || used->isFailing()) return searchAnew();
+    return dialer.probe(used).then(
+        [this]() -> kj::Promise<void> {
+          abandonFailing();
+          return kj::READY_NOW;
+        },
+        [this](kj::Exception&& /*failure*/) { return searchAnew(); });
+  }
+
+  // Opens another connection to the endpoint of `old`, and makes it the current one. The result is
   // null if `old` is not current by then.
   kj::Promise<Opened> replace(const Opened& old) {
-    auto isOld = [&](const Store& store) { return store.address == old->name(); };
-    auto opened = open(*std::find_if(stores.begin(), stores.end(), isOld));
-    return opened.then([this, old](const Opened& fresh) {
-      if (current() != old) return Opened();
-      fresh->follow(*old);
-      return latest = fresh;
+    return dialer.open(old->endpoint()).then([this, old](const Opened& fresh) {
+      if (current() != old || !fits(*fresh)) return Opened();
+      use(fresh);
+      return fresh;
     });
   }
 
-  // The error of the latest `connect`, if another one would not help.
-  std::optional<Error> refusal() const {
-    bool isAllTls = true;
-    for (const Store& store : stores) {
-      if (store.error && store.error->kind == ErrorKind::PERMISSION_DENIED) return store.error;
-      isAllTls = isAllTls && store.error && store.error->kind == ErrorKind::TLS;
+  // Leaves a store that finds no leader. If all stores say so, the client changes stores ever more
+  // slowly, and its calls get their refusals on the connection that it has.
+  void leaveLeaderless(Connection& connection) {
+    if (&connection == current().get()) {
+      kj::TimePoint time = now();
+      if (time < nextLeave) return;
+      if (time - nextLeave > 2 * LEAVE_PAUSE_MAX) leaves = {};
+      nextLeave = time + leaves.next(LEAVE_PAUSE_MAX);
     }
-    if (!isAllTls) return std::nullopt;
-    return Error{ErrorKind::TLS, describeErrors()};
+    connection.retire("the store finds no leader");
   }
 
-  // Empty if no attempt has failed since the last connection was made.
-  std::string describeErrors() const {
-    std::string text;
-    for (const Store& store : stores) {
-      if (store.error) text += (text.empty() ? "" : "; ") + store.error->message;
-    }
-    return text;
+  bool isReturnDue(kj::TimePoint time) const {
+    return returns.isDue(time) && !isReturning && current();
   }
+
+  // Moves to the first preferred endpoint that serves. Needs a current connection.
+  kj::Promise<void> tryReturn() {
+    isReturning = true;
+    auto findings = std::make_shared<Findings>();
+    auto ended = Race::run(dialer, cluster, {order.before(*latest)}, {true}, findings);
+    return ended.then([this, findings] {
+      isReturning = false;
+      returns.noteLook(now());
+      const Opened& fresh = findings->winner;
+      if (!fresh || !fits(*fresh) || fresh->hasStoreOf(*latest)) return;
+      moveTo(fresh);
+      returns.noteReturn(now());
+    });
+  }
+
+  bool isDiscoveryDue(kj::TimePoint time) const {
+    return discovers && time >= nextDiscovery && current();
+  }
+
+  // Asks for the cluster's stores. After a failure, the earlier ones stay. Needs a current
+  // connection.
+  kj::Promise<void> discover() {
+    nextDiscovery = now() + about(DISCOVERY_PERIOD);
+    auto answered = dialer.within(DISCOVERY_PERIOD / 2, latest->askStores());
+    return answered.then(
+        [this, asked = latest](std::vector<Address> stores) {
+          if (asked->generation() == generation()) order.learn(std::move(stores));
+        },
+        [this](kj::Exception&& exception) {
+          if (!isDenial(exception)) nextDiscovery = now() + about(DISCOVERY_PERIOD / 4);
+        });
+  }
+
+  // Empty if no attempt to connect has failed since the last connection was made.
+  std::string describeErrors() const { return failure ? failure->describe() : ""; }
 
  private:
-  // A store refuses a wrong token only after a pause.
-  static constexpr kj::Duration LOGIN_MAX = 10 * kj::SECONDS;
-  static constexpr int64_t HEAD_STARTS_OF_FAILOVER = 12;
+  static constexpr kj::Duration DISCOVERY_PERIOD = 20 * kj::SECONDS;
+  static constexpr kj::Duration LEAVE_PAUSE_MAX = 1 * kj::SECONDS;
+  static constexpr const char* UNSERVED = "a call is late, and the store has failed a probe";
 
-  struct Store {
-    std::string address;
-    std::string host;
-    std::optional<Error> error{};
-  };
-
-  struct Race {
-    kj::Own<kj::PromiseFulfiller<Opened>> winner;
-    size_t started = 0;
-    size_t failed = 0;
-    kj::Vector<kj::Promise<void>> attempts{};
-  };
-
-  static std::string hostOf(const std::string& address) {
-    size_t colon = address.rfind(':');
-    std::string host = colon == std::string::npos ? "" : address.substr(0, colon);
-    uint16_t port = 0;
-    const char* end = address.data() + address.size();
-    bool isValid = !host.empty() && host.find_first_of("/*, ") == std::string::npos;
-    isValid = isValid && std::from_chars(&address[colon + 1], end, port).ptr == end && port != 0;
-    if (!isValid) fail(ErrorKind::INVALID_ARGUMENT, "'" + address + "' is not HOST:PORT");
-    return host;
+  kj::Promise<void> failOver(bool needsProbe, std::shared_ptr<Findings> findings) {
+    Race::Rules rules{needsProbe, latest ? latest->storeId() : 0};
+    return Race::run(dialer, cluster, order.after(latest.get()), rules, kj::mv(findings));
   }
 
-  void start(Race& race, size_t turn) {
-    if (turn != race.started || turn == stores.size() || !race.winner->isWaiting()) return;
-    race.started++;
-    size_t index = (first + turn) % stores.size();
-    auto attempt = kj::evalNow([&] { return open(stores[index]); });
-    auto ended = attempt.then(
-        [this, &race, index](const Opened& opened) { win(race, index, opened); },
-        [this, &race, index](kj::Exception&& exception) { lose(race, index, exception); });
-    race.attempts.add(ended.eagerlyEvaluate(nullptr));
-    auto waited = after(headStart()).then([this, &race, turn] { start(race, turn + 1); });
-    race.attempts.add(waited.eagerlyEvaluate(nullptr));
+  kj::Promise<void> searchAnew() {
+    auto findings = std::make_shared<Findings>();
+    return failOver(true, findings).then([this, findings, suspect = latest] {
+      const Opened& fresh = findings->winner;
+      // If all addresses lead to another cluster, `connect` decides what follows.
+      if (!hasFailing() || !(fresh || findings->isAllForeign())) return;
+      abandonFailing();
+      suspect->retire(UNSERVED);
+      if (fresh && !current() && fits(*fresh)) moveTo(fresh);
+    });
   }
 
-  void win(Race& race, size_t index, const Opened& opened) {
-    if (!race.winner->isWaiting()) return;
-    for (Store& store : stores) store.error.reset();
-    first = (index + 1) % stores.size();
-    latest = opened;
-    race.winner->fulfill(kj::cp(opened));
-  }
-
-  void lose(Race& race, size_t index, const kj::Exception& exception) {
-    Store& store = stores[index];
-    store.error = failureOf(exception, Effect::READ, store.address).error;
-    // In TLS 1.3 a store refuses the client's certificate by an alert after the handshake.
-    if (options.security && descriptionOf(exception).find(" alert ") != std::string_view::npos) {
-      store.error->kind = ErrorKind::TLS;
+  void abandonFailing() {
+    for (const Opened& connection : all) {
+      if (connection->isFailing()) connection->abandon(UNSERVED);
     }
-    if (++race.failed == stores.size()) race.winner->fulfill(nullptr);
-    start(race, race.started);
   }
 
-  // Even the last address gets more than half of a call's time.
-  kj::Duration headStart() const {
-    auto turns = static_cast<int64_t>(2 * stores.size() + 1);
-    return std::min(options.failoverAfter / HEAD_STARTS_OF_FAILOVER, options.timeout / turns);
+  std::optional<Error> conclude(const std::shared_ptr<Findings>& findings, kj::TimePoint began) {
+    if (findings->winner) {
+      if (cluster.accepts(*findings->winner)) moveTo(findings->winner);
+      return std::nullopt;
+    }
+    failure = findings;
+    Opened foreign = std::exchange(findings->foreign, nullptr);
+    bool isReplaced = findings->isAllForeign() && !findings->isMixed;
+    bool isAway = cluster.noteOutage(began) >= timeout;
+    if (!foreign || cluster.isFixed() || !(isReplaced || isAway)) return refusalIn(*findings);
+    follow(foreign);
+    return std::nullopt;
   }
 
-  kj::Promise<Opened> open(const Store& store) {
-    auto resolved = io.getNetwork().parseAddress(store.address.c_str());
-    auto connected = resolved.then([this, &store](kj::Own<kj::NetworkAddress> address) {
-      const auto& security = options.security;
-      auto socket = security ? security->connect(*address, store.host) : address->connect();
-      return socket.attach(kj::mv(address));
-    });
-    auto greeted = connected.then([&store](kj::Own<kj::AsyncIoStream> socket) {
-      auto connection = std::make_shared<Connection>(store.address, kj::mv(socket));
-      return connection->greet().then([connection] { return connection; });
-    });
-    return within(options.failoverAfter, kj::mv(greeted)).then([this](const Opened& connection) {
-      auto described = identify(*connection).then([this, connection] {
-        return connection->describe(options.name, options.lowPriority);
-      });
-      return within(LOGIN_MAX, described.then([connection] { return connection; }));
-    });
+  std::optional<Error> refusalIn(const Findings& findings) const {
+    for (const auto& [error, isGiven] : findings.losses) {
+      if (isGiven && error.kind == ErrorKind::PERMISSION_DENIED) return error;
+    }
+    auto isTls = [](const Error& error) { return error.kind == ErrorKind::TLS; };
+    if (findings.haveAllGivenFailed(isTls)) return Error{ErrorKind::TLS, findings.describe()};
+    if (!cluster.isFixed() || !findings.isAllForeign()) return std::nullopt;
+    return Error{ErrorKind::FAILED, findings.describe(), CLUSTER_NOT_MATCH};
   }
 
-  kj::Promise<void> identify(Connection& connection) const {
-    const auto& security = options.security;
-    if (security && !security->token().empty()) return connection.logIn(security->token());
-    if (security && security->hasCertificate()) return connection.checkCertificate();
-    return kj::READY_NOW;
+  // The cluster may have changed since a race has checked the connection.
+  bool fits(const Connection& fresh) const { return fresh.isOpen() && cluster.accepts(fresh); }
+
+  void follow(const Opened& fresh) {
+    std::string old = cluster.name();
+    for (const Opened& connection : all) connection->abandon("the cluster was replaced");
+    cluster.forget();
+    order.learn({});
+    nextDiscovery = now();
+    use(fresh);
+    const std::string& to = fresh->endpoint().text;
+    std::string message = "left " + old + " for " + cluster.name() + " at " + to;
+    notices.post({Notice::Kind::CLUSTER_CHANGED, message, to});
   }
 
-  kj::Promise<void> after(kj::Duration delay) { return io.getTimer().atTime(now() + delay); }
-
-  kj::Promise<Opened> within(kj::Duration patience, kj::Promise<Opened> step) {
-    return step.exclusiveJoin(after(patience).then(
-        []() -> kj::Promise<Opened> { return KJ_EXCEPTION(DISCONNECTED, "the store is silent"); }));
+  void moveTo(const Opened& fresh) {
+    Opened old = latest;
+    use(fresh);
+    if (!old) return;
+    const std::string& to = fresh->endpoint().text;
+    std::string way = " from " + old->endpoint().text + " to " + to;
+    if (old->isUsable()) return notices.post({Notice::Kind::MOVED, "moved" + way, to});
+    returns.noteFailover(now());
+    notices.post({Notice::Kind::FAILOVER, "failed over" + way + ": " + old->whyLeft(), to});
   }
 
-  kj::AsyncIoProvider& io;
-  Options options;
-  std::vector<Store> stores;
-  // The index of the store that the next `connect` tries first.
-  size_t first = 0;
+  void use(const Opened& fresh) {
+    cluster.admit(*fresh);
+    failure = nullptr;
+    latest = fresh;
+    all.push_back(fresh);
+  }
+
+  kj::Duration timeout;
+  bool discovers;
+  const Notices& notices;
+  Order order;
+  Cluster cluster;
+  Dialer dialer;
   Opened latest;
+  std::list<Opened> all;
+  // Of the latest `connect` that has failed since the last connection, or else the one under way.
+  std::shared_ptr<Findings> failure;
+  Returns returns;
+  bool isReturning = false;
+  kj::TimePoint nextDiscovery = now();
+  Backoff leaves;
+  kj::TimePoint nextLeave = now();
 };
 
 }  // namespace pinion::internal

@@ -32,11 +32,12 @@ class Tries {
   static constexpr kj::Duration ASK_MIN = 2 * kj::SECONDS;
 
   kj::Promise<void> begin() {
-    auto opened = Session::open(dispatcher, deadline, isolation);
+    auto opened = Session::open(dispatcher, deadline, isolation, generation);
     return opened.then([this](std::shared_ptr<Session> session) { return tryAt(kj::mv(session)); });
   }
 
   kj::Promise<void> tryAt(std::shared_ptr<Session> session) {
+    generation = session->connection()->generation();
     transaction.reset(new Transaction(kj::mv(session)));
     auto ran = kj::evalNow([this] { return function(*transaction); });
     auto committed = ran.then([this] { return learnStartAndCommit(); });
@@ -65,19 +66,30 @@ class Tries {
                                                   std::move(transaction->conditions));
     return committed.catch_([this, key](kj::Exception&& exception) -> kj::Promise<void> {
       uint64_t startTs = transaction->session->startTs();
-      if (!is(exception, ErrorKind::UNDETERMINED) || startTs == 0) return kj::mv(exception);
+      if (!is(exception, ErrorKind::UNDETERMINED)) return kj::mv(exception);
+      Opened used = transaction->session->connection();
       transaction.reset();
-      return findOut(startTs, key, kj::mv(exception));
+      if (startTs == 0) return reported(*used, kj::mv(exception));
+      return findOut(used, startTs, key, kj::mv(exception));
     });
   }
 
-  kj::Promise<void> findOut(uint64_t startTs, const std::string& key, kj::Exception doubt) {
-    auto asked = askOutcome(*dispatcher, std::max(deadline.left(), ASK_MIN), startTs, key);
-    return asked.catch_([doubt = kj::mv(doubt)](kj::Exception&& exception) -> kj::Promise<void> {
+  kj::Promise<void> findOut(const Opened& used, uint64_t startTs, const std::string& key,
+                            kj::Exception doubt) {
+    kj::Duration timeout = std::max(deadline.left(), ASK_MIN);
+    auto asked = askOutcome(*dispatcher, timeout, startTs, key, generation);
+    auto noted = asked.then([used](Timestamp committed) { used->noteCommit(committed); });
+    return noted.catch_([this, used, doubt = kj::mv(doubt)](kj::Exception&& exception) {
       auto error = errorOf(exception);
-      if (!error || error->code != ROLLED_BACK) return kj::cp(doubt);
-      return toException({ErrorKind::UNAVAILABLE, "the commit was lost, and has changed nothing"});
+      if (!error || error->code != ROLLED_BACK) kj::throwFatalException(reported(*used, doubt));
+      fail(ErrorKind::UNAVAILABLE, "the commit was lost, and has changed nothing");
     });
+  }
+
+  // Posts the notice for an unknown outcome that reaches the caller.
+  kj::Exception reported(const Connection& used, kj::Exception doubt) const {
+    dispatcher->notices().postUndetermined("a commit", used.endpoint().text);
+    return doubt;
   }
 
   kj::Promise<void> retry(kj::Exception thrown) {
@@ -116,6 +128,8 @@ class Tries {
   Isolation isolation;
   Function function;
   std::unique_ptr<Transaction> transaction;
+  // Of the cluster in which the first try has begun.
+  uint64_t generation = 0;
 };
 
 }  // namespace pinion::internal

@@ -23,6 +23,7 @@ class SnapshotScanSource final : public Source<VersionedPair> {
     hasEnded = isEmpty(query.rest);
     if (hasEnded) return kj::READY_NOW;
     auto send = [this](Connection& to, const Plan& plan) {
+      origin.checkAndNote(to, ErrorKind::FAILED);
       auto request = to.txn().scanRequest(plan.sizeHint());
       request.initHeader().setTimeoutMs(plan.timeoutMs());
       request.setReadTs(readTs);
@@ -31,6 +32,7 @@ class SnapshotScanSource final : public Source<VersionedPair> {
     };
     auto read = [this](pinion_txn::ScanAnswer::Reader answer) {
       Page page = query.read(answer);
+      origin.fix();
       readTs = page.readTs;
       hasEnded = query.pass(page);
       items = std::move(page.pairs);
@@ -43,6 +45,7 @@ class SnapshotScanSource final : public Source<VersionedPair> {
   kj::Duration timeout;
   PageQuery query;
   Timestamp readTs = 0;
+  Origin origin;
 };
 
 // The store gets a transaction's changes only with the commit, so this merges them into the pages.

@@ -13,7 +13,9 @@ class TxnWatchSource final : public Source<Commit> {
  public:
   TxnWatchSource(std::shared_ptr<Dispatcher> dispatcher, kj::Duration timeout, Range range,
                  std::optional<Timestamp> after)
-      : polls(kj::mv(dispatcher), timeout, kj::mv(range)), after(after), mark(after.value_or(0)) {}
+      : polls(kj::mv(dispatcher), timeout, kj::mv(range)), after(after), mark(after.value_or(0)) {
+    if (after) polls.stayInCluster();
+  }
 
   kj::Promise<void> fetch() override {
     auto write = [this](pinion_watch::NextRequest::Builder request) {
