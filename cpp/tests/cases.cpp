@@ -1,64 +1,12 @@
-// What only a C++ program can try. test_cases.py runs each case as `cases NAME ADDRESS`, and also
-// checks what the case has sent. The scripted store knows a case by the prefix of its keys.
-#include <pinion/client.h>
+// What only a C++ program can try. test_cases.py runs each case as `cases NAME ADDRESS…`, and
+// also checks what the case has sent. The scripted store knows a case by the prefix of its keys.
+#include "case.h"
+#include "choosing.h"
 
-#include <iostream>
 #include <random>
 #include <thread>
 
 namespace {
-
-using pinion::ErrorKind;
-
-constexpr kj::Duration PATIENCE = 60 * kj::SECONDS;
-
-struct Case {
-  Case(const std::string& name, const std::string& address)
-      : prefix("app/1-" + name + "/"), address(address) {}
-
-  pinion::Client connect() { return {*io.provider, {address}, {PATIENCE, PATIENCE}}; }
-
-  template <typename Result>
-  Result wait(kj::Promise<Result> promise) {
-    return promise.wait(io.waitScope);
-  }
-
-  template <typename Result>
-  pinion::Error errorOf(kj::Promise<Result> promise) {
-    try {
-      promise.wait(io.waitScope);
-    } catch (const kj::Exception& exception) {
-      return pinion::errorOf(exception).value();
-    }
-    KJ_FAIL_ASSERT("the call has succeeded");
-  }
-
-  // Lets the test act, while the event loop stands still.
-  static void pause() {
-    std::cout << "paused" << std::endl;
-    std::cin.get();
-  }
-
-  std::string key(size_t number) const { return prefix + std::to_string(number); }
-
-  // Gives each of so many keys itself as its value.
-  void fill(size_t count) {
-    std::vector<kj::Promise<void>> puts;
-    for (size_t at = 0; at < count; at++) puts.push_back(client.put(key(at), key(at)));
-    for (auto& put : puts) wait(kj::mv(put));
-  }
-
-  std::vector<kj::Promise<pinion::Value>> startGets(size_t count) const {
-    std::vector<kj::Promise<pinion::Value>> gets;
-    for (size_t at = 0; at < count; at++) gets.push_back(client.get(key(at)));
-    return gets;
-  }
-
-  std::string prefix;
-  std::string address;
-  kj::AsyncIoContext io = kj::setupAsyncIo();
-  pinion::Client client = connect();
-};
 
 void combined(Case& it) {
   it.fill(299);
@@ -480,6 +428,7 @@ void frames(Case& it) {
 int main(int argc, char** argv) try {
   const std::map<std::string, void (*)(Case&)> cases = {
       {"arguments", arguments},
+      {"cluster_ids", clusterIds},
       {"combined", combined},
       {"commits", commits},
       {"conditions", conditions},
@@ -493,6 +442,10 @@ int main(int argc, char** argv) try {
       {"idle", idle},
       {"large_commits", largeCommits},
       {"large_values", largeValues},
+      {"late_write", lateWrite},
+      {"leaderless", leaderless},
+      {"lost_outcome", lostOutcome},
+      {"notices", notices},
       {"outlived", outlived},
       {"own_errors", ownErrors},
       {"own_timeout", ownTimeout},
@@ -501,6 +454,8 @@ int main(int argc, char** argv) try {
       {"phantom", phantom},
       {"quiet_watches", quietWatches},
       {"quota", quota},
+      {"rare_calls", rareCalls},
+      {"replaced", replaced},
       {"snapshot_scans", snapshotScans},
       {"swallowed_error", swallowedError},
       {"transaction_scans", transactionScans},
@@ -508,8 +463,9 @@ int main(int argc, char** argv) try {
       {"versions", versions},
       {"wrapped_error", wrappedError},
   };
-  KJ_REQUIRE(argc == 3, "usage: cases NAME ADDRESS");
+  KJ_REQUIRE(argc == 3 || argc == 4, "usage: cases NAME ADDRESS [OTHER_ADDRESS]");
   Case it(argv[1], argv[2]);
+  if (argc == 4) it.otherAddress = argv[3];
   cases.at(argv[1])(it);
 } catch (const kj::Exception& error) {
   std::cerr << kj::str(error).cStr() << '\n';

@@ -7,17 +7,22 @@ PINION_SERVER   the pinion binary.
 import contextlib
 import io
 import os
+import socket
 import subprocess
 import time
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 import wire
 from cluster import PATIENCE_SECONDS, Cluster, output, wait_until
+from proxy import Proxy
 from schemas import FILES, RPC
 from scripted import ScriptedStore
 
 RAW = FILES["raw"].Raw.schema
 WATCH = FILES["watch"].Watch.schema
+TRANSACTION = FILES["txn"].Transaction.schema
 
 
 @pytest.fixture(scope="module")
@@ -35,10 +40,10 @@ def proxy(store):
 class Case(contextlib.AbstractContextManager):
     """A running case, which must succeed by the end of a `with` block."""
 
-    def __init__(self, name, proxy):
+    def __init__(self, name, proxy, *addresses):
         self.script = proxy.script(f"app/1-{name}/".encode())
         self._proxy = proxy
-        command = [f"{os.environ['OUT']}/cases", name, proxy.address]
+        command = [f"{os.environ['OUT']}/cases", name, *(addresses or [proxy.address])]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def __exit__(self, error, *_):
@@ -196,3 +201,97 @@ def test_callers_that_give_up_early_leave_a_store_that_fails_batches(proxy, name
         with RPC.Message.from_bytes(data) as message:
             kinds.add(str(message.which()))
     assert "bootstrap" in kinds
+
+
+def messages(proxy: Proxy) -> Iterator:
+    stream = io.BytesIO(proxy.requests)
+    while data := wire.read_message(stream):
+        with RPC.Message.from_bytes(data) as message:
+            yield message
+
+
+@pytest.fixture
+def other(tmp_path: Path) -> Iterator[Cluster]:
+    with Cluster(tmp_path, stores=1) as cluster:
+        yield cluster
+
+
+def test_a_wrong_cluster_id_is_named_beside_the_right_one(other: Cluster) -> None:
+    message = output(f"{os.environ['OUT']}/cases", "cluster_ids", other.addresses[0])
+    assert other.id in message
+    assert "00000000000000ab" in message
+
+
+def test_a_callback_may_throw_and_call_and_destroy_the_client(proxy: ScriptedStore) -> None:
+    with Case("notices", proxy) as case:
+        for _ in range(2):
+            with case.paused():
+                case.script.set("raw", "lose")
+
+
+def test_stores_without_a_leader_cause_few_connections(proxy: ScriptedStore) -> None:
+    with Case("leaderless", proxy) as case, case.paused():
+        began = time.monotonic()
+        case.script.set("raw", "error", "notLeader", "always")
+    connections = sum(message.which() == "bootstrap" for message in messages(proxy))
+    assert 1 <= connections <= 10 + 2 * (time.monotonic() - began)
+
+
+def test_a_write_gets_its_answer_after_a_failover(store: str, proxy: ScriptedStore) -> None:
+    with contextlib.closing(Proxy(store)) as first, contextlib.closing(Proxy(store)) as second:
+        second.answering.clear()
+        with Case("late_write", proxy, first.address, second.address) as case:
+            with case.paused():
+                first.answering.clear()
+                second.answering.set()
+            with case.paused():
+                first.answering.set()
+        assert (first.requests + second.requests).count(b"a late value") == 1
+
+
+@contextlib.contextmanager
+def replacing(proxy: Proxy, other: Cluster) -> Iterator[Proxy]:
+    """Closes a proxy, and leads its address to another cluster."""
+    proxy.close()
+    host, port = proxy.address.split(":")
+
+    def is_free() -> bool:
+        with contextlib.suppress(OSError), socket.create_server((host, int(port))):
+            return True
+        return False
+
+    wait_until(is_free)
+    with contextlib.closing(Proxy(other.addresses[0], (host, int(port)))) as successor:
+        yield successor
+
+
+def test_nothing_crosses_into_another_cluster(proxy: ScriptedStore, other: Cluster) -> None:
+    with contextlib.ExitStack() as stack, Case("replaced", proxy) as case, case.paused():
+        stack.enter_context(replacing(proxy, other))
+
+
+def test_another_cluster_is_not_asked_for_an_outcome(proxy: ScriptedStore, other: Cluster) -> None:
+    with contextlib.ExitStack() as stack, Case("lost_outcome", proxy) as case:
+        with case.paused():
+            case.script.set("commit", "hold")
+        wait_until(lambda: case.script.count)
+        successor = stack.enter_context(replacing(proxy, other))
+    assert b"lost_outcome" not in successor.requests
+
+
+def test_a_client_with_rare_calls_returns_and_passes_its_latest_commit(
+    proxy: ScriptedStore, tmp_path: Path
+) -> None:
+    with Cluster(tmp_path, stores=2) as cluster:
+        cluster.command("balance", "off")
+        cluster.command("status", "--wait")
+        with contextlib.closing(Proxy(cluster.addresses[0])) as first:
+            first.answering.clear()
+            addresses = first.address, cluster.addresses[1]
+            with Case("rare_calls", proxy, *addresses) as case, case.paused():
+                first.cut()
+    commit = (TRANSACTION.node.id, TRANSACTION.method_names.index("commit"))
+    parameters = TRANSACTION.methods["commit"].param_type
+    calls = (message.call for message in messages(first) if message.which() == "call")
+    commits = (call for call in calls if (call.interfaceId, call.methodId) == commit)
+    assert next(commits).params.content.as_struct(parameters).observedTs > 0

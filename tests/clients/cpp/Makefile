@@ -8,6 +8,8 @@ all: $(OUT)/adapter $(OUT)/cases $(OUT)/tour
 $(OUT)/%.o: %.cpp $(PINION_HEADERS) $(OUT)/all.h.gch
 	$(COMPILE) -include $(OUT)/all.h -c $< -o $@
 
+$(OUT)/cases.o: $(wildcard ../../../cpp/tests/*.h)
+
 $(OUT)/%: $(OUT)/%.o $(OUT)/schemas.o
 	$(COMPILE) $^ -o $@ $(LDFLAGS) $(LDLIBS)
 
