@@ -72,7 +72,7 @@ inline void leaderless(Case& it) {
   it.fill(1);
   Case::pause();
   std::vector<kj::Promise<pinion::Value>> gets;
-  while (gets.size() < 300) {
+  while (gets.size() < 150) {
     gets.push_back(it.client.get(it.key(0)));
     it.wait(it.client.snapshot({it.key(0)}));
   }

@@ -195,6 +195,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     stores.dropClosed();
   }
 
+  // One search runs at a time, and a pause follows it.
   void search() {
     if (std::exchange(isSearching, true)) return;
     auto ended = stores.search().then([this] {

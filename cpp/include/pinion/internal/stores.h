@@ -15,6 +15,7 @@ class Stores {
   Stores(kj::AsyncIoProvider& io, const std::vector<std::string>& addresses, const Options& options,
          const Notices& notices)
       : timeout(options.timeout),
+        failoverAfter(options.failoverAfter),
         discovers(options.discover),
         notices(notices),
         order(addresses),
@@ -158,7 +159,8 @@ class Stores {
     failure = findings;
     Opened foreign = std::exchange(findings->foreign, nullptr);
     bool isReplaced = findings->isAllForeign() && !findings->isMixed;
-    bool isAway = cluster.noteOutage(began) >= timeout;
+    // A race that has taken longer may have stood still with the event loop.
+    bool isAway = cluster.noteOutage(std::max(began, now() - failoverAfter)) >= timeout;
     if (!foreign || cluster.isFixed() || !(isReplaced || isAway)) return refusalIn(*findings);
     follow(foreign);
     return std::nullopt;
@@ -208,6 +210,7 @@ class Stores {
   }
 
   kj::Duration timeout;
+  kj::Duration failoverAfter;
   bool discovers;
   const Notices& notices;
   Order order;
