@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from ._answers import Effect, Struct, from_error
-from ._errors import PinionError
+from ._errors import PinionError, UndeterminedError
+from ._notices import notify_if_undetermined
 
 Result = bytes | PinionError | None
 
@@ -34,6 +35,7 @@ async def run_batch(
                 results[index] = error
             break
         refused: list[int] = []
+        doubt: PinionError | None = None
         for index, result in zip(pending, answer["results"], strict=True):
             if "error" not in result:
                 results[index] = result.get("value")
@@ -42,6 +44,10 @@ async def run_batch(
             results[index] = refusal = from_error(result["error"], effect)
             if refusal.retryable:
                 refused.append(index)
+            elif isinstance(refusal, UndeterminedError):
+                doubt = refusal
+        if doubt:
+            notify_if_undetermined(doubt, "a part of a batch")
         pending = refused
         is_retry = True
     return results

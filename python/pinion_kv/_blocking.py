@@ -199,6 +199,8 @@ class Client:
         token: str | None = None,
         name: str = "",
         low_priority: bool = False,
+        discover: bool = False,
+        cluster_id: str | None = None,
     ) -> None:
         self._inner = AsyncClient(
             addresses,
@@ -209,6 +211,8 @@ class Client:
             token=token,
             name=name,
             low_priority=low_priority,
+            discover=discover,
+            cluster_id=cluster_id,
         )
         self._inner._run = run_blocking
         self._inner._drivers.block()

@@ -12,32 +12,29 @@ import weakref
 from collections.abc import Callable
 
 from ._answers import Effect, Struct, from_error, from_exception, is_shed, unanswered
+from ._cluster import Cluster
 from ._codes import RATE_LIMITED, REMOTE, of_exception
+from ._doubt import TICK_SHARE, Doubt
 from ._errors import PinionError, TimedOutError, UnavailableError, UndeterminedError
 from ._questions import NEVER, Call, Questions
 from ._rpc import AbortedError, Failure
+from ._standing import Standing
 from ._stream import Stream
 from ._wire import MalformedError
+from .generated.codec import METHODS
 
 # The store answers at the deadline, and its answer may say that a write was not done. Steps and
 # ticks are counted, so that a pause of this process is not blamed on the store.
 _GRACE_STEPS = 10
 _GRACE_STEP_SECONDS = 0.025
-_SILENT_TICKS_MAX = 4
-_SILENT_TICKS_BEFORE_PROBE = 2
 # A store that answers so is stopping, or may be cut off from the others.
 _RETIRING_KINDS = ("shuttingDown", "notLeader", "timedOut", "undetermined")
 _LOST = "the connection was lost"
+_RAW_INTERFACE_ID = METHODS["Raw.get"].interface_id
+# Only a first try sends this, and it always has a name.
+_RESERVED_COMMIT = METHODS["Txn.commit"]
 
 _channels: weakref.WeakSet[Channel] = weakref.WeakSet()
-
-
-class Standing:
-    """Whether new calls should go to another store. A client's channels to a store share this."""
-
-    is_retired = False
-    # False once the store is known to be too old to reserve the timestamp of a read.
-    has_reservations = True
 
 
 class Answer:
@@ -55,26 +52,25 @@ class Answer:
 class Channel:
     """Sends calls to capabilities by name: "raw", "txn", "watch", or one that was opened."""
 
-    def __init__(self, stream: Stream, name: str, failover_after: float) -> None:
+    def __init__(self, stream: Stream, name: str, failover_after: float, cluster: Cluster) -> None:
         self.stream = stream
         self.name = name
         self.questions = Questions()
-        self.standing = Standing()
+        self.standing = Standing(cluster)
+        self.doubt = Doubt(failover_after)
         # The open transactions and loads, which keep a retired channel open.
         self.holders = 0
         # When `tick` is due.
         self.wake_at = NEVER
         self.on_close: Callable[[], None] | None = None
-        # Asks the store on a second connection, and gives the waiter its answer.
-        self.probe: Callable[[Answer], None] | None = None
         self.is_open = True
+        # Whether only the writes in flight and the loads still use the channel.
+        self.is_abandoned = False
         self.end_reason = ""
         self.process = os.getpid()
-        self._tick_seconds = failover_after / _SILENT_TICKS_MAX
+        self._tick_seconds = failover_after * TICK_SHARE
         self._failover_after = failover_after
-        self._silent_ticks = 0
         self._next_tick = time.monotonic() + self._tick_seconds
-        self._probed = Answer()
         self._version = _Version(name)
         _channels.add(self)
 
@@ -82,19 +78,35 @@ class Channel:
         """Returns whether new calls and transactions should use this channel."""
         return self.is_open and not self.standing.is_retired
 
+    def is_needed(self) -> bool:
+        """Returns whether a caller waits for an answer, or has a transaction or a load open."""
+        return bool(self.holders) or self._has_callers()
+
+    def has_raw_calls(self) -> bool:
+        """Returns whether a raw call on another connection could overtake one on this."""
+        calls = self.questions.calls.values()
+        return self.is_open and any(
+            call.end < NEVER and call.method.interface_id == _RAW_INTERFACE_ID for call in calls
+        )
+
     def resume(self, now: float) -> None:
         """Prepares for a new driver. Silence still counts if the last one has left calls behind."""
         if not self.questions.calls:
-            self._silent_ticks = 0
             self._next_tick = now + self._tick_seconds
         self.wake_at = self._next_tick
 
     def start(self, call: Call, target: str, method: str, request: Struct) -> PinionError | None:
         """Queues a call for `flush`, or returns why nothing will be sent."""
+        standing = self.standing
+        if standing.cluster.is_successor and (foreign := standing.cluster.refusal(request)):
+            return foreign
         refusal = self.questions.ask(call, target, method, request)
         if isinstance(refusal, Failure):
             return self._explain(refusal, Effect.READ, self.name)
-        self.wake_at = min(self.wake_at, call.end)
+        if (end := call.end) < NEVER:
+            standing.last_deadline = end
+            if end < self.wake_at:  # noqa: PLR1730, a call of `min` costs more.
+                self.wake_at = end
         return refusal
 
     def ping(self) -> None:
@@ -119,7 +131,6 @@ class Channel:
         """Reads from the socket once, and completes calls. Returns whether there were bytes."""
         data = self.stream.receive()
         if data is not None:
-            self._silent_ticks = 0
             try:
                 for call, answer in self.questions.answers(data):
                     self._complete(call, answer)
@@ -136,7 +147,7 @@ class Channel:
         self.receive()
         if self.is_open and now >= self._next_tick:
             self._next_tick = now + self._tick_seconds
-            self._watch()
+            self._watch(now)
         wake_at = self._next_tick
         for call in self.questions.calls.values():
             if call.waiter and not call.waiter.done():
@@ -149,9 +160,20 @@ class Channel:
     def interrupt(self, reason: str) -> None:
         """Makes the driver close the channel. Any thread may call this."""
         if self.is_open:
-            self.standing.is_retired = True
+            self.standing.retire(reason)
             self.end_reason = self.end_reason or reason
             self.stream.shut_down()
+
+    def abandon(self, reason: str) -> None:
+        """Ends the calls that can go on at another store. Writes wait for their answers."""
+        self.standing.retire(reason)
+        self.is_abandoned = True
+        for call in self.questions.calls.values():
+            if not call.waiter or call.waiter.done():
+                continue
+            if call.effect is Effect.READ or call.can_ask or call.method is _RESERVED_COMMIT:
+                cause = UnavailableError(f"{self.name}: {reason}")
+                call.waiter.set_result(unanswered(cause, call.effect))
 
     def disown(self) -> None:
         """Keeps a forked child from its parent's connection, and from the loop that watches it."""
@@ -179,7 +201,8 @@ class Channel:
 
     def _give_up(self, reason: str, remote: str = "") -> None:
         # A store also closes idle connections, which says nothing about its others.
-        self.standing.is_retired |= self._has_callers()
+        if self._has_callers():
+            self.standing.retire(_LOST)
         self.close(reason, remote)
 
     def _has_callers(self) -> bool:
@@ -198,6 +221,7 @@ class Channel:
             self._judge(call, result)
         else:
             result = answer
+            answer["standing"] = self.standing
             for each in answer.get("results", ()):
                 if "error" in each:
                     self._judge(call, from_error(each["error"], Effect.READ))
@@ -207,7 +231,7 @@ class Channel:
     def _explain(self, failure: Failure, effect: Effect, store: str) -> PinionError:
         reason = REMOTE + failure.reason
         if failure.kind == "DISCONNECTED" or of_exception(failure.kind, reason) == "rightsChanged":
-            self.standing.is_retired = True
+            self.standing.retire("the store ends the connection")
         words = _LOST if failure.kind == "DISCONNECTED" else reason
         return from_exception(failure.kind, reason, f"{store}: {words}", effect)
 
@@ -219,6 +243,8 @@ class Channel:
         if is_shed(error, call.shed_seconds):
             return
         now = time.monotonic()
+        if error.kind == "notLeader" and now < self.standing.stays_until:
+            return
         is_late = call.end - now < call.margin or now - call.began > self._failover_after
         # A prompt `serverBusy` means load. A late one may mean that the store reaches no leader.
         if (
@@ -226,33 +252,25 @@ class Channel:
             or isinstance(error, UndeterminedError)
             or (is_late and isinstance(error, UnavailableError) and error.code != RATE_LIMITED)
         ):
-            self.standing.is_retired = True
+            self.standing.retire(f"the store has answered {error.kind or 'with an exception'}")
 
     def _wait_longer(self, call: Call, now: float) -> None:
         call.grace_steps += 1
         call.end = now + _GRACE_STEP_SECONDS
         if call.waiter and call.grace_steps > _GRACE_STEPS:
-            self.standing.is_retired = True
+            self.standing.retire("a call was not answered in time")
             late = TimedOutError(f"{self.name} did not answer in time")
             call.waiter.set_result(unanswered(late, call.effect))
 
-    def _watch(self) -> None:
-        """Closes the connection when it is silent, or retired and unused."""
-        if self.standing.is_retired and not self.holders and not self._has_callers():
+    def _watch(self, now: float) -> None:
+        """Closes the connection when it is retired and unused, and doubts it when it is silent."""
+        standing = self.standing
+        # After a move, later calls must not overtake even a write whose caller has gone.
+        keeps_order = standing.former and self.has_raw_calls()
+        if standing.is_retired and not (self.is_needed() or keeps_order):
             self.close()
-        elif self._silent_ticks == _SILENT_TICKS_MAX:
-            self.standing.is_retired = True
-            self._silent_ticks = 0
-            # If a second connection works, the calls in flight may still be answered.
-            if not isinstance(self._probed.result, dict):
-                self.close(f"no answer for {self._failover_after} s")
-        elif self.questions.calls:
-            self._silent_ticks += 1
-            self.ping()
-            # A store does not read the ping if the connection has too much in flight.
-            if self._silent_ticks == _SILENT_TICKS_BEFORE_PROBE and self.probe:
-                self._probed = Answer()
-                self.probe(self._probed)
+        elif not self.is_abandoned:
+            self._next_tick = self.doubt.tick(self, now)
 
 
 def _disown_channels() -> None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from . import _lease_calls as lease_calls
 from ._answers import Effect, Struct
 from ._batch import run_batch
+from ._cluster import Cluster, cluster_of
 from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
 from ._drivers import Drivers
@@ -32,6 +33,7 @@ from ._line import Lines
 from ._load import bulk_load
 from ._lock import TTL_SECONDS, AsyncLock
 from ._name import TransactionName
+from ._notices import notify_if_undetermined
 from ._operations import (
     Change,
     Data,
@@ -53,7 +55,9 @@ from ._operations import (
 from ._past import timestamp_ago, to_snapshot
 from ._question import ask_outcome
 from ._renewals import Renewals
+from ._routes import Routes
 from ._scan import scan_pages, to_bounds, to_pairs
+from ._search import Connector
 from ._session import Session
 from ._stores import Stores
 from ._thread import Runner, call_soon, run_async
@@ -90,6 +94,15 @@ class AsyncClient:
     `name` appears in `pinion cluster clients` and in the stores' logs. With `low_priority`, calls
     wait while a store has other callers.
 
+    The client prefers its addresses in their order, and returns to an earlier one that serves
+    again. With `discover` it also learns the other stores, and prefers a random one. It stays in
+    the cluster that it finds first, until another has replaced that. With `cluster_id`, as `pinion
+    init` prints it, it uses no other: calls then raise a `StoreError` of kind "clusterNotMatch".
+
+    The logger `pinion_kv` gets notices at the level INFO, on a thread of the package. A record's
+    `kind` is "failover", "move", "cluster_changed", "lease_lost" or "undetermined". Its `address`
+    names the new store, or is None.
+
     Transactions, `atomic_write`, leases, locks and the methods with `txn` in their names use
     transactional keys, and the other methods raw keys. These are different keys, even if their
     bytes are equal.
@@ -106,10 +119,17 @@ class AsyncClient:
         token: str | None = None,
         name: str = "",
         low_priority: bool = False,
+        discover: bool = False,
+        cluster_id: str | None = None,
     ) -> None:
         credentials = Credentials(certs, token, name, low_priority)
-        self._stores = Stores(addresses, failover_after, credentials)
+        if not isinstance(discover, bool):
+            raise TypeError(f"discover must be bool, not {type(discover).__name__}")
+        routes = Routes(addresses)
+        positive_seconds("failover_after", failover_after)
+        connector = Connector(routes, failover_after, credentials, Cluster.parse(cluster_id))
         self._timeout = positive_seconds("timeout", timeout)
+        self._stores = Stores(connector, self._timeout, discover)
         self._family = to_family(family)
         self._renewals = Renewals(self._stores)
         self._lines = Lines(self._stores, self._timeout)
@@ -324,6 +344,9 @@ class AsyncClient:
         try:
             write = self._stores.atomic_write(mutations, deadline)
             return await self._run(write, deadline, Effect.COMMIT)
+        except UndeterminedError as error:
+            notify_if_undetermined(error, "an atomic write")
+            raise
         finally:
             gate.leave(0, generation, deadline.end)
 
@@ -415,7 +438,7 @@ class AsyncClient:
         deadline = self._deadline(timeout)
         if ago == 0:
             answer = await self._call("txn", "get", {"keys": []}, Effect.READ, deadline.end)
-            return int(answer["readTs"])
+            return cluster_of(answer).note_issued(answer["readTs"])
         question = timestamp_ago(self._stores, positive_seconds("ago", ago), deadline)
         return await self._run(question, deadline)
 
@@ -427,7 +450,8 @@ class AsyncClient:
         This is not atomic. Each page is one transaction, with its own `timeout`, and earlier pages
         stay removed after an error. An empty `end` is no end.
         """
-        request, deleted = {"start": to_bytes(start), "end": to_bytes(end)}, 0
+        request: Struct = {"start": to_bytes(start), "end": to_bytes(end)}
+        deleted = 0
         while True:
             try:
                 until = self._end(timeout)
@@ -442,6 +466,7 @@ class AsyncClient:
             if not page.get("resumeKey"):
                 return deleted
             request["start"] = page["resumeKey"]
+            request["origin"] = cluster_of(answer).id
 
     async def watch(
         self,
@@ -487,11 +512,13 @@ class AsyncClient:
                 self._stores.call, "watch", "next", request, Effect.READ, deadline
             )
             try:
-                return await self._run(polls.run(call), deadline)
+                answer = await self._run(polls.run(call), deadline)
             except PinionError as error:
                 if error.kind != "tooOld":
                     raise
                 raise WatchLostError(str(error)) from None
+            keys["origin"] = cluster_of(answer).id
+            return answer
 
         if "position" in begin:
             return AsyncWatch(ask, {"batch": {**begin, "mark": 0}}, polls)
@@ -594,8 +621,14 @@ class AsyncClient:
     async def revoke_lease(self, lease: LeaseRef, *, timeout: float | None = None) -> None:
         """Ends a lease and deletes its keys. It may be repeated after `UndeterminedError`."""
         deadline = self._deadline(timeout)
-        call = lease_calls.revoke(self._stores, to_lease_id(lease), deadline)
-        await self._run(call, deadline, Effect.RAW_WRITE)
+        number = to_lease_id(lease)
+        call_soon(functools.partial(self._renewals.note_revocation, number))
+        call = lease_calls.revoke(self._stores, number, deadline)
+        try:
+            await self._run(call, deadline, Effect.RAW_WRITE)
+        except UndeterminedError as error:
+            notify_if_undetermined(error, f"the revocation of lease {number}")
+            raise
 
     async def describe_lease(self, lease: LeaseRef, *, timeout: float | None = None) -> LeaseInfo:
         """Returns a lease with its keys, or raises a `LeaseError`."""

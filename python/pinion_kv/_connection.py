@@ -10,9 +10,10 @@ from collections import deque
 from pathlib import Path
 
 from ._answers import GET_SECONDS_MAX, Effect, Struct
-from ._channel import Answer, Channel
+from ._channel import Channel
+from ._cluster import Cluster
 from ._credentials import Credentials
-from ._deadline import Deadline
+from ._deadline import Deadline, set_timeout
 from ._errors import (
     ClosedError,
     PermissionDeniedError,
@@ -25,7 +26,7 @@ from ._pump import Pump
 from ._questions import NEVER, Call
 from ._room import Room
 from ._spares import Spares
-from ._thread import call_soon, spawn
+from ._thread import spawn
 from ._tls import Dialer
 
 SCHEMA_DIR = Path(__file__).parent / "schema"
@@ -43,15 +44,25 @@ class Connection:
 
     channel: Channel
 
-    def __init__(self, endpoint: Endpoint, failover_after: float, credentials: Credentials) -> None:
+    def __init__(
+        self, endpoint: Endpoint, failover_after: float, credentials: Credentials, cluster: Cluster
+    ) -> None:
+        # The ids that the store has named, or 0.
+        self.store_id = 0
+        self.cluster_id = 0
         self.spares = Spares(self._reserve)
         self.room = Room()
         # False once the store is known to be too old for `Txn.reserve` and `Txn.outcome`.
         self.has_outcomes = True
-        self.another = functools.partial(Connection, endpoint, failover_after, credentials)
+        self.another = functools.partial(Connection, endpoint, failover_after, credentials, cluster)
+        self._cluster = cluster
         self._credentials = credentials
         self.endpoint = endpoint
         self._name = f"{endpoint.host}:{endpoint.port}"
+        # The name for notices, which tells the endpoints of one address apart.
+        self.label = self._name
+        if endpoint.address[0] != endpoint.host:
+            self.label += f" ({endpoint.address[0]})"
         self._failover_after = failover_after
         self._pump: Pump | None = None
         # The open transactions and loads, each with the reads that may still be unanswered.
@@ -67,9 +78,13 @@ class Connection:
             stream = await dialer.connect()
         except (OSError, UnicodeError, asyncio.TimeoutError) as error:
             raise UnavailableError(f"{self._name}: {str(error) or 'no answer'}") from None
-        self.channel = Channel(stream, self._name, self._failover_after)
+        self.channel = Channel(stream, self._name, self._failover_after, self._cluster)
         self._pump = Pump(asyncio.get_running_loop(), self.channel)
-        limits = await self.send("pinion", "limits", {}, Effect.READ)
+        first = self.send("pinion", "limits", {}, Effect.READ)
+        # A store gives no capability before the login.
+        login = self._ask_login(dialer.token) if dialer.token else None
+        info = None if login else self._ask_info()
+        limits = await first
         if isinstance(limits, PinionError):
             self.close()
             # A store may have changed to TLS since the client fell back to a plain connection.
@@ -79,14 +94,30 @@ class Connection:
             raise dialer.explain_loss(str(limits), stream.failure)
         self.channel.questions.message_bytes_max = limits["messageBytesMax"]
         self.room.lower_bound(limits["messageBytesMax"])
-        if dialer.token:
-            await self._log_in(dialer.token)
+        if login:
+            self._check_login(await login)
+        info = info or self._ask_info()
         name, low_priority = self._credentials.name, self._credentials.low_priority
         if name or low_priority:
             # Stores up to 0.3.0 refuse this call, and serve the others.
             description = {"name": name, "lowPriority": low_priority}
             await self.send("pinion", "describe", description, Effect.READ)
-        self.channel.probe = functools.partial(_start_probe, self.another)
+        self._check_cluster(await info)
+        self.channel.doubt.may_probe = True
+
+    async def serves(self) -> bool:
+        """Probes the connection. Returns whether the store reaches its cluster."""
+        request: Struct = {}
+        set_timeout("txn", request, self._failover_after)
+        answer: Struct | PinionError
+        try:
+            reply = self.send("txn", "reserve", request, Effect.READ)
+            answer = await asyncio.wait_for(reply, self._failover_after)
+        except PinionError as error:
+            answer = error.with_traceback(None)
+        except asyncio.TimeoutError:
+            return False
+        return isinstance(answer, dict) or _is_declined(answer)
 
     def detach(self) -> Channel:
         """Returns the channel, for another thread to drive."""
@@ -108,7 +139,7 @@ class Connection:
 
     def inherit_standing(self, previous: Connection) -> bool:
         """Shares the standing of a connection to the same store. Returns False for another one."""
-        is_same_store = self.endpoint == previous.endpoint
+        is_same_store = (self.endpoint, self.store_id) == (previous.endpoint, previous.store_id)
         if is_same_store:
             self.channel.standing = previous.channel.standing
         return is_same_store
@@ -162,14 +193,26 @@ class Connection:
         return reply
 
     async def call(
-        self, target: str, method: str, request: Struct, effect: Effect, deadline: Deadline
+        self,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        deadline: Deadline,
+        can_ask: bool = False,
     ) -> Struct:
-        """Sends a call once, and returns its answer or raises its error."""
+        """Sends a call once, and returns its answer or raises its error.
+
+        If the caller `can_ask` for the outcome of its commit, it does not wait for a silent store.
+        """
         if deadline.seconds_left() <= 0:
             raise TimedOutError("the deadline has passed")
         reply: Reply = asyncio.Future()
         call = Call(reply, effect, time.monotonic(), deadline.end)
         call.margin = deadline.margin()
+        call.can_ask = can_ask
+        if wait_ms := request.get("line", request).get("waitMs"):
+            call.wait_seconds = wait_ms / 1000
         if deadline.is_first_try() and target in self._held:
             call.shed_seconds = deadline.end - call.began
         elif "reserve" in request:
@@ -193,6 +236,9 @@ class Connection:
         return answer
 
     def _start(self, call: Call, target: str, method: str, request: Struct) -> None:
+        # Unlike a transaction, a load cannot begin again at another store.
+        if self.channel.is_abandoned and not target.startswith("BulkLoader"):
+            raise UnavailableError(f"{self._name}: {self.channel.standing.failure}")
         if refusal := self._open_pump().send(call, target, method, request):
             raise refusal
 
@@ -201,8 +247,24 @@ class Connection:
             return self._pump
         raise UnavailableError(f"{self._name}: {self.channel.end_reason}")
 
-    async def _log_in(self, token: str) -> None:
-        answer = await self.send("pinion", "login", {"token": token}, Effect.READ)
+    def _ask_login(self, token: str) -> Reply:
+        return self.send("pinion", "login", {"token": token}, Effect.READ)
+
+    def _ask_info(self) -> Reply:
+        return self.send("admin", "info", {}, Effect.READ)
+
+    def _check_cluster(self, info: Struct | PinionError) -> None:
+        if isinstance(info, dict):
+            self.store_id = info["storeId"]
+            self.cluster_id = info["clusterId"]
+        elif not _is_declined(info):
+            self.close()
+            raise UnavailableError(str(info))
+        if not self._cluster.admits(self.cluster_id):
+            self.close()
+            raise self._cluster.mismatch(self._name, self.cluster_id)
+
+    def _check_login(self, answer: Struct | PinionError) -> None:
         if isinstance(answer, PinionError):
             self.close()
             if isinstance(answer, PermissionDeniedError):
@@ -233,17 +295,6 @@ class Connection:
         self._shows_life = False
 
 
-def _start_probe(connect: functools.partial[Connection], answer: Answer) -> None:
-    """Finds out whether a store answers on a new connection. Any thread may call this."""
-
-    async def probe() -> None:
-        second = connect()
-        try:
-            await second.open()
-        except PinionError as error:
-            answer.set_result(error)
-        else:
-            second.close()
-            answer.set_result({})
-
-    call_soon(lambda: spawn(probe()))
+def _is_declined(error: PinionError) -> bool:
+    """Returns whether the store is too old for a call, or the user lacks the right to it."""
+    return error._is_unimplemented or isinstance(error, PermissionDeniedError)

@@ -60,12 +60,6 @@ class Deadline:
     def seconds_left(self) -> float:
         return self.end - time.monotonic()
 
-    def within(self, seconds: float) -> Deadline:
-        """Returns a deadline in `seconds`, or at the same time as this one if that is earlier."""
-        part = Deadline(seconds)
-        part.end = min(part.end, self.end)
-        return part
-
     def timeout_ms(self) -> int:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""
         return min(max(math.ceil(self.seconds_left() * 1000), 1), _TIMEOUT_MS_MAX)

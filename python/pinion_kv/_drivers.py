@@ -8,7 +8,8 @@ one connection at a time. Only a failure or a stall moves them to another connec
 in flight.
 
 `try_call` is for the first try of a transaction. It never sends a call again, because a failure
-ends the whole try.
+ends the whole try. A commit names the `home` of its reservation. If the client has moved from
+there, only the I/O thread has a way back.
 """
 
 from __future__ import annotations
@@ -27,11 +28,13 @@ from ._deadline import Deadline, set_timeout
 from ._errors import PinionError, TimedOutError, UnavailableError
 from ._gate import Gate
 from ._network import reserve_in_children
+from ._notices import notify_if_undetermined
 from ._places import Places, Welcome
 from ._pump import Pump
 from ._questions import NEVER, Call, Waiter
 from ._relay import Relay
 from ._stall import to_identity
+from ._standing import Standing
 from ._stores import Stores
 from ._thread import call_soon, check_caller, run_async, run_blocking, spawn
 
@@ -88,12 +91,21 @@ class LoopDriver:
                 return await self._relay.run(first_try, deadline, effect)
             work = self._stores.take_over(target, method, request, effect, deadline, answer)
             return await run_async(work, deadline, effect)
+        except PinionError as error:
+            notify_if_undetermined(error, f"the call {target}.{method}")
+            raise
         finally:
             answer = None
             self.gate.leave(size, generation, end)
 
     async def try_call(
-        self, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+        self,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        end: float,
+        size: int = 0,
+        home: Standing | None = None,
     ) -> Struct | None:
         """Waits at the gate, and sends a call of `Txn`. Returns None if there is no channel."""
         gate = self.gate
@@ -102,7 +114,7 @@ class LoopDriver:
         generation = gate.enter(size)
         answer: Struct | PinionError | None = None
         try:
-            if not (pump := self._ready_pump(effect)):
+            if not (pump := self._ready_pump(effect)) or (home and home.former):
                 return None
             reply: asyncio.Future[Struct | PinionError] = self.loop.create_future()
             call = self._timed_call(reply, "txn", request, effect, end)
@@ -170,6 +182,11 @@ class LoopDriver:
             raise self._stores.limit.late_in_line(str(late)) from None
 
     def _replace_pump(self) -> Pump | None:
+        # After a move from a healthy store, the calls keep their order.
+        old = self._pump.channel if self._pump else None
+        if old and old.standing.former and old.has_raw_calls() and not self.gate.stall.aside_count:
+            self._relay.drain_channel(old)
+            return self._pump
         # A retired channel closes itself after its last answer.
         self._pump = None
         # A forked child shares its parent's loop with it.
@@ -228,16 +245,28 @@ class ThreadDriver:
             assert not isinstance(answer, dict)
             work = self._stores.take_over(target, method, request, effect, deadline, answer)
             return await run_blocking(work, deadline, effect)
+        except PinionError as error:
+            notify_if_undetermined(error, f"the call {target}.{method}")
+            raise
         finally:
             answer = None
 
     async def try_call(
-        self, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+        self,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        end: float,
+        size: int = 0,
+        home: Standing | None = None,
     ) -> Struct | None:
         check_caller()
         answer: Struct | PinionError | None = None
         try:
-            if channel := self._stores.pool.take():
+            channel = self._stores.pool.take()
+            if channel and home and home.former:
+                self._stores.pool.put_back(channel)
+            elif channel:
                 answer = self._exchange(channel, "txn", method, request, effect, end)
             if isinstance(answer, PinionError):
                 raise answer

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ._answers import Effect, Struct
+from ._cluster import cluster_of
 from ._errors import (
     ConflictError,
     LeaseEndedError,
@@ -109,7 +110,7 @@ class AsyncElection:
             value = record.get("value", b"")
             if record["commitTs"] >= fence and len(value) == _FENCE_BYTES and value[0] == 1:
                 fence = int.from_bytes(value[1:], "little")
-        return _leader(found.get("value"), fence), answer["readTs"]
+        return _leader(found.get("value"), fence), cluster_of(answer).note_issued(answer["readTs"])
 
 
 def _leader(value: bytes | None, fence: int) -> Leader | None:

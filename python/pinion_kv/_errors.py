@@ -29,6 +29,8 @@ class PinionError(Exception):
     _is_unimplemented = False
     _is_disconnected = False
     _leader_address = ""
+    # The id that a store of another cluster has named.
+    _cluster_id = 0
     # The pause that a busy store has asked for, in seconds.
     _retry_after = 0.0
 

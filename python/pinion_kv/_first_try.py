@@ -13,6 +13,7 @@ import asyncio
 import os
 
 from ._answers import GET_SECONDS_MAX, Effect, Struct
+from ._cluster import cluster_of
 from ._drivers import Driver, Drivers, LoopDriver
 from ._errors import PinionError, TimedOutError, UnavailableError, UndeterminedError
 from ._name import TransactionName
@@ -83,7 +84,7 @@ class FirstTry:
         key = self._session.changed_key
         if self._reservation.is_closed or not key or await self._read([]) is None:
             return None
-        return TransactionName(self._reservation.start_ts(), key)
+        return TransactionName._of_cluster(self._reservation.start_ts(), key, self._session.origin)
 
     async def commit(self) -> int | None:
         session = self._session
@@ -100,8 +101,11 @@ class FirstTry:
         size = session.buffered_bytes + sum(map(len, read_keys))
         if size > _COMMIT_BYTES_MAX or len(read_keys) > _READ_KEYS_MAX:
             return None
+        home = reservation.home()
+        assert home
         request = {
-            "header": {"observedTs": self._stores.latest_commit_ts},
+            "header": {"observedTs": home.cluster.latest_commit_ts},
+            "origin": session.origin,
             "reservation": reservation.proof(),
             "readKeys": read_keys,
             "mutations": list(session.unsent),
@@ -111,7 +115,7 @@ class FirstTry:
         session.start_ts = start_ts
         session.may_be_committed = True
         try:
-            return self._stores.note_commit(await self._commit(request, size))
+            return home.cluster.note_commit(await self._commit(request, size))
         except PinionError as error:
             session.may_be_committed = isinstance(error, UndeterminedError)
             raise
@@ -146,7 +150,9 @@ class FirstTry:
         # of such commits by their keys, so that they do not take all calls of the loop.
         if not driver.is_busy() or self._changes.keys() <= self._reservation.reads.keys():
             # The size counts twice, so that the gate's bound stays below that of the store.
-            sent = driver.try_call("commit", request, _COMMIT, session.deadline.end, 2 * size)
+            end = session.deadline.end
+            home = self._reservation.home()
+            sent = driver.try_call("commit", request, _COMMIT, end, 2 * size, home)
             if answer := await sent:
                 return answer
         return await self._run(session.commit_reserved(request), session.deadline, _COMMIT)
@@ -167,6 +173,7 @@ class FirstTry:
                 answer = await self._reserve(driver, request)
             elif keys:
                 request["readTs"] = start_ts
+                request["origin"] = self._session.origin
                 answer = await self._send_read(driver, request)
             else:
                 return []
@@ -210,6 +217,7 @@ class FirstTry:
             self._note_welcome(request, error)
             raise
         if answer.get("reservation"):
+            self._session.origin = self._session.origin or cluster_of(answer).id
             self._note_welcome(request, None)
             return answer
         if standing := standing or self._stores.standing():

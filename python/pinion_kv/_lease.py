@@ -10,6 +10,7 @@ from ._answers import Effect
 from ._deadline import Deadline, end_of_wait
 from ._errors import ClosedError, PinionError
 from ._lease_calls import LeaseInfo, only, revoke
+from ._notices import notify_if_undetermined
 from ._renewals import DUE_SHARE, SLEEP_SECONDS_MAX, Held, Renewals, clock
 from ._thread import call_soon, spawn
 
@@ -66,6 +67,9 @@ class AsyncLease:
         while not self.is_lost() and (left := end - time.monotonic()) > 0:
             if (seconds := min(left, self._held.seconds_left(), 2 * SLEEP_SECONDS_MAX)) > 0:
                 await self._client._run(self._held.wait(seconds), Deadline(seconds))
+        if self._is_ours() and self._held.is_lost():
+            # The notice need not wait for the end of a keep-alive.
+            call_soon(functools.partial(self._renewals.remove, self._held))
         return self.is_lost()
 
     async def revoke(self, *, timeout: float | None = None) -> None:
@@ -79,7 +83,11 @@ class AsyncLease:
         call_soon(functools.partial(self._renewals.remove, self._held))
         self._is_given_up = True
         call = revoke(self._client._stores, self.id, deadline, is_repeated)
-        return await self._client._run(call, deadline, Effect.RAW_WRITE)
+        try:
+            return await self._client._run(call, deadline, Effect.RAW_WRITE)
+        except PinionError as error:
+            notify_if_undetermined(error, f"the revocation of lease {self.id}")
+            raise
 
     def _abandon(self) -> None:
         """Revokes it in the background."""

@@ -6,6 +6,7 @@ import contextlib
 from dataclasses import dataclass
 
 from ._answers import Struct
+from ._cluster import cluster_of, lost_lease
 from ._deadline import Deadline
 from ._errors import (
     InvalidArgumentError,
@@ -20,6 +21,7 @@ from ._errors import (
 )
 from ._operations import to_ttl_ms
 from ._question import Question
+from ._standby import Connect
 from ._stores import Stores
 
 # The store's limits.
@@ -48,7 +50,8 @@ class LeaseInfo:
 async def grant(stores: Stores, ttl: float, deadline: Deadline) -> int:
     if not 1 <= ttl <= _TTL_SECONDS_MAX:
         raise InvalidArgumentError(f"a lease's ttl must be from a second to 30 days, not {ttl} s")
-    return only(await _ask(stores, {"grant": to_ttl_ms(ttl)}, deadline)).id
+    answer = await Question(stores, "lease", {"grant": to_ttl_ms(ttl)}).ask(deadline)
+    return cluster_of(answer).note_issued(only(_states(answer)).id)
 
 
 async def keep_alive(
@@ -56,8 +59,27 @@ async def keep_alive(
 ) -> list[LeaseInfo | LeaseError]:
     states: list[LeaseInfo | LeaseError] = []
     for first in range(0, len(ids), AT_ONCE_MAX):
-        states += await _ask(stores, {"keepAlive": ids[first : first + AT_ONCE_MAX]}, deadline)
+        states += await _keep_some_alive(stores, ids[first : first + AT_ONCE_MAX], deadline)
     return states
+
+
+async def _keep_some_alive(
+    stores: Stores, ids: list[int], deadline: Deadline
+) -> list[LeaseInfo | LeaseError]:
+    try:
+        return await _ask(stores, {"keepAlive": ids}, deadline)
+    except LeaseEndedError:
+        if not (lost := stores.connector.cluster.lost.intersection(ids)):
+            raise
+    others = iter(await keep_alive(stores, [each for each in ids if each not in lost], deadline))
+    return [lost_lease(each) if each in lost else next(others) for each in ids]
+
+
+async def keep_alive_through(
+    stores: Stores, connect: Connect, ids: list[int], deadline: Deadline
+) -> list[LeaseInfo | LeaseError]:
+    """Sends one keep-alive until a connection from `connect` answers it."""
+    return _states(await Question(stores, "lease", {"keepAlive": ids}).repeat(connect, deadline))
 
 
 async def revoke(

@@ -30,7 +30,7 @@ _NAMED_MAX = 16
 _WAIT_MS_MAX = 750
 # The wait of a call that needs its answer at once. With 0 the call would be a try.
 _WAIT_MS_MIN = 1
-# The time for a call that waits. Each try gets a quarter, and then goes to the next store.
+# The time for a call that waits. After a quarter of it, a second store is asked too.
 _WAITING_CALL_SECONDS = 6.0
 # Calls that wait at most: a quarter of a connection's. Further lines pause between their calls.
 _WAITING_CALLS_MAX = 256

@@ -13,6 +13,7 @@ from ._answers import Effect, Struct
 from ._connection import Connection
 from ._deadline import Deadline
 from ._errors import PermissionDeniedError, PinionError, UndeterminedError
+from ._notices import notify_if_undetermined
 from ._operations import Data, to_bytes
 from ._stores import Stores
 from ._thread import Runner, call_soon, spawn
@@ -77,6 +78,9 @@ async def bulk_load(
             return 0
         deadline = await chunk_deadline()
         return await run(load.finish(chunk, deadline), deadline, Effect.RAW_WRITE)
+    except UndeterminedError as error:
+        notify_if_undetermined(error, "a bulk load")
+        raise
     finally:
         call_soon(load.close)
 

@@ -14,6 +14,8 @@ class TransactionName:
 
     start_ts: int
     key: bytes
+    # The id of its cluster, if a transaction has made this name. It is no field.
+    _origin = 0
 
     def __post_init__(self) -> None:
         if not (0 < self.start_ts < 2**64 and self.key):
@@ -22,6 +24,12 @@ class TransactionName:
     def __str__(self) -> str:
         # With the key last, truncated text could name another key and get a wrong outcome.
         return f"{self.key.hex()}@{self.start_ts:020}"
+
+    @classmethod
+    def _of_cluster(cls, start_ts: int, key: bytes, cluster_id: int) -> TransactionName:
+        name = cls(start_ts, key)
+        object.__setattr__(name, "_origin", cluster_id)
+        return name
 
     @classmethod
     def parse(cls, text: str) -> TransactionName:

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import math
 
 from ._answers import Effect, Struct
+from ._cluster import cluster_of
+from ._connection import Connection
 from ._deadline import Deadline, positive_seconds
-from ._errors import InvalidArgumentError, PinionError
+from ._errors import InvalidArgumentError, PinionError, UnavailableError
+from ._routes import Leg, parse
+from ._search import Search
 from ._stores import Stores
 
 
@@ -30,18 +36,34 @@ async def timestamp_ago(stores: Stores, seconds: float, deadline: Deadline) -> i
     """
     request = {"ageMs": math.ceil(seconds * 1000)}
     leader = ""
-    tries = 0
+    asked: Connection | None = None
     while True:
+        # The main connection decides which cluster the client is in.
+        main = await stores.choice.main(deadline)
         # A store may know no leader, or name an address that this client cannot reach.
-        asked = stores.others(leader, skipped=tries)
-        tries += 1
+        first = Leg(parse(leader)) if leader else None
+        if not asked:
+            first = Leg.of(main.endpoint)
         try:
-            connection = await asked.connection(deadline)
-            answer = await connection.call("txnKv", "timestampAgo", request, Effect.READ, deadline)
-            return int(answer["ts"])
+            asked = await _open(stores, first, asked or main, deadline)
+            answer = await asked.call("txnKv", "timestampAgo", request, Effect.READ, deadline)
+            return cluster_of(answer).note_issued(answer["ts"])
         except PinionError as error:
             if not (error.retryable and await deadline.back_off()):
                 raise
             leader = error._leader_address
         finally:
-            asked.close()
+            if asked:
+                asked.close()
+
+
+async def _open(
+    stores: Stores, first: Leg | None, after: Connection, deadline: Deadline
+) -> Connection:
+    seconds = deadline.seconds_left()
+    search = Search(stores.connector, seconds)
+    with contextlib.suppress(asyncio.TimeoutError):
+        if found := await asyncio.wait_for(search.anywhere(first, after), seconds):
+            return found
+    failures = search.failures() or "no answer in time"
+    raise search.refusal() or UnavailableError(f"cannot reach a store: {failures}")

@@ -80,6 +80,12 @@ class Pool:
         elif not self.has_idle():
             self._opening = spawn(self._open(beside))
 
+    def close_retired(self) -> None:
+        """Closes the idle channels to a store that the client has left. Runs on the I/O thread."""
+        with contextlib.suppress(IndexError):
+            for _ in range(len(self._idle)):
+                self.put_back(self._idle.pop(0))
+
     def close(self, reason: str) -> None:
         """Ends all channels, also those in use. Runs on the I/O thread."""
         for channel in self._channels:

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from ._answers import Effect, Struct
 from ._deadline import Deadline
-from ._errors import ConflictError, PinionError, TimedOutError, UnavailableError
+from ._errors import ConflictError, TimedOutError, UnavailableError
 from ._name import TransactionName
+from ._standby import Connect
 from ._stores import Stores
 
-# A try gets only a part of the time, because a store that hangs or is cut off uses all it gets.
-_TRY_SHARE = 1 / 4
-_TRY_SECONDS_MIN = 0.25
-_TRY_SECONDS_MAX = 3.0
+# A store that hangs uses all the time that it gets. After a part of it, another one is asked too.
+PATIENCE_SHARE = 1 / 4
+_PATIENCE_SECONDS_MIN = 0.25
+_PATIENCE_SECONDS_MAX = 3.0
 
 
 class Question:
-    """A call that goes to one store after another. `tries` counts how often it was sent."""
+    """A call that also goes to a second store. `tries` counts how often it was sent."""
 
     def __init__(self, stores: Stores, method: str, request: Struct) -> None:
         self.tries = 0
@@ -24,26 +25,29 @@ class Question:
         self._request = request
 
     async def ask(self, deadline: Deadline) -> Struct:
-        seconds = min(max(deadline.seconds_left() * _TRY_SHARE, _TRY_SECONDS_MIN), _TRY_SECONDS_MAX)
+        seconds = deadline.seconds_left() * PATIENCE_SHARE
+        patience = min(max(seconds, _PATIENCE_SECONDS_MIN), _PATIENCE_SECONDS_MAX)
+        patience += self._request.get("line", {}).get("waitMs", 0) / 1000
+        return await self._stores.standby.hedge(lambda way: self.repeat(way, deadline), patience)
+
+    async def repeat(self, connect: Connect, deadline: Deadline) -> Struct:
+        """Sends the call until a connection from `connect` answers it."""
         while True:
             try:
-                connection = await self._stores.connection(deadline.within(seconds))
-                turn = deadline.within(seconds)
-                request = {**self._request, "header": {"timeoutMs": turn.timeout_ms()}}
+                connection = await connect(deadline)
+                request = {**self._request, "header": {"timeoutMs": deadline.timeout_ms()}}
                 self.tries += 1
-                return await connection.call("txn", self._method, request, Effect.READ, turn)
+                return await connection.call("txn", self._method, request, Effect.READ, deadline)
             except (UnavailableError, TimedOutError, ConflictError) as error:
-                is_answer = self._method == "outcome" and error.kind == "rolledBack"
-                if is_answer or not await deadline.back_off(error):
+                if self._method == "outcome" and error.kind == "rolledBack":
+                    return {"rolledBack": None}
+                self._stores.limit.note(error)
+                if not await deadline.back_off(error):
                     raise
 
 
 async def ask_outcome(stores: Stores, name: TransactionName, deadline: Deadline) -> int | None:
     """Returns the timestamp of a transaction's commit, or None if it will never have one."""
-    question = Question(stores, "outcome", {"startTs": name.start_ts, "key": name.key})
-    try:
-        return int((await question.ask(deadline))["committedTs"])
-    except PinionError as error:
-        if error.kind != "rolledBack":
-            raise
-        return None
+    request = {"startTs": name.start_ts, "key": name.key, "origin": name._origin}
+    answer = await Question(stores, "outcome", request).ask(deadline)
+    return None if "rolledBack" in answer else int(answer["committedTs"])

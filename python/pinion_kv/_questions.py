@@ -39,6 +39,10 @@ class Call:
     margin = 0.1
     # The time that it had at its start, if it belongs to the first try of a transaction.
     shed_seconds = NEVER
+    # How long it has asked the store to wait.
+    wait_seconds = 0.0
+    # Whether it is a commit whose caller can ask another store for the outcome.
+    can_ask = False
 
     method: Method
     # How many results the answer must have, if it has a list of them.

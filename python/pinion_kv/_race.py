@@ -1,77 +1,45 @@
-"""Connects through the first of several addresses at which a store answers (RFC 8305)."""
+"""Connects through the first of several endpoints at which a store answers (RFC 8305)."""
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from ._connection import Connection
-from ._errors import PermissionDeniedError, PinionError, TlsError, UnavailableError
-from ._network import Endpoint, resolve
 from ._thread import spawn
 
-T = TypeVar("T")
+# How long an endpoint of a name is tried alone at most, if the name has another one.
+_NAME_HEAD_START_SECONDS_MAX = 0.25
 
-# How long an address of a name is tried alone.
-_HEAD_START_SECONDS = 0.25
+# A try gives a connection, None after a failure, or the tries for the endpoints of a name.
+Try = Callable[[], Coroutine[Any, Any, "Connection | list[Try] | None"]]
 
 
-async def open_first(
-    host: str,
-    port: int,
-    patience: float,
-    make: Callable[[Endpoint], Connection],
-    head_start: float = _HEAD_START_SECONDS,
-) -> Connection | PinionError:
-    """Returns an open connection to a name, or why there is none. Must not be cancelled."""
+async def race(tries: Iterable[Try], head_start: float) -> Connection | None:
+    """Begins the next try after each failure or `head_start`. Returns the first connection."""
+    # Each try with the head start of the one before it.
+    untried = deque((each, head_start) for each in tries)
+    within_name = min(head_start, _NAME_HEAD_START_SECONDS_MAX)
+    running: list[asyncio.Task[Connection | list[Try] | None]] = []
     try:
-        endpoints = await asyncio.wait_for(resolve(host, port), patience)
-    except (OSError, UnicodeError, asyncio.TimeoutError) as error:
-        return UnavailableError(f"{host}:{port}: {str(error) or 'no answer from the resolver'}")
-    failures: list[PinionError] = []
-
-    async def attempt(endpoint: Endpoint) -> Connection | None:
-        connection = make(endpoint)
-        try:
-            await connection.open()
-        except (UnavailableError, PermissionDeniedError, TlsError) as error:
-            failures.append(error.with_traceback(None))
-            return None
-        return connection
-
-    if won := await race(endpoints, attempt, min(head_start, _HEAD_START_SECONDS)):
-        return won[1]
-    # What a store has said matters more than an address at which there is none.
-    said = (each for each in failures if isinstance(each, PermissionDeniedError | TlsError))
-    return next(said, UnavailableError("; ".join(dict.fromkeys(map(str, failures)))))
-
-
-async def race(
-    addresses: Iterable[T],
-    attempt: Callable[[T], Coroutine[Any, Any, Connection | None]],
-    head_start: float,
-) -> tuple[T, Connection] | None:
-    """Tries the next address after each failure or `head_start`. Returns the first that opens."""
-    untried = list(addresses)
-    attempts: dict[asyncio.Task[Connection | None], T] = {}
-    try:
-        while untried or attempts:
+        while untried or running:
             if untried:
-                address = untried.pop(0)
-                attempts[spawn(attempt(address))] = address
-            timeout = head_start if untried else None
-            await asyncio.wait(attempts, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
-            for done in [each for each in attempts if each.done()]:
-                address = attempts.pop(done)
-                if connection := done.result():
-                    return address, connection
+                running.append(spawn(untried.popleft()[0]()))
+            timeout = untried[0][1] if untried else None
+            await asyncio.wait(running, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+            for done in [each for each in running if each.done()]:
+                running.remove(done)
+                if isinstance(result := done.result(), Connection):
+                    return result
+                untried.extendleft((each, within_name) for each in reversed(result or []))
         return None
     finally:
-        for loser in attempts:
+        for loser in running:
             loser.add_done_callback(_close)
 
 
-def _close(loser: asyncio.Task[Connection | None]) -> None:
-    if connection := loser.result():
+def _close(loser: asyncio.Task[Connection | list[Try] | None]) -> None:
+    if isinstance(connection := loser.result(), Connection):
         connection.close()

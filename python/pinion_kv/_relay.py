@@ -1,7 +1,8 @@
 """The raw calls that the I/O thread makes for an event loop that has no channel yet.
 
 A call on a second connection could overtake these. So the loop takes a channel only when all of
-them have ended. A busy loop never gets there by itself, and therefore pauses its gate.
+them have ended. A busy loop never gets there by itself, and therefore pauses its gate. It does
+the same before it leaves its channel to a store from which the client has moved.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from ._answers import Effect, Struct
+from ._channel import Channel
 from ._deadline import Deadline
 from ._gate import Gate
 from ._thread import call_soon, run_async
@@ -22,6 +24,7 @@ _PAUSE_SECONDS_MAX = 0.25
 _SECONDS_BETWEEN_PAUSES = 2.5
 # The I/O thread has ended a call so long after its deadline.
 _OVERDUE_SECONDS = 1.0
+_DRAIN_CHECK_SECONDS = 0.002
 
 
 class Relay:
@@ -65,6 +68,20 @@ class Relay:
             for call in list(self._calls):
                 if call.deadline.end + _OVERDUE_SECONDS < now:
                     self._remove(call)
+
+    def drain_channel(self, channel: Channel) -> None:
+        """Makes further calls wait for a channel's raw calls, unless that has failed recently."""
+        now = time.monotonic()
+        if now >= self._next_pause_at:
+            self.drain()
+            self._resume_after(channel, now + _PAUSE_SECONDS_MAX)
+
+    def _resume_after(self, channel: Channel, end: float) -> None:
+        if not channel.has_raw_calls():
+            self._next_pause_at = 0.0
+            self._gate.resume()
+        elif time.monotonic() < end:
+            self._loop.call_later(_DRAIN_CHECK_SECONDS, self._resume_after, channel, end)
 
     def _remove_soon(self, call: _RelayedCall) -> None:
         """Any thread may call this, also after the loop was closed."""

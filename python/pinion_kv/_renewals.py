@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import math
 import os
 import sys
 import time
+import weakref
 
 from . import _lease_calls as calls
 from ._claim import Claim, read
+from ._connection import Connection
 from ._deadline import Deadline
 from ._errors import ClosedError, PinionError
+from ._notices import notify
+from ._question import PATIENCE_SHARE
+from ._standby import Connect
 from ._stores import Stores
 from ._thread import spawn
 
@@ -47,6 +53,8 @@ class Held:
 
     def __init__(self, lease: int, ttl: float, since: float) -> None:
         self.id, self.ttl, self.since = lease, ttl, since
+        # Whether the caller has revoked it by its id, so that its end is no news.
+        self.is_revoked = False
         self._is_lost = False
         self._loss = asyncio.Event()
 
@@ -79,6 +87,8 @@ class Renewals:
         self._stores = stores
         self._process = os.getpid()
         self._held: set[Held] = set()
+        # Also the leases that are lost or revoked, while the caller can still name them.
+        self._known: weakref.WeakValueDictionary[int, Held] = weakref.WeakValueDictionary()
         self._in_flight: set[Held] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._due = math.inf
@@ -87,6 +97,7 @@ class Renewals:
         self._read_timer: asyncio.TimerHandle | None = None
         self._checks = asyncio.Semaphore(_REVOCATIONS_MAX)
         self._revocations = asyncio.Semaphore(_REVOCATIONS_MAX)
+        stores.choice.on_follow = self._lose_all
 
     def is_inherited(self) -> bool:
         """Returns whether this process is a forked child of the one that holds the leases."""
@@ -94,7 +105,14 @@ class Renewals:
 
     def add(self, held: Held) -> None:
         self._held.add(held)
+        self._known[held.id] = held
         self._schedule(held)
+        if held.id in self._stores.connector.cluster.lost:
+            self.lose(held)
+
+    def note_revocation(self, lease: int) -> None:
+        if held := self._known.get(lease):
+            held.is_revoked = True
 
     def add_lock(self, held: Held, claim: Claim) -> None:
         """Makes a lease lost when the key of its lock leaves it."""
@@ -111,9 +129,15 @@ class Renewals:
                 return
         if held in self._held:
             await asyncio.wait([spawn(self._revoke(held))], timeout=_REVOCATION_SECONDS_MAX)
-            self.remove(held)
+            self.lose(held)
+
+    def lose(self, held: Held) -> None:
+        held.mark_lost()
+        self.remove(held)
 
     def remove(self, held: Held) -> None:
+        if held in self._held and held.is_lost() and not held.is_revoked:
+            notify("lease_lost", f"lease {held.id} is lost")
         self._locks.pop(held, None)
         self._held.discard(held)
         held.lose()
@@ -130,6 +154,13 @@ class Renewals:
         """Tries to revoke a lease. The reference keeps its client open until then."""
         self.remove(held)
         await self._revoke(held)
+
+    def _lose_all(self) -> None:
+        """Ends the leases of the cluster that the client has left."""
+        self._stores.connector.cluster.lost.update(self._known)
+        if not self.is_inherited():
+            for held in list(self._held):
+                self.lose(held)
 
     async def _revoke(self, held: Held) -> None:
         async with self._revocations:
@@ -167,15 +198,11 @@ class Renewals:
             spawn(self._renew(due[first : first + calls.AT_ONCE_MAX]))
 
     async def _renew(self, batch: list[Held]) -> None:
-        sent = clock()
-        deadline = Deadline(max(min(map(Held.seconds_left, batch)), _CALL_SECONDS_MIN))
+        seconds = min(map(Held.seconds_left, batch))
+        deadline = Deadline(max(seconds, _CALL_SECONDS_MIN))
+        prolong = functools.partial(self._prolong, batch, deadline)
         try:
-            states = await calls.keep_alive(self._stores, [held.id for held in batch], deadline)
-            for held, state in zip(batch, states, strict=True):
-                if isinstance(state, PinionError) or held.is_lost():
-                    self.remove(held)
-                else:
-                    held.since = sent
+            await self._stores.standby.hedge(prolong, seconds * PATIENCE_SHARE, keeps_second=True)
         except ClosedError:
             self.close()
         except PinionError:
@@ -184,6 +211,24 @@ class Renewals:
             self._in_flight.difference_update(batch)
         for held in self._held.intersection(batch):
             self._schedule(held)
+
+    async def _prolong(self, batch: list[Held], deadline: Deadline, way: Connect) -> None:
+        """Counts the time to live from when the answered request was sent."""
+        sent = 0.0
+
+        async def connect(deadline: Deadline) -> Connection:
+            nonlocal sent
+            connection = await way(deadline)
+            sent = clock()
+            return connection
+
+        ids = [held.id for held in batch]
+        states = await calls.keep_alive_through(self._stores, connect, ids, deadline)
+        for held, state in zip(batch, states, strict=True):
+            if isinstance(state, PinionError) or held.is_lost():
+                self.lose(held)
+            else:
+                held.since = max(held.since, sent)
 
     def _read_due(self) -> None:
         locks, self._locks, self._read_timer = self._locks, {}, None

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from ._answers import Struct
+from ._standing import Standing
 
 # The values of one repeated read. A store bounds the size of an answer.
 _BATCH_BYTES_MAX = 1 << 20
@@ -24,8 +25,9 @@ class Reservation:
         self.is_closed = False
         # Each key with the bytes of its value.
         self.reads: dict[bytes, int] = {}
-        # Concurrent first reads each bring a timestamp and its proof. The first one counts.
-        self._offers: list[tuple[int, bytes]] = []
+        # Concurrent first reads each bring a timestamp with its proof and its store. The first
+        # one counts.
+        self._offers: list[tuple[int, bytes, Standing]] = []
 
     def start_ts(self) -> int:
         """Returns the timestamp, or 0 before the first answer."""
@@ -35,10 +37,14 @@ class Reservation:
         """Returns the bytes with which the store has reserved the timestamp."""
         return self._offers[0][1]
 
+    def home(self) -> Standing | None:
+        """Returns the standing of the store that has reserved the timestamp."""
+        return self._offers[0][2] if self._offers else None
+
     def accept(self, keys: list[bytes], answer: Struct) -> bool:
         """Notes a read. Returns False if its caller must not use the values."""
         if proof := answer.get("reservation"):
-            self._offers.append((answer["readTs"], proof))
+            self._offers.append((answer["readTs"], proof, answer["standing"]))
         if answer["readTs"] != self.start_ts():
             return False
         for key, found in zip(keys, answer["results"], strict=True):

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
 from ._answers import Struct
+from ._cluster import cluster_of
 from ._errors import InvalidArgumentError
 from ._operations import Data, to_bytes, to_whole
 
@@ -36,7 +37,9 @@ async def scan_pages(
     page_pairs = _FIRST_PAGE_PAIRS
     while bounds and left > 0:
         options = {"limit": min(left, page_pairs), "reverse": reverse, "keysOnly": keys_only}
-        page = (await read_page({**bounds, **options}))["page"]
+        answer = await read_page({**bounds, **options})
+        bounds["origin"] = cluster_of(answer).id
+        page = answer["page"]
         for pair in convert(page):
             left -= 1
             yield pair

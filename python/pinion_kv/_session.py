@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Collection
 
 from ._answers import Effect, Struct
+from ._cluster import cluster_of
 from ._connection import Connection, Reply
 from ._deadline import Deadline, set_timeout
 from ._errors import (
@@ -62,6 +63,8 @@ class Session:
         # False while the I/O thread has nothing of this try.
         self.needs_close = True
         self.may_be_committed = False
+        # The id of the cluster that any try depends on, or 0 while it could run in any cluster.
+        self.origin = 0
         self.welcome: Welcome | None = None
         self.is_pessimistic = bool(options["pessimistic"])
         self._stores = stores
@@ -90,13 +93,14 @@ class Session:
 
     def known_name(self) -> TransactionName | None:
         if self.start_ts and self.changed_key:
-            return TransactionName(self.start_ts, self.changed_key)
+            return TransactionName._of_cluster(self.start_ts, self.changed_key, self.origin)
         return None
 
     async def name(self) -> TransactionName:
         if not self.changed_key:
             raise InvalidArgumentError("a transaction has no name before it changes a key")
         await self._learn_start()
+        self._stay_in_cluster()
         if not (name := self.known_name()):
             raise StoreError("the store is too old to name a transaction")
         return name
@@ -104,6 +108,7 @@ class Session:
     async def read(self, method: str, request: Struct) -> Struct:
         answer = await self._call(method, request, Effect.READ)
         self._read_ts, self.start_ts = answer["readTs"], answer["startTs"]
+        self.origin = cluster_of(answer).id
         return answer
 
     async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
@@ -135,7 +140,7 @@ class Session:
                 await self._learn_start()
             self.may_be_committed = True
             try:
-                commit_ts = self._stores.note_commit(await self._commit(effect))
+                commit_ts = await self._commit(effect)
             except PinionError as error:
                 self.may_be_committed = isinstance(error, UndeterminedError)
                 raise
@@ -144,9 +149,10 @@ class Session:
     async def commit_reserved(self, request: Struct) -> Struct:
         """Sends the `Txn.commit` of a `FirstTry` once."""
         assert self.reservation
+        home = self.reservation.home()
         unread = [each for each in self.unsent if each.get("key") not in self.reservation.reads]
         with await self._turn(unread):
-            connection = await self._stores.connection_for(request, self.deadline)
+            connection = await self._stores.connection_for(request, self.deadline, home)
             try:
                 await self._wait_for_room(connection)
                 set_timeout("txn", request, self.deadline.seconds_left())
@@ -199,6 +205,7 @@ class Session:
         """Returns the session of the next try, or None if there is no time for one."""
         self._stores.limit.note(after)
         session = Session(self._stores, self.deadline, self.options, may_restart=True)
+        session.origin = self.origin
         has_keys = self._connection or (self.reservation and self.reservation.start_ts())
         if has_keys and isinstance(after, ConflictError) and not self.deadline.is_near():
             # The store may be too old for this, or the wait for the keys may fail.
@@ -257,16 +264,22 @@ class Session:
         return await self._stores.turn(mutations, self.deadline)
 
     async def _commit(self, effect: Effect) -> int:
-        request = {"observedTs": self._stores.latest_commit_ts}
+        cluster = (await self._begin()).channel.standing.cluster
+        request = {"observedTs": cluster.latest_commit_ts}
         try:
-            return int((await self._call("commit", request, effect))["committedTs"])
+            return cluster.note_commit((await self._call("commit", request, effect))["committedTs"])
         except UndeterminedError as doubt:
+            self.origin = cluster.id
             if not self._may_restart:
                 raise
             self.close()
             if commit_ts := await self.find_out(doubt):
-                return commit_ts
+                return cluster.note_commit(commit_ts)
             raise self.not_committed(doubt) from None
+
+    def _stay_in_cluster(self) -> None:
+        if self._connection:
+            self.origin = self._connection.channel.standing.cluster.id
 
     async def _learn_start(self) -> None:
         """Takes a round trip if no read has brought the start, and there is no spare one."""
@@ -276,7 +289,8 @@ class Session:
 
     async def _begin(self, with_spare: bool = False) -> Connection:
         self._check_open()
-        connection = self._connection or await self._stores.connection(self.deadline)
+        home = self.reservation.home() if self.reservation else None
+        connection = self._connection or await self._stores.connection_at(home, self.deadline)
         self._check_open()
         # A concurrent read may have begun the transaction in the meantime.
         if self._connection:
@@ -293,6 +307,8 @@ class Session:
         return connection
 
     def _open(self, connection: Connection, start: Struct) -> None:
+        if refusal := connection.channel.standing.cluster.refusal({"origin": self.origin}):
+            raise refusal
         timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
         self._timeout_seconds = timeout_ms / 1000
         self._target = connection.begin({"timeoutMs": timeout_ms, **self.options, **start})
@@ -333,8 +349,11 @@ class Session:
             await self._wait_for_room(connection)
         while self.unsent:
             self._write(connection)
+        can_ask = self._may_restart and bool(self.start_ts)
         try:
-            answer = await connection.call(self._target, method, request, effect, self.deadline)
+            answer = await connection.call(
+                self._target, method, request, effect, self.deadline, can_ask
+            )
         except PinionError as error:
             self._note_end(method, error)
             # Only the answer to a denied write says why the later calls are refused.

@@ -102,6 +102,11 @@ def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     return task
 
 
+def is_running(task: asyncio.Task[Any] | None) -> bool:
+    """Returns whether the I/O thread has yet to end a task. A forked child has another loop."""
+    return task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop()
+
+
 # The callbacks that one loop has for another.
 _outboxes: dict[tuple[Loop, Loop], list[Callable[[], object]]] = {}
 

@@ -16,6 +16,7 @@ from ._errors import (
 )
 from ._first_try import FirstTry
 from ._name import TransactionName
+from ._notices import notify_if_undetermined
 from ._operations import (
     Check,
     Computed,
@@ -59,6 +60,8 @@ class AsyncTransaction:
         # A client closes its connections when it is freed.
         self._client = client
         self._has_ended = False
+        # False if the package handles an unknown outcome itself.
+        self._notifies = True
         self._process = os.getpid()
 
     def __del__(self) -> None:
@@ -196,6 +199,8 @@ class AsyncTransaction:
             raise
         except UndeterminedError as error:
             error.name = session.known_name()
+            if self._notifies:
+                notify_if_undetermined(error, "a commit")
             raise
         finally:
             end()

@@ -11,11 +11,13 @@ import enum
 import time
 from typing import TYPE_CHECKING
 
+from ._cluster import lost_lease
 from ._deadline import Deadline, end_of_wait
 from ._errors import LeaseEndedError, LockHeldError, PinionError, UndeterminedError
 from ._lease import AsyncLease
 from ._line import KEEPS_LEASE, Ticket
 from ._lock import AsyncLock, pause
+from ._notices import notify_if_undetermined
 from ._thread import call_soon
 from ._transaction import AsyncTransaction
 from ._watch import AsyncWatch
@@ -47,8 +49,13 @@ class Waiter:
 
     async def acquire(self, value: bytes) -> AsyncLock:
         lease = await self._grant(retries=self._has_wait)
+        first_lease = lease.id
+        cluster = self._client._stores.connector.cluster
         while True:
             try:
+                # The wait does not go on in another cluster.
+                if cluster is not self._client._stores.connector.cluster:
+                    raise lost_lease(first_lease)
                 with self._client._lines.enter(self._name, lease.id) as ticket:
                     tried = await self._stand_in_line(ticket, lease, value)
                 if not isinstance(tried, _Obstacle):
@@ -57,7 +64,9 @@ class Waiter:
             except BaseException as error:
                 # This takes back a put whose outcome is unknown.
                 lease._abandon()
-                if not self._outlasts(error):
+                has_left = cluster is not self._client._stores.connector.cluster
+                if has_left or not self._outlasts(error):
+                    notify_if_undetermined(error, "the taking of a lock")
                     raise
             await pause(self._client)
             lease = await self._grant(retries=True)
@@ -126,6 +135,7 @@ class Waiter:
         """Puts the key if it is absent, and returns the timestamp of that commit."""
 
         async def put(transaction: AsyncTransaction) -> int | None:
+            transaction._notifies = False
             if await transaction.get(self._name) is not None:
                 return None
             transaction.put(self._name, value, lease=lease)

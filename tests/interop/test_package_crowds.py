@@ -80,7 +80,9 @@ def test_quiet_watches_fill_no_connection(address: str, keys: list[bytes]) -> No
             batches = asyncio.gather(*(watch.__anext__() for watch in watches))
 
             def all_wait_with_room() -> bool:
-                connections = filter(Connection.is_usable, list(client._stores._connections))
+                connections = filter(
+                    Connection.is_usable, list(client._stores.connector.connections)
+                )
                 calls = [len(each.channel.questions.calls) for each in connections]
                 return sum(calls) >= CROWD and max(calls) < 1000
 

@@ -1,6 +1,7 @@
 """The package pinion_kv at a store that stops, or that is cut off from its cluster.
 
-A client's second address is a store of the shared cluster, so a call succeeds only there.
+A client's second address is a store of the shared cluster, so a call succeeds only there. The
+client takes the two clusters for one.
 """
 
 import asyncio
@@ -10,8 +11,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import Cluster, wait_until
+from pinion_kv import _cluster
 from proxy import Proxy
 from test_package import PATIENT
+
+
+@pytest.fixture(autouse=True)
+def one_cluster(monkeypatch):
+    monkeypatch.setattr(_cluster.Cluster, "admits", lambda *_: True)
 
 
 @pytest.fixture(scope="module")

@@ -8,9 +8,10 @@ import pytest
 from cluster import PATIENCE_SECONDS
 from conftest import IMPORTS, ROOT, SCHEMAS
 from pinion_kv._answers import Effect, from_error, from_exception
+from pinion_kv._cluster import Cluster
 from pinion_kv._connection import Connection
 from pinion_kv._credentials import Credentials
-from pinion_kv._race import open_first
+from pinion_kv._network import resolve
 from pinion_kv._thread import run_async
 
 import capnp
@@ -75,13 +76,15 @@ def test_a_store_that_does_not_know_a_call_is_named_with_its_version():
     async def serve(stream):
         await capnp.TwoPartyServer(stream, bootstrap=store).on_disconnect()
 
-    def make(endpoint):
-        return Connection(endpoint, PATIENCE_SECONDS, Credentials("", ""))
+    async def connect(port):
+        [endpoint] = await resolve("127.0.0.1", port)
+        await Connection(endpoint, PATIENCE_SECONDS, Credentials("", ""), Cluster()).open()
 
     async def test():
         async with await capnp.AsyncIoStream.create_server(serve, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
-            error = await run_async(open_first("127.0.0.1", port, PATIENCE_SECONDS, make))
-            assert f"store 7 at 127.0.0.1:{port} has version 0.0.7" in str(error)
+            with pytest.raises(kv.UnavailableError) as raised:
+                await run_async(connect(port))
+            assert f"store 7 at 127.0.0.1:{port} has version 0.0.7" in str(raised.value)
 
     asyncio.run(capnp.run(test()))

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import json
+import logging
 import sys
 from collections import Counter
 
@@ -46,6 +47,15 @@ def seconds(word):
     return int(word) / 1000
 
 
+class Notices(logging.Handler):
+    def __init__(self):
+        super().__init__()
+        self.counts = Counter()
+
+    def emit(self, record):
+        self.counts[getattr(record, "kind", None)] += 1
+
+
 class Adapter:
     """Each request is a method, which takes its arguments and returns its results as words."""
 
@@ -53,13 +63,43 @@ class Adapter:
         self.tasks = {}
         self._client = self._watch = self._lease = self._lock = None
         self._watches = []
+        self._others = []
+        self._addresses = []
+        self._options = {}
+        self._notices = Notices()
+        logger = logging.getLogger("pinion_kv")
+        logger.addHandler(self._notices)
+        logger.setLevel(logging.INFO)
 
-    async def connect(self, addresses, timeout, failover, certs, token):
-        if self._client:
-            await self._client.close()
-        times = {"timeout": seconds(timeout), "failover_after": seconds(failover)}
-        certs, token = ("" if word == "-" else word for word in (certs, token))
-        self._client = kv.AsyncClient(addresses, certs=certs, token=token, **times)
+    async def connect(self, addresses, timeout, failover, certs, token, *options):
+        for client in filter(None, [self._client, *self._others]):
+            await client.close()
+        self._others = []
+        self._notices.counts.clear()
+        self._addresses = addresses.split(",")
+        named = dict(option.partition("=")[::2] for option in options)
+        self._options = {
+            "timeout": seconds(timeout),
+            "failover_after": seconds(failover),
+            "certs": "" if certs == "-" else certs,
+            "token": "" if token == "-" else token,
+            "discover": "discover" in named,
+            "cluster_id": named.get("cluster"),
+        }
+        self._client = kv.AsyncClient(addresses, **self._options)
+
+    async def others(self, count):
+        for number in range(int(count)):
+            start = number % len(self._addresses)
+            rotated = self._addresses[start:] + self._addresses[:start]
+            self._others.append(kv.AsyncClient(rotated, **self._options))
+
+    async def others_get(self, key):
+        await asyncio.gather(*(client.get(data(key)) for client in self._others))
+
+    async def notices(self):
+        counts = self._notices.counts
+        return [str(counts[kind]) for kind in ("failover", "lease_lost", "undetermined")]
 
     async def get(self, key):
         return words([await self._client.get(data(key))])

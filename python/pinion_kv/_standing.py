@@ -1,0 +1,38 @@
+"""A client's stay at one store. All its channels to that store share it, on any thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from ._cluster import Cluster
+
+if TYPE_CHECKING:
+    from ._doubt import Plea
+    from ._former import Former
+
+
+class Standing:
+    """Whether new calls should go to another store, and why."""
+
+    is_retired = False
+    # The first failure, in words for a notice.
+    failure = ""
+    # Set while the client has left a healthy store, where earlier work may go on.
+    former: Former | None = None
+    # False once the store is known to be too old to reserve the timestamp of a read.
+    has_reservations = True
+    # The deadline of the latest call. It changes only while the client is in use.
+    last_deadline = 0.0
+    # Until this time `notLeader` does not retire the store, because the others have said it too.
+    stays_until = 0.0
+    # Looks for a connection that serves. Without it, a silent channel closes.
+    rescue: Callable[[Plea], None] | None = None
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+
+    def retire(self, failure: str) -> None:
+        self.failure = self.failure or failure
+        self.former = None
+        self.is_retired = True
