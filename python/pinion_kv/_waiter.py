@@ -65,6 +65,8 @@ class Waiter:
                 # This takes back a put whose outcome is unknown.
                 lease._abandon()
                 has_left = cluster is not self._client._stores.connector.cluster
+                if has_left and isinstance(error, KEEPS_LEASE):
+                    raise lost_lease(first_lease) from None
                 if has_left or not self._outlasts(error):
                     notify_if_undetermined(error, "the taking of a lock")
                     raise

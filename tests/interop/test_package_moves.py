@@ -1,0 +1,308 @@
+"""The package pinion_kv returns to its first store, leaves dead connections, and says so."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pinion_kv as kv
+import pytest
+from cluster import Cluster, wait_until
+from pinion_kv import _homing, _thread
+from pinion_kv._network import Endpoint
+from pinion_kv._routes import Leg, Routes
+from proxy import Proxy, _copy
+from test_package import PATIENT
+from test_package_callers import warm, warm_async
+
+PERIOD_SECONDS = 0.05
+
+
+class Balancer(Proxy):
+    """It can refuse new connections, forget its present ones, and lead to another store."""
+
+    is_down = False
+    accepted = 0
+    _forgotten = 0
+
+    def open_count(self) -> int:
+        return sum(each.fileno() >= 0 for each in self._sockets[::2])
+
+    def forget(self) -> None:
+        self._forgotten = self.accepted
+
+    def lead_to(self, store: str) -> None:
+        self._store = store.rsplit(":", 1)
+        self.cut()
+
+    def serve(self, client: socket.socket, store: socket.socket) -> None:
+        self.accepted += 1
+        number = self.accepted
+        if self.is_down:
+            client.close()
+            store.close()
+            return
+
+        def answer(_: bytes) -> None:
+            while number <= self._forgotten and client.fileno() >= 0:
+                time.sleep(PERIOD_SECONDS)
+
+        for way in (client, store, self._record), (store, client, answer):
+            threading.Thread(target=_copy, args=way, daemon=True).start()
+
+
+class Notices(logging.Handler):
+    def __init__(self) -> None:
+        super().__init__()
+        self.records: list[logging.LogRecord] = []
+        self.react: Callable[[], object] = lambda: None
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.records.append(record)
+        self.react()
+
+    def kinds(self, about: str = "") -> list[str]:
+        """Clients of earlier tests may still give notices, so a test can name its subject."""
+        return [record.kind for record in self.records if about in record.getMessage()]
+
+
+@contextlib.contextmanager
+def listen() -> Iterator[Notices]:
+    logger = logging.getLogger("pinion_kv")
+    handler = Notices()
+    logger.addHandler(handler)
+    logger.setLevel(logging.INFO)
+    try:
+        yield handler
+    finally:
+        logger.setLevel(logging.NOTSET)
+        logger.removeHandler(handler)
+
+
+@pytest.fixture
+def notices() -> Iterator[Notices]:
+    with listen() as handler:
+        yield handler
+
+
+@pytest.fixture(autouse=True)
+def short_periods(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_homing, "_RETURN_SECONDS_MIN", PERIOD_SECONDS)
+    monkeypatch.setattr(_homing, "_DISCOVER_SECONDS", PERIOD_SECONDS)
+
+
+@pytest.fixture
+def first(cluster: Cluster) -> Iterator[Balancer]:
+    """The way to the store that clients prefer. It is down at first."""
+    with contextlib.closing(Balancer(cluster.addresses[0])) as proxy:
+        proxy.is_down = True
+        yield proxy
+
+
+@pytest.fixture
+def second(cluster: Cluster) -> Iterator[Balancer]:
+    with contextlib.closing(Balancer(cluster.addresses[1])) as proxy:
+        yield proxy
+
+
+def store_of(client: kv.Client | kv.AsyncClient) -> int:
+    return getattr(client, "_inner", client)._stores._current.store_id
+
+
+def use_until(client: kv.Client, holds: Callable[[], object]) -> None:
+    wait_until(lambda: (client.txn_get(["k"]), holds())[1])
+
+
+@pytest.mark.parametrize("end", ["commit", "lock"])
+def test_a_move_ends_no_transaction_and_closes_the_old_connections(
+    first: Balancer, second: Balancer, keys: list[bytes], notices: Notices, end: str
+) -> None:
+    runs = []
+
+    def function(transaction: kv.Transaction) -> None:
+        runs.append(transaction.get(keys[0]))
+        first.is_down = False
+        use_until(client, lambda: store_of(client) == 1 and not second.open_count())
+        transaction.get(keys[1])
+        if end == "lock":
+            transaction.lock(keys[2:3])
+        transaction.put(keys[0], "v")
+
+    with kv.Client([first.address, second.address], timeout=60, failover_after=4) as client:
+        warm(client).transact(function)
+        assert (runs, client.txn_get(keys[:1])) == ([None], [b"v"])
+        wait_until(lambda: notices.kinds(first.address) and not second.open_count())
+    assert notices.kinds(first.address) == ["move"]
+    assert first.address in [record.address for record in notices.records]
+
+
+def test_a_transaction_with_locks_stays_on_the_old_connection(
+    first: Balancer, second: Balancer, keys: list[bytes]
+) -> None:
+    with kv.Client([first.address, second.address], **PATIENT) as client:
+        with client.begin() as transaction:
+            transaction.lock(keys[:1])
+            first.is_down = False
+            use_until(client, lambda: store_of(client) == 1)
+            transaction.put(keys[0], "the value")
+        assert b"the value" in second.requests
+
+
+@pytest.mark.parametrize("has_channel", [False, True])
+def test_no_put_of_a_loop_overtakes_another_at_a_move(
+    first: Balancer, second: Balancer, keys: list[bytes], has_channel: bool
+) -> None:
+    async def test() -> None:
+        async with kv.AsyncClient([first.address, second.address], **PATIENT) as client:
+            client._drivers.current()._can_drive = has_channel
+            await (warm_async(client) if has_channel else client.get("k"))
+            second.calling.clear()
+            puts = [asyncio.create_task(client.put(keys[0], "0"))]
+            await asyncio.sleep(0)
+            # The I/O thread takes its work in order, so it has sent the put after this.
+            await _thread.run_async(asyncio.sleep(0))
+            first.is_down = False
+            tried = first.accepted
+            while store_of(client) != 1 and first.accepted < tried + 3:
+                puts.append(asyncio.create_task(client.put(keys[0], str(len(puts)))))
+                await asyncio.sleep(PERIOD_SECONDS)
+            puts.append(asyncio.create_task(client.put(keys[0], "last")))
+            await asyncio.wait(puts, timeout=0.5)
+            assert keys[0] not in first.requests
+            second.calling.set()
+            await asyncio.gather(*puts)
+            while keys[1] not in first.requests:
+                await asyncio.gather(*(client.get(keys[1]) for _ in range(8)))
+
+    asyncio.run(asyncio.wait_for(test(), PATIENT["timeout"]))
+
+
+def test_a_client_that_is_idle_or_closed_does_nothing(first: Balancer, second: Balancer) -> None:
+    client = kv.Client([first.address, second.address], **PATIENT)
+    use_until(client, lambda: first.accepted > 2)
+
+    def is_quiet() -> bool:
+        before = first.accepted
+        time.sleep(6 * PERIOD_SECONDS)
+        return first.accepted == before
+
+    wait_until(is_quiet)
+    tasks = client._inner._stores.choice._homing._tasks
+    client.close()
+    wait_until(lambda: not _thread._threads[-1].tasks.intersection(tasks))
+    wait_until(lambda: not second.open_count())
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_a_forked_child_returns_by_itself(first: Balancer, second: Balancer) -> None:
+    with kv.Client([first.address, second.address], **PATIENT) as client:
+        client.get("k")
+        if not (child := os.fork()):
+            try:
+                use_until(client, lambda: store_of(client) == 1)
+                os._exit(0)
+            finally:
+                os._exit(1)
+        wait_until(lambda: second.accepted > 1)
+        first.is_down = False
+        assert os.waitpid(child, 0)[1] == 0
+
+
+def test_learned_stores_outlast_the_given_address(second: Balancer) -> None:
+    with kv.Client(second.address, discover=True, **PATIENT) as client:
+        use_until(client, lambda: client._inner._stores.connector.routes.count() == 4)
+        second.is_down = True
+        second.cut()
+        assert client.get("k") is None
+
+
+def test_a_thread_leaves_a_forgotten_connection_and_its_write_waits(
+    second: Balancer, keys: list[bytes], notices: Notices
+) -> None:
+    with (
+        ThreadPoolExecutor() as pool,
+        kv.Client(second.address, timeout=60, failover_after=2) as client,
+    ):
+        warm(client)
+        second.forget()
+        write = pool.submit(client.put, keys[0], "v")
+        wait_until(lambda: keys[0] in second.requests)
+        assert client.get(keys[1]) is None
+        assert not write.done()
+        second.cut()
+        assert isinstance(write.exception(), kv.UndeterminedError)
+    assert second.requests.count(keys[0]) == 1
+    wait_until(lambda: {"failover", "undetermined"} <= set(notices.kinds()))
+    assert not any(keys[0].decode() in record.getMessage() for record in notices.records)
+
+
+@pytest.mark.parametrize("reads", [False, True])
+def test_transact_asks_for_a_commit_on_a_forgotten_connection(
+    second: Balancer, keys: list[bytes], reads: bool
+) -> None:
+    def function(transaction: kv.Transaction) -> None:
+        if reads:
+            transaction.get(keys[1])
+        transaction.compute(kv.Add(keys[0], 1))
+        transaction.name()
+        second.forget()
+
+    with kv.Client(second.address, timeout=600, failover_after=2) as client:
+        warm(client).transact(function)
+        assert client.txn_get(keys[:1]) == [b"1"]
+
+
+def test_a_handler_may_block_fail_and_use_the_client(second: Balancer, notices: Notices) -> None:
+    released = threading.Event()
+    values = []
+
+    def react() -> None:
+        released.wait()
+        values.append(client.get("k"))
+        raise SystemExit
+
+    notices.react = react
+    with kv.Client(second.address, **PATIENT) as client:
+        try:
+            for _ in range(2):
+                client.get("k")
+                client._inner._stores.standing().retire("a test")
+            client.get("k")
+        finally:
+            released.set()
+        wait_until(lambda: len(values) >= 2)
+
+
+def test_only_a_lost_lease_is_reported(second: Balancer, notices: Notices) -> None:
+    with kv.Client(second.address, **PATIENT) as client:
+        revoked, revoked_by_id, lost = (client.hold_lease(6) for _ in range(3))
+        closed = client.hold_lease(600)
+        revoked.revoke()
+        client.revoke_lease(revoked_by_id.id)
+        kv.Client(second.address, **PATIENT).revoke_lease(lost.id)
+        assert revoked_by_id.wait_lost() and lost.wait_lost()
+    assert closed.is_lost()
+    wait_until(lambda: notices.kinds(str(lost.id)) == ["lease_lost"])
+    assert not any(notices.kinds(str(each.id)) for each in (revoked, revoked_by_id, closed))
+
+
+def test_the_endpoints_of_a_name_are_ranked_and_a_failed_one_is_last() -> None:
+    families = [socket.AF_INET] * 4 + [socket.AF_INET6] * 2
+    resolved = [Endpoint("a", 1, it, (str(index), 1)) for index, it in enumerate(families)]
+    firsts = set()
+    for _ in range(200):
+        routes = Routes("a:1")
+        ranked = routes.select(Leg(("a", 1)), resolved)
+        assert [each.family for each in ranked] == families
+        firsts.add(ranked[0])
+        legs = routes.given_after(ranked[2])
+        tried = [each for leg in legs for each in routes.select(leg, resolved)]
+        assert tried == ranked[3:] + ranked[:3]
+    assert firsts == set(resolved[:4])
