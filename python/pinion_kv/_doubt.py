@@ -52,6 +52,8 @@ class Doubt:
         self._failover_after = failover_after
         self._ended_at = 0.0
         self._ticks = 0
+        # During a doubt, the call in flight that was sent first.
+        self._first_call: Call | None = None
         self._is_probing = False
         # The kind of error with which the store has refused the probe.
         self._refusal = ""
@@ -60,11 +62,15 @@ class Doubt:
     def tick(self, channel: Channel, now: float) -> float:
         """Returns the time of the next tick."""
         tick_seconds = self._failover_after * TICK_SHARE
+        # A connection that works through a backlog is alive, although the probe is far behind.
+        if self._first_call and self._first_call.question < 0:
+            self._ended_at = now
         call, due = self._most_overdue(channel, now)
         silent_seconds = now - max(due, self._ended_at)
         if not call or silent_seconds < self._failover_after / 2:
             self._end()
             return now + min(tick_seconds, self._failover_after / 2 - silent_seconds)
+        self._first_call = next(iter(channel.questions.calls.values()))
         if self._plea:
             self._follow_plea(channel, self._plea)
         else:
@@ -135,6 +141,7 @@ class Doubt:
 
     def _end(self) -> None:
         self._ticks = 0
+        self._first_call = None
         self._refusal = ""
         if plea := self._plea:
             plea.is_withdrawn = True

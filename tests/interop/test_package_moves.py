@@ -259,6 +259,24 @@ def test_transact_asks_for_a_commit_on_a_forgotten_connection(
         assert client.txn_get(keys[:1]) == [b"1"]
 
 
+class Narrow(Proxy):
+    def _record(self, data: bytes) -> None:
+        time.sleep(len(data) / (1 << 20))
+
+
+def test_a_slow_upload_of_many_messages_keeps_its_connection(
+    address: str, keys: list[bytes]
+) -> None:
+    with (
+        contextlib.closing(Narrow(address)) as proxy,
+        kv.Client(proxy.address, timeout=60) as client,
+        client.begin() as transaction,
+    ):
+        for number in range(96):
+            transaction.put(keys[0] + b"%d" % number, bytes(64 << 10))
+        transaction.get(keys[1])
+
+
 def test_a_handler_may_block_fail_and_use_the_client(second: Balancer, notices: Notices) -> None:
     released = threading.Event()
     values = []
