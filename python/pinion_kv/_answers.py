@@ -81,7 +81,7 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     message = _WITHOUT_DOUBT.get(kind, message).removesuffix(_OLD_DOUBT)
     exception = _CLASSES.get(kind, errors.StoreError)(message)
     exception.retryable |= error.get("retryable", False)
-    if _may_be_done(kind, effect) and cause.get("code") != codes.RATE_LIMITED:
+    if _may_be_done(kind, effect) and cause.get("code") not in (codes.RATE_LIMITED, codes.CUT_OFF):
         exception = unanswered(exception, effect)
     exception.kind = kind
     # The `tooLarge` of txn.capnp has its text in `what`.

@@ -28,7 +28,7 @@ from .generated.codec import METHODS
 _GRACE_STEPS = 10
 _GRACE_STEP_SECONDS = 0.025
 # A store that answers so is stopping, or may be cut off from the others.
-_RETIRING_KINDS = ("shuttingDown", "notLeader", "timedOut", "undetermined")
+_RETIRING_KINDS = ("shuttingDown", "timedOut", "undetermined")
 _LOST = "the connection was lost"
 _RAW_INTERFACE_ID = METHODS["Raw.get"].interface_id
 # Only a first try sends this, and it always has a name.
@@ -242,9 +242,10 @@ class Channel:
             return
         if is_shed(error, call.shed_seconds):
             return
-        now = time.monotonic()
-        if error.kind == "notLeader" and now < self.standing.stays_until:
+        if error.kind == "notLeader":
+            self.standing.note_no_leader()
             return
+        now = time.monotonic()
         is_late = call.end - now < call.margin or now - call.began > self._failover_after
         # A prompt `serverBusy` means load. A late one may mean that the store reaches no leader.
         if (

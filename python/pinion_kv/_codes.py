@@ -11,6 +11,8 @@ REMOTE = "remote exception: "
 STOPPING = "the store is stopping; unanswered calls were not executed"
 # The user is over its limit. The store is healthy, and has done no part of the call.
 RATE_LIMITED = "rateLimited"
+# The store reaches no majority of the stores, and has done no part of the call.
+CUT_OFF = "cutOff"
 _DENIED = f"{REMOTE}permission denied: "
 _RIGHTS_CHANGED = "connect again"
 _STOPPED_DURING_CALL = "the store stopped during this call"

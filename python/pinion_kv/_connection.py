@@ -35,6 +35,8 @@ SCHEMA_DIR = Path(__file__).parent / "schema"
 # A store frees the locks of a connection that has sent nothing for 3 s.
 _SIGN_OF_LIFE_SECONDS = 0.5
 _RESERVE_TIMEOUT_MS = 2000
+# The time for a probe's way to the store and back.
+_PROBE_GRACE_SECONDS = 0.5
 
 Reply = asyncio.Future[Struct | PinionError]
 
@@ -106,18 +108,22 @@ class Connection:
         self.channel.doubt.may_probe = True
 
     async def serves(self) -> bool:
-        """Probes the connection. Returns whether the store reaches its cluster."""
+        """Returns whether the store reaches its cluster."""
+        return not await self.probe(self._failover_after)
+
+    async def probe(self, seconds: float) -> PinionError | None:
+        """Returns why the store has not shown within `seconds` that it reaches its cluster."""
         request: Struct = {}
-        set_timeout("txn", request, self._failover_after)
+        set_timeout("txn", request, seconds)
         answer: Struct | PinionError
         try:
             reply = self.send("txn", "reserve", request, Effect.READ)
-            answer = await asyncio.wait_for(reply, self._failover_after)
+            answer = await asyncio.wait_for(reply, seconds + _PROBE_GRACE_SECONDS)
         except PinionError as error:
             answer = error.with_traceback(None)
         except asyncio.TimeoutError:
-            return False
-        return isinstance(answer, dict) or _is_declined(answer)
+            return UnavailableError(f"{self._name} did not answer in time")
+        return None if isinstance(answer, dict) or _is_declined(answer) else answer
 
     def detach(self) -> Channel:
         """Returns the channel, for another thread to drive."""

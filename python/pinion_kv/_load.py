@@ -10,9 +10,10 @@ from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from typing import Any
 
 from ._answers import Effect, Struct
+from ._codes import CUT_OFF
 from ._connection import Connection
 from ._deadline import Deadline
-from ._errors import PermissionDeniedError, PinionError, UndeterminedError
+from ._errors import PermissionDeniedError, PinionError, TimedOutError, UndeterminedError
 from ._notices import notify_if_undetermined
 from ._operations import Data, to_bytes
 from ._stores import Stores
@@ -28,6 +29,8 @@ _CHUNKS_IN_FLIGHT_MAX = 4
 _HELD_SECONDS_MAX = 300.0
 # A limit may be set while a load runs.
 _ASK_EVERY_SECONDS = 2.0
+# A store that is cut off says so within this time. Raw writes need no answer from the oracle.
+_PROBE_SECONDS = 0.2
 
 
 async def bulk_load(
@@ -97,9 +100,7 @@ class _Load:
 
     async def put(self, pairs: list[Struct], deadline: Deadline) -> None:
         if not self._connection:
-            # Unlike a chunk, this is retried if the store has gone or the user's rights are new.
-            await self._stores.call("pinion", "limits", {}, Effect.READ, deadline)
-            connection = await self._stores.connection(deadline)
+            connection = await self._connect(deadline)
             self._name = connection.hold("BulkLoader", "raw", "bulkLoad", self._request)
             self._connection = connection
         if len(self._chunks) == _CHUNKS_IN_FLIGHT_MAX and (error := await self._chunks.popleft()):
@@ -117,6 +118,20 @@ class _Load:
     def close(self) -> None:
         if self._connection:
             self._connection.release(self._name)
+
+    async def _connect(self, deadline: Deadline) -> Connection:
+        """Finds a store for the load. Unlike a chunk, these calls can be retried."""
+        while True:
+            # The store may have gone, or the user's rights may be new.
+            await self._stores.call("pinion", "limits", {}, Effect.READ, deadline)
+            connection = await self._stores.connection(deadline)
+            refusal = await connection.probe(_PROBE_SECONDS)
+            if refusal and refusal.code == CUT_OFF:
+                connection.channel.standing.note_no_leader()
+            elif connection.is_usable():
+                return connection
+            if not await deadline.back_off():
+                raise refusal or TimedOutError("the deadline has passed")
 
     async def _send(
         self, connection: Connection, pairs: list[Struct], deadline: Deadline

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -31,6 +32,10 @@ class Standing:
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
+
+    def note_no_leader(self) -> None:
+        if time.monotonic() >= self.stays_until:
+            self.retire("the store has answered notLeader")
 
     def retire(self, failure: str) -> None:
         self.failure = self.failure or failure

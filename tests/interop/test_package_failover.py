@@ -6,6 +6,7 @@ client takes the two clusters for one.
 
 import asyncio
 import contextlib
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
@@ -14,6 +15,7 @@ from cluster import Cluster, wait_until
 from pinion_kv import _cluster
 from proxy import Proxy
 from test_package import PATIENT
+from test_package_moves import Balancer
 
 
 @pytest.fixture(autouse=True)
@@ -53,6 +55,49 @@ def test_the_client_leaves_a_store_that_is_cut_off(cut_off, cluster, keys, name)
                 CALLS[name](client, keys[0], timeout=0.3)
         CALLS[name](client, keys[1], timeout=10)
         assert keys[1] not in proxy.requests
+
+
+@pytest.fixture
+def refusing(cut_off):
+    """The same address, once its store knows that it is cut off."""
+
+    def refuses():
+        with pytest.raises(kv.PinionError) as raised:
+            kv.Client(cut_off).get("k", timeout=1)
+        return raised.value.code == "cutOff"
+
+    wait_until(refuses)
+    return cut_off
+
+
+MOVING_CALLS = {
+    "delete_range": lambda client, key: client.delete_range(key, key + b"~"),
+    "bulk_load": lambda client, key: client.bulk_load({key: "v"}),
+    "atomic_write": lambda client, key: client.atomic_write([kv.Put(key, "v")]),
+    "txn_get": lambda client, key: client.txn_get([key]),
+    "txn_watch": lambda client, key: client.txn_watch(key),
+    "timestamp_ago": lambda client, key: client.timestamp(ago=0.001),
+    "lock": lambda client, key: client.lock(key).release(),
+    "pessimistic": lambda client, key: client.transact(lambda it: it.get(key), pessimistic=True),
+    **CALLS,
+}
+
+
+@pytest.mark.parametrize("name", MOVING_CALLS)
+def test_a_call_that_is_refused_as_cut_off_succeeds_elsewhere(refusing, cluster, keys, name):
+    with kv.Client([refusing, cluster.addresses[0]], **PATIENT) as client:
+        MOVING_CALLS[name](client, keys[0])
+
+
+def test_stores_that_are_all_cut_off_get_few_connections(refusing):
+    async def test(address):
+        async with kv.AsyncClient(address, timeout=2) as client:
+            await asyncio.gather(*(client.get("k") for _ in range(200)), return_exceptions=True)
+
+    with contextlib.closing(Balancer(refusing)) as proxy:
+        began = time.monotonic()
+        asyncio.run(test(proxy.address))
+        assert proxy.accepted <= 4 + 4 * (time.monotonic() - began)
 
 
 def test_a_write_gets_its_answer_although_the_store_reads_no_pings(cut_off):
