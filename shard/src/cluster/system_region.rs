@@ -156,6 +156,14 @@ impl Shard {
                 *ms = wall_ms();
             }
             let answer = match self.cluster_call(call.clone()).await {
+                // A client waits for this call, and should go to another store.
+                Err(error)
+                    if matches!(call, ClusterCall::Timestamps(_))
+                        && self.0.transport.reachability().is_cut_off() =>
+                {
+                    pinion_runtime::sleep(RETRY_AFTER).await;
+                    return Err(error);
+                }
                 Err(Refusal::NotLeader { leader: Some(leader), .. })
                     if leader.store != self.0.store =>
                 {

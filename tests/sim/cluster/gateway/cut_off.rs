@@ -110,6 +110,21 @@ fn every_call_of_a_transaction_or_a_lease_is_refused_at_once() {
 }
 
 #[test]
+fn each_store_refuses_a_timestamp_at_once() {
+    for place in 0..3 {
+        with_gateways(1, limits(), async |cluster, _| {
+            let host = cluster.client(place).await.host().await.unwrap();
+            isolate(cluster, place);
+            sleep(7 * SECOND).await;
+            for _ in 0..3 {
+                let refused = promptly(host.call(Single::Reserve)).await.unwrap();
+                assert_eq!(refused, Err(Refused(TxnRefusal::Store(Refusal::CUT_OFF))));
+            }
+        });
+    }
+}
+
+#[test]
 fn a_waiting_read_is_refused_and_a_write_that_has_left_is_not() {
     for key in [b"a", b"b"] {
         with_gateways(1, limits(), async |cluster, _| {
