@@ -57,6 +57,7 @@ pub(crate) struct Known {
     id: u64,
     /// The addresses that the client was given.
     pub(crate) given: Vec<SocketAddr>,
+    pub(crate) given_names: RefCell<Vec<String>>,
     pub(crate) cache: RefCell<Cache>,
     pub(crate) stores: RefCell<StoreList>,
     pub(crate) watch: Watch,
@@ -186,6 +187,7 @@ impl Cluster {
             let known = Known {
                 id: info.cluster,
                 given: addresses.to_vec(),
+                given_names: RefCell::default(),
                 cache: RefCell::default(),
                 stores: StoreList::new(dialer.home.clone()).into(),
                 watch: dialer.watch.clone(),
@@ -479,29 +481,12 @@ impl Cluster {
             None => self.ask_around(ask, |_| true).await.unwrap_or_default(),
         };
         if answers.is_empty() && self.known.dialer.home.is_none() {
-            join_all(self.known.given.iter().map(|address| self.learn_stores_at(*address))).await;
+            self.learn_stores_from_given().await;
         }
         let mut stores = self.known.stores.borrow_mut();
         for record in answers.into_iter().flat_map(|(_, records)| records) {
             stores.note(record);
         }
-    }
-
-    /// Asks a given address, because the stores do not answer where they say that they listen.
-    async fn learn_stores_at(&self, address: SocketAddr) -> Option<()> {
-        let ask = async {
-            let connecting = pool::connect(address, None, pool::STEP_MAX, &self.known.dialer);
-            let (connection, info) =
-                connecting.await.ok().filter(|it| it.1.cluster == self.id())?;
-            Some((info, connection.ask(&admin::Stores).await.ok()?))
-        };
-        let (info, records) = self.known.watch.until(now() + ASK_MAX, ask).await??;
-        let mut stores = self.known.stores.borrow_mut();
-        stores.note_itself(&info, address);
-        for record in records {
-            stores.note(record);
-        }
-        Some(())
     }
 
     /// The same beside the calls.

@@ -86,6 +86,7 @@ mod elections;
 mod error;
 mod error_kind;
 mod gathering;
+mod given;
 mod health;
 mod holding;
 mod hosted;

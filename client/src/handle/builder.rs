@@ -117,7 +117,7 @@ impl ClientBuilder {
             let is_away =
                 matches!(connected, Err(Error::Unreachable { .. } | Error::Resolve { .. }));
             if !is_away || left.is_zero() || is_canceled() {
-                return connected;
+                return connected.inspect(|cluster| cluster.note_given_names(&self.stores));
             }
             sleep(CONNECT_PAUSE.min(left)).await;
         }

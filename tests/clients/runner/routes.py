@@ -50,61 +50,6 @@ class Balanced(World):
         self._relay.cut()
 
 
-class Partitioned(ThreeStores):
-    """Three stores that reach each other through relays. Clients reach them directly."""
-
-    def found(self, directory):
-        # Other programs bind to all hosts or to this one, and so cannot get the port meanwhile.
-        reserved = self.enter_context(socket.socket())
-        reserved.bind(("127.0.0.1", 0))
-        self._port = reserved.getsockname()[1]
-        self._isolated = None
-        # Maps the source of a connection to whether the isolated store has it.
-        self._sources = {}
-        self._relays = [self._start_relay(number) for number in (1, 2, 3)]
-        self.hosts = directory / "hosts"
-        self.hosts.write_text("".join(f"{LISTEN_HOST.format(it)} {NAME}\n" for it in (1, 2, 3)))
-        super().found(directory)
-
-    def addresses(self, names):
-        return f"{NAME}:{self._port}" if names == "name" else super().addresses(names)
-
-    def reset(self):
-        for relay in self._relays:
-            relay.mend()
-        super().reset()
-
-    def all_isolate(self, number):
-        self._isolated = int(number)
-        # A search takes long on a busy machine, and must not hold up the other stores' links.
-        self._sources = {}
-        self._find_sources(1, 2, 3)
-        for relay in self._relays:
-            relay.is_whole.clear()
-
-    def _flags_of(self, number):
-        listen = f"{LISTEN_HOST.format(number)}:{self._port}"
-        return ["--listen", listen, "--advertise", RELAY_HOST.format(number)]
-
-    def _find_sources(self, *numbers):
-        for number in numbers:
-            for local, _ in connections_of(self._server(number).pid):
-                self._sources[local] = number == self._isolated
-
-    def _start_relay(self, number):
-        def is_affected(source):
-            name = "{}:{}".format(*source)
-            if number != self._isolated and name not in self._sources:
-                self._find_sources(self._isolated)
-                self._sources.setdefault(name, False)
-            return number == self._isolated or self._sources[name]
-
-        ends = [(host.format(number), self._port) for host in (RELAY_HOST, LISTEN_HOST)]
-        relay = Relay(*ends, is_affected)
-        self.callback(relay.close)
-        return relay
-
-
 class Growing(ThreeStores):
     """Three stores that restart, and that a fourth joins."""
 
@@ -132,12 +77,74 @@ class Growing(ThreeStores):
         return [remotes.count(address) for address in self.stores]
 
 
+class Partitioned(Growing):
+    """Three stores that reach each other through relays. Clients reach them directly."""
+
+    def found(self, directory):
+        # Other programs bind to all hosts or to this one, and so cannot get the port meanwhile.
+        reserved = self.enter_context(socket.socket())
+        reserved.bind(("127.0.0.1", 0))
+        self._port = reserved.getsockname()[1]
+        self._isolated = None
+        # Maps the two addresses of a connection to whether the isolated store has it.
+        self._sources = {}
+        self._relays = [self._start_relay(number) for number in (1, 2, 3)]
+        self.hosts = directory / "hosts"
+        self.all_name(1, 2, 3)
+        super().found(directory)
+
+    def addresses(self, names):
+        return f"{NAME}:{self._port}" if names == "name" else super().addresses(names)
+
+    def reset(self):
+        for relay in self._relays:
+            relay.mend()
+        self.all_name(1, 2, 3)
+        super().reset()
+
+    def all_name(self, *numbers):
+        self.hosts.write_text("".join(f"{LISTEN_HOST.format(it)} {NAME}\n" for it in numbers))
+
+    def all_isolate(self, number):
+        self._isolated = int(number)
+        # A search takes long on a busy machine, and must not hold up the other stores' links.
+        self._sources = {}
+        self._find_sources(1, 2, 3)
+        for relay in self._relays:
+            relay.is_whole.clear()
+
+    def _flags_of(self, number):
+        listen = f"{LISTEN_HOST.format(number)}:{self._port}"
+        return ["--listen", listen, "--advertise", RELAY_HOST.format(number)]
+
+    def _find_sources(self, *numbers):
+        for number in numbers:
+            for ends in connections_of(self._server(number).pid):
+                self._sources[ends] = number == self._isolated
+
+    def _start_relay(self, number):
+        def is_affected(source):
+            name = ("{}:{}".format(*source), f"{RELAY_HOST.format(number)}:{self._port}")
+            if number != self._isolated and name not in self._sources:
+                self._find_sources(self._isolated)
+                self._sources.setdefault(name, False)
+            return number == self._isolated or self._sources[name]
+
+        ends = [(host.format(number), self._port) for host in (RELAY_HOST, LISTEN_HOST)]
+        relay = Relay(*ends, is_affected)
+        self.callback(relay.close)
+        return relay
+
+
 class TwoClusters(World):
-    """Two clusters of one store each. The witness belongs to the second."""
+    """Two clusters of one store each. The witness belongs to the second.
+
+    Nothing listens where the second store says that it does.
+    """
 
     def found(self, directory):
         self._folders = (directory / f"cluster-{number}" for number in itertools.count())
-        self._clusters = [self._found_cluster() for _ in range(2)]
+        self._clusters = [self._found_cluster(), self._found_cluster("--advertise", PROXY_HOST)]
         self.stores = [cluster.addresses[0] for cluster in self._clusters]
         self._start_witness(self.stores[1:])
 

@@ -147,6 +147,24 @@ fn a_store_that_has_said_that_it_stops_gets_calls_as_soon_as_it_leads_again() {
     });
 }
 
+#[test]
+fn a_client_finds_its_only_store_at_the_new_address_of_a_given_name() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1]);
+        let store = &cluster.stores[0];
+        let client = simulation.block_on(connect(&cluster));
+        simulation.block_on(async { client.put(FAMILY, b"k", b"value", None).await.unwrap() });
+        cluster.cut_power(0);
+        store.port.update(|port| port + 100);
+        simulation.set_name("stores.example", store.address().ip());
+        client.note_given_names(&[format!("stores.example:{}", store.address().port())]);
+        simulation.block_on(async {
+            cluster.restart(0, 1).await;
+            assert_eq!(client.get(FAMILY, b"k").await, Ok(Some("value".into())));
+        });
+    });
+}
+
 /// The longest wait of a writer during `event`.
 async fn longest_put(client: &Client, event: impl Future<Output = ()>) -> Duration {
     let is_over = Cell::new(false);
