@@ -8,10 +8,12 @@ import { type Mutation, sizeOf } from "./changes";
 import * as errors from "./errors";
 import { ConflictError, type PinionError, UndeterminedError } from "./errors";
 import * as codec from "./generated/codec";
+import { refuseForeignChanges } from "./lease-calls";
 import { askOutcome, transactionName } from "./question";
 import type { Page, PageRequest } from "./range";
 import { checkFound } from "./snapshots";
-import { type Answer, Call, call, firstKey, type Plan, plan, type Success } from "./transport/call";
+import { type Answer, Call, call, type Plan, plan, type Success } from "./transport/call";
+import { leftError } from "./transport/cluster";
 import { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
 import { MUTATION_OVERHEAD_BYTES } from "./transport/holding";
@@ -29,7 +31,10 @@ const GET = plan(codec.transactionGet, "read", withResults);
 const LOCK = plan(codec.transactionLock, "read", withResults);
 const SCAN = plan(codec.transactionScan, "read", (answer) => answer);
 /** Only the commit changes keys. */
-const WRITE = plan(codec.transactionWrite, "read", () => undefined);
+const WRITE = {
+  ...plan(codec.transactionWrite, "read", () => undefined),
+  refuseForeign: refuseForeignChanges,
+};
 const COMMIT = plan(codec.transactionCommit, "commit", (answer) => answer.committedTs);
 const RESTART = plan(codec.transactionRestart, "read", () => undefined);
 const PLAIN_READS = new Set<unknown>([GET, SCAN]);
@@ -93,6 +98,7 @@ export class Attempt {
     if (this.startTs === undefined) await this.read(GET, { keys: [] });
     const name = this.knownName();
     if (!name) throw new errors.StoreError("the store is too old to name a transaction");
+    this.hosted.deadline.cluster?.remember(this.startTs ?? 0n);
     return name;
   }
 
@@ -101,12 +107,15 @@ export class Attempt {
     if (!this.hasWritten && this.unsent.length === 0) {
       // What was read is from one snapshot, however the transaction has fared since.
       if (this.hosted.lane.failure instanceof errors.AbortError) throw this.hosted.lane.failure;
+      const { cluster } = this.hosted.deadline;
+      if (cluster?.isLeft) throw leftError(cluster);
       this.commitTs = this.readTs;
       return this.commitTs;
     }
     // If the function has forgotten an `await`, more of its writes may follow these reads.
     if (this.pendingReads.size > 0) await Promise.all(this.pendingReads);
     if (this.changedKey && this.startTs === undefined) await this.read(GET, { keys: [] });
+    if (this.changedKey && !this.startTs) this.hosted.stay();
     try {
       this.commitTs = await this.call(COMMIT, {});
     } catch (error) {
@@ -155,6 +164,8 @@ export class Attempt {
       if (!name) throw doubt;
       doubt.transactionName = name;
       const patience = new Deadline(Math.max(deadline.leftMs(), ASK_MS_MIN), deadline.signal);
+      patience.bind(deadline.cluster);
+      deadline.cluster?.remember(this.startTs ?? 0n);
       const commitTs = await askOutcome(this.dispatcher, name, patience).catch(() => {
         throw doubt;
       });
@@ -202,7 +213,7 @@ export class Attempt {
   ): Promise<Value> {
     const { dispatcher, hosted } = this;
     const isPlainRead = PLAIN_READS.has(plan);
-    hosted.begin(firstKey(params) ?? this.changedKey);
+    hosted.begin();
     this.sendWrites();
     try {
       const value = await call(dispatcher, hosted.lane, plan, params, hosted.deadline);

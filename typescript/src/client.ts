@@ -11,6 +11,7 @@ import { describe, type LeaseInfo, revoke } from "./lease-calls";
 import { Election } from "./locks/election";
 import type { Lock, LockOptions } from "./locks/lock";
 import { Locks } from "./locks/locks";
+import type { Notice } from "./notices";
 import { warnOfUnknown } from "./options";
 import { askOutcome } from "./question";
 import { type Pair, type Range, type ScanOptions, scanPages, toBoundsToDelete } from "./range";
@@ -22,8 +23,9 @@ import { Renewals } from "./renewals";
 import { type SnapshotOptions, toSnapshot, plans as txn, type VersionedValue } from "./snapshots";
 import { transact, type Transaction, type TransactionOptions } from "./transaction";
 import { call } from "./transport/call";
+import { type Cluster, parseClusterId } from "./transport/cluster";
 import { Credentials } from "./transport/credentials";
-import { Dispatcher } from "./transport/dispatcher";
+import { Dispatcher, type Routing } from "./transport/dispatcher";
 import { type TxnWatchOptions, type Watch, type Watched, Watches } from "./watch";
 import type { WatchOptions } from "./watch";
 
@@ -47,6 +49,16 @@ export interface ClientOptions {
   readonly name?: string | undefined;
   /** Lets the client's calls wait while a store has other callers. */
   readonly lowPriority?: boolean | undefined;
+  /** Learns the other stores of the cluster, and spreads the clients over all. Off by default. */
+  readonly discover?: boolean | undefined;
+  /**
+   * The cluster's id, as `pinion init` prints it. The client then uses no other cluster: if all
+   * addresses lead to one, calls throw a `StoreError` of the kind "clusterNotMatch". Without an id,
+   * the client follows a cluster that has replaced its own.
+   */
+  readonly clusterId?: string | undefined;
+  /** Hears of failovers, lost leases and unknown outcomes. Its errors are ignored. */
+  readonly onNotice?: ((notice: Notice) => unknown) | undefined;
 }
 
 export interface PutOptions extends CallOptions {
@@ -85,7 +97,8 @@ export class Client {
     }
     const failoverAfterMs = Math.min(silenceMs, FAILOVER_AFTER_MS_MAX);
     const credentials = new Credentials(certs, token, options.name, options.lowPriority);
-    const dispatcher = new Dispatcher(addresses, credentials, failoverAfterMs, timeoutMs);
+    const routing = toRouting(options);
+    const dispatcher = new Dispatcher(addresses, credentials, failoverAfterMs, timeoutMs, routing);
     this.#context = new Context(dispatcher, timeoutMs, CommonFamily.indexOf(family));
     this.#watches = new Watches(this.#context);
     this.#renewals = new Renewals(dispatcher);
@@ -235,9 +248,13 @@ export class Client {
   ): AsyncGenerator<Pair, void, undefined> {
     warnOfUnknown("scan", options);
     const context = this.#context;
-    return scanPages(range, options, toPair, (request) =>
-      context.call(raw.scan, { ...request, family: context.family }, context.deadline(options)),
-    );
+    let cluster: Cluster | undefined;
+    return scanPages(range, options, toPair, async (request) => {
+      const deadline = context.deadline(options).bind(cluster);
+      const page = await context.call(raw.scan, { ...request, family: context.family }, deadline);
+      cluster = deadline.cluster;
+      return page;
+    });
   }
 
   /** Begins to watch raw keys. The watch delivers all changes after this call has returned. */
@@ -279,7 +296,9 @@ export class Client {
    */
   async outcome(transactionName: string, options?: CallOptions): Promise<bigint | null> {
     warnOfUnknown("outcome", options);
-    return askOutcome(this.#context.dispatcher, transactionName, this.#context.deadline(options));
+    const { dispatcher } = this.#context;
+    const deadline = this.#context.deadline(options).bind(dispatcher.stores.cluster);
+    return askOutcome(dispatcher, transactionName, deadline);
   }
 
   /** Changes transactional keys if all conditions hold. Returns the commit's timestamp. */
@@ -295,7 +314,7 @@ export class Client {
   /** Reads up to 256 transactional keys from one snapshot. */
   async txnGet(keys: Iterable<Data>, options: SnapshotOptions = {}): Promise<(Buffer | null)[]> {
     warnOfUnknown("txnGet", options);
-    const deadline = this.#context.deadline(options);
+    const deadline = this.#context.snapshotDeadline(options);
     return this.#context.call(txn.get, { keys: toKeys(keys), ...toSnapshot(options) }, deadline);
   }
 
@@ -305,7 +324,7 @@ export class Client {
     options: SnapshotOptions = {},
   ): Promise<VersionedValue[]> {
     warnOfUnknown("txnGetVersioned", options);
-    const deadline = this.#context.deadline(options);
+    const deadline = this.#context.snapshotDeadline(options);
     const request = { keys: toKeys(keys), ...toSnapshot(options) };
     return (await this.#context.call(txn.getVersioned, request, deadline)).found;
   }
@@ -349,9 +368,9 @@ export class Client {
   }
 
   /** Gets a lease of a second to 30 days, and keeps it alive in the background. */
-  lease(ttlMs: number, options?: CallOptions): Promise<Lease> {
+  async lease(ttlMs: number, options?: CallOptions): Promise<Lease> {
     warnOfUnknown("lease", options);
-    return hold(this.#context, this.#renewals, ttlMs, options);
+    return hold(this.#context, this.#renewals, ttlMs, this.#context.deadline(options));
   }
 
   /** Returns a lease with its keys, or throws a `LeaseError`. */
@@ -396,11 +415,23 @@ export class Client {
   ): AsyncGenerator<T, void, undefined> {
     const context = this.#context;
     let pinned: { readTs: bigint; ageMaxMs: number } | undefined;
+    let cluster: Cluster | undefined;
     return scanPages(range, options, convert, async (bounds) => {
       const request = { ...bounds, ...toSnapshot(options), ...pinned };
-      const { page, readTs } = await context.call(txn.scan, request, context.deadline(options));
+      const deadline = context.snapshotDeadline(options).bind(cluster);
+      const { page, readTs } = await context.call(txn.scan, request, deadline);
       pinned ??= { readTs, ageMaxMs: 0 };
+      cluster = deadline.cluster;
       return page;
     });
   }
+}
+
+function toRouting({ discover = false, clusterId, onNotice }: ClientOptions): Routing {
+  if (typeof discover !== "boolean") throw wrong("discover", "a boolean", discover);
+  if (onNotice !== undefined && typeof onNotice !== "function") {
+    throw wrong("onNotice", "a function", onNotice);
+  }
+  const id = clusterId === undefined ? undefined : parseClusterId(clusterId);
+  return { discover, clusterId: id, onNotice };
 }

@@ -16,6 +16,12 @@ export class Context {
     return deadlineOf(options, this.timeoutMs);
   }
 
+  /** A read at a caller's timestamp stays in the cluster that the client has now. */
+  snapshotDeadline(options: CallOptions & { readonly at?: bigint | undefined }): Deadline {
+    const deadline = this.deadline(options);
+    return options.at === undefined ? deadline : deadline.bind(this.dispatcher.stores.cluster);
+  }
+
   /** Makes a call in the lane of ordinary calls. */
   call<Params extends object, Results extends Answer, Value>(
     plan: Plan<Params, Results, Value>,

@@ -3,6 +3,7 @@
 import { Attempt } from "./attempt";
 import type { Context } from "./context";
 import { ClosedError } from "./errors";
+import type { Notices } from "./notices";
 import { toBeginRequest, Transaction, type TransactionOptions } from "./transaction";
 import { Hosted } from "./transport/hosted";
 
@@ -13,6 +14,7 @@ import { Hosted } from "./transport/hosted";
 export class ExplicitTransaction extends Transaction {
   readonly #attempt: Attempt;
   readonly #hosted: Hosted;
+  readonly #notices: Notices;
   #hasEnded = false;
 
   /** @internal */
@@ -23,6 +25,7 @@ export class ExplicitTransaction extends Transaction {
     super(attempt);
     this.#attempt = attempt;
     this.#hosted = hosted;
+    this.#notices = context.dispatcher.notices;
   }
 
   /**
@@ -34,6 +37,9 @@ export class ExplicitTransaction extends Transaction {
     this.#hasEnded = true;
     try {
       return (await this.#attempt.commit()) ?? (await this.#attempt.takeSnapshot());
+    } catch (error) {
+      this.#notices.noteFailure(error);
+      throw error;
     } finally {
       this.#release();
     }

@@ -10,6 +10,7 @@ export type { Lease } from "./lease";
 export type { LeaseInfo } from "./lease-calls";
 export type { Election, Leader } from "./locks/election";
 export type { Lock, LockOptions } from "./locks/lock";
+export type { Notice } from "./notices";
 export type { Pair, Range, ScanOptions, VersionedPair } from "./range";
 export type { Operation, OperationResult } from "./raw";
 export type { SnapshotOptions, VersionedValue } from "./snapshots";

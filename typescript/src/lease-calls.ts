@@ -5,14 +5,19 @@ import * as errors from "./errors";
 import { LeaseError, PinionError } from "./errors";
 import * as codec from "./generated/codec";
 import { Question } from "./question";
-import { plan } from "./transport/call";
+import { type Plan, plan, type Success } from "./transport/call";
 import type { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
+import type { Lane } from "./transport/lane";
+import type { Init } from "./wire/writer";
 
 /** The store's limits. */
 export const KEEP_ALIVE_IDS_MAX = 4096;
 const TTL_MS_MIN = 1000;
 const TTL_MS_MAX = 30 * 24 * 3600 * 1000;
+
+/** @internal */
+export const OF_EARLIER_CLUSTER = "is lost, because another cluster has replaced its own";
 
 /** A lease that lives. */
 export interface LeaseInfo {
@@ -25,16 +30,25 @@ export interface LeaseInfo {
   readonly keys: Buffer[];
 }
 
-const LEASE = plan(
-  codec.txnLease,
-  "read",
-  ({ leases }, request) => {
-    const count = request.which === "keepAlive" ? request.keepAlive?.length : 1;
-    if (leases.length !== count) throw new errors.ProtocolError("an answer lacks leases");
-    return leases.map(toState);
-  },
-  true,
-);
+/** @internal The answer to a keep-alive. */
+export interface Renewal {
+  readonly states: (LeaseInfo | LeaseError)[];
+  /** When the answered request was sent, by the clock of deadlines. */
+  readonly sentAt: number;
+}
+
+type Request = Init<codec.TxnLeaseRequest>;
+
+const LEASE: Plan<Request, codec.TxnLeaseAnswer, (LeaseInfo | LeaseError)[]> = {
+  ...plan(codec.txnLease, "read", toStates, true),
+  refuseForeign: refuseForeignRequest,
+};
+
+const KEEP_ALIVE: Plan<Request, codec.TxnLeaseAnswer, Renewal> = {
+  ...LEASE,
+  convert: (answer, request, { sentAt }) => ({ states: toStates(answer, request), sentAt }),
+  isPatient: true,
+};
 
 /** @internal */
 export async function grant(
@@ -46,7 +60,10 @@ export async function grant(
     throw wrong("a lease's ttlMs", "from a second to 30 days", ttlMs);
   }
   const question = new Question(dispatcher, LEASE, { which: "grant", grant: Math.ceil(ttlMs) });
-  return only(await question.ask(deadline)).id;
+  const { id } = only(await question.ask(deadline));
+  // A cluster that was restored may issue an id again.
+  deadline.cluster?.foreignIds.delete(id);
+  return id;
 }
 
 /** @internal */
@@ -54,9 +71,10 @@ export function keepAlive(
   dispatcher: Dispatcher,
   ids: bigint[],
   deadline: Deadline,
-): Promise<(LeaseInfo | LeaseError)[]> {
+  lane: Lane = dispatcher.lanes.renewals,
+): Promise<Renewal> {
   const request = { which: "keepAlive", keepAlive: ids } as const;
-  return new Question(dispatcher, LEASE, request, dispatcher.lanes.renewals).ask(deadline);
+  return new Question(dispatcher, KEEP_ALIVE, request, lane).ask(deadline);
 }
 
 /** @internal */
@@ -86,7 +104,9 @@ export async function revoke(
     const refusedTries = refusals.some((refusal) => error instanceof refusal) ? 1 : 0;
     if (error instanceof LeaseError || question.tries <= refusedTries) throw error;
     const doubt = `lease ${id} may or may not be revoked, and its keys may still be there`;
-    throw new errors.UndeterminedError(`${doubt}: ${error.message}`, { cause: error });
+    const failure = new errors.UndeterminedError(`${doubt}: ${error.message}`, { cause: error });
+    if (!deadline.isBackground) dispatcher.notices.noteFailure(failure);
+    throw failure;
   }
 }
 
@@ -99,6 +119,44 @@ export function only([state]: (LeaseInfo | LeaseError)[]): LeaseInfo {
 /** @internal */
 export function leaseError(id: bigint, why: string, kind = "leaseEnded"): LeaseError {
   return Object.assign(new LeaseError(`lease ${id} ${why}`), { kind, lease: id });
+}
+
+/** @internal Refuses a call of `Txn.lease` that names a lease of an earlier cluster. */
+export function refuseForeignRequest(
+  request: Request,
+  foreignIds: ReadonlySet<bigint>,
+): LeaseError | undefined {
+  const ids = [...(request.line?.waiting ?? [])];
+  if (request.which === "keepAlive") ids.push(...(request.keepAlive ?? []));
+  if (request.which === "describe") ids.push(request.describe ?? 0n);
+  if (request.which === "revoke") ids.push(request.revoke ?? 0n);
+  return refuseForeign(ids, foreignIds);
+}
+
+/** @internal Refuses changes that name a lease of an earlier cluster. */
+export function refuseForeignChanges(
+  { mutations = [] }: { mutations?: readonly Init<codec.TxnMutation>[] },
+  foreignIds: ReadonlySet<bigint>,
+): LeaseError | undefined {
+  const ids = mutations.flatMap((mutation) => {
+    if (mutation.which === "putLeased") return mutation.putLeased?.lease ?? [];
+    return mutation.which === "demandLease" ? (mutation.demandLease ?? []) : [];
+  });
+  return refuseForeign(ids, foreignIds);
+}
+
+function refuseForeign(ids: bigint[], foreignIds: ReadonlySet<bigint>): LeaseError | undefined {
+  const id = ids.find((it) => foreignIds.has(it));
+  return id === undefined ? undefined : leaseError(id, OF_EARLIER_CLUSTER);
+}
+
+function toStates(
+  { leases }: Success<codec.TxnLeaseAnswer>,
+  request: Request,
+): (LeaseInfo | LeaseError)[] {
+  const count = request.which === "keepAlive" ? request.keepAlive?.length : 1;
+  if (leases.length !== count) throw new errors.ProtocolError("an answer lacks leases");
+  return leases.map(toState);
 }
 
 /** @internal */

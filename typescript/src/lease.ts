@@ -5,6 +5,7 @@ import type { Context } from "./context";
 import { grant, keepAlive, only, revoke } from "./lease-calls";
 import { warnOfUnknown } from "./options";
 import { clock, DUE_SHARE, Held, type Renewals } from "./renewals";
+import type { Deadline } from "./transport/deadline";
 
 /**
  * A lease that the client keeps alive until it is lost or revoked, or the client is closed.
@@ -38,7 +39,7 @@ export class Lease {
   /** Ends it and deletes its keys. A `LeaseError` says that it had ended before. */
   async revoke(options?: CallOptions): Promise<void> {
     warnOfUnknown("Lease.revoke", options);
-    const deadline = this.#context.deadline(options);
+    const deadline = this.#context.deadline(options).bind(this.#held.cluster);
     this.#renewals.giveUp(this.id);
     await revoke(this.#context.dispatcher, this.id, deadline);
   }
@@ -49,15 +50,15 @@ export async function hold(
   context: Context,
   renewals: Renewals,
   ttlMs: number,
-  options: CallOptions | undefined,
+  deadline: Deadline,
 ): Promise<Lease> {
-  const deadline = context.deadline(options);
   let since = clock();
   const id = await grant(context.dispatcher, ttlMs, deadline);
   // The grant may have waited for an election.
   if (clock() - since > ttlMs * DUE_SHARE) {
     since = clock();
-    only(await keepAlive(context.dispatcher, [id], deadline));
+    only((await keepAlive(context.dispatcher, [id], deadline)).states);
   }
-  return new Lease(context, renewals, new Held(id, ttlMs, since));
+  const cluster = deadline.cluster ?? context.dispatcher.stores.cluster;
+  return new Lease(context, renewals, new Held(id, ttlMs, since, cluster));
 }

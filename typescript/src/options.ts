@@ -1,5 +1,6 @@
 /** Warns of options that a call does not know. They have no effect, which their caller may miss. */
 
+const CONNECTION = ["failoverAfterMs", "certs", "token", "discover", "clusterId"];
 const CALL = ["signal", "timeoutMs"];
 const PUT = [...CALL, "ttlMs"];
 const SCAN = ["limit", "reverse", "keysOnly"];
@@ -11,7 +12,7 @@ const CHANGE = ["type", "key", "if"];
 type Known = Record<string, readonly string[]>;
 
 const METHODS = {
-  "new Client": ["timeoutMs", "failoverAfterMs", "family", "certs", "token", "name", "lowPriority"],
+  "new Client": ["timeoutMs", ...CONNECTION, "family", "name", "lowPriority", "onNotice"],
   get: CALL,
   put: PUT,
   delete: CALL,

@@ -2,18 +2,24 @@
 
 import { ConflictError, InvalidArgumentError, PinionError } from "./errors";
 import { TimedOutError, UnavailableError } from "./errors";
-import { txnOutcome } from "./generated/codec";
+import { type TxnCommitAnswer, txnOutcome, type TxnOutcomeRequest } from "./generated/codec";
 import { type Answer, Call, type Plan, plan } from "./transport/call";
+import { mismatchError } from "./transport/cluster";
 import type { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
 import type { Lane } from "./transport/lane";
+import type { Init } from "./wire/writer";
 
 /** A try gets only a part of the time, because a store that hangs uses all that it gets. */
 const TRY_SHARE = 1 / 4;
 const TRY_MS_MIN = 250;
 const TRY_MS_MAX = 3000;
 
-const OUTCOME = plan(txnOutcome, "read", (answer) => answer.committedTs, true);
+const OUTCOME: Plan<Init<TxnOutcomeRequest>, TxnCommitAnswer, bigint> = {
+  ...plan(txnOutcome, "read", (answer) => answer.committedTs, true),
+  refuseForeign: ({ startTs = 0n }, foreignIds) =>
+    foreignIds.has(startTs) ? mismatchError("the transaction is of an earlier cluster") : undefined,
+};
 
 /** A call that goes to one store after another. Its plan must be of one try. */
 export class Question<Params extends object, Results extends Answer, Value> {
@@ -28,7 +34,8 @@ export class Question<Params extends object, Results extends Answer, Value> {
   ) {}
 
   async ask(deadline: Deadline): Promise<Value> {
-    const tryMs = Math.min(Math.max(deadline.leftMs() * TRY_SHARE, TRY_MS_MIN), TRY_MS_MAX);
+    const shareMs = Math.min(Math.max(deadline.leftMs() * TRY_SHARE, TRY_MS_MIN), TRY_MS_MAX);
+    const tryMs = this.plan.isPatient ? undefined : shareMs;
     for (;;) {
       try {
         return await this.askOnce(deadline, tryMs);
@@ -38,7 +45,7 @@ export class Question<Params extends object, Results extends Answer, Value> {
     }
   }
 
-  private askOnce(deadline: Deadline, tryMs: number): Promise<Value> {
+  private askOnce(deadline: Deadline, tryMs: number | undefined): Promise<Value> {
     return new Promise((resolve, reject) => {
       const counted =
         <T>(settle: (result: T) => void) =>

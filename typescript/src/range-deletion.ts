@@ -29,7 +29,7 @@ export async function deleteTransactional(
         throw new ProtocolError("a range deletion does not advance");
       }
       bounds.start = page.resumeKey;
-      deadline = context.deadline(options);
+      deadline = context.deadline(options).bind(deadline.cluster);
     }
   } catch (error) {
     // This flag promises that nothing was changed.

@@ -67,6 +67,7 @@ export async function runBatch(
     }
     pending = pending.filter((index) => isError(results[index]) && results[index].retryable);
   }
+  context.dispatcher.notices.noteFailure(results.find((it) => it instanceof UndeterminedError));
   return results;
 }
 

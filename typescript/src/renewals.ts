@@ -3,9 +3,12 @@
 import { uptime } from "node:os";
 
 import { type LeaseError, PinionError } from "./errors";
-import { KEEP_ALIVE_IDS_MAX, keepAlive, leaseError } from "./lease-calls";
+import { KEEP_ALIVE_IDS_MAX, keepAlive, leaseError, OF_EARLIER_CLUSTER } from "./lease-calls";
+import type { Renewal } from "./lease-calls";
+import type { Cluster } from "./transport/cluster";
 import { Deadline, now } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
+import type { Lane } from "./transport/lane";
 import { clearTimeout, setTimeout, type Timer } from "./transport/timers";
 
 /** A lease is due after a third of its time to live. After a sixth it joins the call of others. */
@@ -13,6 +16,8 @@ export const DUE_SHARE = 1 / 3;
 const JOIN_SHARE = 1 / 6;
 const CALL_MS_MIN = 500;
 const PAUSE_MS = 100;
+/** A keep-alive is sent again on the spare connection after this share of the time left. */
+const SPARE_SHARE = 1 / 4;
 /** Timers stand still while the machine is suspended, so none is set for longer. */
 const SLEEP_MS_MAX = 500;
 /** Some systems count their uptime in whole seconds. */
@@ -40,6 +45,7 @@ export class Held {
     readonly id: bigint,
     readonly ttlMs: number,
     public since: number,
+    readonly cluster: Cluster,
   ) {}
 
   get expiry(): number {
@@ -58,7 +64,11 @@ export class Renewals {
   private timerDueAt = Infinity;
   private isClosed = false;
 
-  constructor(private readonly dispatcher: Dispatcher) {}
+  constructor(private readonly dispatcher: Dispatcher) {
+    dispatcher.stores.onClusterChange = () => {
+      for (const held of this.held.values()) this.check(held, clock());
+    };
+  }
 
   add(held: Held): void {
     this.held.set(held.id, held);
@@ -67,30 +77,45 @@ export class Renewals {
   }
 
   /** Loses a lease that is about to be revoked, if this client holds it. */
-  giveUp(id: bigint, why = "is revoked"): void {
+  giveUp(id: bigint): void {
+    const held = this.held.get(id);
+    if (held) this.end(held, leaseError(id, "is revoked"));
+  }
+
+  /** Loses a lease against the will of its holder, if this client holds it. */
+  forfeit(id: bigint, why: string): void {
     const held = this.held.get(id);
     if (held) this.lose(held, leaseError(id, why));
   }
 
   /** Returns whether the lease is lost, which it is when its time is over. */
   check(held: Held, time: number): boolean {
+    if (held.cluster.isLeft) this.lose(held, leaseError(held.id, OF_EARLIER_CLUSTER));
     if (time >= held.expiry && this.held.has(held.id)) {
       this.lose(held, leaseError(held.id, "may have ended: no keep-alive was answered in time"));
     }
-    return !this.held.has(held.id);
+    return this.held.get(held.id) !== held;
   }
 
   close(): void {
     this.isClosed = true;
     clearTimeout(this.timer);
     for (const held of this.held.values()) {
-      this.lose(held, leaseError(held.id, "will end, because its client is closed"));
+      this.end(held, leaseError(held.id, "will end, because its client is closed"));
     }
   }
 
-  /** The loss is final: a late keep-alive does not change it. */
   private lose(held: Held, reason: LeaseError): void {
-    if (this.held.delete(held.id)) held.controller.abort(reason);
+    if (this.held.get(held.id) !== held) return;
+    this.dispatcher.notices.send({ kind: "leaseLost", message: reason.message });
+    this.end(held, reason);
+  }
+
+  /** The loss is final: a late keep-alive does not change it. */
+  private end(held: Held, reason: LeaseError): void {
+    this.held.delete(held.id);
+    held.cluster.remember(held.id);
+    held.controller.abort(reason);
   }
 
   private wakeAt(dueAt: number): void {
@@ -122,25 +147,51 @@ export class Renewals {
     }
     this.wakeAt(nextAt);
     for (let first = 0; first < due.length; first += KEEP_ALIVE_IDS_MAX) {
-      void this.renew(due.slice(first, first + KEEP_ALIVE_IDS_MAX), time);
+      void this.renew(due.slice(first, first + KEEP_ALIVE_IDS_MAX));
     }
   }
 
-  private async renew(batch: Held[], sentAt: number): Promise<void> {
-    const leftMs = Math.min(...batch.map((held) => held.expiry)) - sentAt;
-    const deadline = new Deadline(Math.max(leftMs, CALL_MS_MIN), undefined, true);
-    const ids = batch.map((held) => held.id);
-    const states = await keepAlive(this.dispatcher, ids, deadline).catch(() => undefined);
+  private async renew(batch: Held[]): Promise<void> {
+    const startTime = clock();
+    const startedAt = now();
+    const leftMs = Math.min(...batch.map((held) => held.expiry)) - startTime;
+    const renewal = await this.ask(batch, leftMs).catch(() => undefined);
     const time = clock();
     let nextAt = Infinity;
     for (const [index, held] of batch.entries()) {
-      const state = states?.[index];
+      const state = renewal?.states[index];
       held.isRenewing = false;
       if (state instanceof PinionError) this.lose(held, state);
       if (this.check(held, time)) continue;
-      if (state) held.since = sentAt;
+      if (renewal) held.since = startTime + renewal.sentAt - startedAt;
       nextAt = Math.min(nextAt, state ? held.dueAt : time + PAUSE_MS);
     }
     this.wakeAt(nextAt);
+  }
+
+  /** Returns the first answer to a keep-alive, which is sent twice if it is slow (hedging). */
+  private async ask(batch: Held[], leftMs: number): Promise<Renewal> {
+    const { dispatcher } = this;
+    const ids = batch.map((held) => held.id);
+    const controller = new AbortController();
+    const send = (lane: Lane, timeoutMs: number): Promise<Renewal> => {
+      const deadline = new Deadline(Math.max(timeoutMs, CALL_MS_MIN), controller.signal, true);
+      return keepAlive(dispatcher, ids, deadline.bind(batch[0].cluster), lane);
+    };
+    dispatcher.spare.trim();
+    let timer: Timer | undefined;
+    try {
+      return await new Promise((resolve, reject) => {
+        send(dispatcher.lanes.renewals, leftMs).then(resolve, reject);
+        const sendAgain = (): void => {
+          const restMs = leftMs * (1 - SPARE_SHARE);
+          send(dispatcher.lanes.spareRenewals, restMs).then(resolve, () => undefined);
+        };
+        timer = setTimeout(sendAgain, Math.max(leftMs * SPARE_SHARE, 1)).unref();
+      });
+    } finally {
+      clearTimeout(timer);
+      controller.abort();
+    }
   }
 }

@@ -3,6 +3,7 @@
 import { type CallOptions, checkDuration, checkUint64 } from "./arguments";
 import { InvalidArgumentError, ProtocolError } from "./errors";
 import * as codec from "./generated/codec";
+import { refuseForeignChanges } from "./lease-calls";
 import { plan } from "./transport/call";
 
 const AGE_MS_MAX = 2 ** 32 - 1;
@@ -36,7 +37,10 @@ export const plans = {
     readTs,
   })),
   scan: plan(codec.txnScan, "read", (answer) => answer),
-  atomicWrite: plan(codec.txnAtomicWrite, "commit", (answer) => answer.committedTs),
+  atomicWrite: {
+    ...plan(codec.txnAtomicWrite, "commit", (answer) => answer.committedTs),
+    refuseForeign: refuseForeignChanges,
+  },
 };
 
 /** @internal */

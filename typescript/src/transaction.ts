@@ -162,6 +162,10 @@ export async function transact<T>(
         hosted = new Hosted(dispatcher, request, deadline);
       }
     }
+  } catch (error) {
+    // The client's own transactions share a deadline, and may not pass the error on.
+    if (!sharedDeadline) dispatcher.notices.noteFailure(error);
+    throw error;
   } finally {
     hosted.release();
   }

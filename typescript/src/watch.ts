@@ -9,6 +9,7 @@ import * as codec from "./generated/codec";
 import { warnOfUnknown } from "./options";
 import { type Bounds, type Range, toBounds } from "./range";
 import { Call, plan, type Success } from "./transport/call";
+import type { Cluster } from "./transport/cluster";
 import { Deadline } from "./transport/deadline";
 import type { Init } from "./wire/writer";
 
@@ -77,11 +78,16 @@ export class Watches {
     warnOfUnknown("watch", options);
     const scope = { keys, ...boundsOf(watched) };
     if (options.position === undefined) return this.begin({ ...scope, which: "now" }, deadline);
-    return new Watch(this, scope, deadline.signal, toBuffer("position", options.position));
+    return new Watch(this, scope, deadline, toBuffer("position", options.position));
   }
 
-  async transactional(watched: Watched, options: TxnWatchOptions): Promise<Watch> {
-    const deadline = this.context.deadline(options);
+  /** `cluster` is that of the timestamp `after`, if the client has read that itself. */
+  async transactional(
+    watched: Watched,
+    options: TxnWatchOptions,
+    cluster?: Cluster,
+  ): Promise<Watch> {
+    const deadline = this.context.deadline(options).bind(cluster);
     checkAbsent(options, "position", "a transactional watch resumes `after` a mark");
     warnOfUnknown("txnWatch", options);
     const scope = { keys: { which: "transactional" }, ...boundsOf(watched) } as const;
@@ -113,7 +119,9 @@ export class Watches {
       if (answer.which === "lost") throw new WatchLostError(LOST);
       return answer.batch;
     } catch (error) {
-      if (!(error instanceof PinionError && error.kind === "tooOld")) throw error;
+      if (!(error instanceof PinionError)) throw error;
+      const isReplaced = error.kind === "clusterNotMatch" && deadline.cluster?.isLeft;
+      if (error.kind !== "tooOld" && !isReplaced) throw error;
       throw Object.assign(new WatchLostError(error.message), { kind: error.kind });
     } finally {
       this.pollCounts[name]--;
@@ -129,7 +137,7 @@ export class Watches {
     const first = await this.poll({ ...request, waitMs: 1 }, deadline, true);
     const mark = request.which === "afterTs" ? request.afterTs : first.mark;
     const unread = request.which === "afterTs" ? first : undefined;
-    return new Watch(this, { keys, start, end }, deadline.signal, first.position, mark, unread);
+    return new Watch(this, { keys, start, end }, deadline, first.position, mark, unread);
   }
 }
 
@@ -144,6 +152,7 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
   readonly #signal: AbortSignal | undefined;
   /** The transactional events above the mark. The store may send them again. */
   readonly #incomplete = new Map<string, WatchEvent>();
+  #cluster: Cluster | undefined;
   #position: Buffer;
   #mark: bigint;
   #unread: Batch | undefined;
@@ -157,7 +166,7 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
   constructor(
     watches: Watches,
     scope: Pick<Request, "keys" | "start" | "end">,
-    signal: AbortSignal | undefined,
+    { signal, cluster }: Deadline,
     position: Buffer,
     mark = 0n,
     unread?: Batch,
@@ -165,6 +174,7 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
     this.#watches = watches;
     this.#scope = scope;
     this.#signal = signal;
+    this.#cluster = cluster;
     this.#position = position;
     this.#mark = mark;
     this.#unread = unread;
@@ -215,10 +225,12 @@ export class Watch implements AsyncIterable<WatchEvent[]> {
     const watches = this.#watches;
     const request = { ...this.#scope, which: "position", position: this.#position } as const;
     const deadline = new Deadline(Math.max(watches.context.timeoutMs, POLL_MS_MIN), this.#signal);
+    deadline.bind(this.#cluster);
     this.#polling = loop;
     try {
       const isActive = this.#quietPollCount++ < ACTIVE_POLLS;
       const batch = await watches.poll(request, deadline, isActive, (it) => (loop.stopPoll = it));
+      this.#cluster = deadline.cluster;
       if (batch.events.length > 0) this.#quietPollCount = 0;
       return loop.isLeft ? [] : this.#accept(batch);
     } catch (error) {

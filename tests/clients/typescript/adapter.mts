@@ -34,17 +34,42 @@ let client: kv.Client;
 let watch: kv.Watch | undefined;
 let lease: kv.Lease;
 let lock: kv.Lock;
+let settings: { addresses: string[]; options: kv.ClientOptions };
+let others: kv.Client[] = [];
+let crowd: kv.Watch[] = [];
+let notices: kv.Notice["kind"][] = [];
 
 const requests: Record<string, Request> = {
-  connect([addresses, timeout, failover, certs, token]) {
-    (client as kv.Client | undefined)?.close();
-    client = new kv.Client(addresses, {
+  connect([addresses, timeout, failover, certs, token, ...words]) {
+    closeAll();
+    const options = {
       timeoutMs: Number(timeout),
       failoverAfterMs: Number(failover),
       certs: certs === "-" ? undefined : certs,
       token: token === "-" ? undefined : token,
+      discover: words.includes("discover"),
+      clusterId: words.find((word) => word.startsWith("cluster="))?.slice("cluster=".length),
+    };
+    settings = { addresses: addresses.split(","), options };
+    const kinds: typeof notices = [];
+    notices = kinds;
+    client = new kv.Client(addresses, { ...options, onNotice: ({ kind }) => kinds.push(kind) });
+  },
+  others([count]) {
+    const { addresses, options } = settings;
+    for (const other of others) other.close();
+    others = times(count, (index) => {
+      const first = index % addresses.length;
+      return new kv.Client([...addresses.slice(first), ...addresses.slice(0, first)], options);
     });
   },
+  async "others-get"([key]) {
+    await Promise.all(others.map((other) => other.get(bytes(key))));
+  },
+  notices: () =>
+    ["failover", "leaseLost", "undetermined"].map(
+      (kind) => notices.filter((it) => it === kind).length,
+    ),
   get: async ([key], signal) => [await client.get(bytes(key), { signal })],
   put: ([key, value, ttl], signal) =>
     client.put(bytes(key), bytes(value), { ttlMs: Number(ttl) || undefined, signal }),
@@ -70,13 +95,10 @@ const requests: Record<string, Request> = {
     const range = { start: bytes(start), end: bytes(end) };
     watch = await (keys === "raw" ? client.watch(range) : client.txnWatch(range));
   },
-  async next() {
-    for await (const events of watch ?? []) {
-      if (events.length === 0) continue;
-      return events.flatMap((event) => [event.key, event.type === "put" ? event.value : null]);
-    }
-    throw new Error("there is no watch");
+  async watches([count, key]) {
+    crowd = await Promise.all(times(count, () => client.watch({ key: bytes(key) })));
   },
+  next: () => next(watch),
   async lease([ttl]) {
     lease = await client.lease(Number(ttl));
   },
@@ -95,6 +117,28 @@ const requests: Record<string, Request> = {
   structs: structNames,
   recode: ([name, message]) => recode(name, bytes(message)),
 };
+
+function closeAll(): void {
+  (client as kv.Client | undefined)?.close();
+  for (const other of others) other.close();
+  others = [];
+}
+
+async function next(watched: kv.Watch | undefined): Promise<Word[]> {
+  for await (const events of watched ?? []) {
+    if (events.length === 0) continue;
+    return events.flatMap((event) => [event.key, event.type === "put" ? event.value : null]);
+  }
+  throw new Error("there is no watch");
+}
+
+function nest(key: Buffer, levels: number): Promise<void> {
+  return client.transact(async (transaction) => {
+    await transaction.get(key);
+    transaction.put(key, "v");
+    if (levels > 0) await nest(Buffer.concat([key, Buffer.from("/")]), levels - 1);
+  });
+}
 
 async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise<Word[]> {
   const values: Word[] = [];
@@ -124,6 +168,12 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
 
 function flood([count, operation, ...words]: string[]): Promise<Word[]> {
   const [key, value] = words.map(bytes);
+  const calls: Record<string, (index: number) => Promise<unknown>> = {
+    get: () => client.get(key),
+    put: () => client.put(key, value),
+    nest: (index) => nest(Buffer.concat([key, Buffer.from(String(index))]), Number(words[1])),
+    next: (index) => next(crowd[index]),
+  };
   const counts = { done: 0, undetermined: 0, failed: 0 };
   let left = Number(count);
   return new Promise((resolve, reject) => {
@@ -137,9 +187,13 @@ function flood([count, operation, ...words]: string[]): Promise<Word[]> {
       note(error instanceof kv.UndeterminedError ? "undetermined" : "failed");
     };
     for (let started = 0; started < Number(count); started++) {
-      (operation === "get" ? client.get(key) : client.put(key, value)).then(onValue, onError);
+      calls[operation](started).then(onValue, onError);
     }
   });
+}
+
+function times<T>(count: string, make: (index: number) => T): T[] {
+  return Array.from({ length: Number(count) }, (_, index) => make(index));
 }
 
 function bytes(word: string): Buffer {
@@ -171,4 +225,4 @@ async function answer(line: string): Promise<void> {
 
 const lines = createInterface({ input: process.stdin });
 lines.on("line", (line) => void answer(line));
-lines.on("close", () => (client as kv.Client | undefined)?.close());
+lines.on("close", closeAll);

@@ -63,7 +63,11 @@ export class Claims {
   }
 
   lose(claim: Claim, why: string): void {
-    this.renewals.giveUp(claim.lease.id, why);
+    this.renewals.forfeit(claim.lease.id, why);
+  }
+
+  giveUp(claim: Claim): void {
+    this.renewals.giveUp(claim.lease.id);
   }
 
   /** Gives up the lease of a waiter. This also takes back a put whose outcome is unknown. */

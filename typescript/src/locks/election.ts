@@ -4,6 +4,7 @@ import { type CallOptions, checkObject, type Data } from "../arguments";
 import { PermissionDeniedError, PinionError, TooLargeError, WatchLostError } from "../errors";
 import { warnOfUnknown } from "../options";
 import { plans as txn } from "../snapshots";
+import { type Cluster, leftError } from "../transport/cluster";
 import type { Deadline } from "../transport/deadline";
 import type { WatchEvent } from "../watch";
 import type { Lock, LockOptions } from "./lock";
@@ -55,14 +56,18 @@ export class Election {
     warnOfUnknown("Election.observe", options);
     const { signal, timeoutMs } = checkObject("the options", options);
     let known: Leader | null | undefined;
+    let cluster: Cluster | undefined;
     for (;;) {
+      const deadline = this.#locks.context.deadline({ signal, timeoutMs }).bind(cluster);
       try {
-        for await (const leader of this.#follow({ signal, timeoutMs })) {
+        for await (const leader of this.#follow({ signal, timeoutMs }, deadline)) {
+          cluster = deadline.cluster;
           if (known !== undefined && isSame(leader, known)) continue;
           known = leader;
           yield leader && { value: Buffer.from(leader.value), fence: leader.fence };
         }
       } catch (error) {
+        if (cluster?.isLeft) throw new WatchLostError(leftError(cluster).message, { cause: error });
         if (known === undefined || !mayPass(error)) throw error;
       }
       await pause(this.#locks.context.dispatcher, signal);
@@ -70,15 +75,19 @@ export class Election {
   }
 
   /** Yields the present leader, and the leader after each change of the key. */
-  async *#follow(options: CallOptions): AsyncGenerator<Leader | null, void, undefined> {
+  async *#follow(
+    options: CallOptions,
+    deadline: Deadline,
+  ): AsyncGenerator<Leader | null, void, undefined> {
     const { context, watches } = this.#locks;
-    const present = await this.#read(0n, context.deadline(options));
+    const present = await this.#read(0n, deadline);
+    const { cluster } = deadline;
     let { leader } = present;
     yield leader;
     const resumed = { ...options, after: present.readTs };
-    for await (const events of await watches.transactional({ key: this.#name }, resumed)) {
+    for await (const events of await watches.transactional({ key: this.#name }, resumed, cluster)) {
       for (const event of events) {
-        leader = await this.#leaderAfter(event, leader, options);
+        leader = await this.#leaderAfter(event, leader, context.deadline(options).bind(cluster));
         yield leader;
       }
     }
@@ -87,12 +96,12 @@ export class Election {
   async #leaderAfter(
     event: WatchEvent,
     earlier: Leader | null,
-    options: CallOptions,
+    deadline: Deadline,
   ): Promise<Leader | null> {
     if (event.type !== "put") return null;
     if (!earlier) return { value: event.value, fence: event.commitTs };
     // A put of a key that is present may be a proclamation.
-    return (await this.#read(event.commitTs, this.#locks.context.deadline(options))).leader;
+    return (await this.#read(event.commitTs, deadline)).leader;
   }
 
   /** Reads the leader at a timestamp, or with 0 the present one. */

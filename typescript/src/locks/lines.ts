@@ -6,7 +6,7 @@
 import type { Context } from "../context";
 import { PinionError, ProtocolError } from "../errors";
 import { type TxnLeaseRequest, txnLease } from "../generated/codec";
-import { toState } from "../lease-calls";
+import { refuseForeignRequest, toState } from "../lease-calls";
 import { Question } from "../question";
 import { call, plan } from "../transport/call";
 import { Deadline } from "../transport/deadline";
@@ -26,7 +26,7 @@ const WAITING_SHARE = 3 / 4;
 /** Whether a waiter is first, or why a call could not tell. */
 type Turn = boolean | PinionError;
 
-const LINE = plan(
+const TURNS = plan(
   txnLease,
   "read",
   ({ leases }, { line }): Turn[] => {
@@ -41,6 +41,7 @@ const LINE = plan(
   },
   true,
 );
+const LINE = { ...TURNS, refuseForeign: refuseForeignRequest };
 
 /** The locks for which a client has waiters. */
 export class Lines {

@@ -66,6 +66,7 @@ export class Lock {
         claim.advance(commitTs);
         return;
       } catch (error) {
+        this.#context.dispatcher.notices.noteFailure(error);
         if (error instanceof LeaseError) this.#claims.lose(claim, "has ended");
         else if (error instanceof ConditionFailedError) await this.#claims.check(claim, deadline);
         else throw error;
@@ -85,7 +86,7 @@ export class Lock {
     const isRepeated = this.#isReleasing;
     let wasHeld = isRepeated || !claim.lease.isLost();
     this.#isReleasing = wasHeld;
-    this.#claims.lose(claim, "is revoked");
+    this.#claims.giveUp(claim);
     try {
       const ended = await revoke(this.#context.dispatcher, claim.lease.id, deadline);
       // An answer with no time left lists the keys that the lease had at its end.

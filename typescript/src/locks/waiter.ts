@@ -10,6 +10,7 @@ import { hold, type Lease } from "../lease";
 import { leaseError } from "../lease-calls";
 import { plans as txn } from "../snapshots";
 import { type Transaction, transact } from "../transaction";
+import type { Cluster } from "../transport/cluster";
 import { Deadline, now } from "../transport/deadline";
 import { Claim } from "./claims";
 import type { Ticket } from "./lines";
@@ -36,6 +37,8 @@ export class Waiter {
   private readonly end: number;
   /** The cluster may be away if the caller has said how long it waits, or once it has answered. */
   private isPatient: boolean;
+  /** The cluster of its first lease. The wait does not go on in another one. */
+  private cluster: Cluster | undefined;
 
   constructor(
     private readonly locks: Locks,
@@ -61,7 +64,10 @@ export class Waiter {
       try {
         return await this.acquireWithNewLease(grantMs);
       } catch (error) {
-        if (!this.outlasts(error)) throw error;
+        if (!this.outlasts(error)) {
+          this.context.dispatcher.notices.noteFailure(error);
+          throw error;
+        }
       }
       await pause(this.context.dispatcher, this.signal);
       grantMs = Math.min(Math.max(this.leftMs(), GRANT_MS_MIN), this.context.timeoutMs);
@@ -70,7 +76,9 @@ export class Waiter {
 
   private async acquireWithNewLease(timeoutMs: number): Promise<Claim> {
     const { context, renewals, lines, claims } = this.locks;
-    const lease = await hold(context, renewals, this.ttlMs, { timeoutMs, signal: this.signal });
+    const deadline = context.deadline({ timeoutMs, signal: this.signal }).bind(this.cluster);
+    const lease = await hold(context, renewals, this.ttlMs, deadline);
+    this.cluster = deadline.cluster;
     this.isPatient = true;
     const ticket = lines.enter(this.name, lease.id);
     try {
@@ -86,6 +94,7 @@ export class Waiter {
 
   private outlasts(error: unknown): boolean {
     if (!this.isPatient || this.leftMs() <= 0 || !(error instanceof PinionError)) return false;
+    if (this.cluster?.isLeft) return false;
     // Not all stores of a new cluster have started yet.
     if (error.code === "leasesNotReady") return true;
     return isTransient(error) || error instanceof LeaseError || error instanceof UndeterminedError;
@@ -156,7 +165,8 @@ export class Waiter {
   }
 
   private async watchKey(after: bigint, signal: AbortSignal): Promise<void> {
-    const watch = await this.locks.watches.transactional({ key: this.name }, { after, signal });
+    const { watches } = this.locks;
+    const watch = await watches.transactional({ key: this.name }, { after, signal }, this.cluster);
     for await (const events of watch) {
       if (events.length > 0) return;
     }
@@ -172,7 +182,7 @@ export class Waiter {
   }
 
   private nextCall(): Deadline {
-    return new Deadline(this.context.timeoutMs, this.signal);
+    return new Deadline(this.context.timeoutMs, this.signal).bind(this.cluster);
   }
 
   private heldError(why: string): LockHeldError {

@@ -10,12 +10,13 @@ import type { CommonError, TxnError } from "../generated/codec";
 import type { Method } from "../wire/codec";
 import type { StructReader } from "../wire/reader";
 import { type Exception, readContent, type Target } from "../wire/rpc";
-import type { Asker, Connection } from "./connection";
+import { leftError } from "./cluster";
+import type { Asker, Connection, Occupant } from "./connection";
 import { type Deadline, now } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import * as failures from "./failures";
 import type { Effect } from "./failures";
-import type { Lane, Occupant, Queued } from "./lane";
+import type { Lane, Queued } from "./lane";
 import { UNSENT } from "./limit";
 import type { Waiter } from "./schedule";
 
@@ -28,6 +29,7 @@ const TRY_MS_MAX = 2 ** 30 - 1;
 export interface Answer {
   readonly which: string;
   readonly error?: CommonError | TxnError;
+  readonly committedTs?: bigint;
 }
 
 export type Success<T> = Exclude<T, { which: "error" | "unknown" }>;
@@ -40,31 +42,31 @@ export interface Plan<Params, Results, Value> {
   convert(answer: Success<Results>, params: Params, origin: Origin): Value;
   /** The call is not repeated after it was sent. */
   readonly isOneTry?: boolean;
+  /** A late answer or none is no reason to leave the connection. */
+  readonly isPatient?: boolean;
+  /** Returns an error if the call names a lease or a transaction of an earlier cluster. */
+  refuseForeign?(params: Params, foreignIds: ReadonlySet<bigint>): PinionError | undefined;
 }
 
 /** The call that has got an answer. */
 export interface Origin {
+  /** When the answered try was sent. */
+  readonly sentAt: number;
   /** Leaves the store if an error within the answer speaks against it. */
   judge(error: PinionError): void;
 }
 
-interface Timed {
+/** The fields of requests that the transport sets or reads. */
+interface Common {
   timeoutMs?: number;
-  header?: { timeoutMs?: number };
-}
-
-/** The fields in which requests have their keys. */
-interface Keyed {
-  key?: Occupant["key"];
-  start?: Occupant["key"];
-  keys?: readonly Occupant["key"][];
-  pairs?: readonly Keyed[];
-  operations?: readonly Keyed[];
-  mutations?: readonly Keyed[];
+  header?: { timeoutMs?: number; observedTs?: bigint };
+  observedTs?: bigint;
+  readonly waitMs?: number;
+  readonly line?: { readonly waitMs?: number };
 }
 
 export class Call<Params extends object, Results extends Answer, Value>
-  implements Waiter, Queued, Asker, Origin
+  implements Waiter, Queued, Asker, Occupant, Origin
 {
   dueAt = 0;
   heapIndex = -1;
@@ -72,14 +74,14 @@ export class Call<Params extends object, Results extends Answer, Value>
   next: Queued | undefined = undefined;
   /** Whether any try was handed to a socket. */
   wasSent = false;
+  sentAt = 0;
   private state: "waiting" | "sent" | "overdue" | "pausing" | "ended" = "waiting";
   private connection: Connection | undefined = undefined;
   private question = 0;
   private bytes = 0;
-  private sentAt = 0;
   private tryMs = 0;
   private refusal: PinionError | undefined = undefined;
-  private heir: Abandoned | undefined = undefined;
+  private isAside = false;
 
   constructor(
     private readonly dispatcher: Dispatcher,
@@ -95,12 +97,13 @@ export class Call<Params extends object, Results extends Answer, Value>
     return false;
   }
 
-  get key(): Occupant["key"] {
-    return firstKey(this.params);
+  get expectedAt(): number {
+    const { waitMs, line }: Common = this.params;
+    return this.sentAt + (waitMs ?? line?.waitMs ?? 0);
   }
 
-  get pendingSince(): number | undefined {
-    return this.connection ? this.sentAt : this.heir?.pendingSince;
+  get occupant(): Occupant {
+    return this;
   }
 
   /** A try gets at most `tryMs` from when it is sent. */
@@ -114,8 +117,11 @@ export class Call<Params extends object, Results extends Answer, Value>
   send(connection: Connection, time: number): void {
     const { method } = this.plan;
     const target = this.lane.pin?.target ?? connection.capability(method.interfaceName);
+    const crossing = this.crossingError();
     if (time >= this.deadline.end || !target) {
       this.onDue(time);
+    } else if (crossing) {
+      this.fail(crossing);
     } else if ("reason" in target) {
       this.retryOrFail(refusedCapability(connection, target));
     } else {
@@ -132,6 +138,7 @@ export class Call<Params extends object, Results extends Answer, Value>
       this.onError(failures.fromUnknown(plan.effect));
     } else {
       const value = plan.convert(answer as Success<Results>, this.params, this);
+      this.noteSuccess(answer);
       this.land();
       this.state = "ended";
       this.dispatcher.schedule.remove(this);
@@ -149,7 +156,29 @@ export class Call<Params extends object, Results extends Answer, Value>
     if (isOfFirstTry && failures.isShed(error, deadline.end - this.sentAt)) return;
     const patienceMs = Math.min(this.dispatcher.stores.failoverAfterMs, this.tryMs / 2);
     const isSlow = now() - this.sentAt > patienceMs;
-    if (failures.retires(error, isSlow || deadline.isNear())) this.connection?.retire();
+    const { isPatient } = this.plan;
+    if (isPatient && error.kind === "timedOut") return;
+    if (this.connection && failures.retires(error, !isPatient && (isSlow || deadline.isNear()))) {
+      this.dispatcher.stores.leave(this.connection, error.kind ?? error.code ?? error.name);
+    }
+  }
+
+  setAside(lane?: Lane): void {
+    if (this.isAside || this.lane.pin || (lane && lane !== this.lane)) return;
+    this.isAside = true;
+    this.lane.setAside(this.bytes);
+  }
+
+  /** The caller of a transaction's commit asks another store for the outcome. */
+  evacuate(error: PinionError): void {
+    const { connection, lane } = this;
+    if (!connection) return;
+    if (lane.pin) {
+      if (!lane.pin.mustStay) this.stop(error);
+    } else if (this.plan.effect === "read") {
+      this.abandon(connection);
+      this.retryOrFail(error);
+    }
   }
 
   onDue(time: number): void {
@@ -163,7 +192,7 @@ export class Call<Params extends object, Results extends Answer, Value>
       this.state = "overdue";
       dispatcher.schedule.move(this, time + GRACE_MS);
     } else if (connection) {
-      connection.retire();
+      if (!this.plan.isPatient) connection.retire("a call has timed out");
       this.stop(new TimedOutError(`${connection.name} did not answer in time`));
     } else {
       this.fail(this.refusal ?? unsentError(dispatcher, this.lane));
@@ -171,27 +200,61 @@ export class Call<Params extends object, Results extends Answer, Value>
   }
 
   stop(error: PinionError): void {
-    const { connection, dispatcher, lane, plan } = this;
+    const { connection } = this;
     if (this.state === "ended") return;
     if (!connection) {
       this.fail(error);
       return;
     }
+    this.abandon(connection);
+    this.fail(failures.unanswered(error, this.plan.effect));
+  }
+
+  private abandon(connection: Connection): void {
     // Only a poll waits long at the store without doing any work.
-    const mayCancel = plan.method.interfaceName === "Watch";
-    this.heir = new Abandoned(dispatcher, lane, this.bytes, this.key, this.sentAt);
-    connection.abandon(this.question, this.heir, mayCancel);
+    const mayCancel = this.plan.method.interfaceName === "Watch";
+    const { dispatcher, lane, bytes, expectedAt, isAside } = this;
+    const heir = new Abandoned(dispatcher, lane, bytes, expectedAt, isAside);
+    connection.abandon(this.question, heir, mayCancel);
     connection.removeUser();
     this.connection = undefined;
-    this.fail(failures.unanswered(error, plan.effect));
+    this.isAside = false;
+  }
+
+  /** Returns an error if the call would take something of an earlier cluster into this one. */
+  private crossingError(): PinionError | undefined {
+    const { foreignIds } = this.dispatcher.stores.cluster;
+    const { cluster } = this.deadline;
+    const foreign = foreignIds.size > 0 && this.plan.refuseForeign?.(this.params, foreignIds);
+    return foreign || (cluster?.isLeft ? leftError(cluster) : undefined);
+  }
+
+  private noteSuccess({ committedTs }: Answer): void {
+    const { connection } = this;
+    const { cluster } = this.dispatcher.stores;
+    if (!connection) return;
+    connection.hasServed = true;
+    this.deadline.cluster ??= cluster;
+    if (committedTs === undefined) return;
+    cluster.noteCommit(committedTs);
+    const isOwn = this.plan.effect === "commit";
+    if (isOwn && committedTs > connection.commitTs) connection.commitTs = committedTs;
+  }
+
+  /** A store orders only the commits of one connection, so it must learn of the others. */
+  private follow(connection: Connection): void {
+    const { commitTs } = this.dispatcher.stores.cluster;
+    const params: Common = this.params;
+    (params.header ?? params).observedTs = commitTs > connection.commitTs ? commitTs : 0n;
   }
 
   private encode(connection: Connection, target: Target, time: number): void {
-    const { method } = this.plan;
+    const { method, effect } = this.plan;
     const timeoutMs = Math.ceil(Math.min(this.deadline.end - time, this.tryMs));
-    const timed: Timed = this.params;
+    const timed: Common = this.params;
     if (method.interfaceName === "Txn") timed.header = { timeoutMs };
     else timed.timeoutMs = timeoutMs;
+    if (effect === "commit") this.follow(connection);
     this.question = connection.nextQuestion;
     try {
       this.bytes = connection.ask(this, target, method, this.params);
@@ -219,7 +282,9 @@ export class Call<Params extends object, Results extends Answer, Value>
   private land(): void {
     this.connection?.removeUser();
     this.connection = undefined;
-    this.dispatcher.vacate(this.lane, this.bytes);
+    if (this.isAside) this.lane.endAside(this.deadline);
+    else this.dispatcher.vacate(this.lane, this.bytes);
+    this.isAside = false;
   }
 
   private retryOrFail(error: PinionError): void {
@@ -238,6 +303,8 @@ export class Call<Params extends object, Results extends Answer, Value>
     this.state = "ended";
     this.lane.remove(this);
     this.dispatcher.schedule.remove(this);
+    // A transaction first asks for the outcome of its commit.
+    if (!this.lane.pin) this.dispatcher.notices.noteFailure(error);
     this.reject(error);
   }
 }
@@ -264,20 +331,6 @@ export function plan<Params, Results, Value>(
   return { method, effect, convert, isOneTry };
 }
 
-/** Returns the first key of a request, if it has one. */
-export function firstKey(params: object): Occupant["key"] {
-  const { key, start, keys, pairs, operations, mutations }: Keyed = params;
-  // The `keys` of a watch are no list, but a watch has a `start`.
-  return key ?? start ?? keys?.[0] ?? (pairs ?? operations ?? mutations)?.[0]?.key;
-}
-
-/** Returns the calls of a lane that are in flight on a connection. */
-export function occupantsOf(connection: Connection, lane: Lane): Occupant[] {
-  return connection.askers.flatMap((asker) =>
-    (asker instanceof Call || asker instanceof Abandoned) && asker.lane === lane ? asker : [],
-  );
-}
-
 /** Says why a call was not sent by its deadline. */
 export function unsentError(dispatcher: Dispatcher, lane: Lane): PinionError {
   const unreachable = lane.pin?.connection ? undefined : dispatcher.stores.failure();
@@ -286,7 +339,7 @@ export function unsentError(dispatcher: Dispatcher, lane: Lane): PinionError {
 
 /** The store has refused a capability. The next connection asks for it again. */
 export function refusedCapability(connection: Connection, exception: Exception): PinionError {
-  connection.retire();
+  connection.retire("it has refused a capability");
   return failures.fromException(connection.name, exception, "read");
 }
 
@@ -296,15 +349,29 @@ class Abandoned implements Asker, Occupant {
 
   constructor(
     private readonly dispatcher: Dispatcher,
-    readonly lane: Lane,
+    private readonly lane: Lane,
     private readonly bytes: number,
-    readonly key: Occupant["key"],
-    public pendingSince: number | undefined,
+    readonly expectedAt: number,
+    private isAside: boolean,
   ) {}
 
+  get occupant(): Occupant {
+    return this;
+  }
+
+  setAside(lane?: Lane): void {
+    if (this.isAside || this.lane.pin || (lane && lane !== this.lane)) return;
+    this.isAside = true;
+    this.lane.setAside(this.bytes);
+  }
+
+  evacuate(): void {
+    // Nobody waits for its answer.
+  }
+
   onResults(): void {
-    this.pendingSince = undefined;
-    this.dispatcher.vacate(this.lane, this.bytes);
+    if (this.isAside) this.lane.endAside(undefined);
+    else this.dispatcher.vacate(this.lane, this.bytes);
   }
 
   onException(): void {

@@ -7,7 +7,7 @@
 
 import type { Socket } from "node:net";
 
-import { ProtocolError } from "../errors";
+import { type PinionError, ProtocolError } from "../errors";
 import { pinionAdmin, pinionLimits } from "../generated/codec";
 import type { Method } from "../wire/codec";
 import { Frames } from "../wire/frames";
@@ -16,21 +16,34 @@ import * as rpc from "../wire/rpc";
 import type { Exception, Target } from "../wire/rpc";
 import { Writer } from "../wire/writer";
 import type { Identity } from "./credentials";
+import { Doubt, TICKS } from "./doubt";
+import { type Endpoint, nameOf } from "./endpoints";
 import { Holdings } from "./holding";
-import { type Endpoint, openSocket } from "./socket";
-import { clearInterval, setImmediate, setInterval, type Timer } from "./timers";
+import type { Lane } from "./lane";
+import { openSocket } from "./socket";
+import { clearInterval, setImmediate, setInterval, setTimeout, type Timer } from "./timers";
 
 /** No call is encoded while so much waits for the socket. */
 const UNSENT_BYTES_MAX = 1 << 20;
 /** A store frees the locks of a connection that has sent nothing for 3 s. */
 const HEARTBEAT_MS = 500;
-const SILENT_TICKS_MAX = 4;
-const SILENT_TICKS_BEFORE_PROBE = 2;
 const PINGS_MAX = 1024;
 /** After so long without a call, the connection's end may have arrived unseen. */
 const IDLE_MS_MAX = 10;
 
+/** A call or a transaction that takes a place in a lane. */
+export interface Occupant {
+  /** Frees its place if that is in this lane, or without a lane in any case. */
+  setAside(lane?: Lane): void;
+  /** Leaves the connection with this error, if that cannot repeat a write. */
+  evacuate(error: PinionError): void;
+}
+
 export interface Asker {
+  /** From when the answer to a caller's call may come. */
+  readonly expectedAt?: number;
+  /** It is set for a caller's call. */
+  readonly occupant?: Occupant;
   /** Its question stays in use after the `Return`, until `Connection.finish`. */
   readonly keepsQuestion: boolean;
   /** If this throws `ProtocolError`, the connection ends, and `onException` follows. */
@@ -42,8 +55,8 @@ export interface ConnectionOwner {
   readonly failoverAfterMs: number;
   /** The connection takes calls again, or has messages to send, or has ended. */
   wake(): void;
-  /** Returns whether the store answers on a second connection. */
-  probe(endpoint: Endpoint): Promise<boolean>;
+  /** It is called at each tick while the connection is in doubt. */
+  onDoubt(connection: Connection): void;
 }
 
 export class Connection implements rpc.Receiver {
@@ -53,6 +66,25 @@ export class Connection implements rpc.Receiver {
   /** By the ids of their unanswered questions. */
   readonly askers: (Asker | undefined)[] = [];
   readonly holdings = new Holdings(() => this.owner.wake());
+  /** The open transactions. */
+  readonly transactions = new Set<Occupant>();
+  readonly doubt: Doubt;
+  /** What the store has said of itself, unless it has refused to. */
+  clusterId: bigint | undefined;
+  storeId: bigint | undefined;
+  /** It is set if the store has denied that question. */
+  denial: PinionError | undefined;
+  /** The latest commit on this connection. The store orders later ones after it. */
+  commitTs = 0n;
+  /** Whether a call has succeeded. */
+  hasServed = false;
+  /** It has only keep-alives that are sent again. */
+  isSpare = false;
+  /** Why the connection was retired, or else why it has ended. */
+  whyLeft = "";
+  /** Whether it has ended before it was retired, and whether it had no user then. */
+  isLost = false;
+  wasIdleAtEnd = false;
   /** Why the connection has ended. */
   end: Exception | undefined;
   /** The socket's error, if that was the cause. */
@@ -71,20 +103,20 @@ export class Connection implements rpc.Receiver {
   private pingCount = 0;
   /** The calls whose callers still wait, and the open transactions. */
   private userCount = 0;
-  private transactionCount = 0;
+  /** The ticks since bytes have arrived. */
   private silentTicks = 0;
-  private hasProbeAnswered = false;
   private isRetired = false;
+  private isEvacuated = false;
   private usedAt = 0;
   private hasWaitedForPoll = false;
 
   constructor(
     private readonly owner: ConnectionOwner,
-    private readonly endpoint: Endpoint,
+    readonly endpoint: Endpoint,
     identity: Identity | undefined,
   ) {
-    const { host, port } = endpoint;
-    this.name = host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+    this.name = nameOf(endpoint.address);
+    this.doubt = new Doubt(this, owner.failoverAfterMs);
     const onReady = (): void => {
       this.isReady = true;
       this.flush();
@@ -97,7 +129,13 @@ export class Connection implements rpc.Receiver {
       this.socketError ??= error;
       this.lose(error.message);
     });
-    this.ticker = setInterval(() => this.tick(), owner.failoverAfterMs / SILENT_TICKS_MAX).unref();
+    this.ticker = setInterval(() => this.tick(), owner.failoverAfterMs / TICKS).unref();
+  }
+
+  /** Its name, with the IP address if the host is a name. */
+  get label(): string {
+    const { address, ip } = this.endpoint;
+    return address.host === ip ? this.name : `${this.name} (${ip})`;
   }
 
   /** Whether new calls and transactions should use this connection. */
@@ -131,6 +169,15 @@ export class Connection implements rpc.Receiver {
     this.holdings.limit(bytesMax);
   }
 
+  /** Node keeps the process alive while TCP connects, even for a socket without a reference. */
+  limitConnecting(limitMs: number): void {
+    const check = (): void => {
+      if (this.socket.connecting) this.lose("the connection takes too long");
+    };
+    // A blocked loop first learns whether the socket has connected.
+    setTimeout(() => setImmediate(check), limitMs).unref();
+  }
+
   bootstrap(asker: Asker): void {
     const question = this.nextQuestion;
     rpc.writeBootstrap(this.writer, question);
@@ -138,7 +185,7 @@ export class Connection implements rpc.Receiver {
     this.capabilities.set("Pinion", { kind: "bootstrap", id: question });
   }
 
-  /** Few clients need `Admin`, so the handshake does not ask for it. */
+  /** Calls of `Admin` are pipelined on the question for it. */
   capability(name: string): Target | Exception | undefined {
     return this.capabilities.get(name) ?? (name === "Admin" ? this.askForAdmin() : undefined);
   }
@@ -154,6 +201,24 @@ export class Connection implements rpc.Receiver {
     const size = rpc.writeCall(this.writer, question, target, method, params);
     this.register(question, asker);
     return size;
+  }
+
+  /** Sends a call of the client's own at once, outside of all lanes. */
+  request<Params, Results extends object>(
+    method: Method<Params, Results>,
+    params: NoInfer<Params>,
+  ): Promise<Results | Exception> {
+    return new Promise((resolve) => {
+      const target = this.end ?? this.capability(method.interfaceName);
+      if (!target || "reason" in target) {
+        resolve(target ?? { type: "failed", reason: "a capability is missing" });
+        return;
+      }
+      const onResults = (payload: StructReader): void =>
+        resolve(method.read(rpc.readContent(payload)));
+      this.ask({ keepsQuestion: false, onResults, onException: resolve }, target, method, params);
+      this.flush();
+    });
   }
 
   /** Gives an unanswered question to another asker, and may ask the store to drop the call. */
@@ -186,20 +251,36 @@ export class Connection implements rpc.Receiver {
   }
 
   /** Pings the store until `removeTransaction`, so that the transaction keeps its locks. */
-  addTransaction(): void {
+  addTransaction(transaction: Occupant): void {
     this.addUser();
-    this.transactionCount++;
+    this.transactions.add(transaction);
     this.heartbeat ??= setInterval(() => this.beat(), HEARTBEAT_MS).unref();
   }
 
-  removeTransaction(): void {
-    this.transactionCount--;
+  removeTransaction(transaction: Occupant): void {
+    this.transactions.delete(transaction);
     this.removeUser();
   }
 
   /** Sends later calls to another connection, and closes this one when nobody uses it. */
-  retire(): void {
+  retire(why: string): void {
+    if (!this.isUsable) return;
     this.isRetired = true;
+    this.whyLeft = why;
+    setImmediate(() => this.closeIfUnused());
+    this.owner.wake();
+  }
+
+  /** Frees the places that its calls and transactions take in a lane, or in all. It is retired. */
+  setAside(lane?: Lane): void {
+    for (const occupant of this.occupants()) occupant.setAside(lane);
+  }
+
+  /** Sends its reads again, and ends its transactions. Writes stay until their deadlines. */
+  evacuate(error: PinionError): void {
+    this.isEvacuated = true;
+    this.setAside();
+    for (const occupant of this.occupants()) occupant.evacuate(error);
     this.owner.wake();
   }
 
@@ -207,6 +288,9 @@ export class Connection implements rpc.Receiver {
   close(end: Exception): void {
     if (this.end) return;
     this.end = end;
+    this.whyLeft ||= end.type === "malformed" ? "a malformed answer" : end.reason;
+    this.isLost = !this.isRetired;
+    this.wasIdleAtEnd = this.isLost && this.userCount === 0;
     clearInterval(this.ticker);
     clearInterval(this.heartbeat);
     this.socket.destroy();
@@ -228,7 +312,7 @@ export class Connection implements rpc.Receiver {
     const asker = this.askerOf(question);
     this.unregister(question, asker, needsFinish);
     asker.onException(exception);
-    if (exception.type === "disconnected") this.retire();
+    if (exception.type === "disconnected") this.retire("the store is stopping");
   }
 
   onAbort(reason: string): void {
@@ -248,6 +332,10 @@ export class Connection implements rpc.Receiver {
     this.ask(asker, pinion, pinionAdmin, {});
     this.capabilities.set("Admin", admin);
     return admin;
+  }
+
+  private occupants(): Occupant[] {
+    return [...this.transactions, ...this.askers.flatMap((asker) => asker?.occupant ?? [])];
   }
 
   private lose(reason: string): void {
@@ -295,7 +383,7 @@ export class Connection implements rpc.Receiver {
   }
 
   private beat(): void {
-    if (this.transactionCount > 0) {
+    if (this.transactions.size > 0) {
       this.ping();
     } else {
       clearInterval(this.heartbeat);
@@ -319,23 +407,15 @@ export class Connection implements rpc.Receiver {
   /** Ticks are counted, so that a pause of this process is not blamed on the store. */
   private tick(): void {
     this.closeIfUnused();
-    if (this.end || this.unansweredCount === 0) return;
-    if (this.silentTicks < SILENT_TICKS_MAX) {
-      this.silentTicks++;
+    if (this.end || this.isEvacuated || this.unansweredCount === 0) return;
+    const isReceiving = this.silentTicks++ === 0 && this.frames.isWithinMessage;
+    if (this.isEstablished) {
+      this.doubt.tick(isReceiving);
+      if (this.doubt.isRaised) this.owner.onDoubt(this);
+    } else if (this.silentTicks <= TICKS) {
       this.ping();
-      // A store does not read the ping if the connection has too much in flight.
-      if (this.silentTicks === SILENT_TICKS_BEFORE_PROBE && this.isEstablished) void this.probe();
-    } else if (this.hasProbeAnswered) {
-      // The calls in flight may still be answered, but new ones would not be read.
-      this.silentTicks = 0;
-      this.retire();
     } else {
       this.lose(`no answer for ${this.owner.failoverAfterMs} ms`);
     }
-  }
-
-  private async probe(): Promise<void> {
-    this.hasProbeAnswered = false;
-    this.hasProbeAnswered = await this.owner.probe(this.endpoint);
   }
 }

@@ -1,5 +1,7 @@
 import { performance } from "node:perf_hooks";
 
+import type { Cluster } from "./cluster";
+
 const PAUSE_MS_MIN = 4;
 const PAUSE_MS_MAX = 250;
 /** A store may ask for a longer pause, but its user's limit may be raised meanwhile. */
@@ -14,9 +16,11 @@ export function now(): number {
   return USES_UPTIME ? 1000 * process.uptime() : performance.now();
 }
 
-/** The time and the signal that all tries of a call or a transaction share. */
+/** The time, the signal and the cluster that all tries of a call or a transaction share. */
 export class Deadline {
   readonly end: number;
+  /** No try goes to another cluster than this. The first successful answer sets it. */
+  cluster: Cluster | undefined = undefined;
   private pauseMs = PAUSE_MS_MIN;
 
   /** A wait in the background does not keep the process alive. */
@@ -26,6 +30,12 @@ export class Deadline {
     readonly isBackground = false,
   ) {
     this.end = now() + timeoutMs;
+  }
+
+  /** Binds it to the cluster of earlier calls, if there were any. */
+  bind(cluster: Cluster | undefined): this {
+    this.cluster ??= cluster;
+    return this;
   }
 
   leftMs(): number {

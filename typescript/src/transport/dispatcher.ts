@@ -4,16 +4,18 @@
  */
 
 import { type PinionError, TimedOutError, UnavailableError } from "../errors";
-import { Bypass } from "./bypass";
-import { occupantsOf } from "./call";
+import { type Notice, Notices } from "../notices";
+import type { Connection } from "./connection";
 import type { Credentials } from "./credentials";
 import { type Deadline, now } from "./deadline";
-import { Lane, type Occupant, type Queued } from "./lane";
+import { Lane, type Queued } from "./lane";
 import { RecentLimit, UNSENT } from "./limit";
-import { Nesting } from "./nesting";
 import { Pace } from "./pace";
 import { Places } from "./places";
+import { Relief } from "./relief";
 import { Schedule, type Waiter } from "./schedule";
+import { Spare } from "./spare";
+import { Spreading } from "./spreading";
 import { Stores, type StoresOwner } from "./stores";
 import { setImmediate } from "./timers";
 
@@ -26,15 +28,27 @@ const ACTIVE_POLLS_MAX = 64;
 const QUESTIONS_MAX = 128;
 const RENEWALS_MAX = 32;
 const LINES_MAX = 128;
-/** All lanes together may have so many calls on a connection, which leaves room for a bypass. */
+/** All lanes together may have so many calls on a connection, which leaves room for probes. */
 const SHARED_CALLS_MAX = 784;
 /** A lane has so many places whatever the others take. */
 const OWN_CALLS_MIN = 16;
+/** How long a lane must stand still until it is stalled. Polls usually wait longer. */
+const STALL_MS = 250;
+const POLL_STALL_MS = 2000;
+
+/** The options of a client that concern its choice of a store. */
+export interface Routing {
+  readonly discover?: boolean | undefined;
+  readonly clusterId?: bigint | undefined;
+  readonly onNotice?: ((notice: Notice) => unknown) | undefined;
+}
 
 export class Dispatcher implements StoresOwner {
   readonly schedule = new Schedule();
   readonly limit = new RecentLimit();
+  readonly notices: Notices;
   readonly stores: Stores;
+  readonly spare: Spare;
   readonly lanes = {
     calls: new Lane(CALLS_MAX, undefined, new Pace()),
     atomicWrites: new Lane(ATOMIC_WRITES_MAX, undefined, new Pace()),
@@ -43,11 +57,14 @@ export class Dispatcher implements StoresOwner {
     activePolls: new Lane(ACTIVE_POLLS_MAX),
     questions: new Lane(QUESTIONS_MAX),
     renewals: new Lane(RENEWALS_MAX),
+    /** Only this lane uses the spare connection. */
+    spareRenewals: new Lane(RENEWALS_MAX),
     lines: new Lane(LINES_MAX),
   };
   readonly places = new Places(this.lanes.transactions, () => this.wake());
-  readonly nesting = new Nesting(this.lanes.transactions, () => this.wake());
 
+  private readonly spreading: Spreading;
+  private readonly relief: Relief;
   /** The lanes in which calls may be waiting. */
   private readonly active = new Set<Lane>();
   private isAwake = false;
@@ -59,16 +76,18 @@ export class Dispatcher implements StoresOwner {
     credentials: Credentials,
     failoverAfterMs: number,
     timeoutMs: number,
+    { discover = false, clusterId, onNotice }: Routing = {},
   ) {
-    this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs);
-    const wake = (): void => this.wake();
-    const { calls, atomicWrites, transactions, polls, questions } = this.lanes;
-    for (const lane of [calls, atomicWrites, polls, questions]) {
-      const list = (): Occupant[] =>
-        [...this.stores.connections].flatMap((connection) => occupantsOf(connection, lane));
-      lane.bypass = new Bypass(lane, list, wake);
+    this.notices = new Notices(onNotice);
+    this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs, clusterId);
+    this.spare = new Spare(this.stores);
+    this.spreading = new Spreading(this.stores, this.notices, discover);
+    this.relief = new Relief(this.stores, this.limit);
+    const { calls, atomicWrites, transactions, questions, polls, activePolls, lines } = this.lanes;
+    for (const lane of [calls, atomicWrites, transactions, questions]) {
+      this.relief.guard(lane, STALL_MS);
     }
-    transactions.bypass = new Bypass(transactions, () => [...this.nesting.open], wake);
+    for (const lane of [polls, activePolls, lines]) this.relief.guard(lane, POLL_STALL_MS);
   }
 
   enqueue(lane: Lane, call: Queued): void {
@@ -121,6 +140,10 @@ export class Dispatcher implements StoresOwner {
     for (const lane of Object.values(this.lanes)) lane.refuse(error);
   }
 
+  onFailover(left: Connection | undefined): void {
+    this.spreading.onFailover(left);
+  }
+
   close(): void {
     this.schedule.close();
     this.stores.close();
@@ -133,6 +156,7 @@ export class Dispatcher implements StoresOwner {
       this.wake();
       return;
     }
+    if (time >= this.spreading.dueAt && this.active.size > 0) void this.spreading.run();
     this.isCrowded = false;
     const served: Lane[] = [];
     for (const lane of this.active) {
@@ -151,7 +175,7 @@ export class Dispatcher implements StoresOwner {
   };
 
   private send(lane: Lane, time: number): void {
-    const connection = lane.pin ? lane.pin.connection : this.stores.current();
+    const connection = this.connectionOf(lane);
     if (!connection) return;
     if (connection.end) {
       lane.close(new UnavailableError(`${connection.name}: ${connection.end.reason}`));
@@ -167,9 +191,12 @@ export class Dispatcher implements StoresOwner {
       if (passes) call.send(connection, time);
       else call.stop(this.limit.unsentError() ?? new TimedOutError(UNSENT));
     }
-    if (!lane.first) return;
-    lane.bypass?.send(connection, time);
-    if (lane === this.lanes.transactions) this.nesting.send(connection, time);
+    if (lane.first && !lane.pin) this.relief.start();
+  }
+
+  private connectionOf(lane: Lane): Connection | undefined {
+    if (lane.pin) return lane.pin.connection;
+    return lane === this.lanes.spareRenewals ? this.spare.current() : this.stores.current();
   }
 }
 

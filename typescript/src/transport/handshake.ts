@@ -66,7 +66,20 @@ async function greet(
     const granted = await ask(connection, method, {}, readExport, true);
     connection.capabilities.set(name, granted);
   });
-  await Promise.all(grants);
+  const [failure] = await Promise.all([identify(connection), ...grants]);
+  return failure;
+}
+
+/** Asks for the ids of the store and its cluster. They stay unknown if the store refuses. */
+async function identify(connection: Connection): Promise<Exception | undefined> {
+  const info = await connection.request(codec.adminInfo, {});
+  if ("reason" in info) {
+    const error = fromException(connection.name, info, "read");
+    if (error instanceof PermissionDeniedError) connection.denial = error;
+    return connection.denial || info.type === "unimplemented" ? undefined : info;
+  }
+  connection.clusterId = info.clusterId || undefined;
+  connection.storeId = info.storeId || undefined;
   return undefined;
 }
 

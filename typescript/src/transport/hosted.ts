@@ -9,12 +9,13 @@ import { ClosedError, PinionError, TimedOutError } from "../errors";
 import { transactionRollback, txnBegin, type TxnBeginRequest } from "../generated/codec";
 import type { Init } from "../wire/writer";
 import { GRACE_MS, refusedCapability, unsentError } from "./call";
-import type { Asker, Connection } from "./connection";
-import { type Deadline, now } from "./deadline";
+import { leftError } from "./cluster";
+import type { Asker, Connection, Occupant } from "./connection";
+import type { Deadline } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
 import { isShed } from "./failures";
 import { SMALL_BYTES_MAX } from "./holding";
-import { Lane, type Occupant, type Pin, type Queued } from "./lane";
+import { Lane, type Pin, type Queued } from "./lane";
 import type { Welcome } from "./places";
 import type { Waiter } from "./schedule";
 
@@ -30,19 +31,12 @@ const IGNORE: Asker = {
   onException: () => undefined,
 };
 
-export class Hosted implements Waiter, Queued, Asker {
+export class Hosted implements Waiter, Queued, Asker, Occupant {
   readonly keepsQuestion = true;
   dueAt = 0;
   heapIndex = -1;
   previous: Queued | undefined = undefined;
   next: Queued | undefined = undefined;
-  /** The key of its latest call that has one. */
-  key: Occupant["key"] = undefined;
-  /** When it has joined the line, has got its place, and has got its latest answer. */
-  queuedAt = 0;
-  begunAt = 0;
-  answeredAt = 0;
-  private calledAt = 0;
   private readonly pin: Pin = {};
   /** The lane of all the transaction's calls. */
   readonly lane = new Lane(CALLS_MAX, this.pin);
@@ -51,6 +45,7 @@ export class Hosted implements Waiter, Queued, Asker {
   private writtenBytes = 0;
   private state: "new" | "begun" | "released" = "new";
   private isAnswered = false;
+  private isAside = false;
   private timeoutMs = 0;
   private welcome: Welcome | undefined = undefined;
 
@@ -65,24 +60,20 @@ export class Hosted implements Waiter, Queued, Asker {
     return this.state === "begun" && this.pin.connection?.end === undefined && !this.lane.failure;
   }
 
-  get pendingSince(): number | undefined {
-    const { lane } = this;
-    if (this.state !== "begun" || (lane.callsInFlight === 0 && !lane.first)) return undefined;
-    return Math.max(this.begunAt, this.calledAt, this.answeredAt);
-  }
-
-  /** Notes a call, and begins the transaction unless that was done. */
-  begin(key: Occupant["key"]): void {
-    this.key = key ?? this.key;
-    this.calledAt = now();
+  /** Begins the transaction unless that was done. */
+  begin(): void {
     if (this.state !== "new") return;
     this.state = "begun";
-    this.queuedAt = this.calledAt;
     const { dispatcher } = this;
     // The transaction's calls get their own grace first.
     if (dispatcher.schedule.add(this, this.deadline.end + 2 * GRACE_MS)) {
       dispatcher.enqueue(dispatcher.lanes.transactions, this);
     }
+  }
+
+  /** Keeps the transaction on its connection, even if another store serves better. */
+  stay(): void {
+    this.pin.mustStay = true;
   }
 
   /** Holds back the lane's calls until the connection has room for so many more bytes. */
@@ -110,7 +101,6 @@ export class Hosted implements Waiter, Queued, Asker {
 
   /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
   noteEnd(isPlainRead: boolean, error?: unknown): void {
-    this.answeredAt = now();
     if (this.welcome) return;
     const { deadline, timeoutMs } = this;
     if (error instanceof PinionError && deadline.isFirstTry && isShed(error, timeoutMs)) {
@@ -134,6 +124,10 @@ export class Hosted implements Waiter, Queued, Asker {
       this.stop(unsentError(this.dispatcher, this.lane));
       return;
     }
+    if (this.deadline.cluster?.isLeft) {
+      this.stop(leftError(this.deadline.cluster));
+      return;
+    }
     if ("reason" in txn) {
       this.stop(refusedCapability(connection, txn));
       return;
@@ -143,13 +137,22 @@ export class Hosted implements Waiter, Queued, Asker {
     this.pin.connection = connection;
     this.pin.target = { kind: "result", id: connection.nextQuestion };
     connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
-    connection.addTransaction();
+    connection.addTransaction(this);
     this.dispatcher.lanes.transactions.occupy(0);
-    this.dispatcher.nesting.open.add(this);
-    this.begunAt = time;
     // The connection was not known when the first writes were queued.
     this.reserve(0);
     this.dispatcher.activate(this.lane);
+  }
+
+  setAside(lane?: Lane): void {
+    const { transactions } = this.dispatcher.lanes;
+    if (this.isAside || (lane && lane !== transactions)) return;
+    this.isAside = true;
+    transactions.setAside(0);
+  }
+
+  evacuate(error: PinionError): void {
+    if (!this.pin.mustStay) this.stop(error);
   }
 
   onResults(): void {
@@ -182,10 +185,10 @@ export class Hosted implements Waiter, Queued, Asker {
     }
     if (this.isAnswered) this.finish();
     this.endTry();
-    connection.removeTransaction();
-    dispatcher.nesting.noteEnd(this);
+    connection.removeTransaction(this);
     dispatcher.places.note(this.welcome ?? "late");
-    dispatcher.vacate(dispatcher.lanes.transactions, 0);
+    if (this.isAside) dispatcher.lanes.transactions.endAside(this.deadline);
+    else dispatcher.vacate(dispatcher.lanes.transactions, 0);
   }
 
   private finish(): void {

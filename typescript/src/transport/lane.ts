@@ -1,22 +1,17 @@
 import type { PinionError } from "../errors";
 import type { Target } from "../wire/rpc";
-import type { Bypass } from "./bypass";
 import type { Connection } from "./connection";
 import type { Deadline } from "./deadline";
 import type { Pace } from "./pace";
 
 const BYTES_IN_FLIGHT_MAX = 16 << 20;
-
-/** What can take a place of a lane. */
-export interface Occupant {
-  /** The first key that it is about. */
-  readonly key: string | Uint8Array | undefined;
-  /** Since when it waits for an answer, if it does. */
-  readonly pendingSince: number | undefined;
-}
+/** A call that ends so near to its deadline was probably stuck until then. */
+const LATE_MS = 250;
+/** The counts wrap around, and so stay small integers to V8. */
+const COUNT_MASK = 2 ** 30 - 1;
 
 /** What waits in a lane. */
-export interface Queued extends Occupant {
+export interface Queued {
   /** These two belong to the lane. */
   previous: Queued | undefined;
   next: Queued | undefined;
@@ -31,6 +26,8 @@ export interface Queued extends Occupant {
 export interface Pin {
   connection?: Connection;
   target?: Target;
+  /** Its commit is under way, and no other store could tell the outcome. */
+  mustStay?: boolean;
 }
 
 /**
@@ -40,12 +37,16 @@ export interface Pin {
 export class Lane {
   first: Queued | undefined;
   last: Queued | undefined;
-  bypass: Bypass | undefined;
   /** Once this is set, no call of the lane is sent. */
   failure: PinionError | undefined;
   /** No call is sent while the writes of the lane's transaction wait for room. */
   isPaused = false;
   callsInFlight = 0;
+  /** The calls that are in flight, but take no place. */
+  asideCount = 0;
+  /** How many calls have left their places, and how many of those aside have ended in time. */
+  endedCount = 0;
+  asideEndedCount = 0;
   private bytesInFlight = 0;
 
   /** The calls of a lane with a pin are never retried. With a pace, late calls give way. */
@@ -60,17 +61,6 @@ export class Lane {
     return this.callsInFlight < this.callsInFlightMax && this.bytesInFlight < BYTES_IN_FLIGHT_MAX;
   }
 
-  /** Returns whether the lane has room if its bounds are larger by this share. */
-  hasSpareRoom(share: number): boolean {
-    if (this.bytesInFlight >= BYTES_IN_FLIGHT_MAX * (1 + share)) return false;
-    return this.callsInFlight < this.callsInFlightMax * (1 + share);
-  }
-
-  /** Returns whether the call waits in the lane. */
-  has(call: Queued): boolean {
-    return call.previous !== undefined || this.first === call;
-  }
-
   /** Returns whether the first call should take its turn. */
   passes(call: Queued, time: number): boolean {
     const newestEnd = (this.last ?? call).deadline.end;
@@ -83,7 +73,6 @@ export class Lane {
     if (this.last) this.last.next = call;
     else this.first = call;
     this.last = call;
-    this.bypass?.note(call);
   }
 
   /** Does nothing if the call does not wait in the lane. */
@@ -117,5 +106,18 @@ export class Lane {
   vacate(bytes: number): void {
     this.callsInFlight--;
     this.bytesInFlight -= bytes;
+    this.endedCount = (this.endedCount + 1) & COUNT_MASK;
+  }
+
+  /** Frees the place of a call that stays in flight. `endAside` must follow. */
+  setAside(bytes: number): void {
+    this.callsInFlight--;
+    this.bytesInFlight -= bytes;
+    this.asideCount++;
+  }
+
+  endAside(deadline: Deadline | undefined): void {
+    this.asideCount--;
+    if (deadline && deadline.leftMs() > LATE_MS) this.asideEndedCount++;
   }
 }

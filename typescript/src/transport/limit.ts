@@ -5,7 +5,7 @@ import { now } from "./deadline";
 import { RATE_LIMITED } from "./failures";
 
 /** A call that a limit holds back is refused again within this time. */
-const RECENT_MS = 2000;
+export const RECENT_MS = 2000;
 export const UNSENT = "the deadline has passed before the call was sent";
 
 /** A client's last refusal by its user's limit. */
@@ -19,9 +19,13 @@ export class RecentLimit {
     this.at = now();
   }
 
+  isRecent(): boolean {
+    return now() - this.at < RECENT_MS;
+  }
+
   /** Returns the error of a call whose time has run out in its lane, if the refusal is recent. */
   unsentError(): PinionError | undefined {
-    if (now() - this.at >= RECENT_MS) return undefined;
+    if (!this.isRecent()) return undefined;
     const error = new TimedOutError(`${UNSENT}: ${this.message}`);
     error.code = RATE_LIMITED;
     return error;

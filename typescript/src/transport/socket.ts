@@ -6,6 +6,7 @@ import * as tls from "node:tls";
 
 import { type PinionError, TlsError, UnavailableError } from "../errors";
 import type { Identity } from "./credentials";
+import type { Endpoint } from "./endpoints";
 
 /** Address translators forget a connection that is idle for 350 s. */
 const KEEPALIVE_MS = 60_000;
@@ -16,16 +17,9 @@ const NO_TLS = "connect without `certs` and PINION_CERTS, or give the store cert
 const NO_RECORD = /WRONG_VERSION_NUMBER|RECORD_LAYER_FAILURE|PACKET_LENGTH_TOO_LONG/;
 const UNKNOWN_AUTHORITY = /^UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED|^CERT_SIGNATURE_FAILURE/;
 
-/** One of the IP addresses of a store's host. */
-export interface Endpoint {
-  readonly host: string;
-  readonly port: number;
-  readonly ip: string;
-}
-
 /** `onData` must not keep the chunk. The socket does not keep the process alive. */
 export function openSocket(
-  { host, port, ip }: Endpoint,
+  { address: { host, port }, ip }: Endpoint,
   identity: Identity | undefined,
   onReady: () => void,
   onData: (chunk: Buffer, size: number) => void,

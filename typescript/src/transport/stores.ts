@@ -1,75 +1,85 @@
-/** Uses one store until it fails, and then the first of the others that answers (RFC 8305). */
+/**
+ * Chooses the connection for new calls, and fails over. docs/clients/your-own.md has the rules, in
+ * "Choosing a store".
+ */
 
-import { lookup } from "node:dns/promises";
-import { isIP } from "node:net";
+import { type PinionError, UnavailableError } from "../errors";
+import type { Notices } from "../notices";
+import { Cluster, nameCluster } from "./cluster";
+import type { Connection } from "./connection";
+import type { Credentials } from "./credentials";
+import { now } from "./deadline";
+import { type Address, type Endpoint, isSameEndpoint, parseAddresses, Ranking } from "./endpoints";
+import type { RecentLimit } from "./limit";
+import { describe, Search, type SearchOwner } from "./search";
+import { sleep } from "./waiting";
 
-import { InvalidArgumentError, PermissionDeniedError, PinionError } from "../errors";
-import { TlsError, UnavailableError } from "../errors";
-import type { Exception } from "../wire/rpc";
-import { Connection, type ConnectionOwner } from "./connection";
-import type { Credentials, Identity } from "./credentials";
-import { shakeHands } from "./handshake";
-import { type Endpoint, mayBePlain } from "./socket";
-import { clearTimeout, setTimeout, type Timer } from "./timers";
-
-/** The share of `failoverAfterMs` for which an address is tried alone: 250 ms by default. */
+/** The share of `failoverAfterMs` for which an endpoint is tried alone: 250 ms by default. */
 const HEAD_START_SHARE = 1 / 12;
 const PAUSE_MS_MIN = 4;
 const PAUSE_MS_MAX = 250;
-
-const UNNEEDED: Exception = { type: "disconnected", reason: "the connection is not needed" };
-
-interface Address {
-  readonly host: string;
-  readonly port: number;
-  /** Why the latest attempt to connect has failed. */
-  failure?: PinionError;
-}
-
-/** One attempt at each address. */
-interface Round {
-  readonly identity: Identity | undefined;
-  readonly connections: Connection[];
-  isOver: boolean;
-}
+/** How long the client stays with a store after all have answered `notLeader`. */
+const STAY_MS_MIN = 125;
+const STAY_MS_MAX = 1000;
+/** After an election, the probes of all stores succeed within this time of each other. */
+const PROBE_LEAD_MS = 20;
 
 export interface StoresOwner {
+  readonly limit: RecentLimit;
+  readonly notices: Notices;
   wake(): void;
   /** Another attempt to connect would not help the calls that wait. */
   refuse(error: PinionError): void;
+  /** New calls go to another connection, because `left` has failed or the cluster has changed. */
+  onFailover(left: Connection | undefined): void;
 }
 
-export class Stores implements ConnectionOwner {
+export class Stores implements SearchOwner {
   /** All that are open, also the retired ones. */
   readonly connections = new Set<Connection>();
-  private addresses: Address[];
-  private readonly headStartMs: number;
-  private latest: Connection | undefined;
-  private isConnecting = false;
+  readonly given: readonly Address[];
+  readonly ranking = new Ranking();
+  readonly headStartMs: number;
+  readonly hasGivenId: boolean;
+  cluster: Cluster;
+  /** The connection for new calls, as long as it is usable. */
+  latest: Connection | undefined;
+  isClosed = false;
+  /** It is called when the client has followed another cluster. */
+  onClusterChange: (() => void) | undefined;
+
+  private connecting: Search | undefined;
+  /** Why the previous search for a connection has failed. */
+  private errors: PinionError[] = [];
   private pauseMs = PAUSE_MS_MIN;
-  private isClosed = false;
+  /** For how long the client has tried in vain to reach its cluster. */
+  private unreachedMs = 0;
+  private isRescuing = false;
+  /** The endpoints that have failed in a row without serving a call. */
+  private fruitless: Endpoint[] = [];
+  private stayMs = 0;
+  private stayUntil = 0;
 
   constructor(
     private readonly owner: StoresOwner,
     addresses: string | readonly string[],
-    private readonly credentials: Credentials,
+    readonly credentials: Credentials,
     readonly failoverAfterMs: number,
-    timeoutMs: number,
+    private readonly timeoutMs: number,
+    clusterId: bigint | undefined,
   ) {
-    const listed: unknown = typeof addresses === "string" ? addresses.split(",") : addresses;
-    if (!Array.isArray(listed) || listed.length === 0) {
-      throw new InvalidArgumentError("a client needs the address of at least one store");
-    }
-    this.addresses = listed.map(parseAddress);
+    this.given = parseAddresses(addresses);
+    this.cluster = new Cluster(clusterId);
+    this.hasGivenId = clusterId !== undefined;
     // Even the last address gets more than half of a call's time.
-    const shareMs = timeoutMs / (2 * listed.length + 1);
+    const shareMs = timeoutMs / (2 * this.given.length + 1);
     this.headStartMs = Math.min(failoverAfterMs * HEAD_START_SHARE, shareMs);
   }
 
   /** Returns the connection for new calls. Without one, it connects, and wakes the owner later. */
   current(): Connection | undefined {
     if (this.latest?.isUsable) return this.latest;
-    if (!this.isConnecting && !this.isClosed) void this.connect();
+    if (!this.connecting && !this.isClosed) void this.connect();
     return undefined;
   }
 
@@ -81,8 +91,25 @@ export class Stores implements ConnectionOwner {
   /** Says why there is no connection, if there is none. */
   failure(): UnavailableError | undefined {
     if (this.latest?.isUsable) return undefined;
-    const reasons = describe(this.addresses.map((address) => address.failure));
+    const reasons = describe([...this.errors, ...(this.connecting?.errors() ?? [])]);
     return new UnavailableError(`cannot reach a store: ${reasons || "no answer in time"}`);
+  }
+
+  /** Retires a connection after an answer that speaks against it. */
+  leave(connection: Connection, why: string): void {
+    const mayStay = why === "notLeader" && connection === this.latest && !connection.hasServed;
+    if (!mayStay || now() >= this.stayUntil) connection.retire(`it has answered ${why}`);
+  }
+
+  /** Sends new calls to another connection. The old one keeps its calls and transactions. */
+  moveTo(connection: Connection): void {
+    this.latest?.retire("the client has moved on");
+    this.latest = connection;
+    this.cluster.id ??= connection.clusterId;
+    this.errors = [];
+    this.pauseMs = PAUSE_MS_MIN;
+    this.unreachedMs = 0;
+    this.wake();
   }
 
   close(): void {
@@ -96,24 +123,37 @@ export class Stores implements ConnectionOwner {
     this.owner.wake();
   }
 
-  async probe(endpoint: Endpoint): Promise<boolean> {
-    const round = this.beginRound();
-    if (round instanceof PinionError) return false;
-    const opened = await this.open(endpoint, round);
-    endRound(round, undefined);
-    return opened instanceof Connection;
+  onDoubt(connection: Connection): void {
+    const { refusal } = connection.doubt;
+    if (connection.isSpare) {
+      connection.close({ type: "disconnected", reason: refusal ?? "no answer in time" });
+    } else if (refusal && connection.isUsable) {
+      this.leave(connection, refusal);
+    } else if (!this.isRescuing && !this.owner.limit.isRecent()) {
+      void this.rescue(connection);
+    }
   }
 
   private async connect(): Promise<void> {
-    this.isConnecting = true;
-    const round = this.beginRound();
-    const refusal = round instanceof PinionError ? round : await this.tryAll(round);
-    if (refusal) {
-      this.owner.refuse(refusal);
+    const startedAt = now();
+    const search = new Search(this, { needsProbe: false, isNeeded: () => !this.latest?.isUsable });
+    this.connecting = search;
+    const winner = await search.after(this.latest);
+    const isOverdue = this.unreachedMs + now() - startedAt >= this.timeoutMs;
+    const successor = winner ? undefined : this.successorIn(search, isOverdue);
+    const refusal = search.isNeeded && !winner && !successor ? search.refusal() : undefined;
+    search.end(winner ?? successor);
+    if (winner) {
+      this.failOver(winner);
+    } else if (successor) {
+      this.follow(successor);
     } else if (!this.latest?.isUsable) {
-      await new Promise<void>((resolve) => setTimeout(resolve, this.nextPauseMs()).unref());
+      this.errors = search.errors();
+      if (refusal) this.owner.refuse(refusal);
+      else await sleep(this.nextPauseMs());
+      if (!this.latest?.isUsable) this.unreachedMs += now() - startedAt;
     }
-    this.isConnecting = false;
+    this.connecting = undefined;
     this.wake();
   }
 
@@ -122,131 +162,70 @@ export class Stores implements ConnectionOwner {
     return (this.pauseMs * (1 + Math.random())) / 2;
   }
 
-  private beginRound(): Round | PinionError {
-    try {
-      return { identity: this.credentials.reload(), connections: [], isOver: false };
-    } catch (error) {
-      return error instanceof PinionError ? error : new TlsError(String(error));
+  /** Moves the calls of a connection that is in doubt, if another one passes a probe first. */
+  private async rescue(doubted: Connection): Promise<void> {
+    this.isRescuing = true;
+    const search = new Search(this, { needsProbe: true, isNeeded: () => doubted.doubt.isRaised });
+    const other = this.latest !== doubted && this.latest?.isUsable ? this.latest : undefined;
+    const found = await search.after(doubted, other);
+    if (found) await sleep(PROBE_LEAD_MS);
+    const winner = search.isNeeded && found?.isUsable ? found : undefined;
+    const successor = found || other ? undefined : this.successorIn(search, false);
+    const isFruitless = search.isNeeded && !winner && !successor;
+    search.end(winner ?? successor);
+    if (winner) {
+      const why = doubted.doubt.refusal ?? `no answer for ${this.failoverAfterMs} ms`;
+      doubted.retire(why);
+      if (winner !== this.latest) this.failOver(winner, doubted);
+      doubted.evacuate(new UnavailableError(`${doubted.name}: ${why}`));
+    } else if (successor) {
+      this.follow(successor);
+    } else if (isFruitless) {
+      await sleep(this.failoverAfterMs / 2);
     }
+    this.isRescuing = false;
   }
 
-  /** Sets `latest` if a store answers. Returns an error if another round would not help. */
-  private async tryAll(round: Round): Promise<PinionError | undefined> {
-    const won = await race(this.addresses, this.headStartMs, async (address) => {
-      const opened = await this.openFirst(address, round);
-      if (opened instanceof Connection) return { address, connection: opened };
-      if (!round.isOver) address.failure = opened;
-      return undefined;
-    });
-    endRound(round, won?.connection);
-    if (won) {
-      const next = this.addresses.indexOf(won.address) + 1;
-      const rotated = [...this.addresses.slice(next), ...this.addresses.slice(0, next)];
-      this.addresses = rotated.map(({ host, port }) => ({ host, port }));
-      this.latest = won.connection;
-      this.pauseMs = PAUSE_MS_MIN;
-      return undefined;
+  /** Returns a connection to another cluster if the client should follow that. */
+  private successorIn(search: Search, isOverdue: boolean): Connection | undefined {
+    if (this.hasGivenId || search.hasMetOwn || !search.isNeeded) return undefined;
+    return isOverdue || search.isReplaced() ? search.stranger() : undefined;
+  }
+
+  private failOver(connection: Connection, left = this.latest): void {
+    const isSame = left && isSameEndpoint(left.endpoint, connection.endpoint);
+    // Stores close idle connections.
+    if (left && !(isSame && left.wasIdleAtEnd)) {
+      const message = `failed over from ${left.label} to ${connection.label}: ${left.whyLeft}`;
+      this.owner.notices.send({ kind: "failover", message, address: connection.name });
     }
-    const failures = this.addresses.map((address) => address.failure);
-    if (failures.every((it) => it instanceof TlsError)) return new TlsError(describe(failures));
-    return failures.find((it) => it instanceof PermissionDeniedError);
+    if (left) this.pace(left, connection);
+    this.moveTo(connection);
+    this.owner.onFailover(left);
   }
 
-  /** Tries all IP addresses of a host. */
-  private async openFirst(address: Address, round: Round): Promise<Connection | PinionError> {
-    const { host, port } = address;
-    const ips = await resolve(host, this.failoverAfterMs);
-    if (ips instanceof Error) return new UnavailableError(`${host}:${port}: ${ips.message}`);
-    const failures: PinionError[] = [];
-    const won = await race(ips, this.headStartMs, async (ip) => {
-      const opened = await this.open({ host, port, ip }, round);
-      if (opened instanceof Connection) return opened;
-      failures.push(opened);
-      return undefined;
-    });
-    // What a store has said matters more than an address at which there is none.
-    return won ?? failures.find((it) => !it.retryable) ?? new UnavailableError(describe(failures));
+  /** Slows the failovers down once they have come round to an endpoint that has served nothing. */
+  private pace(left: Connection, next: Connection): void {
+    const hasFailed = ({ endpoint }: Connection): boolean =>
+      this.fruitless.some((it) => isSameEndpoint(it, endpoint));
+    if (left.hasServed) this.fruitless = [];
+    else if (!hasFailed(left)) this.fruitless.push(left.endpoint);
+    const longerMs = Math.min(Math.max(2 * this.stayMs, STAY_MS_MIN), STAY_MS_MAX);
+    this.stayMs = hasFailed(next) ? longerMs : 0;
+    this.stayUntil = now() + this.stayMs;
   }
 
-  private async open(endpoint: Endpoint, round: Round): Promise<Connection | PinionError> {
-    for (let { identity } = round; ; identity = undefined) {
-      if (round.isOver || this.isClosed) return new UnavailableError(UNNEEDED.reason);
-      const connection = new Connection(this, endpoint, identity);
-      this.connections.add(connection);
-      round.connections.push(connection);
-      const failure = await shakeHands(connection, identity, this.credentials.description);
-      if (!failure) return connection;
-      // The store may have changed to TLS since the client fell back to a plain connection.
-      if (identity !== round.identity) return new UnavailableError(failure.message);
-      const { socketError, isReady } = connection;
-      if (!(identity?.allowsPlain && !isReady && socketError && mayBePlain(socketError))) {
-        return failure;
-      }
+  private follow(connection: Connection): void {
+    const left = this.cluster;
+    this.cluster = left.leaveFor(connection.clusterId);
+    const reason = `${nameCluster(this.cluster.id)} has replaced ${nameCluster(left.id)}`;
+    for (const other of this.connections) {
+      if (other !== connection) other.close({ type: "disconnected", reason });
     }
+    this.fruitless = [];
+    this.moveTo(connection);
+    this.owner.notices.send({ kind: "clusterChanged", message: reason, address: connection.name });
+    this.owner.onFailover(undefined);
+    this.onClusterChange?.();
   }
-}
-
-function endRound(round: Round, winner: Connection | undefined): void {
-  round.isOver = true;
-  for (const connection of round.connections) {
-    if (connection !== winner) connection.close(UNNEEDED);
-  }
-}
-
-/** Tries the next candidate after each failure or head start, and returns the first result. */
-function race<Candidate, Result>(
-  candidates: readonly Candidate[],
-  headStartMs: number,
-  attempt: (candidate: Candidate) => Promise<Result | undefined>,
-): Promise<Result | undefined> {
-  return new Promise((resolve, reject) => {
-    let started = 0;
-    let failed = 0;
-    let timer: Timer | undefined;
-    const onEnd = (result: Result | undefined): void => {
-      if (result !== undefined || ++failed === candidates.length) {
-        started = candidates.length;
-        resolve(result);
-      }
-      startNext();
-    };
-    const startNext = (): void => {
-      clearTimeout(timer);
-      if (started === candidates.length) return;
-      attempt(candidates[started++]).then(onEnd, reject);
-      timer = setTimeout(startNext, headStartMs).unref();
-    };
-    startNext();
-  });
-}
-
-/** Returns at least one IP address, in the order that the system prefers. */
-async function resolve(host: string, patienceMs: number): Promise<string[] | Error> {
-  if (isIP(host)) return [host];
-  let timer: Timer | undefined;
-  const late = new Promise<[]>((resolve) => {
-    timer = setTimeout(() => resolve([]), patienceMs).unref();
-  });
-  try {
-    const found = await Promise.race([lookup(host, { all: true }), late]);
-    if (found.length === 0) return new Error("no answer from the resolver");
-    return [...new Set(found.map((it) => it.address))];
-  } catch (error) {
-    return error instanceof Error ? error : new Error(String(error));
-  } finally {
-    clearTimeout(timer);
-  }
-}
-
-function describe(failures: (PinionError | undefined)[]): string {
-  return [...new Set(failures.flatMap((failure) => failure?.message ?? []))].join("; ");
-}
-
-function parseAddress(address: unknown): Address {
-  const parts = /^(?:\[([^\]/\s]+)\]|([^[\]/\s]+)):(\d{1,5})$/.exec(String(address).trim());
-  const port = Number(parts?.[3]);
-  if (!parts || port < 1 || port > 65_535) {
-    throw new InvalidArgumentError(`"${String(address)}" is not an address of the form HOST:PORT`);
-  }
-  return { host: parts[1] || parts[2], port };
 }

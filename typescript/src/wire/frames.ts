@@ -12,6 +12,11 @@ export class Frames {
   /** `deliver` gets each message's root, which is valid only during that call. */
   constructor(private readonly deliver: (root: StructReader) => void) {}
 
+  /** Whether only a part of a message has arrived. */
+  get isWithinMessage(): boolean {
+    return this.partialBytes > 0;
+  }
+
   /** Takes the first `end` bytes of `chunk`. Throws `ProtocolError`, which ends the stream. */
   push(chunk: Buffer, end: number): void {
     let start = this.partialBytes > 0 ? this.complete(chunk, end) : 0;

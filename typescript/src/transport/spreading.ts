@@ -1,0 +1,131 @@
+/**
+ * Brings a client back to the first endpoint that serves, and learns the stores of its cluster.
+ *
+ * It has no timer. The dispatcher starts it when it sends calls, so an idle client does nothing.
+ */
+
+import { adminStores } from "../generated/codec";
+import type { Notices } from "../notices";
+import type { Connection } from "./connection";
+import { now } from "./deadline";
+import { type Address, type Endpoint, isSameEndpoint } from "./endpoints";
+import { leadsTo, Search } from "./search";
+import type { Stores } from "./stores";
+import { within } from "./waiting";
+
+const RETURN_PERIOD_MS_MIN = 5000;
+const RETURN_PERIOD_MS_MAX = 60_000;
+/** A return has failed if the client must leave again within this time. */
+const SETTLED_MS = 60_000;
+const DISCOVERY_PERIOD_MS = 20_000;
+
+export class Spreading {
+  /** When `run` has work. */
+  dueAt = Infinity;
+  private returnAt = Infinity;
+  private discoveryAt = Infinity;
+  private returnPeriodMs = RETURN_PERIOD_MS_MIN;
+  private returnedAt = -Infinity;
+  /** The endpoint of the latest return, until the client leaves it. */
+  private returnedTo: Endpoint | undefined;
+  /** An earlier endpoint that leads to the store which the client uses. */
+  private alias: Endpoint | undefined;
+  private isRunning = false;
+
+  constructor(
+    private readonly stores: Stores,
+    private readonly notices: Notices,
+    private readonly discovers: boolean,
+  ) {}
+
+  /** `left` is undefined for the first connection to a cluster. */
+  onFailover(left: Connection | undefined): void {
+    const time = now();
+    if (!left || time - this.returnedAt >= SETTLED_MS) {
+      this.returnPeriodMs = RETURN_PERIOD_MS_MIN;
+    } else if (this.returnedTo && isSameEndpoint(this.returnedTo, left.endpoint)) {
+      this.returnPeriodMs = Math.min(2 * this.returnPeriodMs, RETURN_PERIOD_MS_MAX);
+    }
+    this.returnedTo = undefined;
+    this.alias = undefined;
+    this.returnAt = time + jittered(this.returnPeriodMs);
+    if (!left && this.discovers) this.discoveryAt = time;
+    this.schedule();
+  }
+
+  async run(): Promise<void> {
+    const { latest } = this.stores;
+    if (!latest?.isUsable) return;
+    this.isRunning = true;
+    this.schedule();
+    if (now() >= this.discoveryAt) await this.discover(latest);
+    if (now() >= this.returnAt) await this.tryToReturn(latest);
+    this.isRunning = false;
+    this.schedule();
+  }
+
+  private schedule(): void {
+    this.dueAt = this.isRunning ? Infinity : Math.min(this.returnAt, this.discoveryAt);
+  }
+
+  private async discover(connection: Connection): Promise<void> {
+    const { cluster, ranking, failoverAfterMs } = this.stores;
+    this.discoveryAt = now() + jittered(DISCOVERY_PERIOD_MS);
+    const answer = await within(failoverAfterMs, connection.request(adminStores, {}));
+    if (!answer || "reason" in answer || answer.which !== "stores") return;
+    const learned = ranking.rankStores(answer.stores);
+    if (toText(learned) === toText(cluster.learned)) return;
+    cluster.learned = learned;
+    this.returnAt = now();
+  }
+
+  private async tryToReturn(current: Connection): Promise<void> {
+    const { stores } = this;
+    const isNeeded = (): boolean => stores.latest === current && current.isUsable;
+    const search = new Search(stores, { needsProbe: true, isBackground: true, isNeeded });
+    const earlier = await this.endpointsBefore(current, search);
+    const found = await search.among(earlier);
+    if (!search.isNeeded) {
+      search.end();
+      return;
+    }
+    const isFirst = earlier.length === 0 && search.errors().length === 0;
+    this.returnAt = isFirst ? Infinity : now() + jittered(this.returnPeriodMs);
+    if (!found || (found.storeId !== undefined && found.storeId === current.storeId)) {
+      this.alias = found?.endpoint ?? this.alias;
+      search.end();
+      return;
+    }
+    search.end(found);
+    stores.moveTo(found);
+    this.alias = undefined;
+    this.returnedAt = now();
+    this.returnedTo = found.endpoint;
+    const message = `moved from ${current.label} to ${found.label}, which this client prefers`;
+    this.notices.send({ kind: "move", message, address: found.name });
+  }
+
+  private async endpointsBefore(current: Connection, search: Search): Promise<Endpoint[]> {
+    const { alias, stores } = this;
+    const earlier: Endpoint[] = [];
+    for (const address of [...stores.cluster.learned, ...stores.given]) {
+      if (!search.isNeeded) break;
+      for (const endpoint of await search.resolve(address)) {
+        if (leadsTo(endpoint, current) || (alias && isSameEndpoint(endpoint, alias))) {
+          return earlier;
+        }
+        earlier.push(endpoint);
+      }
+    }
+    return earlier;
+  }
+}
+
+/** Clients that have failed over together do not all probe at once. */
+function jittered(periodMs: number): number {
+  return periodMs * (0.8 + 0.4 * Math.random());
+}
+
+function toText(addresses: readonly Address[]): string {
+  return addresses.map(({ storeId, host, port }) => `${storeId} ${host} ${port}`).join();
+}

@@ -1,0 +1,20 @@
+/** Waits that do not keep the process alive. */
+
+import { clearTimeout, setTimeout, type Timer } from "./timers";
+
+export function sleep(delayMs: number): Promise<undefined> {
+  return new Promise((resolve) => setTimeout(() => resolve(undefined), delayMs).unref());
+}
+
+/** Returns the first of the results, or undefined if none comes in time. */
+export async function within<T>(limitMs: number, ...results: Promise<T>[]): Promise<T | undefined> {
+  let timer: Timer | undefined;
+  const late = new Promise<undefined>((resolve) => {
+    timer = setTimeout(() => resolve(undefined), limitMs).unref();
+  });
+  try {
+    return await Promise.race([...results, late]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
