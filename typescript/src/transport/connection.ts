@@ -271,7 +271,7 @@ export class Connection implements rpc.Receiver {
     this.owner.wake();
   }
 
-  /** Frees the places that its calls and transactions take in a lane, or in all. It is retired. */
+  /** Frees the places that its calls and transactions take in a lane, or in all. */
   setAside(lane?: Lane): void {
     for (const occupant of this.occupants()) occupant.setAside(lane);
   }

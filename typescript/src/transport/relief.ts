@@ -4,7 +4,8 @@
  * nothing has ended for a while. Its calls are set aside: they go on, but do not count.
  *
  * A store bounds the calls and the transactions of each connection, so later ones get a new
- * connection to the same store. An overloaded store still answers some calls, and stalls no lane.
+ * connection to the same store, unless the present one has room for them.
+ * An overloaded store still answers some calls, and stalls no lane.
  */
 
 import { pinionIdentity } from "../generated/codec";
@@ -21,6 +22,9 @@ const TICK_MS = 20;
 const CONNECTIONS_MAX = 32;
 /** A store reads no further call of a connection that has so many in flight. */
 const CONNECTION_CALLS_MAX = 1024;
+/** A connection within both bounds has room for a further lane of transactions or calls. */
+const ROOMY_CALLS_MAX = 128;
+const ROOMY_TRANSACTIONS_MAX = 512;
 
 /** How long a lane has stood still. */
 class Stall {
@@ -99,16 +103,24 @@ export class Relief {
   private async relieve(): Promise<void> {
     const { stores } = this;
     const old = stores.latest;
-    if (!old?.isUsable || old.isCongested || stores.connections.size >= CONNECTIONS_MAX) return;
+    if (!old?.isUsable || old.isCongested) return;
+    if (stores.connections.size >= CONNECTIONS_MAX && !isRoomy(old)) return;
     this.isRelieving = true;
     const isAnswered = await this.hasRead(old);
     // A store that has just resumed answers that question before the other calls.
     if (isAnswered) await sleep(TICK_MS);
     const stalled = this.stalled.filter((stall) => !stall.hasMoved && this.isDue(stall));
-    if (isAnswered && stalled.length > 0 && !(await this.replace(old, stalled))) {
-      for (const stall of stalled) stall.stillMs = 0;
-    }
+    if (isAnswered && stalled.length > 0) await this.setAside(old, stalled);
     this.isRelieving = false;
+  }
+
+  private async setAside(old: Connection, stalled: Stall[]): Promise<void> {
+    const hasRoom = (old.isUsable && isRoomy(old)) || (await this.replace(old));
+    for (const stall of stalled) {
+      if (hasRoom) this.stores.connections.forEach((each) => each.setAside(stall.lane));
+      else stall.stillMs = 0;
+    }
+    this.stores.wake();
   }
 
   /**
@@ -126,17 +138,17 @@ export class Relief {
   }
 
   /** Returns whether later calls have got a new connection. */
-  private async replace(old: Connection, stalled: Stall[]): Promise<boolean> {
+  private async replace(old: Connection): Promise<boolean> {
     const { stores } = this;
     const isNeeded = (): boolean => stores.latest === old && old.isUsable;
     const search = new Search(stores, { needsProbe: false, isNeeded });
     const connection = await search.among([old.endpoint]);
     search.end(connection);
-    if (!connection) return false;
-    stores.moveTo(connection);
-    for (const each of stores.connections) {
-      for (const { lane } of stalled) each.setAside(lane);
-    }
-    return true;
+    if (connection) stores.moveTo(connection);
+    return connection !== undefined;
   }
+}
+
+function isRoomy({ unansweredCount, transactions }: Connection): boolean {
+  return unansweredCount <= ROOMY_CALLS_MAX && transactions.size <= ROOMY_TRANSACTIONS_MAX;
 }
