@@ -82,7 +82,7 @@ export class Dispatcher implements StoresOwner {
     this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs, clusterId);
     this.spare = new Spare(this.stores);
     this.spreading = new Spreading(this.stores, this.notices, discover);
-    this.relief = new Relief(this.stores, this.limit);
+    this.relief = new Relief(this.stores, this.limit, this.lanes.transactions);
     const { calls, atomicWrites, transactions, questions, polls, activePolls, lines } = this.lanes;
     for (const lane of [calls, atomicWrites, transactions, questions]) {
       this.relief.guard(lane, STALL_MS);

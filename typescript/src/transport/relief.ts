@@ -4,8 +4,8 @@
  * nothing has ended for a while. Its calls are set aside: they go on, but do not count.
  *
  * A store bounds the calls and the transactions of each connection, so later ones get a new
- * connection to the same store, unless the present one has room for them.
- * An overloaded store still answers some calls, and stalls no lane.
+ * connection to the same store. Only idle transactions, of which a connection takes several lanes
+ * full, share theirs. An overloaded store still answers some calls, and stalls no lane.
  */
 
 import { pinionIdentity } from "../generated/codec";
@@ -22,7 +22,7 @@ const TICK_MS = 20;
 const CONNECTIONS_MAX = 32;
 /** A store reads no further call of a connection that has so many in flight. */
 const CONNECTION_CALLS_MAX = 1024;
-/** A connection within both bounds has room for a further lane of transactions or calls. */
+/** A connection within both bounds has room for a further lane of transactions. */
 const ROOMY_CALLS_MAX = 128;
 const ROOMY_TRANSACTIONS_MAX = 512;
 
@@ -69,6 +69,7 @@ export class Relief {
   constructor(
     private readonly stores: Stores,
     private readonly limit: RecentLimit,
+    private readonly transactions: Lane,
   ) {}
 
   /** The lane is stalled after it has stood still for `patienceMs`. */
@@ -104,7 +105,7 @@ export class Relief {
     const { stores } = this;
     const old = stores.latest;
     if (!old?.isUsable || old.isCongested) return;
-    if (stores.connections.size >= CONNECTIONS_MAX && !isRoomy(old)) return;
+    if (stores.connections.size >= CONNECTIONS_MAX && !this.mayShare(old, this.stalled)) return;
     this.isRelieving = true;
     const isAnswered = await this.hasRead(old);
     // A store that has just resumed answers that question before the other calls.
@@ -115,12 +116,18 @@ export class Relief {
   }
 
   private async setAside(old: Connection, stalled: Stall[]): Promise<void> {
-    const hasRoom = (old.isUsable && isRoomy(old)) || (await this.replace(old));
+    const hasRoom = this.mayShare(old, stalled) || (await this.replace(old));
     for (const stall of stalled) {
       if (hasRoom) this.stores.connections.forEach((each) => each.setAside(stall.lane));
       else stall.stillMs = 0;
     }
     this.stores.wake();
+  }
+
+  private mayShare(connection: Connection, stalled: Stall[]): boolean {
+    if (!connection.isUsable || stalled.some((it) => it.lane !== this.transactions)) return false;
+    const { unansweredCount, transactions } = connection;
+    return unansweredCount <= ROOMY_CALLS_MAX && transactions.size <= ROOMY_TRANSACTIONS_MAX;
   }
 
   /**
@@ -147,8 +154,4 @@ export class Relief {
     if (connection) stores.moveTo(connection);
     return connection !== undefined;
   }
-}
-
-function isRoomy({ unansweredCount, transactions }: Connection): boolean {
-  return unansweredCount <= ROOMY_CALLS_MAX && transactions.size <= ROOMY_TRANSACTIONS_MAX;
 }
