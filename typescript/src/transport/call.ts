@@ -288,7 +288,9 @@ export class Call<Params extends object, Results extends Answer, Value>
   }
 
   private retryOrFail(error: PinionError): void {
-    const mayRetry = error.retryable && !this.lane.pin && !this.plan.isOneTry;
+    // A store may give up before a long deadline.
+    const mayPass = error.retryable || (error.kind === "timedOut" && this.plan.effect === "read");
+    const mayRetry = mayPass && !this.lane.pin && !this.plan.isOneTry;
     const pauseMs = mayRetry ? this.deadline.nextPauseMs(error.retryAfterMs) : undefined;
     if (pauseMs === undefined) {
       this.fail(error);
