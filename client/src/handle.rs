@@ -3,6 +3,7 @@
 
 mod blocking;
 mod builder;
+mod inner;
 mod lists;
 mod queue;
 mod room;
@@ -167,6 +168,7 @@ impl Client {
             .boxed_local()
         });
         match is_large {
+            _ if self.is_on_own_thread() => inner::start(job, deadline),
             true => self.queue.send_at_once(job, deadline)?,
             false => self.queue.send(job, deadline).await?,
         }
@@ -181,7 +183,10 @@ impl Client {
     ) {
         let start = move |cluster: Cluster| drop(spawn(task(cluster)));
         let job: Job = Box::new(|cluster| async move { drop(cluster.map(start)) }.boxed_local());
-        drop(self.queue.send(job, None).await);
+        match self.is_on_own_thread() {
+            true => inner::start(job, None),
+            false => drop(self.queue.send(job, None).await),
+        }
     }
 }
 

@@ -68,6 +68,21 @@ async fn a_panic_on_the_clients_thread_fails_only_its_call() {
     assert_eq!(snapshot.batch_get(&["kept", "lost"]).await, Ok(vec![Some("v".into()), None]));
 }
 
+#[tokio::test]
+async fn closures_that_have_all_places_may_call_their_client() {
+    let (_store, client) = Store::start(Options { calls_max: 2, ..Options::default() });
+    let options = TxnOptions { timeout: Duration::from_mins(1), ..TxnOptions::default() };
+    let outer = |number: u8| {
+        let (inner, of_inner) = (client.clone(), options.clone());
+        client.transact(options.clone(), async move |transaction| {
+            inner.put(FAMILY, &[number], b"raw", None).await?;
+            inner.transact(of_inner.clone(), async move |it| it.put(&[number, 0], b"v")).await?;
+            transaction.put(&[number, 1], b"v")
+        })
+    };
+    assert_eq!(futures_util::future::join_all((0..20).map(outer)).await, vec![Ok(()); 20]);
+}
+
 #[test]
 fn a_plain_thread_and_tokio_share_a_client() {
     let home = scratch();

@@ -65,9 +65,10 @@ impl Client {
 
 impl Deadline {
     /// The client for a call that starts now.
-    pub(super) fn limit(self, cluster: &Cluster) -> Result<Cluster, Error> {
-        match self.at.since(now()) {
-            Duration::ZERO => Err(self.error()),
+    pub(super) fn limit(deadline: Option<Self>, cluster: &Cluster) -> Result<Cluster, Error> {
+        let Some(deadline) = deadline else { return Ok(cluster.clone()) };
+        match deadline.at.since(now()) {
+            Duration::ZERO => Err(deadline.error()),
             left => Ok(cluster.with_timeout(left)),
         }
     }

@@ -62,6 +62,10 @@ pub(super) struct Sender(Arc<Queue>);
 /// The thread's end. If the thread ends early, the queued calls fail.
 pub(super) struct Receiver(Arc<Queue>);
 
+/// Tells the queues of a process apart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct QueueId(usize);
+
 /// The bytes of a large call, until this is dropped. By default there are none.
 #[derive(Default)]
 pub(crate) struct LargeCall {
@@ -117,6 +121,11 @@ pub(super) fn new(call_timeout: Duration) -> (Sender, Receiver) {
 }
 
 impl Sender {
+    #[inline]
+    pub(super) fn id(&self) -> QueueId {
+        QueueId(Arc::as_ptr(&self.0).addr())
+    }
+
     pub(super) async fn send(&self, job: Job, deadline: Option<Deadline>) -> Result<(), Error> {
         let mut entering = Entering::new(&self.0, Bound::Queued, JOB_BYTES, deadline);
         let mut job: Option<Item> = Some(Item::Job(job, JOB_BYTES, deadline));
@@ -183,6 +192,11 @@ impl Drop for Sender {
 }
 
 impl Receiver {
+    #[inline]
+    pub(super) fn id(&self) -> QueueId {
+        QueueId(Arc::as_ptr(&self.0).addr())
+    }
+
     /// `None` once the queue is closed and empty.
     pub(super) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Item>> {
         self.0.change(|state, woken| {

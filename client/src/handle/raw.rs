@@ -89,7 +89,7 @@ impl Client {
     }
 
     async fn operate(&self, operation: Operation<'_>) -> Result<Option<Bytes>, Error> {
-        if operation.size_bytes() > SMALL_BYTES_MAX {
+        if operation.size_bytes() > SMALL_BYTES_MAX || self.is_on_own_thread() {
             return Box::pin(self.operate_alone(operation)).await;
         }
         self.queue.enlist(operation, self.deadline()).await?.await.map_err(|error| *error)

@@ -2,6 +2,7 @@
 
 use super::ClientBuilder;
 use super::deadline::Deadline;
+use super::inner::OwnThread;
 use super::lists::List;
 use super::queue::{Item, Receiver};
 use super::transaction::Taker;
@@ -49,6 +50,7 @@ pub(super) fn run(
         match connected {
             Ok(cluster) => {
                 let _ = ready.send(Ok(cluster.id()));
+                let _own: OwnThread = OwnThread::enter(queue.id(), &cluster);
                 spawn(steps.run(cluster.clone()));
                 let serving = pin!(serve(&cluster, &queue, calls_max));
                 select(serving, pin!(queue.look_after_waiters(end_late))).await;
@@ -75,7 +77,7 @@ async fn serve(cluster: &Cluster, queue: &Receiver, count_max: usize) {
         match poll_fn(|context| queue.poll_next(context)).await {
             Some(Item::Job(job, _, deadline)) => {
                 let place: Places = running.add(1);
-                let call = job(limit(cluster, deadline));
+                let call = job(Deadline::limit(deadline, cluster));
                 spawn(async move {
                     call.await;
                     drop(place);
@@ -87,10 +89,6 @@ async fn serve(cluster: &Cluster, queue: &Receiver, count_max: usize) {
     }
 }
 
-fn limit(cluster: &Cluster, deadline: Option<Deadline>) -> Result<Cluster, Error> {
-    deadline.map_or_else(|| Ok(cluster.clone()), |deadline| deadline.limit(cluster))
-}
-
 async fn start_list(mut list: List, running: &Rc<Running>) {
     while list.left() > 0 {
         let free: usize = match list.deadline {
@@ -100,7 +98,7 @@ async fn start_list(mut list: List, running: &Rc<Running>) {
                 free.unwrap_or(0)
             }
         };
-        match limit(&running.cluster, list.deadline) {
+        match Deadline::limit(list.deadline, &running.cluster) {
             Ok(cluster) => list.start(&cluster, running.add(list.left().min(free))),
             Err(error) => return list.fail(&error),
         }

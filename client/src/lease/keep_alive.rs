@@ -73,6 +73,8 @@ pub(super) async fn send(
     let ordinary: LocalBoxFuture<'_, Result<Renewed, Error>> = boxed(|| async move {
         timeout((left / OVERDUE_PARTS).min(OVERDUE_MAX), failure).await;
         let sent: Instant = now();
+        // The shared connections may be full of the client's own writes.
+        let cluster: &Cluster = &cluster.with_own_connections();
         let ask = async |cluster: &Cluster| cluster.keep_alive(ids).await;
         let states: Vec<LeaseState> = failover::at_keeper(cluster, ask).await?;
         note_connection(cluster);

@@ -134,7 +134,11 @@ fn a_waiting_read_is_refused_and_a_write_that_has_left_is_not() {
             }
             isolate(cluster, 1);
             let begun = now();
-            let read = async { (connection.get(FAMILY, b"c").await, begun.elapsed()) };
+            let read = async {
+                // Together with the read, the write would need a new connection and never leave.
+                sleep(SECOND / 100).await;
+                (connection.get(FAMILY, b"c").await, begun.elapsed())
+            };
             let (written, (read, took)) = join(connection.put(FAMILY, key, b"2", None), read).await;
             assert_eq!(refusal(written), Refusal::Undetermined);
             assert_eq!(refusal(read), Refusal::CUT_OFF);
