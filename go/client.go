@@ -111,7 +111,8 @@ func WithLowPriority() ClientOption {
 
 // WithDiscovery lets the client learn the cluster's stores, and prefer them to the given addresses,
 // in a random order of its own. Clients then spread by themselves, and outlast the replacement of
-// all stores. A learned address that the client cannot reach delays no call.
+// all stores. A learned address that the client cannot reach delays no call. After its first call,
+// the client keeps a connection for this even while it is idle.
 func WithDiscovery() ClientOption {
 	return func(s *settings) { s.discovers = true }
 }

@@ -130,7 +130,12 @@ func (o *order) after(failed endpoint, storeID uint64) []lane {
 func (o *order) before(used endpoint, storeID uint64) lane {
 	learned, index := o.learnedLane(storeID)
 	if index >= 0 {
-		return learned[:index]
+		address := learned[index].address
+		if used.isLearned || address == used.address || address == used.socket {
+			return learned[:index]
+		}
+		// If the store's own learned address serves, no given one is better.
+		learned = learned[:index+1]
 	}
 	given, index := o.givenLane(used)
 	if index >= 0 {

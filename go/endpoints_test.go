@@ -25,7 +25,9 @@ func TestAFailoverGoesOnInTheOrderAndAReturnGoesBack(t *testing.T) {
 
 	o.learned = []learnedStore{{9, "x:1"}, {7, "y:1"}, {8, "z:1"}}
 	f.equal(addressesOf(o.after(used, 7)[0]), "z:1 x:1 y:1")
-	f.equal(addressesOf(o.before(used, 7)), "x:1")
+	f.equal(addressesOf(o.before(used, 7)), "x:1 y:1 a:1 b:1")
+	f.equal(addressesOf(o.before(endpoint{address: "y:1", isLearned: true}, 7)), "x:1")
+	f.equal(addressesOf(o.before(endpoint{address: "y:1"}, 7)), "x:1")
 	f.equal(addressesOf(o.before(used, 6)), "x:1 y:1 z:1 a:1 b:1")
 }
 

@@ -67,6 +67,8 @@ type link struct {
 	cluster  *cluster
 	origins  *origins
 	openedAt time.Duration
+	// Before this time, notLeader does not retire the link.
+	stayUntil time.Duration
 
 	// New calls go to another store. The connection ends when the others are done.
 	isRetired atomic.Bool
@@ -254,7 +256,7 @@ func (l *link) call(b *budget, target rpc.Target, r *request) *Error {
 	if err != nil {
 		l.judge(err, b, began)
 	}
-	if failure == nil && !l.isRetired.Load() {
+	if failure == nil && !l.isRetired.Load() && !isNotLeader(err) {
 		raise(&l.hasServed)
 	}
 	if failure == nil && r.results.Refusal() == nil {
@@ -295,6 +297,8 @@ func firstRefusal(results answer) any {
 	return results.Refusal()
 }
 
+func isNotLeader(err *Error) bool { return err != nil && err.Kind == "notLeader" }
+
 // judge retires the link after an error of a store that is stopping, or may be cut off.
 func (l *link) judge(err *Error, b *budget, began time.Duration) {
 	took, retires := rpc.Now()-began, false
@@ -304,7 +308,9 @@ func (l *link) judge(err *Error, b *budget, began time.Duration) {
 		// An overloaded store names a transaction's whole time as the pause.
 	case errors.Is(err, context.DeadlineExceeded):
 		retires = took >= tellingTimeMin
-	case err.Kind == "shuttingDown", err.Kind == "notLeader", err.Kind == "undetermined":
+	case isNotLeader(err):
+		retires = rpc.Now() >= l.stayUntil
+	case err.Kind == "shuttingDown", err.Kind == "undetermined":
 		retires = true
 	case err.Is(ErrUndetermined), err.Code == "rightsChanged":
 		retires = true

@@ -39,6 +39,12 @@ func newProxy(t *testing.T) *proxy {
 
 func (p *proxy) address() string { return p.listener.Addr().String() }
 
+func (p *proxy) connections() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.clients)
+}
+
 // leadTo ends all connections, and passes later ones to another address.
 func (p *proxy) leadTo(target string) {
 	p.mu.Lock()

@@ -27,13 +27,19 @@ type race struct {
 	probes bool
 	// If this is not nil, it hears of each failure at once.
 	onFailure func(failure)
+	// The given addresses are tried again and again while only learned ones are pending.
+	repeatsGiven bool
+	// That begins only after the failed socket has had its turn.
+	shunsFailed bool
 
 	// What is tried when the lanes are empty.
-	last     lane
-	seen     map[endpoint]bool
-	pending  int
-	outcomes chan raceOutcome
-	over     chan struct{}
+	last    lane
+	seen    map[endpoint]bool
+	pending int
+	// Those of the pending candidates that are not learned.
+	pendingGiven int
+	outcomes     chan raceOutcome
+	over         chan struct{}
 }
 
 // A failure says why an endpoint or a name is of no use.
@@ -64,6 +70,10 @@ func (r *race) run(ctx context.Context) (*link, []failure) {
 	var failures []failure
 	r.advanceAll(ctx)
 	for impatience := time.After(r.headStart); r.pending > 0 || r.startLast(ctx); {
+		if r.repeatsGiven && r.pendingGiven == 0 && !(r.shunsFailed && r.hasGivenLast()) {
+			r.repeatsGiven = false
+			go r.repeatGiven(ctx)
+		}
 		select {
 		case <-impatience:
 			if !r.advanceAll(ctx) && !r.startLast(ctx) {
@@ -73,6 +83,9 @@ func (r *race) run(ctx context.Context) (*link, []failure) {
 			r.pending--
 			if outcome.link != nil {
 				return outcome.link, nil
+			}
+			if !outcome.failure.isLearned {
+				r.pendingGiven--
 			}
 			if outcome.failure.err != nil {
 				failures = append(failures, outcome.failure)
@@ -131,6 +144,9 @@ func (r *race) startLast(ctx context.Context) bool {
 
 func (r *race) start(ctx context.Context, index int, c candidate) {
 	r.pending++
+	if !c.isLearned {
+		r.pendingGiven++
+	}
 	go func() {
 		outcome := raceOutcome{lane: index, failure: failure{endpoint: c.endpoint}}
 		if c.socket == "" {
@@ -138,14 +154,46 @@ func (r *race) start(ctx context.Context, index int, c candidate) {
 		} else {
 			outcome.link, outcome.failure = r.open(ctx, c.endpoint)
 		}
-		select {
-		case r.outcomes <- outcome:
-		case <-r.over:
-			if outcome.link != nil {
-				outcome.link.close()
-			}
-		}
+		r.report(outcome)
 	}()
+}
+
+func (r *race) report(outcome raceOutcome) {
+	select {
+	case r.outcomes <- outcome:
+	case <-r.over:
+		if outcome.link != nil {
+			outcome.link.close()
+		}
+	}
+}
+
+func (r *race) hasGivenLast() bool {
+	for _, c := range r.last {
+		if !c.isLearned {
+			return true
+		}
+	}
+	return false
+}
+
+// repeatGiven races the given addresses until the context ends. It reports only a winner.
+func (r *race) repeatGiven(ctx context.Context) {
+	for pause := pauseMin; sleep(ctx, jitter(pause)); pause = clamp(2*pause, 0, pauseMax) {
+		given, _ := r.order.givenLane(endpoint{})
+		again := race{
+			dialer: r.dialer, order: r.order, lanes: []lane{given}, wanted: r.wanted,
+			failed: r.failed, headStart: r.headStart,
+		}
+		l, failures := again.run(ctx)
+		if l != nil {
+			r.report(raceOutcome{link: l})
+			return
+		}
+		if !summary(failures).Retryable {
+			return
+		}
+	}
 }
 
 func (r *race) open(ctx context.Context, e endpoint) (*link, failure) {

@@ -39,6 +39,9 @@ func (s *stores) supervise(l *link) {
 	for {
 		select {
 		case <-l.conn.Done():
+			if s.upkeep.discovers {
+				go s.reconnect(l)
+			}
 			return
 		case <-heartbeats.C:
 			if l.conn.Activity().Open > 0 {
@@ -95,15 +98,15 @@ func (s *stores) examine(l *link, examined chan<- struct{}) {
 }
 
 // staysSilent waits for half the failover time or the end of the context, and reports whether a
-// call is still late. The time begins again while large answers arrive, which a probe cannot pass.
+// call is still late. The time begins again while the probe is behind uploads or large answers.
 func (l *link) staysSilent(ctx context.Context) bool {
-	pieces := l.conn.Activity().Pieces
+	progress := l.conn.Activity().Progress
 	for ticks := 0; ticks < failoverTicks/2; ticks++ {
 		if !sleep(ctx, l.tick()) {
 			return l.conn.Age(0) > l.failover/2
 		}
-		if now := l.conn.Activity().Pieces; now != pieces {
-			pieces = now
+		if now := l.conn.Activity().Progress; now != progress {
+			progress = now
 			ticks = -1
 		}
 	}
@@ -189,10 +192,15 @@ func (l *link) probe(ctx context.Context, timeout time.Duration) *Error {
 // reasonOf words a link's fault for a notice. A store's own message could name a key.
 func reasonOf(fault *Error) string {
 	switch {
-	case fault != nil && fault.Kind != "":
+	case isEndOfConnection(fault):
+		return "the connection has ended"
+	case fault.Kind != "":
 		return "the store has answered " + fault.Kind
-	case fault != nil && errors.Is(fault, context.DeadlineExceeded):
-		return "the store has not answered in time"
 	}
-	return "the connection has ended"
+	return "the store has not answered in time"
+}
+
+// isEndOfConnection reports whether a link's fault is neither a store's answer nor its silence.
+func isEndOfConnection(fault *Error) bool {
+	return fault == nil || fault.Kind == "" && !errors.Is(fault, context.DeadlineExceeded)
 }

@@ -9,8 +9,14 @@ import (
 	"pinion.invalid/pinion/internal/rpc"
 )
 
-// While every store refuses the client's calls, it opens a connection about this often.
-const restMax = time.Second
+const (
+	// While every store refuses the client's calls, it opens a connection about this often.
+	restMax = time.Second
+	// A client that is back at an endpoint that has answered notLeader stays at least this long.
+	stayMin = 500 * time.Millisecond
+	// After a link has lasted so long, the earlier answers of notLeader are forgotten.
+	settledTime = 5 * time.Second
+)
 
 // stores uses one store until it fails, or until a preferred one serves.
 type stores struct {
@@ -36,6 +42,8 @@ type stores struct {
 	pause time.Duration
 	// A link that has served no call is replaced only so long after it was opened.
 	rest time.Duration
+	// The sockets that the client has left after notLeader since it was last settled.
+	refusers []string
 	// Why the latest attempt has failed, or nil.
 	failure *Error
 	links   map[*link]struct{}
@@ -110,6 +118,9 @@ func (s *stores) join(left time.Duration) *attempt {
 	}
 	r := s.raceAfter(old, left)
 	r.onFailure = s.noteFirstFailure
+	r.repeatsGiven = true
+	// A store that is cut off would win against the learned ones, if it were not tried last.
+	r.shunsFailed = old != nil && s.failure == nil && !isEndOfConnection(old.fault.Load())
 	go s.connect(a, r, pause)
 	return a
 }
@@ -181,6 +192,7 @@ func (s *stores) failOver(l *link) {
 	} else {
 		s.rest = clamp(2*s.rest, pauseMin, restMax)
 	}
+	s.paceLeaving(old, l)
 	s.upkeep.noteFailover(old)
 	if s.membership.wanted.check(l) != nil {
 		s.follow(l)
@@ -189,6 +201,24 @@ func (s *stores) failOver(l *link) {
 			old.endpoint, l.endpoint, reasonOf(old.fault.Load()))
 	}
 	s.use(l)
+}
+
+// paceLeaving lets one round over the endpoints be prompt after notLeader, and slows later ones.
+// Meanwhile a store that is cut off serves the calls that it can. It needs the mutex.
+func (s *stores) paceLeaving(old, l *link) {
+	if old == nil {
+		return
+	}
+	now := rpc.Now()
+	if now-old.openedAt > settledTime {
+		s.refusers = nil
+	}
+	if isNotLeader(old.fault.Load()) && !contains(s.refusers, old.socket) {
+		s.refusers = append(s.refusers, old.socket)
+	}
+	if contains(s.refusers, l.socket) {
+		l.stayUntil = now + stayMin
+	}
 }
 
 // mayReplace reports whether a new link may take the place of one that was usable when the search

@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"pinion.invalid/pinion/internal/rpc"
 )
 
 // returnNow does what the background work would do after its period.
@@ -92,6 +94,72 @@ func TestALearnedStoreThatSaysNothingDelaysNoFailover(t *testing.T) {
 	}()
 	f.eventually(func() bool { return f.stores.current.Load() != nil })
 	<-done
+}
+
+func TestALearnedStoreThatSaysNothingDelaysNoRestartedStore(t *testing.T) {
+	t.Parallel()
+	given, silent := newProxy(t), newProxy(t)
+	silent.answers.Lock()
+	defer silent.answers.Unlock()
+	f := fixture{connectTo(t, given.address(), WithFailoverAfter(100*patience)), t, ""}
+	must(f.Get(background, "a"))
+	old := f.stores.current.Load()
+	f.stores.mu.Lock()
+	f.stores.order.learned = []learnedStore{{1000, silent.address()}}
+	f.stores.mu.Unlock()
+	given.leadTo("")
+	done := make(chan error, 1)
+	go func() { done <- errorOf(f.Get(within(t, 100*patience), "a")) }()
+	f.eventually(func() bool { return given.connections() > 2 })
+	given.leadTo(address)
+	f.eventually(func() bool { return f.stores.current.Load() != old })
+	f.ok(<-done)
+}
+
+func TestOnlyTheFirstRoundAfterNotLeaderIsPrompt(t *testing.T) {
+	t.Parallel()
+	f := fixture{connectTo(t, newProxy(t).address()+","+newProxy(t).address()), t, ""}
+	refusal := ofKind(kind{"notLeader", ErrUnavailable}, "")
+	b := budgetWithin(background, patience)
+	var previous *link
+	for i := 0; i < 4; i++ {
+		must(f.Get(background, "a"))
+		l := f.stores.current.Load()
+		isSettled := previous != nil && l.openedAt-previous.openedAt > settledTime/2
+		if previous = l; isSettled {
+			t.Skip("the machine is so slow that the client may count as settled")
+		}
+		l.judge(refusal, &b, rpc.Now())
+		if i < 2 {
+			f.equal(l.isUsable(), false)
+			continue
+		}
+		f.eventually(func() bool {
+			l.judge(refusal, &b, rpc.Now())
+			return !l.isUsable()
+		})
+		f.equal(rpc.Now()-l.openedAt > stayMin/2, true)
+	}
+}
+
+func TestAnIdleClientKeepsLearning(t *testing.T) {
+	t.Parallel()
+	given := newProxy(t)
+	f := fixture{connectTo(t, given.address(), WithDiscovery()), t, ""}
+	must(f.Get(background, "a"))
+	learnsAgain := func() {
+		f.eventually(func() bool { return len(f.learned()) > 0 })
+		f.stores.mu.Lock()
+		f.stores.order.learned = nil
+		f.stores.upkeep.discoveryDue = 0
+		f.stores.current.Load().isUsed.Store(false)
+		f.stores.mu.Unlock()
+		f.eventually(func() bool { return len(f.learned()) > 0 })
+	}
+	learnsAgain()
+	given.leadTo("")
+	f.eventually(func() bool { return f.stores.current.Load().isLearned })
+	learnsAgain()
 }
 
 func TestLinksThatServeNoCallAreReplacedEverMoreSlowly(t *testing.T) {

@@ -1,7 +1,8 @@
 package pinion
 
-// While a client is in use, it learns the cluster's stores if it may, and returns to the first
-// endpoint of its order that serves. So clients stay spread after a rolling restart.
+// While a client is in use, it returns to the first endpoint of its order that serves. So clients
+// stay spread after a rolling restart. With discovery it learns the cluster's stores even while it
+// is idle, because all of them may be replaced meanwhile.
 
 import (
 	"time"
@@ -20,6 +21,7 @@ const (
 
 // upkeep is the schedule of the background work. The mutex of the stores guards it.
 type upkeep struct {
+	// This never changes, and needs no mutex.
 	discovers bool
 	isRunning bool
 	// These times are values of rpc.Now.
@@ -61,8 +63,8 @@ func (s *stores) tend(l *link) {
 	}
 	now := rpc.Now()
 	discovers := u.discovers && now >= u.discoveryDue
-	returns := now >= u.returnDue
-	if !discovers && !returns || !l.isUsed.Swap(false) {
+	returns := now >= u.returnDue && l.isUsed.Swap(false)
+	if !discovers && !returns {
 		return
 	}
 	u.isRunning = true
@@ -83,6 +85,12 @@ func (s *stores) tend(l *link) {
 func (s *stores) discover(l *link) {
 	var results generated.AdminStoresAnswer
 	failure := l.askAdmin(s.ctx, generated.MethodAdminStores, &results)
+	if failure != nil && !isDeclined(failure) {
+		// An idle client has no other call that would take it away from a store that is cut off.
+		if err := l.probe(s.ctx, l.failover); isNotLeader(err) {
+			l.fail(err)
+		}
+	}
 	var learned []learnedStore
 	for _, record := range results.Stores {
 		if !record.Removed && len(record.Addresses) > 0 && isAddress(string(record.Addresses[0])) {
@@ -98,6 +106,30 @@ func (s *stores) discover(l *link) {
 	default:
 		s.order.learn(learned)
 		s.upkeep.discoveryDue = rpc.Now() + about(discoveryPeriod)
+	}
+}
+
+// reconnect replaces a current link that has ended, unless a call does so first. It follows no
+// other cluster.
+func (s *stores) reconnect(ended *link) {
+	isNeeded := func() bool { return s.current.Load() == ended && s.ctx.Err() == nil }
+	for isNeeded() && sleep(s.ctx, about(returnPeriodMin)) && isNeeded() {
+		s.mu.Lock()
+		r := s.raceAfter(ended, durationMax)
+		s.mu.Unlock()
+		r.probes = true
+		l, _ := r.run(s.ctx)
+		if l == nil {
+			continue
+		}
+		s.mu.Lock()
+		if isNeeded() && s.attempt == nil {
+			s.failure, s.pause = nil, 0
+			s.failOver(l)
+		} else {
+			l.close()
+		}
+		s.mu.Unlock()
 	}
 }
 

@@ -55,9 +55,8 @@ type Call struct {
 type Conn struct {
 	socket net.Conn
 	// Closed when the connection has ended.
-	done chan struct{}
-	// The number of reads that have ended within a message.
-	pieces atomic.Uint64
+	done     chan struct{}
+	progress progress
 	// The callers that have their answer and have not run yet, plus one while the reader has
 	// messages left. The writer waits for them, so that their next calls share its write.
 	resuming   atomic.Int32
@@ -114,6 +113,7 @@ func (c *Conn) Do(ctx context.Context, call *Call) *Failure {
 		age:          -call.Wait,
 		isRecallable: call.IsRecallable,
 		isProbe:      call.IsProbe,
+		isHeld:       call.Wait > 0,
 	})
 	if failure == nil {
 		failure = c.wait(ctx, id, waiter)
@@ -154,8 +154,8 @@ func (c *Conn) Release(target Target) {
 
 // Activity is what a connection is doing.
 type Activity struct {
-	// Pieces grows whenever a part of a message arrives.
-	Pieces uint64
+	// Progress grows while the latest probe may be queued behind calls or large answers.
+	Progress uint64
 	// Unanswered includes the calls that their callers have given up.
 	Unanswered int
 	// Open counts the capabilities that await their Release.
@@ -166,7 +166,7 @@ type Activity struct {
 func (c *Conn) Activity() Activity {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Activity{c.pieces.Load(), c.questions.unanswered, c.questions.open}
+	return Activity{c.progress.count.Load(), c.questions.unanswered, c.questions.open}
 }
 
 // Age adds a time to the age of each unanswered call, and returns the largest age. So a call need
@@ -278,6 +278,9 @@ func (c *Conn) encode(call *Call, q question) (uint32, error) {
 	}
 	q.bytes.end = len(c.outbox.Bytes)
 	c.questions.add(q)
+	if q.isProbe {
+		c.progress.noteProbe(q.write)
+	}
 	if q.waiter != nil {
 		c.armTimer(q.deadline)
 	}

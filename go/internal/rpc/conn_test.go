@@ -272,3 +272,25 @@ func TestCallsGetRoomInTheirOrderAndUrgentOnesAtOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTrafficAheadOfAProbeIsProgress(t *testing.T) {
+	p := newPeer(t)
+	earlier := get(background, p.conn, "earlier", time.Minute)
+	earlierID := p.expectGet("earlier")
+	p.conn.Ping(Target{}, generated.MethodPinionLimits)
+	pingID := p.expect(callMessage).Uint32(0)
+	go p.conn.Do(background, &Call{IsProbe: true, Deadline: Now() + time.Minute})
+	p.expect(callMessage)
+	p.answer(pingID, "", true)
+	p.answer(earlierID, "", true)
+	<-earlier
+	large := string(make([]byte, 2*readBufferBytes))
+	for _, value := range []string{"", "", large, large} {
+		later := get(background, p.conn, "later", time.Minute)
+		p.answer(p.expectGet("later"), value, true)
+		<-later
+		if got := p.conn.Activity().Progress; got != 1 {
+			t.Fatalf("the progress is %d", got)
+		}
+	}
+}

@@ -39,6 +39,8 @@ type question struct {
 	isFinished bool
 
 	isRecallable, isProbe, isPing bool
+	// The call asks the store to hold its answer.
+	isHeld bool
 }
 
 type questions struct {

@@ -62,7 +62,7 @@ func (c *Conn) readAll() {
 			err = c.handleAll(&in, &message)
 			message.Forget()
 			if in.start < in.end {
-				c.pieces.Add(1)
+				c.progress.notePiece()
 			}
 			c.resumed()
 		}
@@ -158,6 +158,7 @@ func (c *Conn) claim(id uint32, noFinishNeeded bool) (recipient, error) {
 	if !noFinishNeeded && !q.isKept && !q.isFinished {
 		writeFinish(&c.outbox.Builder, id)
 	}
+	c.progress.noteAnswer(q, c.outbox.write)
 	claimed := q.recipient
 	c.questions.answer(id)
 	return claimed, nil
