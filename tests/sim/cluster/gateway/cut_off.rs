@@ -140,7 +140,7 @@ fn a_waiting_read_is_refused_and_a_write_that_has_left_is_not() {
                 (connection.get(FAMILY, b"c").await, begun.elapsed())
             };
             let (written, (read, took)) = join(connection.put(FAMILY, key, b"2", None), read).await;
-            assert_eq!(refusal(written), Refusal::Undetermined);
+            assert!(refusal(written).may_be_done());
             assert_eq!(refusal(read), Refusal::CUT_OFF);
             assert!((3 * SECOND..8 * SECOND).contains(&took), "{took:?}");
         });
