@@ -213,8 +213,8 @@ export class Call<Params extends object, Results extends Answer, Value>
   private abandon(connection: Connection): void {
     // Only a poll waits long at the store without doing any work.
     const mayCancel = this.plan.method.interfaceName === "Watch";
-    const { dispatcher, lane, bytes, expectedAt, isAside } = this;
-    const heir = new Abandoned(dispatcher, lane, bytes, expectedAt, isAside);
+    const { dispatcher, lane, bytes, sentAt, expectedAt, isAside } = this;
+    const heir = new Abandoned(dispatcher, lane, bytes, sentAt, expectedAt, isAside);
     connection.abandon(this.question, heir, mayCancel);
     connection.removeUser();
     this.connection = undefined;
@@ -353,6 +353,7 @@ class Abandoned implements Asker, Occupant {
     private readonly dispatcher: Dispatcher,
     private readonly lane: Lane,
     private readonly bytes: number,
+    readonly sentAt: number,
     readonly expectedAt: number,
     private isAside: boolean,
   ) {}

@@ -40,6 +40,8 @@ export interface Occupant {
 }
 
 export interface Asker {
+  /** When a caller's call was sent. */
+  readonly sentAt?: number;
   /** From when the answer to a caller's call may come. */
   readonly expectedAt?: number;
   /** It is set for a caller's call. */
@@ -367,6 +369,7 @@ export class Connection implements rpc.Receiver {
   private unregister(question: number, asker: Asker, needsFinish: boolean): void {
     this.askers[question] = undefined;
     this.unansweredCount--;
+    this.doubt.noteAnswer(asker);
     if (asker.keepsQuestion) return;
     if (needsFinish) this.sendFinish(question);
     this.freeQuestions.push(question);

@@ -6,7 +6,7 @@
  * pause of this process is not blamed on the store.
  */
 
-import type { Connection } from "./connection";
+import type { Asker, Connection } from "./connection";
 import { now } from "./deadline";
 import { probe } from "./probe";
 
@@ -20,6 +20,7 @@ export class Doubt {
   refusal: string | undefined;
   /** For how many ticks the probe is unanswered, if there is one. */
   private probeTicks: number | undefined;
+  private probedAt = -Infinity;
   private answeredAt = -Infinity;
 
   constructor(
@@ -43,6 +44,11 @@ export class Doubt {
     }
   }
 
+  /** The probe may wait behind an upload, whose answers show that the connection is alive. */
+  noteAnswer({ sentAt }: Asker): void {
+    if (this.probeTicks && sentAt !== undefined && sentAt <= this.probedAt) this.probeTicks = 0;
+  }
+
   private hasOverdueCall(time: number): boolean {
     const latest = time - this.failoverAfterMs / 2;
     return this.connection.askers.some((asker) => (asker?.expectedAt ?? time) <= latest);
@@ -50,6 +56,7 @@ export class Doubt {
 
   private async probe(): Promise<void> {
     this.probeTicks = 0;
+    this.probedAt = now();
     const kind = (await probe(this.connection, this.failoverAfterMs))?.kind ?? "";
     this.probeTicks = undefined;
     this.answeredAt = now();
