@@ -7,7 +7,8 @@ import { after, before, test, type TestContext } from "node:test";
 
 import * as kv from "pinion-kv";
 
-import { Ranking } from "#internal/transport/endpoints";
+import { type Address, parseAddresses, Ranking } from "#internal/transport/endpoints";
+import { Stores } from "#internal/transport/stores";
 
 import { keysOf, PATIENT, runScript, Store, texts, until } from "./support";
 
@@ -21,6 +22,7 @@ after(() => Promise.all([own.kill(), other.kill()]));
 class Balancer {
   address = "";
   passedCount = 0;
+  refusedCount = 0;
   /** The clients' ends of the open connections. */
   readonly sockets = new Set<Socket>();
   private readonly muted = new Set<Socket>();
@@ -52,6 +54,7 @@ class Balancer {
 
   private serve(near: Socket): void {
     if (!this.store) {
+      this.refusedCount++;
       near.destroy();
       return;
     }
@@ -77,6 +80,19 @@ function open(t: TestContext, to: string, options?: kv.ClientOptions): [kv.Clien
   const client = new kv.Client(to, { ...PATIENT, onNotice: (it) => notices.push(it), ...options });
   t.after(() => client.close());
   return [client, notices];
+}
+
+/** Connects a client, and returns its choice of a store. */
+async function storesOf(t: TestContext, client: kv.Client): Promise<Stores> {
+  const current = t.mock.method(Stores.prototype, "current");
+  await client.get("absent");
+  const stores = current.mock.calls[0].this as Stores;
+  current.mock.restore();
+  return stores;
+}
+
+function learnedAt(text: string, storeId: bigint): Address {
+  return { ...parseAddresses(text)[0], storeId };
 }
 
 function kindsOf(notices: kv.Notice[]): string[] {
@@ -217,4 +233,23 @@ test("a process that discovers stores ends by itself", async () => {
     console.log(await client.get("absent"), await client.get("absent"));
   `);
   assert.equal(output, "null null\n");
+});
+
+test("a silent learned address does not hold up a given store that restarts", async (t) => {
+  const silent = createServer((socket) => socket.resume().on("error", () => undefined));
+  await once(silent.listen(0, "127.0.0.1"), "listening");
+  t.after(() => silent.close());
+  let silentCount = 0;
+  silent.on("connection", () => silentCount++);
+  const given = await Balancer.start(t, own);
+  const [client] = open(t, given.address, { failoverAfterMs: 12_000 });
+  const { cluster } = await storesOf(t, client);
+  cluster.learned = [learnedAt(`127.0.0.1:${(silent.address() as AddressInfo).port}`, 9n)];
+  given.switchTo(undefined);
+  const value = client.get("absent");
+  await until(() => given.refusedCount > 0);
+  given.switchTo(own);
+  assert.equal(await value, null);
+  // A second attempt to connect would have tried the learned address again.
+  assert.equal(silentCount, 1);
 });

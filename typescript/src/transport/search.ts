@@ -12,7 +12,7 @@ import { type Address, type Endpoint, isSameEndpoint, nameOf, type Ranking } fro
 import { shakeHands } from "./handshake";
 import { probe } from "./probe";
 import { mayBePlain } from "./socket";
-import { within } from "./waiting";
+import { sleep, within } from "./waiting";
 
 /** The share of `failoverAfterMs` in which TCP must connect in the background. */
 const BACKGROUND_CONNECT_SHARE = 1 / 3;
@@ -102,6 +102,9 @@ export class Search {
     if (!left?.isLost) await learned;
     await this.tryEach(last);
     this.pending.push(learned);
+    if (!this.purpose.needsProbe && this.cluster.learned.length > 0) {
+      for (const address of this.owner.given) void this.repeat(address);
+    }
     await Promise.race([this.won, this.drain()]);
     // A walk may have added to the list since.
     return this.among(last);
@@ -183,6 +186,21 @@ export class Search {
       const tried = found.then((endpoints) => this.tryEach(pick(endpoints).filter(isDue)));
       this.pending.push(tried);
       if (await within<unknown>(this.owner.headStartMs, found, this.won)) await tried;
+    }
+  }
+
+  /** A store that restarts at a given address need not wait for a learned one that is silent. */
+  private async repeat(address: Address): Promise<void> {
+    const { ranking, headStartMs, failoverAfterMs } = this.owner;
+    const isDown = (miss: Miss | undefined): boolean => miss?.error instanceof UnavailableError;
+    for (;;) {
+      await sleep(headStartMs);
+      if (this.winner || !this.isNeeded) return;
+      if (!this.misses.get(address)?.every(isDown)) continue;
+      const found = await ranking.resolve(address, failoverAfterMs);
+      if (found instanceof Error) continue;
+      const misses = await Promise.all(found.map((endpoint) => this.attempt(endpoint)));
+      if (!misses.every(isDown)) return;
     }
   }
 
