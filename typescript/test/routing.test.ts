@@ -253,3 +253,13 @@ test("a silent learned address does not hold up a given store that restarts", as
   // A second attempt to connect would have tried the learned address again.
   assert.equal(silentCount, 1);
 });
+
+test("a client tries its first address again if learned ones are out of reach", async (t) => {
+  const first = await Balancer.start(t, undefined);
+  const learned = await Balancer.start(t, undefined);
+  const [client] = open(t, `${first.address},${own.address}`);
+  const { cluster, latest } = await storesOf(t, client);
+  cluster.learned = [learnedAt(learned.address, latest?.storeId ?? assert.fail())];
+  first.switchTo(own);
+  await until(async () => (await client.get("absent")) === null && first.passedCount > 0);
+});

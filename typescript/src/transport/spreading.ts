@@ -106,19 +106,35 @@ export class Spreading {
   }
 
   private async endpointsBefore(current: Connection, search: Search): Promise<Endpoint[]> {
-    const { alias, stores } = this;
-    const earlier: Endpoint[] = [];
-    for (const address of [...stores.cluster.learned, ...stores.given]) {
-      if (!search.isNeeded) break;
-      for (const endpoint of await search.resolve(address)) {
-        if (leadsTo(endpoint, current) || (alias && isSameEndpoint(endpoint, alias))) {
-          return earlier;
-        }
-        earlier.push(endpoint);
-      }
-    }
-    return earlier;
+    const { cluster, given } = this.stores;
+    const used = this.alias ?? current.endpoint;
+    const [learned, own] = await endpointsUntil(cluster.learned, search, (endpoint) => {
+      return leadsTo(endpoint, current) || isSameEndpoint(endpoint, used);
+    });
+    if (own && (used.address.storeId !== undefined || isSameEndpoint(own, used))) return learned;
+    const [earlier] = await endpointsUntil(given, search, (endpoint) => {
+      return isSameEndpoint(endpoint, current.endpoint) || isSameEndpoint(endpoint, used);
+    });
+    // The client stays with its store if the learned address of that can be reached.
+    return own && earlier.length > 0 ? [...learned, own, ...earlier] : [...learned, ...earlier];
   }
+}
+
+/** Returns the endpoints before the first that fits, and that one. */
+async function endpointsUntil(
+  addresses: readonly Address[],
+  search: Search,
+  fits: (endpoint: Endpoint) => boolean,
+): Promise<[Endpoint[], Endpoint?]> {
+  const earlier: Endpoint[] = [];
+  for (const address of addresses) {
+    if (!search.isNeeded) break;
+    for (const endpoint of await search.resolve(address)) {
+      if (fits(endpoint)) return [earlier, endpoint];
+      earlier.push(endpoint);
+    }
+  }
+  return [earlier];
 }
 
 /** Clients that have failed over together do not all probe at once. */
