@@ -8,6 +8,7 @@ import { type Notice, Notices } from "../notices";
 import type { Connection } from "./connection";
 import type { Credentials } from "./credentials";
 import { type Deadline, now } from "./deadline";
+import { Discovery } from "./discovery";
 import { Lane, type Queued } from "./lane";
 import { RecentLimit, UNSENT } from "./limit";
 import { Pace } from "./pace";
@@ -64,6 +65,7 @@ export class Dispatcher implements StoresOwner {
   readonly places = new Places(this.lanes.transactions, () => this.wake());
 
   private readonly spreading: Spreading;
+  private readonly discovery: Discovery | undefined;
   private readonly relief: Relief;
   /** The lanes in which calls may be waiting. */
   private readonly active = new Set<Lane>();
@@ -81,7 +83,8 @@ export class Dispatcher implements StoresOwner {
     this.notices = new Notices(onNotice);
     this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs, clusterId);
     this.spare = new Spare(this.stores);
-    this.spreading = new Spreading(this.stores, this.notices, discover);
+    this.spreading = new Spreading(this.stores, this.notices);
+    if (discover) this.discovery = new Discovery(this.stores, () => this.spreading.onLearned());
     this.relief = new Relief(this.stores, this.limit, this.lanes.transactions);
     const { calls, atomicWrites, transactions, questions, polls, activePolls, lines } = this.lanes;
     for (const lane of [calls, atomicWrites, transactions, questions]) {
@@ -142,9 +145,11 @@ export class Dispatcher implements StoresOwner {
 
   onFailover(left: Connection | undefined): void {
     this.spreading.onFailover(left);
+    if (!left) this.discovery?.start();
   }
 
   close(): void {
+    this.discovery?.stop();
     this.schedule.close();
     this.stores.close();
   }

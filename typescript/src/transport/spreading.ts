@@ -1,29 +1,26 @@
 /**
- * Brings a client back to the first endpoint that serves, and learns the stores of its cluster.
+ * Brings a client back to the first endpoint that serves.
  *
  * It has no timer. The dispatcher starts it when it sends calls, so an idle client does nothing.
  */
 
-import { adminStores } from "../generated/codec";
 import type { Notices } from "../notices";
 import type { Connection } from "./connection";
 import { now } from "./deadline";
 import { type Address, type Endpoint, isSameEndpoint } from "./endpoints";
 import { leadsTo, Search } from "./search";
 import type { Stores } from "./stores";
-import { within } from "./waiting";
+import { jittered } from "./waiting";
 
 const RETURN_PERIOD_MS_MIN = 5000;
 const RETURN_PERIOD_MS_MAX = 60_000;
 /** A return has failed if the client must leave again within this time. */
 const SETTLED_MS = 60_000;
-const DISCOVERY_PERIOD_MS = 20_000;
 
 export class Spreading {
   /** When `run` has work. */
   dueAt = Infinity;
   private returnAt = Infinity;
-  private discoveryAt = Infinity;
   private returnPeriodMs = RETURN_PERIOD_MS_MIN;
   private returnedAt = -Infinity;
   /** The endpoint of the latest return, until the client leaves it. */
@@ -35,7 +32,6 @@ export class Spreading {
   constructor(
     private readonly stores: Stores,
     private readonly notices: Notices,
-    private readonly discovers: boolean,
   ) {}
 
   /** `left` is undefined for the first connection to a cluster. */
@@ -49,7 +45,11 @@ export class Spreading {
     this.returnedTo = undefined;
     this.alias = undefined;
     this.returnAt = time + jittered(this.returnPeriodMs);
-    if (!left && this.discovers) this.discoveryAt = time;
+    this.schedule();
+  }
+
+  onLearned(): void {
+    this.returnAt = now();
     this.schedule();
   }
 
@@ -58,25 +58,15 @@ export class Spreading {
     if (!latest?.isUsable) return;
     this.isRunning = true;
     this.schedule();
-    if (now() >= this.discoveryAt) await this.discover(latest);
-    if (now() >= this.returnAt) await this.tryToReturn(latest);
+    const { learned } = this.stores.cluster;
+    await this.tryToReturn(latest);
+    if (this.stores.cluster.learned !== learned) this.returnAt = now();
     this.isRunning = false;
     this.schedule();
   }
 
   private schedule(): void {
-    this.dueAt = this.isRunning ? Infinity : Math.min(this.returnAt, this.discoveryAt);
-  }
-
-  private async discover(connection: Connection): Promise<void> {
-    const { cluster, ranking, failoverAfterMs } = this.stores;
-    this.discoveryAt = now() + jittered(DISCOVERY_PERIOD_MS);
-    const answer = await within(failoverAfterMs, connection.request(adminStores, {}));
-    if (!answer || "reason" in answer || answer.which !== "stores") return;
-    const learned = ranking.rankStores(answer.stores);
-    if (toText(learned) === toText(cluster.learned)) return;
-    cluster.learned = learned;
-    this.returnAt = now();
+    this.dueAt = this.isRunning ? Infinity : this.returnAt;
   }
 
   private async tryToReturn(current: Connection): Promise<void> {
@@ -135,13 +125,4 @@ async function endpointsUntil(
     }
   }
   return [earlier];
-}
-
-/** Clients that have failed over together do not all probe at once. */
-function jittered(periodMs: number): number {
-  return periodMs * (0.8 + 0.4 * Math.random());
-}
-
-function toText(addresses: readonly Address[]): string {
-  return addresses.map(({ storeId, host, port }) => `${storeId} ${host} ${port}`).join();
 }

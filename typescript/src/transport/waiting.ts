@@ -18,3 +18,8 @@ export async function within<T>(limitMs: number, ...results: Promise<T>[]): Prom
     clearTimeout(timer);
   }
 }
+
+/** Clients that have failed over together do not all act at once. */
+export function jittered(periodMs: number): number {
+  return periodMs * (0.8 + 0.4 * Math.random());
+}
