@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import math
 import time
@@ -73,11 +74,7 @@ class Search:
         learned = routes.learned_after(after.store_id if after else 0)
         if after and len(learned) > 1 and not first:
             self._held_back_store = after.store_id
-        lanes: list[Try] = [
-            functools.partial(self._race, given, self._given_failures),
-            functools.partial(self._race, learned, self._other_failures),
-        ]
-        tries: list[Try] = [functools.partial(race, lanes, 0) if learned else lanes[0]]
+        tries: list[Try] = [functools.partial(self._race_both, given, learned)]
         if first:
             tries.insert(0, functools.partial(self._resolve, first, self._other_failures))
         return await self._run(tries)
@@ -132,6 +129,34 @@ class Search:
     async def _race(self, legs: list[Leg], failures: _Failures) -> Connection | None:
         tries = [functools.partial(self._resolve, leg, failures) for leg in legs]
         return await race(tries, self._head_start)
+
+    async def _race_both(self, given: list[Leg], learned: list[Leg]) -> Connection | None:
+        if not learned:
+            return await self._race(given, self._given_failures)
+        has_learned_ended = asyncio.Event()
+
+        async def race_learned() -> Connection | None:
+            try:
+                return await self._race(learned, self._other_failures)
+            finally:
+                has_learned_ended.set()
+
+        async def race_given() -> Connection | None:
+            found = await self._race(given, self._given_failures)
+            # A store that restarts need not wait for a learned one that is silent.
+            while not (found or self._needs_probe or self._is_over):
+                with contextlib.suppress(asyncio.TimeoutError):
+                    await asyncio.wait_for(has_learned_ended.wait(), self._head_start)
+                if has_learned_ended.is_set():
+                    break
+                found = await self._race(list(filter(self._is_down, given)), self._given_failures)
+            return found
+
+        return await race([race_given, race_learned], 0)
+
+    def _is_down(self, leg: Leg) -> bool:
+        failures = self._given_failures.get(leg.address, [])
+        return all(isinstance(failure, UnavailableError) for failure in failures)
 
     async def _resolve(self, leg: Leg, failures: _Failures) -> list[Try] | None:
         if self._is_over:

@@ -223,6 +223,34 @@ def test_learned_stores_outlast_the_given_address(second: Balancer) -> None:
         assert client.get("k") is None
 
 
+def learn(client: kv.Client, store: int, address: str) -> None:
+    record = {"id": store, "removed": False, "addresses": [address]}
+    client._inner._stores.connector.routes.learn([record])
+
+
+def test_a_silent_learned_address_does_not_hold_up_a_given_store_that_restarts(
+    first: Balancer, second: Balancer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_homing, "_RETURN_SECONDS_MIN", 600)
+    first.is_down = False
+    first.calling.clear()
+    with (
+        ThreadPoolExecutor() as pool,
+        kv.Client(second.address, timeout=60, failover_after=12) as client,
+    ):
+        client.get("k")
+        learn(client, 1, first.address)
+        second.is_down = True
+        accepted = second.accepted
+        client._inner._stores.standing().retire("a test")
+        value = pool.submit(client.get, "k")
+        wait_until(lambda: second.accepted > accepted and second.open_count() <= accepted)
+        second.is_down = False
+        assert value.result() is None
+    # A second attempt to connect would have tried the learned address again.
+    assert first.accepted == 1
+
+
 def test_a_thread_leaves_a_forgotten_connection_and_its_write_waits(
     second: Balancer, keys: list[bytes], notices: Notices
 ) -> None:
