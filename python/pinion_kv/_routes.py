@@ -77,12 +77,16 @@ class Routes:
     def before(self, endpoint: Endpoint, store: int) -> list[Leg]:
         """Returns the endpoints that the client prefers to the one that it uses."""
         legs: list[Leg] = []
+        used = (endpoint.host, endpoint.port)
         for learned_store, address in self._learned.items():
-            if learned_store == store:
+            if learned_store == store and (address == used or used not in self._given):
                 return legs
+            # The client stays with its store if the learned address of that can be reached.
             legs.append(Leg(address))
+            if learned_store == store:
+                break
         for address in self._given:
-            if address == (endpoint.host, endpoint.port):
+            if address == used:
                 return [*legs, Leg.of(endpoint, operator.lt)]
             legs.append(Leg(address))
         return legs

@@ -251,6 +251,26 @@ def test_a_silent_learned_address_does_not_hold_up_a_given_store_that_restarts(
     assert first.accepted == 1
 
 
+def test_a_client_returns_to_its_first_address_if_learned_ones_are_out_of_reach(
+    first: Balancer, second: Balancer, cluster: Cluster
+) -> None:
+    with (
+        contextlib.closing(Balancer(cluster.addresses[1])) as learned,
+        kv.Client([first.address, second.address], **PATIENT) as client,
+    ):
+        learned.is_down = True
+        learn(client, 2, learned.address)
+        use_until(client, lambda: store_of(client) == 2)
+        first.is_down = False
+        use_until(client, lambda: store_of(client) == 1)
+
+
+def test_a_learned_address_that_is_also_given_keeps_its_rank() -> None:
+    routes = Routes("a:1,b:1")
+    routes.learn([{"id": 2, "removed": False, "addresses": ["b:1"]}])
+    assert routes.before(Endpoint("b", 1, socket.AF_INET, ("b", 1)), 2) == []
+
+
 def test_a_thread_leaves_a_forgotten_connection_and_its_write_waits(
     second: Balancer, keys: list[bytes], notices: Notices
 ) -> None:
