@@ -1,6 +1,6 @@
 """Returns to the endpoints that a client prefers, and learns the stores. Runs on the I/O thread.
 
-The tasks send nothing in a period in which the client has made no call.
+A client looks for a return only after a period in which it has made a call.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from ._answers import Effect
@@ -46,7 +45,7 @@ class Homing:
     def start(self) -> None:
         """Starts the tasks unless they run."""
         if not any(map(is_running, self._tasks)):
-            self._tasks = [spawn(self._while_used(self._return, lambda: self._return_seconds))]
+            self._tasks = [spawn(self._return_while_used())]
             if self._discovers:
                 self._tasks.append(spawn(self._discover_often()))
 
@@ -66,19 +65,18 @@ class Homing:
         self._returned_at = None
 
     async def _discover_often(self) -> None:
-        await self._discover()
-        await self._while_used(self._discover, lambda: _DISCOVER_SECONDS)
+        while True:
+            await self._discover()
+            await _sleep_about(_DISCOVER_SECONDS)
 
-    async def _while_used(
-        self, work: Callable[[], Awaitable[None]], period: Callable[[], float]
-    ) -> None:
+    async def _return_while_used(self) -> None:
         seen = 0.0
         while True:
-            await asyncio.sleep(period() * random.uniform(1 - _JITTER_SHARE, 1 + _JITTER_SHARE))
+            await _sleep_about(self._return_seconds)
             standing = self._choice.standing()
             if standing and not standing.is_retired and standing.last_deadline not in (0, seen):
                 seen = standing.last_deadline
-                await work()
+                await self._return()
 
     async def _discover(self) -> None:
         with contextlib.suppress(PinionError):
@@ -104,3 +102,7 @@ class Homing:
         finally:
             if self._choice.current is not found:
                 found.close()
+
+
+async def _sleep_about(seconds: float) -> None:
+    await asyncio.sleep(seconds * random.uniform(1 - _JITTER_SHARE, 1 + _JITTER_SHARE))

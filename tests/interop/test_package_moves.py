@@ -271,6 +271,23 @@ def test_a_learned_address_that_is_also_given_keeps_its_rank() -> None:
     assert routes.before(Endpoint("b", 1, socket.AF_INET, ("b", 1)), 2) == []
 
 
+def test_an_idle_client_learns_the_stores_also_after_its_connection_has_ended(
+    second: Balancer,
+) -> None:
+    with kv.Client(second.address, discover=True, **PATIENT) as client:
+        client.get("k")
+        routes = client._inner._stores.connector.routes
+        for is_cut in False, False, False, True, False:
+            wait_until(lambda: routes.count() == 4)
+            if is_cut:
+                second.cut()
+            asyncio.run(_thread.run_async(forget_stores(routes)))
+
+
+async def forget_stores(routes: Routes) -> None:
+    routes.learn([])
+
+
 def test_a_thread_leaves_a_forgotten_connection_and_its_write_waits(
     second: Balancer, keys: list[bytes], notices: Notices
 ) -> None:
