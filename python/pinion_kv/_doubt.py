@@ -52,8 +52,8 @@ class Doubt:
         self._failover_after = failover_after
         self._ended_at = 0.0
         self._ticks = 0
-        # During a doubt, the call in flight that was sent first.
-        self._first_call: Call | None = None
+        # While the probe is in flight, the unanswered calls that were sent before it.
+        self._earlier: list[Call] = []
         self._is_probing = False
         # The kind of error with which the store has refused the probe.
         self._refusal = ""
@@ -63,14 +63,14 @@ class Doubt:
         """Returns the time of the next tick."""
         tick_seconds = self._failover_after * TICK_SHARE
         # A connection that works through a backlog is alive, although the probe is far behind.
-        if self._first_call and self._first_call.question < 0:
+        if any(each.question < 0 for each in self._earlier):
+            self._earlier = [each for each in self._earlier if each.question >= 0]
             self._ended_at = now
         call, due = self._most_overdue(channel, now)
         silent_seconds = now - max(due, self._ended_at)
         if not call or silent_seconds < self._failover_after / 2:
             self._end()
             return now + min(tick_seconds, self._failover_after / 2 - silent_seconds)
-        self._first_call = next(iter(channel.questions.calls.values()))
         if self._plea:
             self._follow_plea(channel, self._plea)
         else:
@@ -83,6 +83,7 @@ class Doubt:
 
     def set_result(self, result: Struct | PinionError, /) -> None:
         self._is_probing = False
+        self._earlier = []
         if isinstance(result, PinionError) and result.kind in _REFUSING_KINDS:
             self._refusal = result.kind
         else:
@@ -121,6 +122,7 @@ class Doubt:
         seconds = max(self._failover_after * _PROBE_TIMEOUT_SHARE, _PROBE_TIMEOUT_SECONDS_MIN)
         set_timeout("txn", request, seconds)
         self._is_probing = True
+        self._earlier = list(channel.questions.calls.values())
         if refusal := channel.start(Call(self, Effect.READ, 0, NEVER), "txn", "reserve", request):
             self.set_result(refusal)
 
@@ -141,7 +143,6 @@ class Doubt:
 
     def _end(self) -> None:
         self._ticks = 0
-        self._first_call = None
         self._refusal = ""
         if plea := self._plea:
             plea.is_withdrawn = True

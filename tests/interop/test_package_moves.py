@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import os
 import socket
 import threading
@@ -340,6 +341,30 @@ def test_a_slow_upload_of_many_messages_keeps_its_connection(
         for number in range(96):
             transaction.put(keys[0] + b"%d" % number, bytes(64 << 10))
         transaction.get(keys[1])
+
+
+def test_a_slow_upload_keeps_its_connection_behind_a_call_that_waits(
+    address: str, keys: list[bytes]
+) -> None:
+    with (
+        ThreadPoolExecutor() as pool,
+        contextlib.closing(Narrow(address)) as proxy,
+        kv.Client(proxy.address, timeout=60) as client,
+        kv.Client(address, **PATIENT) as other,
+        other.begin() as owner,
+        client.begin() as waiter,
+        client.begin() as transaction,
+    ):
+        owner.lock(keys[2:3])
+        waiter.get(keys[1])
+        locked = pool.submit(waiter.lock, keys[2:3])
+        calls = client._inner._stores._current.channel.questions.calls
+        wait_until(lambda: any(call.end < math.inf for call in list(calls.values())))
+        for number in range(96):
+            transaction.put(keys[0] + b"%d" % number, bytes(64 << 10))
+        transaction.get(keys[1])
+        owner.rollback()
+        locked.result()
 
 
 def test_a_handler_may_block_fail_and_use_the_client(second: Balancer, notices: Notices) -> None:
