@@ -2,6 +2,7 @@
 #pragma once
 
 #include "../error.h"
+#include "deadline.h"
 #include "doubt.h"
 #include "endpoints.h"
 #include "frames.h"
@@ -241,9 +242,14 @@ class Connection {
     size_t bytes = 0;
     for (const Load& lane : loads) bytes += lane.bytes;
     if (!doubt.tick({hasLateCall, rpc->frames.takeProgress(), bytes})) return;
+    probedAt = now();
     auto judged = probe().catch_([](kj::Exception&& /*malformed*/) { return Verdict::ANSWERS; });
     auto noted = judged.then([this](Verdict verdict) { doubt.noteAnswer(verdict); });
     rpc->probe = noted.eagerlyEvaluate(nullptr);
+  }
+
+  void noteAnswerTo(kj::TimePoint sentAt) {
+    if (sentAt <= probedAt) doubt.noteProgress();
   }
 
   static constexpr const char* ENDED = "the connection has ended";
@@ -283,6 +289,7 @@ class Connection {
   std::optional<uint64_t> knownClusterId;
   uint64_t clusterGeneration = 0;
   Doubt doubt;
+  kj::TimePoint probedAt = kj::origin<kj::TimePoint>();
   const char* closeReason = nullptr;
   const char* retireReason = nullptr;
   bool isAbandoned = false;

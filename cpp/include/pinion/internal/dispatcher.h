@@ -384,6 +384,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   }
 
   void land(std::list<Flight>::iterator flight) {
+    // An open transaction may end without an answer.
+    if (flight->lane != Lane::TRANSACTIONS) flight->connection->noteAnswerTo(flight->sentAt);
     for (const auto& [index, failure] : flight->refusals) {
       noteLimit(failure.error);
       Call* call = flight->calls[index];

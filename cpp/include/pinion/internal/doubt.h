@@ -50,6 +50,13 @@ class Doubt {
     ticks = 0;
   }
 
+  // A request that was sent before the probe is answered, so the connection works off a backlog.
+  void noteProgress() {
+    if (!isProbing) return;
+    isConfirmed = isConfirmed && isRefused;
+    ticks = 0;
+  }
+
   // Whether a call is late, and the probe is refused or late too.
   bool isFailing() const { return isConfirmed; }
 

@@ -173,6 +173,21 @@ class Session : public std::enable_shared_from_this<Session> {
 
  private:
   static constexpr kj::Duration TRANSACTION_MAX = 10 * kj::MINUTES;
+  // The answers to the parts of a slow upload show that its connection is alive.
+  static constexpr size_t PART_BYTES_MAX = size_t{256} << 10;
+
+  // A key with a change, a condition, or both.
+  struct Entry {
+    const std::string* key;
+    const std::optional<Bytes>* change;
+    const Condition* condition;
+  };
+
+  // What one request writes.
+  struct Part {
+    std::vector<Entry> entries;
+    size_t bytes = 0;
+  };
 
   // Sends nothing. Its flight lasts as long as the permit.
   class Admission : public CallFor<Permit> {
@@ -203,16 +218,22 @@ class Session : public std::enable_shared_from_this<Session> {
           conditions(kj::mv(conditions)) {}
 
     kj::Promise<void> send(Flight& flight) override {
-      auto written = session->write(changes, conditions, plan);
-      auto request = session->transaction().commitRequest(capnp::MessageSize{4, 0});
-      request.setObservedTs(flight.connection->observedTs());
-      auto sent = request.send();
+      std::vector<Part> parts = split(changes, conditions);
+      auto written = parts.size() == 1 ? session->write(parts[0]) : writeAll(parts, flight);
+      auto commit = [transaction = session->transaction(), &flight]() mutable {
+        auto request = transaction.commitRequest(capnp::MessageSize{4, 0});
+        request.setObservedTs(flight.connection->observedTs());
+        return request.send().dropPipeline();
+      };
+      // If one of several parts is denied, the others must not be committed.
+      std::optional<decltype(commit())> answer;
+      if (parts.size() == 1) answer = commit();
       // The commit may wait for a lock, whose owner needs room for its own calls.
-      auto committed = written.then(
-          [&dispatcher = *session->dispatcher, &flight, answer = sent.dropPipeline()]() mutable {
-            dispatcher.releaseBytes(flight);
-            return kj::mv(answer);
-          });
+      auto committed = written.then([&dispatcher = *session->dispatcher, &flight,
+                                     commit = kj::mv(commit), answer = kj::mv(answer)]() mutable {
+        dispatcher.releaseBytes(flight);
+        return answer ? kj::mv(*answer) : commit();
+      });
       auto read = [&flight](pinion_txn::CommitAnswer::Reader answer) {
         flight.connection->noteCommit(readCommit(answer));
       };
@@ -220,6 +241,15 @@ class Session : public std::enable_shared_from_this<Session> {
     }
 
    private:
+    kj::Promise<void> writeAll(const std::vector<Part>& parts, const Flight& flight) {
+      auto writes = kj::heapArrayBuilder<kj::Promise<void>>(parts.size());
+      auto note = [&flight] { flight.connection->noteAnswerTo(flight.sentAt); };
+      for (const Part& part : parts) {
+        writes.add(session->write(part).then(kj::cp(note)).eagerlyEvaluate(nullptr));
+      }
+      return kj::joinPromises(writes.finish());
+    }
+
     std::shared_ptr<Session> session;
     Changes changes;
     Conditions conditions;
@@ -239,30 +269,44 @@ class Session : public std::enable_shared_from_this<Session> {
     return *capability;
   }
 
+  // Returns at least one part.
+  static std::vector<Part> split(const Changes& changes, const Conditions& conditions) {
+    std::vector<Part> parts(1);
+    auto add = [&](Entry entry) {
+      size_t bytes = entry.key->size() + ITEM_BYTES;
+      if (entry.change != nullptr && *entry.change) bytes += (*entry.change)->size();
+      if (entry.condition != nullptr) bytes += entry.condition->value.size();
+      size_t filled = parts.back().bytes;
+      if (filled > 0 && filled + bytes > PART_BYTES_MAX) parts.emplace_back();
+      parts.back().entries.push_back(entry);
+      parts.back().bytes += bytes;
+    };
+    for (const auto& [key, change] : changes) {
+      auto found = conditions.find(key);
+      add({&key, &change, found == conditions.end() ? nullptr : &found->second});
+    }
+    for (const auto& [key, condition] : conditions) {
+      if (changes.count(key) == 0) add({&key, nullptr, &condition});
+    }
+    return parts;
+  }
+
   // The commit repeats the error of a failed write, except for a denial.
-  kj::Promise<void> write(const Changes& changes, const Conditions& conditions, const Plan& plan) {
-    auto request = transaction().writeRequest(plan.sizeHint());
-    auto isCheck = [&](const auto& condition) { return changes.count(condition.first) == 0; };
-    size_t checks = std::count_if(conditions.begin(), conditions.end(), isCheck);
-    auto mutations = request.initMutations(changes.size() + checks);
+  kj::Promise<void> write(const Part& part) {
+    auto request = transaction().writeRequest(planFor(Effect::READ, part.bytes).sizeHint());
+    auto mutations = request.initMutations(part.entries.size());
     size_t index = 0;
-    for (const auto& [key, value] : changes) {
+    for (const auto& [key, change, condition] : part.entries) {
       auto mutation = mutations[index++];
-      mutation.setKey(toData(key));
-      if (value) {
-        mutation.setPut(toData(value->view()));
+      mutation.setKey(toData(*key));
+      if (change == nullptr) {
+        mutation.setCheck();
+      } else if (*change) {
+        mutation.setPut(toData((*change)->view()));
       } else {
         mutation.setDelete();
       }
-      auto condition = conditions.find(key);
-      if (condition != conditions.end()) setCondition(mutation.initCondition(), condition->second);
-    }
-    for (const auto& condition : conditions) {
-      if (!isCheck(condition)) continue;
-      auto mutation = mutations[index++];
-      mutation.setKey(toData(condition.first));
-      mutation.setCheck();
-      setCondition(mutation.initCondition(), condition.second);
+      if (condition != nullptr) setCondition(mutation.initCondition(), *condition);
     }
     return request.send().ignoreResult().catch_([](kj::Exception&& exception) {
       if (isDenial(exception)) kj::throwFatalException(kj::mv(exception));
