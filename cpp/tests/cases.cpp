@@ -452,6 +452,7 @@ int main(int argc, char** argv) try {
       {"pages", pages},
       {"pending_read", pendingRead},
       {"phantom", phantom},
+      {"preferred", preferred},
       {"quiet_watches", quietWatches},
       {"quota", quota},
       {"rare_calls", rareCalls},

@@ -142,3 +142,20 @@ inline void rareCalls(Case& it) {
   }
   it.wait(heard.client.transact(write));
 }
+
+// The client is at its second given address. No other address is dialed.
+inline void preferred(Case& it) {
+  namespace internal = pinion::internal;
+  internal::Dialer dialer(*it.io.provider, {PATIENCE, PATIENCE});
+  auto endpoints = it.wait(dialer.resolve(internal::Address::parse(it.address).value()));
+  internal::Opened used = it.wait(dialer.open(endpoints.at(0)));
+  internal::Order order({"first:1", it.address});
+  auto preferredWith = [&](const std::string& learned) {
+    order.learn({internal::Address::parse(learned, used->storeId()).value()});
+    std::string texts;
+    for (const auto& candidate : order.before(*used)) texts += candidate.address.text + " ";
+    return texts;
+  };
+  KJ_ASSERT(preferredWith("learned:1") == "learned:1 first:1 " + it.address + " ");
+  KJ_ASSERT(preferredWith(it.address).empty());
+}

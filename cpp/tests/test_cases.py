@@ -222,6 +222,10 @@ def test_a_wrong_cluster_id_is_named_beside_the_right_one(other: Cluster) -> Non
     assert "00000000000000ab" in message
 
 
+def test_earlier_given_addresses_are_preferred_after_learned_ones(store: str) -> None:
+    output(f"{os.environ['OUT']}/cases", "preferred", store)
+
+
 def test_a_callback_may_throw_and_call_and_destroy_the_client(proxy: ScriptedStore) -> None:
     with Case("notices", proxy) as case:
         for _ in range(2):

@@ -48,18 +48,18 @@ class Order {
 
   // Returns what the client prefers to this connection.
   Candidates before(const Connection& used) const {
+    auto isUsed = [&](const Address& address) { return leadsTo(address, used); };
+    auto store = std::find_if(learned.begin(), learned.end(), isUsed);
+    auto way = std::find_if(given.begin(), given.end(), isUsed);
     Candidates candidates;
-    for (const auto* addresses : {&learned, &given}) {
-      for (const Address& address : *addresses) {
-        if (!leadsTo(address, used)) {
-          candidates.push_back({address});
-          continue;
-        }
-        // All endpoints of a learned address are the same store.
-        if (address.isGiven()) candidates.push_back({address, 0, used.endpoint().rank});
-        return candidates;
-      }
+    for (auto it = learned.begin(); it != store; ++it) candidates.push_back({*it});
+    if (store != learned.end()) {
+      if (way == given.end() || store->text == used.name()) return candidates;
+      // The client stays with its store if the learned address of that can be reached.
+      if (way != given.begin()) candidates.push_back({*store});
     }
+    for (auto it = given.begin(); it != way; ++it) candidates.push_back({*it});
+    if (way != given.end()) candidates.push_back({*way, 0, used.endpoint().rank});
     return candidates;
   }
 
