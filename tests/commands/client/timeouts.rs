@@ -4,11 +4,18 @@ use super::{FAMILY, Store};
 use futures_util::future::{join, join_all};
 use futures_util::poll;
 use pinion_client::{Client, Error, ErrorKind, Options, TxnOptions};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use std::time::Duration;
 
 const SHORT: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_hours(1);
+
+/// A thread of the store could otherwise answer before it gets the signal.
+fn pause(store: &Store) {
+    store.server.signal(Signal::STOP);
+    let process = Pid::from_raw(store.server.process.id().try_into().unwrap()).unwrap();
+    waitid(WaitId::Pid(process), WaitIdOptions::STOPPED).unwrap();
+}
 
 async fn put_sizes(client: &Client, count: usize) -> Vec<Result<(), Error>> {
     let values = [vec![7; 1], vec![7; 8000], vec![7; 1 << 20]];
@@ -21,7 +28,7 @@ async fn the_timeout_covers_each_wait_behind_other_calls_and_nothing_is_written_
     let options = Options { calls_max: 1, call_timeout: LONG, ..Options::default() };
     let (store, client) = Store::start(options);
     let hasty = client.with_timeout(SHORT);
-    store.server.signal(Signal::STOP);
+    pause(&store);
     let mut first = Box::pin(client.timestamp());
     assert!(poll!(&mut first).is_pending());
     // The larger number fills both the queue and the room of large calls.
@@ -44,7 +51,7 @@ async fn the_timeout_covers_each_wait_behind_other_calls_and_nothing_is_written_
 async fn calls_that_start_together_keep_their_own_timeouts() {
     let (store, client) = Store::start(Options { call_timeout: LONG, ..Options::default() });
     client.put(FAMILY, b"a", b"1", None).await.unwrap();
-    store.server.signal(Signal::STOP);
+    pause(&store);
     let clients = [client.with_timeout(SHORT), client.with_timeout(Duration::MAX), client];
     let hasty = async {
         let read = clients[0].get(FAMILY, b"a").await;

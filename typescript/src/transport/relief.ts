@@ -19,7 +19,7 @@ import { sleep, within } from "./waiting";
 
 /** Ticks are counted, so that a pause of this process is no stall. */
 const TICK_MS = 20;
-const CONNECTIONS_MAX = 32;
+const CONNECTIONS_MAX = 64;
 /** A store reads no further call of a connection that has so many in flight. */
 const CONNECTION_CALLS_MAX = 1024;
 /** A connection within both bounds has room for a further lane of transactions. */

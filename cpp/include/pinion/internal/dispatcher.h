@@ -70,7 +70,7 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
   static constexpr const char* RATE_LIMITED = "rateLimited";
   static constexpr const char* CUT_OFF = "cutOff";
   static constexpr const char* LATE = "a call got no answer in time";
-  static constexpr size_t CONNECTIONS_MAX = 64;
+  static constexpr size_t CONNECTIONS_MAX = 128;
 
   template <typename Subclass>
   struct Started final : Subclass {
