@@ -13,7 +13,7 @@ const LONG: Duration = Duration::from_hours(1);
 /// A thread of the store could otherwise answer before it gets the signal.
 fn pause(store: &Store) {
     store.server.signal(Signal::STOP);
-    let process = Pid::from_raw(store.server.process.id().try_into().unwrap()).unwrap();
+    let process = Pid::from_raw(store.server.pid().try_into().unwrap()).unwrap();
     waitid(WaitId::Pid(process), WaitIdOptions::STOPPED).unwrap();
 }
 
