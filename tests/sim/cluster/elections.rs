@@ -95,8 +95,8 @@ fn many_waiting_calls_ask_the_stores_no_more_than_one_does() {
     }
 }
 
-/// The packets of 5 s in which so many gets wait for a region without a majority, and how long after
-/// the next election the last of them has ended.
+/// The packets of 5 s in which so many gets wait for a region without a majority, and how long
+/// after the next election the last of them has ended.
 fn wait_for_lost_region(gets: u32) -> (u64, Duration) {
     with_leader(1, async |cluster, client, region| {
         let client = client.with_timeout(60_000 * MS);
