@@ -1,5 +1,6 @@
 """The worlds in which a client has to choose its store."""
 
+import functools
 import itertools
 import socket
 import time
@@ -8,7 +9,7 @@ from cluster import Cluster
 from driver import Driver
 from language import language
 from relay import Relay
-from sockets import connections_of
+from sockets import has_connection, remotes_of
 from worlds import PROXY_HOST, ThreeStores, World
 
 SHARE_MAX = 1.6
@@ -57,6 +58,7 @@ class Growing(ThreeStores):
         self.cluster.join()
 
     def step_at(self, player):
+        time.sleep(0.2)
         player.driver.results("get", player.encode("@absent"))
         counts = self._connection_counts(player)
         return [number for number, count in enumerate(counts, 1) if count]
@@ -73,7 +75,7 @@ class Growing(ThreeStores):
         return ["yes"] if is_spread else counts
 
     def _connection_counts(self, player):
-        remotes = [remote for _, remote in connections_of(player.driver.process.pid)]
+        remotes = remotes_of(player.driver.process.pid)
         return [remotes.count(address) for address in self.stores]
 
 
@@ -86,8 +88,6 @@ class Partitioned(Growing):
         reserved.bind(("127.0.0.1", 0))
         self._port = reserved.getsockname()[1]
         self._isolated = None
-        # Maps the two addresses of a connection to whether the isolated store has it.
-        self._sources = {}
         self._relays = [self._start_relay(number) for number in (1, 2, 3)]
         self.hosts = directory / "hosts"
         self.all_name(1, 2, 3)
@@ -107,9 +107,6 @@ class Partitioned(Growing):
 
     def all_isolate(self, number):
         self._isolated = int(number)
-        # A search takes long on a busy machine, and must not hold up the other stores' links.
-        self._sources = {}
-        self._find_sources(1, 2, 3)
         for relay in self._relays:
             relay.is_whole.clear()
 
@@ -117,20 +114,16 @@ class Partitioned(Growing):
         listen = f"{LISTEN_HOST.format(number)}:{self._port}"
         return ["--listen", listen, "--advertise", RELAY_HOST.format(number)]
 
-    def _find_sources(self, *numbers):
-        for number in numbers:
-            for ends in connections_of(self._server(number).pid):
-                self._sources[ends] = number == self._isolated
-
     def _start_relay(self, number):
-        def is_affected(source):
-            name = ("{}:{}".format(*source), f"{RELAY_HOST.format(number)}:{self._port}")
-            if number != self._isolated and name not in self._sources:
-                self._find_sources(self._isolated)
-                self._sources.setdefault(name, False)
-            return number == self._isolated or self._sources[name]
-
         ends = [(host.format(number), self._port) for host in (RELAY_HOST, LISTEN_HOST)]
+
+        @functools.cache
+        def is_from(pid, source):
+            return has_connection(pid, source, ends[0])
+
+        def is_affected(source):
+            return number == self._isolated or is_from(self._server(self._isolated).pid, source)
+
         relay = Relay(*ends, is_affected)
         self.callback(relay.close)
         return relay
