@@ -8,13 +8,13 @@ PINION_SEED     the seed of the codecs' test.
 """
 
 from collections import defaultdict
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from importlib.metadata import distributions
 
 import pytest
 from language import FOLDER, features_left_out, selected
 from player import play
-from world_list import WORLDS
+from world_list import HEAVY, WORLDS
 
 # `import capnp` would also find the crate's folder.
 HAS_PYCAPNP = any(distributions(name="pycapnp"))
@@ -65,7 +65,8 @@ def own_tests(request, builds):
 def plays(request, builds, tmp_path_factory):
     """Maps the name of a scenario to the future of its failures, by language.
 
-    The worlds mostly wait, so each has a thread. Its scenarios come one after another.
+    The worlds mostly wait, so each has a thread. Its scenarios come one after another. The heavy
+    ones begin when the others have ended, whose short timeouts they would disturb.
     """
     wanted, outcomes = defaultdict(dict), defaultdict(Future)
     for item in request.session.items:
@@ -75,23 +76,31 @@ def plays(request, builds, tmp_path_factory):
             _, languages, _ = wanted[scenario.world].setdefault(scenario.name, entry)
             languages.append(parameters["language"])
     with ThreadPoolExecutor(len(WORLDS)) as pool:
-        for name, entries in wanted.items():
+        light = []
+        for name in sorted(wanted, key=HEAVY.__contains__):
             directory = tmp_path_factory.mktemp(name)
-            pool.submit(_play_all, WORLDS[name], directory, entries.values(), builds)
+            earlier = light if name in HEAVY else []
+            entries = wanted[name].values()
+            played = pool.submit(_play_all, WORLDS[name], directory, entries, builds, earlier)
+            light += [] if name in HEAVY else [played]
         yield outcomes
         for outcome in outcomes.values():
             outcome.cancel()
 
 
-def _play_all(world_type, directory, entries, builds):
+def _play_all(world_type, directory, entries, builds, earlier):
     """After a failure of the stores or of the runner, all later scenarios fail with it."""
+    wait(earlier)
     try:
         with world_type() as world:
             world.found(directory)
             for scenario, languages, outcome in entries:
                 ready = [it for it in languages if not builds[it.name].exception()]
                 if ready and outcome.set_running_or_notify_cancel():
-                    outcome.set_result(play(scenario, world, ready))
+                    failures = {}
+                    for group in [[it] for it in ready] if world.takes_turns else [ready]:
+                        failures |= play(scenario, world, group)
+                    outcome.set_result(failures)
     except Exception as error:  # noqa: BLE001, the tests raise it.
         for _, _, outcome in entries:
             if not outcome.done():

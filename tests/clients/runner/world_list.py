@@ -16,3 +16,5 @@ WORLDS = {
     "secure": worlds.Secure,
     "spread": routes.Growing,
 }
+# These have thousands of calls, or hundreds of clients.
+HEAVY = {"cut", "lost", "spread"}

@@ -24,6 +24,9 @@ PROXY_HOST = "127.0.0.2"
 class World(contextlib.ExitStack):
     """`witness` is a Python adapter that is connected to the stores without a proxy."""
 
+    # Whether the languages play a scenario one after another.
+    takes_turns = False
+
     def __init__(self):
         super().__init__()
         self.stores = []
@@ -148,6 +151,8 @@ class ThreeStores(World):
 
 class LostRange(World):
     """Two stores, of which the second is killed. Only the keys that begin with `lost/` need it."""
+
+    takes_turns = True
 
     def found(self, directory):
         (directory / "pinion.toml").write_text("replicas = 0\n")
