@@ -1,4 +1,4 @@
-//! What a client reports through the crate `log`, at the level `info`.
+//! A client logs its failovers, lost leases and unknown outcomes, at the level `info`.
 
 use crate::{Cluster, Error};
 use pinion_runtime::{Instant, now};
@@ -36,7 +36,12 @@ pub(crate) fn lost_lease(id: LeaseId) {
 /// Reports the error of a call, if its outcome is unknown.
 #[inline]
 pub(crate) fn if_undetermined(error: Option<&Error>) {
-    if let Some(error) = error.filter(|error| error.is_undetermined()) {
-        log::info!("unknown outcome: {error}");
+    match error.filter(|error| error.is_undetermined()) {
+        // This error's text has a key, which must stay out of the log.
+        Some(Error::TxnUndetermined { start_ts, .. }) => {
+            log::info!("unknown outcome: the commit of transaction {start_ts}");
+        }
+        Some(error) => log::info!("unknown outcome: {error}"),
+        None => {}
     }
 }
