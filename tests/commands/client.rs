@@ -73,7 +73,8 @@ async fn closures_that_have_all_places_may_call_their_client() {
     let (_store, client) = Store::start(Options { calls_max: 2, ..Options::default() });
     let options = TxnOptions { timeout: Duration::from_mins(1), ..TxnOptions::default() };
     let outer = |number: u8| {
-        let (inner, of_inner) = (client.clone(), options.clone());
+        let inner = client.clone();
+        let of_inner = options.clone();
         client.transact(options.clone(), async move |transaction| {
             inner.put(FAMILY, &[number], b"raw", None).await?;
             inner.transact(of_inner.clone(), async move |it| it.put(&[number, 0], b"v")).await?;

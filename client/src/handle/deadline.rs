@@ -80,7 +80,8 @@ impl Deadline {
 
     /// Whether a call may take the deadline of a list for its own.
     pub(super) fn may_share(own: Option<Self>, list: Option<Self>) -> bool {
-        let (Some(own), Some(list)) = (own, list) else { return own.is_none() && list.is_none() };
+        let Some(own) = own else { return list.is_none() };
+        let Some(list) = list else { return false };
         list.at <= own.at && own.at.since(list.at) <= own.timeout.min(list.timeout) / SHARED_PARTS
     }
 }
