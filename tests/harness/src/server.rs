@@ -1,7 +1,7 @@
 //! One server process: started, watched until it is ready, measured, stopped or killed.
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -110,9 +110,16 @@ impl Server {
         Ok(self.child.wait().map(drop)?)
     }
 
-    /// Sends a signal.
+    /// Sends a signal. After SIGSTOP it waits until all threads have stopped: only one thread takes
+    /// the signal, and the others run until that one gets a processor.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+        let pid = Pid::from_child(&self.child);
+        kill_process(pid, signal)?;
+        if signal == Signal::STOP {
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options))?;
+        }
+        Ok(())
     }
 
     /// The process is ours until it is waited for, so this number cannot become another's.
