@@ -13,6 +13,8 @@ mod cli;
 mod commands;
 #[cfg(feature = "commands")]
 mod program;
+#[cfg(feature = "commands")]
+mod thread_limit;
 
 #[cfg(feature = "commands")]
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! The program `pinion`: one match over what it can be asked to do.
 
 use crate::cli::{self, Cli, Mode};
-use crate::commands;
+use crate::{commands, thread_limit};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use pinion_common::deadline::{self, Deadline, Ending, LAST_OUTPUT_MAX};
 use pinion_common::{connection, exit, failure, signals};
@@ -25,7 +25,8 @@ pub fn run_program() -> ExitCode {
         if !runs_unattended(&mode) {
             output_max = PAGED_OUTPUT_MAX;
         }
-        run(mode)
+        let is_store = runs_a_store(&mode);
+        run(mode).map_err(|error| if is_store { thread_limit::explain(error) } else { error })
     });
     let _deadline = ended.as_ref().err().map(|error| {
         let ending = Ending::Status(failure::status(error));
@@ -37,12 +38,15 @@ pub fn run_program() -> ExitCode {
     ended.unwrap_or_else(|error| failure::report(&error))
 }
 
+fn runs_a_store(mode: &Mode) -> bool {
+    matches!(mode, Mode::Init(_) | Mode::Server(_) | Mode::Demo(_))
+}
+
 /// Whether a service manager or a scheduler may wait for the end of this command.
 fn runs_unattended(mode: &Mode) -> bool {
-    use Mode::{Backup, Bench, Demo, Import, Init, Lease, Lock, Restore, Server, Watch};
-    let is_store = matches!(mode, Init(_) | Server(_) | Demo(_));
+    use Mode::{Backup, Bench, Import, Lease, Lock, Restore, Watch};
     let is_job = matches!(mode, Backup(_) | Restore(_) | Import(_) | Bench(_));
-    is_store || is_job || matches!(mode, Lease(_) | Lock(_) | Watch(_))
+    runs_a_store(mode) || is_job || matches!(mode, Lease(_) | Lock(_) | Watch(_))
 }
 
 /// Ends the process if nobody reads the report of a panic.
@@ -50,6 +54,7 @@ fn limit_panic_reports() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let _deadline = Deadline::after(PANIC_REPORT_MAX, Ending::Status(PANICKED));
+        thread_limit::end_if_reached(panic);
         report(panic);
     }));
 }
