@@ -5,9 +5,11 @@ pub(crate) mod disks;
 mod endings;
 mod limits;
 mod needs;
+mod overlay;
 pub(crate) mod portable;
 mod service;
 mod sizes;
+mod threads;
 
 use super::process::{Log, Server, assert_refused, found, run, scratch, server, text};
 use std::io::{BufRead as _, BufReader};

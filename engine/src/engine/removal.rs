@@ -14,7 +14,7 @@ use crate::tree::Files;
 use bytes::Bytes;
 use pinion_runtime::{Lane, compiled_once, fs, spawn_in};
 use pinion_types::RegionId;
-use std::io::ErrorKind::NotFound;
+use std::io::ErrorKind::{CrossesDevices, NotFound};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Engine {
         loop {
             let removed = directory.with_file_name(format!("{id}{REMOVED}{number}"));
             if !fs::exists(&removed).await.map_err(failed)? {
-                fs::rename(&directory, &removed).await.map_err(failed)?;
+                move_directory(&directory, &removed).await?;
                 return Ok(removed);
             }
             number += 1;
@@ -128,6 +128,28 @@ impl Engine {
 
 fn error_place(directory: Option<PathBuf>) -> String {
     directory.map_or_else(|| "a region".to_owned(), |directory| directory.display().to_string())
+}
+
+/// Renames a directory. overlayfs refuses that for a directory of a lower layer, so there its files
+/// move one by one, and a crash may leave some under each name.
+#[compiled_once(?Send)]
+pub(super) async fn move_directory(from: &Path, to: &Path) -> Result<(), Error> {
+    let failed = |source| Error::io(from, source);
+    match fs::rename(from, to).await {
+        Err(error) if error.kind() == CrossesDevices => {}
+        renamed => return renamed.map_err(failed),
+    }
+    fs::create_dir_all(to).await.map_err(failed)?;
+    for entry in entries(from).await? {
+        let [old, new] = [from, to].map(|directory| directory.join(&entry.name));
+        if entry.is_dir {
+            move_directory(&old, &new).await?;
+        } else {
+            fs::rename(old, new).await.map_err(failed)?;
+        }
+    }
+    fs::sync_dir(to).await.map_err(failed)?;
+    fs::remove_dir_all(from).await.map_err(failed)
 }
 
 /// Removes a directory and the files in it, which nobody has open, the large ones a part at a time.

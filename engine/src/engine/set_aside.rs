@@ -3,7 +3,7 @@
 //! Each start that sets files of a directory aside makes a new folder for them, such as
 //! `region-7.1` for `regions/7`. The files are renamed, so that needs no room for their content.
 
-use super::removal::entries;
+use super::removal::{entries, move_directory};
 use crate::Error;
 use pinion_runtime::{compiled_once, fs};
 use std::path::{Path, PathBuf};
@@ -46,7 +46,11 @@ impl Unexplained {
         let failed = |source| Error::io(&folder, source);
         fs::create_dir_durably(data_dir, made).await.map_err(failed)?;
         for (from, to) in moves {
-            fs::rename(from, to).await.map_err(failed)?;
+            if from == *directory {
+                move_directory(&from, &to).await?;
+            } else {
+                fs::rename(from, to).await.map_err(failed)?;
+            }
         }
         for changed in [&data_dir.join(made), left] {
             fs::sync_dir(changed).await.map_err(failed)?;

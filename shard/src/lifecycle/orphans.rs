@@ -22,6 +22,7 @@ use pinion_runtime::{compiled_once, fs};
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, RegionId};
+use std::io::ErrorKind::CrossesDevices;
 use std::path::Path;
 
 /// The suffix of a directory that is being deleted.
@@ -139,9 +140,15 @@ impl Shard {
         let data_dir = &self.0.engine.options().data_dir;
         let (directory, cores) = (core_directory(data_dir, core), cores_directory(data_dir));
         let removed = cores.join(format!("{core}{REMOVED}"));
-        fs::rename(&directory, &removed)
-            .await
-            .map_err(|error| pinion_engine::Error::io(&directory, error))?;
+        match fs::rename(&directory, &removed).await {
+            // overlayfs renames no directory of a lower layer. A log that a crash leaves in part
+            // would look damaged, so it stays whole.
+            Err(error) if error.kind() == CrossesDevices => {
+                log::warn!("{} has no regions, and stays: {error}", directory.display());
+                return Ok(());
+            }
+            renamed => renamed.map_err(|error| pinion_engine::Error::io(&directory, error))?,
+        }
         fs::sync_dir(&cores).await.map_err(|error| pinion_engine::Error::io(&cores, error))?;
         remove(&removed).await
     }
