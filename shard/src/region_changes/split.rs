@@ -136,7 +136,7 @@ impl Shard {
         applying: Applying,
         new: Vec<NewRegion>,
     ) -> Result<(), ShardError> {
-        if new.iter().any(|new| !new.fits(&peer.region())) {
+        if !can_divide(&peer.region(), &new) {
             peer.refuse(applying);
             peer.finish_slow();
             return Ok(());
@@ -223,6 +223,11 @@ fn splittable(shard: &Shard, region: RegionId, keys: &[Vec<u8>]) -> Result<Rc<Pe
     Ok(peer)
 }
 
+/// Whether the new regions are parts of the region, in order, and each has keys.
+fn can_divide(region: &Region, new: &[NewRegion]) -> bool {
+    new.iter().all(|new| new.fits(region)) && new.is_sorted_by(|a, b| a.start < b.start)
+}
+
 /// Divides a region at the starts of the new regions. Returns what the region keeps, and the new
 /// regions. All of them get the next version.
 fn divide(region: &Region, new: &[NewRegion]) -> (Region, Vec<Region>) {
@@ -269,6 +274,10 @@ mod tests {
             let peers = vec![PeerId(id + 1), PeerId(id + 2)];
             NewRegion { id: RegionId(id), peers, start: start.into() }
         };
+        assert!(can_divide(&region, &[new(2, "h"), new(5, "p")]));
+        for second in ["h", "c", "z"] {
+            assert!(!can_divide(&region, &[new(2, "h"), new(5, second)]), "{second}");
+        }
         let (left, right) = divide(&region, &[new(2, "h"), new(5, "p")]);
         let seats = |region: &Region| -> Vec<_> {
             region.peers.iter().map(|peer| (peer.id.0, peer.store.0)).collect()
