@@ -17,8 +17,6 @@ use std::time::{Duration, Instant};
 
 const REGION: RegionId = RegionId(1);
 const TERM: Term = INITIAL_POSITION.1;
-/// Writes between two looks whether the log can be compacted.
-const COMPACT_EVERY: u64 = 4096;
 /// Looks at the engine that must find it idle before it counts as settled, and the time between
 /// two.
 const QUIET_LOOKS: u32 = 3;
@@ -205,13 +203,11 @@ impl Pinion {
         self.tree.write(WriteBatch::decode(&payload)?, (index, TERM));
         self.core.log().applied(REGION, index);
         self.core.after_writes();
-        if index.0.is_multiple_of(COMPACT_EVERY) {
-            self.compact_log();
-        }
+        self.compact_log();
         Ok(ticket.await?)
     }
 
-    /// Lets go of the log that is in tables.
+    /// Lets go of the log that is in tables. It does nothing unless a flush has ended.
     fn compact_log(&self) {
         let (index, term) = self.tree.flushed();
         self.core.compact_log(REGION, index, term, Bytes::new());
