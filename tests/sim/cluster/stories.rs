@@ -387,9 +387,8 @@ fn a_log_is_compacted_again_after_a_transfer_that_came_to_nothing() {
         for place in (0..STORES).filter(|place| *place != leader) {
             cluster.simulation.set_network_delay(host(leader), host(place), FAR..FAR + FAR / 10);
         }
-        // Each is an entry of its own, and so many are committed while leadership is about to be
-        // handed over that the log is due to be compacted, and no longer kept for the one that is
-        // paused.
+        // Each is an entry of its own. The log is kept for the paused store until that counts as
+        // unreachable, which is during the transfer. Then the log is due to be compacted.
         let swap = async |number| {
             let key = format!("k{number}");
             client.compare_and_swap(FAMILY, key.as_bytes(), None, b"v", None).await
@@ -403,7 +402,7 @@ fn a_log_is_compacted_again_after_a_transfer_that_came_to_nothing() {
                     .is_err()
             );
         };
-        let (swapped, ()) = futures_util::join!(join_all((0..entries_max * 6).map(swap)), transfer);
+        let (swapped, ()) = futures_util::join!(join_all((0..entries_max * 2).map(swap)), transfer);
         assert!(swapped.iter().any(Result::is_ok), "entries are committed meanwhile: {swapped:?}");
         host(paused).resume();
         cluster.simulation.heal_all();
