@@ -363,6 +363,19 @@ impl BlockCache {
         fits.then(|| self.reserve(Purpose::Ahead, bytes))
     }
 
+    #[inline]
+    pub(crate) fn check_invariants(&self) {
+        self.state.borrow().check_invariants();
+        assert!(
+            self.rows.borrow().byte_len() <= self.row_bytes(),
+            "the cache counts the bytes of its rows"
+        );
+        assert!(
+            self.filter_bytes() + self.index_bytes() <= self.stats().reserved_bytes,
+            "the cache counts the bytes of filters and indexes"
+        );
+    }
+
     fn reserved_for(&self, purpose: Purpose) -> &Cell<usize> {
         match purpose {
             Purpose::Filter => &self.filter_bytes,

@@ -35,6 +35,7 @@ mod examine;
 mod file_watch;
 mod incoming;
 mod install;
+mod invariants;
 mod leftovers;
 mod log_bound;
 mod maintenance;

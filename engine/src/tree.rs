@@ -26,6 +26,7 @@ mod files;
 mod flush;
 mod gaps;
 mod garbage;
+mod invariants;
 mod iterator;
 mod lookup;
 mod many;

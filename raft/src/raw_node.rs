@@ -24,7 +24,7 @@ use pinion_types::{LogIndex, PeerId, Term};
 
 use crate::lease::Lease;
 use crate::log::EntryId;
-use crate::raft::{Appended, Raft};
+use crate::raft::{Appended, Raft, check_hard_state};
 use crate::tracker::Tracker;
 use crate::{
     APPEND_THREAD, APPLY_THREAD, ApplyAhead, ConfChange, ConfState, Config, Entry, HardState,
@@ -261,6 +261,7 @@ impl<S: Storage> RawNode<S> {
         raft.send_due_appends();
         ready.soft_state = changed(raft.soft_state(), &mut self.previous_soft);
         let previous_hard = self.previous_hard;
+        check_hard_state(previous_hard, raft.hard_state());
         ready.hard_state = changed(raft.hard_state(), &mut self.previous_hard);
         raft.log.unstable().next_entries_into(&mut ready.entries);
         ready.snapshot = raft.log.unstable().next_snapshot().cloned();

@@ -40,6 +40,10 @@ pub(crate) struct ReadOnly {
 }
 
 impl ReadOnly {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.pending.len() >= READS_PENDING_MAX
     }

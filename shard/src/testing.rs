@@ -19,6 +19,9 @@ use pinion_types::{
 };
 use std::time::Duration;
 
+pub use crate::core::invariants::check_invariants_while_running;
+pub use crate::replica::witness::{Applied, witness_applied_entries};
+
 /// How often a core checks whether core 0 has founded the cluster.
 const LOOK_EVERY: Duration = Duration::from_micros(100);
 

@@ -6,6 +6,7 @@ pub(super) mod signals;
 
 use crate::cli::server::ServerArguments;
 use crate::cli::settings::refusal_status;
+use crate::thread_limit;
 use notify::notify;
 use pinion_common::deadline::{self, Ending};
 use pinion_common::exit;
@@ -20,6 +21,8 @@ use std::time::Duration;
 
 /// How long a stop may take. With the last log line and the exit, that is under five seconds.
 const STOP_MAX: Duration = Duration::from_millis(4700);
+/// The blocks, entries or locks that a build with debug assertions checks for each step of a core.
+const CHECKED_PER_STEP: usize = 1;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
@@ -37,6 +40,7 @@ pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     });
     logging::start(config.log_level, config.log_format);
     end_with_a_panic();
+    pinion_shard::testing::check_invariants_while_running(CHECKED_PER_STEP);
     signals::log_arrivals()?;
     signals::reap_orphans();
     notify("STATUS=reading its data, or waiting to join its cluster".to_owned());
@@ -65,6 +69,7 @@ pub(super) fn say(outlet: &Outlet, line: impl std::fmt::Display) {
 fn end_with_a_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        thread_limit::end_if_reached(panic);
         deadline::decide(Ending::Signal(libc::SIGABRT));
         report(panic);
         die_of(libc::SIGABRT);

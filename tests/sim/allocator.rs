@@ -1,8 +1,4 @@
 //! Counts the allocations of simulated stores. No cache of blocks stands in front of it.
-//!
-//! It is a library because the profile `ci` optimises libraries, but not the simulator's tests.
-
-#![doc(hidden)]
 
 use mimalloc::MiMalloc;
 use pinion_runtime::sim::meter;

@@ -297,6 +297,8 @@ async fn start(
     join: &Join,
     limits: ShardLimits,
 ) -> Result<Shard, String> {
+    pinion_sim::check_invariants();
+    testing::witness_applied_entries(crate::cluster::observer::applied::compare);
     // The server does this before its cores start.
     fs::create_dir_durably("/", "store").await.map_err(|error| error.to_string())?;
     testing::start(options(core), limits, port, join).await.map_err(|error| error.to_string())

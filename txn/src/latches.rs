@@ -20,6 +20,7 @@
 //! wait for each other. A read of a range takes time in proportion to the commands in flight.
 
 mod claim;
+mod invariants;
 
 use self::claim::{Claim, Progress};
 use crate::Key;

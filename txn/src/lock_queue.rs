@@ -13,6 +13,8 @@
 //! Times are milliseconds of the driver's monotonic clock. Nothing here runs by itself: a caller
 //! that waits must ask again now and then, and that ends what has expired.
 
+mod invariants;
+
 use crate::Key;
 use pinion_types::{LockInfo, Timestamp};
 use std::cell::{Cell, RefCell};

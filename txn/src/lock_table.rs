@@ -266,6 +266,23 @@ impl LockTable {
         right
     }
 
+    /// Panics if the two indexes or the count of bytes disagree.
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_invariants(&self) {
+        assert_eq!(self.by_transaction.len(), self.by_key.len(), "each lock is in both indexes");
+        for (start_ts, key) in &self.by_transaction {
+            let owner = self.get(key).map(|lock| lock.start_ts);
+            assert_eq!(owner, Some(*start_ts), "a lock is listed under its own transaction");
+        }
+        assert_eq!(
+            self.by_key.iter().map(|(key, lock)| lock.byte_len(key)).sum::<usize>(),
+            self.bytes,
+            "the table counts the bytes of its locks"
+        );
+        assert!(self.latest_outcomes.is_sorted(), "the oldest outcome comes first");
+    }
+
     fn insert(&mut self, key: Key, lock: KeptLock) {
         let start_ts = lock.start_ts;
         self.bytes += lock.byte_len(&key);

@@ -49,6 +49,8 @@ pub(crate) struct SimArguments {
 /// The campaign of which there can be many seeds: it runs alone, so that it has all processors, and
 /// last.
 const CLUSTERS: &str = "clusters_in_trouble";
+/// Optimises like a release, and checks the invariants.
+const CHECKED: &str = "--profile=checked";
 
 /// `cargo xtask sim`: the campaigns of tests/sim, each over the range of seeds that the environment
 /// names.
@@ -67,7 +69,8 @@ pub(crate) fn sim(arguments: &SimArguments) -> Result<()> {
 /// The tests of the simulator that `filter` lets through.
 fn campaigns(arguments: &SimArguments, filter: &[&str]) -> Command {
     let mut cargo =
-        shell::cargo(["test", "--release", "--package", "pinion-sim", "--test", "sim", "--"]);
+        shell::cargo(["test", CHECKED, "--package", "pinion-sim", "--test", "sim", "--"]);
+    cargo.env("PINION_SIM_OPTIMISED", "1");
     cargo.args(filter).args(["--nocapture", "--test-threads", "2"]);
     cargo.env("PINION_SIM_SEEDS", arguments.seeds.to_string());
     cargo.env("PINION_SIM_FROM", arguments.from.to_string());
@@ -153,7 +156,7 @@ fn explore_raft(arguments: &ExploreArguments) -> Result<()> {
         "to play one seed again: cargo xtask explore --seeds 1 --from SEED; with \
          PINION_RAFT_LOG=1 it says what happens"
     );
-    let mut cargo = module_tests("raft", "explorer", &["--release"]);
+    let mut cargo = module_tests("raft", "explorer", &[CHECKED]);
     cargo.env("PINION_RAFT_FROM", arguments.from.to_string());
     if let Some(seeds) = arguments.seeds {
         cargo.env("PINION_RAFT_SEEDS", seeds.to_string());

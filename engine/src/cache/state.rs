@@ -366,6 +366,23 @@ impl State {
         Some(self.slots[index as usize].key)
     }
 
+    #[inline]
+    pub(super) fn check_invariants(&self) {
+        let used = || self.slots.iter().filter(|slot| slot.block.is_some());
+        assert_eq!(used().count(), self.index.len(), "the index has each cached block");
+        assert_eq!(self.index.len() + self.free.len(), self.slots.len(), "no slot is lost");
+        assert_eq!(
+            used().map(Slot::charge).sum::<usize>(),
+            self.block_bytes,
+            "the cache counts the bytes of its blocks"
+        );
+        assert_eq!(
+            used().filter(|slot| slot.queue == Queue::Small).map(Slot::charge).sum::<usize>(),
+            self.small_bytes,
+            "the cache counts the bytes of its small queue"
+        );
+    }
+
     /// Takes room from blocks, as much as there is.
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.make_room(bytes, self.steps_for_all());

@@ -87,6 +87,15 @@ impl PayloadCache {
         self.bytes
     }
 
+    #[inline]
+    pub(super) fn check_invariants(&self) {
+        assert_eq!(
+            self.order.iter().map(|(.., bytes)| bytes).sum::<usize>(),
+            self.bytes,
+            "the log counts the bytes of its cached entries"
+        );
+    }
+
     /// Notes a payload that its stream was given.
     pub(super) fn note(&mut self, stream: RegionId, index: LogIndex, len: usize) {
         self.order.push_back((stream, index, len + OVERHEAD_BYTES));

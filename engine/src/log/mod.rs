@@ -33,6 +33,7 @@ mod entries;
 mod format;
 mod gaps;
 mod inspect;
+mod invariants;
 mod mend;
 mod overwrite;
 mod reading;

@@ -118,6 +118,20 @@ impl Slots {
         LogIndex(self.first.0 + last.map_or(0, |last| last as u64 + 1))
     }
 
+    #[inline]
+    pub(super) fn check_invariants(&self) {
+        let bases = || self.bases.iter();
+        assert!(bases().is_sorted_by(|a, b| a.first < b.first), "the bases are in order");
+        assert!(
+            self.is_empty() || bases().next().is_some_and(|base| base.first <= self.first),
+            "each slot has a base"
+        );
+        assert!(
+            bases().map(|base| base.bytes_before).chain([self.bytes]).is_sorted(),
+            "the count of the entries' bytes only grows along the log"
+        );
+    }
+
     /// Puts an entry at a position; whatever was there and behind it is gone.
     ///
     /// # Panics

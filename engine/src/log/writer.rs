@@ -187,6 +187,15 @@ impl Writer {
         std::mem::replace(&mut self.pending, Pending::new(0)).state.fail(directory, cause);
     }
 
+    #[inline]
+    pub(super) fn check_invariants(&self) {
+        let in_flight = self.in_flight.iter().map(|group| group.number);
+        assert!(
+            self.failed || in_flight.eq(self.durable_through + 1..self.next_group),
+            "each group is durable or in flight, in the order of the numbers"
+        );
+    }
+
     /// Whether another group may go to the disk now.
     fn has_place(&self, config: &LogConfig) -> bool {
         let Some(last) = self.in_flight.back() else { return true };
@@ -229,6 +238,7 @@ impl Writer {
                 self.headers.pop_front();
                 continue;
             }
+            assert!(first.number == self.durable_through + 1, "groups are acknowledged in order");
             self.durable_through = first.number;
             self.durable_oldest = first.oldest;
             durable.extend(self.in_flight.pop_front().map(|group| group.group));
@@ -442,6 +452,9 @@ impl Log {
             body_len: u32::try_from(body_len).expect("a group is smaller than a segment"),
             records,
         };
+        assert!(durable_through < number, "a group does not call itself durable");
+        assert!(offset.is_multiple_of(BLOCK as u64), "a group shares no block with a synced one");
+        assert!(header.oldest <= segment, "a group does not release its own segment");
         header.encode(&mut group);
         self.0.segments.borrow_mut().note_group(number, segment, offset);
         self.0.writer.borrow_mut().written_bytes += bytes as u64;

@@ -83,6 +83,10 @@ impl Tree {
             added.extend(tables);
             files.push(written);
         }
+        assert!(
+            added.iter().all(|it| it.reference.meta.largest_sequence <= flushed.last_sequence),
+            "a flush writes nothing that is newer than its position in the log"
+        );
         let committed = self.commit(&[], &added, Some(flushed)).await;
         if committed.is_ok() || self.is_uncertain() {
             files.iter_mut().for_each(FlushedFiles::keep);

@@ -197,7 +197,7 @@ impl<'a> Changer<'a> {
     }
 }
 
-fn check_invariants(
+pub(crate) fn check_invariants(
     configuration: &Configuration,
     progress: &ProgressMap,
 ) -> Result<(), ConfChangeError> {

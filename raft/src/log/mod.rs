@@ -444,6 +444,22 @@ impl<S: Storage> RaftLog<S> {
         self.last = id;
         self.unstable.restore(snapshot);
     }
+
+    pub(crate) fn check_invariants(&self) {
+        let indexes = [self.applied, self.applying, self.committed, self.last.index];
+        assert!(indexes.is_sorted(), "applied <= applying <= committed <= last: {indexes:?}");
+        let batches = || self.batches.iter();
+        assert!(
+            batches().map(|batch| batch.last).chain([self.applying]).is_sorted(),
+            "batches are handed out in the order of the log"
+        );
+        assert_eq!(
+            batches().map(|batch| batch.size_bytes).sum::<u64>(),
+            self.applying_bytes,
+            "the bytes being applied are those of the batches"
+        );
+        self.unstable.check_invariants(self.last);
+    }
 }
 
 impl<S> std::fmt::Display for RaftLog<S> {

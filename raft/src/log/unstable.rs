@@ -286,4 +286,25 @@ impl Unstable {
     pub(crate) fn capacity(&self) -> usize {
         self.entries.capacity()
     }
+
+    /// `last` is the last entry of the log.
+    #[inline]
+    pub(crate) fn check_invariants(&self, last: EntryId) {
+        let indexes = [self.first, self.offset, self.offset_in_progress, self.end()];
+        assert!(indexes.is_sorted(), "first <= offset <= offset_in_progress <= end: {indexes:?}");
+        assert_eq!(self.end(), last.index.next(), "the queue reaches to the end of the log");
+        assert!(
+            self.entries.iter().map(|entry| entry.index.0).eq(self.first.0..self.end().0),
+            "the queue has no gap"
+        );
+        assert!(
+            self.entries.iter().map(|entry| entry.term).chain([last.term]).is_sorted(),
+            "terms in a log never decrease"
+        );
+        assert_eq!(
+            self.range(self.first, self.offset).map(Entry::size_bytes).sum::<u64>(),
+            self.kept_bytes,
+            "the kept bytes are those of the durable entries"
+        );
+    }
 }

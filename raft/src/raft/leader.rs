@@ -332,6 +332,7 @@ impl<S: Storage> Raft<S> {
     fn send_timeout_now(&mut self, to: PeerId) {
         // From here on another leader may be elected at any time.
         let lease = self.lease.as_mut().map_or(0, Lease::give_up);
+        debug_assert!(!self.holds_lease(), "a leader that asks for an election has no lease");
         self.send(Message { kind: MessageKind::TimeoutNow, to, lease, ..Message::default() });
     }
 

@@ -10,6 +10,7 @@
 mod election;
 mod follower;
 mod handover;
+mod invariants;
 mod leader;
 mod membership;
 mod reads;
@@ -20,6 +21,7 @@ use pinion_types::{LogIndex, PeerId, Term};
 
 pub(crate) use election::Campaign;
 pub use handover::Handover;
+pub(crate) use invariants::check_hard_state;
 
 use crate::lease::Lease;
 use crate::log::{EntryId, RaftLog};

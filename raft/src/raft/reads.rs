@@ -45,6 +45,7 @@ impl<S: Storage> Raft<S> {
     }
 
     fn answer_read(&mut self, index: LogIndex, request: ReadRequest) {
+        debug_assert!(index >= self.term_start, "a read sees all that earlier leaders committed");
         let ReadRequest { from, context } = request;
         if from == NO_PEER || from == self.id {
             self.read_states.push(ReadState { index, context });

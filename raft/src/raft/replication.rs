@@ -324,7 +324,13 @@ impl<S: Storage> Raft<S> {
     /// (thesis §3.6.2). Returns `true` if the commit index grew; the caller must then tell the
     /// followers.
     pub(super) fn maybe_commit(&mut self) -> bool {
-        self.log.maybe_commit(EntryId { term: self.term, index: self.tracker.committed() })
+        let id = EntryId { term: self.term, index: self.tracker.committed() };
+        let has_grown = self.log.maybe_commit(id);
+        assert!(
+            !has_grown || id.index >= self.term_start,
+            "a leader commits only together with an entry of its own term"
+        );
+        has_grown
     }
 
     /// Everything up to `index` is applied. If the configuration is joint and leaves by itself, the

@@ -9,7 +9,7 @@ use pinion_types::{LogIndex, PeerId};
 
 use super::{RawNode, ReadState, SoftState, changed};
 use crate::log::EntryId;
-use crate::raft::Appended;
+use crate::raft::{Appended, check_hard_state};
 use crate::{Entry, HardState, Message, MessageKind, Snapshot, Storage};
 
 /// Work that does not wait for a write. The driver empties the lists before it uses them again.
@@ -85,6 +85,7 @@ impl<S: Storage> RawNode<S> {
         let must_sync = raft.log.unstable().has_next_entries()
             || raft.log.unstable().next_snapshot().is_some()
             || (raft.term, raft.vote) != (self.previous_hard.term, self.previous_hard.vote);
+        check_hard_state(self.previous_hard, raft.hard_state());
         let hard_state = changed(raft.hard_state(), &mut self.previous_hard);
         work.commit = hard_state.filter(|_| !must_sync).map(|state| state.commit);
         raft.log.next_committed_into(self.apply_unstable, &mut work.committed_entries);

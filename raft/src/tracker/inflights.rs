@@ -56,6 +56,20 @@ impl Inflights {
         self.window.is_empty()
     }
 
+    /// `next` is the next entry to send.
+    #[inline]
+    pub(super) fn check_invariants(&self, next: LogIndex) {
+        assert!(
+            self.window.iter().map(|(last, _)| *last).chain([next]).is_sorted_by(|a, b| a < b),
+            "the messages in flight are in order, and end below the next entry"
+        );
+        assert_eq!(
+            self.window.iter().map(|(_, bytes)| bytes).sum::<u64>(),
+            self.bytes,
+            "the bytes in flight are those of the messages"
+        );
+    }
+
     /// Removes all messages.
     pub fn reset(&mut self) {
         self.window.clear();

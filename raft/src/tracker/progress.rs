@@ -163,6 +163,22 @@ impl Progress {
     pub fn inflight_messages(&self) -> usize {
         self.inflights.len()
     }
+
+    /// `last` is the last entry of the leader's log.
+    #[inline]
+    pub(crate) fn check_invariants(&self, last: LogIndex) {
+        assert!(self.matched < self.next, "the next entry is above the matched one: {self}");
+        assert!(self.next <= last.next(), "the leader sends only entries that it has: {self}");
+        assert!(
+            self.state == ProgressState::Snapshot || self.pending_snapshot == LogIndex(0),
+            "only a follower that waits for a snapshot has a pending one: {self}"
+        );
+        assert!(
+            self.state == ProgressState::Replicate || self.inflights.is_empty(),
+            "only replication has a window: {self}"
+        );
+        self.inflights.check_invariants(self.next);
+    }
 }
 
 impl fmt::Display for Progress {

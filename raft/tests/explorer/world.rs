@@ -200,6 +200,7 @@ impl World {
     fn judge_member(&mut self, place: usize) -> Verdict {
         let Self { members, judge, campaign_of_transfer, .. } = self;
         let Some(node) = &members[place].node else { return Ok(()) };
+        node.check_invariants();
         let (role, state, seen) = (node.soft_state().role, node.hard_state(), members[place].seen);
         let leads_in = (role == Role::Leader).then_some(state.term);
         let is_elected = leads_in.is_some() && leads_in != seen.led_in;

@@ -283,6 +283,7 @@ impl Member {
     }
 
     fn judge(&mut self) {
+        self.node.check_invariants();
         let commit = self.node.hard_state().commit;
         assert!(
             commit >= self.commit,

@@ -49,6 +49,7 @@ pub mod forwarding;
 mod group_commit;
 pub mod health;
 mod id_floor;
+pub(crate) mod invariants;
 pub(crate) mod led_region;
 #[doc(hidden)]
 pub mod live;

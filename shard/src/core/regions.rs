@@ -7,6 +7,8 @@ use crate::records::structures::{ALL_PEERS, Tombstone};
 use crate::replica::Peer;
 use crate::replica::roster::Roster;
 use pinion_capnp::link::RegionMessage;
+use pinion_engine::log::Log;
+use pinion_txn::LockTable;
 use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{CoreId, PeerId, Region, RegionId, StoreId};
 use std::cell::{Cell, Ref, RefCell};
@@ -86,6 +88,21 @@ impl Regions {
 
     pub(crate) fn roster(&self) -> &Rc<Roster> {
         &self.roster
+    }
+
+    #[inline]
+    pub(crate) fn check_invariants(&self, log: &Log) {
+        let peers = self.peers.borrow();
+        let mut locks_bytes: usize = 0;
+        for (id, peer) in &*peers {
+            assert_eq!(peer.id(), *id, "a peer is listed under its region");
+            assert!(!peer.is_gone(), "region {id}: a peer that is gone has left its core");
+            peer.check_invariants(log);
+            locks_bytes += peer.with_locks(LockTable::byte_len);
+        }
+        // A peer that is gone counts until the last call has let go of it.
+        assert!(locks_bytes <= self.locks_bytes(), "the core counts the bytes of all locks");
+        assert_eq!(self.roster.count(), peers.len(), "each peer is either awake or quiet");
     }
 
     /// Adds a peer without giving it a route.

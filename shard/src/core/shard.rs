@@ -11,6 +11,7 @@ use crate::core::expected_keys::ExpectedKeys;
 use crate::core::formats::FormatState;
 use crate::core::forwarding::Forwarding;
 use crate::core::id_floor::IdFloor;
+use crate::core::invariants::Checker;
 use crate::core::led_region::LedRegion;
 use crate::core::live::LiveState;
 use crate::core::mailbox::{Mailbox, Message};
@@ -78,11 +79,13 @@ pub(crate) struct Inner {
     pub(crate) placement: PlacementState,
     pub(crate) snapshots: SnapshotTransfers,
     pub(crate) metrics: Metrics,
+    pub(crate) invariants: Checker,
 }
 
 impl Shard {
     pub(crate) fn new(parts: Parts) -> Self {
         let roster = parts.regions.roster().clone();
+        roster.cluster.set(parts.cluster);
         let report_to = |core| move |event| transport_events::handle(&core, event);
         Self(Rc::new_cyclic(|this: &Weak<Inner>| Inner {
             core: parts.core,
@@ -125,6 +128,7 @@ impl Shard {
             placement: PlacementState::default(),
             snapshots: SnapshotTransfers::default(),
             metrics: Metrics::default(),
+            invariants: Checker::default(),
         }))
     }
 

@@ -19,6 +19,7 @@ impl Shard {
         // After a start all peers are awake. They begin to tick at the rate at which peers wake.
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
             pinion_runtime::pause(self.0.limits.raft.tick).await;
+            self.0.invariants.step(&self);
             self.0.budgets.memory.tick(&self);
             let signs = self.tick_transport();
             let awake = self.0.regions.awake();

@@ -52,6 +52,7 @@ impl Shard {
             peer.dequeued();
         }
         self.work_on(&queue, |peer| peer.collect(round));
+        self.0.invariants.step(self);
     }
 
     /// Applies what peers have committed, between two turns. New proposals wait for the next turn,
@@ -67,6 +68,7 @@ impl Shard {
     /// have committed. The order matters: a tree must not have entries that the log was not given,
     /// because the records of its flushes follow them in the log.
     fn work_on(&self, peers: &[Rc<Peer>], prepare: impl Fn(&Peer)) {
+        debug_assert!(self.0.engine.log().takes_records(), "peers work only if the log has room");
         let (mut parts, mut entries) = (Vec::new(), self.0.turns.take_entries());
         for (done, peer) in peers.iter().enumerate().filter(|(_, peer)| peer.takes_turns()) {
             if let Some(next) = peers.get(done + 1) {

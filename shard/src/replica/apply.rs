@@ -106,6 +106,8 @@ impl Peer {
             entry.index == self.applied.get().0.next(),
             "entries are applied one after the other"
         );
+        debug_assert!(entry.term >= self.applied.get().1, "terms in a log never decrease");
+        self.show_to_witness([entry]);
         let waiters = self.waiters_of(entry, now);
         if entry.kind.is_conf_change() {
             return self.begin_change(entry, waiters);

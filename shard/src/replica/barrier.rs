@@ -62,6 +62,14 @@ impl Reads {
         self.unasked.is_empty() && self.asked.is_empty() && self.waiting.is_empty()
     }
 
+    #[inline]
+    pub(super) fn check_invariants(&self, applied: LogIndex) {
+        assert!(
+            self.waiting.iter().all(|(index, ..)| *index > applied),
+            "no read waits for an entry that is applied"
+        );
+    }
+
     /// Time passes.
     pub(super) fn tick(&mut self) {
         for question in &mut self.asked {

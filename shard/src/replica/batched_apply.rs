@@ -73,6 +73,7 @@ impl Peer {
             last.index.0 == self.applied.get().0.0 + count as u64,
             "entries are applied one after the other"
         );
+        self.show_to_witness(queue.range(..count));
         let has_lock = |key: &Key| self.with_locks(|locks| locks.get(key).is_some());
         let merged = merge(&batches, bytes, is_transactional(&self.region()).then_some(has_lock));
         drop(queue);

@@ -35,7 +35,7 @@ impl Leadership {
         clock.raise_safe_points(issued.txn_safe_point, issued.gc_safe_point);
     }
 
-    fn is_of(&self, term: Term, version: u64) -> bool {
+    pub(super) fn is_of(&self, term: Term, version: u64) -> bool {
         (self.term, self.version) == (term, version)
     }
 }

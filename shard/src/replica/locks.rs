@@ -37,6 +37,16 @@ impl Locks {
         }
     }
 
+    #[inline]
+    pub(super) fn check_invariants(&self) {
+        self.table.borrow().check_invariants();
+        assert_eq!(
+            self.waiting.borrow().values().map(Vec::len).sum::<usize>(),
+            self.waiters.get(),
+            "a peer counts the callers that wait for its locks"
+        );
+    }
+
     /// Changes the table, and keeps the core's total of its memory.
     fn change<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
         let mut table = self.table.borrow_mut();

@@ -6,6 +6,7 @@
 
 use super::Peer;
 use super::apply::{Applying, Slow};
+use super::invariants::check_change;
 use super::propose::Waiter;
 use crate::error::ShardError;
 use crate::records::command::{self, Header};
@@ -132,6 +133,7 @@ impl Peer {
 
     /// Takes over the region that an entry has changed.
     pub(crate) fn change_region(&self, region: Region, index: LogIndex) {
+        check_change(&self.region(), &region);
         *self.region.borrow_mut() = region;
         self.changed_at.set(index);
         self.snapshots.members_changed(index);

@@ -14,7 +14,8 @@
 //! - `leadership` and `locks`: what transactions need;
 //! - [`feed`]: what watches need;
 //! - `work`: what the core does for each region, for its load;
-//! - `log_loss`: whether the peer remembers all that it has promised.
+//! - `log_loss`: whether the peer remembers all that it has promised;
+//! - `invariants` and `witness`: what tests check of a peer, and between the peers of a region.
 //!
 //! Invariants: no caller gets an answer before its entry is applied. No entry is applied before a
 //! quorum has stored it durably. The applied index is part of the tree and changes together with
@@ -29,6 +30,7 @@ pub(crate) mod endings;
 pub(crate) mod feed;
 mod group;
 mod handover;
+mod invariants;
 mod leadership;
 pub(crate) mod locks;
 mod log_loss;
@@ -46,6 +48,7 @@ mod scan;
 pub(crate) mod stamp;
 mod states;
 pub(crate) mod storage;
+pub(crate) mod witness;
 mod work;
 
 pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};

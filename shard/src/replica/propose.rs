@@ -169,6 +169,19 @@ impl Awaited {
         self.entries.is_empty()
     }
 
+    #[inline]
+    pub(super) fn check_invariants(&self, applied: LogIndex) {
+        let indexes = self.entries.iter().map(|entry| entry.index);
+        assert!(
+            [applied].into_iter().chain(indexes).is_sorted(),
+            "callers wait in the order of the log, for entries that are not applied"
+        );
+        assert!(
+            self.entries.iter().all(|entry| entry.term >= self.applied_term),
+            "no caller waits for an entry that a later term has replaced"
+        );
+    }
+
     fn push(&mut self, proposed: Proposed) {
         let place = match self.entries.back() {
             Some(last) if last.index > proposed.index => {
@@ -383,6 +396,7 @@ impl Peer {
         proposal: Proposal,
         latches: Option<LatchGuard>,
     ) -> oneshot::Receiver<Ending> {
+        self.check_latches(latches.as_ref());
         let (sender, outcome) = oneshot::channel();
         let answer = Caller::Own(sender);
         let waiter = Waiter { answer, latches, times: None };
@@ -412,6 +426,7 @@ impl Peer {
         latches: Option<LatchGuard>,
     ) {
         assert!(self.takes_part(batch), "the caller has checked the size");
+        self.check_latches(latches.as_ref());
         let mut pending = self.pending.borrow_mut();
         let bytes_max = SHARED_ENTRY_BYTES_MAX.min(self.entry_bytes_max);
         let (builder, waiters) = pending.shared_entry(batch.len(), self.basis(), bytes_max);
@@ -494,6 +509,10 @@ impl Peer {
         }
         self.drop_all_reads();
         self.tell_all_waiting();
+        debug_assert!(
+            self.has_answered_all() && self.reads.borrow().is_empty(),
+            "nobody waits for a peer that applies nothing more"
+        );
     }
 
     /// Gives up the callers that wait for entries up to `index`, which a snapshot covers. Whether
@@ -518,6 +537,10 @@ impl Peer {
         waiters: Vec<Waiter>,
         propose: impl FnOnce(&mut RawNode<PeerStorage>) -> Result<(), RaftError>,
     ) -> bool {
+        debug_assert!(
+            !waiters.iter().flat_map(|waiter| &waiter.latches).any(LatchGuard::is_outdated),
+            "no command is proposed that rests on the writes of a refused one"
+        );
         let mut node = self.node.borrow_mut();
         match propose(&mut node) {
             Ok(()) => {

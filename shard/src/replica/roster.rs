@@ -25,6 +25,8 @@ pub(crate) struct StoreLiveness {
 
 #[derive(Default)]
 pub(crate) struct Roster {
+    /// The id of the store's cluster.
+    pub(crate) cluster: Cell<u64>,
     /// Value records that the peers have written, and those that sweeps have deleted.
     pub(crate) values_written: Cell<u64>,
     pub(crate) values_swept: Cell<u64>,
@@ -74,6 +76,12 @@ impl Roster {
 
     pub(crate) fn quiet_count(&self) -> usize {
         self.quiet.borrow().len()
+    }
+
+    /// The number of peers, awake or quiet.
+    #[inline]
+    pub(crate) fn count(&self) -> usize {
+        self.awake.borrow().len() + self.quiet_count()
     }
 
     /// How often a peer has gone quiet.

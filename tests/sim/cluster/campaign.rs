@@ -325,8 +325,10 @@ fn clusters_in_trouble() {
     // One seed that is played again need not have everything.
     if reached.get("seeds") >= FEW {
         reached.demand_all();
+        let is_optimised =
+            !cfg!(debug_assertions) || seeds::from_environment("PINION_SIM_OPTIMISED") == Some(1);
         assert!(
-            cfg!(debug_assertions) || reached.speed() >= SPEED_MIN,
+            !is_optimised || reached.speed() >= SPEED_MIN,
             "the simulator is slower than {SPEED_MIN} times the clock"
         );
     }

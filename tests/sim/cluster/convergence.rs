@@ -111,6 +111,7 @@ fn check(cluster: &Cluster<'_>, seen: &Seen) -> Result<Held, String> {
         }
         ranges.push((region.start.clone(), region.end.clone()));
     }
+    seen.check_cover()?;
     ranges.sort();
     let mut next = Vec::new();
     let count = ranges.len();

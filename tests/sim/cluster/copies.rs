@@ -2,7 +2,7 @@
 //! promised since. See `pinion_shard`'s `cluster/log_positions.rs` and `cluster/recovery.rs`.
 
 use super::convergence::{self, CHECKER};
-use super::observer::Seen;
+use super::observer::{Seen, allow_forks};
 use super::stores::{Cluster, Store};
 use super::stories::{FAMILY, LOOK_EVERY};
 use crate::seeds;
@@ -156,6 +156,7 @@ fn copies_made_one_after_the_other_make_one_cluster_again() {
                     cluster.restart(place, 1).await;
                     writer.write_for(Duration::from_secs(3)).await;
                 }
+                allow_forks();
                 for (place, copy) in copies.iter().enumerate() {
                     cluster.cut_power(place);
                     cluster.stores[place].host.restore_disk(copy);
@@ -220,6 +221,7 @@ fn a_store_with_the_only_voters_comes_back_from_an_old_copy() {
                 cluster.restart(0, 1).await;
                 writer.write_for(Duration::from_secs(4)).await;
                 cluster.cut_power(0);
+                allow_forks();
                 cluster.stores[0].host.restore_disk(&copy);
                 cluster.restart(0, 1).await;
                 writer.wait_until_served().await;

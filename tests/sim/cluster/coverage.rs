@@ -3,7 +3,7 @@
 
 use super::administrator::Done;
 use super::clients::Session;
-use super::observer::Seen;
+use super::observer::{Seen, applied};
 use super::reshaper::RESHAPINGS;
 use super::stores::{Cluster, RETAINED, VALUE_RECORDS};
 use super::trouble::{Counts, Fault};
@@ -92,6 +92,7 @@ impl Coverage {
     pub(super) fn add_seen(&mut self, seen: &Seen) {
         self.add("elections", seen.elections());
         self.add("joint configurations", seen.joint());
+        self.add("applied entries compared", applied::compared());
     }
 
     pub(super) fn add_engine(&mut self, done: &Statistics) {

@@ -4,7 +4,7 @@
 mod stopped;
 
 use super::convergence;
-use super::observer::Seen;
+use super::observer::{Seen, allow_forks};
 use super::removals::below;
 use super::stores::{Cluster, Store};
 use crate::seeds;
@@ -200,6 +200,10 @@ async fn harm(kind: &[&str]) {
 async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool, usize)) {
     let ((stores, is_away, harmed), cluster) = (shape, scene.cluster);
     let (mut found, mut refused) = (Vec::new(), Vec::new());
+    let has_sound_copy = harmed + usize::from(is_away) < stores;
+    if !has_sound_copy {
+        allow_forks();
+    }
     (0..harmed).for_each(|place| scene.kill(place));
     for place in 0..harmed {
         // The store that was away has no archive.
@@ -211,7 +215,6 @@ async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool,
             Err(refusal) => panic!("{refusal}"),
         }
     }
-    let has_sound_copy = harmed + usize::from(is_away) < stores;
     if !has_sound_copy && !refused.is_empty() {
         return;
     }

@@ -46,6 +46,7 @@ async fn lose_most(cluster: &Cluster<'_>, client: &Client, seed: u64) -> ([usize
         }
     };
     futures_util::join!(writes, cuts);
+    super::observer::allow_forks();
     ([first, second], lost)
 }
 

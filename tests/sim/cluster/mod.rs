@@ -87,7 +87,7 @@ mod many_cores;
 mod members;
 mod memory;
 mod merges;
-mod observer;
+pub(crate) mod observer;
 mod owners;
 mod pushed;
 mod quiet;

@@ -1,6 +1,12 @@
 //! What must hold at every moment, whatever befalls the cluster: no core stops by itself, no term
-//! has two leaders, no epoch goes back, no store has two peers of a region.
+//! has two leaders, no epoch goes back, no store has two peers of a region. The replicas of a
+//! region apply the same entries, and the newest epochs cover every key once.
 
+pub(crate) mod applied;
+mod ranges;
+
+pub(super) use self::applied::allow_forks;
+use self::ranges::Ranges;
 use super::stores::{Cluster, Store};
 use pinion_shard::testing::{self, PeerMark, PeerState};
 use pinion_types::{CoreId, Epoch, PeerId, RegionId, Term};
@@ -21,6 +27,7 @@ pub(super) struct Seen {
     /// Everybody who ever was a member of a region.
     members: BTreeMap<RegionId, BTreeSet<PeerId>>,
     joint: BTreeSet<(RegionId, u64)>,
+    ranges: Ranges,
     /// The peers of each core when they were last looked at, by store, life and core.
     marks: BTreeMap<(usize, u64, CoreId), Vec<PeerMark>>,
 }
@@ -77,6 +84,7 @@ impl Seen {
             peer.own
         );
         *there = epoch;
+        self.ranges.take(&peer.region).unwrap();
         let seats: BTreeSet<_> = peer.region.peers.iter().map(|member| member.store).collect();
         assert_eq!(
             seats.len(),
@@ -96,6 +104,11 @@ impl Seen {
         } else if newest.0.is_stale(epoch) {
             *newest = (epoch, members);
         }
+    }
+
+    /// Fails unless the newest epochs that were seen cover every key.
+    pub(super) fn check_cover(&self) -> Result<(), String> {
+        self.ranges.check_cover()
     }
 
     /// What is wrong with a region that has come to rest, in the light of what was seen before.

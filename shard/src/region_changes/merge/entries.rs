@@ -25,6 +25,10 @@ impl Merger {
             peer.finish_slow();
             return Ok(());
         };
+        debug_assert!(
+            region.epoch.version > peer.region().epoch.version,
+            "each step of a merge begins a new version"
+        );
         let (shard, position) = (&self.0, applying.position);
         log::debug!("core {}: region {}: {entry:?} at {}", shard.core(), peer.id(), position.0);
         if let MergeEntry::Merge { source, version, .. } = entry {

@@ -95,6 +95,7 @@ impl Story<'_> {
         }
         let lost = self.now().await;
         self.cluster.cut_power(0);
+        crate::cluster::observer::allow_forks();
         self.cluster.stores[0].host.restore_disk(&copy);
         // After a start the oracle is ahead of the clock. The judge needs ascending timestamps.
         sleep(10 * SECOND).await;

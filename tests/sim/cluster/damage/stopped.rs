@@ -170,6 +170,9 @@ async fn story(mut scene: Scene<'_>, mistake: Mistake) -> &'static str {
         scene.cluster.stop(0).await;
         scene.cluster.stores[0].host.start();
     }
+    if scene.cluster.stores.len() == 1 {
+        super::allow_forks();
+    }
     let removal = scene.on(0, mistake.make()).await;
     let before = scene.on(0, read_store()).await;
     let foresee = async { pinion_shard::foresee_start(STORE.as_ref()).await };

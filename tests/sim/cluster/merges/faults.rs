@@ -163,6 +163,7 @@ fn a_backup_whose_copies_span_merges_is_restored() {
             sleep(5 * SECOND).await;
         }
         (0..3).for_each(|place| cluster.cut_power(place));
+        crate::cluster::observer::allow_forks();
         for (place, copy) in copies.iter().enumerate() {
             cluster.stores[place].host.restore_disk(copy);
             cluster.restart(place, 2).await;

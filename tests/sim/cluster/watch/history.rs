@@ -19,6 +19,9 @@ pub(in crate::cluster) async fn restart_all(
 ) -> Vec<DiskCopy> {
     (0..cluster.stores.len()).for_each(|place| cluster.cut_power(place));
     let made = cluster.stores.iter().map(|store| store.host.copy_disk()).collect();
+    if !copies.is_empty() {
+        crate::cluster::observer::allow_forks();
+    }
     cluster.stores.iter().zip(copies).for_each(|(store, copy)| store.host.restore_disk(copy));
     sleep(pause).await;
     for (place, store) in cluster.stores.iter().enumerate() {

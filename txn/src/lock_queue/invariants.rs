@@ -1,0 +1,46 @@
+//! Checks of the invariants of pessimistic locks.
+
+use super::LockQueues;
+
+impl LockQueues {
+    /// Panics if the locks break an invariant.
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_invariants(&self) {
+        let table = self.0.borrow();
+        let mut places: usize = 0;
+        for (key, queue) in &table.queues {
+            assert_eq!(
+                queue.owner.is_some(),
+                queue.admitted.is_empty(),
+                "a key has either an owner or admitted writers"
+            );
+            for start_ts in queue.owner.iter().chain(&queue.holders).chain(&queue.waiting) {
+                let claimant = table.claimants.get(start_ts);
+                assert!(
+                    claimant.is_some_and(|claimant| claimant.keys.contains(key)),
+                    "a transaction knows each key that it owns or waits for"
+                );
+                places += 1;
+            }
+        }
+        let claimants = || table.claimants.values();
+        assert_eq!(
+            claimants().map(|claimant| claimant.keys.len()).sum::<usize>(),
+            places,
+            "a transaction has one place in the queue of each of its keys"
+        );
+        for claimant in claimants() {
+            assert!(!claimant.keys.is_empty(), "a transaction without keys is forgotten");
+            assert_eq!(
+                claimant.keys.iter().map(Self::bytes_of_key).sum::<usize>(),
+                claimant.bytes,
+                "a transaction counts the bytes of its keys"
+            );
+        }
+        assert!(
+            claimants().map(|claimant| claimant.bytes).sum::<usize>() <= table.total_bytes.get(),
+            "the core counts the bytes of all pessimistic locks"
+        );
+    }
+}
