@@ -1,4 +1,4 @@
-//! Bounds the length of the manual: the pages in docs, without decisions and references.
+//! Bounds the length of the manual: the pages in docs, without design, decisions and references.
 
 use super::Fault;
 use crate::docs;
@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 /// Words are separated by white space, as for `wc -w`.
 const WORDS_MAX: usize = 58_000;
-const NOT_COUNTED: [&str; 5] = [
+const NOT_COUNTED: [&str; 6] = [
     "docs/commands.md",
     "docs/decisions",
+    "docs/design",
     "docs/formats.md",
     "docs/metrics.md",
     "docs/settings.md",
@@ -38,8 +39,15 @@ mod tests {
     #[test]
     fn only_written_pages_count_towards_the_bound() {
         let root = tempfile::tempdir().unwrap();
-        let files = ["docs/a.md", "docs/b/c.md", "docs/commands.md", "docs/decisions/1.md", "a.md"]
-            .map(PathBuf::from);
+        let files = [
+            "docs/a.md",
+            "docs/b/c.md",
+            "docs/commands.md",
+            "docs/decisions/1.md",
+            "docs/design/a.md",
+            "a.md",
+        ]
+        .map(PathBuf::from);
         let half = "two\n words ".repeat(WORDS_MAX / 4);
         for file in &files {
             let path = root.path().join(file);
