@@ -16,6 +16,70 @@ FIRST_RESULTS = {
     "backup": "docs/operating/backups.html",
     "slow": "docs/operating/slow.html",
 }
+# What users of TiKV, etcd, Redis and PostgreSQL type, by the page of docs that answers.
+TERMS = {
+    "concepts": [
+        "CAP theorem",
+        "fsync",
+        "high availability",
+        "linearizable",
+        "multi-Raft",
+        "network partition",
+        "sharding",
+        "split brain",
+        "thread-per-core",
+        "WAL",
+    ],
+    "coming-from": ["maxmemory", "pg_dump", "PITR", "pub/sub", "savepoint", "SETNX"],
+    "clients/common": ["backoff", "connection pool", "idempotent", "pagination"],
+    "transactions": [
+        "2PC",
+        "ACID",
+        "blind write",
+        "deadlock",
+        "follower read",
+        "isolation level",
+        "lost update",
+        "MVCC",
+        "optimistic concurrency",
+        "Percolator",
+        "SELECT FOR UPDATE",
+        "time travel",
+        "vacuum",
+        "write skew",
+    ],
+    "leases": ["distributed lock", "fencing token", "leader election"],
+    "watch": ["CDC", "change data capture"],
+    "recipes": ["exactly once", "secondary index", "service discovery"],
+    "operating/running": ["firewall"],
+    "operating/cluster": [
+        "decommission",
+        "graceful shutdown",
+        "rack awareness",
+        "rebalancing",
+        "replication factor",
+        "scale out",
+    ],
+    "operating/sizing": ["capacity planning", "OOM"],
+    "security": ["ACL", "authentication", "certificate rotation", "mTLS", "RBAC"],
+    "operating/encrypted-disks": ["encryption at rest"],
+    "operating/sharing": ["multi-tenancy", "noisy neighbor", "rate limit"],
+    "operating/upgrading": ["downgrade", "rolling upgrade"],
+    "monitoring": ["health check"],
+    "operating/load": ["hotspot"],
+    "operating/slow": ["backpressure", "load shedding", "slowlog", "write stall"],
+    "operating/failures": [
+        "bit rot",
+        "clock skew",
+        "disaster recovery",
+        "NTP",
+        "quorum loss",
+        "troubleshooting",
+    ],
+    "reports": ["coordinated omission"],
+}
+# The front page and the pages on the design may use a term too, and come first.
+RANK_MAX = 3
 
 # Returns the addresses that each word finds.
 SEARCH = """async (page, words) => {
@@ -25,7 +89,7 @@ SEARCH = """async (page, words) => {
     const bar = page.getElementById("mdbook-searchbar");
     if (!bar.value) page.getElementById("mdbook-search-toggle").click();
     bar.value = word;
-    while (!header.textContent.includes(word)) {
+    while (!header.textContent.includes(`'${word}'`)) {
       bar.dispatchEvent(new KeyboardEvent("keyup"));
       await new Promise((resolve) => setTimeout(resolve, 10));
     }
@@ -85,6 +149,13 @@ def test_the_search_finds_the_right_page_first(site: Path, tmp_path: Path) -> No
     assert {word: pages[0] for word, pages in found.items()} == FIRST_RESULTS, found
     unwanted = ("docs/decisions/", "docs/commands.html", "generated/")
     assert [page for pages in found.values() for page in pages if page.startswith(unwanted)] == []
+
+
+def test_the_search_finds_the_usual_terms(site: Path, tmp_path: Path) -> None:
+    answers = {term: f"docs/{page}.html" for page, terms in TERMS.items() for term in terms}
+    found = call_on_phone(site, tmp_path, SEARCH, list(answers))
+    first = {term: list(dict.fromkeys(pages))[:RANK_MAX] for term, pages in found.items()}
+    assert {term: first[term] for term, page in answers.items() if page not in first[term]} == {}
 
 
 def test_a_search_in_the_address_has_the_same_order(site: Path, tmp_path: Path) -> None:
