@@ -25,7 +25,8 @@ impl Peer {
             self.check_range();
             self.check_compaction();
         }
-        if self.takes_turns() && !self.has_work() {
+        // A split writes the log of an uninitialized peer that it has silenced.
+        if self.takes_turns() && !self.is_silent() && !self.has_work() {
             self.check_stored(log);
         }
     }

@@ -310,6 +310,7 @@ fn the_scrub_has_entries_flushed_before_a_start_misses_them() {
 fn ids_that_lost_entries_gave_out_are_not_used_again() {
     play(1, 1, false, async |mut scene| {
         scene.connect().await.split(&[b"k05-02".to_vec()]).await.unwrap();
+        allow_forks();
         scene.kill(0);
         let damage = async {
             let log = pinion_engine::log::examine(Path::new("/store/cores/0/log"), CoreId(0))
