@@ -98,6 +98,8 @@ fn an_operation_of_ycsb_counts_once() {
         ("READ READ UPDATE-FAILED READ-MODIFY-WRITE", 10),
         ("READ-MODIFY-WRITE", 10),
         ("READ READ-NOT_FOUND", 10),
+        ("SCAN SCAN-LATENCY-PER-RECORD INSERT", 20),
+        ("SCAN-LATENCY-PER-RECORD", 10),
     ] {
         let mut intervals = read(&operations.split(' ').map(file).collect::<String>()).unwrap();
         let found = Latencies::from_iter(intervals.remove(0).histograms);

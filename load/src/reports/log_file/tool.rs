@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 
 /// The kind of calls of a line without a tag.
 const UNTAGGED: &str = "calls";
+/// YCSB logs each scan again under this name, with its latency divided by its records.
+const PER_RECORD: &str = "-LATENCY-PER-RECORD";
 
 /// The unit of the values in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -94,6 +96,11 @@ impl Tool {
 /// the check of a read's result. A failed call may have its status, as in `READ-NOT_FOUND`.
 fn ycsb_kind(tag: &str, tags: &BTreeSet<String>) -> Option<String> {
     let operation = tag.strip_prefix("Intended-").unwrap_or(tag);
+    if let Some((whole, _)) = operation.split_once(PER_RECORD)
+        && tags.iter().any(|tag| tag.contains(whole) && !tag.contains(PER_RECORD))
+    {
+        return None;
+    }
     let kind = match operation.rsplit_once('-') {
         Some((kind, "OK" | "BATCHED_OK")) => kind,
         Some((_, "FAILED") | ("READ" | "UPDATE" | "INSERT" | "SCAN" | "DELETE", _)) => FAILED,
