@@ -9,6 +9,7 @@
 pub mod batch_put;
 #[doc(hidden)]
 pub mod bench;
+mod compression;
 #[doc(hidden)]
 pub mod export;
 #[doc(hidden)]

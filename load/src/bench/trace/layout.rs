@@ -184,7 +184,7 @@ impl Layout {
         let kind = kind(&operation).or_else(|| kind(&operation.to_ascii_lowercase()));
         let kind = kind.with_context(|| {
             format!(
-                "{} is no operation of memcached, nor one of {}",
+                "{} is no known command of memcached or Redis, nor one of {}",
                 excerpt(&operation),
                 Kind::IN_FILES
             )
@@ -203,11 +203,16 @@ impl Layout {
     }
 }
 
+/// The commands of memcached and Redis that treat one key's value as a whole.
 fn kind(operation: &[u8]) -> Option<Kind> {
     match operation {
-        b"gets" => Some(Kind::Read),
-        b"add" | b"replace" | b"cas" => Some(Kind::Update),
-        b"append" | b"prepend" | b"incr" | b"decr" => Some(Kind::ReadModifyWrite),
+        b"gets" | b"gat" | b"gats" | b"getex" | b"exists" => Some(Kind::Read),
+        b"add" | b"replace" | b"cas" | b"setex" | b"psetex" | b"setnx" | b"write" => {
+            Some(Kind::Update)
+        }
+        b"append" | b"prepend" | b"incr" | b"decr" | b"incrby" | b"decrby" | b"incrbyfloat"
+        | b"getset" => Some(Kind::ReadModifyWrite),
+        b"del" | b"unlink" | b"getdel" | b"remove" => Some(Kind::Delete),
         _ => Kind::named(operation),
     }
 }

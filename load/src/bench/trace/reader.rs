@@ -6,16 +6,20 @@ use super::super::{length, say};
 use super::Entry;
 use super::header::{Column, Header};
 use super::layout::{Fields, Layout};
+use crate::compression::Decompressed;
 use anyhow::{Context as _, ensure};
 use pinion_common::lines::Lines;
 use std::hash::{DefaultHasher, Hasher as _};
-use std::io::{Cursor, Read};
+use std::io::Read;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 /// A spreadsheet saves the dates of this century as these numbers of days.
 const SPREADSHEET_DATES: Range<u64> = 36_526..73_051;
+/// How far a time may lie before an earlier line's. The threads of a server write their log
+/// slightly out of order, and in whole seconds that shows as one second.
+const DISORDER_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Reader {
     pub(super) lines: Lines,
@@ -24,6 +28,7 @@ pub(super) struct Reader {
     layout: Option<Layout>,
     /// Only the first reading of a file prints notices, each once.
     tells: bool,
+    tells_disorder: bool,
     time_form: Option<&'static str>,
     /// The times of the first and the latest request.
     times: Option<(Duration, Duration)>,
@@ -36,13 +41,14 @@ impl Reader {
     pub(super) fn open(path: &Path, prefix: &[u8], is_first: bool) -> anyhow::Result<Self> {
         let name = if path == "-" { "standard input".into() } else { path.to_string_lossy() };
         let name = pinion_common::text::name(&name);
-        let input = unpacked(path).with_context(|| format!("cannot read {name}"))?;
+        let input = content(path).with_context(|| format!("cannot read {name}"))?;
         Ok(Self {
             lines: Lines::new(input, &name)?,
             prefix: prefix.to_vec(),
             header: Header::default(),
             layout: None,
             tells: is_first,
+            tells_disorder: is_first,
             time_form: None,
             times: None,
             resolution: Duration::from_secs(1),
@@ -105,9 +111,7 @@ impl Reader {
         }
         let form = *self.time_form.get_or_insert(time_form);
         ensure!(time_form == form, "the time is {time_form}, but the first one is {form}");
-        let (first, latest) = self.times.unwrap_or((time, time));
-        ensure!(time >= latest, "the trace is not sorted by time: {time:?} follows {latest:?}");
-        self.times = Some((first, time));
+        let time = self.since_first(time)?;
         let key_size = key_size.max((self.prefix.len() + key.len()) as u64);
         let value_size = if matches!(kind, Kind::Scan | Kind::Delete) { 0 } else { size };
         self.largest.note(key_size, value_size, || self.lines.place(self.lines.number))?;
@@ -118,8 +122,24 @@ impl Reader {
         full.extend_from_slice(&key);
         // No key of memcached has a space, so padded keys stay distinct.
         full.resize(length(key_size), b' ');
-        let time = time.saturating_sub(first);
         Ok(Entry { time, kind, hash: hasher.finish(), key: full, size, ttl })
+    }
+
+    /// The time of the next request, from the first one. It never goes back.
+    fn since_first(&mut self, time: Duration) -> anyhow::Result<Duration> {
+        let (first, latest) = self.times.unwrap_or((time, time));
+        ensure!(
+            time + DISORDER_MAX >= latest,
+            "the trace is not sorted by time: {time:?} follows {latest:?}, and a request may be at \
+             most {DISORDER_MAX:?} out of order"
+        );
+        if time < latest && std::mem::take(&mut self.tells_disorder) {
+            let notice = "the time goes back; such a request gets the time of the one before it";
+            say(format!("pinion: {}: {notice}", self.place()));
+        }
+        let latest = latest.max(time);
+        self.times = Some((first, latest));
+        Ok(latest.saturating_sub(first))
     }
 }
 
@@ -141,31 +161,10 @@ fn is_comment(line: &[u8]) -> bool {
     line.starts_with(b"#") && !matches!(first, b"#N/A" | [_, b'A'..=b'Z', .., b'!' | b'?'])
 }
 
-/// Opens a file or standard input, and unpacks it if its first bytes ask for that.
+/// Opens a file or standard input.
 #[expect(clippy::disallowed_types, reason = "no core runs on the thread that reads a trace")]
-fn unpacked(path: &Path) -> std::io::Result<Box<dyn Read>> {
-    let mut input: Box<dyn Read> =
+fn content(path: &Path) -> std::io::Result<Box<dyn Read>> {
+    let input: Box<dyn Read> =
         if path == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
-    let mut head = Vec::new();
-    input.by_ref().take(4).read_to_end(&mut head)?;
-    let input = Cursor::new(head.clone()).chain(input);
-    Ok(match head[..] {
-        // pzstd begins with a frame to skip.
-        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
-            Box::new(Unpacking(zstd::Decoder::new(input)?))
-        }
-        [0x1f, 0x8b, ..] => Box::new(Unpacking(flate2::read::MultiGzDecoder::new(input))),
-        _ => Box::new(input),
-    })
-}
-
-/// Explains the errors of a decoder.
-struct Unpacking<R>(R);
-
-impl<R: Read> Read for Unpacking<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        self.0.read(buffer).map_err(|error| {
-            std::io::Error::other(format!("the compressed trace is cut or damaged: {error}"))
-        })
-    }
+    Ok(Box::new(Decompressed::new(input)?))
 }

@@ -1,7 +1,7 @@
 //! Traces as people have them.
 
 use super::super::plan::tests::{mutations, with_file};
-use std::io::Write as _;
+use crate::compression::tests::{gzip, long_zstd};
 
 const TWITTER: &str = "1583020800,a,b,5,10,1,set,60\n1583020800,c,1,7,1,gets,0\n\
                        1583020802,c,1,1,2,incr,0\n1583020802,c,1,0,2,delete,0\n";
@@ -27,9 +27,8 @@ fn twitters_requests_count_from_the_first_and_are_spread_over_their_second() {
         "2s read-modify-write 'c' 1 0ns",
         "2.5s delete 'c' 0 0ns",
     ];
-    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    gzip.write_all(TWITTER.as_bytes()).unwrap();
-    for packed in [gzip.finish().unwrap(), zstd::encode_all(TWITTER.as_bytes(), 1).unwrap()] {
+    let zstd = |bytes: &[u8]| zstd::encode_all(bytes, 1).unwrap();
+    for packed in [gzip, zstd, long_zstd].map(|compress| compress(TWITTER.as_bytes())) {
         assert_eq!(read(&packed, "").unwrap(), expected);
         assert!(read(&packed[..packed.len() - 3], "").unwrap_err().contains("cut or damaged"));
     }
@@ -46,6 +45,32 @@ fn plain_requests_keep_their_times() {
 }
 
 #[test]
+fn commands_of_redis_are_operations() {
+    let text = "0.0 DEL a\n0 UNLINK a\n0 SETEX a 4 9\n0 IncrBy a 2\n0 EXISTS a\n";
+    let expected = [
+        "0ns delete 'a' 0 0ns",
+        "0ns delete 'a' 0 0ns",
+        "0ns update 'a' 4 9s",
+        "0ns read-modify-write 'a' 2 0ns",
+        "0ns read 'a' 0 0ns",
+    ];
+    assert_eq!(read(text.as_bytes(), "").unwrap(), expected);
+}
+
+#[test]
+fn a_request_that_is_slightly_out_of_order_keeps_its_place() {
+    for (stamps, expected) in
+        [("7.5 7.499 7.75 7.749 8", "0ns 0ns 250ms 250ms 500ms"), ("7 8 7 9", "0ns 1s 1.5s 2s")]
+    {
+        let text = stamps.replace(' ', " get a\n") + " get a";
+        let requests = read(text.as_bytes(), "").unwrap();
+        assert_eq!(requests.join(" ").replace(" read 'a' 0 0ns", ""), expected);
+    }
+    let drifting = read(b"7.5 get a\n6.75 get a\n6.25 get a\n", "").unwrap_err();
+    assert!(drifting.starts_with("line 3 of ") && drifting.contains("not sorted"), "{drifting}");
+}
+
+#[test]
 fn only_columns_of_results_lose_the_meaning_of_their_position() {
     for (titles, ttl) in [("result_size ttl", "9s"), ("sz hit_ttl", "9s"), ("size latency", "0ns")]
     {
@@ -59,7 +84,7 @@ fn a_wrong_line_is_named_with_its_cause() {
     for (text, cause) in [
         ("5,a,1,1,1,get,0\n5,a,1,1", "cut"),
         ("5,a,1,1,1,get,0\n5,a,1,1,1,get,", "cut"),
-        ("5,a,1,1,1,get,0\n4,a,1,1,1,get,0", "not sorted"),
+        ("5,a,1,1,1,get,0\n3,a,1,1,1,get,0", "not sorted"),
         ("5,a,1,1,1,get,0\n5,a,1,1,1,touch,0", "`touch`"),
         ("5,a,1,1,1,get,0\n5,a,99999999999,1,1,get,0", "over the limit"),
         ("5,a,1,1,1,get,0\n#REF!,a,1,1,1,get,0", "no number of seconds"),

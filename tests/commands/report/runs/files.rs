@@ -79,7 +79,7 @@ fn a_trace_keeps_the_order_of_each_key_and_finds_what_it_found() {
 fn a_pipe_is_replayed_until_its_wrong_line() {
     let stage = Stage::new();
     let mut bench = stage.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
-    bench.stdin.take().unwrap().write_all(b"0.1 put a 5000\n0.2 get a\n0.1 get a\n").unwrap();
+    bench.stdin.take().unwrap().write_all(b"5.1 put a 5000\n5.2 get a\n0.1 get a\n").unwrap();
     let done = bench.wait_with_output().unwrap();
     assert_refused(&done, 2, &["line 3 of standard input", "not sorted"]);
     assert_eq!(first_line(&done)["operations"], 2);
