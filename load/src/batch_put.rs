@@ -67,7 +67,7 @@ impl Load {
             self.batches.put(client, atomicity).await.map_err(|error| self.explained(&error))?;
             let has_batch = self.batches.advance().map_err(|error| Failure {
                 status: exit::USAGE,
-                message: format!("{error:#}; {}", self.so_far()),
+                message: format!("{error:#}; {}{}", self.so_far(), self.batches.caveat()),
             })?;
             if !has_batch {
                 return Ok(());

@@ -4,6 +4,7 @@ mod by_region;
 mod documents;
 mod json;
 mod objects;
+mod repeats;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -11,7 +12,7 @@ mod text;
 use crate::limited;
 use crate::options::export::{Existing, Format, ImportArguments, ImportCommand, ImportOptions};
 use crate::options::file::ExtraCells;
-use crate::rows::{BatchOptions, Batches, Record, Records, Table, counted};
+use crate::rows::{BatchOptions, Batches, Record, Records, Table, WideTable, counted};
 use anyhow::ensure;
 use documents::Documents;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -28,6 +29,7 @@ use pinion_common::printer::{Output, json_line, line};
 use pinion_common::text::{Notation, excerpt};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashSet;
+use repeats::{KNOWN_KEYS_MAX, Repeats};
 use serde_json::json;
 use std::io::Read;
 use std::process::ExitCode;
@@ -66,6 +68,7 @@ struct Import {
     timeout: Duration,
     /// Pairs that were left out because their keys exist.
     skipped: u64,
+    repeats: Repeats,
     /// The stores' limit, if they have told it. They close the connection on a longer message.
     message_bytes_max: Option<usize>,
     /// The last line of any batch that was sent. One that was halved may be written in part.
@@ -109,6 +112,7 @@ impl Import {
             is_per_region,
             timeout,
             skipped: 0,
+            repeats: Repeats::new(KNOWN_KEYS_MAX),
             message_bytes_max: None,
             sent_line: 0,
             written_line: None,
@@ -124,8 +128,12 @@ impl Import {
             let sent = self.send_fitting(client).await;
             self.skipped += sent.map_err(|error| self.explain(&error))? as u64;
             self.written_line = self.batches.lines.last().copied();
+            for ((key, ..), line) in puts(&self.batches.batch).zip(&self.batches.lines) {
+                self.repeats.note(key, *line);
+            }
             has_batch = self.batches.advance().map_err(|error| {
-                Failure::new(exit::USAGE, format!("{error:#}; {}", self.so_far()))
+                let caveat = self.batches.caveat();
+                Failure::new(exit::USAGE, format!("{error:#}; {}{caveat}", self.so_far()))
             })?;
         }
         Ok(())
@@ -284,8 +292,17 @@ impl Import {
     }
 
     fn report(&self, output: Output) -> anyhow::Result<()> {
+        if let Some(text) = self.repeats.warning(&self.options.input.name(), self.options.existing)
+        {
+            warn(text);
+        }
         if output == Output::Json {
-            return json_line(&json!({ "imported": self.imported(), "skipped": self.skipped }));
+            return json_line(&json!({
+                "imported": self.imported(),
+                "skipped": self.skipped,
+                "repeated": self.repeats.count,
+                "repeated_is_exact": self.repeats.is_exact(),
+            }));
         }
         let existing = match self.options.existing {
             _ if self.batches.written == 0 => String::new(),
@@ -309,12 +326,12 @@ fn parse(
     options: &ImportOptions,
 ) -> anyhow::Result<Box<dyn Records>> {
     let (file, notation) = (&options.input, Notation::new(options.hex));
-    if let Some(key_field) = &options.key_field {
-        return Ok(Box::new(Documents::new(input, file, key_field, notation)?));
-    }
-    Ok(match format {
-        Format::Jsonl => Box::new(JsonLines::new(input, file, notation)?),
-        table => Box::new(Table::new(input, file, table == Format::Csv, notation)?),
+    let is_csv = format == Format::Csv;
+    Ok(match (format, &options.key_field) {
+        (Format::Jsonl, None) => Box::new(JsonLines::new(input, file, notation)?),
+        (Format::Jsonl, Some(field)) => Box::new(Documents::new(input, file, field, notation)?),
+        (_, None) => Box::new(Table::new(input, file, is_csv, notation)?),
+        (_, Some(title)) => Box::new(WideTable::new(input, file, is_csv, title, notation)?),
     })
 }
 

@@ -5,6 +5,7 @@
 
 mod batches;
 mod doubts;
+mod first_row;
 mod quotes;
 mod record;
 mod separator_line;
@@ -12,12 +13,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod warnings;
+mod wide_table;
 
 pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
 pub(super) use quotes::unquote;
 pub(super) use record::{Record, Title};
 pub(super) use table::Table;
 pub(super) use warnings::Warnings;
+pub(super) use wide_table::WideTable;
 
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
@@ -37,6 +40,10 @@ const INDEX: &str = "the first column has no title, like an index of pandas; if 
     the file with `index=False`";
 const INDEX_IS_KEY: &str = "the first column has no title, and is taken as the key; if it is an \
     index of pandas, write the file with `index=False`";
+const SPACES: &str = "a cell begins or ends with a space, which is kept";
+const LOST_QUOTES: &str = "the value's cells are joined without their quotes, so a separator \
+    within a cell looks like one between cells; `import --key-field TITLE` keeps them apart";
+const WHOLE_ROWS: &str = "--key-field TITLE stores each row as a JSON object";
 
 /// The cells of a row, without their quotes but still escaped.
 pub(super) type Cells = Vec<Vec<u8>>;
@@ -81,6 +88,8 @@ pub struct Rows {
     key_column: usize,
     /// The line on which the current row begins.
     pub line: u64,
+    /// How many cells at the end of the current row had no quotes to remove.
+    bare_cells: usize,
     /// Rows read so far, the header included.
     count: u64,
     doubts: Doubts,
@@ -125,6 +134,7 @@ impl Rows {
             may_join_cells: true,
             key_column: 0,
             line: 0,
+            bare_cells: usize::MAX,
             count: 0,
             doubts: Doubts::default(),
             warnings: Warnings::default(),
@@ -145,6 +155,8 @@ impl Rows {
                 rows.doubts.look_for_titles(rows.line, &cells[0], &cells[1], rows.is_plain());
                 if let Some(warning) = rows.doubts.stored_titles(&cells[0], &cells[1]) {
                     rows.note(&warning);
+                } else if !matches!(rows.notation, Notation::Hex) {
+                    rows.doubts.compare_with_first_row(rows.line, [&cells[0], &cells[1]]);
                 }
             }
             rows.look_for_quotes(cells, true);
@@ -152,6 +164,7 @@ impl Rows {
                 rows.note("the line has a separator, so it is a pair and no comment");
             }
             if cells.len() > 2 && rows.format.extra_cells.is_none() {
+                ensure!(rows.may_join_cells, "{EXTRA_CELLS}; {WHOLE_ROWS}");
                 ensure!(rows.joins(cells), EXTRA_CELLS);
                 rows.note("the value includes further cells; --extra-cells ignore leaves them out");
             }
@@ -172,11 +185,13 @@ impl Rows {
             if self.line <= self.format.skip_lines || is_comment(&line) {
                 continue;
             }
-            let cells: Cells = match self.format.quotes {
-                true => quotes::split(line, self.separator, &mut self.lines)
-                    .with_context(|| self.lines.place(self.line))?,
-                false => line.split(|&byte| byte == self.separator).map(<[u8]>::to_vec).collect(),
-            };
+            let cells: Cells;
+            if self.format.quotes {
+                (cells, self.bare_cells) = quotes::split(line, self.separator, &mut self.lines)
+                    .with_context(|| self.lines.place(self.line))?;
+            } else {
+                cells = line.split(|&byte| byte == self.separator).map(<[u8]>::to_vec).collect();
+            }
             if self.is_blank(&cells) {
                 continue;
             }
@@ -204,6 +219,9 @@ impl Rows {
         if let Some(line) = self.lines.odd_end {
             self.warnings.note(ODD_END, line);
         }
+        if let Some((line, warning)) = self.doubts.unusual_titles() {
+            self.warnings.note(&warning, line);
+        }
         self.warnings.print(&self.lines);
         Ok(())
     }
@@ -225,7 +243,10 @@ impl Rows {
     pub fn value(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<Vec<u8>> {
         match self.format.extra_cells {
             Some(ExtraCells::Ignore) => self.field(&cells[0]),
-            _ => self.field(&cells.join(&self.separator)),
+            _ => {
+                let joined = self.joined(cells);
+                self.field(&joined)
+            }
         }
     }
 
@@ -252,6 +273,14 @@ impl Rows {
     /// values, but further cells of a spreadsheet are columns.
     fn joins(&self, cells: &[Vec<u8>]) -> bool {
         self.may_join_cells && self.is_plain() && !cells.last().is_some_and(Vec::is_empty)
+    }
+
+    /// The last cells of the current row as one text.
+    fn joined(&mut self, cells: &[Vec<u8>]) -> Vec<u8> {
+        if cells.len() > self.bare_cells.max(1) {
+            self.note(LOST_QUOTES);
+        }
+        cells.join(&self.separator)
     }
 
     /// The cells of a pair. An index is left out only if the row cannot be read with it.
@@ -325,7 +354,7 @@ impl Rows {
     fn field(&mut self, cell: &[u8]) -> anyhow::Result<Vec<u8>> {
         match str::from_utf8(cell) {
             Ok(text) if text.trim() == text => {}
-            Ok(_) => self.note("a cell begins or ends with a space, which is kept"),
+            Ok(_) => self.note(SPACES),
             Err(_) => self.note("the text is not UTF-8; its bytes are kept as they are"),
         }
         match self.notation {

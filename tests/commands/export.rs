@@ -3,6 +3,7 @@
 mod batches;
 mod documents;
 mod saved_files;
+mod tables;
 
 use crate::cluster::cluster;
 use crate::process::{PINION, Server, assert_refused, scratch, text};
@@ -184,10 +185,16 @@ fn an_import_replaces_or_keeps_the_keys_that_exist() {
     place.write("in.csv", "key,value\na,new\nb,first\nb,last\n");
     for kind in ["raw", "txn"] {
         place.told(&format!("{kind} put a old"));
-        let said = place.told(&format!("import {kind} in.csv --existing keep --output json"));
-        assert_eq!(said.parse::<Value>().unwrap(), json!({"imported": 1, "skipped": 2}));
+        let kept = place.run(&format!("import {kind} in.csv --existing keep --output json"));
+        assert_refused(&kept, 0, &["`b` is repeated", "its first value"]);
+        assert_eq!(
+            text(&kept.stdout).parse::<Value>().unwrap(),
+            json!({"imported": 1, "skipped": 2, "repeated": 1, "repeated_is_exact": true})
+        );
         assert_eq!(place.told(&format!("{kind} scan")), "a\told\nb\tfirst\n");
-        assert!(place.told(&format!("import {kind} in.csv")).contains("3 pairs, replacing"));
+        let replaced = place.run(&format!("import {kind} in.csv"));
+        assert_refused(&replaced, 0, &["`b` is repeated", "its last value"]);
+        assert!(text(&replaced.stdout).contains("3 pairs, replacing"));
         assert_eq!(place.told(&format!("{kind} scan")), "a\tnew\nb\tlast\n");
     }
 }

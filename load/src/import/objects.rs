@@ -117,7 +117,10 @@ impl Objects {
             State::AfterElement => "`,` or `]` after a document",
             State::AfterComma => "a JSON object after the comma",
         };
-        Ok(format!("{}: expected {expected}, but found {}", self.place(self.line), excerpt(&text)))
+        let is_outside = self.state == State::OutsideArray;
+        let advice = if is_outside { "; for a table, pass --format csv or tsv" } else { "" };
+        let place = self.place(self.line);
+        Ok(format!("{place}: expected {expected}, but found {}{advice}", excerpt(&text)))
     }
 
     /// Gives each byte and its line to `takes`. Returns the first byte that it does not take.

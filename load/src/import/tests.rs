@@ -1,6 +1,7 @@
 //! Files as an export, people and spreadsheets write them.
 
 mod documents;
+mod wide_tables;
 
 use super::*;
 use crate::export::Encoder;

@@ -1,6 +1,7 @@
 //! Options of `pinion export` and `pinion import`.
 
 use super::file::FileArguments;
+use crate::compression;
 use anyhow::bail;
 use clap::{Args, Subcommand, ValueEnum};
 use pinion_common::connection::{ConnectArguments, Priority};
@@ -120,7 +121,8 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
     /// Reads JSON documents, which follow each other or stand in an array. This field is the key,
-    /// and the whole document is the value. `user.id` names a field of an inner object.
+    /// and the whole document is the value. `user.id` names a field of an inner object. In CSV and
+    /// TSV, this column is the key, and the value is the row as a JSON object.
     #[arg(long, value_name = "NAME")]
     pub(crate) key_field: Option<String>,
     /// What happens to keys that exist in the cluster.
@@ -141,15 +143,17 @@ pub(crate) struct ImportOptions {
 }
 
 impl ImportOptions {
-    /// The file's format. Documents are JSON whatever the file's name is.
+    /// The file's format. Documents are JSON unless the file's name is that of a table.
     pub(crate) fn chosen_format(&self) -> anyhow::Result<Format> {
-        let file = &self.input.file;
-        let is_json = file.extension().is_some_and(|end| end.eq_ignore_ascii_case("json"));
-        match Format::choose(self.format, file) {
-            Err(_) if is_json || self.key_field.is_some() => Ok(Format::Jsonl),
-            Ok(Format::Csv | Format::Tsv) if self.key_field.is_some() => bail!(
-                "--key-field is for JSON documents; a table has the columns `key` and `value`"
-            ),
+        let has_extension = |file: &Path, wanted| {
+            file.extension().is_some_and(|it| it.eq_ignore_ascii_case(wanted))
+        };
+        let mut file = self.input.file.clone();
+        if compression::EXTENSIONS.into_iter().any(|wanted| has_extension(&file, wanted)) {
+            file.set_extension("");
+        }
+        match Format::choose(self.format, &file) {
+            Err(_) if has_extension(&file, "json") || self.key_field.is_some() => Ok(Format::Jsonl),
             chosen => chosen,
         }
     }

@@ -4,6 +4,7 @@
 //! batch are written.
 
 use super::Record;
+use crate::compression::Decompressed;
 use crate::options::file::FileArguments;
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 /// Bytes that a pair takes in a message beyond its key and value, rounded up.
 const PAIR_OVERHEAD_BYTES: usize = 64;
+/// Compressed bytes after a wrong row that are searched for a wrong checksum.
+const DAMAGE_SEARCH_BYTES: u64 = 64 << 20;
 
 /// Reads the pairs of a file.
 pub(crate) trait Records {
@@ -46,6 +49,7 @@ pub(crate) struct Batches {
     options: BatchOptions,
     /// The whole file was read once, and found to be right.
     is_checked: bool,
+    is_compressed: bool,
     /// The current batch, and the line of each of its pairs.
     pub(crate) batch: Operations,
     pub(crate) lines: Vec<u64>,
@@ -67,19 +71,31 @@ impl Batches {
         parse: impl Fn(Box<dyn Read>) -> anyhow::Result<Box<dyn Records>>,
     ) -> anyhow::Result<Self> {
         let mut file = input.open()?;
+        let cannot_read = || format!("cannot read {}", input.name());
+        let decompress = |bytes: Box<dyn Read>| Decompressed::new(bytes).with_context(cannot_read);
         let is_checked = options.has_many && file.metadata()?.is_file();
         let mut total = None;
         if is_checked {
             let start = file.stream_position()?;
             let length = file.metadata()?.len();
             let progress = progress_bar(Some(length), "checking {wide_bar} {percent}%")?;
-            let mut records = parse(Box::new(progress.wrap_read(file.try_clone()?)))?;
-            while records.record()?.is_some() {
-                *total.get_or_insert(0) += 1;
-            }
-            progress.finish_and_clear();
-            records.settle()?;
+            let content = decompress(Box::new(progress.wrap_read(file.try_clone()?)))?;
+            let checked = parse(Box::new(content)).and_then(|mut records| {
+                while records.record()?.is_some() {
+                    *total.get_or_insert(0) += 1;
+                }
+                progress.finish_and_clear();
+                records.settle()
+            });
+            let checked_bytes = file.stream_position()?.saturating_sub(start);
             file.seek(SeekFrom::Start(start))?;
+            if let Err(error) = checked {
+                // Damage often shows as a wrong row, before the checksum is reached.
+                let searched =
+                    decompress(Box::new(file.take(checked_bytes + DAMAGE_SEARCH_BYTES)))?;
+                let damage = searched.damage().map(anyhow::Error::new);
+                return Err(damage.map_or(error, |damage| damage.context(cannot_read())));
+            }
         }
         let progress = match total {
             Some(_) => {
@@ -88,8 +104,10 @@ impl Batches {
             None if options.has_many => progress_bar(None, "writing {spinner} {human_pos} pairs")?,
             None => ProgressBar::hidden(),
         };
+        let content = decompress(Box::new(file))?;
         let mut batches = Self {
-            records: parse(Box::new(file))?,
+            is_compressed: content.is_compressed(),
+            records: parse(Box::new(content))?,
             options,
             is_checked,
             batch: Operations::default(),
@@ -117,6 +135,16 @@ impl Batches {
             return Ok(false);
         }
         self.read_batch().map(|()| true)
+    }
+
+    /// The end of the message for an error of [`Self::advance`]. The checksum of a compressed pipe
+    /// follows the pairs that are written.
+    pub(crate) fn caveat(&self) -> &'static str {
+        if self.is_checked || !self.is_compressed {
+            return "";
+        }
+        "; but if the compressed data is damaged, the written pairs may be wrong, so load an \
+         intact copy from its start"
     }
 
     /// Whether the current batch has all pairs of the file.

@@ -4,6 +4,7 @@
 //! and words such as `key` as they are, so a plain file needs strong signs to be doubted.
 
 use super::Title;
+use super::first_row::{self, FirstRow};
 use super::quotes::content;
 use pinion_common::text::excerpt;
 
@@ -17,6 +18,7 @@ const VALUE_TITLES: &str = "value values val name amount balance price count qua
 pub(super) struct Doubts {
     /// The line and the first cell of a row of titles.
     titles: Option<(u64, Vec<u8>)>,
+    first_row: Option<FirstRow>,
     /// The line of some words without a value above the table, and whether they are a caption.
     caption: Option<u64>,
     has_caption: bool,
@@ -56,14 +58,21 @@ impl Doubts {
             || key.len() > 1 && key.iter().all(|it| it.is_ascii_alphabetic() || b" _".contains(it));
         let has_title = self.table_rows == 1
             && (Title::parse(key).is_some() || Title::parse(value).is_some() && is_word());
-        has_title.then(|| {
-            format!(
-                "{} and {} look like titles, but are stored as a pair; pass --header to skip them, \
-                 or --no-header if they are data",
-                excerpt(key),
-                excerpt(value)
-            )
-        })
+        has_title.then(|| first_row::stored_titles(key, value))
+    }
+
+    /// Takes the key and the value of the row that was looked at last.
+    pub(super) fn compare_with_first_row(&mut self, line: u64, cells: [&[u8]; 2]) {
+        if self.table_rows == 1 {
+            self.first_row = FirstRow::new(line, cells);
+        } else if let Some(first_row) = &mut self.first_row {
+            first_row.compare(cells);
+        }
+    }
+
+    /// The line of the first row and a warning, if the later rows make it look like a header.
+    pub(super) fn unusual_titles(&self) -> Option<(u64, String)> {
+        self.first_row.as_ref()?.warning()
     }
 
     pub(super) fn look_for_quotes(&mut self, line: u64, cells: &[Vec<u8>], is_plain: bool) {
@@ -107,6 +116,10 @@ impl Doubts {
         let advice = format!("pass {skip} to skip it, or --no-header if it is data");
         Some((*line, format!("this looks like a title row; {advice}")))
     }
+}
+
+pub(super) fn is_usual_title(cell: &[u8]) -> bool {
+    is_title(cell, KEY_TITLES) || is_title(cell, VALUE_TITLES)
 }
 
 fn is_title(cell: &[u8], titles: &str) -> bool {

@@ -7,12 +7,19 @@ use super::Cells;
 use anyhow::{Context as _, ensure};
 use pinion_common::lines::{LINE_BYTES_MAX, Lines};
 
-/// Splits a row into cells. A quoted cell may continue on further `lines`.
-pub(super) fn split(mut line: Vec<u8>, separator: u8, lines: &mut Lines) -> anyhow::Result<Cells> {
+/// Splits a row into cells. A quoted cell may continue on further `lines`. Also returns how many
+/// cells at the row's end have no quotes.
+pub(super) fn split(
+    mut line: Vec<u8>,
+    separator: u8,
+    lines: &mut Lines,
+) -> anyhow::Result<(Cells, usize)> {
     let (mut cells, mut at) = (Vec::new(), 0);
+    let mut bare_cells = 0;
     while at <= line.len() {
         let mut cell = Vec::new();
         if line.get(at) == Some(&b'"') {
+            bare_cells = 0;
             at += 1;
             at += loop {
                 if let Some(length) = unquote(&line[at..], &mut cell) {
@@ -29,11 +36,12 @@ pub(super) fn split(mut line: Vec<u8>, separator: u8, lines: &mut Lines) -> anyh
         } else {
             cell.extend(line[at..].iter().take_while(|&&byte| byte != separator));
             at += cell.len();
+            bare_cells += 1;
         }
         cells.push(cell);
         at += 1;
     }
-    Ok(cells)
+    Ok((cells, bare_cells))
 }
 
 /// The content of a text that is exactly one quoted cell.

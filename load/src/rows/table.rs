@@ -3,7 +3,7 @@
 //! A first row with the titles `key` and `value` is the header. It settles the separator and the
 //! order of the columns. Without it, the rows are read like those of `raw batch-put`.
 
-use super::{EXTRA_CELLS, Record, Records, Rows, Title, quotes, separator_name};
+use super::{EXTRA_CELLS, Record, Records, Rows, Title, WHOLE_ROWS, quotes, separator_name};
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
 use pinion_common::lines::BYTE_ORDER_MARK;
@@ -11,7 +11,7 @@ use pinion_common::text::{Notation, excerpt};
 use std::io::Read;
 
 /// The separators that a header may have, unless `--separator` names one.
-const SEPARATORS: &[u8] = b"\t,;|";
+pub(super) const SEPARATORS: &[u8] = b"\t,;|";
 
 /// The pairs of a CSV or TSV file.
 pub(crate) struct Table {
@@ -126,7 +126,7 @@ impl Records for Table {
 
 impl Rows {
     /// The first line that is neither skipped, blank nor a comment.
-    fn first_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+    pub(super) fn first_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
         while let Some(line) = self.next_line()? {
             let is_blank = line.trim_ascii().is_empty() && !line.contains(&b'\t')
                 || line.iter().all(|byte| *byte == self.separator);
@@ -157,7 +157,7 @@ impl Rows {
     }
 }
 
-fn unquoted(cell: &[u8]) -> Vec<u8> {
+pub(super) fn unquoted(cell: &[u8]) -> Vec<u8> {
     let cell = cell.strip_prefix(BYTE_ORDER_MARK).unwrap_or(cell);
     quotes::content(cell.trim_ascii()).unwrap_or(cell.into())
 }
@@ -175,7 +175,8 @@ fn check_first_csv_row(line: &[u8], number: u64, options: &FileArguments) -> any
     ensure!(
         options.header || options.no_header,
         "{} is not the header `key,value`; pass --header if it has the titles of a key and a \
-         value, --no-header if it is data, or --skip-lines {number} if it is text above the table",
+         value, --no-header if it is data, or --skip-lines {number} if it is text above the table; \
+         {WHOLE_ROWS}",
         excerpt(line)
     );
     Ok(())
@@ -222,7 +223,8 @@ impl Columns {
     fn refuse_others(&self) -> anyhow::Result<()> {
         match self.others(&self.titles).next() {
             Some(title) => bail!(
-                "the column {} is unknown or repeated; pass --extra-cells ignore to leave it out",
+                "the column {} is unknown or repeated; pass --extra-cells ignore to leave it out; \
+                 {WHOLE_ROWS}",
                 excerpt(title)
             ),
             None => Ok(()),
@@ -237,9 +239,7 @@ impl Columns {
         let is_value_last = self.value.index + 1 == self.titles.len();
         let value = match rows.format.extra_cells {
             Some(ExtraCells::Ignore) => value.clone(),
-            Some(ExtraCells::Keep) if is_value_last => {
-                cells[self.value.index..].join(&rows.separator)
-            }
+            Some(ExtraCells::Keep) if is_value_last => rows.joined(&cells[self.value.index..]),
             _ => {
                 let has_index = self.titles[0].is_empty() && !cells[0].trim_ascii().is_empty();
                 if has_index {

@@ -67,6 +67,26 @@ fn data_that_resembles_quotes_titles_or_comments_is_data() {
 }
 
 #[test]
+fn a_first_row_that_stands_out_looks_like_a_header() {
+    for (text, options, is_header) in [
+        ("iata\televation\nAMS\t-3\nlhr\t25\n", "", true),
+        ("Kunde\tStraße\n17\tAm Hang\n18\tMarkt\n", "", true),
+        ("country\tcapital\nPeru\tLima\nMali\tBamako\n", "", true),
+        ("Country\tCity\nPeru\tLima\nMali\tBamako\n", "", true),
+        ("iata\televation\nAMS\t-3\nLHR\t25\n", "--no-header", false),
+        ("iata\televation\nAMS\t-3\nLHR\t25\n", "--header", false),
+        ("Chad\tNdjamena\nPeru\tLima\nMali\tBamako\n", "", false),
+        ("color\tred\nsize\t5\nshape\tround\n", "", false),
+        ("user1\tada\nuser2\t5\nuser3\t6\n", "", false),
+    ] {
+        let format = Command::parse_from(format!("load f {options}").split_whitespace()).format;
+        let mut rows = Rows::new(Cursor::new(text.to_owned()), &format, Notation::Plain).unwrap();
+        while rows.pair().unwrap().is_some() {}
+        assert_eq!(rows.doubts.unusual_titles().is_some(), is_header, "{text:?} {options}");
+    }
+}
+
+#[test]
 fn broken_quotes_are_refused() {
     for (text, cause) in [("a\t\"1\nb\t2\n", "never closed"), ("a\t\"1\"2\n", "closing quote")] {
         let error = format!("{:#}", pairs(text, "--quotes").unwrap_err());

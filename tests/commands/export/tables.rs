@@ -1,0 +1,104 @@
+//! Wide tables, compressed files, and the warnings about their rows.
+
+use super::{Place, rows};
+use crate::process::{assert_refused, text};
+use serde_json::{Value, json};
+use std::io::Write as _;
+use std::process::Output;
+
+/// A gzip member with one stored block, so that a test can find and change its text.
+fn gzip(text: &str) -> Vec<u8> {
+    let length = u16::try_from(text.len()).unwrap();
+    [
+        b"\x1f\x8b\x08\0\0\0\0\0\0\xff\x01".as_slice(),
+        &length.to_le_bytes(),
+        &(!length).to_le_bytes(),
+        text.as_bytes(),
+        &crc32fast::hash(text.as_bytes()).to_le_bytes(),
+        &u32::from(length).to_le_bytes(),
+    ]
+    .concat()
+}
+
+fn pipe(place: &Place, line: &str, input: &[u8]) -> Output {
+    let mut child = place.spawn(line);
+    // A command that has found a mistake stops reading; ignore the error.
+    let _ = child.stdin.take().unwrap().write_all(input);
+    child.wait_with_output().unwrap()
+}
+
+#[test]
+fn a_compressed_table_is_imported_by_the_title_of_its_key() {
+    let place = Place::new();
+    let members = [gzip("name,code\n\"Field, North\",007\n"), gzip("South,8\n")].concat();
+    std::fs::write(place.files.join("a.csv.gz"), &members).unwrap();
+    assert_refused(&place.run("import raw a.csv.gz"), 2, &["--key-field"]);
+    place.told("import raw a.csv.gz --key-field code");
+    assert!(pipe(&place, "import txn - --format csv --key-field code", &members).status.success());
+    let north = r#"{"name":"Field, North","code":"007"}"#;
+    let south = r#"{"name":"South","code":"8"}"#;
+    for scan in ["raw scan", "txn scan"] {
+        assert_eq!(place.told(scan), format!("007\t{north}\n8\t{south}\n"));
+    }
+}
+
+#[test]
+fn a_cut_or_damaged_file_writes_nothing() {
+    let place = Place::new();
+    let whole = gzip(&rows(5000, "v"));
+    let changed = |byte| {
+        let mut changed = whole.clone();
+        changed[whole.iter().position(|it| *it == b'\t').unwrap() + 8 * 100] = byte;
+        changed
+    };
+    // Without its tab, a row is wrong long before the checksum is read.
+    for bytes in [whole[..whole.len() - 100].to_vec(), changed(b'x')] {
+        std::fs::write(place.files.join("a.tsv.gz"), bytes).unwrap();
+        let done = place.run("import raw a.tsv.gz --batch-size 1K");
+        assert_refused(&done, 2, &["gzip data is cut or damaged", "nothing was written"]);
+    }
+    assert_eq!(place.told("raw scan"), "");
+}
+
+#[test]
+fn an_import_from_a_cut_pipe_is_resumed_at_the_line_that_it_names() {
+    let place = Place::new();
+    let pairs = rows(900, "value");
+    let whole = gzip(&pairs);
+    let command = "import raw - --format tsv --batch-size 8K";
+    let cut = pipe(&place, command, &whole[..whole.len() - 11]);
+    assert_refused(&cut, 2, &["line 900 of", "cut or damaged", "the written pairs may be wrong"]);
+    let said = text(&cut.stderr);
+    let line = said.split("--from-line ").nth(1).unwrap().split(' ').next().unwrap();
+    let written = line.parse::<usize>().unwrap() - 1;
+    assert_eq!(place.told("raw scan --limit 1000"), rows(written, "value"));
+    assert!(pipe(&place, &format!("{command} --from-line {line}"), &whole).status.success());
+    assert_eq!(place.told("raw scan --limit 1000"), pairs);
+}
+
+#[test]
+fn joined_cells_that_lose_their_quotes_get_a_warning() {
+    let place = Place::new();
+    for (header, option) in [("key,value", ""), ("code,name,city", " --header")] {
+        let command = format!("import raw a.csv --extra-cells keep{option}");
+        place.write("a.csv", &format!("{header}\n\"a\",x,y\nb,\"x,y\"\n"));
+        place.told(&command);
+        place.write("a.csv", &format!("{header}\na,x,y\nb,\"x,y\",z\n"));
+        assert_refused(&place.run(&command), 0, &["warning: line 3 of", "without their quotes"]);
+        assert_eq!(place.told("raw scan"), "a\tx,y\nb\tx,y,z\n");
+    }
+}
+
+#[test]
+fn repeated_keys_and_unusual_titles_get_one_warning_each() {
+    let place = Place::new();
+    place.write("a.tsv", "iata\televation\nAMS\t-3\nLHR\t25\nAMS\t-4\nAMS\t-2\n");
+    let done = place.run("import txn a.tsv --batch-size 1 --output json");
+    let repeated = "line 4 of a.tsv: the key `AMS` is repeated; the import has read 2 repetitions";
+    assert_refused(&done, 0, &["line 1 of a.tsv: `iata` and `elevation` look like", repeated]);
+    assert_eq!(text(&done.stderr).lines().count(), 2);
+    assert_eq!(
+        text(&done.stdout).parse::<Value>().unwrap(),
+        json!({"imported": 5, "skipped": 0, "repeated": 2, "repeated_is_exact": true})
+    );
+}
