@@ -165,10 +165,19 @@ func fromTxnError(refusal *generated.TxnError) *Error {
 	return err
 }
 
+// addSizes forms a sentence from the store's phrase for what is too large, such as "a key's bytes".
 func (e *Error) addSizes(got, limit uint64) {
-	if !strings.Contains(e.message, fmt.Sprint(limit)) {
-		e.message += fmt.Sprintf(": %d is over the limit of %d", got, limit)
+	if strings.Contains(e.message, fmt.Sprint(limit)) {
+		return
 	}
+	subject, _, _ := strings.Cut(e.message, " (")
+	size := fmt.Sprintf("%s is %d", subject, got)
+	if owner := strings.TrimSuffix(subject, "'s bytes"); owner != subject {
+		size = fmt.Sprintf("the %s has %d bytes", strings.TrimPrefix(owner, "a "), got)
+	} else if owner := strings.TrimPrefix(subject, "the bytes of "); owner != subject {
+		size = fmt.Sprintf("the size of %s is %d bytes", owner, got)
+	}
+	e.message = fmt.Sprintf("%s; the limit is %d%s", size, limit, e.message[len(subject):])
 }
 
 func codeOf(code, message wire.Text) string {

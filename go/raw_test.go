@@ -118,6 +118,7 @@ func TestTooLargeCallsFailAlone(t *testing.T) {
 	f := newFixture(t)
 	err := f.fails(f.Put(background, strings.Repeat("k", 5000), nil), ErrTooLarge)
 	f.equal([]string{err.Kind, err.Code}, []string{"tooLarge", "keyTooLarge"})
+	f.equal(err.message, "the key has 5000 bytes; the limit is 4096")
 	before := f.stores.current.Load()
 	f.fails(f.Put(background, f.key("a"), make([]byte, 40<<20)), ErrTooLarge)
 	f.ok(f.Put(background, f.key("a"), nil))

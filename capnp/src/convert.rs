@@ -97,7 +97,7 @@ pub(crate) fn read_shortages(
     let read = |shortage: capnp::Result<capnp::text::Reader<'_>>| {
         let shortage = shortage?;
         match shortage.len() > SHORTAGE_BYTES_MAX {
-            true => Err(too_large("a shortage", SHORTAGE_BYTES_MAX, shortage.len()).into()),
+            true => Err(too_large("a shortage's bytes", SHORTAGE_BYTES_MAX, shortage.len()).into()),
             false => Ok(text(shortage)),
         }
     };

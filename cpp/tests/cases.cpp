@@ -24,7 +24,9 @@ void ownErrors(Case& it) {
   auto overMessage = it.client.get(std::string(size_t{33} << 20, 'k'));
   KJ_ASSERT(it.errorOf(kj::mv(empty)).kind == ErrorKind::INVALID_ARGUMENT);
   KJ_ASSERT(it.wait(kj::mv(good)) == it.key(0));
-  KJ_ASSERT(it.errorOf(kj::mv(large)).code == "keyTooLarge");
+  auto refusal = it.errorOf(kj::mv(large));
+  KJ_ASSERT(refusal.code == "keyTooLarge");
+  KJ_ASSERT(refusal.message.rfind("the key has 20000 bytes; the limit is ", 0) == 0);
   KJ_ASSERT(it.errorOf(kj::mv(overMessage)).kind == ErrorKind::TOO_LARGE);
 }
 

@@ -77,7 +77,7 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     detail = cause.get(kind)
     message = error.get("message") or cause.get("message") or f"{kind}: {detail}"
     if kind == "tooLarge" and str(detail["limit"]) not in message:
-        message += f": {detail['got']} is over the limit of {detail['limit']}"
+        message = _size_message(message, detail["got"], detail["limit"])
     message = _WITHOUT_DOUBT.get(kind, message).removesuffix(_OLD_DOUBT)
     exception = _CLASSES.get(kind, errors.StoreError)(message)
     exception.retryable |= error.get("retryable", False)
@@ -139,6 +139,19 @@ def unanswered(cause: errors.PinionError, effect: Effect) -> errors.PinionError:
         return cause
     what = "commit" if effect is Effect.COMMIT else "write"
     return errors.UndeterminedError(f"the {what} may or may not take effect: {cause}")
+
+
+def _size_message(what: str, got: int, limit: int) -> str:
+    """Forms a sentence from the store's phrase for what is too large, such as "a key's bytes"."""
+    subject, bracket, remark = what.partition(" (")
+    if subject.endswith("'s bytes"):
+        owner = subject.removesuffix("'s bytes").removeprefix("a ")
+        size = f"the {owner} has {got} bytes"
+    elif subject.startswith("the bytes of "):
+        size = f"the size of {subject.removeprefix('the bytes of ')} is {got} bytes"
+    else:
+        size = f"{subject} is {got}"
+    return f"{size}; the limit is {limit}{bracket}{remark}"
 
 
 def _may_be_done(kind: str, effect: Effect) -> bool:

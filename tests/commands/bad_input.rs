@@ -169,8 +169,8 @@ fn a_split_that_cannot_be_is_refused_with_all_others_of_its_region() {
     assert_refused(&split(&["m"]), 3, &["begins at this key already"]);
     assert_refused(&split(&[""]), 3, &["the key is empty"]);
     let long = "n".repeat(5000);
-    assert_refused(&split(&[&long]), 3, &["a key's bytes", "4096", "5000"]);
-    assert_refused(&split(&["n", &long]), 3, &["a key's bytes"]);
+    assert_refused(&split(&[&long]), 3, &["the key has 5000 bytes", "4096"]);
+    assert_refused(&split(&["n", &long]), 3, &["the key has 5000 bytes"]);
     assert_refused(&split(&["m", "x"]), 3, &["begins at this key already"]);
     assert_refused(&split(&["--hex", "no"]), 2, &["no"]);
     assert_eq!(shape(&server), before);
@@ -186,7 +186,7 @@ fn the_longest_key_that_may_be_allowed_is_kept_in_tables() {
     let server = Server::start(&directory, &more);
     let (longest, longer) = ("k".repeat(16 << 10), "k".repeat((16 << 10) + 1));
     assert!(server.raw(&["put", &longest, "v"]).status.success());
-    assert_refused(&server.raw(&["put", &longer, "v"]), 3, &["a key's bytes", "16384", "16385"]);
+    assert_refused(&server.raw(&["put", &longer, "v"]), 3, &["the key has 16385 bytes", "16384"]);
     assert!(server.txn(&["put", &longest, "v"]).status.success());
     // It is written to a table, and is a bound from then on.
     assert!(cluster(&server, &format!("split {longest}")).status.success());

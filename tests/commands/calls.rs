@@ -15,13 +15,17 @@ fn every_refusal_has_its_status_and_says_why() {
     assert_refused(&server.raw(&["put", "", "v"]), 3, &["the key is empty"]);
     assert_refused(&server.raw(&["get", ""]), 3, &["the key is empty"]);
     let long = "k".repeat(4097);
-    assert_refused(&server.raw(&["put", &long, "v"]), 3, &["4097", "limit of 4096"]);
+    assert_refused(
+        &server.raw(&["put", &long, "v"]),
+        3,
+        &["the key has 4097 bytes; the limit is 4096"],
+    );
     assert!(server.raw(&["put", &long[1..], "v"]).status.success());
     let large = vec![b'v'; (8 << 20) + 1];
     assert_refused(
         &server.raw_with_input(&["put", "large", "-"], &large),
         3,
-        &["8388609", "limit of 8388608"],
+        &["the value has 8388609 bytes; the limit is 8388608"],
     );
     assert!(server.raw_with_input(&["put", "large", "-"], &large[1..]).status.success());
     assert_eq!(server.raw(&["get", "large"]).stdout.len(), (8 << 20) + 1);

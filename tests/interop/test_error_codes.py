@@ -79,6 +79,16 @@ def test_the_field_decides_and_the_text_of_an_older_store_stands_in() -> None:
     assert (later.kind, later.code) == ("invalidArgument", "later")
 
 
+def test_a_refusal_for_size_is_a_sentence() -> None:
+    for what, expected in [
+        ("a key's bytes", "the key has 9 bytes; the limit is 8"),
+        ("the bytes of a call (why)", "the size of a call is 9 bytes; the limit is 8 (why)"),
+        ("the number of keys", "the number of keys is 9; the limit is 8"),
+    ]:
+        error = {"tooLarge": {"limit": 8, "got": 9}, "message": what}
+        assert str(from_error(error, Effect.READ)) == expected
+
+
 def test_the_reasons_of_exceptions_have_codes() -> None:
     for kind, reason, code in [
         ("OVERLOADED", "its rights have changed: connect again", "rightsChanged"),

@@ -20,6 +20,7 @@ pub mod refusal;
 pub mod region;
 pub mod region_map;
 #[doc(hidden)]
+mod size_message;
 pub mod small_map;
 pub mod store_record;
 pub mod timestamp;

@@ -74,7 +74,7 @@ pub enum Refusal {
     #[error("{0}")]
     InvalidArgument(String),
     /// A key, a value or a list is over its limit.
-    #[error("{what} of {got} is over the limit of {limit}")]
+    #[error("{}", crate::size_message::size_message(what, *got, *limit))]
     TooLarge {
         /// What is too large, with its unit: `a key's bytes`.
         what: String,

@@ -50,7 +50,7 @@ pub enum TxnRefusal {
     #[error("the timestamp is in the future: the latest one is {0}")]
     FromFuture(Timestamp),
     /// The transaction is over a limit.
-    #[error("{what} of {got} is over the limit of {limit}")]
+    #[error("{}", crate::size_message::size_message(what, *got, *limit))]
     TooLarge {
         /// What is too large, with its unit: `a value's bytes`.
         what: String,

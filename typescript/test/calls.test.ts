@@ -85,7 +85,8 @@ test("the largest values pass, and larger ones fail alone", async () => {
   const tooLarge = assert.rejects(client.put("large", Buffer.alloc(40 << 20)), kv.TooLargeError);
   await Promise.all([tooLarge, client.put("large", value), client.put("large", value)]);
   assert.ok((await client.get("large"))?.equals(value));
-  const error = { name: "TooLargeError", kind: "tooLarge", code: "keyTooLarge" };
+  const message = "the key has 5000 bytes; the limit is 4096";
+  const error = { name: "TooLargeError", kind: "tooLarge", code: "keyTooLarge", message };
   await assert.rejects(client.put("k".repeat(5000), "v"), error);
 });
 

@@ -75,7 +75,7 @@ export function fromError(sent: Cause, effect: Effect): PinionError {
   const cause = sent.which === "store" ? sent.store : sent;
   let message = sent.message || cause.message || cause.which;
   if (cause.which === "tooLarge" && !message.includes(String(cause.tooLarge.limit))) {
-    message += `: ${cause.tooLarge.got} is over the limit of ${cause.tooLarge.limit}`;
+    message = sizeMessage(message, cause.tooLarge.got, cause.tooLarge.limit);
   }
   let error = new (CLASSES[cause.which] ?? errors.StoreError)(message);
   if ("retryable" in sent && sent.retryable) error.retryable = true;
@@ -186,4 +186,15 @@ function keyOf(cause: Cause): Buffer | undefined {
     default:
       return undefined;
   }
+}
+
+/** Forms a sentence from the store's phrase for what is too large, such as "a key's bytes". */
+function sizeMessage(what: string, got: bigint, limit: bigint): string {
+  const subject = what.replace(/ \(.*/s, "");
+  const owner = /^(?:a )?(.*)'s bytes$/.exec(subject)?.[1];
+  const whole = /^the bytes of (.*)/.exec(subject)?.[1];
+  let size = `${subject} is ${got}`;
+  if (owner) size = `the ${owner} has ${got} bytes`;
+  else if (whole) size = `the size of ${whole} is ${got} bytes`;
+  return `${size}; the limit is ${limit}${what.slice(subject.length)}`;
 }

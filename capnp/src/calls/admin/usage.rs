@@ -125,7 +125,7 @@ fn read_ranges(
         let range = read_range(range)?;
         bytes += range.start.len() + range.end.len();
         if bytes > bytes_max {
-            return Err(too_large("the bounds of the ranges", bytes_max, bytes).into());
+            return Err(too_large("the bytes of all bounds", bytes_max, bytes).into());
         }
         if !range.end.is_empty() && range.end < range.start {
             return Err(Refusal::invalid("a range ends before its start").into());

@@ -220,7 +220,7 @@ fn what_makes_no_sense_is_refused() {
     assert!(refused(&call(no_start)).contains("no transaction"));
     let large = Mutation::new(key("a"), Change::Put(Bytes::from(vec![0; (8 << 20) + 1])));
     let too_large = command::Prewrite { mutations: vec![large], ..command.clone() };
-    assert!(refused(&call(too_large)).contains("over the limit"));
+    assert!(refused(&call(too_large)).contains("; the limit is "));
     let check = Mutation::new(key("a"), Change::Check);
     let twice = command::Prewrite { mutations: vec![mutation, check], ..command.clone() };
     assert!(refused(&call(twice)).contains("named twice"));

@@ -46,6 +46,22 @@ inline Failure unanswered(Error cause, Effect effect) {
   return {std::move(cause), false, true};
 }
 
+// Forms a sentence from the store's phrase for what is too large, such as "a key's bytes".
+inline std::string sizeMessage(const std::string& what, uint64_t got, uint64_t limit) {
+  constexpr std::string_view PREFIX = "the bytes of ";
+  std::string subject = what.substr(0, what.find(" ("));
+  std::string count = std::to_string(got);
+  std::string size = subject + " is " + count;
+  kj::StringPtr text = subject.c_str();
+  if (text.endsWith("'s bytes")) {
+    std::string owner = subject.substr(0, subject.rfind('\''));
+    size = "the " + owner.substr(text.startsWith("a ") ? 2 : 0) + " has " + count + " bytes";
+  } else if (text.startsWith(PREFIX.data())) {
+    size = "the size of " + subject.substr(PREFIX.size()) + " is " + count + " bytes";
+  }
+  return size + "; the limit is " + std::to_string(limit) + what.substr(subject.size());
+}
+
 inline Failure failureOf(::Error::Reader refusal, Effect effect) {
   auto error = [&](ErrorKind kind) {
     return Error{kind, toString(refusal.getMessage()), toString(refusal.getCode())};
@@ -69,8 +85,12 @@ inline Failure failureOf(::Error::Reader refusal, Effect effect) {
     case ::Error::BATCH_SPANS_REGIONS:
     case ::Error::INVALID_ARGUMENT:
       return {error(ErrorKind::INVALID_ARGUMENT)};
-    case ::Error::TOO_LARGE:
-      return {error(ErrorKind::TOO_LARGE)};
+    case ::Error::TOO_LARGE: {
+      Error large = error(ErrorKind::TOO_LARGE);
+      auto sizes = refusal.getTooLarge();
+      large.message = sizeMessage(large.message, sizes.getGot(), sizes.getLimit());
+      return {std::move(large)};
+    }
     case ::Error::DISK_FULL: {
       Error full = error(ErrorKind::DISK_FULL);
       full.quota = toString(refusal.getQuota());
