@@ -34,7 +34,7 @@
 //! | a slowed writer | flushes and compactions | 5 s, then `serverBusy` | 0051 |
 //! | group commit | further commands for the same sync | 0.5 ms | 0012 |
 //! | a paced round | the region's previous commit | 10 ms | 0063 |
-//! | a deferred cleanup | the region's next command | 20 ms | 0061 |
+//! | a deferred cleanup | the region's next command | 40 ms | 0061 |
 //! | the log | its writes in flight | `log.groups_in_flight` of them | 0012 |
 //! | a commit's news to followers | further messages for the same frame | 2 ms | 0022 |
 //! | patience | the other parts of a shared call ([`pending`]) | 10 ms on each core | 0024 |
