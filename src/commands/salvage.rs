@@ -1,126 +1,80 @@
-//! `pinion salvage`: saves the keys of a stopped store, whatever is left of it (decision 0092).
-//!
-//! 1. [`source`] locks the directory, and [`tables`] checks every table in it.
-//! 2. [`regions`] reads what the logs and manifests still say.
-//! 3. [`plan`] decides which parts of the tables count, and [`replay`] adds the logs' writes.
-//! 4. [`copy`] writes the newest version of each key to a backup; [`txn`] decides about locks.
-//! 5. [`new_store`] restores that backup, unless the backup is the result.
-//!
-//! The [`report`] names what may be wrong, and the [`destination`] shows only a whole result.
-#![expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "the files are real, and no core reads them"
-)]
-
-mod copy;
-mod destination;
-mod new_store;
-mod plan;
-mod ranges;
-mod regions;
-mod replay;
-mod report;
-mod source;
-mod system;
-mod tables;
-mod txn;
+//! `pinion salvage`: runs the salvage, and prints its report.
 
 use crate::cli::salvage::SalvageArguments;
-use destination::Staging;
-use pinion_backup::{Assembly, Destination, EncryptionKey, Summary};
-use pinion_common::text::printable;
-use pinion_runtime::wall_clock;
-use pinion_store::config::Io;
-use pinion_types::Timestamp;
-use report::{Outcome, Report};
-use source::Source;
-use std::path::Path;
+use anyhow::Context as _;
+use pinion_common::printer::{Output, line};
+use pinion_load::rows::counted;
+use pinion_salvage::{Findings, Options, Outcome, REPORT_NAME, Report};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
-use system::System;
-
-/// What the source has given.
-struct Salvaged {
-    backup: Summary,
-    /// No timestamp of the source is as late as this millisecond.
-    bound_ms: u64,
-    has_users: bool,
-    is_secure: bool,
-    report: Report,
-}
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
     pinion_store::allocator::begin_streaming();
-    // A log is read with many files open, and the new store keeps its tables open.
+    // The new store keeps its tables open.
     drop(pinion_runtime::machine::raise_open_files());
-    let keys = super::backup::keys::read(arguments.key_file.as_slice())?;
-    let config = (!arguments.backup).then(|| new_store::settings(arguments.config.as_deref()));
-    let config = config.transpose()?;
-    let source = Source::open(&arguments.source)?;
-    let mut staging = Staging::new(&arguments.destination, &source)?;
-    let (report, folder) = (Report::create(&staging.report())?, staging.backup());
-    let secure = arguments.secure;
-    let saving = async move { Box::pin(save(&source, &folder, keys, secure, report)).await };
-    let mut salvaged = Io::Portable.machine().block_on(saving)??;
-    let (keys, cluster) = match config {
-        Some(config) => new_store::make(config, &staging, &mut salvaged)?,
-        None => (salvaged.backup.keys, salvaged.backup.cluster),
-    };
-    let Salvaged { backup, has_users, is_secure, mut report, .. } = salvaged;
-    let outcome = Outcome {
-        destination: shown(&arguments.destination),
-        backup: arguments.backup.then_some(backup.id),
-        is_encrypted: arguments.key_file.is_some(),
-        keys,
-        cluster,
-        has_users,
-        is_secure,
-    };
-    report.finish(&outcome)?;
-    let result = if arguments.backup { staging.backup() } else { staging.store() };
-    staging.publish(&result)?;
-    report.print(&outcome, arguments.output)?;
+    let (outcome, mut report) = pinion_salvage::run(Options {
+        source: &arguments.source,
+        destination: &arguments.destination,
+        backup: arguments.backup,
+        secure: arguments.secure,
+        keys: super::backup::keys::read(arguments.key_file.as_slice())?,
+        config: arguments.config.as_deref(),
+    })?;
+    match arguments.output {
+        Output::Json => {
+            let copied = io::copy(report.json_lines()?, &mut io::stdout().lock());
+            copied.and_then(|_| io::stdout().flush()).context("cannot write to standard output")?;
+        }
+        Output::Plain => line(text(&outcome, &report).as_bytes())?,
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the source's keys to a backup in `folder`.
-async fn save(
-    source: &Source,
-    folder: &Path,
-    keys: Vec<EncryptionKey>,
-    secure: bool,
-    mut report: Report,
-) -> anyhow::Result<Salvaged> {
-    let tables = tables::Tables::survey(source, &mut report)?;
-    let regions = regions::Regions::read(source, &tables, &mut report).await?;
-    let mut plan = plan::Plan::new(&tables, &regions, &mut report)?;
-    replay::add_writes(&regions, &mut plan, &mut report)?;
-    drop(regions);
-    let system = System::read(&plan, &mut report)?;
-    let has_users = system.has_users();
-    let is_secure = secure || source.is_secure().unwrap_or(has_users);
-    if source.is_secure().is_none() && !is_secure {
-        report.note(
-            "nothing says that the store took only TLS, so a store with these keys is open to \
-             anybody unless it gets certificates",
-        )?;
+fn text(outcome: &Outcome, report: &Report) -> String {
+    let Outcome { destination, keys, cluster, .. } = outcome;
+    let result = match outcome.backup {
+        Some(id) => format!("the backup {id} in {destination}"),
+        None => format!("{destination}, the only store of the new cluster {cluster:016x}"),
+    };
+    let mut lines = vec![format!("salvaged {} into {result}", counted(*keys, "key"))];
+    let effects = "may lack keys, or have old values, deleted keys and parts of transactions";
+    show(&report.files, "file", "could not be used", &mut lines);
+    show(&report.ranges, "range", effects, &mut lines);
+    show(&report.keys, "key", "may be wrong", &mut lines);
+    lines.push(match report.files.count + report.ranges.count + report.keys.count {
+        0 => "no loss was found; a log that has lost only its last writes looks sound".to_owned(),
+        _ => format!("the whole list is in {destination}/{REPORT_NAME}"),
+    });
+    let notes = report.notes.lines.iter().cloned().chain(advice(outcome));
+    lines.extend(notes.map(|note| format!("note: {note}")));
+    lines.join("\n")
+}
+
+fn show(findings: &Findings, noun: &str, predicate: &str, lines: &mut Vec<String>) {
+    let count = findings.count;
+    lines.extend((count > 0).then(|| format!("{} {predicate}:", counted(count, noun))));
+    lines.extend(findings.lines.iter().map(|line| format!("  {line}")));
+    let more = count - findings.lines.len() as u64;
+    lines.extend((more > 0).then(|| format!("  and {more} more")));
+}
+
+/// What the operator of a secure cluster has to do.
+fn advice(outcome: &Outcome) -> Vec<String> {
+    let (mut advice, is_store) = (Vec::new(), outcome.backup.is_none());
+    if outcome.is_secure && is_store {
+        advice.push(format!(
+            "the store took only TLS, so the new one needs certificates: `pinion cert authority \
+             ADMIN`, then `pinion cert store 1 --with-authority --certs ADMIN --out {}/certs`",
+            outcome.destination
+        ));
+    } else if outcome.is_secure {
+        let state = if outcome.is_encrypted { "" } else { ", and this backup is not encrypted" };
+        advice.push(format!("the store took only TLS{state}: restore into a secure cluster"));
     }
-    let destination = Destination::directory(folder)?.with_keys(keys);
-    let timestamp = Timestamp::from_ms(now_ms().max(system.bound_ms));
-    let mut assembly = Assembly::new(&destination, timestamp);
-    copy::raw_keys(&plan.sources, &mut assembly, &mut report).await?;
-    let newest = copy::txn_keys(&plan, system.leases, &mut assembly, &mut report).await?;
-    let bound_ms = system.bound_ms.max(newest.physical_ms() + 1);
-    let backup = assembly.finish(system.records).await?;
-    Ok(Salvaged { backup, bound_ms, has_users, is_secure, report })
-}
-
-fn now_ms() -> u64 {
-    u64::try_from(wall_clock().as_millis()).unwrap_or_default()
-}
-
-/// A path as text that is safe for a terminal.
-fn shown(path: &Path) -> String {
-    printable(path.as_os_str().as_encoded_bytes())
+    if outcome.has_users {
+        let how = if is_store { "are kept" } else { "come back with `pinion restore --users`" };
+        advice.push(format!("the users and roles {how}, but their tokens are gone"));
+    }
+    advice
 }

@@ -1,9 +1,9 @@
 //! All tables of the source. Each is checked once, however many names or copies it has.
 
-use super::ranges::{Keys, common, in_family};
-use super::report::Report;
-use super::shown;
-use super::source::{self, FOLDERS, Source};
+use crate::ranges::{Keys, common, in_family};
+use crate::report::Report;
+use crate::shown;
+use crate::source::{self, FOLDERS, Source};
 use anyhow::bail;
 use pinion_engine::salvage::Remains;
 use pinion_engine::table::TableMeta;
@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 /// What a folder's tables were for. A table in several folders counts as of the greatest kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// An outgoing snapshot, or a region that was removed.
     Past,
     /// The tree of a region.
@@ -29,10 +29,10 @@ pub(super) enum Purpose {
     SetAside,
 }
 
-pub(super) struct Folder {
-    pub(super) purpose: Purpose,
+pub(crate) struct Folder {
+    pub(crate) purpose: Purpose,
     /// The place of each file among all tables, by the file's number.
-    pub(super) files: BTreeMap<u64, usize>,
+    pub(crate) files: BTreeMap<u64, usize>,
 }
 
 /// The properties that tell a table from any other of its store.
@@ -45,16 +45,16 @@ type Inode = [u64; 4];
 const TAIL_BYTES: u64 = 4096;
 
 #[derive(Default)]
-pub(super) struct Tables {
-    pub(super) all: Vec<Rc<Remains>>,
-    pub(super) folders: Vec<Folder>,
+pub(crate) struct Tables {
+    pub(crate) all: Vec<Rc<Remains>>,
+    pub(crate) folders: Vec<Folder>,
     by_inode: BTreeMap<Inode, usize>,
     /// Those without damage.
     sound: BTreeMap<Identity, usize>,
 }
 
 impl Tables {
-    pub(super) fn survey(source: &Source, report: &mut Report) -> anyhow::Result<Self> {
+    pub(crate) fn survey(source: &Source, report: &mut Report) -> anyhow::Result<Self> {
         let mut tables = Self::default();
         for parent in FOLDERS.into_iter().filter(|name| *name != "cores") {
             for (name, _) in entries(&source.path.join(parent), report)? {
@@ -114,12 +114,12 @@ impl Tables {
     }
 
     /// A table with these properties and without damage, in any folder.
-    pub(super) fn sound(&self, meta: &TableMeta) -> Option<usize> {
+    pub(crate) fn sound(&self, meta: &TableMeta) -> Option<usize> {
         self.sound.get(&identity(meta)).copied()
     }
 
     /// The table at a place, or else a sound copy of it.
-    pub(super) fn best(&self, place: usize) -> usize {
+    pub(crate) fn best(&self, place: usize) -> usize {
         self.sound(&self.all[place].meta).unwrap_or(place)
     }
 }
@@ -132,14 +132,14 @@ fn identity(meta: &TableMeta) -> Identity {
 }
 
 /// The tree keys from a table's first to its last.
-pub(super) fn span(meta: &TableMeta) -> Keys {
+pub(crate) fn span(meta: &TableMeta) -> Keys {
     let Some(&family) = meta.smallest.first() else { return Keys::default() };
     let keys = meta.smallest.clone()..[&meta.largest[..], &[0]].concat();
     common(&keys, &in_family(family, &[], &[]))
 }
 
 /// The entries of a folder that can be read. A folder that does not exist has none.
-pub(super) fn entries(
+pub(crate) fn entries(
     folder: &Path,
     report: &mut Report,
 ) -> anyhow::Result<Vec<(String, Metadata)>> {

@@ -1,9 +1,9 @@
 //! The records of the system region that a salvage keeps or needs.
 
-use super::plan::Plan;
-use super::ranges::only;
-use super::replay::tree_key;
-use super::report::Report;
+use crate::plan::Plan;
+use crate::ranges::only;
+use crate::replay::tree_key;
+use crate::report::Report;
 use bytes::Bytes;
 use pinion_backup::ClusterRecords;
 use pinion_capnp::system_records::{
@@ -19,16 +19,16 @@ use pinion_types::key::Zone;
 /// The end of a pause of the balance. It is stored among the settings, and cannot be set as one.
 const BALANCE_OFF_UNTIL: &str = "balance_off_until";
 
-pub(super) struct System {
-    pub(super) records: ClusterRecords,
+pub(crate) struct System {
+    pub(crate) records: ClusterRecords,
     /// The upper bound of the issued timestamps, or 0.
-    pub(super) bound_ms: u64,
+    pub(crate) bound_ms: u64,
     /// Since when the cluster has had leases; `None` if that may be lost.
-    pub(super) leases: Option<Since>,
+    pub(crate) leases: Option<Since>,
 }
 
 impl System {
-    pub(super) fn read(plan: &Plan, report: &mut Report) -> anyhow::Result<Self> {
+    pub(crate) fn read(plan: &Plan, report: &mut Report) -> anyhow::Result<Self> {
         let key = |name: &[u8]| tree_key(ColumnFamily::Default, &Zone::System.stored(name));
         let read = |name: &[u8]| -> anyhow::Result<Option<Bytes>> {
             let stored = plan.sources.read(only(&key(name))).next_key()?.and_then(|it| it.value);
@@ -51,7 +51,7 @@ impl System {
     }
 
     /// Whether the record of users has more than quotas, which a cluster without TLS may have too.
-    pub(super) fn has_users(&self) -> bool {
+    pub(crate) fn has_users(&self) -> bool {
         let Table { users, roles, tokens, revoked, last_store, .. } = &self.records.access;
         let counts = [users.len(), roles.len(), tokens.len(), revoked.len()];
         counts != [0; 4] || last_store.0 != 0

@@ -1,9 +1,9 @@
 //! Writes the newest version of each key to a backup, and names the keys that are in doubt.
 
-use super::plan::Plan;
-use super::ranges::in_family;
-use super::report::{Reason, Report};
-use super::txn::{Resolved, TxnKeys};
+use crate::plan::Plan;
+use crate::ranges::in_family;
+use crate::report::{Reason, Report};
+use crate::txn::{Resolved, TxnKeys};
 use pinion_backup::{Assembly, OwnedPair};
 use pinion_engine::salvage::{Doubt, Merged, Newest, Sources};
 use pinion_shard::records::value;
@@ -36,7 +36,7 @@ struct RawKeys<'a> {
     next: Option<Newest>,
 }
 
-pub(super) async fn raw_keys(
+pub(crate) async fn raw_keys(
     sources: &Sources,
     backup: &mut Assembly<'_>,
     report: &mut Report,
@@ -95,7 +95,7 @@ impl RawKeys<'_> {
 }
 
 /// Returns the latest timestamp of a version that is copied.
-pub(super) async fn txn_keys(
+pub(crate) async fn txn_keys(
     plan: &Plan,
     leases: Option<Since>,
     backup: &mut Assembly<'_>,

@@ -3,11 +3,12 @@
 //! All work happens in a folder within it, in which neither a store nor a restore looks. The result
 //! then moves up, and the entry that makes it count moves last.
 
-use super::source::{self, FOLDERS, Source};
-use super::{report, shown};
+use crate::source::{self, FOLDERS, Source};
+use crate::{report, shown};
 use anyhow::Context as _;
 use pinion_common::exit;
 use pinion_common::failure::Failure;
+use pinion_types::cold_sort::ColdSort as _;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -19,7 +20,7 @@ const FORMAT_FILE: &str = "PINION";
 const PRIVATE: u32 = 0o700;
 
 /// The folder for the work. Dropping this removes it.
-pub(super) struct Staging {
+pub(crate) struct Staging {
     destination: PathBuf,
     /// Whether this command has made the destination.
     is_new: bool,
@@ -29,7 +30,7 @@ pub(super) struct Staging {
 
 impl Staging {
     /// Takes a destination that is empty or does not exist. Its parent must exist.
-    pub(super) fn new(destination: &Path, source: &Source) -> anyhow::Result<Self> {
+    pub(crate) fn new(destination: &Path, source: &Source) -> anyhow::Result<Self> {
         let name = shown(destination);
         let refuse = |why: &str| Err(Failure::new(exit::USAGE, format!("{name} {why}")).into());
         let failed = || format!("cannot use the directory {name}");
@@ -53,24 +54,24 @@ impl Staging {
         Ok(Self { destination: destination.to_owned(), is_new, is_half_moved: false })
     }
 
-    pub(super) fn backup(&self) -> PathBuf {
+    pub(crate) fn backup(&self) -> PathBuf {
         self.folder("backup")
     }
 
-    pub(super) fn store(&self) -> PathBuf {
+    pub(crate) fn store(&self) -> PathBuf {
         self.folder("store")
     }
 
-    pub(super) fn report(&self) -> PathBuf {
+    pub(crate) fn report(&self) -> PathBuf {
         self.folder(report::FILE_NAME)
     }
 
-    pub(super) fn folder(&self, name: &str) -> PathBuf {
+    pub(crate) fn folder(&self, name: &str) -> PathBuf {
         self.destination.join(STAGING).join(name)
     }
 
     /// Moves the report and the content of `result` to the destination.
-    pub(super) fn publish(&mut self, result: &Path) -> anyhow::Result<()> {
+    pub(crate) fn publish(&mut self, result: &Path) -> anyhow::Result<()> {
         // On some volumes the user may not change that.
         drop(fs::set_permissions(&self.destination, Permissions::from_mode(PRIVATE)));
         let moved = self.move_up(result);
@@ -80,7 +81,7 @@ impl Staging {
 
     fn move_up(&self, result: &Path) -> io::Result<()> {
         let mut names: Vec<_> = source::list(result)?.into_iter().map(|(name, _)| name).collect();
-        names.sort_by_key(|name| name == FORMAT_FILE);
+        names.cold_sort_by_key(|name| name == FORMAT_FILE);
         fs::rename(self.report(), self.destination.join(report::FILE_NAME))?;
         for name in names {
             File::open(&self.destination)?.sync_all()?;

@@ -1,7 +1,7 @@
 //! Makes a store of the salvaged backup: founds a cluster, serves it in this process, and restores.
 
-use super::destination::Staging;
-use super::{Salvaged, now_ms};
+use crate::destination::Staging;
+use crate::{Salvaged, now_ms};
 use anyhow::{Context as _, anyhow};
 use pinion_backup::{Destination, Error, RestoreOptions};
 use pinion_client::{Cluster, Options};
@@ -21,7 +21,7 @@ use std::path::Path;
 const MEMORY: Size = Size(256 << 20);
 
 /// The settings of the store while it is filled. Of a file, only those count that shape its data.
-pub(super) fn settings(file: Option<&Path>) -> Result<Config, Failure> {
+pub(crate) fn settings(file: Option<&Path>) -> Result<Config, Failure> {
     let refused = |error| Failure::new(exit::USAGE, format!("{error:#}"));
     let given = file.map(Config::from_file).transpose().map_err(refused)?.unwrap_or_default();
     let Config { log, tree, region, limits, memory, .. } = given;
@@ -33,7 +33,7 @@ pub(super) fn settings(file: Option<&Path>) -> Result<Config, Failure> {
 }
 
 /// Returns how many keys the store has, and the id of its cluster.
-pub(super) fn make(
+pub(crate) fn make(
     mut config: Config,
     staging: &Staging,
     salvaged: &mut Salvaged,

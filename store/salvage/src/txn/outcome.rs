@@ -1,7 +1,7 @@
 //! What became of a transaction that has left a lock, by the records of its other keys.
 
-use crate::commands::salvage::ranges::{in_family, only};
-use crate::commands::salvage::replay::tree_key;
+use crate::ranges::{in_family, only};
+use crate::replay::tree_key;
 use bytes::Bytes;
 use pinion_engine::salvage::Sources;
 use pinion_txn::Key;

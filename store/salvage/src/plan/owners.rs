@@ -5,8 +5,9 @@
 //! table with some of the same keys in a folder that lacks the earlier one. The earlier table is
 //! then in doubt, except among the keys that its own folder has written alone.
 
-use crate::commands::salvage::ranges::{KeySet, Keys, hull};
+use crate::ranges::{KeySet, Keys, hull};
 use pinion_engine::salvage::Doubt;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A range of a table in a region's folder.
@@ -25,7 +26,7 @@ pub(super) fn settle(mut claims: Vec<Claim>) -> Vec<(usize, Keys, Option<Doubt>)
         owners.entry(claim.table).or_default().insert(claim.owner);
     }
     claims.retain(|claim| !claim.range.is_empty());
-    claims.sort_by(|a, b| (&a.range.start, a.table).cmp(&(&b.range.start, b.table)));
+    claims.cold_sort_by(|a, b| (&a.range.start, a.table).cmp(&(&b.range.start, b.table)));
     claims.dedup_by(|next, last| next.table == last.table && next.range == last.range);
     let mut is_overtaken = vec![false; claims.len()];
     for (first, left) in claims.iter().enumerate() {
@@ -44,7 +45,7 @@ pub(super) fn settle(mut claims: Vec<Claim>) -> Vec<(usize, Keys, Option<Doubt>)
         }
     }
     let hulls: BTreeMap<_, _> =
-        written_alone.into_iter().map(|(of, ranges)| (of, hull(ranges.into_iter()))).collect();
+        written_alone.into_iter().map(|(of, ranges)| (of, hull(ranges.into_iter()))).cold_collect();
     let mut runs = Vec::new();
     for (Claim { table, range, .. }, is_overtaken) in claims.into_iter().zip(is_overtaken) {
         if !is_overtaken {

@@ -1,8 +1,9 @@
 //! The directory that is salvaged. Its files are opened only for reading.
 
-use super::shown;
+use crate::shown;
 use anyhow::{Context as _, bail, ensure};
 use pinion_store::server::data_dir::is_secure_format;
+use pinion_types::cold_sort::ColdSort as _;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
@@ -13,17 +14,17 @@ const UNREADABLE: [i32; 3] = [libc::EIO, libc::EBADMSG, libc::EUCLEAN];
 /// Bytes that are tried at once where a longer read has failed.
 const SECTOR_LEN: u64 = 4096;
 /// The folders of a data directory whose own folders have tables or logs.
-pub(super) const FOLDERS: [&str; 6] =
+pub(crate) const FOLDERS: [&str; 6] =
     ["regions", "merges", "incoming", "snapshots", "set-aside", "cores"];
 
 /// A data directory, in which no store can start while this lives.
-pub(super) struct Source {
-    pub(super) path: PathBuf,
+pub(crate) struct Source {
+    pub(crate) path: PathBuf,
     _lock: Option<File>,
 }
 
 impl Source {
-    pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let name = shown(path);
         let entries = list(path).with_context(|| format!("cannot list {name}"))?;
         ensure!(
@@ -46,7 +47,7 @@ impl Source {
     }
 
     /// Whether the store had certificates; `None` if no file says so.
-    pub(super) fn is_secure(&self) -> Option<bool> {
+    pub(crate) fn is_secure(&self) -> Option<bool> {
         let has = |names: [&str; 2]| names.iter().any(|name| self.path.join(name).exists());
         if has(["SECURE", "certs"]) {
             return Some(true);
@@ -68,18 +69,18 @@ fn is_removed_lock_open(directory: &Path) -> bool {
 }
 
 /// The names in a folder in their order, with what they lead to.
-pub(super) fn list(folder: &Path) -> io::Result<Vec<(String, io::Result<fs::Metadata>)>> {
+pub(crate) fn list(folder: &Path) -> io::Result<Vec<(String, io::Result<fs::Metadata>)>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         entries.push((entry.file_name().to_string_lossy().into_owned(), entry.path().metadata()));
     }
-    entries.sort_by(|left, right| left.0.cmp(&right.0));
+    entries.cold_sort_by(|left, right| left.0.cmp(&right.0));
     Ok(entries)
 }
 
 /// Whether an error says that the file is gone or damaged. Any other one the operator can mend.
-pub(super) fn is_loss(error: &io::Error) -> bool {
+pub(crate) fn is_loss(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) || is_unreadable(error)
 }
 
@@ -88,7 +89,7 @@ fn is_unreadable(error: &io::Error) -> bool {
 }
 
 /// Reads a part of a table. It keeps no file open, so any number of tables can be read.
-pub(super) fn read_at(path: &Path, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+pub(crate) fn read_at(path: &Path, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let read = match File::open(path) {
         Ok(file) => read_around_errors(&|to, offset| file.read_exact_at(to, offset), offset, len),
         Err(error) if is_unreadable(&error) => Ok(vec![0; len]),

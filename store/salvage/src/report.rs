@@ -1,13 +1,11 @@
 //! What a salvage says: every finding as a line of JSON in a file, and the first ones as text.
 
-use super::ranges::{Keys, common};
-use super::shown;
+use crate::ranges::{Keys, common};
+use crate::shown;
 use anyhow::Context as _;
 use pinion_backup::BackupId;
-use pinion_common::printer::{Output, line};
 use pinion_common::text::{printable, readable};
 use pinion_engine::salvage::Doubt;
-use pinion_load::rows::counted;
 use pinion_types::key::{Escaped, Zone};
 use pinion_types::{ColumnFamily, memcomparable};
 use serde_json::{Value, json};
@@ -17,14 +15,14 @@ use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 
 /// The report's name in the destination.
-pub(super) const FILE_NAME: &str = "salvage-report.jsonl";
+pub const FILE_NAME: &str = "salvage-report.jsonl";
 /// Findings of each kind that are printed as text at most, and the bytes of a key among them.
 const LINES_MAX: usize = 10;
 const KEY_BYTES_MAX: usize = 80;
 
 /// What a range has lost.
 #[derive(Clone, Copy)]
-pub(super) enum Loss {
+pub(crate) enum Loss {
     MissingTable,
     DamagedTable,
     RangeDeletions,
@@ -36,7 +34,7 @@ pub(super) enum Loss {
 
 /// Why a key is named.
 #[derive(Clone, Copy)]
-pub(super) enum Reason {
+pub(crate) enum Reason {
     Doubt(Doubt),
     /// It has the lock of a transaction whose outcome is unknown.
     Undecided,
@@ -45,30 +43,45 @@ pub(super) enum Reason {
 }
 
 /// The result of a salvage.
-pub(super) struct Outcome {
-    pub(super) destination: String,
+#[non_exhaustive]
+pub struct Outcome {
+    /// Its path, as text that is safe for a terminal.
+    pub destination: String,
     /// `None` if the result is a store.
-    pub(super) backup: Option<BackupId>,
-    pub(super) is_encrypted: bool,
-    pub(super) keys: u64,
-    pub(super) cluster: u64,
-    pub(super) has_users: bool,
-    pub(super) is_secure: bool,
+    pub backup: Option<BackupId>,
+    /// Whether that backup is encrypted.
+    pub is_encrypted: bool,
+    /// The number of keys.
+    pub keys: u64,
+    /// The id of the new cluster.
+    pub cluster: u64,
+    /// Whether users or roles were saved.
+    pub has_users: bool,
+    /// Whether the result needs certificates.
+    pub is_secure: bool,
 }
 
-pub(super) struct Report {
+/// What may be wrong with the result.
+pub struct Report {
     file: BufWriter<File>,
-    files: Findings,
-    ranges: Findings,
-    keys: Findings,
-    notes: Findings,
+    /// The files that could not be used.
+    pub files: Findings,
+    /// The ranges in doubt.
+    pub ranges: Findings,
+    /// The keys in doubt.
+    pub keys: Findings,
+    /// All else that the operator should know.
+    pub notes: Findings,
 }
 
-/// The findings of one kind: their number, and the first ones.
+/// The findings of one kind.
 #[derive(Default)]
-struct Findings {
-    count: u64,
-    lines: Vec<String>,
+#[non_exhaustive]
+pub struct Findings {
+    /// Their number.
+    pub count: u64,
+    /// The first ones, as text.
+    pub lines: Vec<String>,
 }
 
 impl Loss {
@@ -110,7 +123,7 @@ impl Reason {
 }
 
 impl Report {
-    pub(super) fn create(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn create(path: &Path) -> anyhow::Result<Self> {
         let file =
             File::create_new(path).with_context(|| format!("cannot make {}", shown(path)))?;
         let [files, ranges, keys, notes] = <[Findings; 4]>::default();
@@ -118,14 +131,14 @@ impl Report {
     }
 
     /// Names a file or a folder of which nothing is used.
-    pub(super) fn lost_file(&mut self, path: &Path, why: &dyn Display) -> anyhow::Result<()> {
+    pub(crate) fn lost_file(&mut self, path: &Path, why: &dyn Display) -> anyhow::Result<()> {
         let (path, why) = (shown(path), printable(why.to_string().as_bytes()));
         self.files.add(|| format!("{path}: {why}"));
         self.write(&json!({"kind": "file", "file": path, "error": why}))
     }
 
     /// Names a range of tree keys.
-    pub(super) fn range(
+    pub(crate) fn range(
         &mut self,
         loss: Loss,
         keys: &Keys,
@@ -138,7 +151,7 @@ impl Report {
     }
 
     /// Names a range of stored keys in all families.
-    pub(super) fn stored_range(&mut self, loss: Loss, keys: &Keys) -> anyhow::Result<()> {
+    pub(crate) fn stored_range(&mut self, loss: Loss, keys: &Keys) -> anyhow::Result<()> {
         self.in_zones(loss, None, keys, None)
     }
 
@@ -186,7 +199,7 @@ impl Report {
     }
 
     /// Names a raw key of a family, or else a transactional key.
-    pub(super) fn key(
+    pub(crate) fn key(
         &mut self,
         reason: Reason,
         family: Option<ColumnFamily>,
@@ -208,7 +221,7 @@ impl Report {
         }))
     }
 
-    pub(super) fn note(&mut self, text: &str) -> anyhow::Result<()> {
+    pub(crate) fn note(&mut self, text: &str) -> anyhow::Result<()> {
         let text = printable(text.as_bytes());
         self.notes.add(|| text.clone());
         self.write(&json!({"kind": "note", "text": text}))
@@ -219,7 +232,7 @@ impl Report {
     }
 
     /// Adds the last line, and makes the file durable.
-    pub(super) fn finish(&mut self, outcome: &Outcome) -> anyhow::Result<()> {
+    pub(crate) fn finish(&mut self, outcome: &Outcome) -> anyhow::Result<()> {
         self.write(&json!({
             "kind": "salvaged",
             "keys": outcome.keys,
@@ -234,34 +247,10 @@ impl Report {
         synced.context("cannot write the report")
     }
 
-    pub(super) fn print(mut self, outcome: &Outcome, output: Output) -> anyhow::Result<()> {
-        if output == Output::Json {
-            self.file.rewind()?;
-            let copied = io::copy(self.file.get_mut(), &mut io::stdout().lock());
-            return copied
-                .and_then(|_| io::stdout().flush())
-                .context("cannot write to standard output");
-        }
-        let Outcome { destination, keys, cluster, .. } = outcome;
-        let result = match outcome.backup {
-            Some(id) => format!("the backup {id} in {destination}"),
-            None => format!("{destination}, the only store of the new cluster {cluster:016x}"),
-        };
-        let mut lines = vec![format!("salvaged {} into {result}", counted(*keys, "key"))];
-        let effects = "may lack keys, or have old values, deleted keys and parts of transactions";
-        self.files.show("file", "could not be used", &mut lines);
-        self.ranges.show("range", effects, &mut lines);
-        self.keys.show("key", "may be wrong", &mut lines);
-        lines.push(match self.files.count + self.ranges.count + self.keys.count {
-            0 => {
-                "no loss was found; a log that has lost only its last writes looks sound".to_owned()
-            }
-            _ => format!("the whole list is in {destination}/{FILE_NAME}"),
-        });
-        lines.extend(
-            self.notes.lines.into_iter().chain(advice(outcome)).map(|it| format!("note: {it}")),
-        );
-        line(lines.join("\n").as_bytes())
+    /// The finished file, from its start.
+    pub fn json_lines(&mut self) -> io::Result<&mut File> {
+        self.file.rewind()?;
+        Ok(self.file.get_mut())
     }
 }
 
@@ -272,35 +261,6 @@ impl Findings {
             self.lines.push(line());
         }
     }
-
-    fn show(&self, noun: &str, predicate: &str, lines: &mut Vec<String>) {
-        lines.extend(
-            (self.count > 0).then(|| format!("{} {predicate}:", counted(self.count, noun))),
-        );
-        lines.extend(self.lines.iter().map(|line| format!("  {line}")));
-        let more = self.count - self.lines.len() as u64;
-        lines.extend((more > 0).then(|| format!("  and {more} more")));
-    }
-}
-
-/// What the operator of a secure cluster has to do.
-fn advice(outcome: &Outcome) -> Vec<String> {
-    let (mut advice, is_store) = (Vec::new(), outcome.backup.is_none());
-    if outcome.is_secure && is_store {
-        advice.push(format!(
-            "the store took only TLS, so the new one needs certificates: `pinion cert authority \
-             ADMIN`, then `pinion cert store 1 --with-authority --certs ADMIN --out {}/certs`",
-            outcome.destination
-        ));
-    } else if outcome.is_secure {
-        let state = if outcome.is_encrypted { "" } else { ", and this backup is not encrypted" };
-        advice.push(format!("the store took only TLS{state}: restore into a secure cluster"));
-    }
-    if outcome.has_users {
-        let how = if is_store { "are kept" } else { "come back with `pinion restore --users`" };
-        advice.push(format!("the users and roles {how}, but their tokens are gone"));
-    }
-    advice
 }
 
 fn keyspace(zone: Zone, family: Option<ColumnFamily>) -> String {

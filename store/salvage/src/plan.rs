@@ -9,23 +9,24 @@
 
 mod owners;
 
-use super::ranges::{KeySet, Keys, common, hull, in_all_families, in_family};
-use super::regions::{Region, Regions};
-use super::report::{Loss, Report};
-use super::tables::{Purpose, Tables, span};
+use crate::ranges::{KeySet, Keys, common, hull, in_all_families, in_family};
+use crate::regions::{Region, Regions};
+use crate::report::{Loss, Report};
+use crate::tables::{Purpose, Tables, span};
 use owners::Claim;
 use pinion_engine::manifest::{TableRef, TreeState};
 use pinion_engine::salvage::{Doubt, Run, Sources, Span};
 use pinion_engine::table::TableMeta;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What is read.
-pub(super) struct Plan {
-    pub(super) sources: Sources,
+pub(crate) struct Plan {
+    pub(crate) sources: Sources,
     /// The keys of the lost blocks and tables.
-    pub(super) lost: KeySet,
+    pub(crate) lost: KeySet,
     /// The keys that no complete region has.
-    pub(super) unsure: KeySet,
+    pub(crate) unsure: KeySet,
 }
 
 struct Planner<'a> {
@@ -39,7 +40,7 @@ struct Planner<'a> {
 }
 
 impl Plan {
-    pub(super) fn new(
+    pub(crate) fn new(
         tables: &Tables,
         regions: &Regions,
         report: &mut Report,
@@ -71,9 +72,9 @@ impl Plan {
         planner.add_rest(&for_past, &for_coming)?;
         let Planner { mut sources, report, .. } = planner;
         name_regions(tables, regions, report)?;
-        sources.runs.sort_by(|left, right| left.range.start.cmp(&right.range.start));
+        sources.runs.cold_sort_by(|left, right| left.range.start.cmp(&right.range.start));
         for spans in [&mut sources.deleted, &mut sources.lost] {
-            spans.sort_by(|left, right| left.range.start.cmp(&right.range.start));
+            spans.cold_sort_by(|left, right| left.range.start.cmp(&right.range.start));
         }
         Ok(Self { sources, lost, unsure })
     }
@@ -88,7 +89,7 @@ impl Planner<'_> {
             found.is_some_and(|found| !found.has_properties() || found.meta == listed.meta)
         };
         let present: BTreeSet<_> =
-            state.tables.iter().filter(is_listed).map(|it| it.file).collect();
+            state.tables.iter().filter(is_listed).map(|it| it.file).cold_collect();
         let mut later = region.files.clone();
         later.retain(|number, table| {
             let has_later_writes = tables.all[*table].meta.largest_sequence > state.last_sequence;

@@ -3,39 +3,40 @@
 //! A log that has lost its end looks sound. It is known to be behind only if a table has writes
 //! that the log does not explain.
 
-use super::ranges::{KeySet, Keys, in_all_families};
-use super::replay::Writes;
-use super::report::Report;
-use super::source::{self, Source};
-use super::tables::{self, Purpose, Tables};
+use crate::ranges::{KeySet, Keys, in_all_families};
+use crate::replay::Writes;
+use crate::report::Report;
+use crate::source::{self, Source};
+use crate::tables::{self, Purpose, Tables};
 use pinion_engine::log::{Examined, RecoveredStream};
 use pinion_engine::manifest::TreeState;
 use pinion_engine::salvage::{Description, describe, read_log};
 use pinion_engine::{Error, core_directory, cores_directory, regions_directory};
 use pinion_shard::records::meta::Meta;
 use pinion_shard::records::structures::Structures;
+use pinion_types::cold_sort::ColdCollect as _;
 use pinion_types::{CoreId, LogIndex, RegionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 /// A region that has a folder, or records in a log.
-pub(super) struct Region {
-    pub(super) folder: PathBuf,
+pub(crate) struct Region {
+    pub(crate) folder: PathBuf,
     /// The tables in its folder, by their numbers.
-    pub(super) files: BTreeMap<u64, usize>,
-    pub(super) meta: Option<Meta>,
-    pub(super) state: Option<TreeState>,
+    pub(crate) files: BTreeMap<u64, usize>,
+    pub(crate) meta: Option<Meta>,
+    pub(crate) state: Option<TreeState>,
     /// The log's writes that are in no table of that state.
-    pub(super) writes: Writes,
+    pub(crate) writes: Writes,
     /// Whether nothing is known to be lacking in that state and those writes.
-    pub(super) is_complete: bool,
+    pub(crate) is_complete: bool,
     core: Option<CoreId>,
 }
 
-pub(super) struct Regions {
-    pub(super) all: BTreeMap<RegionId, Region>,
+pub(crate) struct Regions {
+    pub(crate) all: BTreeMap<RegionId, Region>,
     /// Whether all regions of the store are known, and complete.
-    pub(super) is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 /// The logs, without their entries.
@@ -50,14 +51,14 @@ struct Logs {
 }
 
 impl Regions {
-    pub(super) async fn read(
+    pub(crate) async fn read(
         source: &Source,
         tables: &Tables,
         report: &mut Report,
     ) -> anyhow::Result<Self> {
         let mut logs = Logs::read(source, report).await?;
         let mut files: BTreeMap<_, _> =
-            logs.streams.keys().map(|id| (*id, BTreeMap::new())).collect();
+            logs.streams.keys().map(|id| (*id, BTreeMap::new())).cold_collect();
         for folder in &tables.folders {
             if let Purpose::Region(id) = folder.purpose
                 && (files.contains_key(&id)
@@ -97,7 +98,7 @@ impl Regions {
         logs: &Logs,
         flushed: &BTreeMap<RegionId, Option<(LogIndex, u64)>>,
     ) -> anyhow::Result<()> {
-        for core in logs.streams.values().map(|(core, _)| *core).collect::<BTreeSet<_>>() {
+        for core in logs.streams.values().map(|(core, _)| *core).cold_collect::<BTreeSet<_>>() {
             let keeps = |id, index| {
                 logs.streams.get(&id).is_some_and(|(owner, _)| *owner == core)
                     && flushed[&id].is_none_or(|(through, _)| index > through)
@@ -122,7 +123,7 @@ impl Regions {
     fn judge(&mut self, tables: &Tables, logs: &mut Logs) {
         let states = self.all.values().flat_map(|region| &region.state);
         let listed: BTreeSet<_> =
-            states.flat_map(|it| &it.tables).filter_map(|it| tables.sound(&it.meta)).collect();
+            states.flat_map(|it| &it.tables).filter_map(|it| tables.sound(&it.meta)).cold_collect();
         if logs.lacks_nothing() {
             // A crash has interrupted the split that was to make these.
             let is_new = |table: &usize| !listed.contains(&tables.best(*table));
@@ -149,7 +150,7 @@ impl Regions {
 
 impl Region {
     /// Its range in each family, if it is known to have one.
-    pub(super) fn keys(&self) -> Vec<Keys> {
+    pub(crate) fn keys(&self) -> Vec<Keys> {
         let known = self.meta.iter().map(|meta| &meta.region).filter(|it| !it.peers.is_empty());
         known.flat_map(|region| in_all_families(&region.start, &region.end)).collect()
     }
@@ -157,7 +158,7 @@ impl Region {
     /// Whether its folder has tables that no crash can have left beside its log.
     fn is_behind(&self, tables: &Tables, listed: &BTreeSet<usize>) -> bool {
         let Some(state) = self.state.as_ref().filter(|_| self.is_complete) else { return false };
-        let numbers: BTreeSet<_> = state.tables.iter().map(|table| table.file).collect();
+        let numbers: BTreeSet<_> = state.tables.iter().map(|table| table.file).cold_collect();
         let lacks_tables = numbers.iter().any(|number| !self.files.contains_key(number));
         let mut unknown = self.files.iter().filter(|(number, _)| !numbers.contains(number));
         unknown.any(|(number, table)| {
@@ -172,8 +173,9 @@ impl Logs {
     async fn read(source: &Source, report: &mut Report) -> anyhow::Result<Self> {
         let mut logs = Self::default();
         let folders = tables::entries(&cores_directory(&source.path), report)?;
-        let cores: BTreeSet<u16> = folders.iter().flat_map(|(name, _)| name.parse()).collect();
-        for core in cores.union(&[0].into()).copied().map(CoreId) {
+        let cores: BTreeSet<u16> =
+            folders.iter().flat_map(|(name, _)| name.parse()).chain([0]).cold_collect();
+        for core in cores.into_iter().map(CoreId) {
             let folder = core_directory(&source.path, core).join("log");
             let why = match read_log(&folder, core, &|_, _| false).await {
                 Ok((log, has_gap)) if log.segments > 0 => {

@@ -5,10 +5,10 @@
 
 mod outcome;
 
-use super::plan::Plan;
-use super::ranges::in_family;
-use super::replay::tree_key;
-use super::report::Reason;
+use crate::plan::Plan;
+use crate::ranges::in_family;
+use crate::replay::tree_key;
+use crate::report::Reason;
 use bytes::Bytes;
 use outcome::{Outcome, Outcomes};
 use pinion_engine::salvage::{Doubt, Merged, Newest};
@@ -19,7 +19,7 @@ use pinion_types::{ColumnFamily, Timestamp, memcomparable};
 use std::collections::BTreeSet;
 
 /// The transactional keys of a range, in their order.
-pub(super) struct TxnKeys<'a> {
+pub(crate) struct TxnKeys<'a> {
     plan: &'a Plan,
     /// Each family with its next record, in the order of [`ColumnFamily::ALL`].
     families: [(Merged<'a>, Option<Newest>); 3],
@@ -27,12 +27,12 @@ pub(super) struct TxnKeys<'a> {
 }
 
 /// A key as the salvage leaves it.
-pub(super) struct Resolved {
-    pub(super) key: Vec<u8>,
-    pub(super) value: Option<Bytes>,
-    pub(super) start_ts: Timestamp,
-    pub(super) commit_ts: Timestamp,
-    pub(super) reason: Option<Reason>,
+pub(crate) struct Resolved {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Option<Bytes>,
+    pub(crate) start_ts: Timestamp,
+    pub(crate) commit_ts: Timestamp,
+    pub(crate) reason: Option<Reason>,
 }
 
 /// A version, or the change of a lock.
@@ -63,7 +63,7 @@ struct Records {
 
 impl<'a> TxnKeys<'a> {
     /// Reads a range of stored keys.
-    pub(super) fn new(plan: &'a Plan, start: &[u8], end: &[u8]) -> anyhow::Result<Self> {
+    pub(crate) fn new(plan: &'a Plan, start: &[u8], end: &[u8]) -> anyhow::Result<Self> {
         let read =
             |it: ColumnFamily| (plan.sources.read(in_family(it.as_byte(), start, end)), None);
         let mut families = ColumnFamily::ALL.map(read);
@@ -74,7 +74,7 @@ impl<'a> TxnKeys<'a> {
     }
 
     /// The next key that has any record.
-    pub(super) fn next(&mut self) -> anyhow::Result<Option<Resolved>> {
+    pub(crate) fn next(&mut self) -> anyhow::Result<Option<Resolved>> {
         let next = self.families.iter().flat_map(|(_, next)| next).map(|it| &it.key[1..]).min();
         let Some(next) = next else { return Ok(None) };
         let len = memcomparable::encoded_len(&next[1..]).map_or(next.len(), |len| len + 1);

@@ -3,10 +3,10 @@
 //! Each gets the sequence that its tree would give it. So a table that is newer than the end of a
 //! shortened log still wins.
 
-use super::plan::Plan;
-use super::ranges::{in_family, only};
-use super::regions::{Region, Regions};
-use super::report::{Loss, Reason, Report};
+use crate::plan::Plan;
+use crate::ranges::{in_family, only};
+use crate::regions::{Region, Regions};
+use crate::report::{Loss, Reason, Report};
 use bytes::Bytes;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::log::{LogEntry, RecoveredStream};
@@ -15,20 +15,21 @@ use pinion_shard::records::command::{self, Body, Command, CompareAndSwap, Header
 use pinion_shard::records::merge::MergeEntry;
 use pinion_shard::records::meta::Meta;
 use pinion_shard::records::value;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, LogIndex};
 use std::collections::BTreeMap;
 
 /// The commands of one region that count, in their order.
 #[derive(Default)]
-pub(super) struct Writes {
+pub(crate) struct Writes {
     /// The sequence of the last write before them.
     after_sequence: u64,
     steps: Vec<Step>,
     /// Whether the log has all entries, and the region's range holds for them.
-    pub(super) is_complete: bool,
+    pub(crate) is_complete: bool,
     /// Whether the manifest is of a later entry than the log's last one.
-    pub(super) is_behind: bool,
+    pub(crate) is_behind: bool,
 }
 
 struct Step {
@@ -52,7 +53,7 @@ struct Replay<'a> {
 impl Writes {
     /// `flushed` is the position and the sequence after which the entries begin. Without it, they
     /// count as later than the `highest` sequence of the tables.
-    pub(super) fn new(
+    pub(crate) fn new(
         entries: &BTreeMap<LogIndex, LogEntry>,
         stream: &RecoveredStream,
         meta: Option<&Meta>,
@@ -97,7 +98,7 @@ impl Writes {
     }
 
     /// No write of the log has a higher sequence.
-    pub(super) fn last_sequence(&self) -> u64 {
+    pub(crate) fn last_sequence(&self) -> u64 {
         let count = |step: &Step| match &step.command {
             Command::Write(batch) => WriteBatch::decode(batch).map_or(0, |it| it.len() as u64),
             Command::CompareAndSwap(_) => 1,
@@ -115,7 +116,7 @@ fn decode(payload: &Bytes) -> Option<(Header, Option<Body>)> {
 }
 
 /// Adds the writes of all regions to the tables.
-pub(super) fn add_writes(
+pub(crate) fn add_writes(
     regions: &Regions,
     plan: &mut Plan,
     report: &mut Report,
@@ -143,11 +144,12 @@ pub(super) fn add_writes(
     }
     let sources = &mut plan.sources;
     // A log that is behind may have an earlier write of a key that another region has now.
-    logged.sort_by(|left, right| (&left.key, right.sequence).cmp(&(&right.key, left.sequence)));
+    logged
+        .cold_sort_by(|left, right| (&left.key, right.sequence).cmp(&(&right.key, left.sequence)));
     logged.dedup_by(|next, last| next.key == last.key);
     sources.logged = logged;
     sources.deleted.extend(deleted);
-    sources.deleted.sort_by(|left, right| left.range.start.cmp(&right.range.start));
+    sources.deleted.cold_sort_by(|left, right| left.range.start.cmp(&right.range.start));
     Ok(())
 }
 
@@ -215,6 +217,6 @@ impl Replay<'_> {
     }
 }
 
-pub(super) fn tree_key(family: ColumnFamily, stored: &[u8]) -> Vec<u8> {
+pub(crate) fn tree_key(family: ColumnFamily, stored: &[u8]) -> Vec<u8> {
     [&[family.as_byte()], stored].concat()
 }
