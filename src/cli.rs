@@ -114,7 +114,7 @@ pub(crate) enum Mode {
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster or the destination.
     Backup(BackupArguments),
-    /// Writes a backup into an empty cluster, or a part of it into an empty prefix.
+    /// Writes a backup into an empty cluster, or a part of it into an empty range.
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster or the backup.
     Restore(RestoreArguments),

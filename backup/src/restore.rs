@@ -17,6 +17,7 @@ mod leases;
 mod lookalikes;
 mod omissions;
 mod pairs;
+mod part;
 mod replay;
 mod target;
 pub(crate) mod unfinished;
@@ -35,6 +36,7 @@ use crate::{BackupId, Destination, Error, Event, Summary, catalog, limits};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use leases::Leases;
+use part::Part;
 use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Timestamp, Zone};
 use pinion_runtime::compiled_once;
@@ -50,7 +52,7 @@ use unfinished::UnfinishedRestore;
 pub struct RestoreOptions {
     backup: Option<BackupId>,
     until: Option<Until>,
-    prefix: Option<Vec<u8>>,
+    part: Option<Part>,
     zone: Option<Zone>,
     settings: bool,
     users: bool,
@@ -64,7 +66,7 @@ impl Default for RestoreOptions {
         Self {
             backup: None,
             until: None,
-            prefix: None,
+            part: None,
             zone: None,
             settings: true,
             users: false,
@@ -89,7 +91,13 @@ impl RestoreOptions {
 
     /// Restores only the keys with this prefix, and leaves rules and settings alone.
     pub fn prefix(self, prefix: &[u8]) -> Self {
-        Self { prefix: Some(prefix.to_vec()), ..self }
+        Self { part: Some(Part::Prefix(prefix.to_vec())), ..self }
+    }
+
+    /// Restores only the keys from `start` and before `end`, and leaves rules and settings alone.
+    /// An empty `end` is no end. This takes the place of a [prefix](Self::prefix).
+    pub fn range(self, start: &[u8], end: &[u8]) -> Self {
+        Self { part: Some(Part::Range(KeyRange::new(start, end))), ..self }
     }
 
     /// Restores only raw or only transactional keys, and leaves rules and settings alone.
@@ -179,7 +187,7 @@ async fn restore_boxed(
     let manifest = choice::choose(destination, options.backup, options.until, observer).await?;
     crate::key_check::tell_if_plain(destination, manifest.id(), observer).await?;
     let reader = Reader { destination, manifest: &manifest };
-    let range = KeyRange::of_prefix(options.prefix.as_deref().unwrap_or_default());
+    let range = Part::keys(options.part.as_ref());
     let target = Target::new(cluster, Pace::new(options.bytes_per_second)).await?;
     let replay = match options.until.filter(|_| options.zone != Some(Zone::Raw)) {
         Some(until) => Some(Replay::plan(destination, &manifest, until, &range).await?),
@@ -196,7 +204,7 @@ async fn restore_boxed(
     let segments = restore.plan(&range).await?;
     let mut leases = Box::pin(Leases::plan(&restore, &range)).await?;
     let mut left_out = omissions::find(cluster, reader, options).await?;
-    let has_settings = options.settings && options.prefix.is_none() && options.zone.is_none();
+    let has_settings = options.settings && options.part.is_none() && options.zone.is_none();
     restore.configure(has_settings).await?;
     let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
     let is_repeated = record.begin(cluster, &earlier).await? || options.continues;
@@ -225,7 +233,7 @@ async fn restore_boxed(
     for (zone, borders) in &made {
         layout::release(cluster, *zone, borders, observer).await?;
     }
-    left_out.extend(Box::pin(leases.restore(&restore)).await?);
+    left_out.extend(Box::pin(leases.restore(&restore, &segments)).await?);
     left_out.extend(Box::pin(restore.limit(has_settings)).await?);
     record.end(cluster).await?;
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));

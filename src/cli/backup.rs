@@ -158,7 +158,13 @@ pub(crate) struct RestoreArguments {
     /// Restores only the keys with this prefix, and leaves rules and settings alone.
     #[arg(long)]
     pub(crate) prefix: Option<Bytes>,
-    /// The prefix is written in hexadecimal.
+    /// Restores only the keys from this one on, and leaves rules and settings alone.
+    #[arg(long, conflicts_with = "prefix", value_name = "KEY")]
+    pub(crate) start: Option<Bytes>,
+    /// Restores only the keys before this one, and leaves rules and settings alone.
+    #[arg(long, conflicts_with = "prefix", value_name = "KEY")]
+    pub(crate) end: Option<Bytes>,
+    /// The prefix, the start and the end are written in hexadecimal.
     #[arg(long, env = "PINION_HEX")]
     pub(crate) hex: bool,
     /// Restores only one kind of keys, and leaves rules and settings alone.

@@ -3,11 +3,15 @@
 //! The restore works out in memory which keys belong to which lease, and writes the records after
 //! all keys. So each member is later than its key, however the replay has merged transactions. A
 //! lease is one transaction that may be repeated: a keeper never finds a part of one.
+//!
+//! The leases of an interrupted restore go on running. One may end after the continued restore has
+//! found its keys, so that restore looks for them again when it writes the lease.
 
 use super::lookalikes::{Lookalikes, has_leases};
 use super::{Omission, Restore, within};
 use crate::format::Keyspace;
 use crate::format::changes::Change;
+use crate::format::manifest::Segment;
 use crate::range::KeyRange;
 use crate::reader::{Reader, windows};
 use crate::retry::patiently;
@@ -23,6 +27,8 @@ use std::collections::BTreeMap;
 
 /// Leases that are written at the same time.
 const WRITES_MAX: usize = 32;
+/// Leased keys that are read in one call.
+const READS_MAX: usize = 64;
 
 /// The leases of the old cluster at one time.
 #[derive(Default)]
@@ -48,6 +54,15 @@ enum Found {
     Records,
     /// Records in a backup by a program that knew no leases, and so kept stale members.
     UnusableRecords,
+}
+
+/// A lease as the cluster has it.
+struct Written {
+    /// Its id in the old cluster, and in this one.
+    old: LeaseId,
+    id: LeaseId,
+    /// The keys that an end of the lease has deleted.
+    gone: Vec<Vec<u8>>,
 }
 
 /// Says that leases are not restored, and why.
@@ -143,15 +158,16 @@ impl Leases {
         }
     }
 
-    /// Writes all keys in the form of a record.
+    /// Writes all keys in the form of a record. `written` are the segments of this run.
     pub(super) async fn restore(
         mut self,
         restore: &Restore<'_>,
+        written: &[Segment<'_>],
     ) -> Result<Option<Omission>, Error> {
         let lookalikes = std::mem::take(&mut self.lookalikes);
         let has_lookalikes = lookalikes.first_in(&self.range).is_some();
         lookalikes.write(restore.cluster, &restore.target, &self.range).await?;
-        let left_out = match self.write_all(restore).await {
+        let left_out = match self.write_all(restore, written).await {
             Err(Error::Cluster(error)) if matches!(*error, ClientError::Denied(_)) => {
                 Some(omission("an administrator can add them with --continue"))
             }
@@ -166,9 +182,13 @@ impl Leases {
         Ok(left_out.or(is_unusable.then(|| omission("an earlier release has made this backup"))))
     }
 
-    /// Writes the leases, and tells the keeper of them. A prefix takes only the leases of its keys.
-    async fn write_all(&self, restore: &Restore<'_>) -> Result<Option<Omission>, Error> {
-        let Restore { cluster, observer, .. } = *restore;
+    /// Writes the leases, and tells the keeper of them. A part takes only the leases of its keys.
+    async fn write_all(
+        &self,
+        restore: &Restore<'_>,
+        segments: &[Segment<'_>],
+    ) -> Result<Option<Omission>, Error> {
+        let Restore { cluster, observer, options, .. } = *restore;
         let mut all = BTreeMap::<LeaseId, Vec<&[u8]>>::new();
         if self.has_all_keys() {
             all.extend(self.grants.keys().map(|id| (*id, Vec::new())));
@@ -187,9 +207,11 @@ impl Leases {
             patiently(async || cluster.reload_leases().await).await?;
         }
         let cluster = &cluster.with_lease_records();
-        let writes = stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys));
-        let ids: Vec<_> = writes.cold_buffer_unordered(WRITES_MAX).try_collect().await?;
-        if let count @ 1.. = ids.iter().filter(|id| !all.contains_key(id)).count() {
+        let writes =
+            stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys, options.continues));
+        let mut leases: Vec<Written> =
+            writes.cold_buffer_unordered(WRITES_MAX).try_collect().await?;
+        if let count @ 1.. = leases.iter().filter(|it| it.id != it.old).count() {
             observer(Event::Notice(format!(
                 "some leases ({count}) have ended in this cluster; their keys have new ones, and \
                  are deleted after the same time to live"
@@ -197,21 +219,37 @@ impl Leases {
         }
         cluster.finish_cleanups().await?;
         patiently(async || cluster.reload_leases().await).await?;
-        Ok(None)
+        if !options.continues {
+            return Ok(None);
+        }
+        // A lease that the cluster had already may be about to end.
+        leases.retain(|lease| self.grants.contains_key(&lease.old));
+        let ids: Vec<_> = leases.iter().map(|lease| lease.id).collect();
+        let states = patiently(async || cluster.keep_alive(&ids).await).await?;
+        let mut gone = Vec::new();
+        for (lease, state) in leases.iter().zip(states) {
+            if state.is_ok() {
+                gone.extend(lease.gone.iter().map(Vec::as_slice));
+            } else {
+                gone.extend(&all[&lease.old]);
+            }
+        }
+        Ok(leave_out(restore, segments, &gone))
     }
 
     fn has_all_keys(&self) -> bool {
         self.range == KeyRange::default()
     }
 
-    /// Adds keys to a lease, which the cluster may have already. Returns the id that it has there.
+    /// Adds keys to a lease, which the cluster may have already.
     /// A lease that had ended gets no grant, so the keeper deletes its keys.
     async fn write(
         &self,
         cluster: &Cluster,
         old: LeaseId,
         keys: &[&[u8]],
-    ) -> Result<LeaseId, ClientError> {
+        is_continued: bool,
+    ) -> Result<Written, ClientError> {
         // The end of a lease is final in a cluster that serves: its lock may have a new holder.
         let revived = match !self.has_all_keys() && self.old_cluster == cluster.id() {
             true => patiently(async || cluster.timestamp().await).await?.0.into(),
@@ -225,11 +263,16 @@ impl Leases {
                 id = revived;
                 transaction.put(&Record::Grant(id).key(), grant)?;
             }
+            let (keys, gone) = if is_continued {
+                present_and_absent(transaction, keys).await?
+            } else {
+                (keys.to_vec(), Vec::new())
+            };
             let members: Vec<_> = keys.iter().map(|key| Record::Member(id, key).key()).collect();
             let found = transaction.batch_get(&members).await?;
             // A member that is there may be earlier than its restored key.
             members.iter().try_for_each(|member| transaction.put(member, b""))?;
-            for key in keys {
+            for key in &keys {
                 if let Some((fence, written)) = self.fences.get(*key)
                     && self.members.get(*key).is_some_and(|(_, since)| since <= written)
                 {
@@ -239,10 +282,40 @@ impl Leases {
             if let new @ 1.. = found.iter().map(|it| i64::from(it.is_none())).sum::<i64>() {
                 transaction.compute(&Record::Count(id).key(), Operation::add(new))?;
             }
-            Ok(id)
+            Ok(Written { old, id, gone: gone.into_iter().map(<[u8]>::to_vec).collect() })
         };
         patiently(async || cluster.transact(TxnOptions::default(), &work).await).await
     }
+}
+
+async fn present_and_absent<'k>(
+    transaction: &Transaction,
+    keys: &[&'k [u8]],
+) -> Result<(Vec<&'k [u8]>, Vec<&'k [u8]>), ClientError> {
+    let mut present = Vec::new();
+    let mut absent = Vec::new();
+    for keys in keys.chunks(READS_MAX) {
+        let owned: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
+        for (key, value) in keys.iter().zip(transaction.batch_get(&owned).await?) {
+            if value.is_some() { &mut present } else { &mut absent }.push(*key);
+        }
+    }
+    Ok((present, absent))
+}
+
+/// Says that keys have gone with their leases, and takes those of this run out of its count.
+fn leave_out(restore: &Restore<'_>, written: &[Segment<'_>], gone: &[&[u8]]) -> Option<Omission> {
+    let written = written.iter().filter(|it| it.index.keyspace == Keyspace::Transactional);
+    let is_counted = |key: &[u8]| {
+        !restore.changed.has_key(key) && written.clone().any(|it| it.range.contains(key))
+    };
+    restore.target.discount(gone.iter().filter(|key| is_counted(key)).count() as u64);
+    let text = format!(
+        "some keys ({}) are not restored, because their leases have ended during the restore; the \
+         same command writes them again",
+        gone.len()
+    );
+    (!gone.is_empty()).then_some(Omission { kind: "ended_leases", text })
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ use pinion_client::{Cluster, Timestamp, Zone};
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct Omission {
-    /// `later_commits`, `later_raw_writes`, `users`, `tokens`, `leases`, `limits` or `quotas`.
+    /// `later_commits`, `later_raw_writes`, `users`, `tokens`, `leases`, `ended_leases`, `limits`
+    /// or `quotas`.
     pub kind: &'static str,
     /// A sentence that says how to get it, if there is a way.
     pub text: String,
@@ -45,7 +46,7 @@ pub(super) async fn find(
         );
         add("later_raw_writes", text);
     }
-    if !options.users && (options.prefix.is_some() || options.zone.is_some()) {
+    if !options.users && (options.part.is_some() || options.zone.is_some()) {
         return Ok(found);
     }
     let Some(users) = &manifest.configuration.access else {

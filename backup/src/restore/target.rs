@@ -81,6 +81,11 @@ impl<'a> Target<'a> {
         (self.written.get(), self.expired.get())
     }
 
+    /// Takes back the count of keys that were written, and are deleted again.
+    pub(super) fn discount(&self, keys: u64) {
+        self.written.update(|count| count.saturating_sub(keys));
+    }
+
     /// How many of these pairs the next batch takes; at least 1.
     pub(super) fn batch_len(&self, keyspace: Keyspace, pairs: &[Pair<'_>]) -> usize {
         let pairs_max = if keyspace.family().is_some() { RAW_PAIRS_MAX } else { TXN_PAIRS_MAX };

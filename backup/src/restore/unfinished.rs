@@ -1,13 +1,15 @@
 //! The record that a cluster has of a restore, from before its first key until after its last one.
 //!
-//! It says what is restored: `BACKUP[.until-TIMESTAMP][.raw|.txn][.no-settings][.prefix-HEX]`.
+//! It says what is restored: `BACKUP[.until-TIMESTAMP][.raw|.txn][.no-settings][.PART]`.
+//! The part is `prefix-HEX` or `range-HEX-HEX`.
 
+use super::part::Part;
 use super::{RestoreOptions, Until};
 use crate::progress::Observer;
 use crate::retry::patiently;
 use crate::{BackupId, Error, Event, time_of};
 use pinion_client::{Cluster, Error as ClientError, Timestamp, Zone};
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 /// A restore that runs, or was interrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,26 +19,22 @@ pub(crate) struct UnfinishedRestore {
     /// The time to which it brings the transactional keys.
     until: Option<Timestamp>,
     zone: Option<Zone>,
-    prefix: Option<Vec<u8>>,
+    part: Option<Part>,
     settings: bool,
 }
 
 impl UnfinishedRestore {
     pub(super) fn new(backup: BackupId, until: Option<Timestamp>, asked: &RestoreOptions) -> Self {
-        let prefix = asked.prefix.clone();
-        Self { backup, until, zone: asked.zone, prefix, settings: asked.settings }
+        let part = asked.part.clone();
+        Self { backup, until, zone: asked.zone, part, settings: asked.settings }
     }
 
     fn name(&self) -> String {
         let until = self.until.map(|until| format!(".until-{}", until.0)).unwrap_or_default();
         let zone = self.zone.map_or("", |zone| if zone == Zone::Raw { ".raw" } else { ".txn" });
         let settings = if self.settings { "" } else { ".no-settings" };
-        let word = if self.prefix.is_some() { ".prefix-" } else { "" };
-        let mut name = format!("{}{until}{zone}{settings}{word}", self.backup);
-        for byte in self.prefix.iter().flatten() {
-            write!(name, "{byte:02x}").expect("a string takes any text");
-        }
-        name
+        let part = self.part.as_ref().map(|part| format!(".{part}")).unwrap_or_default();
+        format!("{}{until}{zone}{settings}{part}", self.backup)
     }
 
     fn of_name(name: &str) -> Option<Self> {
@@ -48,8 +46,7 @@ impl UnfinishedRestore {
                 ("raw", "") => found.zone = Some(Zone::Raw),
                 ("txn", "") => found.zone = Some(Zone::Transactional),
                 ("no", "settings") => found.settings = false,
-                ("prefix", digits) => found.prefix = Some(from_hex(digits)?),
-                _ => return None,
+                _ => found.part = Some(Part::of_word(word)?),
             }
         }
         (found.name() == name).then_some(found)
@@ -57,9 +54,9 @@ impl UnfinishedRestore {
 
     /// Whether this restore has all keys that the other one writes.
     fn covers(&self, other: &Self) -> bool {
-        let theirs = other.prefix.as_deref().unwrap_or_default();
-        let has_prefix = theirs.starts_with(self.prefix.as_deref().unwrap_or_default());
-        has_prefix && self.zone.is_none_or(|zone| other.zone == Some(zone))
+        let theirs = Part::keys(other.part.as_ref());
+        let has_keys = Part::keys(self.part.as_ref()).intersection(&theirs) == Some(theirs);
+        has_keys && self.zone.is_none_or(|zone| other.zone == Some(zone))
     }
 
     /// Records it in the place of the earlier ones that it covers. Returns whether there was one.
@@ -85,7 +82,7 @@ impl UnfinishedRestore {
 impl fmt::Display for UnfinishedRestore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the restore of ")?;
-        if self.zone.is_some() || self.prefix.is_some() {
+        if self.zone.is_some() || self.part.is_some() {
             write!(f, "a part of ")?;
         }
         write!(f, "backup {}", self.backup)?;
@@ -117,33 +114,28 @@ pub(super) fn complete(
     all: &[UnfinishedRestore],
     observer: Observer<'_>,
 ) -> Result<RestoreOptions, Error> {
-    let (mut options, prefix) = (asked.clone(), asked.prefix.clone());
+    let mut options = asked.clone();
     let fits = |it: &&UnfinishedRestore| {
         asked.continues
             && asked.backup.is_none_or(|backup| backup == it.backup)
-            && (prefix.is_none() || prefix == it.prefix)
+            && (asked.part.is_none() || asked.part == it.part)
             && (asked.zone.is_none() || asked.zone == it.zone)
             && (asked.until.is_none() || it.zone != Some(Zone::Raw))
     };
     let fitting: Vec<_> = all.iter().filter(fits).collect();
-    let same = fitting.iter().find(|it| it.prefix == prefix && it.zone == asked.zone);
+    let same = fitting.iter().find(|it| it.part == asked.part && it.zone == asked.zone);
     let found = match (same, &fitting[..]) {
         (_, []) => return Ok(options),
         (Some(found), _) | (None, [found]) => *found,
         _ => return Err(Error::WhichRestore(fitting.iter().map(|it| it.name()).collect())),
     };
     observer(Event::Notice(format!("continuing {found}")));
-    options.prefix.clone_from(&found.prefix);
+    options.part.clone_from(&found.part);
     options.backup = Some(found.backup);
     options.until = asked.until.or(found.until.map(Until::Timestamp));
     options.zone = found.zone;
     options.settings &= found.settings;
     Ok(options)
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte).collect()
 }
 
 #[cfg(test)]
@@ -160,5 +152,18 @@ mod tests {
         for foreign in ["drill", &format!("{name}0"), &format!("{name}é")] {
             assert_eq!(UnfinishedRestore::of_name(foreign), None);
         }
+    }
+
+    #[test]
+    fn the_record_of_a_range_reads_back_and_covers_what_is_within_it() {
+        let backup = "20261229T014506Z-0a40001";
+        let of = |part: &str| UnfinishedRestore::of_name(&format!("{backup}{part}")).unwrap();
+        let options = RestoreOptions::default().range(b"a\0", b"");
+        assert_eq!(
+            of(".range-6100-"),
+            UnfinishedRestore::new(backup.parse().unwrap(), None, &options)
+        );
+        assert!(of(".range--63").covers(&of(".prefix-62")) && of("").covers(&of(".range--63")));
+        assert!(!of(".range--63").covers(&of(".range-62-")));
     }
 }

@@ -8,6 +8,7 @@ use pinion_client::Zone;
 use pinion_common::connection::block_on;
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
+use pinion_common::keys::RangeArguments;
 use pinion_common::printer::{Output, json_line, line};
 use pinion_common::text::Notation;
 use pinion_load::rows::counted;
@@ -19,7 +20,7 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
     pinion_store::allocator::begin_streaming();
     let options = options(&arguments)?;
     let destination = destination::for_reading(&arguments.destination)?;
-    let RestoreArguments { connection, priority, prefix, continues, .. } = arguments;
+    let RestoreArguments { connection, priority, prefix, start, end, continues, .. } = arguments;
     let output = connection.output;
     let restored = block_on(async move {
         let cluster = connection.open_with(priority).await?;
@@ -35,8 +36,11 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         warn(format_args!("warning: {}", omission.text));
     }
     let omitted: Vec<_> = left_out.iter().map(|omission| omission.kind).collect();
-    if prefix.is_some() && !continues && keys + expired + changes == 0 {
+    let is_empty = !continues && keys + expired + changes == 0;
+    if is_empty && prefix.is_some() {
         warn("warning: the backup has no key with this prefix");
+    } else if is_empty && (start.is_some() || end.is_some()) {
+        warn("warning: the backup has no key in this range");
     }
     if matches!(until, Some(Until::Latest)) && timestamp == backup.timestamp {
         warn("warning: `pinion backup follow` has kept no time after this backup");
@@ -96,6 +100,10 @@ fn options(arguments: &RestoreArguments) -> Result<RestoreOptions, Failure> {
         }
         options = options.prefix(&prefix);
     }
+    if arguments.start.is_some() || arguments.end.is_some() {
+        let (start, end) = range(arguments)?;
+        options = options.range(&start, &end);
+    }
     Ok(match arguments.only {
         Some(KeyKind::Raw) => options.only(Zone::Raw),
         Some(KeyKind::Txn) => options.only(Zone::Transactional),
@@ -103,11 +111,28 @@ fn options(arguments: &RestoreArguments) -> Result<RestoreOptions, Failure> {
     })
 }
 
+/// An empty end is no end.
+fn range(arguments: &RestoreArguments) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+    let RestoreArguments { start, end, hex, .. } = arguments;
+    let given = RangeArguments { start: start.clone(), end: end.clone(), prefix: None };
+    let range = Notation::new(*hex).range(&given);
+    let (start, end) = range.map_err(|error| Failure::new(exit::USAGE, error.to_string()))?;
+    // Shell variables that are not set must not restore everything.
+    if start.is_empty() && end.is_empty() {
+        let text = "--start and --end are empty; omit them to restore all keys";
+        return Err(Failure::new(exit::USAGE, text));
+    }
+    if !end.is_empty() && start >= end {
+        return Err(Failure::new(exit::USAGE, "--start must be before --end"));
+    }
+    Ok((start, end))
+}
+
 fn advice(error: &Error, has_begun: bool) -> &'static str {
     match error {
         Error::Occupied { .. } => {
-            "restore into an empty cluster or a --prefix without keys (--only names their kind), \
-             or pass --continue if a restore was interrupted"
+            "restore into an empty cluster, or a --prefix or range without keys (--only names \
+             their kind), or pass --continue if a restore was interrupted"
         }
         Error::Configuration { .. } => {
             "no key was written; give the cluster the stores and labels that it needs, or pass \
@@ -116,7 +141,7 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
         Error::Differs { .. } => "",
         Error::LeaseRecord { .. } => "restore into a new cluster, or the other keys by --prefix",
         Error::OtherRights { .. } => "remove it from the cluster, or restore without --users",
-        Error::WhichRestore(_) => "give its --prefix and --only again",
+        Error::WhichRestore(_) => "give its --prefix, --start, --end and --only again",
         Error::TooLarge { .. } => {
             "raise limits.value_max or limits.message_max in the stores' configuration, and \
              --continue goes on from there"

@@ -4,8 +4,9 @@ use super::{attempt, command, create, done, json, wait_for};
 use crate::lease::grant;
 use crate::lock::Running;
 use crate::process::{Server, assert_refused, scratch, text};
+use pinion_backup::{Destination, Event, RestoreOptions};
 use pinion_client::lease_record::Record;
-use pinion_client::{At, Client, Options};
+use pinion_client::{At, Client, Cluster, Options};
 use std::path::Path;
 
 const PREFIX_HEX: &str = "ffffff70696e696f6e2f6c656173652f";
@@ -129,4 +130,36 @@ fn a_prefix_takes_its_leases_and_revives_none_that_has_ended_there() {
     assert_refused(&attempt(home, old, "restore b --prefix c"), 0, &["their keys have new ones"]);
     assert_refused(&attempt(home, old, &format!("lease show {other}")), 1, &["has ended"]);
     assert_keys(home, old, json(home, old, "lease list")[1]["id_string"].as_str().unwrap(), &["c"]);
+}
+
+#[test]
+fn a_continued_restore_does_not_count_keys_whose_lease_ends_meanwhile() {
+    let scratch = scratch();
+    let home = scratch.path().to_owned();
+    let [old, new] = ["old", "new"].map(|name| Server::start(&home.join(name), &[]));
+    done(&home, &old, "txn put b 1");
+    let id = grant(&home, &old, &["a", "c"]);
+    create(&home, &old, "b");
+    done(&home, &new, "restore b");
+    // The restore finds `a`, and goes on from `b`.
+    done(&home, &new, "txn delete b");
+    let work = async move {
+        let address = new.address.parse().unwrap();
+        let cluster = Cluster::connect(&[address], Options::default()).await.unwrap();
+        let revoke = |event| {
+            if matches!(event, Event::Advanced(1..)) {
+                attempt(&home, &new, &format!("lease revoke {id}"));
+            }
+        };
+        let backups = Destination::existing(&home.join("b")).unwrap();
+        let options = RestoreOptions::default().continues(true);
+        let restored = pinion_backup::restore(&cluster, &backups, &options, &revoke).await.unwrap();
+        assert_eq!(done(&home, &new, "txn scan"), "b\t1\n");
+        assert_eq!(restored.keys, 1);
+        assert!(restored.left_out[0].text.starts_with("some keys (2) are not restored"));
+        assert_keys(&home, &new, &id, &[]);
+        assert_eq!(json(&home, &new, "restore b --continue")[0]["left_out"], serde_json::json!([]));
+        assert_keys(&home, &new, &id, &["a", "c"]);
+    };
+    pinion_runtime::machine::Io::Portable.block_on(work).unwrap();
 }

@@ -1,0 +1,54 @@
+//! The keys to which a restore is limited.
+
+use crate::range::KeyRange;
+use std::fmt;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    Prefix(Vec<u8>),
+    Range(KeyRange),
+}
+
+impl Part {
+    /// The keys of a part, or else all keys.
+    pub(super) fn keys(part: Option<&Self>) -> KeyRange {
+        match part {
+            Some(Self::Prefix(prefix)) => KeyRange::of_prefix(prefix),
+            Some(Self::Range(range)) => range.clone(),
+            None => KeyRange::default(),
+        }
+    }
+
+    /// Reads what [`Display`](fmt::Display) has written.
+    pub(super) fn of_word(word: &str) -> Option<Self> {
+        match word.split_once('-')? {
+            ("prefix", digits) => Some(Self::Prefix(from_hex(digits)?)),
+            ("range", bounds) => {
+                let (start, end) = bounds.split_once('-')?;
+                Some(Self::Range(KeyRange { start: from_hex(start)?, end: from_hex(end)? }))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The word in the record of an unfinished restore: `prefix-HEX` or `range-HEX-HEX`.
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (word, keys) = match self {
+            Self::Prefix(prefix) => ("prefix", vec![prefix]),
+            Self::Range(range) => ("range", vec![&range.start, &range.end]),
+        };
+        f.write_str(word)?;
+        for key in keys {
+            f.write_str("-")?;
+            key.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        }
+        Ok(())
+    }
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}
