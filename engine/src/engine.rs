@@ -12,7 +12,7 @@
 //! - [`removal`]: removing regions;
 //! - [`survey`]: the tables that a start does not know; [`leftovers`]: which of them a crash has
 //!   left; [`set_aside`]: where the others go;
-//! - [`salvage`]: what the logs and manifests of a damaged store still say;
+//! - [`salvage`]: what the manifests of a damaged store still say;
 //! - [`scrub`]: the check of one table in the background;
 //! - [`snapshot`]: region snapshots, made to be sent; [`incoming`]: on their way in; [`install`]:
 //!   in place of a region's tree;

@@ -4,6 +4,7 @@
 
 mod merge;
 
-pub use crate::engine::salvage::{Description, describe, read_log};
+pub use crate::engine::salvage::{Description, Flush, describe};
+pub use crate::log::remains::{LogRemains, Ownership, SalvagedEntry, StreamRemains};
 pub use crate::table::remains::{ReadAt, Remains};
 pub use merge::{Doubt, Logged, Merged, Newest, Run, Sources, Span};

@@ -59,7 +59,7 @@ pub use lifecycle::survey::foresee_start;
 pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, ShardLimits};
 pub use places::Places;
 #[doc(hidden)]
-pub use repair::log_positions::check_logs_exist;
+pub use repair::log_positions::{check_logs_exist, recorded as recorded_log_positions};
 #[doc(hidden)]
 pub use repair::scrub::ScrubOptions;
 pub use services::admin::StoreAdmin;

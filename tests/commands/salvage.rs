@@ -1,6 +1,9 @@
-//! `pinion salvage`: its refusals, and what it says. [`seeded`] has the damage.
+//! `pinion salvage`: its refusals, and what it says. [`seeded`] and [`holes`] have the damage.
 
+mod combined;
+mod holes;
 mod seeded;
+mod segments;
 
 use super::backup::done;
 use super::cluster::cluster;
@@ -64,6 +67,12 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, (SystemTime, Option<Vec<u8>>)
         );
     }
     all
+}
+
+/// Copies a data directory, and keeps its links.
+fn copy_store(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    drop(fs::remove_file(to.join("RESERVE")));
 }
 
 /// Removes all but the tables.
@@ -274,6 +283,7 @@ fn a_refused_swap_does_not_succeed_where_a_table_is_lost() {
     assert!(!swapped.unwrap().0);
     drop(store);
     fs::remove_dir_all(home.join("store/regions/3")).unwrap();
+    segments::lose_groups(&home.join("store"), "first", "first");
     let report = salvage(home, "store saved --backup");
     assert_eq!(report.last().unwrap()["keys"], 0, "{report:?}");
     assert_eq!(named(&report, "unjudged_swap"), ["key"]);

@@ -1,14 +1,14 @@
-//! Reads logs and manifests for a salvage. Unlike a start, it takes whatever is sound.
+//! Reads manifests for a salvage. Unlike a start, it takes whatever is sound.
 
 use super::edits::{KIND_EDIT, KIND_META, KIND_STATE};
 use super::manifest_file::ManifestFile;
 use super::open::replay_edits;
-use crate::Error;
-use crate::log::{AtGap, Examined, ReadOnly, RecoveredStream};
+use crate::log::RecoveredStream;
+use crate::log::remains::Ownership;
 use crate::manifest::{ManifestEdit, TreeState};
 use bytes::Bytes;
 use pinion_runtime::compiled_once;
-use pinion_types::{CoreId, LogIndex, RegionId};
+use pinion_types::{LogIndex, Term};
 use std::path::Path;
 
 /// What is known of a region.
@@ -16,52 +16,88 @@ use std::path::Path;
 pub struct Description {
     /// The owner's description of it, or nothing.
     pub meta: Bytes,
+    /// The description in its manifest file, or nothing.
+    pub meta_of_file: Bytes,
     /// Its tables at some time.
     pub state: Option<TreeState>,
     /// Whether these are its tables at the end of its log.
     pub is_current: bool,
-    /// The last entry that a table is known to have, and the sequence of its last write.
-    pub flushed: Option<(LogIndex, u64)>,
+    /// Its last flush that is known.
+    pub flushed: Option<Flush>,
 }
 
-/// Reads a core's log with the entries that `keeps` names. Also returns whether it has a gap that
-/// no start has passed.
-#[compiled_once(?Send)]
-pub async fn read_log(
-    directory: &Path,
-    core: CoreId,
-    keeps: &dyn Fn(RegionId, LogIndex) -> bool,
-) -> Result<(Examined, bool), Error> {
-    let (examined, log) = ReadOnly::examine_some(directory, core, AtGap::Skip, keeps).await?;
-    Ok((examined, log.checker().new_gap().is_some()))
+/// The last entry that a tree's tables had at some time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Flush {
+    /// The entry's index.
+    pub index: LogIndex,
+    /// Its term.
+    pub term: Term,
+    /// The tree's last sequence after that entry.
+    pub sequence: u64,
 }
 
-/// Describes the region in `directory` by its manifest file and its stream. Either may be missing.
+impl Flush {
+    fn of(state: &TreeState) -> Self {
+        let (index, term) = state.applied();
+        Self { index, term, sequence: state.last_sequence }
+    }
+}
+
+/// The flush that an edit record tells of.
+pub(crate) fn flush_in(record: &[u8]) -> Option<Flush> {
+    match record.split_first()? {
+        (&KIND_STATE, state) => Some(Flush::of(&TreeState::from_bytes(state).ok()?)),
+        (&KIND_EDIT, edit) => {
+            let edit = ManifestEdit::from_bytes(edit).ok()?;
+            let index = LogIndex(edit.applied_index);
+            Some(Flush { index, term: Term(edit.applied_term), sequence: edit.last_sequence })
+        }
+        _ => None,
+    }
+}
+
+/// The description that an edit record has.
+pub(crate) fn meta_in(record: &Bytes) -> Option<Bytes> {
+    record.starts_with(&[KIND_META]).then(|| record.slice(1..))
+}
+
+/// Describes the region in `directory` by its manifest file and its log. Either may be missing.
 #[compiled_once(?Send)]
-pub async fn describe(directory: &Path, stream: Option<&RecoveredStream>) -> Description {
+pub async fn describe(directory: &Path, log: Option<&Ownership>) -> Description {
     let file = ManifestFile::read_mended(directory).await.ok().and_then(|(file, _)| file);
-    let flushed = |state: &TreeState| Some((state.applied().0, state.last_sequence));
     let mut known = Description::default();
     if let Some(ManifestFile { meta, state, .. }) = file.clone() {
-        known = Description { meta, flushed: flushed(&state), state: Some(state), ..known };
+        known.flushed = Some(Flush::of(&state));
+        known.state = Some(state);
+        known.meta_of_file = meta.clone();
+        known.meta = meta;
     }
-    let generation = file.as_ref().map_or(0, |file| file.generation);
-    // The region has moved on to a core whose log is lost.
-    let Some(stream) = stream.filter(|stream| stream.generation >= generation) else {
+    let of_file = file.as_ref().map_or(0, |file| file.generation);
+    // With a lower generation, the region has moved on to a core whose log is lost.
+    let Some(log) = log.filter(|log| log.generation.is_none_or(|own| own >= of_file)) else {
         return known;
     };
-    let last = |kind| stream.edits.iter().rev().find_map(|(_, edit)| edit.strip_prefix(&[kind]));
+    // A whole state does not need the edits before it, some of which may be lost.
+    let mut edits = log.edits.clone();
+    let last = |kind| log.edits.iter().rfind(|(_, edit)| edit.starts_with(&[kind]));
+    if let Some((whole, _)) = last(KIND_STATE) {
+        edits.retain(|(sequence, edit)| sequence >= whole || edit.starts_with(&[KIND_META]));
+    }
+    let generation = log.generation.unwrap_or(of_file);
+    let stream = RecoveredStream { generation, edits, ..RecoveredStream::default() };
     let has_base = file.is_some() || last(KIND_STATE).and(last(KIND_META)).is_some();
-    if has_base && let Ok((state, meta)) = replay_edits(file.unwrap_or_default(), stream) {
-        return Description {
-            meta,
-            flushed: flushed(&state),
-            state: Some(state),
-            is_current: true,
-        };
+    if has_base && let Ok((state, meta)) = replay_edits(file.unwrap_or_default(), &stream) {
+        known.flushed = Some(Flush::of(&state));
+        return Description { meta, state: Some(state), is_current: true, ..known };
     }
-    if let Some(edit) = last(KIND_EDIT).and_then(|edit| ManifestEdit::from_bytes(edit).ok()) {
-        known.flushed = known.flushed.max(Some((LogIndex(edit.applied_index), edit.last_sequence)));
+    if has_base
+        && known.meta.is_empty()
+        && let Some(meta) = last(KIND_META).and_then(|(_, record)| meta_in(record))
+    {
+        known.meta = meta;
     }
+    known.flushed = known.flushed.max(log.edits.iter().rev().find_map(|(_, it)| flush_in(it)));
     known
 }

@@ -38,6 +38,7 @@ mod overwrite;
 mod reading;
 mod reclaim;
 mod recover;
+pub(crate) mod remains;
 mod replay;
 mod retention;
 mod room;

@@ -95,28 +95,17 @@ impl ReadOnly {
         Checker { directory: &self.directory, state: &self.state }
     }
 
+    #[compiled_once(?Send)]
     pub(crate) async fn examine(
         directory: &Path,
         core: CoreId,
         at_gap: AtGap,
-    ) -> Result<(Examined, Self), Error> {
-        Self::examine_some(directory, core, at_gap, &|_, _| true).await
-    }
-
-    /// The same with only the entries that `keeps` names.
-    #[compiled_once(?Send)]
-    pub(crate) async fn examine_some(
-        directory: &Path,
-        core: CoreId,
-        at_gap: AtGap,
-        keeps: &dyn Fn(RegionId, LogIndex) -> bool,
     ) -> Result<(Examined, Self), Error> {
         let mut entries: BTreeMap<RegionId, BTreeMap<LogIndex, LogEntry>> = BTreeMap::new();
         let mut look = |group: &FoundGroup, bytes: &[u8]| {
             for record in &group.records {
                 if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } =
                     record.body
-                    && keeps(record.stream, index)
                 {
                     let payload = Bytes::copy_from_slice(&bytes[GROUP_HEADER + offset..][..len]);
                     let entry = LogEntry { index, term, kind, payload };
@@ -139,7 +128,7 @@ impl ReadOnly {
         entries.retain(|id, _| state.streams.contains_key(id));
         let mut examined =
             Examined { recovered: state.recovered(cut), segments, groups, damage, entries };
-        archive::examine(directory, &state, &mut examined, keeps).await?;
+        archive::examine(directory, &state, &mut examined).await?;
         Ok((examined, Self { directory: directory.to_owned(), state: state.into() }))
     }
 }

@@ -10,10 +10,12 @@ mod scan;
 
 pub(crate) use self::cursor::{Cursor, Held};
 
+use self::cursor::Framed;
 use super::block::Layout;
 use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, VERSION, header};
 use super::frame::{FRAME_LEN_MAX, Salt, unseal};
-use super::{RangeTombstone, TableMeta, index, tombstones};
+use super::framed::Reference;
+use super::{EntryKind, RangeTombstone, TableMeta, index, tombstones};
 use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
@@ -37,6 +39,8 @@ pub struct Remains {
     pub tombstones: Option<Vec<RangeTombstone>>,
     /// The tree keys of the lost blocks. An empty bound stands for the table's own.
     pub gaps: Vec<Range<Vec<u8>>>,
+    /// The tree keys that have a damaged value outside of the blocks.
+    pub lost_values: Vec<Vec<u8>>,
     read_at: ReadAt,
     salt: Salt,
     properties: Option<Properties>,
@@ -64,6 +68,8 @@ struct Walk {
     places: Vec<Place>,
     gaps: Vec<Range<Vec<u8>>>,
     is_in_gap: bool,
+    /// The keys with framed values.
+    framed: Vec<(Vec<u8>, Reference)>,
     found: TableMeta,
 }
 
@@ -78,6 +84,7 @@ impl Remains {
             meta: TableMeta { file_len, ..TableMeta::default() },
             tombstones: None,
             gaps: Vec::new(),
+            lost_values: Vec::new(),
             read_at,
             salt: Salt::default(),
             properties: None,
@@ -85,7 +92,12 @@ impl Remains {
         };
         let window = &mut Window::default();
         table.read_properties(window)?;
-        let Walk { places, gaps, found, .. } = table.walk()?;
+        let Walk { places, gaps, found, framed, .. } = table.walk()?;
+        for (key, reference) in framed {
+            if Framed(&table, reference).read()?.is_none() {
+                table.lost_values.push(key);
+            }
+        }
         (table.blocks, table.gaps) = (places.len(), gaps);
         let Some(properties) = &table.properties else {
             table.meta = TableMeta { file_len, ..found };
@@ -237,7 +249,13 @@ impl Walk {
             self.end_gap([&key_of(block, &layout, 0)[..], &[0]].concat());
         }
         for at in 0..layout.len() {
-            let sequence = layout.sequence(&layout.record(block, at));
+            let record = layout.record(block, at);
+            if record.kind() == EntryKind::Delete
+                && let Some(reference) = Reference::of(&record, VERSION)
+            {
+                self.framed.push((key_of(block, &layout, at), reference));
+            }
+            let sequence = layout.sequence(&record);
             self.found.smallest_sequence = self.found.smallest_sequence.min(sequence);
             self.found.largest_sequence = self.found.largest_sequence.max(sequence);
         }

@@ -70,7 +70,7 @@ pub async fn check_logs_exist(
 
 /// The positions of the logs as they were last saved. `None` if the file is missing or damaged.
 #[pinion_runtime::compiled_once(?Send)]
-async fn recorded(data_dir: &Path) -> Result<Option<Vec<u64>>, pinion_engine::Error> {
+pub async fn recorded(data_dir: &Path) -> Result<Option<Vec<u64>>, pinion_engine::Error> {
     let path = file(data_dir);
     match fs::read(&path).await {
         Ok(bytes) => {

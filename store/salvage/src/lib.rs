@@ -1,7 +1,7 @@
 //! `pinion salvage`: saves the keys of a stopped store, whatever is left of it (decision 0092).
 //!
 //! 1. `source` locks the directory, and `tables` checks every table in it.
-//! 2. `regions` reads what the logs and manifests still say.
+//! 2. `regions` reads what the logs and manifests still say, and `writes` the logs' commands.
 //! 3. `plan` decides which parts of the tables count, and `replay` adds the logs' writes.
 //! 4. `copy` writes the newest version of each key to a backup; `txn` decides about locks.
 //! 5. `new_store` restores that backup, unless the backup is the result.
@@ -27,6 +27,7 @@ mod source;
 mod system;
 mod tables;
 mod txn;
+mod writes;
 
 #[doc(hidden)]
 pub use report::{FILE_NAME as REPORT_NAME, Findings, Outcome, Report};
@@ -112,8 +113,9 @@ async fn save(
     let regions = regions::Regions::read(source, &tables, &mut report).await?;
     let mut plan = plan::Plan::new(&tables, &regions, &mut report)?;
     replay::add_writes(&regions, &mut plan, &mut report)?;
+    let is_complete = regions.is_complete;
     drop(regions);
-    let system = System::read(&plan, &mut report)?;
+    let system = System::read(&plan, is_complete, &mut report)?;
     let has_users = system.has_users();
     let is_secure = secure || source.is_secure().unwrap_or(has_users);
     if source.is_secure().is_none() && !is_secure {

@@ -9,7 +9,7 @@
 
 mod owners;
 
-use crate::ranges::{KeySet, Keys, common, hull, in_all_families, in_family};
+use crate::ranges::{KeySet, Keys, common, hull, in_all_families, in_family, only};
 use crate::regions::{Region, Regions};
 use crate::report::{Loss, Report};
 use crate::tables::{Purpose, Tables, span};
@@ -27,6 +27,8 @@ pub(crate) struct Plan {
     pub(crate) lost: KeySet,
     /// The keys that no complete region has.
     pub(crate) unsure: KeySet,
+    /// The keys whose tables or values are lost, or may be because no list names them.
+    pub(crate) lacking: KeySet,
 }
 
 struct Planner<'a> {
@@ -76,7 +78,8 @@ impl Plan {
         for spans in [&mut sources.deleted, &mut sources.lost] {
             spans.cold_sort_by(|left, right| left.range.start.cmp(&right.range.start));
         }
-        Ok(Self { sources, lost, unsure })
+        let lacking = lacking(regions, &sources, &lost, &unsure, &undescribed);
+        Ok(Self { sources, lost, unsure, lacking })
     }
 }
 
@@ -257,6 +260,26 @@ fn may_replace(later: &TableMeta, listed: &TableRef) -> bool {
         && !common(&span(later), &bounds(listed)).is_empty()
 }
 
+fn lacking(
+    regions: &Regions,
+    sources: &Sources,
+    lost: &KeySet,
+    unsure: &KeySet,
+    undescribed: &KeySet,
+) -> KeySet {
+    let mut ranges = lost.ranges().to_vec();
+    for Run { table, range, .. } in &sources.runs {
+        ranges.extend(
+            table.lost_values.iter().filter(|key| range.contains(*key)).map(|key| only(key)),
+        );
+    }
+    for region in regions.all.values().filter(|region| !region.has_current_list) {
+        let own = if region.meta.is_some() { region.keys() } else { undescribed.ranges().to_vec() };
+        ranges.extend(own.iter().flat_map(|range| unsure.within(range)));
+    }
+    ranges.into_iter().collect()
+}
+
 /// The keys that a set lacks.
 fn others(set: &KeySet) -> KeySet {
     in_all_families(&[], &[]).iter().flat_map(|all| set.outside(all)).collect()
@@ -273,6 +296,7 @@ fn name_regions(tables: &Tables, regions: &Regions, report: &mut Report) -> anyh
     let mut incomplete = Vec::<Keys>::new();
     for region in regions.all.values().filter(|region| !region.is_complete) {
         let spans = region.files.values().map(|table| stored(span(&tables.all[*table].meta)));
+        let spans = spans.chain(region.writes.span());
         incomplete.extend(hull(spans).iter().flat_map(|hull| described.outside(hull)));
         incomplete.extend(region.keys().into_iter().map(stored));
     }

@@ -1,118 +1,67 @@
-//! The writes that are in a log and in no table.
+//! Adds the writes of the logs to those of the tables.
 //!
-//! Each gets the sequence that its tree would give it. So a table that is newer than the end of a
-//! shortened log still wins.
+//! Each write gets the sequence that its tree would give it. So a table that is newer than the end
+//! of a shortened log still wins. Writes that were flushed count only where tables may be lost.
+
+mod placement;
 
 use crate::plan::Plan;
-use crate::ranges::{in_family, only};
+use crate::ranges::{KeySet, Keys, in_family, only};
 use crate::regions::{Region, Regions};
 use crate::report::{Loss, Reason, Report};
+use crate::writes::{Section, Step, Writes};
 use bytes::Bytes;
 use pinion_engine::batch::{Operation, WriteBatch};
-use pinion_engine::log::{LogEntry, RecoveredStream};
 use pinion_engine::salvage::{Doubt, Logged, Span};
-use pinion_shard::records::command::{self, Body, Command, CompareAndSwap, Header};
-use pinion_shard::records::merge::MergeEntry;
-use pinion_shard::records::meta::Meta;
+use pinion_engine::table::SEQUENCE_MAX;
+use pinion_shard::records::command::{Command, CompareAndSwap};
 use pinion_shard::records::value;
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, LogIndex};
 use std::collections::BTreeMap;
 
-/// The commands of one region that count, in their order.
-#[derive(Default)]
-pub(crate) struct Writes {
-    /// The sequence of the last write before them.
-    after_sequence: u64,
-    steps: Vec<Step>,
-    /// Whether the log has all entries, and the region's range holds for them.
-    pub(crate) is_complete: bool,
-    /// Whether the manifest is of a later entry than the log's last one.
-    pub(crate) is_behind: bool,
-}
-
-struct Step {
-    command: Command,
-    stamp_ms: u64,
-    doubt: Option<Doubt>,
-}
-
 /// The writes of one region so far.
 struct Replay<'a> {
     plan: &'a Plan,
-    region: &'a Region,
+    /// `None` if it has left the store.
+    region: Option<&'a Region>,
+    /// The lowest sequence that the last write can have, and by how much it may be higher. A swap
+    /// takes a sequence only if it succeeds, and that may be unknown.
     sequence: u64,
-    written: BTreeMap<Vec<u8>, Logged>,
-    /// The deletions of ranges, and whether each is sure to count.
-    deleted: Vec<(Span, bool)>,
+    slack: u64,
+    /// The present section's writes have no higher sequence.
+    ceiling: u64,
+    /// The keys for which the present section counts; `None` for all.
+    filter: Option<&'a KeySet>,
+    /// The holes so far. After a hole, no earlier value is known to be a key's present one.
+    holes: u64,
+    written: BTreeMap<Vec<u8>, Written>,
+    deleted: Vec<Deleted>,
+    /// The deletions of ranges that may not count.
+    uncommitted: Vec<Keys>,
     /// The keys whose last write is a swap that cannot be judged, and whether each has a value.
     unjudged: BTreeMap<Vec<u8>, bool>,
 }
 
-impl Writes {
-    /// `flushed` is the position and the sequence after which the entries begin. Without it, they
-    /// count as later than the `highest` sequence of the tables.
-    pub(crate) fn new(
-        entries: &BTreeMap<LogIndex, LogEntry>,
-        stream: &RecoveredStream,
-        meta: Option<&Meta>,
-        flushed: Option<(LogIndex, u64)>,
-        highest: u64,
-    ) -> Self {
-        let (through, after_sequence) = flushed.unwrap_or((stream.compacted.0, highest));
-        let is_complete = (through.0..stream.last_index.0).count() <= entries.len();
-        let is_behind = through > stream.last_index.max(stream.compacted.0);
-        let mut writes = Self { after_sequence, steps: Vec::new(), is_complete, is_behind };
-        // The other entries change the region's members, or begin a term.
-        let entries = entries.values().filter(|entry| entry.kind == 0 && !entry.payload.is_empty());
-        let mut decoded = Vec::new();
-        for entry in entries {
-            let read = decode(&entry.payload);
-            writes.is_complete &= read.is_some();
-            decoded.extend(read.map(|(header, body)| (entry.index, header, body)));
-        }
-        let latest = decoded.iter().map(|(_, header, _)| header.epoch).max_by_key(|it| it.version);
-        let epoch = meta.map(|meta| meta.region.epoch).or(latest).unwrap_or_default();
-        let is_alone = meta.is_some_and(|meta| meta.region.peers.len() == 1);
-        let mut version = epoch.version;
-        for (index, header, body) in decoded {
-            if header.epoch.version < version {
-                continue;
-            }
-            version = header.epoch.version;
-            match body {
-                Some(Body::Commands(commands)) => {
-                    writes.is_complete &= version == epoch.version;
-                    let is_committed = is_alone || index <= stream.hard_state.2;
-                    let doubt = (!is_committed || flushed.is_none()).then_some(Doubt::Uncommitted);
-                    let step = |command| Step { command, stamp_ms: header.stamp_ms, doubt };
-                    writes.steps.extend(commands.into_iter().map(step));
-                }
-                Some(Body::Compact(..)) => {}
-                // A split or a step of a merge voids the later entries of its version.
-                _ => version += u64::from(header.epoch.conf_ver >= epoch.conf_ver),
-            }
-        }
-        writes
-    }
-
-    /// No write of the log has a higher sequence.
-    pub(crate) fn last_sequence(&self) -> u64 {
-        let count = |step: &Step| match &step.command {
-            Command::Write(batch) => WriteBatch::decode(batch).map_or(0, |it| it.len() as u64),
-            Command::CompareAndSwap(_) => 1,
-        };
-        self.after_sequence + self.steps.iter().map(count).sum::<u64>()
-    }
+struct Written {
+    write: Logged,
+    /// The holes before it. `None` for a swap that is only assumed to have succeeded.
+    holes: Option<u64>,
 }
 
-/// An entry's header, and its body unless it is a step of a merge.
-fn decode(payload: &Bytes) -> Option<(Header, Option<Body>)> {
-    match MergeEntry::decode(payload).ok()? {
-        Some((header, _)) => Some((header, None)),
-        None => command::decode(payload).ok().map(|(header, body)| (header, Some(body))),
-    }
+struct Deleted {
+    span: Span,
+    holes: u64,
+}
+
+/// The value that a swap has met.
+#[derive(Default)]
+struct Met {
+    rank: u64,
+    value: Option<Bytes>,
+    doubt: Option<Doubt>,
+    is_known: bool,
 }
 
 /// Adds the writes of all regions to the tables.
@@ -121,29 +70,27 @@ pub(crate) fn add_writes(
     plan: &mut Plan,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let (mut logged, mut deleted) = (Vec::new(), Vec::new());
-    for region in regions.all.values() {
-        let (sequence, (written, unjudged)) = (region.writes.after_sequence, Default::default());
-        let mut replay = Replay { plan, region, sequence, written, deleted: Vec::new(), unjudged };
-        for step in &region.writes.steps {
-            match &step.command {
-                Command::Write(batch) => replay.write(batch, step.doubt)?,
-                Command::CompareAndSwap(swap) => replay.swap(swap, step)?,
-            }
+    let mut logged = Vec::new();
+    let mut deleted = Vec::new();
+    for id in regions.logs.streams.keys() {
+        let region = regions.all.get(id);
+        let mut replay = Replay::new(plan, region);
+        if !plan.lacking.ranges().is_empty() {
+            replay.run(&Writes::read(&regions.logs, *id, region, LogIndex(0))?)?;
+        } else if let Some(region) = region {
+            replay.run(&region.writes)?;
         }
-        logged.extend(replay.written.into_values());
-        for (span, is_sure) in replay.deleted {
-            match is_sure {
-                true => deleted.push(span),
-                false => report.range(Loss::Uncommitted, &span.range, None)?,
-            }
+        logged.extend(replay.written.into_values().map(|written| written.write));
+        deleted.extend(replay.deleted.into_iter().map(|deleted| deleted.span));
+        for range in replay.uncommitted {
+            report.range(Loss::Uncommitted, &range, None)?;
         }
         for (key, has_value) in replay.unjudged {
             report.key(Reason::Swap, ColumnFamily::from_byte(key[0]), &key[2..], has_value)?;
         }
     }
     let sources = &mut plan.sources;
-    // A log that is behind may have an earlier write of a key that another region has now.
+    // One region's log may have an earlier write of a key that another region has now.
     logged
         .cold_sort_by(|left, right| (&left.key, right.sequence).cmp(&(&right.key, left.sequence)));
     logged.dedup_by(|next, last| next.key == last.key);
@@ -153,67 +100,196 @@ pub(crate) fn add_writes(
     Ok(())
 }
 
-impl Replay<'_> {
-    fn write(&mut self, batch: &Bytes, doubt: Option<Doubt>) -> anyhow::Result<()> {
-        for operation in &WriteBatch::decode(batch)? {
-            match operation {
-                Operation::Put { family, key, value } => {
-                    self.set(tree_key(family, key), Some(batch.slice_ref(value)), doubt);
-                }
-                Operation::Delete { family, key } => self.set(tree_key(family, key), None, doubt),
-                Operation::DeleteRange { family, start, end } => {
-                    self.sequence += 1;
-                    let range = in_family(family.as_byte(), start, end);
-                    let rank = Span::rank(self.sequence, None);
-                    self.deleted.push((Span { range, rank }, doubt.is_none()));
+impl<'a> Replay<'a> {
+    fn new(plan: &'a Plan, region: Option<&'a Region>) -> Self {
+        Self {
+            plan,
+            region,
+            sequence: 0,
+            slack: 0,
+            ceiling: SEQUENCE_MAX,
+            filter: None,
+            holes: 0,
+            written: BTreeMap::new(),
+            deleted: Vec::new(),
+            uncommitted: Vec::new(),
+            unjudged: BTreeMap::new(),
+        }
+    }
+
+    fn run(&mut self, writes: &Writes) -> anyhow::Result<()> {
+        for section in &writes.sections {
+            let is_guess = self.begin(section)?;
+            for step in &section.steps {
+                let doubt = (is_guess || !step.is_committed).then_some(Doubt::Uncommitted);
+                match &step.command {
+                    Command::Write(batch) => self.write(batch, doubt)?,
+                    Command::CompareAndSwap(swap) => self.swap(swap, step, doubt)?,
                 }
             }
         }
         Ok(())
     }
 
-    fn swap(&mut self, swap: &CompareAndSwap, step: &Step) -> anyhow::Result<()> {
-        let key = tree_key(swap.family, &swap.key);
-        let (rank, present, doubt) = match self.written.get(&key) {
-            Some(write) => (Span::rank(write.sequence, None), write.value.clone(), write.doubt),
-            None => match self.plan.sources.read(only(&key)).next_key()? {
-                // The store has judged the condition without that table.
-                Some(it) if it.rank < Span::rank(0, None) => (0, None, None),
-                Some(newest) => (newest.rank, newest.value, newest.doubt),
-                None => (0, None, None),
-            },
-        };
-        if rank > Span::rank(self.sequence, None) {
-            // A later table has the outcome.
-            self.sequence += 1;
-            return Ok(());
-        }
-        let is_deleted =
-            self.deleted.iter().any(|(it, _)| it.rank > rank && it.range.contains(&key));
-        let present = present.as_deref().filter(|_| !is_deleted).and_then(|stored| {
-            let opened = value::open(stored).filter(|it| !it.is_expired(step.stamp_ms))?;
-            Some(&stored[opened.value_offset..])
-        });
-        // A refused swap is in the log too, and must not succeed against what damage has left. The
-        // coordinator's swaps are seldom refused, and it writes in no other way.
-        let is_known = match self.written.contains_key(&key) {
-            true => self.region.writes.is_complete,
-            false => self.region.is_complete && doubt.is_none() && !self.plan.lost.contains(&key),
-        };
-        let is_raw = Zone::Raw.caller_key(&swap.key).is_some();
-        if is_raw && (!is_known || self.unjudged.contains_key(&key)) {
-            self.sequence += 1;
-            self.unjudged.insert(key, present.is_some());
-        } else if present == swap.expected.as_deref() {
-            self.set(key, swap.new.clone(), step.doubt.or(doubt));
+    /// Returns whether the section's sequences are a guess.
+    fn begin(&mut self, section: &Section) -> anyhow::Result<bool> {
+        let highest = self.region.map_or(0, |region| region.highest_sequence);
+        let placement = placement::place(section, self.plan, self.sequence, highest)?;
+        let is_unflushed = section.ceiling.is_none() && self.region.is_some_and(Region::has_log);
+        self.sequence = placement.after;
+        self.slack = placement.slack;
+        self.ceiling = section.ceiling.unwrap_or(SEQUENCE_MAX);
+        self.filter = (!is_unflushed).then_some(&self.plan.lacking);
+        self.holes += u64::from(section.follows_hole);
+        Ok(placement.is_guess)
+    }
+
+    fn write(&mut self, batch: &Bytes, doubt: Option<Doubt>) -> anyhow::Result<()> {
+        for operation in &WriteBatch::decode(batch)? {
+            match operation {
+                Operation::Put { family, key, value } => {
+                    let key = tree_key(family, key);
+                    if self.slack > 0 {
+                        self.align(&key, value)?;
+                    }
+                    self.set(key, Some(batch.slice_ref(value)), doubt, true);
+                }
+                Operation::Delete { family, key } => {
+                    self.set(tree_key(family, key), None, doubt, true);
+                }
+                Operation::DeleteRange { family, start, end } => {
+                    self.delete_range(&in_family(family.as_byte(), start, end), doubt);
+                }
+            }
         }
         Ok(())
     }
 
-    fn set(&mut self, key: Vec<u8>, value: Option<Bytes>, doubt: Option<Doubt>) {
-        self.sequence += 1;
-        self.unjudged.remove(&key);
-        self.written.insert(key.clone(), Logged { key, sequence: self.sequence, value, doubt });
+    fn delete_range(&mut self, range: &Keys, doubt: Option<Doubt>) {
+        self.advance();
+        let parts = self.filter.map_or_else(|| vec![range.clone()], |keys| keys.within(range));
+        for range in parts.into_iter().filter(|range| !range.is_empty()) {
+            if doubt.is_some() {
+                self.uncommitted.push(range);
+                continue;
+            }
+            self.written.extract_if(range.clone(), |_, _| true).for_each(drop);
+            self.unjudged.retain(|key, _| !range.contains(key));
+            let span = Span { range, rank: Span::rank(self.sequence, None) };
+            self.deleted.push(Deleted { span, holes: self.holes });
+        }
+    }
+
+    fn swap(
+        &mut self,
+        swap: &CompareAndSwap,
+        step: &Step,
+        doubt: Option<Doubt>,
+    ) -> anyhow::Result<()> {
+        let key = tree_key(swap.family, &swap.key);
+        if let Some(new) = &swap.new
+            && self.align(&key, new)?
+        {
+            self.set(key, swap.new.clone(), None, true);
+            return Ok(());
+        }
+        let Some(met) = self.met(&key)? else {
+            self.slack += 1;
+            return Ok(());
+        };
+        let present = met.value.as_deref().and_then(|stored| {
+            let opened = value::open(stored).filter(|it| !it.is_expired(step.stamp_ms))?;
+            Some(&stored[opened.value_offset..])
+        });
+        let is_expected = present == swap.expected.as_deref();
+        let is_raw = Zone::Raw.caller_key(&swap.key).is_some();
+        if is_raw && (!met.is_known || self.unjudged.contains_key(&key)) {
+            // A refused swap is in the log too, and must not succeed against what damage has left.
+            self.slack += 1;
+            self.unjudged.insert(key, present.is_some());
+        } else if is_expected {
+            self.set(key, swap.new.clone(), doubt.or(met.doubt), true);
+        } else if !met.is_known {
+            // The coordinator's swaps are seldom refused, and it writes in no other way.
+            self.set(key, swap.new.clone(), Some(Doubt::Uncommitted), false);
+        }
+        Ok(())
+    }
+
+    /// If a table has the next write, takes its exact sequence from there. Later writes of the key
+    /// would otherwise rank beneath that version. Returns whether a table has it.
+    fn align(&mut self, key: &[u8], value: &[u8]) -> anyhow::Result<bool> {
+        let highest = self.region.map_or(0, |region| region.highest_sequence);
+        let may_be_flushed = self.filter.is_some() || self.sequence < highest;
+        if may_be_flushed
+            && self.counts(key)
+            && let Some(newest) = self.plan.sources.read(only(key)).next_key()?
+            && newest.value.as_deref() == Some(value)
+            && let Some(more) = newest.rank.checked_sub(Span::rank(self.sequence + 1, None))
+            && more <= self.slack
+        {
+            self.sequence += more;
+            self.slack = 0;
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// What a swap of this key meets. `None` if the tables have its outcome.
+    fn met(&self, key: &[u8]) -> anyhow::Result<Option<Met>> {
+        if !self.counts(key) {
+            return Ok(None);
+        }
+        let mut met = Met::default();
+        if let Some(Written { write, holes }) = self.written.get(key) {
+            met = Met {
+                rank: Span::rank(write.sequence, None),
+                value: write.value.clone(),
+                doubt: write.doubt,
+                is_known: *holes == Some(self.holes),
+            };
+            if met.is_known {
+                return Ok(Some(met));
+            }
+        }
+        // The store has judged the condition without the tables that are set aside.
+        let newest = self.plan.sources.read(only(key)).next_key()?;
+        if let Some(it) = newest.filter(|it| it.rank >= met.rank.max(Span::rank(0, None))) {
+            if it.rank > Span::rank(self.sequence, None) {
+                return Ok(None);
+            }
+            met = Met { rank: it.rank, value: it.value, doubt: it.doubt, is_known: false };
+        }
+        met.is_known = self.filter.is_none()
+            && self.region.is_some_and(|region| region.is_complete)
+            && met.doubt.is_none()
+            && !self.plan.lost.contains(key);
+        let has_key =
+            |it: &&Deleted| it.span.range.start[..] <= *key && *key < it.span.range.end[..];
+        if let Some(deleted) =
+            self.deleted.iter().rfind(has_key).filter(|it| it.span.rank > met.rank)
+        {
+            met.value = None;
+            met.is_known |= deleted.holes == self.holes && !self.written.contains_key(key);
+        }
+        Ok(Some(met))
+    }
+
+    fn set(&mut self, key: Vec<u8>, value: Option<Bytes>, doubt: Option<Doubt>, is_known: bool) {
+        self.advance();
+        if self.counts(&key) {
+            self.unjudged.remove(&key);
+            let write = Logged { key: key.clone(), sequence: self.sequence, value, doubt };
+            self.written.insert(key, Written { write, holes: is_known.then_some(self.holes) });
+        }
+    }
+
+    fn counts(&self, key: &[u8]) -> bool {
+        self.filter.is_none_or(|keys| keys.contains(key))
+    }
+
+    fn advance(&mut self) {
+        self.sequence = (self.sequence + 1).min(self.ceiling);
     }
 }
 

@@ -4,7 +4,7 @@ use crate::ranges::{Keys, common};
 use crate::shown;
 use anyhow::Context as _;
 use pinion_backup::BackupId;
-use pinion_common::text::{printable, readable};
+use pinion_common::text::{Notation, printable, readable};
 use pinion_engine::salvage::Doubt;
 use pinion_types::key::{Escaped, Zone};
 use pinion_types::{ColumnFamily, memcomparable};
@@ -130,7 +130,7 @@ impl Report {
         Ok(Self { file: BufWriter::new(file), files, ranges, keys, notes })
     }
 
-    /// Names a file or a folder of which nothing is used.
+    /// Names a file or a folder that is lost, wholly or in part.
     pub(crate) fn lost_file(&mut self, path: &Path, why: &dyn Display) -> anyhow::Result<()> {
         let (path, why) = (shown(path), printable(why.to_string().as_bytes()));
         self.files.add(|| format!("{path}: {why}"));
@@ -191,7 +191,9 @@ impl Report {
                 "zone": keyspace(zone, None),
                 "family": family.map(ColumnFamily::name),
                 "start": Escaped(&start).to_string(),
-                "end": end.map(|end| Escaped(&end).to_string()),
+                "end": end.as_ref().map(|end| Escaped(end).to_string()),
+                "start_hex": Notation::Hex.show(&start),
+                "end_hex": end.map(|end| Notation::Hex.show(&end)),
                 "file": file,
             }))?;
         }

@@ -28,7 +28,12 @@ pub(crate) struct System {
 }
 
 impl System {
-    pub(crate) fn read(plan: &Plan, report: &mut Report) -> anyhow::Result<Self> {
+    /// `is_complete` says that no log or list of tables is lost.
+    pub(crate) fn read(
+        plan: &Plan,
+        is_complete: bool,
+        report: &mut Report,
+    ) -> anyhow::Result<Self> {
         let key = |name: &[u8]| tree_key(ColumnFamily::Default, &Zone::System.stored(name));
         let read = |name: &[u8]| -> anyhow::Result<Option<Bytes>> {
             let stored = plan.sources.read(only(&key(name))).next_key()?.and_then(|it| it.value);
@@ -41,8 +46,14 @@ impl System {
         let mut settings = or_default(ClusterSettings::decode(read(b"c")?.as_deref()), report)?.0;
         settings.remove(BALANCE_OFF_UNTIL);
         let access = or_default(decode_table(read(b"u")?.as_deref()), report)?;
-        if plan.sources.read(only(&key(b"u"))).next_key()?.is_some_and(|it| it.doubt.is_some()) {
-            report.note("the users and roles may be outdated: check `pinion user list`")?;
+        let users = key(b"u");
+        if plan.lost.contains(&users)
+            || (!is_complete && plan.unsure.contains(&users))
+            || plan.sources.read(only(&users)).next_key()?.is_some_and(|it| it.doubt.is_some())
+        {
+            report.note(
+                "users, roles and revocations may be missing or outdated: check `pinion user list`",
+            )?;
         }
         let bound_ms = or_default(TimestampBound::decode(read(b"t")?.as_deref()), report)?.bound_ms;
         let is_sure = !plan.unsure.contains(&key(b"l")) && !plan.lost.contains(&key(b"l"));

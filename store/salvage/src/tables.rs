@@ -103,7 +103,7 @@ impl Tables {
         }
         let (table, mut place) =
             (Remains::survey(path, file.len(), source::read_at)?, self.all.len());
-        if table.gaps.is_empty() && table.tombstones.is_some() {
+        if table.gaps.is_empty() && table.lost_values.is_empty() && table.tombstones.is_some() {
             place = *self.sound.entry(identity(&table.meta)).or_insert(place);
         }
         if place == self.all.len() {

@@ -3,7 +3,8 @@
 //! `PINION_SALVAGE_SEEDS=FIRST..END` runs other seeds. A seed decides the writes, but the store is
 //! real, so its files differ from run to run.
 
-use super::{contents, keep_only_tables, salvage, start_result, start_small};
+use super::segments::{entries, groups, segments};
+use super::{contents, copy_store, keep_only_tables, salvage, start_result, start_small};
 use crate::backup::{done, json};
 use crate::cluster::{cluster, region};
 use crate::process::{Server, scratch};
@@ -13,7 +14,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const KEYS: usize = 150;
 const WRITES: usize = 700;
@@ -37,6 +37,26 @@ enum Damage {
     LogSuffix,
     /// Zeros in one table, and another one is cut short.
     Bytes,
+    /// The same in two segments.
+    LogBytes,
+    Segment,
+    SegmentAndManifests,
+    TwoTables,
+}
+
+impl Damage {
+    const ALL: [Self; 10] = [
+        Self::Nothing,
+        Self::AllButTables,
+        Self::TwoFiles,
+        Self::Folder,
+        Self::LogSuffix,
+        Self::Bytes,
+        Self::LogBytes,
+        Self::Segment,
+        Self::SegmentAndManifests,
+        Self::TwoTables,
+    ];
 }
 
 impl Model {
@@ -111,6 +131,12 @@ fn damage(store: &Path, kind: Damage, random: &mut Rng) -> Vec<PathBuf> {
     let with = |files: &[PathBuf], end: &str| -> Vec<PathBuf> {
         files.iter().filter(|it| it.extension().is_some_and(|it| it == end)).cloned().collect()
     };
+    // A segment that is only made ready has nothing to lose.
+    let is_unused = |path: &PathBuf| {
+        path.extension().is_some_and(|end| end == "log")
+            && groups(&fs::read(path).unwrap()).is_empty()
+    };
+    files.retain(|path| kind == Damage::LogSuffix || !is_unused(path));
     random.shuffle(&mut files);
     let removed = match kind {
         Damage::Nothing => Vec::new(),
@@ -126,15 +152,22 @@ fn damage(store: &Path, kind: Damage, random: &mut Rng) -> Vec<PathBuf> {
             logs.retain(|log| log.parent() == first.parent() && *log >= first);
             logs
         }
-        Damage::Bytes => {
-            let tables = with(&files, "sst")[..2].to_vec();
-            for (path, is_cut) in tables.iter().zip([false, true]) {
+        Damage::Segment => with(&files, "log")[..1].to_vec(),
+        Damage::SegmentAndManifests => {
+            let manifests = files.iter().filter(|path| path.ends_with("MANIFEST"));
+            manifests.chain(&with(&files, "log")[..1]).cloned().collect()
+        }
+        Damage::TwoTables => with(&files, "sst")[..2].to_vec(),
+        Damage::Bytes | Damage::LogBytes => {
+            let (end, zeros) = if kind == Damage::Bytes { ("sst", 100) } else { ("log", 100_000) };
+            let damaged = with(&files, end)[..2].to_vec();
+            for (path, is_cut) in damaged.iter().zip([false, true]) {
                 let mut bytes = fs::read(path).unwrap();
                 let at = random.usize(..=bytes.len());
-                bytes.iter_mut().skip(at).take(100).for_each(|byte| *byte = 0);
+                bytes.iter_mut().skip(at).take(zeros).for_each(|byte| *byte = 0);
                 fs::write(path, if is_cut { &bytes[..at] } else { &bytes }).unwrap();
             }
-            return tables;
+            return damaged;
         }
     };
     for path in &removed {
@@ -148,14 +181,49 @@ fn marks_in_tables(store: &Path) -> BTreeSet<Vec<u8>> {
     let tables = contents(store).into_iter().filter(|(path, _)| {
         path.starts_with(store.join("regions")) && path.extension().is_some_and(|end| end == "sst")
     });
-    let marks = |bytes: Vec<u8>| -> Vec<Vec<u8>> {
-        bytes
-            .windows(MARK_LEN)
-            .filter(|it| it[0] == b'<' && it[1] == b'~')
-            .map(<[u8]>::to_vec)
-            .collect()
-    };
-    tables.filter_map(|(_, (_, bytes))| bytes).flat_map(marks).collect()
+    tables.filter_map(|(_, (_, bytes))| bytes).flat_map(|bytes| marks(&bytes)).collect()
+}
+
+/// The marks in those entries of a store's logs that its damaged copy still has byte for byte.
+fn marks_in_logs(store: &Path, copy: &Path) -> BTreeSet<Vec<u8>> {
+    let mut found = BTreeSet::new();
+    for (path, whole) in segments(store) {
+        let left = fs::read(copy.join(path.strip_prefix(store).unwrap())).unwrap_or_default();
+        for entry in entries(&whole) {
+            let sound = left.get(entry.clone()).filter(|bytes| **bytes == whole[entry]);
+            found.extend(sound.into_iter().flat_map(marks));
+        }
+    }
+    for (path, (_, whole)) in contents(&store.join("cores")) {
+        let left = fs::read(copy.join(path.strip_prefix(store).unwrap())).ok();
+        if path.extension().is_some_and(|end| end == "arc") && left == whole {
+            found.extend(marks(&left.unwrap()));
+        }
+    }
+    found
+}
+
+fn marks(bytes: &[u8]) -> Vec<Vec<u8>> {
+    bytes
+        .windows(MARK_LEN)
+        .filter(|it| it[0] == b'<' && it[1] == b'~')
+        .map(<[u8]>::to_vec)
+        .collect()
+}
+
+/// The segment with each core's last group, within the store.
+fn last_segments(store: &Path) -> Vec<PathBuf> {
+    let mut last = BTreeMap::new();
+    for (path, bytes) in segments(store) {
+        // The file that is made ready keeps the groups of its earlier number.
+        let number = groups(&bytes).first().map(|it| bytes[it.start + 16..][..8].to_vec());
+        let number = number.map(|it| u64::from_le_bytes(it.try_into().unwrap()));
+        if number.is_some_and(|number| path.ends_with(format!("{number:016x}.log"))) {
+            let path = path.strip_prefix(store).unwrap();
+            last.insert(path.parent().unwrap().to_owned(), path.to_owned());
+        }
+    }
+    last.into_values().collect()
 }
 
 /// The reasons for which a report names a key, by itself or by a range.
@@ -172,18 +240,11 @@ fn reasons<'a>(report: &'a [Value], (zone, key): &Key) -> Vec<&'a str> {
 fn play(home: &Path, model: &Model, kind: Damage, seed: u64) {
     let scratch = scratch();
     let (work, copy) = (scratch.path(), scratch.path().join("copy"));
-    assert!(
-        Command::new("cp")
-            .arg("-a")
-            .arg(home.join("store"))
-            .arg(work.join("copy"))
-            .status()
-            .unwrap()
-            .success()
-    );
-    drop(fs::remove_file(copy.join("RESERVE")));
+    copy_store(&home.join("store"), &copy);
     let touched = damage(&copy, kind, &mut Rng::with_seed(seed));
-    let (before, marks) = (contents(&copy), marks_in_tables(&copy));
+    let before = contents(&copy);
+    let in_tables = marks_in_tables(&copy);
+    let in_logs = marks_in_logs(&home.join("store"), &copy);
     let report = salvage(work, "copy new");
     let what = format!("seed {seed}, {kind:?} {touched:?}");
     assert!(contents(&copy) == before, "{what}: the source has changed");
@@ -201,9 +262,14 @@ fn play(home: &Path, model: &Model, kind: Damage, seed: u64) {
         assert!(model.0[key].contains(&Some(value.clone())), "{what}: {key:?} was never so");
     }
     let has_touched = |folder: &str| touched.iter().any(|it| it.starts_with(copy.join(folder)));
+    // Nothing may show that a log has lost its last writes.
+    let ends = last_segments(&home.join("store"));
+    let has_lost_end =
+        ends.iter().any(|end| touched.iter().any(|it| copy.join(end).starts_with(it)));
+    let may_be_unseen = has_lost_end && kind != Damage::AllButTables;
     for key in model.0.keys().filter(|key| found.get(*key) != model.last(key)) {
-        let is_in_table =
-            model.last(key).is_some_and(|it| marks.contains(&it.as_bytes()[..MARK_LEN]));
+        let mark = model.last(key).map(|value| &value.as_bytes()[..MARK_LEN]);
+        let is_in_table = mark.is_some_and(|mark| in_tables.contains(mark));
         let reasons = reasons(&report, key);
         // The mark may be in a damaged block, or in a lock that was released.
         let is_excused = reasons.contains(&"damaged_table")
@@ -211,22 +277,23 @@ fn play(home: &Path, model: &Model, kind: Damage, seed: u64) {
             || reasons.contains(&"undecided")
             || (key.0 == "txn" && has_touched("regions") && !reasons.is_empty());
         assert!(!is_in_table || is_excused, "{what}: {key:?} is in a table; {reasons:?}");
-        // Nothing may show that a log has lost its last writes.
-        let may_be_unseen = has_touched("cores") && kind != Damage::AllButTables;
+        // The entry may be a swap whose condition is unknown, or a lock whose commit is lost.
+        let is_excused = reasons.contains(&"unjudged_swap") || reasons.contains(&"undecided");
+        let is_in_log = mark.is_some_and(|mark| in_logs.contains(mark));
+        assert!(!is_in_log || is_excused, "{what}: {key:?} is in a log; {reasons:?}");
         assert!(!reasons.is_empty() || may_be_unseen, "{what}: {key:?} is wrong, and not named");
     }
 }
 
 #[test]
 fn every_key_of_the_remaining_tables_is_salvaged_and_every_wrong_one_is_named() {
-    use Damage::{AllButTables, Bytes, Folder, LogSuffix, Nothing, TwoFiles};
     let seeds = std::env::var("PINION_SALVAGE_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
     for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
         let home = scratch();
         let model = &fill(&start_small(home.path(), "2"), &mut Rng::with_seed(seed));
         std::thread::scope(|scope| {
-            for kind in [Nothing, AllButTables, TwoFiles, Folder, LogSuffix, Bytes] {
+            for kind in Damage::ALL {
                 let home = home.path();
                 scope.spawn(move || play(home, model, kind, seed));
             }

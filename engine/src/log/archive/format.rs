@@ -32,7 +32,7 @@ const SEAL_BYTES: usize = 8;
 const ROW_BYTES: usize = 56;
 const HEADER_MAGIC: [u8; 4] = *b"PNAR";
 const DIRECTORY_MAGIC: [u8; 4] = *b"PNAD";
-const RUN_MAGIC: [u8; 4] = *b"PNAE";
+pub(super) const RUN_MAGIC: [u8; 4] = *b"PNAE";
 
 /// A run as the directory lists it: consecutive entries of one stream and one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Bytes of the salt, and of each tag.
-    fn tag_bytes(self) -> usize {
+    pub(super) fn tag_bytes(self) -> usize {
         self.salt.map_or(0, |salt| size_of_val(&salt))
     }
 

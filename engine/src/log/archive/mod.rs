@@ -10,6 +10,7 @@
 
 mod format;
 mod read;
+pub(super) mod remains;
 mod runs;
 mod scrub;
 mod write;

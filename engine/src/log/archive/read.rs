@@ -71,7 +71,6 @@ pub(in crate::log) async fn examine(
     directory: &Path,
     state: &State,
     examined: &mut Examined,
-    keeps: &dyn Fn(RegionId, LogIndex) -> bool,
 ) -> Result<(), Error> {
     for (id, stream) in &state.streams {
         let flushed = crate::engine::flushed_by_edits(stream.edits.iter().map(|edit| &edit.2));
@@ -83,8 +82,7 @@ pub(in crate::log) async fn examine(
                     format!("entries of region {id} are damaged from byte {} on", run.offset);
                 examined.damage.push((path, what));
             }
-            let unflushed =
-                entries.into_iter().filter(|it| it.index > flushed && keeps(*id, it.index));
+            let unflushed = entries.into_iter().filter(|it| it.index > flushed);
             let there = examined.entries.entry(*id).or_default();
             there.extend(unflushed.map(|entry| (entry.index, entry)));
         }

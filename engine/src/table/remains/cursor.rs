@@ -35,7 +35,7 @@ pub(crate) enum Held<'a> {
 
 /// A framed value that is not read yet.
 #[derive(Clone)]
-pub(crate) struct Framed<'a>(&'a Remains, Reference);
+pub(crate) struct Framed<'a>(pub(super) &'a Remains, pub(super) Reference);
 
 impl<'a> Cursor<'a> {
     /// The first entry from `start` on, if there is one.

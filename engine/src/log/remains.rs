@@ -1,0 +1,180 @@
+//! Reads all that is left of a store's logs, for a salvage (decision 0092).
+//!
+//! A start stops at the first loss. This reader takes every sound record of every file:
+//!
+//! 1. [`segment`] finds the sound groups of a file, and the sound entries between them.
+//! 2. [`order`] decides which groups the log still used, and which are lost.
+//! 3. [`stream`] puts each region's entries in order, across all cores and the archives.
+//!
+//! Memory: one file at a time, and an index of all entries. Payloads are read again on demand.
+
+mod order;
+mod segment;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use stream::{Ownership, SalvagedEntry, StreamRemains};
+
+use super::archive::{self, MARKER};
+use super::format::{ReadBody, ReadRecord, entry_crc};
+use super::{LogEntry, is_new_gap};
+use crate::engine::salvage::Flush;
+use crate::table::remains::ReadAt;
+use bytes::Bytes;
+use order::Order;
+use pinion_types::{CoreId, LogIndex, RegionId};
+use segment::{EntryCopy, Segment};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use stream::LiveRecords;
+
+/// Bytes of an entry's checksum and kind, which precede its payload.
+const BEFORE_PAYLOAD: usize = 5;
+
+/// The sound records of the logs of all cores.
+pub struct LogRemains {
+    /// All regions of which any record is left.
+    pub streams: BTreeMap<RegionId, StreamRemains>,
+    /// The structure records, in no order.
+    pub structures: Vec<Bytes>,
+    files: Vec<LogFile>,
+    read_at: ReadAt,
+}
+
+struct LogFile {
+    path: PathBuf,
+    /// The offsets of damaged bytes that a checksum has identified, and their right values.
+    corrections: Vec<(usize, u8)>,
+}
+
+impl LogRemains {
+    /// Has no log yet.
+    pub fn new(read_at: ReadAt) -> Self {
+        Self { streams: BTreeMap::new(), structures: Vec::new(), files: Vec::new(), read_at }
+    }
+
+    /// Reads the files of a core's log, given with their lengths. `durable` is a group that the log
+    /// is known to have had, or 0. Returns a sentence for each loss; none if the log is sound.
+    ///
+    /// # Errors
+    /// If `read_at` fails.
+    pub fn add_log(
+        &mut self,
+        core: CoreId,
+        files: &[(PathBuf, u64)],
+        durable: u64,
+    ) -> io::Result<Vec<String>> {
+        let mut segments = Vec::new();
+        let mut passed_gaps = Vec::new();
+        let mut losses = Vec::new();
+        for (path, len) in files {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let read_at = self.read_at;
+            let read = || read_at(path, 0, usize::try_from(*len).map_err(io::Error::other)?);
+            let mut corrections = Vec::new();
+            if let Some(number) = super::format::segment_number(&name) {
+                match Segment::scan(&read()?, number, core, self.files.len()) {
+                    Ok(mut segment) => {
+                        corrections = std::mem::take(&mut segment.corrections);
+                        segments.push(segment);
+                    }
+                    Err(why) => losses.push(format!("{name} {why}")),
+                }
+            } else if archive::remains::is_file_name(&name) {
+                for run in archive::remains::runs(&read()?) {
+                    self.streams.entry(run.stream).or_default().add_run(self.files.len(), run);
+                }
+            } else if is_new_gap(path) {
+                losses.push(format!("a start has found the loss that {name} names"));
+            } else if let Some(groups) = name.strip_suffix(".skipped") {
+                passed_gaps.push(groups.to_owned());
+            }
+            self.files.push(LogFile { path: path.clone(), corrections });
+        }
+        let order = Order::new(&segments, &passed_gaps, durable, losses);
+        self.add_records(core, segments, &order);
+        Ok(order.losses)
+    }
+
+    fn add_records(&mut self, core: CoreId, segments: Vec<Segment>, order: &Order) {
+        let mut live = BTreeMap::<RegionId, LiveRecords>::new();
+        for segment in segments {
+            for (stream, copy) in segment.loose {
+                self.streams.entry(stream).or_default().add_loose(copy);
+            }
+            for group in segment.groups.into_iter().filter(|it| !order.is_void(&it.header)) {
+                let is_live = order.is_live(segment.number, &group.header);
+                for record in &group.records {
+                    if let ReadBody::Structure(payload) = &record.body {
+                        self.structures.extend((payload != MARKER).then(|| payload.clone()));
+                        continue;
+                    }
+                    let stream = self.streams.entry(record.stream).or_default();
+                    stream.note(&record.body);
+                    if let Some(copy) = EntryCopy::of(record, segment.file, group.body_offset) {
+                        stream.add_copy(copy);
+                    }
+                    if is_live {
+                        let ReadRecord { stream, sequence, body } = record.clone();
+                        live.entry(stream).or_default().push(sequence, group.header.number, body);
+                    }
+                }
+            }
+        }
+        for (id, records) in live {
+            if let Some(ownership) = records.replay(core, order) {
+                self.streams.entry(id).or_default().offer(ownership);
+            }
+        }
+    }
+
+    /// A region's entries after an index, in their order. Lost ones are left out. `flushed` is what
+    /// the region's manifest says.
+    ///
+    /// # Errors
+    /// If `read_at` fails.
+    pub fn entries(
+        &self,
+        id: RegionId,
+        after: LogIndex,
+        flushed: Option<Flush>,
+    ) -> io::Result<Vec<SalvagedEntry>> {
+        let Some(stream) = self.streams.get(&id) else { return Ok(Vec::new()) };
+        let mut entries = BTreeMap::new();
+        for (file, run) in stream.runs.iter().filter(|(_, run)| run.last() > after) {
+            let part = (self.read_at)(&self.files[*file].path, run.offset as u64, run.len)?;
+            for entry in run.entries(&part).into_iter().filter(|entry| entry.index > after) {
+                entries.insert(entry.index, SalvagedEntry { entry, is_committed: true });
+            }
+        }
+        for (copy, is_committed) in stream.chosen_copies(after, flushed) {
+            if !entries.contains_key(&copy.index)
+                && let Some(entry) = self.read_entry(id, copy)?
+            {
+                entries.insert(entry.index, SalvagedEntry { entry, is_committed });
+            }
+        }
+        Ok(entries.into_values().collect())
+    }
+
+    /// `None` if this copy of the entry is damaged.
+    fn read_entry(&self, id: RegionId, copy: &EntryCopy) -> io::Result<Option<LogEntry>> {
+        let LogFile { path, corrections } = &self.files[copy.file];
+        let start = copy.offset - BEFORE_PAYLOAD;
+        let mut bytes = (self.read_at)(path, start as u64, BEFORE_PAYLOAD + copy.len)?;
+        for (offset, value) in corrections {
+            if let Some(byte) = offset.checked_sub(start).and_then(|at| bytes.get_mut(at)) {
+                *byte = *value;
+            }
+        }
+        let Some(&[crc @ .., kind]) = bytes.first_chunk::<BEFORE_PAYLOAD>() else {
+            return Ok(None);
+        };
+        let payload = Bytes::from(bytes).slice(BEFORE_PAYLOAD..);
+        let EntryCopy { index, term, .. } = *copy;
+        let is_sound = u32::from_le_bytes(crc) == entry_crc(id, index, term, kind, &payload);
+        Ok(is_sound.then_some(LogEntry { index, term, kind, payload }))
+    }
+}
