@@ -77,8 +77,12 @@ fn copy_store(from: &Path, to: &Path) {
 
 /// Removes all but the tables.
 pub(super) fn keep_only_tables(directory: &Path) {
+    keep_only(directory, "sst");
+}
+
+pub(super) fn keep_only(directory: &Path, extension: &str) {
     for (path, (_, bytes)) in contents(directory) {
-        if bytes.is_some() && path.extension().is_none_or(|end| end != "sst") {
+        if bytes.is_some() && path.extension().is_none_or(|end| end != extension) {
             fs::remove_file(path).unwrap();
         }
     }

@@ -24,6 +24,7 @@ pub(crate) struct Writes {
 
 /// The commands of consecutive entries, among which no flush is known.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent fact about one end")]
 pub(crate) struct Section {
     pub(crate) steps: Vec<Step>,
     /// The sequence at the last known flush before the section, or 0.
@@ -91,7 +92,6 @@ impl Writes {
             let section = writes.sections.last_mut().expect("a section has begun");
             section.ends_at_ceiling = flushes.contains_key(&last);
             match decoded {
-                Decoded::Other => {}
                 Decoded::Commands(header, commands) if epochs.admits(last, header) => {
                     let version = header.epoch.version;
                     writes.is_complete &= own.is_none_or(|own| own.epoch.version == version);
@@ -101,9 +101,9 @@ impl Writes {
                 }
                 // If a later flush is known, so is the epoch that this entry has left.
                 Decoded::Change { header, .. } if section.ceiling.is_none() => {
-                    epochs.change(last, header)
+                    epochs.change(last, header);
                 }
-                Decoded::Commands(..) | Decoded::Change { .. } => {}
+                Decoded::Commands(..) | Decoded::Change { .. } | Decoded::Other => {}
             }
         }
         let log = stream.ownership.as_ref().filter(|_| region.is_some());
@@ -216,7 +216,10 @@ fn decode(entry: &LogEntry) -> Option<Decoded> {
             is_merge: matches!(step, MergeEntry::Merge { .. }),
         });
     }
+    let is_malformed =
+        |it: &Command| matches!(it, Command::Write(batch) if WriteBatch::decode(batch).is_err());
     Some(match command::decode(payload).ok()? {
+        (_, Body::Commands(commands)) if commands.iter().any(is_malformed) => return None,
         (header, Body::Commands(commands)) => Decoded::Commands(header, commands),
         (header, Body::Split(_)) => Decoded::Change { header, is_merge: false },
         (_, Body::Compact(..)) => Decoded::Other,

@@ -49,7 +49,7 @@ fn a_lost_zeroed_or_shortened_segment_costs_only_its_own_keys() {
     let keys: Vec<_> = (0..120).map(|number| format!("key/{number:03}")).collect();
     let client = connect(&store);
     for key in &keys {
-        let value = [b'v'; 20_000];
+        let value = vec![b'v'; 20_000];
         client.blocking().put(ColumnFamily::Default, key.as_bytes(), &value, None).unwrap();
     }
     drop(store);

@@ -151,7 +151,7 @@ impl Layout {
     }
 
     /// The whole entries of a damaged run. In version 1, a damaged length hides all that follow.
-    fn salvage(
+    pub(super) fn salvage(
         self,
         part: &[u8],
         stream: RegionId,

@@ -1,6 +1,7 @@
 //! The reader after seeded damage to a log that the real writer has made.
 
 use super::*;
+use crate::log::format::{BLOCK, GROUP_HEADER, seal};
 use crate::log::{Durability, Log, LogConfig, RECORD_OVERHEAD_BYTES, Record, Released};
 use pinion_runtime::{fs, random_u64, sim};
 use pinion_types::Term;
@@ -129,15 +130,15 @@ fn places(files: &Files, models: &[Model; 2]) -> BTreeMap<Vec<u8>, Vec<(PathBuf,
 /// Reads the files, and compares the result with the models. `is_sound` says whether a copy of an
 /// entry is undamaged. Returns the losses.
 fn check(
-    files: Files,
+    files: &Files,
     last_group: u64,
     models: &[Model; 2],
     is_sound: &dyn Fn(&Files, &LogEntry) -> bool,
 ) -> Vec<String> {
-    let list: Vec<_> = files.iter().map(|(path, it)| (path.clone(), it.len() as u64)).collect();
+    let lengths: Vec<_> = files.iter().map(|(path, it)| (path.clone(), it.len() as u64)).collect();
     FILES.set(files.clone());
     let mut logs = LogRemains::new(read_at);
-    let losses = logs.add_log(CoreId(0), &list, last_group).unwrap();
+    let losses = logs.add_log(CoreId(0), &lengths, last_group).unwrap();
     for (stream, model) in STREAMS.into_iter().zip(models) {
         let found = logs.entries(stream, LogIndex(0), None).unwrap();
         assert!(found.is_sorted_by_key(|it| it.entry.term), "a replaced entry has returned");
@@ -145,15 +146,15 @@ fn check(
             let is_so = entry.index.0 <= model.commit && model.entries.contains(entry);
             assert!(is_so || !is_committed, "entry {} is not committed", entry.index);
         }
-        let last = logs.streams.get(&stream).and_then(|it| it.ownership.as_ref());
-        let last = last.map(|log| log.last_index);
+        let owner = logs.streams.get(&stream).and_then(|it| it.ownership.as_ref());
+        let last = owner.map(|log| log.last_index);
         for entry in &model.entries {
-            let is_found = found.iter().any(|it| it.entry == *entry);
+            let is_there = found.iter().any(|it| it.entry == *entry);
             let index = entry.index;
-            assert!(is_found || !is_sound(&files, entry), "entry {index} is sound; {losses:?}");
+            assert!(is_there || !is_sound(files, entry), "entry {index} is sound; {losses:?}");
             let is_needed = index.0 > model.released;
             let is_noticed = !losses.is_empty() || last >= Some(index);
-            assert!(is_found || !is_needed || is_noticed, "entry {index} is lost in silence");
+            assert!(is_there || !is_needed || is_noticed, "entry {index} is lost in silence");
         }
     }
     losses
@@ -178,11 +179,11 @@ fn every_sound_entry_is_found_and_no_replaced_one_counts_as_committed() {
                         })
                     })
                 };
-                assert_eq!(check(whole.clone(), last_group, &models, &is_sound), [""; 0]);
+                assert_eq!(check(&whole, last_group, &models, &is_sound), [""; 0]);
                 for _ in 0..15 {
                     let mut files = whole.clone();
                     (0..=below(3)).for_each(|_| damage(&mut files));
-                    let losses = check(files, last_group, &models, &is_sound);
+                    let losses = check(&files, last_group, &models, &is_sound);
                     damaged_logs += usize::from(!losses.is_empty());
                 }
             });
@@ -204,14 +205,34 @@ fn records_within_a_damaged_value_are_not_taken_for_entries() {
     };
     entry(3, &payload).encode(3, &mut inner);
     let inner = Bytes::from(inner);
-    let mut group = vec![0; crate::log::format::GROUP_HEADER];
+    let mut group = vec![0; GROUP_HEADER];
     entry(1, &inner).encode(1, &mut group);
     entry(2, &payload).encode(2, &mut group);
-    crate::log::format::seal(&mut group, 2);
+    seal(&mut group, 2);
     // The checksum of the group, and the start of the first value.
     group[4..8].fill(0);
     group[100..110].fill(1);
-    let file = [vec![0; crate::log::format::BLOCK], group].concat();
+    let file = [vec![0; BLOCK], group].concat();
     let found = Segment::scan(&file, 2, CoreId(0), 0).unwrap().loose;
     assert_eq!(found.iter().map(|(_, copy)| copy.index).collect::<Vec<_>>(), [LogIndex(2)]);
+}
+
+#[test]
+fn damage_in_a_long_value_is_not_mistaken_for_one_wrong_byte() {
+    let file_with = |len: usize, damage: &[u8]| {
+        let payload = Bytes::from(vec![b'v'; len]);
+        let (index, term) = (LogIndex(1), Term(1));
+        let mut group = vec![0; GROUP_HEADER];
+        Record::Entry { stream: STREAMS[0], index, term, kind: 0, payload: &payload }
+            .encode(1, &mut group);
+        seal(&mut group, 1);
+        group[200..].iter_mut().zip(damage).for_each(|(byte, change)| *byte ^= change);
+        Segment::scan(&[vec![0; BLOCK], group].concat(), 2, CoreId(0), 0).unwrap()
+    };
+    assert_eq!(file_with(1000, &[0xff]).corrections, [(BLOCK + 200, b'v')]);
+    assert_eq!(file_with(20_000, &[0x10]).corrections, [(BLOCK + 200, b'v')]);
+    // Five bytes are the polynomial of the checksum, which therefore blames only the last one.
+    let disguised = [0x41, 0x06, 0x71, 0xdb, 0x01, 0xff];
+    let segment = file_with(20_000, &disguised);
+    assert!(segment.groups.is_empty() && segment.loose.is_empty());
 }
