@@ -39,6 +39,7 @@ mod overwrite;
 mod reading;
 mod reclaim;
 mod recover;
+pub(crate) mod remains;
 mod replay;
 mod retention;
 mod room;

@@ -1,9 +1,9 @@
 //! The records of the system region that a salvage keeps or needs.
 
-use super::plan::Plan;
-use super::ranges::only;
-use super::replay::tree_key;
-use super::report::Report;
+use crate::plan::Plan;
+use crate::ranges::only;
+use crate::replay::tree_key;
+use crate::report::Report;
 use bytes::Bytes;
 use pinion_backup::ClusterRecords;
 use pinion_capnp::system_records::{
@@ -19,16 +19,21 @@ use pinion_types::key::Zone;
 /// The end of a pause of the balance. It is stored among the settings, and cannot be set as one.
 const BALANCE_OFF_UNTIL: &str = "balance_off_until";
 
-pub(super) struct System {
-    pub(super) records: ClusterRecords,
+pub(crate) struct System {
+    pub(crate) records: ClusterRecords,
     /// The upper bound of the issued timestamps, or 0.
-    pub(super) bound_ms: u64,
+    pub(crate) bound_ms: u64,
     /// Since when the cluster has had leases; `None` if that may be lost.
-    pub(super) leases: Option<Since>,
+    pub(crate) leases: Option<Since>,
 }
 
 impl System {
-    pub(super) fn read(plan: &Plan, report: &mut Report) -> anyhow::Result<Self> {
+    /// `is_complete` says that no log or list of tables is lost.
+    pub(crate) fn read(
+        plan: &Plan,
+        is_complete: bool,
+        report: &mut Report,
+    ) -> anyhow::Result<Self> {
         let key = |name: &[u8]| tree_key(ColumnFamily::Default, &Zone::System.stored(name));
         let read = |name: &[u8]| -> anyhow::Result<Option<Bytes>> {
             let stored = plan.sources.read(only(&key(name))).next_key()?.and_then(|it| it.value);
@@ -41,8 +46,14 @@ impl System {
         let mut settings = or_default(ClusterSettings::decode(read(b"c")?.as_deref()), report)?.0;
         settings.remove(BALANCE_OFF_UNTIL);
         let access = or_default(decode_table(read(b"u")?.as_deref()), report)?;
-        if plan.sources.read(only(&key(b"u"))).next_key()?.is_some_and(|it| it.doubt.is_some()) {
-            report.note("the users and roles may be outdated: check `pinion user list`")?;
+        let users = key(b"u");
+        if plan.lost.contains(&users)
+            || (!is_complete && plan.unsure.contains(&users))
+            || plan.sources.read(only(&users)).next_key()?.is_some_and(|it| it.doubt.is_some())
+        {
+            report.note(
+                "users, roles and revocations may be missing or outdated: check `pinion user list`",
+            )?;
         }
         let bound_ms = or_default(TimestampBound::decode(read(b"t")?.as_deref()), report)?.bound_ms;
         let is_sure = !plan.unsure.contains(&key(b"l")) && !plan.lost.contains(&key(b"l"));
@@ -51,7 +62,7 @@ impl System {
     }
 
     /// Whether the record of users has more than quotas, which a cluster without TLS may have too.
-    pub(super) fn has_users(&self) -> bool {
+    pub(crate) fn has_users(&self) -> bool {
         let Table { users, roles, tokens, revoked, last_store, .. } = &self.records.access;
         let counts = [users.len(), roles.len(), tokens.len(), revoked.len()];
         counts != [0; 4] || last_store.0 != 0

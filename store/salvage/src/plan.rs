@@ -9,23 +9,26 @@
 
 mod owners;
 
-use super::ranges::{KeySet, Keys, common, hull, in_all_families, in_family};
-use super::regions::{Region, Regions};
-use super::report::{Loss, Report};
-use super::tables::{Purpose, Tables, span};
+use crate::ranges::{KeySet, Keys, common, hull, in_all_families, in_family, only};
+use crate::regions::{Region, Regions};
+use crate::report::{Loss, Report};
+use crate::tables::{Purpose, Tables, span};
 use owners::Claim;
 use pinion_engine::manifest::{TableRef, TreeState};
 use pinion_engine::salvage::{Doubt, Run, Sources, Span};
 use pinion_engine::table::TableMeta;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What is read.
-pub(super) struct Plan {
-    pub(super) sources: Sources,
+pub(crate) struct Plan {
+    pub(crate) sources: Sources,
     /// The keys of the lost blocks and tables.
-    pub(super) lost: KeySet,
+    pub(crate) lost: KeySet,
     /// The keys that no complete region has.
-    pub(super) unsure: KeySet,
+    pub(crate) unsure: KeySet,
+    /// The keys whose tables or values are lost, or may be because no list names them.
+    pub(crate) lacking: KeySet,
 }
 
 struct Planner<'a> {
@@ -39,7 +42,7 @@ struct Planner<'a> {
 }
 
 impl Plan {
-    pub(super) fn new(
+    pub(crate) fn new(
         tables: &Tables,
         regions: &Regions,
         report: &mut Report,
@@ -71,11 +74,12 @@ impl Plan {
         planner.add_rest(&for_past, &for_coming)?;
         let Planner { mut sources, report, .. } = planner;
         name_regions(tables, regions, report)?;
-        sources.runs.sort_by(|left, right| left.range.start.cmp(&right.range.start));
+        sources.runs.cold_sort_by(|left, right| left.range.start.cmp(&right.range.start));
         for spans in [&mut sources.deleted, &mut sources.lost] {
-            spans.sort_by(|left, right| left.range.start.cmp(&right.range.start));
+            spans.cold_sort_by(|left, right| left.range.start.cmp(&right.range.start));
         }
-        Ok(Self { sources, lost, unsure })
+        let lacking = lacking(regions, &sources, &lost, &unsure, &undescribed);
+        Ok(Self { sources, lost, unsure, lacking })
     }
 }
 
@@ -88,7 +92,7 @@ impl Planner<'_> {
             found.is_some_and(|found| !found.has_properties() || found.meta == listed.meta)
         };
         let present: BTreeSet<_> =
-            state.tables.iter().filter(is_listed).map(|it| it.file).collect();
+            state.tables.iter().filter(is_listed).map(|it| it.file).cold_collect();
         let mut later = region.files.clone();
         later.retain(|number, table| {
             let has_later_writes = tables.all[*table].meta.largest_sequence > state.last_sequence;
@@ -256,6 +260,26 @@ fn may_replace(later: &TableMeta, listed: &TableRef) -> bool {
         && !common(&span(later), &bounds(listed)).is_empty()
 }
 
+fn lacking(
+    regions: &Regions,
+    sources: &Sources,
+    lost: &KeySet,
+    unsure: &KeySet,
+    undescribed: &KeySet,
+) -> KeySet {
+    let mut ranges = lost.ranges().to_vec();
+    for Run { table, range, .. } in &sources.runs {
+        ranges.extend(
+            table.lost_values.iter().filter(|key| range.contains(*key)).map(|key| only(key)),
+        );
+    }
+    for region in regions.all.values().filter(|region| !region.has_current_list) {
+        let own = if region.meta.is_some() { region.keys() } else { undescribed.ranges().to_vec() };
+        ranges.extend(own.iter().flat_map(|range| unsure.within(range)));
+    }
+    ranges.into_iter().collect()
+}
+
 /// The keys that a set lacks.
 fn others(set: &KeySet) -> KeySet {
     in_all_families(&[], &[]).iter().flat_map(|all| set.outside(all)).collect()
@@ -272,6 +296,7 @@ fn name_regions(tables: &Tables, regions: &Regions, report: &mut Report) -> anyh
     let mut incomplete = Vec::<Keys>::new();
     for region in regions.all.values().filter(|region| !region.is_complete) {
         let spans = region.files.values().map(|table| stored(span(&tables.all[*table].meta)));
+        let spans = spans.chain(region.writes.span());
         incomplete.extend(hull(spans).iter().flat_map(|hull| described.outside(hull)));
         incomplete.extend(region.keys().into_iter().map(stored));
     }
