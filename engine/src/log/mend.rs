@@ -3,7 +3,7 @@
 //! A group is repaired only if a later one says that it was durable. There are two ways:
 //!
 //! 1. If one byte alone is damaged, the group's checksum says which, and what it was. The group is
-//!    whole again.
+//!    whole again. That [does not hold](is_credible) in a long payload.
 //! 2. Entries have checksums of their own. If damaged payloads explain the group's checksum,
 //!    everything else of the group counts, and the owner of each damaged entry learns of it.
 //!
@@ -20,6 +20,10 @@ const CRC_AT: usize = 4;
 const COVERED_FROM: usize = 8;
 /// The bytes of a group's header that hold the length of its body.
 const LENGTH: std::ops::Range<usize> = 48..52;
+/// The longest data in which a byte is corrected, and in which a bit is. At these lengths, larger
+/// damage looks like that in one case of 4,000.
+const BYTE_CORRECTED_LEN_MAX: usize = 4 << 10;
+const BIT_CORRECTED_LEN_MAX: usize = 128 << 10;
 
 /// What of a group can be used.
 #[derive(Debug, PartialEq, Eq)]
@@ -70,7 +74,8 @@ fn mend_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mend
                 GroupHeader::decode(&group).filter(|(header, _)| is_due(header))?;
             let records = decode_records(body).ok()?;
             let is_whole = records.len() == header.records as usize
-                && records.iter().all(|record| entry_difference(record, body) == 0);
+                && records.iter().all(|record| entry_difference(record, body) == 0)
+                && is_credible(payload_len_at(&records, position), bytes[position] ^ was);
             is_whole.then_some(Mended { header, records, corrected: Some((position, was)) })
         });
     match (corrected.next(), corrected.next()) {
@@ -105,6 +110,31 @@ fn mend_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mend
         && records.len() == header.records as usize;
     is_explained.then_some(Mended { header, records, corrected: None })
 }
+
+/// Whether `change` to one byte is a likely cause of a wrong checksum over `len` bytes.
+///
+/// An entry's own checksum only confirms that the damage is within the entry. It has the same
+/// polynomial as the checksum around it, so it agrees with any correction there, right or wrong.
+pub(super) fn is_credible(len: usize, change: u8) -> bool {
+    len <= BYTE_CORRECTED_LEN_MAX || (change.is_power_of_two() && len <= BIT_CORRECTED_LEN_MAX)
+}
+
+/// The length of the payload that has this byte of a group; 0 if none has.
+fn payload_len_at(records: &[ReadRecord], position: usize) -> usize {
+    let len = records.iter().find_map(|record| match record.body {
+        ReadBody::Entry { offset, len, .. } => {
+            let start = GROUP_HEADER + offset;
+            (start..start + len).contains(&position).then_some(len)
+        }
+        _ => None,
+    });
+    len.unwrap_or(0)
+}
+
+/// Damage of six bytes that changes a checksum as a change of the last one alone would. The first
+/// five are the polynomial.
+#[cfg(test)]
+pub(super) const DISGUISED: [u8; 6] = [0x41, 0x06, 0x71, 0xdb, 0x01, 0xff];
 
 /// The header of a segment in which one byte is damaged. `is_due` recognises it.
 pub(super) fn mend_header(
@@ -220,6 +250,21 @@ mod tests {
                 assert_eq!(mended, Some(expected), "byte {position}");
             }
         }
+    }
+
+    #[test]
+    fn damage_in_a_long_payload_is_not_taken_for_one_wrong_byte() {
+        let mended = |len: usize, damage: &[u8]| {
+            let mut damaged = group(len);
+            damaged[200..].iter_mut().zip(damage).for_each(|(byte, change)| *byte ^= change);
+            let Mended { records, corrected, .. } = mend(&damaged, is_due).unwrap();
+            let is_lost = matches!(records[0].body, ReadBody::Entry { is_whole: false, .. });
+            (corrected.is_some(), is_lost)
+        };
+        assert_eq!(mended(4000, &[0xff]), (true, false));
+        assert_eq!(mended(20_000, &[0x10]), (true, false));
+        assert_eq!(mended(20_000, &DISGUISED), (false, true));
+        assert_eq!(mended(200_000, &[0x41, 0x06, 0x71, 0xdb, 0x01, 0x10]), (false, true));
     }
 
     #[test]

@@ -14,7 +14,6 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub(super) use segment::CORRECTED_LEN_MAX;
 pub use stream::{Ownership, SalvagedEntry, StreamRemains};
 
 use super::archive::{self, MARKER};

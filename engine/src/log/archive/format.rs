@@ -19,7 +19,7 @@
 
 use crate::log::LogEntry;
 use crate::log::format::{BLOCK, entry_crc};
-use crate::log::mend::damaged_bytes;
+use crate::log::mend::{damaged_bytes, is_credible};
 use bytes::{Buf, BufMut, Bytes};
 use pinion_types::{LogIndex, RegionId, Term};
 use std::ops::Range;
@@ -151,7 +151,7 @@ impl Layout {
     }
 
     /// The whole entries of a damaged run. In version 1, a damaged length hides all that follow.
-    pub(super) fn salvage(
+    fn salvage(
         self,
         part: &[u8],
         stream: RegionId,
@@ -197,7 +197,8 @@ fn seal(part: &mut [u8], magic: [u8; 4], fill: impl FnOnce(&mut [u8])) {
     seal.put_u32_le(crc32fast::hash(body));
 }
 
-/// Decodes the parts of a file. It corrects one damaged byte in each.
+/// Decodes the parts of a file. It corrects one damaged byte in each, unless that is in a long
+/// entry.
 #[derive(Default)]
 pub(super) struct Decoder {
     /// Whether a part was damaged, corrected or not.
@@ -243,12 +244,16 @@ impl Decoder {
         indexes: Range<u64>,
         term: Term,
     ) -> Vec<LogEntry> {
-        let all = self.open(part, RUN_MAGIC, |mut body, is_mended| {
+        let all = self.open(part, RUN_MAGIC, |mut body, corrected| {
             let named = (body.try_get_u64_le().ok()?, body.try_get_u64_le().ok()?);
             let entry = |index| {
+                let start = part.len() - body.len();
                 let entry = layout.decode_entry(&mut body, index, term)?;
+                let Some((at, change)) = corrected else { return Some(entry.0) };
                 // In a long run, some byte may explain larger damage by chance.
-                if is_mended { checked(stream, entry) } else { Some(entry.0) }
+                let is_hit = (start..part.len() - body.len()).contains(&at);
+                let is_doubtful = is_hit && !is_credible(entry.0.payload.len(), change);
+                checked(stream, entry).filter(|_| !is_doubtful)
             };
             let entries: Option<_> = indexes.clone().map(entry).collect();
             entries.filter(|_| named == (stream.0, indexes.start) && body.is_empty())
@@ -257,24 +262,25 @@ impl Decoder {
         all.unwrap_or_else(|| layout.salvage(part, stream, indexes, term))
     }
 
+    /// `decode` gets the body, and the position and the change of a byte that was corrected.
     fn open<T>(
         &mut self,
         part: &[u8],
         magic: [u8; 4],
-        decode: impl Fn(Bytes, bool) -> Option<T>,
+        decode: impl Fn(Bytes, Option<(usize, u8)>) -> Option<T>,
     ) -> Option<T> {
         let (seal, body) = part.split_at_checked(SEAL_BYTES)?;
         let is_whole = seal.ends_with(&crc32fast::hash(body).to_le_bytes());
         self.has_met_damage |= !is_whole || !seal.starts_with(&magic);
         if is_whole {
-            return decode(Bytes::copy_from_slice(body), false);
+            return decode(Bytes::copy_from_slice(body), None);
         }
         // The checksum does not cover the magic.
         let suspects = damaged_bytes(part, magic).into_iter().filter(|(at, _)| *at >= magic.len());
         let mut mended = suspects.filter_map(|(at, was)| {
             let mut part = part.to_vec();
-            *part.get_mut(at)? = was;
-            decode(Bytes::from(part).split_off(SEAL_BYTES), true)
+            let change = std::mem::replace(part.get_mut(at)?, was) ^ was;
+            decode(Bytes::from(part).split_off(SEAL_BYTES), Some((at, change)))
         });
         mended.next().filter(|_| mended.next().is_none())
     }
@@ -354,6 +360,26 @@ mod tests {
             assert_eq!(read(&run), left, "byte {at}");
             assert_eq!(read(&whole[..at]), entries[..at.saturating_sub(RUN_HEADER_BYTES) / 50]);
         }
+    }
+
+    #[test]
+    fn damage_in_a_long_entry_is_not_taken_for_one_wrong_byte() {
+        let entries = [(6, 20_000), (7, 10)].map(|(index, len)| LogEntry {
+            index: LogIndex(index),
+            term: ROW.term,
+            kind: 0,
+            payload: vec![b'v'; len].into(),
+        });
+        let len = RUN_HEADER_BYTES + 2 * SALTED.entry_header_bytes() + 20_010;
+        let row = Row { len: len.try_into().unwrap(), ..ROW };
+        let file = encode(SALTED, row, &entries, 8 * BLOCK);
+        let read = |damage: &[u8]| {
+            let mut run = file[SALTED.runs_offset(1)..][..len].to_vec();
+            run[200..].iter_mut().zip(damage).for_each(|(byte, change)| *byte ^= change);
+            Decoder::default().run(&run, SALTED, ROW.stream, 6..8, ROW.term)
+        };
+        assert_eq!(read(&[0x10]), entries);
+        assert_eq!(read(&crate::log::mend::DISGUISED), entries[1..]);
     }
 
     #[test]

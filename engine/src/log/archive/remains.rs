@@ -5,7 +5,6 @@ use super::format::{
     file_number,
 };
 use crate::log::LogEntry;
-use crate::log::remains::CORRECTED_LEN_MAX;
 use bytes::Buf as _;
 use pinion_types::{LogIndex, RegionId, Term};
 
@@ -50,15 +49,7 @@ impl ArchivedRun {
     pub(in crate::log) fn entries(&self, part: &[u8]) -> Vec<LogEntry> {
         let indexes = self.first.0..self.last().0 + 1;
         let term = self.term.unwrap_or_default();
-        let mut decoder = Decoder::default();
-        let mut entries = decoder.run(part, self.layout, self.stream, indexes.clone(), term);
-        if decoder.has_met_damage {
-            // The correction of a long entry may be wrong.
-            let sound = self.layout.salvage(part, self.stream, indexes, term);
-            let is_sound = |index| sound.binary_search_by_key(&index, |it| it.index).is_ok();
-            entries.retain(|it| it.payload.len() <= CORRECTED_LEN_MAX || is_sound(it.index));
-        }
-        entries
+        Decoder::default().run(part, self.layout, self.stream, indexes, term)
     }
 }
 

@@ -19,10 +19,6 @@ const NUMBER_END: u64 = 1 << 56;
 /// How often the bytes of a damaged part are checksummed in vain at most. Values can look like
 /// many long records, and the search must not take quadratic time.
 const CHECKS_MAX: usize = 16;
-/// Bytes of a payload in which a damaged byte is corrected, and in which a damaged bit is. At these
-/// lengths, larger damage looks like that in one case of 4,000, and the entry's checksum agrees.
-pub(in crate::log) const CORRECTED_LEN_MAX: usize = 4 << 10;
-const CORRECTED_BIT_LEN_MAX: usize = 128 << 10;
 
 /// What is sound in a file.
 pub(super) struct Segment {
@@ -136,13 +132,7 @@ impl Segment {
         // Mending tries many lengths, so it gets only the bytes before the next group.
         let mut later_blocks = (BLOCK..bytes.len()).step_by(BLOCK);
         let next = later_blocks.find(|at| bytes[*at..].starts_with(GROUP_MAGIC));
-        let mended = mend(&bytes[..next.unwrap_or(bytes.len())], is_due)?;
-        let Some((at, value)) = mended.corrected else { return Some(mended) };
-        let payloads = mended.records.iter().filter_map(|it| EntryCopy::of(it, 0, GROUP_HEADER));
-        let mut around = payloads.filter(|it| (it.offset..it.offset + it.len).contains(&at));
-        let is_one_bit = (bytes[at] ^ value).is_power_of_two();
-        let len_max = if is_one_bit { CORRECTED_BIT_LEN_MAX } else { CORRECTED_LEN_MAX };
-        around.all(|payload| payload.len <= len_max).then_some(mended)
+        mend(&bytes[..next.unwrap_or(bytes.len())], is_due)
     }
 
     /// Adds the sound entries in a part of the file that has no sound group.

@@ -231,8 +231,6 @@ fn damage_in_a_long_value_is_not_mistaken_for_one_wrong_byte() {
     };
     assert_eq!(file_with(1000, &[0xff]).corrections, [(BLOCK + 200, b'v')]);
     assert_eq!(file_with(20_000, &[0x10]).corrections, [(BLOCK + 200, b'v')]);
-    // Five bytes are the polynomial of the checksum, which therefore blames only the last one.
-    let disguised = [0x41, 0x06, 0x71, 0xdb, 0x01, 0xff];
-    let segment = file_with(20_000, &disguised);
-    assert!(segment.groups.is_empty() && segment.loose.is_empty());
+    let segment = file_with(20_000, &crate::log::mend::DISGUISED);
+    assert!(segment.corrections.is_empty() && segment.loose.is_empty());
 }
