@@ -12,12 +12,15 @@ use std::panic::PanicHookInfo;
 /// The errors of a thread that cannot start, and of an io_uring request that gets no worker.
 const REFUSALS: [i32; 2] = [libc::EAGAIN, libc::ECANCELED];
 
-/// Adds the limit to an error of a store that a refused thread explains.
+/// Adds the limit to an error of a store that a refused thread may explain.
 pub(crate) fn explain(error: anyhow::Error) -> anyhow::Error {
     // The error of a core arrives as text.
     let text = format!("{error:#}");
     let is_cause = |code: i32| text.contains(&io::Error::from_raw_os_error(code).to_string());
-    if REFUSALS.into_iter().any(is_cause) { error.context(advice()) } else { error }
+    if !REFUSALS.into_iter().any(is_cause) {
+        return error;
+    }
+    error.context(format!("a thread has probably failed to start ({})", advice()))
 }
 
 /// Ends the process with an error if a panic only says that a thread could not start. glommio has
@@ -28,7 +31,7 @@ pub(crate) fn end_if_reached(panic: &PanicHookInfo<'_>) {
     if panic.payload_as_str().is_some_and(is_refusal) {
         let ending = Ending::Status(exit::ERROR);
         deadline::decide(ending);
-        failure::warn(advice());
+        failure::warn(format_args!("a thread has failed to start: {}", advice()));
         deadline::end_now(ending);
     }
 }
@@ -37,7 +40,7 @@ fn advice() -> String {
     let limit = getrlimit(Resource::Nproc).current;
     let limit = limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string());
     format!(
-        "the host refuses a further thread: raise `ulimit -u` (it is {limit}), LimitNPROC= or \
-         TasksMax= in a systemd unit, or --pids-limit for a container"
+        "check `ulimit -u`, which is {limit}; LimitNPROC= and TasksMax= in a systemd unit; or \
+         --pids-limit for a container"
     )
 }

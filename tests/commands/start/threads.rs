@@ -31,7 +31,7 @@ fn each_limit_that_is_too_low_for_a_start_is_named() {
             let ended = store.wait_with_output().unwrap();
             assert!(!text(&ended.stderr).contains("panicked"), "{}", text(&ended.stderr));
             if !is_ready {
-                assert_refused(&ended, 3, &[&format!("`ulimit -u` (it is {limit})")]);
+                assert_refused(&ended, 3, &[&format!("`ulimit -u`, which is {limit};")]);
             }
             is_ready
         };
