@@ -366,17 +366,15 @@ fn a_follower_without_room_goes_on_when_it_has_some() {
         story.lead_from(1).await;
         let full = 0;
         let store = &story.cluster.stores[full];
-        // Whatever the store removes, it gets no room.
-        store.host.set_disk_size(Some(0));
+        store.host.set_disk_size(Some(store.host.disk_used()));
         let value = [b'v'; 4000];
-        let log = store.shards()[0].engine().log().clone();
+        let takes_writes = || store.shards()[0].engine().accepts_writes();
         let mut number = 0;
-        let mut past_full = 0;
-        while past_full < 50 {
+        // Its log is full some time after it has no room for another segment.
+        while takes_writes() || number < 1000 {
             story.put(format!("k{number}").as_bytes(), &value).await;
             number += 1;
-            past_full += u32::from(!log.takes_records());
-            assert!(number < 3000, "the log never filled");
+            assert!(number < 3000, "the disk never filled");
         }
         assert_eq!(store.failure(), None, "no shortage ends a core");
         store.host.set_disk_size(None);
