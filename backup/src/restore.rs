@@ -203,10 +203,10 @@ async fn restore_boxed(
     let restore = Restore { cluster, reader, target, options, observer, changed, has_met_leases };
     let segments = restore.plan(&range).await?;
     let mut leases = Box::pin(Leases::plan(&restore, &range)).await?;
-    let mut left_out = omissions::find(cluster, reader, options).await?;
+    let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
+    let mut left_out = omissions::find(cluster, reader, options, &record).await?;
     let has_settings = options.settings && options.part.is_none() && options.zone.is_none();
     restore.configure(has_settings).await?;
-    let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
     let is_repeated = record.begin(cluster, &earlier).await? || options.continues;
     observer(Event::Planned(catalog::sum(segments.iter().map(|it| it.index.bytes))));
     let mut made = Vec::new();
@@ -233,7 +233,7 @@ async fn restore_boxed(
     for (zone, borders) in &made {
         layout::release(cluster, *zone, borders, observer).await?;
     }
-    left_out.extend(Box::pin(leases.restore(&restore, &segments)).await?);
+    left_out.extend(Box::pin(leases.restore(&restore, &segments, &record)).await?);
     left_out.extend(Box::pin(restore.limit(has_settings)).await?);
     record.end(cluster).await?;
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));

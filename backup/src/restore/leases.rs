@@ -8,6 +8,7 @@
 //! found its keys, so that restore looks for them again when it writes the lease.
 
 use super::lookalikes::{Lookalikes, has_leases};
+use super::unfinished::UnfinishedRestore;
 use super::{Omission, Restore, within};
 use crate::format::Keyspace;
 use crate::format::changes::Change;
@@ -163,14 +164,15 @@ impl Leases {
         mut self,
         restore: &Restore<'_>,
         written: &[Segment<'_>],
+        record: &UnfinishedRestore,
     ) -> Result<Option<Omission>, Error> {
         let lookalikes = std::mem::take(&mut self.lookalikes);
         let has_lookalikes = lookalikes.first_in(&self.range).is_some();
         lookalikes.write(restore.cluster, &restore.target, &self.range).await?;
-        let left_out = match self.write_all(restore, written).await {
-            Err(Error::Cluster(error)) if matches!(*error, ClientError::Denied(_)) => {
-                Some(omission("an administrator can add them with --continue"))
-            }
+        let left_out = match self.write_all(restore, written, record).await {
+            Err(Error::Cluster(error)) if matches!(*error, ClientError::Denied(_)) => Some(
+                omission(&format!("an administrator can add them with {}", record.arguments())),
+            ),
             // Release 0.2.0 grants leases beside such keys. A continued restore would write the key
             // again, so renaming it cannot help.
             Err(Error::FirstLease { .. }) if has_lookalikes => {
@@ -187,6 +189,7 @@ impl Leases {
         &self,
         restore: &Restore<'_>,
         segments: &[Segment<'_>],
+        record: &UnfinishedRestore,
     ) -> Result<Option<Omission>, Error> {
         let Restore { cluster, observer, options, .. } = *restore;
         let mut all = BTreeMap::<LeaseId, Vec<&[u8]>>::new();
@@ -234,7 +237,7 @@ impl Leases {
                 gone.extend(&all[&lease.old]);
             }
         }
-        Ok(leave_out(restore, segments, &gone))
+        Ok(leave_out(restore, segments, record, &gone))
     }
 
     fn has_all_keys(&self) -> bool {
@@ -304,16 +307,22 @@ async fn present_and_absent<'k>(
 }
 
 /// Says that keys have gone with their leases, and takes those of this run out of its count.
-fn leave_out(restore: &Restore<'_>, written: &[Segment<'_>], gone: &[&[u8]]) -> Option<Omission> {
+fn leave_out(
+    restore: &Restore<'_>,
+    written: &[Segment<'_>],
+    record: &UnfinishedRestore,
+    gone: &[&[u8]],
+) -> Option<Omission> {
     let written = written.iter().filter(|it| it.index.keyspace == Keyspace::Transactional);
     let is_counted = |key: &[u8]| {
         !restore.changed.has_key(key) && written.clone().any(|it| it.range.contains(key))
     };
     restore.target.discount(gone.iter().filter(|key| is_counted(key)).count() as u64);
     let text = format!(
-        "some keys ({}) are not restored, because their leases have ended during the restore; the \
-         same command writes them again",
-        gone.len()
+        "some keys ({}) are not restored, because their leases have ended during the restore; a \
+         restore with `{}` writes them again",
+        gone.len(),
+        record.arguments()
     );
     (!gone.is_empty()).then_some(Omission { kind: "ended_leases", text })
 }

@@ -1,6 +1,7 @@
 //! Lists the parts of the old cluster that a restore leaves out. Its caller may count on them.
 
 use super::RestoreOptions;
+use super::unfinished::UnfinishedRestore;
 use crate::Error;
 use crate::history::{History, time_of};
 use crate::reader::Reader;
@@ -23,6 +24,7 @@ pub(super) async fn find(
     cluster: &Cluster,
     Reader { destination, manifest }: Reader<'_>,
     options: &RestoreOptions,
+    record: &UnfinishedRestore,
 ) -> Result<Vec<Omission>, Error> {
     let mut found = Vec::new();
     let mut add = |kind, text| found.push(Omission { kind, text });
@@ -62,7 +64,8 @@ pub(super) async fn find(
         if users + roles + revoked > 0 {
             let text = format!(
                 "the backup's users ({users}), roles ({roles}) and revoked certificates \
-                 ({revoked}) are not restored; the same command with --continue --users adds them"
+                 ({revoked}) are not restored; a restore with {} --users adds them",
+                record.arguments()
             );
             add("users", text);
         }

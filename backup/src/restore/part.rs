@@ -19,6 +19,14 @@ impl Part {
         }
     }
 
+    /// The options of `pinion restore` that ask for it.
+    pub(super) fn arguments(&self) -> String {
+        match self {
+            Self::Prefix(prefix) => format!("--hex --prefix={}", hex(prefix)),
+            Self::Range(it) => format!("--hex --start={} --end={}", hex(&it.start), hex(&it.end)),
+        }
+    }
+
     /// Reads what [`Display`](fmt::Display) has written.
     pub(super) fn of_word(word: &str) -> Option<Self> {
         match word.split_once('-')? {
@@ -35,17 +43,15 @@ impl Part {
 /// The word in the record of an unfinished restore: `prefix-HEX` or `range-HEX-HEX`.
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (word, keys) = match self {
-            Self::Prefix(prefix) => ("prefix", vec![prefix]),
-            Self::Range(range) => ("range", vec![&range.start, &range.end]),
-        };
-        f.write_str(word)?;
-        for key in keys {
-            f.write_str("-")?;
-            key.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        match self {
+            Self::Prefix(prefix) => write!(f, "prefix-{}", hex(prefix)),
+            Self::Range(range) => write!(f, "range-{}-{}", hex(&range.start), hex(&range.end)),
         }
-        Ok(())
     }
+}
+
+fn hex(key: &[u8]) -> impl fmt::Display {
+    fmt::from_fn(move |f| key.iter().try_for_each(|byte| write!(f, "{byte:02x}")))
 }
 
 fn from_hex(digits: &str) -> Option<Vec<u8>> {

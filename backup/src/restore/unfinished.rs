@@ -37,6 +37,17 @@ impl UnfinishedRestore {
         format!("{}{until}{zone}{settings}{part}", self.backup)
     }
 
+    /// The options of `pinion restore` that repeat it when its record is gone.
+    pub(super) fn arguments(&self) -> String {
+        let mut words = vec![format!("--continue --backup {}", self.backup)];
+        words.extend(self.until.map(|until| format!("--until {}", until.0)));
+        let kind = |zone| if zone == Zone::Raw { "raw" } else { "txn" };
+        words.extend(self.zone.map(|zone| format!("--only {}", kind(zone))));
+        words.extend((!self.settings).then(|| "--no-settings".to_owned()));
+        words.extend(self.part.as_ref().map(Part::arguments));
+        words.join(" ")
+    }
+
     fn of_name(name: &str) -> Option<Self> {
         let mut words = name.split('.');
         let mut found = Self::new(words.next()?.parse().ok()?, None, &RestoreOptions::default());
@@ -148,6 +159,8 @@ mod tests {
         let backup = "20261229T014506Z-0a40001".parse().unwrap();
         let options = RestoreOptions::default().only(Zone::Transactional).settings(false);
         let record = UnfinishedRestore::new(backup, Some(Timestamp(9)), &options.prefix(b"a/"));
+        let rest = "--until 9 --only txn --no-settings --hex --prefix=612f";
+        assert_eq!(record.arguments(), format!("--continue --backup {backup} {rest}"));
         assert_eq!(UnfinishedRestore::of_name(name), Some(record));
         for foreign in ["drill", &format!("{name}0"), &format!("{name}é")] {
             assert_eq!(UnfinishedRestore::of_name(foreign), None);

@@ -152,13 +152,17 @@ fn a_continued_restore_does_not_count_keys_whose_lease_ends_meanwhile() {
             }
         };
         let backups = Destination::existing(&home.join("b")).unwrap();
-        let options = RestoreOptions::default().continues(true);
+        let options = RestoreOptions::default().continues(true).range(b"a", b"");
         let restored = pinion_backup::restore(&cluster, &backups, &options, &revoke).await.unwrap();
         assert_eq!(done(&home, &new, "txn scan"), "b\t1\n");
         assert_eq!(restored.keys, 1);
         assert!(restored.left_out[0].text.starts_with("some keys (2) are not restored"));
         assert_keys(&home, &new, &id, &[]);
-        assert_eq!(json(&home, &new, "restore b --continue")[0]["left_out"], serde_json::json!([]));
+        // The advice must hold although a later backup is the default.
+        done(&home, &old, "txn put b 2");
+        create(&home, &old, "b");
+        let advice = format!("restore b {}", restored.left_out[0].text.split('`').nth(1).unwrap());
+        assert_eq!(json(&home, &new, &advice)[0]["left_out"], serde_json::json!([]));
         assert_keys(&home, &new, &id, &["a", "c"]);
     };
     pinion_runtime::machine::Io::Portable.block_on(work).unwrap();
