@@ -4,6 +4,7 @@ use crate::shown;
 use anyhow::{Context as _, bail, ensure};
 use pinion_store::server::data_dir::is_secure_format;
 use pinion_types::cold_sort::ColdSort as _;
+use std::cell::Cell;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
@@ -88,10 +89,20 @@ fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|number| UNREADABLE.contains(&number))
 }
 
-/// Reads a part of a table. It keeps no file open, so any number of tables can be read.
+thread_local! {
+    /// The file that was read last. The next entry of a log is usually in it too.
+    static LAST_FILE: Cell<Option<(PathBuf, File)>> = const { Cell::new(None) };
+}
+
+/// Reads a part of a file. It keeps only one open, so any number of tables can be read.
 pub(crate) fn read_at(path: &Path, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-    let read = match File::open(path) {
-        Ok(file) => read_around_errors(&|to, offset| file.read_exact_at(to, offset), offset, len),
+    let last = LAST_FILE.take().filter(|(last, _)| last == path);
+    let read = match last.map_or_else(|| Ok((path.to_owned(), File::open(path)?)), Ok) {
+        Ok((path, file)) => {
+            let read = read_around_errors(&|to, at| file.read_exact_at(to, at), offset, len);
+            LAST_FILE.set(Some((path, file)));
+            read
+        }
         Err(error) if is_unreadable(&error) => Ok(vec![0; len]),
         Err(error) => Err(error),
     };
@@ -125,6 +136,19 @@ fn read_around_errors(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_last_file_stays_open() {
+        let folder = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| folder.path().join(name));
+        fs::write(&first, "ab").unwrap();
+        fs::write(&second, "cd").unwrap();
+        assert_eq!(read_at(&first, 0, 1).unwrap(), b"a");
+        fs::remove_file(&first).unwrap();
+        assert_eq!(read_at(&first, 1, 1).unwrap(), b"b");
+        assert_eq!(read_at(&second, 0, 1).unwrap(), b"c");
+        assert!(read_at(&first, 0, 1).is_err());
+    }
 
     #[test]
     fn an_unreadable_sector_costs_only_its_own_bytes() {
