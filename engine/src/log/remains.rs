@@ -24,7 +24,7 @@ use crate::table::remains::ReadAt;
 use bytes::Bytes;
 use order::Order;
 use pinion_types::{CoreId, LogIndex, RegionId};
-use segment::{EntryCopy, Segment};
+use segment::{EntryCopy, Origin, Segment};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -130,8 +130,8 @@ impl LogRemains {
         }
     }
 
-    /// A region's entries after an index, in their order. Lost ones are left out. `flushed` is what
-    /// the region's manifest says.
+    /// A region's entries after an index and through another one, in their order. Lost ones are
+    /// left out. `flushed` is what the region's manifest says.
     ///
     /// # Errors
     /// If `read_at` fails.
@@ -139,21 +139,27 @@ impl LogRemains {
         &self,
         id: RegionId,
         after: LogIndex,
+        through: LogIndex,
         flushed: Option<Flush>,
     ) -> io::Result<Vec<SalvagedEntry>> {
         let Some(stream) = self.streams.get(&id) else { return Ok(Vec::new()) };
         let mut entries = BTreeMap::new();
-        for (file, run) in stream.runs.iter().filter(|(_, run)| run.last() > after) {
+        let is_wanted = |index| after < index && index <= through;
+        let runs = stream.runs.iter().filter(|(_, run)| run.last() > after && run.first <= through);
+        for (file, run) in runs {
             let part = (self.read_at)(&self.files[*file].path, run.offset as u64, run.len)?;
-            for entry in run.entries(&part).into_iter().filter(|entry| entry.index > after) {
-                entries.insert(entry.index, SalvagedEntry { entry, is_committed: true });
+            for entry in run.entries(&part).into_iter().filter(|entry| is_wanted(entry.index)) {
+                let found = SalvagedEntry { entry, is_committed: true, is_unconfirmed: false };
+                entries.insert(found.entry.index, found);
             }
         }
         for (copy, is_committed) in stream.chosen_copies(after, flushed) {
-            if !entries.contains_key(&copy.index)
+            if is_wanted(copy.index)
+                && !entries.contains_key(&copy.index)
                 && let Some(entry) = self.read_entry(id, copy)?
             {
-                entries.insert(entry.index, SalvagedEntry { entry, is_committed });
+                let is_unconfirmed = copy.origin == Origin::Search;
+                entries.insert(entry.index, SalvagedEntry { entry, is_committed, is_unconfirmed });
             }
         }
         Ok(entries.into_values().collect())

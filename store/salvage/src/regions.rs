@@ -7,7 +7,7 @@ use crate::ranges::{KeySet, Keys, in_all_families};
 use crate::report::Report;
 use crate::source::{self, Source};
 use crate::tables::{self, Purpose, Tables};
-use crate::writes::Writes;
+use crate::writes::{LOG_END, Writes};
 use pinion_engine::manifest::TreeState;
 use pinion_engine::salvage::{Description, Flush, LogRemains, Ownership, describe};
 use pinion_engine::{core_directory, cores_directory, regions_directory};
@@ -85,7 +85,7 @@ impl Regions {
             let log = logs.streams.get(&id).and_then(|stream| stream.ownership.as_ref());
             let mut region = Region::describe(folder, files, tables, log).await;
             let flushed = region.flushed.map(|flush| flush.index).unwrap_or_default();
-            region.writes = Writes::read(&logs, id, Some(&region), flushed)?;
+            region.writes = Writes::read(&logs, id, Some(&region), flushed, LOG_END)?;
             region.is_complete = region.has_current_list && region.writes.is_complete;
             all.insert(id, region);
         }
@@ -167,6 +167,20 @@ impl Region {
         known.flat_map(|region| in_all_families(&region.start, &region.end)).collect()
     }
 
+    /// The last flushed entry that can have any of these keys. `None` if all entries can.
+    pub(crate) fn last_entry_with(&self, keys: &KeySet) -> Option<LogIndex> {
+        if keys.ranges().is_empty() {
+            return Some(LogIndex(0));
+        }
+        // The region may have had any keys before its last change.
+        let changed_at = self.meta.as_ref()?.changed_at;
+        let flushed = self.flushed.map(|flush| flush.index).unwrap_or_default();
+        let is_flushed = self.has_current_list && changed_at <= flushed;
+        let own = self.keys();
+        let is_apart = !own.is_empty() && own.iter().all(|range| keys.within(range).is_empty());
+        (is_flushed && is_apart).then_some(changed_at)
+    }
+
     /// Whether its manifest or its folder has what no crash can have left beside its log.
     fn is_behind(&self, tables: &Tables, listed: &BTreeSet<usize>) -> bool {
         if self.flushed.zip(self.log).is_some_and(|(flush, (_, last))| flush.index > last) {
@@ -225,4 +239,34 @@ async fn read_logs(source: &Source, report: &mut Report) -> anyhow::Result<(LogR
         }
     }
     Ok((logs, losses))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pinion_types::Peer;
+
+    #[test]
+    fn entries_after_the_last_change_are_needed_only_for_the_own_range() {
+        let mut meta = Meta::default();
+        meta.region.end = b"m".to_vec();
+        meta.region.peers.push(Peer::default());
+        let mut region = Region {
+            folder: PathBuf::new(),
+            files: BTreeMap::new(),
+            highest_sequence: 0,
+            meta: Some(meta),
+            state: None,
+            has_current_list: true,
+            flushed: None,
+            writes: Writes::default(),
+            is_complete: true,
+            log: None,
+        };
+        let from = |start: &[u8]| in_all_families(start, b"").into_iter().collect::<KeySet>();
+        assert_eq!(region.last_entry_with(&from(b"m")), Some(LogIndex(0)));
+        assert_eq!(region.last_entry_with(&from(b"l")), None);
+        region.meta.as_mut().unwrap().changed_at = LogIndex(5);
+        assert_eq!(region.last_entry_with(&from(b"m")), None);
+    }
 }

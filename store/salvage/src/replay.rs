@@ -9,7 +9,7 @@ use crate::plan::Plan;
 use crate::ranges::{KeySet, Keys, in_family, only};
 use crate::regions::{Region, Regions};
 use crate::report::{Loss, Reason, Report};
-use crate::writes::{Section, Step, Writes};
+use crate::writes::{LOG_END, Section, Step, Writes};
 use bytes::Bytes;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::salvage::{Doubt, Logged, Span};
@@ -75,10 +75,16 @@ pub(crate) fn add_writes(
     for id in regions.logs.streams.keys() {
         let region = regions.all.get(id);
         let mut replay = Replay::new(plan, region);
-        if !plan.lacking.ranges().is_empty() {
-            replay.run(&Writes::read(&regions.logs, *id, region, LogIndex(0))?)?;
-        } else if let Some(region) = region {
+        let through = |last| Writes::read(&regions.logs, *id, region, LogIndex(0), last);
+        if let Some(region) = region
+            && let Some(last) = region.last_entry_with(&plan.lacking)
+        {
+            if last > LogIndex(0) {
+                replay.run(&through(last)?)?;
+            }
             replay.run(&region.writes)?;
+        } else if !plan.lacking.ranges().is_empty() {
+            replay.run(&through(LOG_END)?)?;
         }
         logged.extend(replay.written.into_values().map(|written| written.write));
         deleted.extend(replay.deleted.into_iter().map(|deleted| deleted.span));
@@ -279,6 +285,11 @@ impl<'a> Replay<'a> {
         self.advance();
         if self.counts(&key) {
             self.unjudged.remove(&key);
+            // A compaction may have dropped a flushed write together with its later deletion. If a
+            // table has the write, that copy counts, and has no doubt.
+            let may_be_deleted = self.filter.is_some()
+                && (self.plan.lost.contains(&key) || self.plan.unsure.contains(&key));
+            let doubt = doubt.or(may_be_deleted.then_some(Doubt::Beneath));
             let write = Logged { key: key.clone(), sequence: self.sequence, value, doubt };
             self.written.insert(key, Written { write, holes: is_known.then_some(self.holes) });
         }
@@ -295,4 +306,35 @@ impl<'a> Replay<'a> {
 
 pub(crate) fn tree_key(family: ColumnFamily, stored: &[u8]) -> Vec<u8> {
     [&[family.as_byte()], stored].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pinion_engine::salvage::Sources;
+
+    #[test]
+    fn a_flushed_put_that_is_newer_than_the_lost_block_is_in_doubt() {
+        let key = tree_key(ColumnFamily::Default, b"rkey");
+        let lost: KeySet = [only(&key)].into_iter().collect();
+        let mut sources = Sources::default();
+        sources.lost.push(Span { range: only(&key), rank: Span::rank(5, None) });
+        let mut plan = Plan { sources, lacking: lost.clone(), lost, unsure: KeySet::default() };
+        let mut batch = WriteBatch::new();
+        batch.put(ColumnFamily::Default, b"rkey", b"deleted later");
+        let command = Command::Write(batch.into_bytes().into());
+        let section = Section {
+            steps: vec![Step { command, stamp_ms: 0, is_committed: true }],
+            floor: 10,
+            ceiling: Some(20),
+            begins_at_floor: true,
+            ..Section::default()
+        };
+        let mut replay = Replay::new(&plan, None);
+        replay.run(&Writes { sections: vec![section], is_complete: false }).unwrap();
+        plan.sources.logged = replay.written.into_values().map(|it| it.write).collect();
+        let newest = plan.sources.read(only(&key)).next_key().unwrap().unwrap();
+        assert_eq!(newest.value.unwrap(), "deleted later");
+        assert_eq!(newest.doubt, Some(Doubt::Beneath));
+    }
 }

@@ -14,6 +14,9 @@ use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use pinion_types::{Epoch, LogIndex, RegionId};
 use std::collections::BTreeMap;
 
+/// No entry has a higher index.
+pub(crate) const LOG_END: LogIndex = LogIndex(u64::MAX);
+
 /// The commands of one region that count, in their order.
 #[derive(Default)]
 pub(crate) struct Writes {
@@ -55,12 +58,14 @@ struct Epochs {
 }
 
 impl Writes {
-    /// Reads the entries after an index. `region` is `None` if it has left the store.
+    /// Reads the entries after an index and through another one. `region` is `None` if it has left
+    /// the store.
     pub(crate) fn read(
         logs: &LogRemains,
         id: RegionId,
         region: Option<&Region>,
         after: LogIndex,
+        through: LogIndex,
     ) -> anyhow::Result<Self> {
         let Some(stream) = logs.streams.get(&id) else { return Ok(Self::default()) };
         let flushes = flushes(stream, region);
@@ -70,12 +75,12 @@ impl Writes {
         let mut writes = Self { sections: Vec::new(), is_complete: true };
         let mut last = after;
         let mut follows_merge = false;
-        for SalvagedEntry { entry, is_committed, .. } in
-            logs.entries(id, after, region.and_then(|region| region.flushed))?
+        for SalvagedEntry { entry, is_committed, is_unconfirmed, .. } in
+            logs.entries(id, after, through, region.and_then(|region| region.flushed))?
         {
             let Some(decoded) = decode(&entry) else { continue };
             let before = entry.index.previous();
-            writes.is_complete &= before == last;
+            writes.is_complete &= before == last && !is_unconfirmed;
             let follows_hole = before != last || follows_merge;
             follows_merge = matches!(decoded, Decoded::Change { is_merge: true, .. });
             last = entry.index;
@@ -91,19 +96,24 @@ impl Writes {
             }
             let section = writes.sections.last_mut().expect("a section has begun");
             section.ends_at_ceiling = flushes.contains_key(&last);
+            let known = epochs.reach(last);
             match decoded {
-                Decoded::Commands(header, commands) if epochs.admits(last, header) => {
+                Decoded::Commands(header, commands) if epochs.admits(header) => {
                     let version = header.epoch.version;
                     writes.is_complete &= own.is_none_or(|own| own.epoch.version == version);
-                    let is_committed = is_committed || is_alone;
+                    let is_committed = (is_committed || is_alone) && !is_unconfirmed;
                     let step = |command| Step { command, stamp_ms: header.stamp_ms, is_committed };
                     section.steps.extend(commands.into_iter().map(step));
                 }
                 // If a later flush is known, so is the epoch that this entry has left.
                 Decoded::Change { header, .. } if section.ceiling.is_none() => {
-                    epochs.change(last, header);
+                    epochs.change(header);
                 }
                 Decoded::Commands(..) | Decoded::Change { .. } | Decoded::Other => {}
+            }
+            // The epoch of another store must not void this region's later entries.
+            if is_unconfirmed {
+                epochs.present = known;
             }
         }
         let log = stream.ownership.as_ref().filter(|_| region.is_some());
@@ -175,19 +185,24 @@ impl Epochs {
         Self { waiting, present: Epoch { version: 1, ..Epoch::default() } }
     }
 
-    /// Whether the region still had the version for which an entry was proposed.
-    fn admits(&mut self, index: LogIndex, header: Header) -> bool {
+    /// Goes on to an entry, and returns the epoch before it.
+    fn reach(&mut self, index: LogIndex) -> Epoch {
         while let Some((_, epoch)) = self.waiting.pop_if(|(after, _)| *after < index) {
             self.present.version = self.present.version.max(epoch.version);
             self.present.conf_ver = self.present.conf_ver.max(epoch.conf_ver);
         }
+        self.present
+    }
+
+    /// Whether the region still had the version for which the entry was proposed.
+    fn admits(&mut self, header: Header) -> bool {
         self.present.version = self.present.version.max(header.epoch.version);
         header.epoch.version == self.present.version
     }
 
     /// A split or a step of a merge voids the later entries of its version.
-    fn change(&mut self, index: LogIndex, header: Header) {
-        if self.admits(index, header) && header.epoch.conf_ver >= self.present.conf_ver {
+    fn change(&mut self, header: Header) {
+        if self.admits(header) && header.epoch.conf_ver >= self.present.conf_ver {
             self.present.version += 1;
         }
     }

@@ -1,7 +1,7 @@
 //! The salvage of logs that have lost groups in their middle.
 
-use super::segments::{entries, has, lose_groups, segments};
-use super::{copy_store, named, salvage, start_result, start_small};
+use super::segments::{entries, groups, has, lose_groups, segments};
+use super::{contents, copy_store, named, salvage, start_result, start_small};
 use crate::backup::done;
 use crate::cluster::region;
 use crate::process::{Server, scratch};
@@ -120,6 +120,53 @@ fn flushed_entries_fill_in_for_a_lost_table_and_hide_no_newer_one() {
     write(home, &[first, second].concat());
     fs::remove_file(home.join("store/regions/3/0000000000.sst")).unwrap();
     assert_eq!(salvaged(home).1, "b=newer\nc=swapped\n");
+}
+
+#[test]
+fn entries_from_before_a_split_fill_in_for_the_lost_table_of_either_part() {
+    for border in ["0", "y"] {
+        let scratch = scratch();
+        let home = scratch.path();
+        let split = format!("cluster split {border}");
+        let later = ["raw put -- + kept", "raw put z kept", "cluster split ,", "cluster split zz"];
+        write(home, &[&["raw put a lost", &split][..], &later].concat());
+        for (path, (_, bytes)) in contents(&home.join("store/regions")) {
+            if bytes.is_some_and(|bytes| has(&bytes, "lost")) {
+                fs::remove_file(path).unwrap();
+            }
+        }
+        let (report, pairs) = salvaged(home);
+        assert!(report.iter().any(|it| it["reason"] == "missing_table"), "{report:?}");
+        assert_eq!(pairs, "+=kept\na=lost\n", "{border}");
+    }
+}
+
+#[test]
+fn a_key_that_only_a_search_finds_is_named_and_never_extends_a_sound_log() {
+    let scratch = scratch();
+    let home = scratch.path();
+    write(home, &["raw put a own"]);
+    copy_store(&home.join("store"), &home.join("sound"));
+    write(home, &["raw put b searched"]);
+    let logs = segments(&home.join("store"));
+    let (path, bytes) = logs.iter().find(|(_, bytes)| has(bytes, "searched")).unwrap();
+    // The rest of an old value, with the later entries of a copy of the store.
+    let mut rest = vec![b'v'; 100];
+    logs.iter().for_each(|(_, it)| entries(it).into_iter().for_each(|at| rest.extend(&it[at])));
+    let (last, mut old) = segments(&home.join("sound")).remove(0);
+    let start = old.len() - rest.len();
+    old[start..].copy_from_slice(&rest);
+    fs::write(last, old).unwrap();
+    let report = salvage(home, "sound saved --backup");
+    assert_eq!((report.len(), &report[0]["keys"]), (1, &Value::from(2)), "{report:?}");
+
+    let group = groups(bytes).into_iter().find(|it| has(&bytes[it.clone()], "searched")).unwrap();
+    let mut bytes = bytes.clone();
+    bytes[group.start..][..56].fill(0);
+    fs::write(path, bytes).unwrap();
+    let (report, pairs) = salvaged(home);
+    assert_eq!(pairs, "a=own\nb=searched\n");
+    assert_eq!(named(&report, "uncommitted"), ["b"]);
 }
 
 #[test]

@@ -47,15 +47,26 @@ pub(super) struct Group {
 pub(super) struct EntryCopy {
     pub(super) index: LogIndex,
     pub(super) term: Term,
+    pub(super) origin: Origin,
     pub(super) file: usize,
     pub(super) offset: usize,
     pub(super) len: usize,
 }
 
+/// How a copy was found. The most reliable way is first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    Group,
+    /// The records of a damaged group lead from its header to the copy.
+    DamagedGroup,
+    /// The copy may be a part of a value, because an entry's checksum has no salt.
+    Search,
+}
+
 impl EntryCopy {
     pub(super) fn of(record: &ReadRecord, file: usize, body_offset: usize) -> Option<Self> {
         let ReadBody::Entry { index, term, offset, len, .. } = record.body else { return None };
-        Some(Self { index, term, file, offset: body_offset + offset, len })
+        Some(Self { index, term, origin: Origin::Group, file, offset: body_offset + offset, len })
     }
 }
 
@@ -87,16 +98,17 @@ impl Segment {
         let mut offset = BLOCK;
         let mut sound_end = BLOCK;
         let mut own_end = BLOCK;
+        let mut budget = bytes.len() * CHECKS_MAX;
         while offset < bytes.len() {
-            let Some(Mended { header, records, corrected }) = segment.group(&bytes[offset..])
-            else {
+            let group = segment.group(&bytes[offset..], &mut budget);
+            let Some(Mended { header, records, corrected }) = group else {
                 offset += BLOCK;
                 continue;
             };
             segment.find_entries(bytes, sound_end..offset);
             segment.corrections.extend(corrected.map(|(at, value)| (offset + at, value)));
             segment.groups.push(Group { header, body_offset: offset + GROUP_HEADER, records });
-            offset += group_bytes(header.body_len as usize);
+            offset += group_bytes(body_len(header));
             sound_end = offset;
             if header.segment == number {
                 own_end = offset;
@@ -115,62 +127,82 @@ impl Segment {
         self.groups.iter().filter(|group| group.header.segment == self.number)
     }
 
-    /// The group at the start of `bytes`, if it is sound or can be mended.
-    fn group(&self, bytes: &[u8]) -> Option<Mended> {
+    /// The group at the start of `bytes`, if it is sound or can be mended. `budget` is the bytes
+    /// that may still be checksummed in vain. Without any, a group must end before the next magic.
+    fn group(&self, bytes: &[u8], budget: &mut usize) -> Option<Mended> {
         let is_due = |group: &GroupHeader| {
             group.segment == self.number && self.header.is_none_or(|it| it.epoch == group.epoch)
         };
-        if let Some((header, body)) = GroupHeader::decode(bytes) {
-            let records = decode_records(body).ok()?;
-            let is_ours = is_due(&header) || header.segment < self.number;
-            return is_ours.then_some(Mended { header, records, corrected: None });
-        }
         let header = GroupHeader::decode_unchecked(bytes)?;
         if header.segment != self.number && !bytes.starts_with(GROUP_MAGIC) {
             return None;
         }
-        // Mending tries many lengths, so it gets only the bytes before the next group.
         let mut later_blocks = (BLOCK..bytes.len()).step_by(BLOCK);
         let next = later_blocks.find(|at| bytes[*at..].starts_with(GROUP_MAGIC));
-        mend(&bytes[..next.unwrap_or(bytes.len())], is_due)
+        let alone = &bytes[..next.unwrap_or(bytes.len())];
+        if let Some((header, body)) = GroupHeader::decode(if *budget > 0 { bytes } else { alone }) {
+            let records = decode_records(body).ok()?;
+            let is_ours = is_due(&header) || header.segment < self.number;
+            return is_ours.then_some(Mended { header, records, corrected: None });
+        }
+        *budget = budget.saturating_sub(body_len(header).min(bytes.len()));
+        // Mending tries many lengths, so it gets only the bytes before the next group.
+        mend(alone, is_due)
     }
 
     /// Adds the sound entries in a part of the file that has no sound group.
     fn find_entries(&mut self, bytes: &[u8], part: Range<usize>) {
         let mut budget = part.len() * CHECKS_MAX;
         let mut offset = part.start;
-        // Whether a record must begin here. Its body is then not searched, even if it is damaged,
+        // Whether a record must begin here. Its body is then not searched if its length is sound,
         // because a value may contain the records of another store.
         let mut is_due = false;
+        // The end of the group from whose header the records have led here; 0 after a search.
+        let mut group_end = 0;
         while offset < part.end {
             let rest = &bytes[offset..part.end];
             if offset.is_multiple_of(BLOCK) && rest.starts_with(GROUP_MAGIC) {
                 offset += GROUP_HEADER;
+                group_end = offset + GroupHeader::decode_unchecked(rest).map_or(0, body_len);
                 is_due = true;
                 continue;
+            }
+            if !is_due {
+                group_end = 0;
             }
             if offset.is_multiple_of(BLOCK) && rest.starts_with(&[0; BLOCK]) {
                 offset += BLOCK;
                 is_due = false;
                 continue;
             }
-            let len = record_len(rest).filter(|len| is_due || *len <= budget.min(rest.len()));
-            let Some(len) = len else {
+            let len = record_len(rest).filter(|len| *len <= rest.len());
+            let Some(len) = len.filter(|len| is_due || *len <= budget) else {
                 offset += 1;
                 is_due = false;
                 continue;
             };
-            if let Some((stream, index, term)) = rest.get(..len).and_then(sound_entry) {
+            let end = offset + len;
+            if let Some((stream, index, term)) = sound_entry(&rest[..len]) {
                 let header = RECORD_HEADER + ENTRY_HEADER;
+                let origin = if end <= group_end { Origin::DamagedGroup } else { Origin::Search };
                 let (offset, len) = (offset + header, len - header);
-                self.loose.push((stream, EntryCopy { index, term, file: self.file, offset, len }));
+                let copy = EntryCopy { index, term, origin, file: self.file, offset, len };
+                self.loose.push((stream, copy));
                 is_due = true;
-            } else if !is_due && rest[0] == *KINDS.start() {
-                budget -= len;
+            } else {
+                let is_len_sound = end == group_end || record_len(&rest[len..]).is_some();
+                is_due &= is_len_sound || len > budget;
+                if !is_due && rest[0] == *KINDS.start() {
+                    budget -= len;
+                }
             }
-            offset += if is_due { len } else { 1 };
+            offset = if is_due { end } else { offset + 1 };
         }
     }
+}
+
+fn body_len(header: GroupHeader) -> usize {
+    header.body_len as usize
 }
 
 /// The length of the record at the start of `bytes`, if its header is plausible.

@@ -9,7 +9,7 @@
 //! a later one of its term is.
 
 use super::order::Order;
-use super::segment::EntryCopy;
+use super::segment::{EntryCopy, Origin};
 use crate::engine::salvage::{Flush, flush_in, meta_in};
 use crate::log::archive::remains::ArchivedRun;
 use crate::log::{LogEntry, ReadBody};
@@ -29,6 +29,8 @@ pub struct SalvagedEntry {
     pub entry: LogEntry,
     /// Whether any record proves that it is committed.
     pub is_committed: bool,
+    /// Whether only a search has found it. It may then be a part of a value, and no entry at all.
+    pub is_unconfirmed: bool,
 }
 
 /// What the logs have of a region.
@@ -157,6 +159,7 @@ impl StreamRemains {
     }
 
     /// All copies of the entries that count, each with whether the entry is known to be committed.
+    /// The most reliable copy of an entry is first.
     pub(super) fn chosen_copies(
         &self,
         after: LogIndex,
@@ -185,17 +188,18 @@ impl StreamRemains {
             raise(&mut commits, *term, *index);
         }
         let mut copies: Vec<_> = self.copies.iter().filter(|copy| copy.index > after).collect();
-        copies.cold_sort_by_key(|copy| (copy.index, Reverse(copy.term)));
+        copies.cold_sort_by_key(|copy| (copy.index, Reverse(copy.term), copy.origin));
         let mut chosen = Vec::new();
         let mut last = Position::default();
         for copy in copies {
-            let EntryCopy { index, term, .. } = *copy;
+            let EntryCopy { index, term, origin, .. } = *copy;
             let fits = |known: &[Position]| {
                 let (lowest, highest) = terms_around(known, index);
                 (lowest..=highest).contains(&term)
             };
-            // After the end of a sound log, only a torn group can have further entries.
-            let is_due = own.is_damaged || index.0 - 1 <= own.last_index.max(last.0).0;
+            // Only a sound group can continue a sound log.
+            let is_next = origin == Origin::Group && index.0 - 1 <= own.last_index.max(last.0).0;
+            let is_due = own.is_damaged || index <= own.last_index || is_next;
             let fills = index > last.0 && term >= last.1 && fits(&live) && fits(&committed);
             if (index, term) == last
                 || live.binary_search(&(index, term)).is_ok()

@@ -1,7 +1,7 @@
 //! The reader after seeded damage to a log that the real writer has made.
 
 use super::*;
-use crate::log::format::{BLOCK, GROUP_HEADER, seal};
+use crate::log::format::{BLOCK, GROUP_HEADER, GroupHeader, SegmentHeader, seal, segment_name};
 use crate::log::{Durability, Log, LogConfig, RECORD_OVERHEAD_BYTES, Record, Released};
 use pinion_runtime::{fs, random_u64, sim};
 use pinion_types::Term;
@@ -140,9 +140,9 @@ fn check(
     let mut logs = LogRemains::new(read_at);
     let losses = logs.add_log(CoreId(0), &lengths, last_group).unwrap();
     for (stream, model) in STREAMS.into_iter().zip(models) {
-        let found = logs.entries(stream, LogIndex(0), None).unwrap();
+        let found = logs.entries(stream, LogIndex(0), LogIndex(u64::MAX), None).unwrap();
         assert!(found.is_sorted_by_key(|it| it.entry.term), "a replaced entry has returned");
-        for SalvagedEntry { entry, is_committed } in &found {
+        for SalvagedEntry { entry, is_committed, .. } in &found {
             let is_so = entry.index.0 <= model.commit && model.entries.contains(entry);
             assert!(is_so || !is_committed, "entry {} is not committed", entry.index);
         }
@@ -233,4 +233,75 @@ fn damage_in_a_long_value_is_not_mistaken_for_one_wrong_byte() {
     assert_eq!(file_with(20_000, &[0x10]).corrections, [(BLOCK + 200, b'v')]);
     let segment = file_with(20_000, &crate::log::mend::DISGUISED);
     assert!(segment.corrections.is_empty() && segment.loose.is_empty());
+}
+
+/// The records of entries of the first stream, each with its index and its payload.
+fn records(entries: &[(u64, &str)]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for (index, payload) in entries {
+        let payload = &Bytes::copy_from_slice(payload.as_bytes());
+        Record::Entry {
+            stream: STREAMS[0],
+            index: LogIndex(*index),
+            term: Term(1),
+            kind: 0,
+            payload,
+        }
+        .encode(*index, &mut bytes);
+    }
+    bytes
+}
+
+/// A block with a group of segment 2, which is the oldest one in use.
+fn group(number: u64, entries: &[(u64, &str)]) -> Vec<u8> {
+    let mut group = [vec![0; GROUP_HEADER], records(entries)].concat();
+    let header = seal(&mut group, entries.len().try_into().unwrap());
+    GroupHeader { number, oldest: 2, ..header }.encode(&mut group);
+    group.resize(BLOCK, 0);
+    group
+}
+
+/// The payloads that a log with these blocks gives through an index. Unconfirmed ones end in `?`.
+fn payloads(blocks: &[Vec<u8>], durable: u64, through: u64) -> Vec<String> {
+    let mut file = [vec![0; BLOCK], blocks.concat()].concat();
+    let size = file.len() as u64;
+    SegmentHeader { core: 0, number: 2, epoch: 1, first_group: 3, size }.encode(&mut file[..BLOCK]);
+    let path = PathBuf::from(segment_name(2));
+    FILES.set(Files::from([(path.clone(), file)]));
+    let mut logs = LogRemains::new(read_at);
+    logs.add_log(CoreId(0), &[(path, size)], durable).unwrap();
+    let text = |it: &SalvagedEntry| {
+        format!("{}{}", it.entry.payload.escape_ascii(), if it.is_unconfirmed { "?" } else { "" })
+    };
+    let entries = logs.entries(STREAMS[0], LogIndex(0), LogIndex(through), None).unwrap();
+    entries.iter().map(text).collect()
+}
+
+#[test]
+fn records_in_the_rest_of_an_old_value_neither_replace_entries_nor_extend_a_sound_log() {
+    let mut rest = [vec![b'v'; 100], records(&[(2, "stored"), (3, "stored")])].concat();
+    rest.resize(BLOCK, b'v');
+    let blocks = [group(3, &[(1, "a"), (2, "b")]), rest];
+    assert_eq!(payloads(&blocks, 3, 9), ["a", "b"]);
+    assert_eq!(payloads(&blocks, 4, 9), ["a", "b", "stored?"], "the log has lost its end");
+    assert_eq!(payloads(&blocks, 4, 1), ["a"]);
+}
+
+#[test]
+fn a_damaged_length_hides_no_later_entry() {
+    for len in [300, u32::try_from(BLOCK).unwrap() + 300, 1 << 30] {
+        let mut blocks = [group(3, &[(1, "a"), (2, "b")]), group(4, &[(3, "c")])];
+        blocks[0][GROUP_HEADER + 1..][..4].copy_from_slice(&len.to_le_bytes());
+        blocks.iter_mut().for_each(|group| group[4..8].fill(0));
+        assert_eq!(payloads(&blocks, 4, 9), ["b?", "c"], "length {len}");
+    }
+}
+
+#[test]
+fn blocks_that_only_look_like_long_groups_hide_no_sound_one() {
+    let mut lookalike = group(9, &[]);
+    lookalike[48..52].copy_from_slice(&(50 * 4096_u32).to_le_bytes());
+    let file = [vec![0; BLOCK], lookalike.repeat(100), group(3, &[(1, "a")])];
+    let groups = Segment::scan(&file.concat(), 3, CoreId(0), 0).unwrap().groups;
+    assert_eq!(groups.iter().map(|it| it.header.number).collect::<Vec<_>>(), [3]);
 }
