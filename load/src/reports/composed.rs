@@ -6,6 +6,7 @@ use super::recorder::add;
 use super::{ALL, FAILED, Folder, Interval, Latencies, SERVICE, all, brief, full, interval_log};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer as _, V2Serializer};
+use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -42,7 +43,8 @@ impl Composed {
     /// Takes the settings from `description`. A rate of `None` is a closed loop.
     pub(super) fn new(mut description: Value, rates: &[Option<u64>]) -> Self {
         let names = SETTINGS.into_iter().chain(DESCRIBED).chain(OBJECTS.map(|(name, _)| name));
-        let mut fields: Value = names.map(|name| (name, description[name].take())).collect();
+        let fields = names.map(|name| (name.to_owned(), description[name].take()));
+        let mut fields = Value::Object(fields.cold_collect());
         fields["rate"] = rates.iter().flatten().copied().collect();
         fields["errors_by_kind"] = json!({});
         add_counts(&mut fields, &json!({ "operations": 0, "errors": 0, "missed": 0 }), COUNTS);

@@ -2,6 +2,7 @@
 
 use super::recorder::add;
 use super::{ALL, Latencies, NAMED, all, brief, full};
+use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Value, json};
 
 /// Counts and latencies. A count is `None` if the run does not tell it.
@@ -52,8 +53,9 @@ impl Figures {
 
     /// The distributions by tag, and that of all answered calls together.
     pub(super) fn latencies_json(&self) -> Value {
-        let kinds = self.latencies.iter().map(|(tag, histogram)| (tag.as_str(), full(histogram)));
-        kinds.chain([(ALL, full(&all(&self.latencies)))]).collect()
+        let kinds = self.latencies.iter().map(|(tag, histogram)| (tag.clone(), full(histogram)));
+        let together = (ALL.to_owned(), full(&all(&self.latencies)));
+        Value::Object(kinds.chain([together]).cold_collect())
     }
 
     /// The change of throughput and latencies against a baseline, in per cent, by name.

@@ -18,8 +18,8 @@ use super::recorder::add;
 use super::{Folder, Interval, Latencies, Run, Unit, all, histogram, machine, shown};
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
-use pinion_types::cold_sort::ColdSort as _;
-use serde_json::{Value, json};
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
+use serde_json::{Map, Value, json};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -132,7 +132,7 @@ fn joined(runs: &[Run], object: &str) -> Option<Value> {
         values.dedup();
         (key.clone(), if values.len() == 1 { values.remove(0) } else { values.into() })
     };
-    Some(maps.into_iter().flat_map(serde_json::Map::keys).map(join).collect())
+    Some(maps.into_iter().flat_map(Map::keys).map(join).cold_collect::<Map<_, _>>().into())
 }
 
 /// The seconds of one rate, from the run's own start.

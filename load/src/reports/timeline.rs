@@ -4,6 +4,7 @@ use super::interval_log::Interval;
 use super::recorder::add;
 use super::{ALL, FAILED, Latencies, SERVICE, all, micros};
 use hdrhistogram::Histogram;
+use pinion_types::cold_sort::ColdCollect as _;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -103,7 +104,7 @@ impl Timeline {
             .chain([(ALL, &all)])
             .filter(|(_, histogram)| !histogram.is_empty())
             .map(|(tag, histogram)| (tag.to_owned(), Point::new(histogram, length)))
-            .collect();
+            .cold_collect();
         self.columns.push(Column { start, length, points, heat });
     }
 
@@ -112,9 +113,9 @@ impl Timeline {
         self.end_column();
         let columns = &self.columns;
         let tags: BTreeSet<&String> =
-            columns.iter().flat_map(|column| column.points.keys()).collect();
+            columns.iter().flat_map(|column| column.points.keys()).cold_collect();
         let kinds: Map<_, _> =
-            tags.into_iter().map(|tag| (tag.clone(), series(columns, tag))).collect();
+            tags.into_iter().map(|tag| (tag.clone(), series(columns, tag))).cold_collect();
         let (starts, seconds): (Vec<_>, Vec<_>) = columns
             .iter()
             .map(|column| (column.start.as_secs_f64(), column.length.as_secs_f64()))

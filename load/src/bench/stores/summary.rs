@@ -5,7 +5,7 @@ use super::reading::{Figure, Figures, Stage};
 use super::spans::{self, Column, Span};
 use super::track::{Track, Window};
 use super::{Observed, causes, time};
-use pinion_types::cold_sort::ColdSort as _;
+use pinion_types::cold_sort::{ColdCollect as _, ColdSort as _};
 use pinion_types::small_map::SmallMap;
 use serde_json::{Value, json};
 
@@ -97,7 +97,8 @@ impl Observed {
                 series.entry(name.clone()).or_default().push(value.clone());
             }
         }
-        series.into_iter().filter(|(_, values)| !values.iter().all(Value::is_null)).collect()
+        let known = series.into_iter().filter(|(_, values)| !values.iter().all(Value::is_null));
+        Value::Object(known.map(|(name, values)| (name, values.into())).cold_collect())
     }
 
     /// The marks in order of time, and how many are left out.
@@ -137,7 +138,8 @@ fn means(sum: Option<Figures>, window: Window) -> Value {
         ("stolen", share(Figure::Stolen)),
         ("throttled", share(Figure::Throttled)),
     ];
-    waits.into_iter().chain(shares).collect()
+    let figures = waits.into_iter().chain(shares);
+    Value::Object(figures.map(|(name, value)| (name.to_owned(), value.into())).cold_collect())
 }
 
 fn rounded(number: f64) -> f64 {

@@ -4,6 +4,8 @@
 //! without each group (the block jackknife: Künsch, Annals of Statistics, 1989). Noise that is
 //! shorter than a group then counts once, and not once for each round that it touches.
 
+use pinion_types::cold_sort::ColdSort as _;
+
 /// Groups at most. Fewer and longer groups bear longer noise, and give wider intervals.
 const GROUPS_MAX: usize = 16;
 /// A trimmed mean leaves out one value in so many at each end.
@@ -70,7 +72,7 @@ impl Estimate {
 /// The mean of the finite values, without the highest and the lowest ones.
 pub(super) fn trimmed_mean(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.filter(|value| value.is_finite()).collect();
-    values.sort_by(f64::total_cmp);
+    values.cold_sort_by(f64::total_cmp);
     let cut = values.len() / TRIMMED_ONE_IN;
     mean(&values[cut..values.len() - cut])
 }
