@@ -2,9 +2,12 @@
 
 use crate::cli::salvage::SalvageArguments;
 use anyhow::Context as _;
+use pinion_common::exit;
+use pinion_common::failure::Failure;
 use pinion_common::printer::{Output, line};
 use pinion_load::rows::counted;
 use pinion_salvage::{Findings, Options, Outcome, REPORT_NAME, Report};
+use pinion_store::config::Config;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
@@ -19,7 +22,7 @@ pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
         backup: arguments.backup,
         secure: arguments.secure,
         keys: super::backup::keys::read(arguments.key_file.as_slice())?,
-        config: arguments.config.as_deref(),
+        config: settings(arguments)?,
     })?;
     match arguments.output {
         Output::Json => {
@@ -29,6 +32,13 @@ pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
         Output::Plain => line(text(&outcome, &report).as_bytes())?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The settings of `--config`, which a backup does not need.
+fn settings(arguments: &SalvageArguments) -> Result<Config, Failure> {
+    let file = arguments.config.as_deref().filter(|_| !arguments.backup);
+    let config = file.map(Config::from_file).transpose();
+    Ok(config.map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?.unwrap_or_default())
 }
 
 fn text(outcome: &Outcome, report: &Report) -> String {

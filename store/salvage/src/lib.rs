@@ -36,7 +36,7 @@ use destination::Staging;
 use pinion_backup::{Assembly, Destination, EncryptionKey, Summary};
 use pinion_common::text::printable;
 use pinion_runtime::wall_clock;
-use pinion_store::config::Io;
+use pinion_store::config::{Config, Io};
 use pinion_types::Timestamp;
 use source::Source;
 use std::path::Path;
@@ -56,7 +56,7 @@ pub struct Options<'a> {
     /// The first of these encrypts the backup.
     pub keys: Vec<EncryptionKey>,
     /// The new store's settings.
-    pub config: Option<&'a Path>,
+    pub config: Config,
 }
 
 /// What the source has given.

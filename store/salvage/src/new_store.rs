@@ -20,16 +20,14 @@ use std::path::Path;
 /// The memory of the store, unless its settings name another.
 const MEMORY: Size = Size(256 << 20);
 
-/// The settings of the store while it is filled. Of a file, only those count that shape its data.
-pub(crate) fn settings(file: Option<&Path>) -> Result<Config, Failure> {
-    let refused = |error| Failure::new(exit::USAGE, format!("{error:#}"));
-    let given = file.map(Config::from_file).transpose().map_err(refused)?.unwrap_or_default();
+/// The settings of the store while it is filled. Of the given ones, only those count that shape its data.
+pub(crate) fn settings(given: Config) -> Result<Config, Failure> {
     let Config { log, tree, region, limits, memory, .. } = given;
     let memory = if memory.0 == 0 { MEMORY } else { memory };
     let (cores, io) = (1, Io::Portable);
     let config =
         Config { cores, io, memory, log, tree, region, limits, ..TemporaryStore::config(None) };
-    config.checked().map_err(refused)
+    config.checked().map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))
 }
 
 /// Returns how many keys the store has, and the id of its cluster.
