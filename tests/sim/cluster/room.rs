@@ -2,11 +2,13 @@
 //! of an old copy.
 
 use super::snapshots::noise;
-use super::stores::Store;
+use super::stores::{Cluster, Store};
 use super::stories::{FAMILY, Story, tell_with};
 use super::transactions::{begin, read, with_client_of};
-use crate::store::limits;
+use crate::store::{SEGMENT_BYTES, limits};
 use pinion_capnp::PeerChangeKind;
+use pinion_client::{Cluster as Client, Options};
+use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
 use pinion_shard::ShardLimits;
 use pinion_shard::testing::{self, PeerState};
@@ -164,5 +166,31 @@ fn a_snapshot_that_loses_its_room_does_not_keep_the_disk_full() {
         assert_eq!(peer_on(&story, 3).unwrap().applied.0, 0);
         host.set_disk_size(None);
         wait_until("the data", || peer_on(&story, 3).unwrap().applied.0 > KEYS).await;
+    });
+}
+
+/// With larger segments, the follower stops taking entries before its log is full.
+#[test]
+fn a_follower_whose_log_is_full_takes_no_turns_until_it_has_room() {
+    run(Config::new(1), |simulation| {
+        SEGMENT_BYTES.set(32 << 10);
+        let cluster = Cluster::start(simulation, &[1, 1, 1]);
+        cluster.wait_for_voters(3);
+        simulation.block_on(async {
+            let addresses: Vec<_> = cluster.stores.iter().map(Store::address).collect();
+            let client = Client::connect(&addresses, Options::default()).await.unwrap();
+            let full = &cluster.stores[2];
+            let log = full.shards()[0].engine().log().clone();
+            full.host.set_disk_size(Some(0));
+            let mut puts_past_full = 0;
+            for number in 0..1000_u64 {
+                client.put(FAMILY, &number.to_be_bytes(), &[b'v'; 1000], None).await.unwrap();
+                puts_past_full += u32::from(!log.takes_records());
+            }
+            assert!(puts_past_full > 100, "the log has not filled");
+            assert_eq!(full.failure(), None, "no shortage ends a core");
+            full.host.set_disk_size(None);
+            super::convergence::demand(&cluster, &mut super::observer::Seen::default()).await;
+        });
     });
 }
