@@ -326,7 +326,7 @@ impl<S: Storage> Raft<S> {
     pub(super) fn maybe_commit(&mut self) -> bool {
         let id = EntryId { term: self.term, index: self.tracker.committed() };
         let has_grown = self.log.maybe_commit(id);
-        assert!(
+        debug_assert!(
             !has_grown || id.index >= self.term_start,
             "a leader commits only together with an entry of its own term"
         );

@@ -152,7 +152,11 @@ fn a_key_that_only_a_search_finds_is_named_and_never_extends_a_sound_log() {
     let (path, bytes) = logs.iter().find(|(_, bytes)| has(bytes, "searched")).unwrap();
     // The rest of an old value, with the later entries of a copy of the store.
     let mut rest = vec![b'v'; 100];
-    logs.iter().for_each(|(_, it)| entries(it).into_iter().for_each(|at| rest.extend(&it[at])));
+    for (_, log) in &logs {
+        for entry in entries(log) {
+            rest.extend(&log[entry]);
+        }
+    }
     let (last, mut old) = segments(&home.join("sound")).remove(0);
     let start = old.len() - rest.len();
     old[start..].copy_from_slice(&rest);

@@ -292,7 +292,9 @@ fn a_damaged_length_hides_no_later_entry() {
     for len in [300, u32::try_from(BLOCK).unwrap() + 300, 1 << 30] {
         let mut blocks = [group(3, &[(1, "a"), (2, "b")]), group(4, &[(3, "c")])];
         blocks[0][GROUP_HEADER + 1..][..4].copy_from_slice(&len.to_le_bytes());
-        blocks.iter_mut().for_each(|group| group[4..8].fill(0));
+        for group in &mut blocks {
+            group[4..8].fill(0);
+        }
         assert_eq!(payloads(&blocks, 4, 9), ["b?", "c"], "length {len}");
     }
 }
