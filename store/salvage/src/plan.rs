@@ -274,8 +274,11 @@ fn lacking(
         );
     }
     for region in regions.all.values().filter(|region| !region.has_current_list) {
-        let own = if region.meta.is_some() { region.keys() } else { undescribed.ranges().to_vec() };
-        ranges.extend(own.iter().flat_map(|range| unsure.within(range)));
+        ranges.extend(region.keys().iter().flat_map(|range| unsure.within(range)));
+    }
+    // A lost description or merge may have given these keys to a region whose tables are lost.
+    if !regions.is_complete {
+        ranges.extend_from_slice(undescribed.ranges());
     }
     ranges.into_iter().collect()
 }

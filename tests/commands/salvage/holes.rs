@@ -209,3 +209,28 @@ fn the_last_record_of_users_counts_although_the_one_before_it_is_lost() {
     let quotas = done(home, &start_result(&home.join("new")), "quota list");
     assert!(quotas.contains("earlier") && quotas.contains("later"), "{quotas}");
 }
+
+#[test]
+fn the_log_of_a_merged_region_has_its_keys_if_the_merge_and_the_tables_are_lost() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let store = start_small(home, "2");
+    done(home, &store, "cluster split c");
+    let [left, right] = ["a", "d"].map(|key| region(&store, key)["id"].to_string());
+    for (id, key, core) in [(&left, "a", 0), (&right, "d", 1)] {
+        done(home, &store, &format!("cluster move-core {id} 1 {core}"));
+        done(home, &store, &format!("raw put {key} kept"));
+    }
+    assert!(store.stop().success());
+    copy_store(&home.join("store"), &home.join("old"));
+    let store = start_small(home, "2");
+    done(home, &store, &format!("cluster merge {left} {right}"));
+    assert!(crate::shortages::until(|| !home.join("store/regions").join(&right).exists()));
+    assert!(store.stop().success());
+    drop(fs::remove_dir_all(home.join("store/merges")));
+    for folder in ["cores/0".to_owned(), format!("regions/{left}")] {
+        fs::remove_dir_all(home.join("store").join(&folder)).unwrap();
+        fs::rename(home.join("old").join(&folder), home.join("store").join(&folder)).unwrap();
+    }
+    assert_eq!(salvaged(home).1, "a=kept\nd=kept\n");
+}
