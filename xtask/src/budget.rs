@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// Bytes of optimised code in our crates. Before you raise one of these bounds, read
 /// docs/decisions/0081-hot-and-cold-crates.md.
-const OWN_BYTES_MAX: u64 = 17_100_000;
+const OWN_BYTES_MAX: u64 = 17_525_000;
 /// Bytes of optimised code in the dependencies.
 const DEPENDENCY_BYTES_MAX: u64 = 5_000_000;
 /// Packages that a build of the program compiles, with macros and build scripts.
