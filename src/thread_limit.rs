@@ -1,7 +1,7 @@
 //! Names the host's limit on threads when a thread could not start.
 //!
-//! Threads start in many places: in this program, in glommio, and in the kernel for io_uring. So the
-//! cause is recognised where their failures end the process.
+//! Threads start in many places: in this program, in glommio, and in the kernel for io_uring. So
+//! the cause is recognised where their failures end the process.
 
 use pinion_common::deadline::{self, Ending};
 use pinion_common::{exit, failure};

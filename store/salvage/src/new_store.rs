@@ -20,7 +20,7 @@ use std::path::Path;
 /// The memory of the store, unless its settings name another.
 const MEMORY: Size = Size(256 << 20);
 
-/// The settings of the store while it is filled. Of the given ones, only those count that shape its data.
+/// The settings of the store while it is filled. Only the given ones that shape its data count.
 pub(crate) fn settings(given: Config) -> Result<Config, Failure> {
     let Config { log, tree, region, limits, memory, .. } = given;
     let memory = if memory.0 == 0 { MEMORY } else { memory };
