@@ -69,9 +69,10 @@ fn show(findings: &Findings, noun: &str, predicate: &str, lines: &mut Vec<String
     lines.extend((more > 0).then(|| format!("  and {more} more")));
 }
 
-/// What the operator of a secure cluster has to do.
+/// Lists the steps that the operator of a secure cluster has to take.
 fn advice(outcome: &Outcome) -> Vec<String> {
-    let (mut advice, is_store) = (Vec::new(), outcome.backup.is_none());
+    let mut advice = Vec::new();
+    let is_store = outcome.backup.is_none();
     if outcome.is_secure && is_store {
         advice.push(format!(
             "the store took only TLS, so the new one needs certificates: `pinion cert authority \

@@ -10,7 +10,7 @@ use pinion_common::text::excerpt;
 use pinion_types::map::HashSet;
 use std::hash::BuildHasher as _;
 
-/// Keys that an import remembers at most. They take 5 MB. A larger set would slow the import..
+/// Keys that an import remembers at most. They take 5 MB. A larger set would slow the import.
 pub(super) const KNOWN_KEYS_MAX: usize = 450_000;
 
 /// The keys so far.

@@ -1,4 +1,4 @@
-//! What the logs and manifests say of each region, and whether that is the whole truth.
+//! Describes each region from the logs and manifests, and decides whether they are complete.
 //!
 //! A log that has lost its end looks sound. It is known to be behind only if a table has writes
 //! that the log does not explain.

@@ -20,7 +20,7 @@ const NUMBER_END: u64 = 1 << 56;
 /// many long records, and the search must not take quadratic time.
 const CHECKS_MAX: usize = 16;
 
-/// What is sound in a file.
+/// The sound groups and entries of one file.
 pub(super) struct Segment {
     /// The number in the file's name.
     pub(super) number: u64,
@@ -185,7 +185,8 @@ impl Segment {
             if let Some((stream, index, term)) = sound_entry(&rest[..len]) {
                 let header = RECORD_HEADER + ENTRY_HEADER;
                 let origin = if end <= group_end { Origin::DamagedGroup } else { Origin::Search };
-                let (offset, len) = (offset + header, len - header);
+                let offset = offset + header;
+                let len = len - header;
                 let copy = EntryCopy { index, term, origin, file: self.file, offset, len };
                 self.loose.push((stream, copy));
                 is_due = true;

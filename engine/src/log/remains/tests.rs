@@ -221,7 +221,8 @@ fn records_within_a_damaged_value_are_not_taken_for_entries() {
 fn damage_in_a_long_value_is_not_mistaken_for_one_wrong_byte() {
     let file_with = |len: usize, damage: &[u8]| {
         let payload = Bytes::from(vec![b'v'; len]);
-        let (index, term) = (LogIndex(1), Term(1));
+        let index = LogIndex(1);
+        let term = Term(1);
         let mut group = vec![0; GROUP_HEADER];
         Record::Entry { stream: STREAMS[0], index, term, kind: 0, payload: &payload }
             .encode(1, &mut group);

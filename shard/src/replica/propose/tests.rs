@@ -33,7 +33,8 @@ fn an_entry_is_refused_as_soon_as_one_of_a_later_term_is_applied_before_it() {
         awaited.push(proposed);
         outcome
     });
-    let (mut lost, mut current) = (Box::pin(lost), Box::pin(current));
+    let mut lost = Box::pin(lost);
+    let mut current = Box::pin(current);
     awaited.take(LogIndex(6), Term(2), Instant::default());
     assert!(lost.as_mut().now_or_never().is_none(), "it may still be committed");
     awaited.take(LogIndex(7), Term(4), Instant::default());
