@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"strconv"
 	"strings"
@@ -33,9 +34,11 @@ type side func(operation string, inFlight, count int)
 
 func main() {
 	if len(os.Args) != 6 {
-		log.Fatal("usage: bench pinion|redigo HOST:PORT OPERATION IN_FLIGHT COUNT")
+		log.Fatal("usage: bench pinion|redigo|redigo-pool HOST:PORT OPERATION IN_FLIGHT COUNT")
 	}
-	open, ok := map[string]func(string) side{"pinion": openPinion, "redigo": openRedigo}[os.Args[1]]
+	open, ok := map[string]func(string) side{
+		"pinion": openPinion, "redigo": openRedigo, "redigo-pool": openRedigoPool,
+	}[os.Args[1]]
 	if !ok {
 		log.Fatalf("there is no side %q", os.Args[1])
 	}
@@ -63,13 +66,34 @@ func main() {
 
 func openPinion(address string) side {
 	ctx, client := context.Background(), must(pinion.New([]string{address}))
-	operations := map[string]func(i int){
+	return withGoroutines(map[string]func(i int){
 		"get":      func(i int) { checkValue(i, must(client.Get(ctx, keys[i%keyCount]))) },
 		"put":      func(i int) { check(client.Put(ctx, keys[i%keyCount], values[i%keyCount])) },
 		"read":     func(int) { balance(must(client.Snapshot().Get(ctx, anyAccount()))) },
 		"transfer": func(int) { must(client.Transact(ctx, transfer())) },
 		"large":    func(i int) { must(client.Transact(ctx, writeLarge(i))) },
+	})
+}
+
+func openRedigoPool(address string) side {
+	pool := &redis.Pool{
+		MaxIdle: math.MaxInt,
+		Dial:    func() (redis.Conn, error) { return redis.Dial("tcp", address) },
 	}
+	do := func(command string, arguments ...any) any {
+		connection := pool.Get()
+		reply := must(connection.Do(command, arguments...))
+		check(connection.Close())
+		return reply
+	}
+	return withGoroutines(map[string]func(i int){
+		"get": func(i int) { checkValue(i, must(redis.Bytes(do("GET", keys[i%keyCount]), nil))) },
+		"put": func(i int) { checkOK(do("SET", keys[i%keyCount], values[i%keyCount])) },
+	})
+}
+
+// withGoroutines gives each call in flight a goroutine.
+func withGoroutines(operations map[string]func(i int)) side {
 	return func(operation string, inFlight, count int) {
 		operate, ok := operations[operation]
 		if !ok {
@@ -114,8 +138,8 @@ func openRedigo(address string) side {
 			for i := first; i < end; i++ {
 				if !isPut {
 					checkValue(i, must(redis.Bytes(connection.Receive())))
-				} else if reply := must(connection.Receive()); reply != "OK" {
-					log.Fatalf("a put has the reply %v", reply)
+				} else {
+					checkOK(must(connection.Receive()))
 				}
 			}
 		}
@@ -125,6 +149,12 @@ func openRedigo(address string) side {
 func checkValue(i int, value []byte) {
 	if !bytes.Equal(value, values[i%keyCount]) {
 		log.Fatalf("%s has the value %q", keys[i%keyCount], value)
+	}
+}
+
+func checkOK(reply any) {
+	if reply != "OK" {
+		log.Fatalf("a put has the reply %v", reply)
 	}
 }
 

@@ -14,6 +14,9 @@ pub(super) const ZERO: Bound = Bound::new(0.0, 0.0);
 const SLOWEST_SECONDS: Bound = Bound::new(1.0, 0.25).exact();
 /// The processor time for a key of the large load, over that of the small one.
 const LOAD_GROWTH: Bound = Bound::new(1.4, 1.1);
+/// A transactional batch costs more for each region that it spans. So the small and the large load
+/// both begin with enough regions for the large one, and differ only in their size.
+const TXN_REGIONS: usize = 48;
 
 /// Bounds of cold raw gets on one store.
 #[derive(Clone, Copy)]
@@ -76,7 +79,8 @@ pub(super) fn loaded<'a>(
     stores: u8,
     keys: u32,
 ) -> Result<Bed<'a>> {
-    let shape = Shape { interface, stores, ..Shape::of(keys) };
+    let regions: usize = if interface == Interface::Txn { TXN_REGIONS } else { 1 };
+    let shape = Shape { interface, stores, regions, ..Shape::of(keys) };
     let bed = Bed::start(run, &title(interface, stores), shape)?;
     write(&bed, "load", &format!("load {FULL_SPEED}"), [SLOWEST_SECONDS, Bound::NONE])?;
     Ok(bed)
