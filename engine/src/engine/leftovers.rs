@@ -61,6 +61,8 @@ pub struct Evidence<'a> {
 pub struct Leftovers {
     /// Directories that a crash has left. A tree removes such tables when it opens.
     explained: Vec<PathBuf>,
+    /// Staged merges that may have a table which a region lacks.
+    staged: Vec<StagedMerge>,
     /// What must be kept.
     pub unexplained: Vec<Unexplained>,
     /// Why the store must not start: it would lack keys that these files may have, and no other
@@ -87,6 +89,16 @@ impl Leftovers {
         }
         found.judge_copies(evidence).await?;
         Ok(found)
+    }
+
+    /// Keeps the tables of ended merges if a region lacks a table, since they may be its last copy.
+    /// Only the logs' owner can tell whether a merge has ended.
+    #[doc(hidden)]
+    pub fn keep_ended_merges(&mut self, data_dir: &Path, has_ended: &dyn Fn(StagedMerge) -> bool) {
+        for staged in self.staged.iter().filter(|staged| has_ended(**staged)) {
+            let directory: PathBuf = data_dir.join(staged.path());
+            self.unexplained.push(Unexplained { directory, tables: None });
+        }
     }
 
     /// Sets the unexplained files aside. To be called before any other change.
@@ -217,10 +229,14 @@ impl Leftovers {
                 self.unexplained.push(Unexplained { directory, tables: None });
             }
         }
+        // A split may have given the merged tables to any region.
+        let lacks_any: bool = evidence.regions.iter().any(|it| it.missing.is_some());
         for staged in StagedMerge::list(evidence.data_dir).await? {
+            let directory = evidence.data_dir.join(staged.path());
             if !is_known(staged.target) {
-                let directory = evidence.data_dir.join(staged.path());
                 self.unexplained.push(Unexplained { directory, tables: None });
+            } else if lacks_any && !entries(&directory).await?.is_empty() {
+                self.staged.push(staged);
             }
         }
         // The store has promised nothing by a snapshot that it has not installed.

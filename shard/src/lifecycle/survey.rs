@@ -155,7 +155,14 @@ impl AllLogs {
             has_merged: self.tombstones.values().any(|tombstone| tombstone.peer == ALL_PEERS),
             is_alone,
         };
-        Ok(Leftovers::find(&evidence).await?)
+        let mut leftovers: Leftovers = Leftovers::find(&evidence).await?;
+        leftovers.keep_ended_merges(data_dir, &|merge| {
+            regions.iter().find(|it| it.id == merge.target).is_none_or(|target| {
+                let described = Meta::decode(target.meta.clone()).unwrap_or_default().region;
+                merge.epoch.is_stale(described.epoch)
+            })
+        });
+        Ok(leftovers)
     }
 
     /// An id above that of each region which the store has, or has had.

@@ -229,6 +229,31 @@ fn a_start_deletes_nothing_that_it_cannot_explain() {
 }
 
 #[test]
+fn the_tables_of_an_ended_merge_are_set_aside_if_the_merged_region_lacks_them() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start_with(simulation, &[1], limits());
+        let mut scene = Scene { cluster: &cluster, model: BTreeMap::new() };
+        simulation.block_on(async {
+            let client = scene.connect().await;
+            client.split(&[b"k01".to_vec()]).await.unwrap();
+            scene.write(20, 2, 3000).await;
+            let mut regions = client.regions().await.unwrap();
+            regions.retain(|info| info.region.start.starts_with(b"r"));
+            let regions = [regions[0].region.id, regions[1].region.id];
+            client.merge(MergeRegions { regions, dry_run: false }).await.unwrap();
+            scene.kill(0);
+            let removal = Removal(vec![format!("{STORE}/regions/{}", regions[0]).into()]);
+            scene.on(0, async move { removal.take_away().await }).await;
+            let before = scene.on(0, read_store()).await;
+            assert_eq!(scene.keys_in(&before, &["sst"]).len(), 10, "the staged tables are there");
+            scene.start(0).await.unwrap();
+            scene.demand_kept(&before).await;
+            assert!(testing::files_set_aside(&cluster.stores[0].shards()) > 0);
+        });
+    });
+}
+
+#[test]
 fn a_start_explains_what_a_power_cut_leaves_of_a_split() {
     cut_power_at_each_operation(async |client, _| {
         let has_key = client.put(FAMILY, b"x", b"of the new region", None).await.is_ok();
