@@ -177,8 +177,8 @@ async fn files(kind: &[&str]) -> Vec<PathBuf> {
     files
 }
 
-/// Removes, cuts or overwrites a file of a kind.
-async fn harm(kind: &[&str]) {
+/// Removes, cuts or overwrites a file of a kind. Returns its folder.
+async fn harm(kind: &[&str]) -> PathBuf {
     let files = files(kind).await;
     assert!(!files.is_empty(), "there is no {kind:?}");
     let path = &files[below(files.len())];
@@ -188,18 +188,22 @@ async fn harm(kind: &[&str]) {
     let (block, way) = (at / BLOCK * BLOCK, below(6));
     log::warn!("-- {} of {len} bytes is harmed at {at} in way {way}", path.display());
     match way {
-        0 => return fs::remove_file(path).await.unwrap(),
+        0 => fs::remove_file(path).await.unwrap(),
         1 => bytes.truncate(at),
         2 => bytes[at.saturating_sub(15)..=at].fill(0xa5),
         3 => bytes[block..len.min(block + 200)].fill(0xa5),
         _ => bytes[block..len.min(block + BLOCK)].fill(0),
     }
-    fs::write_atomically(path, &bytes).await.unwrap();
+    if way > 0 {
+        fs::write_atomically(path, &bytes).await.unwrap();
+    }
+    path.parent().unwrap().to_owned()
 }
 
 async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool, usize)) {
     let ((stores, is_away, harmed), cluster) = (shape, scene.cluster);
     let (mut found, mut refused) = (Vec::new(), Vec::new());
+    let mut folders = Vec::new();
     let has_sound_copy = harmed + usize::from(is_away) < stores;
     if !has_sound_copy {
         allow_forks();
@@ -208,7 +212,7 @@ async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool,
     for place in 0..harmed {
         // The store that was away has no archive.
         let kind = if (place, kind) == (AWAY, KINDS[0]) { KINDS[1] } else { kind };
-        scene.on(place, harm(kind)).await;
+        folders.push(scene.on(place, harm(kind)).await);
         match scene.start(place).await {
             Ok(findings) => found.extend(findings),
             Err(_) if [".log", "MANIFEST"].contains(&kind[0]) => refused.push(Store::id(place)),
@@ -231,7 +235,10 @@ async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool,
     let client = scene.connect().await;
     if !client.remains().await.unwrap().is_whole() {
         assert!(harmed > 1, "one damaged store has stopped a region");
-        assert!(!has_sound_copy || !refused.is_empty(), "a region with a sound copy has stopped");
+        // A voter cannot apply an entry that must read a damaged table. If two cannot, the region
+        // needs the command, and must then have lost nothing.
+        let lacks_majority = !refused.is_empty() || (kind[0] == ".sst" && folders[0] == folders[1]);
+        assert!(!has_sound_copy || lacks_majority, "a region with a sound majority has stopped");
         client.recover(&refused).await.unwrap();
     }
     // Reads find the damage of tables, one leader after the other.
@@ -265,6 +272,36 @@ fn damage_costs_no_more_than_what_was_damaged() {
         let (kind, shape) = (KINDS[number % KINDS.len()], SHAPES[number % SHAPES.len()]);
         play(seed, shape.0, shape.1, async |scene| story(scene, kind, shape).await);
         1_u64
+    });
+}
+
+#[test]
+fn a_command_restarts_a_region_in_which_two_voters_have_lost_their_tables() {
+    play(1, 3, false, async |mut scene| {
+        for (place, store) in scene.cluster.stores.iter().enumerate() {
+            let engine = store.shards()[0].engine().clone();
+            scene.on(place, async move { engine.flush_region(RegionId(1)).await.unwrap() }).await;
+        }
+        scene.connect().await.split(&[b"k00-01".to_vec()]).await.unwrap();
+        (0..2).for_each(|place| scene.kill(place));
+        for place in 0..2 {
+            let remove = async {
+                for path in files(&[".sst"]).await {
+                    if path.starts_with("/store/regions/1") {
+                        fs::remove_file(path).await.unwrap();
+                    }
+                }
+            };
+            scene.on(place, remove).await;
+            scene.start(place).await.unwrap();
+        }
+        sleep(SOON).await;
+        let client = scene.connect().await;
+        assert!(!client.remains().await.unwrap().is_whole());
+        client.recover(&[]).await.unwrap();
+        assert_eq!(scene.read().await, (0, 0));
+        scene.connect().await.split(&[b"k01-01".to_vec()]).await.unwrap();
+        scene.demand_well().await;
     });
 }
 
