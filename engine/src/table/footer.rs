@@ -21,6 +21,8 @@
 //! 44       4       CRC-32 of the 44 bytes before
 //! ```
 //! In version 1 the bytes at 36 are 0. Only a table with zstd or framed values has version 3.
+//! Every version keeps the footer's length, magic, version and checksum, so that a damaged version
+//! cannot pass for a later one.
 //!
 //! The properties are an archive of rkyv, validated before it is read.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
@@ -153,14 +155,6 @@ impl Footer {
             return Err(corrupt("the file does not end as a table does"));
         }
         let version = u32::from_le_bytes(fields.take());
-        if !(1..=VERSION).contains(&version) {
-            return Err(Error::UnknownVersion {
-                file: file.to_owned(),
-                offset,
-                got: version,
-                known: VERSION,
-            });
-        }
         let salt = Salt(u32::from_le_bytes(fields.take()));
         let len_written = u64::from_le_bytes(fields.take());
         let properties = Section {
@@ -173,6 +167,14 @@ impl Footer {
             bytes.first_chunk::<{ FOOTER_LEN - 4 }>().map_or(0, |covered| crc32fast::hash(covered));
         if got != expected {
             return Err(Error::ChecksumMismatch { file: file.to_owned(), offset, expected, got });
+        }
+        if !(1..=VERSION).contains(&version) {
+            return Err(Error::UnknownVersion {
+                file: file.to_owned(),
+                offset,
+                got: version,
+                known: VERSION,
+            });
         }
         if len_written != file_len {
             return Err(corrupt("the file does not have the length that its footer says"));

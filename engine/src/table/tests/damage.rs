@@ -111,13 +111,18 @@ fn a_file_cut_anywhere_is_an_error() {
 }
 
 #[test]
-fn another_version_is_named() {
+fn another_version_is_named_unless_it_is_damage() {
     on_core(|directory| async move {
         let path = directory.join("1.sst");
         write(&path, options(Compression::None), &entries(), &ranges()).await;
         let mut bytes = fs::read(&path).await.unwrap();
         let version = bytes.len() - 48 + 8;
         bytes[version] = 9;
+        fs::write_atomically(&path, &bytes).await.unwrap();
+        let error = open(&path, &BlockCache::new(1 << 20)).await.err().unwrap();
+        assert!(error.damage().is_some(), "{error}");
+        let (covered, checksum) = bytes[version - 8..].split_at_mut(44);
+        checksum.copy_from_slice(&crc32fast::hash(covered).to_le_bytes());
         fs::write_atomically(&path, &bytes).await.unwrap();
         let error = open(&path, &BlockCache::new(1 << 20)).await.err().unwrap();
         assert!(matches!(error, Error::UnknownVersion { got: 9, known: 3, .. }), "{error}");
