@@ -1,11 +1,11 @@
 //! Reports of what `pinion bench` measures within a benchmark of ours: one for each row of its
 //! table, and a page that compares them.
 
+use crate::server;
 use crate::workspace::{self, Tree};
-use crate::{server, shell};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output};
 
 /// The name of the comparison among the reports.
 const PAGE: &str = "rows";
@@ -50,7 +50,10 @@ pub(crate) fn end(measurement: &str, published: bool, program: Option<&Path>) ->
     };
     let mut compare = Command::new(pinion);
     compare.arg("report").args(rows).arg("--reports").arg(&reports).args(["--name", PAGE]);
-    shell::run(compare.stdout(Stdio::null()))?;
+    // It warns of each way in which the rows differ, and they are meant to.
+    let Output { status, stderr, .. } = compare.output().context("cannot run `pinion report`")?;
+    ensure!(status.success(), "pinion report: {}", String::from_utf8_lossy(&stderr));
+    eprintln!("report: {}", reports.join(PAGE).join("index.html").display());
     if published {
         let pages = workspace::root().join("docs/reports");
         std::fs::create_dir_all(&pages)?;
