@@ -460,6 +460,8 @@ impl<'a> Committing<'a> {
     async fn give_up(&mut self, keys: &[Key], refusal: TxnRefusal) -> Result<Timestamp, Error> {
         let start_ts = self.transaction.start_ts;
         let mut retry = Retry::new(Duration::from_secs(1));
+        // An election can take longer than that, so the rollback also has the commit's time.
+        retry.deadline = retry.deadline.max(self.retry.deadline);
         let over_quota = self.over_quota.take().map(|key| *key);
         let is_over_quota = over_quota.is_some();
         let refused = over_quota.or(refused_key(&refusal)).filter(|key| keys.contains(key));

@@ -163,7 +163,11 @@ async fn change(cluster: &Cluster<'_>, client: &Client, round: usize) {
 
 fn play(route: Route) {
     let first = from_environment("PINION_SIM_FROM").unwrap_or(1);
-    for seed in first..first + crate::seeds::count(2, 50) {
+    play_seeds(route, first..first + crate::seeds::count(2, 50));
+}
+
+fn play_seeds(route: Route, seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         println!("seed {seed}: {route:?}");
         with_host(seed, async |cluster, client, host| {
             let (rounds, model) = sequence(seed);
@@ -205,6 +209,12 @@ fn transactions_with_reservations_give_the_answers_of_the_model() {
 #[test]
 fn transactions_with_tasks_give_the_answers_of_the_model() {
     play(Route::Task);
+}
+
+#[test]
+fn a_conflict_is_not_undetermined_if_its_rollback_waits_for_a_slow_election() {
+    play_seeds(Route::Reserved, 3..4);
+    play_seeds(Route::Lists, 31..32);
 }
 
 /// The tasks that 256 callers start together, after a round in which the gateway learns the way.
