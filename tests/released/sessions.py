@@ -191,10 +191,24 @@ def settle(session):
     session.json("cluster status", until=is_settled)
 
 
+def has_ended_operator(session):
+    """Causes one if there is none: a new leader of the system region knows no earlier ones."""
+    if session.run("cluster operators --ended --output json").stdout:
+        return True
+    regions = session.run("cluster regions --output json").stdout.splitlines()
+    coordinator = json.loads(regions[0])["leader_store"] if regions else None
+    other = 3 if coordinator == 2 else 2
+    session.run(f"cluster transfer-leader {{region}} {other}")
+    session.run(f"cluster drain {other} --allow-partial")
+    session.run(f"cluster cancel-drain {other}")
+    return False
+
+
 def look_at_cluster(session):
     session.names["region"] = session.json("cluster region k")[0]["id"]
     for line in ["stores", "regions", "explain {region}", "cancel {region}", "drain 3"]:
         session.json(f"cluster {line}")
+    wait_for("an ended operator", lambda: has_ended_operator(session))
     session.json("cluster operators --ended", until=len)
     session.json("cluster tso", until=lambda found: found[0]["clocks"])
     session.plain("cluster cancel-drain 3 --output plain")
