@@ -141,16 +141,23 @@ def test_the_gets_of_a_failed_batch_go_alone(proxy, answer):
     assert calls.count("get") >= 256
 
 
+def watch_waits(proxy):
+    """The `waitMs` of each poll since the last pause."""
+    return [
+        message.call.params.content.as_struct(FILES["watch"].NextRequest).waitMs
+        for message in messages(proxy)
+        if message.which() == "call" and message.call.interfaceId == WATCH.node.id
+    ]
+
+
 def test_watches_that_take_turns_share_a_second(proxy):
-    with Case("quiet_watches", proxy) as case, case.paused():
-        pass
-    stream, waits = io.BytesIO(proxy.requests), []
-    while data := wire.read_message(stream):
-        with RPC.Message.from_bytes(data) as message:
-            if message.which() == "call" and message.call.interfaceId == WATCH.node.id:
-                request = message.call.params.content.as_struct(FILES["watch"].NextRequest)
-                waits.append(request.waitMs)
-    assert waits[:256] == [100] * 256
+    with Case("quiet_watches", proxy) as case:
+        # The put is sent before the polls, and its answer ends the case.
+        with case.paused():
+            case.script.set("raw", "hold")
+        wait_until(lambda: len(watch_waits(proxy)) >= 256)
+        case.script.release()
+    assert watch_waits(proxy)[:256] == [100] * 256
 
 
 def test_dropped_calls_harm_no_other(proxy):
