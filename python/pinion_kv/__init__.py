@@ -56,7 +56,7 @@ from ._usage import Usage
 from ._versions import Versioned
 from ._watch import AsyncWatch, Batch, Event
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "SCHEMA_DIR",
