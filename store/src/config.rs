@@ -212,7 +212,7 @@ pub struct RaftSection {
     /// which is 16 times `snapshot_rate`; else at least 1M. Too small: lost replicas are replaced
     /// late. Too large: snapshots fill the network.
     pub(crate) store_snapshot_rate: Size,
-    /// How a leader makes sure that a read or a timestamp is the newest. Default `lease`.
+    /// How a leader makes sure that a read or a timestamp is the newest. Default `quorum`.
     /// Counterpart: etcd's `ReadOnlyOption`.
     #[serde(deserialize_with = "spelling::choice")]
     pub(crate) reads: Reads,
@@ -373,7 +373,7 @@ impl Default for RaftSection {
             log_size_max: Size(16 << 20),
             snapshot_rate: Size(25 << 20),
             store_snapshot_rate: Size(0),
-            reads: Reads::Lease,
+            reads: Reads::Quorum,
         }
     }
 }

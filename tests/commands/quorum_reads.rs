@@ -8,10 +8,10 @@ use std::time::Duration;
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 
 #[test]
-fn a_leader_with_quorum_reads_answers_only_while_it_has_a_follower() {
+fn by_default_a_leader_answers_only_while_it_has_a_follower() {
     let home = scratch();
     let config = home.path().join("config.toml");
-    std::fs::write(&config, "[log]\nsegment_size = \"32M\"\n[raft]\nreads = \"quorum\"\n").unwrap();
+    std::fs::write(&config, "[log]\nsegment_size = \"32M\"\n").unwrap();
     let mut servers = three_with(home.path(), &["--config", config.to_str().unwrap()]);
     let stores: Vec<_> = servers.iter().map(|server| server.address.parse().unwrap()).collect();
     let options = Options { call_timeout: Duration::from_secs(5), ..Options::default() };

@@ -131,10 +131,10 @@ thread_local! {
         const { Cell::new(Some(FormatChoice::USUAL)) };
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
-    /// Whether stores have quorum reads, from their next start on. `PINION_SIM_QUORUM_READS=1`
-    /// plays any test with them.
+    /// Whether stores have quorum reads, from their next start on. `PINION_SIM_QUORUM_READS=0`
+    /// plays any test with lease reads.
     pub(crate) static QUORUM_READS: Cell<bool> =
-        Cell::new(crate::seeds::from_environment("PINION_SIM_QUORUM_READS") == Some(1));
+        Cell::new(crate::seeds::from_environment("PINION_SIM_QUORUM_READS") != Some(0));
     /// The scrub of stores, from their next start on.
     pub(crate) static SCRUB: Cell<Option<ScrubOptions>> = const { Cell::new(None) };
     /// If it is set, each store gets a gate when it starts: those of the stores, in their order.

@@ -131,7 +131,8 @@ impl CorePort {
         Self { waits, ..self }
     }
 
-    /// Lets the core's leaders ask a quorum for reads and timestamps, also while they hold leases.
+    /// Whether the core's leaders ask a quorum for reads and timestamps, as they do by default.
+    /// Otherwise they trust their leases.
     #[doc(hidden)]
     #[must_use]
     pub fn with_quorum_reads(self, has_quorum_reads: bool) -> Self {
@@ -152,7 +153,7 @@ pub fn ports(cores: usize) -> Vec<CorePort> {
         gate: None,
         retention: None,
         waits: false,
-        has_quorum_reads: false,
+        has_quorum_reads: true,
         formats: None,
     })
     .collect()

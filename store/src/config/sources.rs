@@ -123,7 +123,7 @@ mod tests {
             ("labels = ['zone=a', 'rack=7']", "labels = 'zone=a,rack=7'"),
             ("[labels]\nzone = 'a'\nrack = 7", "labels = 'zone=a,rack=7'"),
             ("ticker = ' False'", "ticker = false"),
-            ("raft.reads = 'Quorum'", "raft.reads = 'quorum'"),
+            ("raft.reads = 'Lease'", "raft.reads = 'lease'"),
         ] {
             assert_eq!(read(spelled), read(plain));
         }
