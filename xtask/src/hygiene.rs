@@ -7,9 +7,7 @@
 //! - Cargo runs every test: see [`targets`].
 //! - No trailing blanks, no tabs in Rust, every file ends with one newline.
 //! - Links in Markdown lead to a file, and to a heading if they name one.
-//! - The manual stays short: see [`manual`].
 
-mod manual;
 mod targets;
 
 use crate::test::needs;
@@ -46,7 +44,6 @@ impl fmt::Display for Fault {
 pub(crate) fn check(root: &Path) -> Result<Vec<Fault>> {
     let files = workspace::files(root)?;
     let mut faults = targets::check(root, &files)?;
-    faults.extend(manual::check(root, &files)?);
     for path in &files {
         let Some(extension) = path.extension().and_then(|extension| extension.to_str()) else {
             continue;

@@ -4,7 +4,8 @@
 //! Whatever a task needs beyond Rust and gcc it installs itself, and says so. Every campaign prints
 //! its seed, and the command that plays it again.
 
-mod budget;
+#[cfg(test)]
+mod builds;
 mod campaign;
 mod check;
 mod codegen;
@@ -46,8 +47,6 @@ struct Arguments {
 enum Task {
     /// Formatting, lints, documentation, dependencies and the repository's own rules
     Check,
-    /// Bound the bytes of optimised code and the number of packages, in the build of the tests
-    Budget,
     /// Lint the Python files with ruff, and check the types of those that are not tests with mypy
     Python,
     /// The tests that this machine allows, with their set-up; ends with those that it left out
@@ -171,7 +170,6 @@ fn main() -> ExitCode {
 fn run(task: Task) -> Result<()> {
     match task {
         Task::Check => check::run(),
-        Task::Budget => budget::run(),
         Task::Python => python::check(),
         Task::Test(arguments) => test::suite::run(&arguments),
         Task::Released(arguments) => test::released(&arguments),
