@@ -38,41 +38,39 @@ impl Config {
         }
     }
 
-    /// The settings as a file with documentation, to be read back.
+    /// The settings as a file with documentation, to be read back. Defaults are commented out, so
+    /// that the file does not keep them when a later release changes them.
     #[inline]
     pub fn documented(&self) -> Result<String> {
         let values = toml::Table::try_from(self)?;
-        let mut section = String::new();
+        let defaults = toml::Table::try_from(Self::default())?;
+        let mut section = None;
         let mut text = String::new();
         for line in TEMPLATE.lines() {
             if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-                name.clone_into(&mut section);
+                section = Some(name);
             }
-            match line.split_once(" = ") {
-                Some((key, _)) if !line.starts_with('#') => {
-                    let table = match section.as_str() {
-                        "" => Some(&values),
-                        name => values.get(name).and_then(toml::Value::as_table),
-                    };
-                    let value = table
-                        .and_then(|table| table.get(key))
-                        .with_context(|| format!("no setting {key}"))?;
-                    text.extend([key, " = ", &value.to_string(), "\n"]);
+            // The template shows an example of a setting that is unset by default, as `#key = …`.
+            let setting = line.split_once(" = ").map(|(key, _)| key.trim_start_matches('#'));
+            match setting.and_then(|key| Some((key, value_of(&values, section, key)?))) {
+                Some((key, value)) => {
+                    let is_default = value_of(&defaults, section, key) == Some(value);
+                    let mark = if is_default { "#" } else { "" };
+                    text.extend([mark, key, " = ", &value.to_string()]);
                 }
-                // A setting without a default stands there as a comment.
-                Some((key, _))
-                    if section.is_empty() && values.contains_key(key.trim_start_matches('#')) =>
-                {
-                    let key = key.trim_start_matches('#');
-                    text.extend([key, " = ", &values[key].to_string(), "\n"]);
-                }
-                _ => {
-                    text.push_str(line);
-                    text.push('\n');
-                }
+                None => text.push_str(line),
             }
+            text.push('\n');
         }
         Ok(text)
+    }
+}
+
+#[inline]
+fn value_of<'a>(all: &'a toml::Table, section: Option<&str>, key: &str) -> Option<&'a toml::Value> {
+    match section {
+        Some(name) => all.get(name)?.get(key),
+        None => all.get(key),
     }
 }
 
@@ -105,6 +103,23 @@ mod tests {
         let text = config.documented().unwrap();
         assert_eq!(Config::from_toml(&text).unwrap(), config);
         assert!(text.contains("memory = \"3G\"") && text.contains("# What is logged"));
+    }
+
+    #[test]
+    fn only_settings_that_differ_from_their_defaults_are_printed_without_a_comment_sign() {
+        let config = Config::from_toml("replicas = 3\nadvertise = 'a'\nscrub.rate = '1M'").unwrap();
+        let text = config.documented().unwrap();
+        let set: Vec<_> =
+            text.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect();
+        assert_eq!(set, ["advertise = \"a\"", "rate = \"1M\""]);
+
+        // A user who removes the sign gets the default, in the right section.
+        let text = Config::default().documented().unwrap();
+        assert!(text.contains("\n#reads = \"quorum\"\n"));
+        assert_eq!(text.lines().count(), TEMPLATE.lines().count());
+        for (printed, line) in text.lines().zip(TEMPLATE.lines()) {
+            assert_eq!(printed.trim_start_matches('#'), line.trim_start_matches('#'));
+        }
     }
 
     #[test]

@@ -41,7 +41,7 @@ serves
 has MainPID "$store"
 
 step "a reload applies the file, and fails for one with an error"
-sed -i 's/^busy_percent = .*/busy_percent = 7/' /etc/pinion/pinion.toml
+sed -i 's/^#busy_percent = .*/busy_percent = 7/' /etc/pinion/pinion.toml
 if systemctl reload pinion; then exit 1; fi
 sed -i 's/^busy_percent = .*/busy_percent = 80/' /etc/pinion/pinion.toml
 systemctl reload pinion
