@@ -17,6 +17,7 @@ COPY --from=build /src/target/release/pinion /usr/local/bin/
 COPY capnp/schema /usr/share/pinion/schema/
 COPY LICENSE /usr/share/doc/pinion/
 USER 10001:10001
+# On this address a store needs certificates or a join token; see docs/install.md.
 ENV PINION_DATA_DIR=/var/lib/pinion PINION_LISTEN=0.0.0.0:20160 PINION_STATUS=0.0.0.0
 VOLUME /var/lib/pinion
 # Core 0, and the status pages. Core n listens n ports above core 0. With more than 20 cores, the

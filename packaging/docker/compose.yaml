@@ -13,6 +13,8 @@ x-store: &store
     context: ../..
     dockerfile: packaging/docker/Dockerfile
   environment:
+    # The stores have no certificates, so their ports are published to this machine alone.
+    PINION_INSECURE: "true"
     PINION_JOIN: store-1:20160,store-2:20160,store-3:20160
     PINION_CORES: "1"
     PINION_CPUS: none
@@ -27,7 +29,6 @@ x-store: &store
   # There is no `ulimits`: an engine without root may not raise `memlock`, and would start nothing.
   # The usual 8 MiB are enough for io_uring. Below 512 KiB the stores use portable I/O.
 
-# These stores have no certificates, so the ports are published to this machine alone.
 services:
   store-1:
     <<: *store

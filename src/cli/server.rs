@@ -20,6 +20,17 @@ pub(crate) struct ServerArguments {
     /// Where core 0 listens; core N listens N ports further on. Port 0 picks free ports.
     #[arg(long, env = "PINION_LISTEN", value_name = "ADDRESS")]
     pub(crate) listen: Option<String>,
+    /// Lets a store without certificates listen beyond loopback. Whoever reaches it then has all
+    /// the data. It has no effect on a store with certificates.
+    #[arg(
+        long,
+        env = "PINION_INSECURE",
+        num_args = 0..=1,
+        default_missing_value = "true",
+        value_parser = BoolishValueParser::new(),
+        value_name = "true|false"
+    )]
+    pub(crate) insecure: Option<bool>,
     /// The host, a name or an IP address, under which other stores and clients reach this store; by
     /// default the one of --listen.
     #[arg(long, env = "PINION_ADVERTISE", value_name = "HOST")]
@@ -92,6 +103,10 @@ pub(crate) struct InitArguments {
     /// then takes only TLS.
     #[arg(long)]
     pub(crate) secure: bool,
+    /// Accepts a file whose `listen` is beyond loopback, although the store has no certificates.
+    /// The server needs this option too.
+    #[arg(long, env = "PINION_INSECURE")]
+    pub(crate) insecure: bool,
     /// With --secure: the administrator's folder.
     #[arg(long, env = "PINION_CERTS", default_value = "pinion-admin", value_name = "DIR")]
     pub(crate) certs: PathBuf,
@@ -152,6 +167,7 @@ pub(crate) struct ConfigArguments {
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Prints all settings, as flags, environment and file make them, with their documentation.
+    /// Those that have their defaults are commented out.
     Print(ServerArguments),
     /// Says what a start would refuse, and changes nothing.
     Check(CheckArguments),

@@ -23,6 +23,7 @@ impl ServerArguments {
         if let Some(listen) = &self.listen {
             config.listen = spelling::resolve(listen)?;
         }
+        config.insecure = self.insecure.unwrap_or(config.insecure);
         if let Some(host) = &self.advertise {
             config.advertise = Some(host.clone());
         }

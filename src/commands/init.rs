@@ -3,6 +3,7 @@
 use crate::cli::server::{InitArguments, ServerArguments};
 use crate::cli::settings::refusal_status;
 use anyhow::{Context as _, bail, ensure};
+use pinion_common::exit;
 use pinion_common::failure::Failure;
 use pinion_security::Folder;
 use pinion_store::certs::Signer;
@@ -17,11 +18,18 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         data_dir: Some(arguments.data_dir.clone()),
         config: arguments.config.clone(),
         io: arguments.io,
+        insecure: arguments.insecure.then_some(true),
         ..ServerArguments::default()
     };
     let config = settings.settings().and_then(Config::checked);
     let config =
         config.map_err(|error| Failure::new(refusal_status(&error), format!("{error:#}")))?;
+    // This comes first, because `--secure` refuses a directory that is founded already.
+    if !will_have_certificates(arguments, &config)
+        && let Some(why) = server::security::problem_without_certificates(&config)
+    {
+        return Err(Failure::new(exit::USAGE, why).into());
+    }
     let id = match arguments.secure {
         true => found_securely(arguments, &config)?,
         false => server::found(&config)?,
@@ -35,6 +43,11 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         eprintln!("pinion: warning: {warning}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Whether this command makes certificates for the store, or the store is given some.
+fn will_have_certificates(arguments: &InitArguments, config: &Config) -> bool {
+    arguments.secure || config.certs.is_some() || Folder::new(&arguments.certs).has(Folder::CHAIN)
 }
 
 /// Founds a cluster whose first store has its certificate before it can serve.

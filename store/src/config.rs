@@ -40,10 +40,14 @@ pub struct Config {
     /// store's alone.
     pub data_dir: PathBuf,
     /// Address of core 0's listener; core n listens on the port n above. Port 0 picks free ports.
-    /// Default 127.0.0.1:20160. Without certificates, everybody who reaches the address has all the
-    /// data.
+    /// Default 127.0.0.1:20160. An address beyond loopback needs certificates, or `insecure`.
     #[serde(deserialize_with = "spelling::address")]
     pub listen: SocketAddr,
+    /// Whether a store without certificates may listen beyond loopback. Everybody who reaches it
+    /// then has all the data. Default false. It has no effect on a store with certificates.
+    /// Counterpart: CockroachDB's `--insecure`.
+    #[serde(deserialize_with = "spelling::quoted")]
+    pub insecure: bool,
     /// Host, a name or an IP address, under which other stores and clients reach this store.
     /// Default: that of `listen`. Must be set if `listen` is a wildcard (`0.0.0.0`) or an address
     /// that others do not reach. Counterpart: TiKV's `advertise-addr`.
@@ -315,6 +319,7 @@ impl Default for Config {
         Self {
             data_dir: PathBuf::new(),
             listen: SocketAddr::from(([127, 0, 0, 1], ports::FIRST_PORT)),
+            insecure: false,
             advertise: None,
             status: None,
             status_keys: false,

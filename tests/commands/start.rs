@@ -3,6 +3,7 @@
 
 pub(crate) mod disks;
 mod endings;
+mod exposure;
 mod limits;
 mod needs;
 mod overlay;

@@ -56,6 +56,13 @@ def test_each_newer_call_is_either_allowed_or_fails_with_enosys() -> None:
         assert rules in ([("SCMP_ACT_ALLOW", None)], [("SCMP_ACT_ERRNO", errno.ENOSYS)]), name
 
 
+def test_only_the_compose_file_is_insecure_and_it_publishes_on_loopback() -> None:
+    assert "PINION_INSECURE" not in (FOLDER / "Dockerfile").read_text()
+    for service in yaml.safe_load((FOLDER / "compose.yaml").read_text())["services"].values():
+        assert service["environment"]["PINION_INSECURE"] == "true"
+        assert all(port.startswith("127.0.0.1:") for port in service["ports"])
+
+
 def test_the_compose_file_raises_no_limit_and_the_manual_waits_for_all_its_stores() -> None:
     services = yaml.safe_load((FOLDER / "compose.yaml").read_text())["services"]
     assert not [name for name, service in services.items() if "ulimits" in service]

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// These say where a store is, so it means nothing that they differ.
-const OF_PLACE: [&str; 8] =
-    ["advertise", "certs", "cpus", "data_dir", "join", "labels", "listen", "status"];
+const OF_PLACE: [&str; 9] =
+    ["advertise", "certs", "cpus", "data_dir", "insecure", "join", "labels", "listen", "status"];
 
 /// A store's id, and its answer or why there is none.
 type Answer = (u64, Result<Value, String>);

@@ -35,6 +35,11 @@ impl Config {
         SocketAddr::new(ip, port)
     }
 
+    /// Whether the cores listen beyond loopback.
+    pub(crate) fn is_exposed(&self) -> bool {
+        !self.listen.ip().to_canonical().is_loopback()
+    }
+
     /// Why the store cannot have all its ports, even alone on its machine.
     pub(crate) fn port_problem(&self) -> Option<String> {
         let (cores, first, status) = (self.core_count(), self.listen.port(), self.status_address());
@@ -102,6 +107,18 @@ mod tests {
     fn config(listen: &str, status: Option<&str>, cores: usize) -> Config {
         let status = status.map(|status| status.parse().unwrap());
         Config { listen: listen.parse().unwrap(), status, cores, ..Config::default() }
+    }
+
+    #[test]
+    fn only_loopback_addresses_are_not_exposed() {
+        let is_exposed = |ip| config(&format!("{ip}:20160"), None, 1).is_exposed();
+        for ip in ["127.0.0.1", "127.9.8.7", "[::1]", "[::ffff:127.0.0.1]"] {
+            assert!(!is_exposed(ip), "{ip}");
+        }
+        for ip in ["0.0.0.0", "[::]", "[::ffff:0.0.0.0]", "10.0.0.1", "[fe80::1]", "[::127.0.0.1]"]
+        {
+            assert!(is_exposed(ip), "{ip}");
+        }
     }
 
     #[test]

@@ -2,13 +2,13 @@
 //! reload to the program. The program reads the file, because no core may wait for it.
 
 use super::host_thread::Questions;
-use super::{overrides, plan};
+use super::{overrides, plan, security};
 use crate::config::Config;
 use anyhow::Result;
 use futures_util::future::LocalBoxFuture;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::spawn;
-use pinion_security::Gate;
+use pinion_security::{Gate, Mode};
 use pinion_shard::Shard;
 use pinion_shard::core::live::{self, LiveLimits, SettingsSource};
 use pinion_types::Refusal;
@@ -110,8 +110,10 @@ impl LiveSettings {
             warnings.push(why.to_owned());
         }
         warnings.extend(overrides::warnings(&config));
-        let refusal = wanted.processor_problem();
-        warnings.extend(refusal.map(|why| format!("a start would be refused: {why}")));
+        let is_plain = self.gate.credentials().mode() == Mode::Plain && wanted.certs.is_none();
+        let exposure = security::problem_without_certificates(wanted).filter(|_| is_plain);
+        let refusals = wanted.processor_problem().into_iter().chain(exposure);
+        warnings.extend(refusals.map(|why| format!("a start would be refused: {why}")));
         Ok((config, warnings))
     }
 

@@ -127,6 +127,7 @@ pub fn run_with_reloads(
     machine::allow_ticker(config.ticker);
     let config = &with_fixed_size(config);
     let Preflight { machine: machine_config, io, spare_files } = Preflight::of(config)?;
+    security::check_exposure(config)?;
     let (lock, abilities) = io.block_on(take_directory(config.clone()))??;
     let budget = config.memory.0.saturating_mul(config.stores_in_process);
     let purger = (process == Process::Own).then(|| Purger::start(budget));

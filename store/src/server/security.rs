@@ -10,6 +10,8 @@ use crate::certs::IN_DATA_DIR;
 use crate::config::Config;
 use anyhow::{Result, anyhow, ensure};
 use futures_util::future::{Either, select};
+use pinion_common::exit;
+use pinion_common::failure::Failure;
 use pinion_runtime::now;
 use pinion_security::{Credentials, Folder, Gate, Mode, ShutOut};
 use std::net::IpAddr;
@@ -76,20 +78,57 @@ pub(super) async fn open_gate(
     Ok(Some((gate_of(&config, folder)?, stop)))
 }
 
+/// Why a store with these settings may not start unless it has certificates.
+pub fn problem_without_certificates(config: &Config) -> Option<String> {
+    (config.is_exposed() && !config.insecure).then(|| {
+        format!(
+            "listen is {}, which is beyond loopback, and the store has no certificates: whoever \
+             reaches it could read and write all the data. Found a new cluster with `pinion init \
+             --secure`, join a secure one with --join-token, or give --certs DIR; see \
+             docs/security.md. On a network that you trust, give --insecure, set \
+             PINION_INSECURE=true, or put `insecure = true` in the file",
+            config.listen
+        )
+    })
+}
+
+/// Refuses a store that needs certificates and has none, before it changes its directory. If this
+/// user may not read them, a later step of the start fails, and names the missing permission.
+pub(super) fn check_exposure(config: &Config) -> Result<()> {
+    let needs_certificates = problem_without_certificates(config).is_some();
+    if needs_certificates && !is_unreadable(&folder(config)) { check(config) } else { Ok(()) }
+}
+
 /// Checks the certificates as a start does, unless the start would get them first.
 pub(super) fn check(config: &Config) -> Result<()> {
     let folder = folder(config);
     let is_named = config.certs.is_some() || !config.data_dir.as_os_str().is_empty();
-    let enrolls = config.join_token.is_some() && !folder.has(Folder::CHAIN);
+    if config.join_token.is_some() && !folder.has(Folder::CHAIN) {
+        return Ok(());
+    }
+    if !is_named {
+        return permit_plain(config);
+    }
     // The store may run as another user.
+    if is_unreadable(&folder) {
+        log::warn!("this user may not read {}, so it is not checked", folder.path().display());
+        return Ok(());
+    }
+    credentials_of(config, folder).map(drop)
+}
+
+fn is_unreadable(folder: &Folder) -> bool {
     #[expect(clippy::disallowed_types, reason = "no core runs")]
     let key = std::fs::File::open(folder.path().join(Folder::KEY));
-    if key.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied) {
-        log::warn!("this user may not read {}, so it is not checked", folder.path().display());
-    } else if is_named && !enrolls {
-        credentials_of(config, folder)?;
-    }
-    Ok(())
+    key.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+}
+
+/// Fails unless the store may run without certificates.
+fn permit_plain(config: &Config) -> Result<()> {
+    let Some(why) = problem_without_certificates(config) else { return Ok(()) };
+    // A volume that is mounted late may bring the certificates, so a service manager should retry.
+    let has_data = config.data_dir.join(FORMAT_FILE).exists();
+    Err(Failure::new(if has_data { exit::USAGE } else { exit::ERROR }, why).into())
 }
 
 fn credentials_of(config: &Config, folder: Folder) -> Result<Credentials> {
@@ -101,17 +140,20 @@ fn credentials_of(config: &Config, folder: Folder) -> Result<Credentials> {
         path.display()
     );
     let credentials = Credentials::of_store_at(folder, hosts(config).pop())?;
-    ensure!(
-        credentials.mode() != Mode::Plain || !mark.exists(),
-        "this store has had TLS: give --certs DIR, or remove {} to let everybody in",
-        mark.display()
-    );
+    if credentials.mode() == Mode::Plain {
+        ensure!(
+            !mark.exists(),
+            "this store has had TLS: give --certs DIR, or remove {} to let everybody in",
+            mark.display()
+        );
+        permit_plain(config)?;
+    }
     Ok(credentials)
 }
 
 fn gate_of(config: &Config, folder: Folder) -> Result<Gate> {
     let credentials = credentials_of(config, folder)?;
-    let (mode, is_exposed) = (credentials.mode(), !config.listen.ip().is_loopback());
+    let (mode, is_exposed) = (credentials.mode(), config.is_exposed());
     if is_exposed && mode != Mode::Tls {
         log::warn!(
             "listening on {}: there is no authentication, so whoever reaches this address reads \

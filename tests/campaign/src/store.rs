@@ -60,6 +60,8 @@ impl Store {
         let mut command = within(&self.space, program, &["server", "--config"]);
         command.arg(self.directory.join("pinion.toml")).arg("--data-dir").arg(self.data());
         command.args(["--listen", &network::listener(self.number).to_string()]);
+        // The network is the campaign's own. Earlier releases refuse the flag, but ignore this.
+        command.env("PINION_INSECURE", "true");
         if let Some(join) = join {
             command.args(["--join", &network::listener(join).to_string()]);
         }

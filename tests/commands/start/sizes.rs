@@ -89,7 +89,7 @@ fn config_check_refuses_what_a_start_refuses() {
     for (flags, said) in [
         ("--cores 21 --status 0.0.0.0:20180", "the port of core 20"),
         ("--cores 2 --listen 127.0.0.1:65535", "the highest port"),
-        ("--listen 0.0.0.0:0 --join a:1", "a new store cannot join"),
+        ("--listen 0.0.0.0:0 --insecure --join a:1", "a new store cannot join"),
         ("--labels zone", "NAME=VALUE"),
         (&format!("--listen 127.0.0.1:0 --data-dir {folder}"), "not a data directory"),
         (&format!("--listen 127.0.0.1:0 --certs {folder}"), "is missing"),
@@ -120,8 +120,9 @@ fn what_the_machine_lacks_is_an_error_only_on_the_machine_of_the_store() {
         (certs.as_str(), "is missing"),
         (&cores, "set cpus to none"),
         ("--listen 127.0.0.1:0 --cpus 9999", "no processor 9999"),
-        ("--listen 192.0.2.1:20160", "no such address"),
-        ("--listen 0.0.0.0:0 --join a:1", "a new store cannot join"),
+        ("--listen 192.0.2.1:20160 --insecure", "no such address"),
+        ("--listen 0.0.0.0:0", "beyond loopback"),
+        ("--listen 0.0.0.0:0 --insecure --join a:1", "a new store cannot join"),
     ] {
         for (place, status) in [
             (String::new(), 0),
