@@ -60,6 +60,36 @@ dpkg --install /test/pinion_*.deb
 [ "$(property MainPID)" != "$store" ]
 serves
 
+step "an upgrade leaves the store running if the next start would be refused, and says why"
+store=$(property MainPID)
+sed -i 's/^#listen = .*/listen = "0.0.0.0:20160"\nadvertise = "127.0.0.1"/' /etc/pinion/pinion.toml
+# The check must not take this variable from the administrator's shell.
+PINION_INSECURE=true dpkg --install /test/pinion_*.deb >/tmp/upgrade 2>&1
+cat /tmp/upgrade
+grep -q "beyond loopback" /tmp/upgrade
+grep -q "NOT restarted" /tmp/upgrade
+has MainPID "$store"
+serves
+
+# upgrades_with LINE...: an upgrade restarts the store if its unit has these further lines.
+upgrades_with() {
+    mkdir -p /etc/systemd/system/pinion.service.d
+    printf '%s\n' "[Service]" "$@" >/etc/systemd/system/pinion.service.d/override.conf
+    store=$(property MainPID)
+    dpkg --install /test/pinion_*.deb
+    [ "$(property MainPID)" != "$store" ]
+    serves
+}
+step "the check of an upgrade has the unit's environment, and runs none of its other commands"
+upgrades_with Environment=PINION_INSECURE=true "ExecStartPre=+/bin/sh -c 'echo %n >>/run/starts'"
+[ "$(cat /run/starts)" = pinion.service ]
+step "the check has the unit's files of variables"
+echo PINION_INSECURE=true >/etc/default/pinion
+upgrades_with EnvironmentFile=/etc/default/pinion
+step "the check has the unit's arguments, and leaves no unit behind"
+upgrades_with ExecStart= 'ExecStart=/usr/bin/pinion server --insecure \' "--config /etc/pinion/pinion.toml"
+[ -z "$(systemctl list-units --all --no-legend 'pinion-*')" ]
+
 step "the store stops cleanly"
 systemctl stop pinion
 has Result success
