@@ -5,8 +5,6 @@ mod drafts;
 mod examples;
 mod lists;
 mod ranges;
-#[path = "../released/mod.rs"]
-mod released;
 mod timeouts;
 mod transactions;
 mod versions;

@@ -6,7 +6,7 @@ import re
 import pinion_kv as kv
 import pytest
 from cluster import PATIENCE_SECONDS
-from conftest import IMPORTS, ROOT, SCHEMAS
+from conftest import IMPORTS, PINION, ROOT, SCHEMAS
 from pinion_kv._answers import Effect, from_error, from_exception
 from pinion_kv._cluster import Cluster
 from pinion_kv._connection import Connection
@@ -50,28 +50,41 @@ def test_a_read_never_says_that_it_may_be_done():
 # pycapnp frees the schemas with their parser, even while a server uses them.
 OLD_PARSER = capnp.SchemaParser()
 
+OLD_SCHEMA = """
+@0x94cf8f785440f91b;
+interface Pinion @{pinion:#x} {{
+  raw @0 ();
+  admin @1 () -> (admin :Admin);
+}}
+interface Admin @{admin:#x} {{
+  regions @0 ();
+  split @1 ();
+  info @2 () -> (storeId :UInt64, clusterId :UInt64, version :Text);
+}}
+"""
 
-def old_store():
-    """A bootstrap object that has only the methods of an earlier release."""
-    folder = ROOT / "tests/released/dee9144e/schema"
-    pinion, admin = (
-        OLD_PARSER.load(str(folder / name), imports=IMPORTS)
-        for name in ("pinion.capnp", "admin.capnp")
-    )
 
-    class Admin(admin.Admin.Server):
+def old_store(folder):
+    """A bootstrap object that has only the first methods of today's interfaces."""
+    pinion = PINION.Pinion.schema
+    admin = pinion.methods["admin"].result_type.fields["admin"].schema
+    path = folder / "old.capnp"
+    path.write_text(OLD_SCHEMA.format(pinion=pinion.node.id, admin=admin.node.id))
+    old = OLD_PARSER.load(str(path))
+
+    class Admin(old.Admin.Server):
         async def info(self, _context):
             _context.results.storeId, _context.results.version = 7, "0.0.7"
 
-    class Store(pinion.Pinion.Server):
+    class Store(old.Pinion.Server):
         async def admin(self, _context):
             _context.results.admin = Admin()
 
     return Store()
 
 
-def test_a_store_that_does_not_know_a_call_is_named_with_its_version():
-    store = old_store()
+def test_a_store_that_does_not_know_a_call_is_named_with_its_version(tmp_path):
+    store = old_store(tmp_path)
 
     async def serve(stream):
         await capnp.TwoPartyServer(stream, bootstrap=store).on_disconnect()

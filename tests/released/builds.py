@@ -1,79 +1,75 @@
-"""Compiles a release's programs with the client library of a tree: its own folder, or the root.
+"""Builds an example of the release with today's client. Each function returns its command.
 
-The builds reuse the products of tests/clients, and make those that are missing. So the two suites
-must not build at the same time.
+The builds reuse the products of the tests and of tests/clients, and make those that are missing. So
+the two suites must not build at the same time.
 """
 
 import functools
+import json
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
-from program import RELEASES, ROOT
+from program import ROOT, run
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 NODE_MODULES = ROOT / "typescript/node_modules"
-TSC = ["node", NODE_MODULES / "typescript/bin/tsc"]
-GO_MOD = """module client
-go 1.19
-require pinion.invalid/pinion v0.0.0
-replace pinion.invalid/pinion => "{module}"
-"""
+# The crates that the examples may name.
+CRATES = {"anyhow", "futures_util", "pinion", "pinion_client", "tokio"}
 
 
-def go(program: Path, tree: Path, project: Path) -> Path:
-    shutil.copytree(program, project)
-    (project / "go.mod").write_text(GO_MOD.format(module=tree / "go"))
-    build = ["go", "build", "-buildvcs=false", "-ldflags=-w", "-o", "client"]
-    subprocess.run(build, cwd=project, check=True)
-    return project / "client"
-
-
-def typescript(program: Path, tree: Path, project: Path) -> Path:
-    """Only today's types are checked, because those of a release cannot change."""
-    prepare_typescript()
-    package = project / "node_modules/pinion-kv"
-    package.parent.mkdir(parents=True)
-    if is_current(tree, "typescript/src"):
-        package.symlink_to(ROOT / "typescript")
-    else:
-        shutil.copytree(tree / "typescript", package)
-        build = [*TSC, "--noCheck", "--declaration", "false", "-p", "tsconfig.build.json"]
-        subprocess.run(build, cwd=package, check=True)
-    source = Path(shutil.copy(program, project))
-    flags = ["--module", "node16", "--target", "es2022"]
-    if tree == ROOT:
-        flags += ["--strict", "--skipLibCheck", "--lib", "es2022"]
-        flags += ["--types", "node", "--typeRoots", str(NODE_MODULES / "@types")]
-    else:
-        flags += ["--noCheck", "--noResolve", "--lib", "es5"]
-    subprocess.run([*TSC, *flags, source], cwd=project, check=True)
-    return source.with_suffix(".mjs")
+def rust(source, *flags):
+    binary = source.with_suffix("")
+    # In the root, rustup selects the project's compiler.
+    run("rustc", "--edition=2024", *rust_libraries(), *flags, source, "-o", binary, cwd=ROOT)
+    return [binary]
 
 
 @functools.cache
-def prepare_typescript() -> None:
+def rust_libraries():
+    """With `--workspace`, the libraries have the features of the tests' build."""
+    profile = os.environ.get("PROFILE", "dev")
+    cargo = ["cargo", "build", "--workspace", "--profile", profile, "--message-format=json"]
+    cargo += ["--example=tour", "--example=embedded"]
+    libraries = {}
+    for message in map(json.loads, subprocess.check_output(cargo, cwd=ROOT).splitlines()):
+        for file in message.get("filenames", []):
+            if file.endswith(".rlib") and message["target"]["name"] in CRATES:
+                libraries[message["target"]["name"]] = Path(file)
+    flags = [f"--extern={name}={file}" for name, file in libraries.items()]
+    return [*flags, f"-Ldependency={libraries['tokio'].parent}"]
+
+
+def python(source, package=ROOT / "python"):
+    return ["env", f"PYTHONPATH={package}", sys.executable, source]
+
+
+def go(folder, module=ROOT / "go"):
+    run("go", "mod", "edit", f"-replace=pinion.invalid/pinion={module}", cwd=folder)
+    run("go", "build", "-buildvcs=false", "-ldflags=-w", "-o", "example", cwd=folder)
+    return [folder / "example"]
+
+
+def typescript(source):
     subprocess.run(["node", "scripts/prepare.mjs", "--tools"], cwd=ROOT / "typescript", check=True)
+    package = source.parent / "node_modules/pinion-kv"
+    package.parent.mkdir()
+    package.symlink_to(ROOT / "typescript")
+    tsc = ["node", NODE_MODULES / "typescript/bin/tsc", "--strict", "--skipLibCheck"]
+    tsc += ["--module", "node16", "--target", "es2022", "--lib", "es2022"]
+    tsc += ["--types", "node", "--typeRoots", NODE_MODULES / "@types"]
+    # The compiler reports errors on its standard output.
+    run("sh", "-c", '"$@" >&2', "sh", *tsc, source, cwd=source.parent)
+    return ["node", source.with_suffix(".mjs")]
 
 
-def cpp(program: Path, tree: Path) -> Path:
-    """Released headers get today's schemas too, which test_schemas.py compares with theirs."""
-    if is_current(tree, "cpp/include"):
-        tree = ROOT
+def cpp(source):
     out = TARGET / "clients/cpp"
-    binary = out / f"{program.parent.name}-{'current' if tree == ROOT else 'released'}"
-    make = ["make", "--silent", "-f", RELEASES / "cpp.mk", f"OUT={out}", f"BINARY={binary}"]
-    make += [f"PROGRAM={program}", f"HEADERS={tree}/cpp/include", binary]
-    subprocess.run(make, cwd=ROOT / "tests/clients/cpp", check=True)
-    return binary
-
-
-def is_current(tree: Path, library: str) -> bool:
-    """A library that has not changed since its release needs no second build."""
-    return contents(tree / library) == contents(ROOT / library)
-
-
-def contents(folder: Path) -> dict[Path, bytes]:
-    files = filter(Path.is_file, folder.rglob("*"))
-    return {file.relative_to(folder): file.read_bytes() for file in files}
+    # Today's example has the same name.
+    name = f"released-{source.stem}"
+    shutil.copy(source, source.with_stem(name))
+    make = ["make", "--silent", "-C", ROOT / "tests/clients/cpp"]
+    run(*make, f"OUT={out}", f"VPATH={source.parent}", out / name)
+    return [out / name]

@@ -1,73 +1,43 @@
-"""The program under test, which PINION_SERVER names: its commands and its stores."""
+"""The program under test, which PINION_SERVER names, and its stores."""
 
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from launcher import Server
 
-RELEASES = Path(__file__).resolve().parent
-ROOT = RELEASES.parents[1]
-SCHEMAS = ROOT / "capnp/schema"
+ROOT = Path(__file__).resolve().parents[2]
 PINION = Path(os.environ["PINION_SERVER"]).resolve()
 ENVIRONMENT = {name: text for name, text in os.environ.items() if not name.startswith("PINION_")}
-PATIENCE_SECONDS = 120
+ENVIRONMENT |= {"PINION_LISTEN": "127.0.0.1:0", "PINION_STATUS": "127.0.0.1:0"}
+PATIENCE_SECONDS = 300
+# By default a store preallocates a large log.
+SMALL_STORE = """
+memory = "256M"
+cpus = "none"
+log.segment_size = "4M"
+limits.value_max = "1M"
+"""
 
 
-def run(*arguments, stdin="", cwd=None):
-    """Runs a command to its end."""
-    return subprocess.run(
-        [PINION, *arguments],
-        input=stdin,
-        cwd=cwd,
-        env=ENVIRONMENT,
-        capture_output=True,
-        text=True,
-        timeout=PATIENCE_SECONDS,
-        check=False,
-    )
-
-
-def printed(*arguments):
-    """The output of a command that must succeed."""
-    result = run(*arguments)
-    assert result.returncode == 0, f"{arguments}: {result.stderr}"
+def run(*command, env=ENVIRONMENT, **options):
+    """Returns the output of a command that must succeed."""
+    options |= {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
+    result = subprocess.run(command, env=env, timeout=PATIENCE_SECONDS, check=False, **options)
+    assert result.returncode == 0, f"exit status {result.returncode}\n{result.stderr}"
     return result.stdout
 
 
-def wait_for(what, look):
-    """The first true value that `look` returns."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.05)
-    return found
+def serve(directory, config, *flags):
+    """Starts a store on a free port. The end of a `with` block kills it."""
+    log = directory.with_suffix(".log")
+    return Server(PINION, directory, log, "--config", config, *flags, env=ENVIRONMENT)
 
 
-class Store:
-    """A store on a free port. It founds a cluster unless it joins that of another store."""
-
-    def __init__(self, directory, *flags, join=None):
-        if join:
-            flags += ("--join", join.address)
-        else:
-            printed("init", "--data-dir", directory)
-        flags += ("--memory", "256M")
-        self.log = directory.with_suffix(".log")
-        self.process = Server(PINION, directory, self.log, *flags, env=ENVIRONMENT)
-        self.address = self.process.address
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, error, *_):
-        self.kill()
-        if error:
-            print(self.log.read_text())
+def new_store(home):
+    config = home / "pinion.toml"
+    config.write_text(SMALL_STORE)
+    run(PINION, "init", "--data-dir", home / "store", "--config", config)
+    return serve(home / "store", config)

@@ -1,28 +1,22 @@
-"""Lists the public interface of the Python package, one fact a line."""
+"""Lists the public interface of the Python package on the path, one fact a line."""
 
 import dataclasses
 import importlib
 import inspect
-import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
-from program import ROOT
-
-PACKAGE = ROOT / "python/pinion_kv"
 PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__"}
 PROTOCOLS |= {"__aenter__", "__aexit__", "__aiter__", "__anext__"}
 
 
-def facts(_home: Path) -> Iterator[str]:
+def facts() -> Iterator[str]:
     """The exported names, with the bases, members and parameters of the classes."""
-    sys.path.insert(0, str(PACKAGE.parent))
-    package = importlib.import_module(PACKAGE.name)
+    package = importlib.import_module("pinion_kv")
     for name in package.__all__:
         yield name
         if inspect.isclass(item := getattr(package, name)):
             yield from of_class(name, item)
-    tuples = importlib.import_module(f"{PACKAGE.name}.tuple")
+    tuples = importlib.import_module("pinion_kv.tuple")
     for name in tuples.__all__:
         yield f"tuple.{name}"
         item = getattr(tuples, name)
@@ -56,3 +50,7 @@ def of_function(name: str, function: Callable[..., object]) -> Iterator[str]:
             yield f"{name} argument {place} is {parameter.name}"
         if parameter.default is not parameter.empty:
             yield f"{name} default {parameter.name}={parameter.default!r}"
+
+
+if __name__ == "__main__":
+    print(*facts(), sep="\n")

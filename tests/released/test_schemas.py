@@ -1,11 +1,11 @@
-"""The current schemas keep every id, ordinal, name, type and default of the released ones."""
+"""The current schemas keep every id, ordinal, name, type and default of the last release."""
 
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
-from program import RELEASES, SCHEMAS
+import release
+from program import ROOT
 
 import capnp
 
@@ -16,7 +16,7 @@ META = PARSER.load(str(PYCAPNP / "schema.capnp"), imports=[str(PYCAPNP.parent)])
 
 
 def declarations(folder):
-    """One line for each declaration, as the schema compiler sees it."""
+    """One line for each declaration, as the schema compiler sees it. Only stores use links."""
     files = sorted(path.name for path in folder.glob("*.capnp"))
     command = ["capnp", "compile", "--no-standard-import", "-Iinclude", "-o-", *files]
     compiled = subprocess.check_output(command, cwd=folder)
@@ -24,6 +24,7 @@ def declarations(folder):
         return {
             " ".join(f"{node.displayName} {line}".split())
             for node in request.nodes
+            if not node.displayName.startswith("link.capnp")
             for line in describe(node)
         }
 
@@ -51,12 +52,9 @@ def describe(node):
         yield f"= {node.const}"
 
 
-@pytest.mark.parametrize(
-    "released", sorted(RELEASES.glob("*/schema")), ids=lambda folder: folder.parent.name
-)
-def test_schemas_have_only_grown(released):
-    lost = declarations(released) - declarations(SCHEMAS)
-    assert not lost, "removed or changed:\n" + "\n".join(sorted(lost))
+def test_schemas_have_only_grown(tmp_path):
+    released = declarations(release.extract(release.SCHEMAS, tmp_path))
+    release.judge_names(release.SCHEMAS, released, declarations(ROOT / release.SCHEMAS))
 
 
 @pytest.mark.parametrize(
@@ -73,10 +71,10 @@ def test_schemas_have_only_grown(released):
     ],
 )
 def test_the_comparison_tells_breaks_from_additions(edits, is_break, tmp_path):
-    released = RELEASES / "dee9144e/schema"
-    edited = shutil.copytree(released, tmp_path / "schema")
+    edited = release.extract(release.SCHEMAS, tmp_path)
+    released = declarations(edited)
     schema = edited / "admin.capnp"
     for old, new in edits.items():
         assert old in schema.read_text()
         schema.write_text(schema.read_text().replace(old, new))
-    assert bool(declarations(released) - declarations(edited)) == is_break
+    assert bool(released - declarations(edited)) == is_break

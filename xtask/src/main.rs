@@ -51,7 +51,7 @@ enum Task {
     Python,
     /// The tests that this machine allows, with their set-up; ends with those that it left out
     Test(test::suite::TestArguments),
-    /// Check that the commands, schemas and clients of earlier releases still work
+    /// Check that the last release's examples and its manual's commands still work
     Released(test::ReleasedArguments),
     /// Play the scenarios of tests/clients in each language, and run each client's own tests
     Clients(test::clients::ClientsArguments),

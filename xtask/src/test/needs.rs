@@ -13,7 +13,7 @@ use std::process::Command;
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 18] = [
+const NEEDS: [Need; 19] = [
     ("io_uring", || io_uring_features().map(drop)),
     ("NO_IOWAIT", no_iowait),
     ("root", root),
@@ -23,6 +23,7 @@ const NEEDS: [Need; 18] = [
     ("a full proc", full_proc),
     ("goldens", goldens),
     ("workloads", workloads),
+    ("history", super::released::history),
     // The profile `dev` has too much for the bound on an idle store's memory.
     ("small code", || Ok(())),
     ("Python", || setup::python(super::released::REQUIREMENTS).map(drop)),

@@ -1,11 +1,11 @@
-//! The tests of tests/released that pytest drives.
+//! The check against the last release: the tests of tests/released.
 
 use super::long::LongTests;
 use super::needs::Machine;
+use super::output;
 use super::results::Results;
-use super::{clients, output};
 use crate::{setup, shell, workspace};
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,60 +15,65 @@ pub(super) const REQUIREMENTS: &str = "tests/clients/requirements.txt";
 const PYTEST: [&str; 7] =
     ["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", "tests/released"];
 /// The tests that need more than Python, by the beginning of their names.
-const NEEDS: [(&str, &str); 7] = [
-    ("tests/released/test_offers.py", "needs pycapnp"),
+const NEEDS: [(&str, &str); 5] = [
     ("tests/released/test_schemas.py", "needs pycapnp and capnp"),
-    ("tests/released/test_clients.py::test_python_client_runs", "needs pycapnp"),
-    ("tests/released/test_clients.py::test_client_of_the_python_package", "needs pycapnp"),
-    ("tests/released/test_clients.py::test_cpp_client", "needs C++"),
-    ("tests/released/test_clients.py::test_go_client", "needs Go"),
-    ("tests/released/test_clients.py::test_typescript_client", "needs TypeScript"),
+    ("tests/released/test_examples.py::test_pycapnp", "needs pycapnp"),
+    ("tests/released/test_examples.py::test_cpp", "needs C++"),
+    ("tests/released/test_examples.py::test_go", "needs Go"),
+    ("tests/released/test_examples.py::test_typescript", "needs TypeScript"),
 ];
 
 /// Which program `cargo xtask released` examines.
 #[derive(Args)]
 pub(crate) struct ReleasedArguments {
-    /// Do not test: record what the program offers, as the new folder tests/released/NAME
-    #[arg(long, value_name = "NAME")]
-    record: Option<String>,
     /// Use this program, and not the one that the tests build
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
 
-/// `cargo xtask released`: the tests of tests/released. Those in Rust check the source, so they
-/// are left out if a program is given.
+/// `cargo xtask released`: the tests of tests/released, as far as the machine allows.
 pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
-    ["cpp", "go", "typescript"].into_iter().try_for_each(clients::set_up_language)?;
     let program = match &arguments.program {
         Some(program) => std::path::absolute(program)?,
         None => workspace::build_tested("pinion")?,
     };
-    if arguments.program.is_none() && arguments.record.is_none() {
-        let mut tests = workspace::cargo_test();
-        tests.args(["--test", "commands"]);
-        shell::run(tests.args(["--profile", workspace::TESTED_PROFILE, "::released::"]))?;
-    }
-    match &arguments.record {
-        Some(name) => {
-            shell::run(released_python(&program)?.args(["tests/released/record.py", name]))
-        }
-        None => shell::run(released_python(&program)?.args(PYTEST)),
-    }
+    let mut results = Results::default();
+    run_allowed(&program, &LongTests::default(), &[], &mut results)?;
+    println!("{results}");
+    ensure!(results.failed() == 0, "tests failed");
+    ensure!(results.passed > 0, "no test ran");
+    Ok(())
 }
 
-/// Runs those that the machine allows.
+/// The need `history`: git has the commit of the last release.
+pub(super) fn history() -> Result<()> {
+    let path = workspace::root().join("tests/released/release.toml");
+    let settings: toml::Value = toml::from_str(&std::fs::read_to_string(path)?)?;
+    let commit = settings.get("commit").and_then(toml::Value::as_str);
+    let commit = commit.context("release.toml names no commit")?;
+    let mut git = shell::command("git", ["cat-file", "-e", &format!("{commit}^{{commit}}")]);
+    let is_there = shell::succeeds(git.current_dir(workspace::root()));
+    ensure!(is_there, "git lacks the last release, {commit}; try `git fetch --unshallow`");
+    Ok(())
+}
+
+/// Runs those that the machine allows. A complete run may lack the needs in `optional`.
 pub(super) fn run_allowed(
     program: &Path,
     skipped: &LongTests,
+    optional: &[String],
     results: &mut Results,
 ) -> Result<()> {
     let mut machine = Machine::default();
-    if let Some(why) = machine.lacks("needs Python") {
-        results.leave_out("tests/released/test_*.py", why);
+    let reason = "needs history and Python";
+    if let Some(why) = machine.lacks(reason) {
+        let is_excused = machine.meets_all_but(reason, optional);
+        let add = if is_excused { Results::excuse } else { Results::leave_out };
+        add(results, "tests/released/test_*.py", why);
         return Ok(());
     }
-    let mut pytest = released_python(program)?;
+    let mut pytest = python_with_store(&setup::python(REQUIREMENTS)?, program)?;
+    pytest.env("PROFILE", workspace::TESTED_PROFILE);
     pytest.args(PYTEST).args(skipped.pytest_arguments());
     for (tests, reason) in NEEDS {
         // A module without its needs may fail as soon as it is collected.
@@ -86,10 +91,6 @@ pub(super) fn run_allowed(
     let has_passed = output::watch("released", pytest, each)?;
     results.end_step(has_passed, failed, command);
     Ok(())
-}
-
-fn released_python(program: &Path) -> Result<Command> {
-    python_with_store(&setup::python(REQUIREMENTS)?, program)
 }
 
 /// A Python for tests that start stores of `program`.

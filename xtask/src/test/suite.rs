@@ -135,11 +135,11 @@ impl Suite<'_> {
         step.run(results)
     }
 
-    /// The released programs use the builds of the clients.
+    /// The examples of the last release use the builds of the clients.
     fn run_clients(&self, results: &mut Results) -> Result<()> {
         let program = workspace::target().join(workspace::TESTED_PROFILE).join("pinion");
         clients::run_allowed(&program, &[], &self.skipped, results)?;
-        released::run_allowed(&program, &self.skipped, results)
+        released::run_allowed(&program, &self.skipped, self.optional, results)
     }
 
     fn run_simulator(&self, results: &mut Results) -> Result<()> {

@@ -1,3 +1,0 @@
-module pinion.invalid/pinion
-
-go 1.19

@@ -1,1 +1,0 @@
-"""What `cargo xtask codegen` writes from the schemas."""
