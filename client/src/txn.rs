@@ -104,8 +104,8 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnOptions {
     /// Whether the transaction comes after everything that was committed before its commit began,
-    /// by whomever. Default false: then this holds for what its own client has seen. True costs one
-    /// more round trip.
+    /// by whomever. Default false: then this holds for what was committed before the transaction
+    /// began, and for what its own client has seen. True costs one more round trip.
     pub strict: bool,
     /// How long all tries together may take. Default 10 s. Too short: transactions fail while a
     /// region elects a leader. Too long: a caller waits long for a cluster that is gone.
@@ -134,7 +134,8 @@ handles! {
     //! # More calls for transactional keys
 
     /// Changes transactional keys of one region in one request, if all conditions hold. Returns the
-    /// commit's timestamp once it is durable.
+    /// commit's timestamp once it is durable. That is above every snapshot that any client has
+    /// taken before this call, and above every commit that has ended before it.
     ///
     /// # Errors
     /// - [`ConditionFailed`](crate::ErrorKind::ConditionFailed): nothing was changed.
@@ -344,7 +345,8 @@ impl Cluster {
     }
 
     /// Changes keys of one region without a transaction, if all conditions hold. Returns the
-    /// timestamp of the commit.
+    /// timestamp of the commit. The region's leader takes a fresh timestamp for the write, so it
+    /// commits above all timestamps that were issued before this call.
     ///
     /// # Errors
     /// [`Error::SeveralRegions`] if the keys are not in one region. Changes of which one is
@@ -408,15 +410,7 @@ impl Cluster {
                         self.wait_for(&lock, &mut retry).await?;
                     }
                 }
-                Ok(Err(refusal)) => {
-                    // What this client writes next follows the change that was in the way.
-                    if matches!(refusal, TxnRefusal::ConditionFailed(_))
-                        && let Ok(now) = self.timestamp().await
-                    {
-                        self.known.clocks.observe(now);
-                    }
-                    return Err(Error::from_txn(refusal));
-                }
+                Ok(Err(refusal)) => return Err(Error::from_txn(refusal)),
                 Err(failure) => retry.after(failure).await?,
             }
         }

@@ -6,7 +6,7 @@ use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Condition, Key, Mutation};
-use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use pinion_types::{Refusal, Timestamp};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -200,13 +200,6 @@ impl Cluster {
             })
         };
         let patience = Patience::until(pinion_runtime::now() + lock_wait, caller);
-        let written = self.run_until_committed(options, patience, write).await;
-        // What this client writes next follows the change that was in the way.
-        if matches!(written, Err(Error::Txn(TxnRefusal::ConditionFailed(_)) | Error::Compute(_)))
-            && let Ok(now) = self.timestamp().await
-        {
-            self.known.clocks.observe(now);
-        }
-        Ok(written?.1)
+        Ok(self.run_until_committed(options, patience, write).await?.1)
     }
 }

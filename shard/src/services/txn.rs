@@ -4,6 +4,7 @@
 //! term and range, the lease, and the oracle's timestamps.
 //! - `run`: commands, from the latches to the answer;
 //! - `at_once`: the same without a future, for commands that need not wait;
+//! - `atomic_write`: the timestamp of a write without a transaction;
 //! - `cleanup`: resolving the locks of a transaction that has ended;
 //! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
@@ -18,6 +19,7 @@
 
 mod ahead;
 mod at_once;
+mod atomic_write;
 mod cleanup;
 mod each;
 mod facts;
@@ -198,7 +200,7 @@ impl TxnService for Shard {
     }
 
     async fn batch_rollback(&self, call: BatchRollback) -> TxnAnswer<()> {
-        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
+        anywhere(self, call, None, |call| self.command_at_region(call)).await
     }
 
     async fn check_txn_status(&self, call: CheckTxnStatus) -> TxnAnswer<TxnStatus> {
@@ -224,7 +226,7 @@ impl TxnService for Shard {
     }
 
     async fn heartbeat(&self, call: Heartbeat) -> TxnAnswer<u64> {
-        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
+        anywhere(self, call, None, |call| self.command_at_region(call)).await
     }
 
     async fn refresh(&self, call: Refresh) -> TxnAnswer<()> {
@@ -239,7 +241,8 @@ impl TxnService for Shard {
     async fn atomic_write(&self, call: AtomicWrite) -> TxnAnswer<Timestamp> {
         let bytes = change_bytes(&call.command.mutations);
         pieces::check_values(self, &call.command.mutations).await?;
-        anywhere(self, call, None, |call| self.command_at_region(call, bytes)).await
+        let here = |call| self.at_region(call, bytes, Effect::Writes, atomic_write::start);
+        anywhere(self, call, None, here).await
     }
 
     async fn scan_locks(&self, call: Locks, room: &AnswerRoom) -> TxnAnswer<LockPage> {
@@ -276,16 +279,15 @@ impl TxnService for Shard {
 }
 
 impl Shard {
-    /// Runs a command that is counted with `bytes` on the core of its region.
+    /// Runs a command without values on the core of its region.
     fn command_at_region<C>(
         &self,
         call: InRegion<C>,
-        bytes: usize,
     ) -> impl Future<Output = TxnAnswer<<C as Command>::Answer>>
     where
         C: TxnCommand + Command<Answer: Send + 'static> + Send,
     {
-        self.at_region(call, bytes, Effect::Writes, async |shard, header, command| {
+        self.at_region(call, 0, Effect::Writes, async |shard, header, command| {
             shard.start_command(header, command).await
         })
     }

@@ -8,7 +8,7 @@ use crate::store::limits;
 use bytes::Bytes;
 use pinion_capnp::txn::{GetKeys, Header, InRegion};
 use pinion_capnp::{ClientError, Context, ReadFrom};
-use pinion_client::{Changes, Error, Refusal, Snapshot, Timestamp, TxnRefusal, TxnScan, Zone};
+use pinion_client::{Error, Refusal, Snapshot, Timestamp, TxnRefusal, TxnScan, Zone};
 use pinion_runtime::{now, sleep};
 use pinion_shard::{ShardLimits, testing};
 use pinion_txn::Key;
@@ -89,9 +89,12 @@ fn a_commit_is_above_what_a_follower_has_read() {
     with_client_of(limits(), async |cluster, client| {
         write(client, b"a", b"old").await;
         let other = super::transactions::connect(cluster).await;
+        // It begins before the read, so its own timestamp does not put it above the read.
+        let transaction = super::transactions::begin(&other).await;
+        transaction.put(b"a", b"new").unwrap();
         let at = client.timestamp().await.unwrap();
         assert_eq!(on_follower(cluster, at).await.unwrap().unwrap(), "old");
-        assert!(other.atomic_write(Changes::default().put(b"a", b"new")).await.unwrap() > at);
+        assert!(transaction.commit().await.unwrap() > at);
         assert_eq!(on_follower(cluster, at).await.unwrap().unwrap(), "old");
     });
 }

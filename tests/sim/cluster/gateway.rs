@@ -8,6 +8,7 @@ mod large;
 mod lists;
 mod owners;
 mod priority;
+mod real_time;
 mod routes;
 mod silent;
 mod transactions;

@@ -11,8 +11,9 @@ use pinion_capnp::txn::{Header, InRegion};
 use pinion_client::{Changes, ClientError, Refusal, Timestamp, TxnRefusal};
 use pinion_runtime::{now, sleep};
 use pinion_shard::ShardLimits;
-use pinion_txn::command::{AtomicWrite, CommitPath, Prewritten};
+use pinion_txn::command::{AtomicWrite, CommitPath, Prewrite, Prewritten};
 use pinion_txn::{Change, Condition, Key, Mutation};
+use std::cell::Cell;
 use std::time::Duration;
 
 fn write(mutations: Vec<Mutation>) -> AtomicWrite {
@@ -76,14 +77,19 @@ fn a_condition_fails_only_when_the_write_in_its_way_is_durable() {
     });
 }
 
-/// The answer to an `atomicWrite`.
-type Answer = Result<Result<Timestamp, TxnRefusal>, ClientError>;
+/// The answer to a one-phase commit.
+type Answer = Result<Result<Prewritten, TxnRefusal>, ClientError>;
 
 /// Sends pairs of a large write and a small one of the same key, which do not fit one entry. All
 /// are proposed when the disk goes on, and Raft refuses the last large ones. Returns the key of
 /// each pair whose large write was refused, and the answer to its small write.
+///
+/// The writes are one-phase commits with their timestamps. Atomic writes would wait for the oracle,
+/// which has the slow disk too, and a small one could then come after the refusal of its large one.
 async fn after_refusals(there: &Alone<'_>, condition: Option<Condition>) -> Vec<(String, Answer)> {
     let connections = join_all((0..150).map(|_| there.cluster.client(0))).await;
+    let (first_ts, issued_ts) = there.client.timestamps(400).await.unwrap().into_inner();
+    let next_ts = Cell::new(first_ts);
     let pairs = connections.iter().enumerate().map(async |(number, connection)| {
         let key = format!("key-{number}");
         let ask = async |sizes: &[usize], condition| {
@@ -93,7 +99,10 @@ async fn after_refusals(there: &Alone<'_>, condition: Option<Condition>) -> Vec<
             };
             let mut mutations = vec![put(key.as_bytes(), condition)];
             mutations.extend(sizes.iter().enumerate().map(filler));
-            let call = InRegion { header: Header::default(), command: write(mutations) };
+            let start_ts = next_ts.replace(next_ts.get().next());
+            let prewrite = blind_prewrite(start_ts, &[key.as_bytes()], CommitPath::OnePhase);
+            let header = Header { issued_ts, ..Header::default() };
+            let call = InRegion { header, command: Prewrite { mutations, ..prewrite } };
             connection.with_timeout(30 * PATIENCE).ask_txn(&call).await
         };
         sleep(Duration::from_millis(2 * number as u64)).await;

@@ -7,16 +7,16 @@ use super::observer::Seen;
 use super::stores::{Cluster, Store};
 use super::stories::FAMILY;
 use super::transactions::{Client, connect, read, with_client_of};
-use super::txn_steps::{alone, put};
+use super::txn_steps::alone;
 use crate::store::{WITHOUT_FRAMES, limits};
 use pinion_capnp::RawCall;
 use pinion_capnp::txn::GetKeys;
-use pinion_client::{Changes, Error, MergeRegions, RegionInfo, Timestamp, TxnRefusal, Zone};
+use pinion_client::{Changes, Error, MergeRegions, RegionInfo, TxnRefusal, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, random_u64, sleep};
 use pinion_shard::ShardLimits;
 use pinion_txn::Key;
-use pinion_txn::command::{AtomicWrite, Commit};
+use pinion_txn::command::Commit;
 use pinion_types::{RegionId, StoreId};
 use std::ops::Range;
 use std::time::Duration;
@@ -141,12 +141,12 @@ fn a_commit_after_a_merge_is_above_the_reads_of_both_regions() {
         for key in [b"a", b"z"] {
             there.client.atomic_write(Changes::default().put(key, b"")).await.unwrap();
         }
+        let start_ts = there.client.timestamp().await.unwrap();
         let read_ts = there.client.timestamp().await.unwrap();
         let get = GetKeys { keys: vec![Key::new(b"x")], read_ts: Some(read_ts) };
         assert_eq!(there.ask_as_of(read_ts, get).await.unwrap().unwrap()[0].value, None);
         merge(&there.client, both).await.unwrap();
-        let write = AtomicWrite { observed_ts: Timestamp::ZERO, mutations: vec![put(b"x", None)] };
-        let commit_ts = there.ask(write).await.unwrap().unwrap();
+        let commit_ts = there.commit_blindly(start_ts, b"x").await;
         assert!(commit_ts > read_ts, "a commit changed what was read");
     });
 }

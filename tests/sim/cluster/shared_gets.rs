@@ -1,6 +1,6 @@
 //! Gets of several transactions that travel in one call.
 
-use super::txn_steps::{Alone, PATIENCE, SHORT, SLOW_DISK, alone, put};
+use super::txn_steps::{Alone, PATIENCE, SHORT, SLOW_DISK, alone};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{join, poll};
@@ -9,7 +9,6 @@ use pinion_capnp::txn::KeysAt;
 use pinion_client::{At, Changes, Error, Refusal, Snapshot, Timestamp, Zone};
 use pinion_runtime::{now, sleep};
 use pinion_txn::Key;
-use pinion_txn::command::AtomicWrite;
 use std::pin::pin;
 
 impl Alone<'_> {
@@ -73,9 +72,7 @@ fn a_key_is_not_changed_below_the_timestamp_of_its_shared_get() {
         let late = there.client.timestamp().await.unwrap();
         let gets = KeysAt(vec![(Key::new(b"other"), early), (Key::new(b"key"), late)]);
         assert!(there.ask_as_of(late, gets).await.unwrap().unwrap().iter().all(Option::is_some));
-        let changes = vec![put(b"key", None)];
-        let write = AtomicWrite { observed_ts: Timestamp::ZERO, mutations: changes };
-        assert!(there.ask(write).await.unwrap().unwrap() > late);
+        assert!(there.commit_blindly(early, b"key").await > late);
     });
 }
 

@@ -81,6 +81,14 @@ impl Alone<'_> {
         self.ask(prewrite).await.unwrap().map(|_| start_ts)
     }
 
+    /// Commits a transaction that has read nothing in one phase. Unlike an atomic write, it takes
+    /// no fresh timestamp, so only the region's reads can raise its commit above later timestamps.
+    pub(super) async fn commit_blindly(&self, start_ts: Timestamp, key: &[u8]) -> Timestamp {
+        let written = self.ask(blind_prewrite(start_ts, &[key], CommitPath::OnePhase)).await;
+        let Ok(Ok(Prewritten::Committed(commit_ts))) = written else { panic!("{written:?}") };
+        commit_ts
+    }
+
     /// Gives `key` the value `old`, in a table that is not in the cache.
     pub(super) async fn write_to_disk(&self, key: &[u8]) {
         self.client.atomic_write(Changes::default().put(key, b"old")).await.unwrap();
@@ -138,8 +146,9 @@ fn an_unread_snapshot_does_not_show_what_its_client_commits_later() {
         transaction.put(b"in a transaction", b"").unwrap();
         sleep(SHORT).await;
         let snapshot = there.client.snapshot(At::Now).await.unwrap();
-        there.client.atomic_write(Changes::default().put(b"alone", b"")).await.unwrap();
+        // The transaction goes first, because it would follow its client's atomic write anyway.
         transaction.commit().await.unwrap();
+        there.client.atomic_write(Changes::default().put(b"alone", b"")).await.unwrap();
         assert_eq!(snapshot.get(b"alone").await.unwrap(), None);
         assert_eq!(snapshot.get(b"in a transaction").await.unwrap(), None);
     });
