@@ -1,5 +1,6 @@
-//! Clients with transactions, amid the same trouble. Each round has keys of its own; when it is
-//! over, its history goes to the judge. Others move money in a bank, whose sum must stay.
+//! Clients with transactions, atomic writes and snapshots, amid the same trouble. Each round has
+//! keys of its own; when it is over, its history goes to the judge, who checks isolation and the
+//! order of real time. Others move money in a bank, whose sum must stay.
 
 use crate::judge::Finished;
 use crate::shared::Shared;
@@ -9,13 +10,14 @@ use pinion_isolation::{Bank, Caller, History, Kind, Mix};
 use pinion_runtime::{Instant, now, sleep};
 use pinion_workload::Random;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::Duration;
 
 const CALLERS: usize = 5;
+/// So many of them let stores run or forward their calls.
+const THIN_CALLERS: usize = 2;
 /// How long a round lasts: about a thousand transactions.
 const ROUND: Duration = Duration::from_secs(15);
 /// How long a client thinks at most between two transactions.
@@ -96,9 +98,11 @@ async fn turn_rounds(
         };
         let history = History::of(mix, kind, &format!("isolation-{number:06}"));
         let until = now() + ROUND;
-        let calls = clients
-            .iter()
-            .map(|client| call(client.clone(), history.clone(), random.fork(), until, shared));
+        let calls = clients.iter().enumerate().map(|(index, client)| {
+            let hosts = if index < THIN_CALLERS { stores.to_vec() } else { Vec::new() };
+            let caller = Caller::new(client.clone(), history.clone(), random.fork());
+            call(caller.through(hosts), random.fork(), until, shared)
+        });
         join_all(calls.collect::<Vec<_>>()).await;
         shared.works.transactions.fetch_add(history.committed(), Relaxed);
         let mut finished = Finished::Transactions(number, history.transcript());
@@ -113,14 +117,7 @@ async fn turn_rounds(
 }
 
 /// Runs transactions of a round, and reads all of its keys at its end.
-async fn call(
-    client: Cluster,
-    history: Rc<History>,
-    mut random: Random,
-    until: Instant,
-    shared: &Shared,
-) {
-    let mut caller = Caller::new(client, history, random.fork());
+async fn call(mut caller: Caller, mut random: Random, until: Instant, shared: &Shared) {
     while now() < until && !shared.ends.load(Relaxed) {
         sleep(Duration::from_micros(random.below(THINKS_MAX_US))).await;
         caller.once().await;

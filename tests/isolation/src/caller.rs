@@ -1,12 +1,16 @@
-//! A client that runs random transactions, one after the other.
+//! A client that runs random transactions, atomic writes and snapshots, one after the other.
 
 use crate::history::{Access, Event, History, KEYS, Kind, Mix};
+use crate::host::Host;
+use crate::order::Told;
 use crate::runner::Runner;
 use futures_util::future::try_join_all;
 use pinion_client::{
-    At, Changes, Cluster, Condition, Error, Footprint, Operation, ThinClient, TxnOptions, TxnScan,
+    At, Changes, Cluster, Condition, Error, Footprint, Operation, Snapshot, Timestamp, TxnOptions,
+    TxnScan,
 };
 use pinion_runtime::{now, sleep};
+use pinion_txn::{Change, Key, Mutation};
 use pinion_workload::Random;
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -20,8 +24,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long reads that must succeed are tried, and how long they rest in between.
 const READS_WITHIN: Duration = Duration::from_mins(1);
 const READ_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Of so many calls one is a change of a key without a transaction.
-const ATOMIC_EVERY: u64 = 8;
+/// Of so many calls, one is an atomic write and one is a snapshot. The others are transactions.
+const CHOICES: u64 = 8;
+/// How long a snapshot stays unread at most. A read would make later writes commit above it.
+const UNREAD_MAX_US: u64 = 100_000;
 /// Bytes by which a large value is longer than a small one.
 const PADDING_BYTES: usize = 4 << 10;
 
@@ -118,14 +124,45 @@ impl Caller {
         self.quota_refusals
     }
 
-    /// Runs one transaction, or changes one key without.
+    /// Runs one transaction, changes one key without, or reads a snapshot.
     pub async fn once(&mut self) {
-        let is_atomic = self.random.below(ATOMIC_EVERY) == 0;
-        let steps: Vec<Step> = match is_atomic {
-            true => vec![self.write()],
-            false => (0..=self.random.below(STEPS_MAX)).map(|_| self.any_step()).collect(),
+        match self.random.below(CHOICES) {
+            0 => {
+                let write = self.write();
+                self.play(&[write], true).await;
+            }
+            1 => self.read_snapshot().await,
+            _ => {
+                let count = 1 + self.random.below(STEPS_MAX);
+                let steps: Vec<Step> = (0..count).map(|_| self.any_step()).collect();
+                self.play(&steps, false).await;
+            }
+        }
+    }
+
+    /// Takes a snapshot, gives the others time to write, and then reads all keys in use.
+    async fn read_snapshot(&mut self) {
+        let keys = self.history.keys();
+        let planned = Step::Scan(keys.start).planned();
+        self.history.note(self.session, Event::Begun, &planned);
+        let Ok(snapshot) = self.snapshot().await else {
+            return self.history.note(self.session, Event::Aborted, &planned);
         };
-        self.play(&steps, is_atomic).await;
+        let note_reads = self.history.note_snapshot(self.session, &planned);
+        sleep(Duration::from_micros(self.random.below(UNREAD_MAX_US))).await;
+        let names: Vec<_> = keys.clone().map(|key| self.history.key_name(key)).collect();
+        let Ok(values) = snapshot.batch_get(&names).await else { return };
+        let reads = keys
+            .zip(values)
+            .map(|(key, value)| Access::Read { key, found: Some(self.decode(value.as_deref())) });
+        note_reads(&reads.collect::<Vec<_>>());
+    }
+
+    async fn snapshot(&self) -> Result<Snapshot, Error> {
+        let floor = self.history.order.begin();
+        let snapshot = self.client.snapshot(At::Now).await?;
+        self.history.order.end(floor, Told::Snapshot(snapshot.read_ts()));
+        Ok(snapshot)
     }
 
     /// Reads all keys that were ever in use, once more. What this session wrote must be there.
@@ -165,7 +202,7 @@ impl Caller {
         let mut host = None;
         if !self.hosts.is_empty() {
             let address = self.hosts[self.random.index(self.hosts.len())];
-            let Ok(connected) = ThinClient::connect(address, TIMEOUT).await else { return false };
+            let Ok(connected) = Host::connect(address, TIMEOUT).await else { return false };
             host = Some(connected);
         }
         let planned: Vec<Access> = steps.iter().flat_map(|step| step.planned()).collect();
@@ -174,7 +211,16 @@ impl Caller {
             [Step::Write(key, value)] if is_atomic => {
                 self.change(host.as_ref(), *key, *value).await.map(|()| planned.clone())
             }
-            steps => self.transact(host.as_ref(), steps).await,
+            steps => {
+                let floor = self.history.order.begin();
+                let done = self.transact(host.as_ref(), steps).await;
+                let writes = steps.iter().any(|step| matches!(step, Step::Write(..)));
+                let told = if writes { Told::Commit } else { Told::Snapshot };
+                done.map(|(accesses, ts)| {
+                    self.history.order.end(floor, told(ts));
+                    accesses
+                })
+            }
         };
         match &done {
             Ok(accesses) => self.history.note(self.session, Event::Committed, accesses),
@@ -195,11 +241,11 @@ impl Caller {
         self.history.mix != Mix::Plain && self.random.below(3) == 0
     }
 
-    async fn begin<'a>(&mut self, host: Option<&'a ThinClient>) -> Result<Runner<'a>, Error> {
+    async fn begin<'a>(&mut self, host: Option<&'a Host>) -> Result<Runner<'a>, Error> {
         let is_serializable = self.history.mix == Mix::Serializable || self.sometimes();
         let (is_pessimistic, from_replicas) = (self.sometimes(), self.sometimes());
         if let Some(host) = host {
-            return Ok(Runner::Store(host.begin_with(|options| {
+            return Ok(Runner::Store(host.client.begin_with(|options| {
                 options.is_serializable = is_serializable;
                 options.is_pessimistic = is_pessimistic;
                 options.from_replica = from_replicas;
@@ -218,9 +264,9 @@ impl Caller {
 
     async fn transact(
         &mut self,
-        host: Option<&ThinClient>,
+        host: Option<&Host>,
         steps: &[Step],
-    ) -> Result<Vec<Access>, Error> {
+    ) -> Result<(Vec<Access>, Timestamp), Error> {
         let transaction = self.begin(host).await?;
         // An append that reads nothing may follow a version that the snapshot lacks. That is
         // serializable, but no snapshot isolation.
@@ -270,26 +316,36 @@ impl Caller {
                 }
             }
         }
-        transaction.commit(&mut self.footprint).await?;
-        Ok(done)
+        Ok((done, transaction.commit(&mut self.footprint).await?))
     }
 
     /// Writes a value without a transaction. A list must be as it was when it was read.
-    async fn change(&self, host: Option<&ThinClient>, key: u64, value: u64) -> Result<(), Error> {
+    async fn change(&mut self, host: Option<&Host>, key: u64, value: u64) -> Result<(), Error> {
         let name = self.history.key_name(key);
-        let changes = match self.history.kind() {
-            Kind::Registers => Changes::default().put(&name, &self.appended(None, value)),
+        let (condition, value) = match self.history.kind() {
+            Kind::Registers => (None, self.appended(None, value)),
             Kind::Lists => {
-                let before = self.client.snapshot(At::Now).await?.get(&name).await?;
+                let before = self.snapshot().await?.get(&name).await?;
                 let list = self.appended(before.as_deref(), value);
-                let condition = before.map_or(Condition::Absent, Condition::Equals);
-                Changes::default().put_if(condition, &name, &list)
+                (Some(before.map_or(Condition::Absent, Condition::Equals)), list)
             }
         };
-        match host {
-            Some(host) => host.atomic_write(changes).await.map(drop),
-            None => self.client.atomic_write(changes).await.map(drop),
-        }
+        let changes = match condition.clone() {
+            Some(condition) => Changes::default().put_if(condition, &name, &value),
+            None => Changes::default().put(&name, &value),
+        };
+        let floor = self.history.order.begin();
+        let commit_ts = match host {
+            Some(host) if self.random.below(2) == 0 => {
+                let change = Change::Put(value.into());
+                host.write_without_header(Mutation { key: Key::new(&name), change, condition })
+                    .await?
+            }
+            Some(host) => host.client.atomic_write(changes).await?,
+            None => self.client.atomic_write(changes).await?,
+        };
+        self.history.order.end(floor, Told::Commit(commit_ts));
+        Ok(())
     }
 
     /// A key's values, as text with a blank after each. A large one has its padding after a colon.

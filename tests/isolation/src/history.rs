@@ -1,19 +1,19 @@
 //! What transactions did and what came back, in the format of Jepsen's histories.
 
+use crate::order::Order;
 use adya::{Opts, Valid, Workload, check};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
-use std::fmt::Write as _;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The isolation that the store promises.
-const PROMISED: &str = "strong-session-snapshot-isolation";
+/// The isolation that the store promises. It includes the order of real time between all callers.
+const PROMISED: &str = "strong-snapshot-isolation";
 /// What the promised isolation allows and this one forbids is write skew.
 const STRONGER: &str = "serializable";
 /// What it promises if all transactions are serializable.
-const PROMISED_IF_SERIALIZABLE: &str = "strong-session-serializable";
+const PROMISED_IF_SERIALIZABLE: &str = "strict-serializable";
 /// What the judge cannot judge. It would say that nothing is wrong.
 const UNFIT: [&str; 3] = ["duplicate-appends", "duplicate-writes", "unexpected-txn-micro-op-types"];
 /// How long the judge may look for one kind of cycle.
@@ -85,7 +85,8 @@ pub struct History {
     pub(crate) mix: Mix,
     name: String,
     /// A line for each event.
-    lines: RefCell<String>,
+    lines: RefCell<Vec<String>>,
+    pub(crate) order: Order,
     /// Values that were given out.
     values: Cell<u64>,
     sessions: Cell<u64>,
@@ -99,6 +100,8 @@ pub struct Transcript {
     mix: Mix,
     /// A line of JSON for each event.
     pub lines: String,
+    /// The first timestamp that has contradicted real time.
+    disorder: Option<String>,
 }
 
 /// What is to be said of a history in which nothing is wrong.
@@ -127,6 +130,7 @@ impl History {
             mix,
             name: name.to_owned(),
             lines: RefCell::default(),
+            order: Order::default(),
             values: Cell::default(),
             sessions: Cell::default(),
             committed: Cell::default(),
@@ -145,7 +149,8 @@ impl History {
 
     /// All that has happened so far, for a judge.
     pub fn transcript(&self) -> Transcript {
-        Transcript { kind: self.kind, mix: self.mix, lines: self.lines.borrow().clone() }
+        let lines = self.lines.borrow().concat();
+        Transcript { kind: self.kind, mix: self.mix, lines, disorder: self.order.violation() }
     }
 
     /// The name of a key amid those in use.
@@ -186,18 +191,34 @@ impl History {
     }
 
     pub(crate) fn note(&self, session: u64, event: Event, accesses: &[Access]) {
+        if event == Event::Committed {
+            self.committed.set(self.committed.get() + 1);
+        }
+        self.lines.borrow_mut().push(self.line(session, event, accesses));
+    }
+
+    /// Notes that a snapshot is taken. For the judge it ends now, because later writes must not
+    /// show in it. It counts as failed until the returned function is told what it has read.
+    pub(crate) fn note_snapshot(
+        &self,
+        session: u64,
+        planned: &[Access],
+    ) -> impl FnOnce(&[Access]) + use<'_> {
+        let index = self.lines.borrow().len();
+        self.note(session, Event::Aborted, planned);
+        move |reads| self.lines.borrow_mut()[index] = self.line(session, Event::Committed, reads)
+    }
+
+    fn line(&self, session: u64, event: Event, accesses: &[Access]) -> String {
         let what = match event {
             Event::Begun => "invoke",
             Event::Committed => "ok",
             Event::Aborted => "fail",
             Event::Unknown => "info",
         };
-        if event == Event::Committed {
-            self.committed.set(self.committed.get() + 1);
-        }
         let accesses: Vec<Value> = accesses.iter().map(|access| access.json(self.kind)).collect();
         let line = json!({ "type": what, "process": session, "value": accesses });
-        writeln!(self.lines.borrow_mut(), "{line}").expect("a string takes all");
+        format!("{line}\n")
     }
 }
 
@@ -236,6 +257,9 @@ impl Transcript {
                 told.join("\n")
             ));
         }
+        if let Some(disorder) = &self.disorder {
+            return Err(format!("timestamps do not follow real time: {disorder}"));
+        }
         Ok(Judged {
             has_write_skew: report(STRONGER).valid == Valid::False,
             is_decided: !promised.anomaly_types.iter().any(|kind| kind == "cycle-search-timeout"),
@@ -246,6 +270,8 @@ impl Transcript {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::order::Told;
+    use pinion_client::Timestamp;
 
     fn read(key: u64, found: &[u64]) -> Access {
         Access::Read { key, found: Some(found.to_vec()) }
@@ -315,6 +341,49 @@ mod tests {
             history.note(1, Event::Committed, &accesses);
         }
         let violation = history.transcript().judge().unwrap_err();
-        assert!(violation.contains("G-single-item-process"), "{violation}");
+        assert!(violation.contains("G-single-item-realtime"), "{violation}");
+    }
+
+    #[test]
+    fn a_snapshot_that_shows_a_later_write_of_another_session_is_found() {
+        for kind in [Kind::Lists, Kind::Registers] {
+            for found in [&[][..], &[1]] {
+                let history = History::new(kind, "test");
+                let planned = [Access::Read { key: 1, found: None }];
+                history.note(1, Event::Begun, &planned);
+                let note_reads = history.note_snapshot(1, &planned);
+                history.note(2, Event::Begun, &[write(1, 1)]);
+                history.note(2, Event::Committed, &[write(1, 1)]);
+                note_reads(&[read(1, found)]);
+                let judged = history.transcript().judge();
+                assert_eq!(judged.is_ok(), found.is_empty(), "{kind:?}: {judged:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_reader_that_sees_only_the_second_of_two_writes_in_a_row_is_found() {
+        let history = History::new(Kind::Lists, "test");
+        let reads = [read(1, &[]), read(2, &[2])];
+        history.note(3, Event::Begun, &reads);
+        for number in [1, 2] {
+            history.note(number, Event::Begun, &[write(number, number)]);
+            history.note(number, Event::Committed, &[write(number, number)]);
+        }
+        history.note(3, Event::Committed, &reads);
+        history.note(4, Event::Begun, &[read(1, &[1])]);
+        history.note(4, Event::Committed, &[read(1, &[1])]);
+        let violation = history.transcript().judge().unwrap_err();
+        assert!(violation.contains("realtime"), "{violation}");
+    }
+
+    #[test]
+    fn a_commit_below_an_earlier_snapshot_is_found_without_a_read() {
+        let history = History::new(Kind::Lists, "test");
+        history.order.end(history.order.begin(), Told::Snapshot(Timestamp(2)));
+        history.note(1, Event::Begun, &[write(1, 1)]);
+        history.order.end(history.order.begin(), Told::Commit(Timestamp(1)));
+        history.note(1, Event::Committed, &[write(1, 1)]);
+        assert!(history.transcript().judge().unwrap_err().contains("real time"));
     }
 }

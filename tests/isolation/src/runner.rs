@@ -1,6 +1,6 @@
 //! A transaction that either the Rust client or a store runs.
 
-use pinion_client::{Error, Footprint, ThinTransaction, Transaction, TxnScan};
+use pinion_client::{Error, Footprint, ThinTransaction, Timestamp, Transaction, TxnScan};
 
 pub(crate) enum Runner<'a> {
     Client(Box<Transaction>),
@@ -33,15 +33,16 @@ impl Runner<'_> {
     }
 
     /// If the client's own commit fails, `footprint` gets what the transaction has used.
-    pub(crate) async fn commit(self, footprint: &mut Option<Footprint>) -> Result<(), Error> {
+    pub(crate) async fn commit(
+        self,
+        footprint: &mut Option<Footprint>,
+    ) -> Result<Timestamp, Error> {
         match self {
-            Self::Client(own) => {
-                own.commit_or_footprint().await.map(drop).map_err(|(error, used)| {
-                    *footprint = Some(used);
-                    error
-                })
-            }
-            Self::Store(hosted) => hosted.commit().await.map(drop),
+            Self::Client(own) => own.commit_or_footprint().await.map_err(|(error, used)| {
+                *footprint = Some(used);
+                error
+            }),
+            Self::Store(hosted) => hosted.commit().await,
         }
     }
 }
