@@ -84,6 +84,12 @@ pub enum Error {
     FirstLease { key: Vec<u8> },
     #[error("cannot restore {what}: {error}")]
     Configuration { what: String, error: Box<pinion_client::Error> },
+    #[error("cannot restore the revocations of certificates: {0}")]
+    Revocations(Box<pinion_client::Error>),
+    #[error("cannot read the revocations that `follow` has saved: {0}")]
+    RevocationFile(Box<Self>),
+    #[error("the old cluster has revoked this command's certificate, and so would the restore")]
+    CallerRevoked,
     #[error(transparent)]
     Cluster(Box<pinion_client::Error>),
 }

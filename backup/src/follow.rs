@@ -2,25 +2,31 @@
 //!
 //! The follower watches all those keys, and writes what the marks complete. A GC barrier stands at
 //! the end of the last file, so that a follower which starts again finds the versions after it.
+//! It also keeps the cluster's revocations, so that a restore brings those after its backup.
 
 mod backlog;
 
 use crate::format::changes::{ChangeFile, FOLDER, Span};
 use crate::format::manifest::Start;
 use crate::format::names::START;
+use crate::format::revocations::RevocationFile;
 use crate::history::{History, time_of};
 use crate::lineage::BackupTimes;
 use crate::progress::Observer;
 use crate::retry::{is_outage, is_passing, patiently};
-use crate::{Destination, Error, Event};
+use crate::{Destination, Error, Event, revocations};
 use backlog::Backlog;
 use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, select};
 use pinion_client::lease_record::Since;
+use pinion_client::security::Digest;
+use pinion_client::security::table::Change;
 use pinion_client::{
     Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, TxnRefusal, WatchBatch,
     WatchFrom, WatchRange,
 };
+use pinion_runtime::time::timeout;
 use pinion_runtime::{now, random_u64, sleep};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -33,6 +39,9 @@ const AFTER_FAILURE: Duration = Duration::from_secs(1);
 const STALL_TELL: Duration = Duration::from_mins(1);
 /// How long a follower that is told to stop waits for its last files.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// How long the changes wait for the cluster's revocations.
+const REVOCATIONS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How [`follow`] works.
 #[derive(Clone, Copy, Debug)]
@@ -181,6 +190,8 @@ struct Follower<'a> {
     /// The last file, if it has no changes.
     empty: Option<Span>,
     backups: BackupTimes,
+    /// The revocations that it has written.
+    revoked: BTreeSet<Digest>,
 }
 
 impl<'a> Follower<'a> {
@@ -227,6 +238,7 @@ impl<'a> Follower<'a> {
             plain,
             empty: None,
             backups: BackupTimes::default(),
+            revoked: BTreeSet::new(),
         };
         let is_known = loop {
             let known = times.next();
@@ -283,6 +295,7 @@ impl<'a> Follower<'a> {
 
     /// Writes the commits that are complete, and moves the barrier behind them.
     async fn write(&mut self) -> Result<(), Error> {
+        Box::pin(self.write_revocations()).await?;
         if self.complete > self.written {
             let new = (self.written, self.complete);
             self.outlast(async || {
@@ -308,6 +321,34 @@ impl<'a> Follower<'a> {
         }
         // Without its barrier the watch still ends with an error before it loses a change.
         drop(self.renew_barrier().await);
+        Ok(())
+    }
+
+    /// Writes the cluster's revocations if they have changed.
+    async fn write_revocations(&mut self) -> Result<(), Error> {
+        let read = async {
+            let revoked = self.cluster.change_access(Change::None).await?.revoked;
+            if revoked == self.revoked {
+                return Ok(None);
+            }
+            self.cluster.timestamp().await.map(|now| Some((revoked, now)))
+        };
+        let (revoked, now) = match timeout(REVOCATIONS_WAIT_MAX, read).await {
+            Some(Ok(Some(changed))) => changed,
+            // Such a release has no revocations.
+            Some(Err(ClientError::Failed(pinion_client::ClientError::Unimplemented(_)))) => {
+                return Ok(());
+            }
+            Some(Err(error)) if !is_passing(&error) => return Err(error.into()),
+            // The commits must be saved while the cluster is in trouble. The next write asks again.
+            _ => return Ok(()),
+        };
+        // The file replaces the earlier one, and a cluster that has gone back may have fewer.
+        self.outlast(async || crate::lineage::check_newest(self.cluster, self.destination).await)
+            .await?;
+        let file = RevocationFile { cluster: self.cluster.id(), revoked };
+        self.outlast(async || revocations::save(self.destination, &file, now).await).await?;
+        self.revoked = file.revoked;
         Ok(())
     }
 

@@ -4,7 +4,7 @@
 //! | --- | --- | --- | --- |
 //! | 0 | 8 | magic | `PINIBACK` |
 //! | 8 | 4 | version | 1 |
-//! | 12 | 4 | kind | 1 start, 2 data, 3 index, 4 part, 5 manifest, 6 changes |
+//! | 12 | 4 | kind | 1 start, 2 data, 3 index, 4 part, 5 manifest, 6 changes, 7 revocations |
 //!
 //! A data file then has chunks, which their index protects. Every other file has a body, and ends
 //! with the crc of all bytes before it.
@@ -15,6 +15,7 @@ pub(crate) mod chunk;
 pub(crate) mod index;
 pub(crate) mod manifest;
 pub(crate) mod names;
+pub(crate) mod revocations;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +70,7 @@ pub(crate) enum Kind {
     Part = 4,
     Manifest = 5,
     Changes = 6,
+    Revocations = 7,
 }
 
 impl Kind {

@@ -41,6 +41,7 @@ mod range;
 mod reader;
 mod restore;
 mod retry;
+mod revocations;
 mod spool;
 mod unread;
 mod users;

@@ -3,8 +3,8 @@
 //! 1. Check that all files are there.
 //! 2. Check that the cluster has no keys in the range. A restore that is continued accepts keys
 //!    that equal the backup's, and so learns where to go on.
-//! 3. Set rules, settings and users. Record in the cluster which restore this is. Split at the
-//!    borders of the backup's regions, and scatter.
+//! 3. Add the revocations. Set rules, settings and users. Record in the cluster which restore this
+//!    is. Split at the borders of the backup's regions, and scatter.
 //! 4. Write the pairs, several regions at a time, and those of a region in their order.
 //! 5. For a later time, write the changes since the backup.
 //! 6. Let the borders go that could go in the old cluster.
@@ -32,6 +32,7 @@ use crate::pace::Pace;
 use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::reader::{Reader, windows};
+use crate::revocations::Revocations;
 use crate::{BackupId, Destination, Error, Event, Summary, catalog, limits};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -110,8 +111,8 @@ impl RestoreOptions {
         Self { settings, ..self }
     }
 
-    /// Whether to add the backup's users, roles, revoked certificates, limits and quotas. Default
-    /// false.
+    /// Whether to add the backup's users, roles, limits and quotas. Default false. Revocations are
+    /// always added.
     #[doc(hidden)]
     pub fn users(self, users: bool) -> Self {
         Self { users, ..self }
@@ -164,7 +165,8 @@ pub struct Restored {
 
 /// Writes a backup into a cluster that has no keys in the restored range. Nobody else may write
 /// there meanwhile. Transactional keys get new commit timestamps, and leases their whole time to
-/// live.
+/// live. Before the first key it adds all revocations that the destination knows, which needs an
+/// administrator.
 pub async fn restore(
     cluster: &Cluster,
     destination: &Destination,
@@ -206,7 +208,7 @@ async fn restore_boxed(
     let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
     let mut left_out = omissions::find(cluster, reader, options, &record).await?;
     let has_settings = options.settings && options.part.is_none() && options.zone.is_none();
-    restore.configure(has_settings).await?;
+    Box::pin(restore.configure(has_settings)).await?;
     let is_repeated = record.begin(cluster, &earlier).await? || options.continues;
     observer(Event::Planned(catalog::sum(segments.iter().map(|it| it.index.bytes))));
     let mut made = Vec::new();
@@ -254,7 +256,8 @@ struct Restore<'a> {
 }
 
 impl<'a> Restore<'a> {
-    /// Sets the rules and settings if `has_settings`, and the users if they are asked for.
+    /// Adds the revocations. Sets the rules and settings if `has_settings`, and the users if they
+    /// are asked for.
     async fn configure(&self, has_settings: bool) -> Result<(), Error> {
         let (cluster, manifest) = (self.cluster, self.reader.manifest);
         let saved = manifest.configuration.access.as_ref().ok_or(Error::NoUsers(manifest.id()));
@@ -262,13 +265,15 @@ impl<'a> Restore<'a> {
         if let Some(users) = users {
             users.check(cluster).await?;
         }
+        let revocations = Revocations::plan(cluster, self.reader, self.observer).await?;
+        revocations.add(cluster).await?;
         if has_settings {
             manifest.configuration.apply(cluster).await?;
         }
         if let Some(users) = users {
             users.apply(cluster).await?;
         }
-        Ok(())
+        revocations.add_floor(cluster).await
     }
 
     /// Sets the limits with the users, and the quotas with the users or the settings.

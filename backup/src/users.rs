@@ -18,7 +18,7 @@ pub(crate) struct Users {
     /// The roles of each user.
     #[serde(rename = "users")]
     members: BTreeMap<String, BTreeSet<String>>,
-    /// The keys whose certificates are revoked.
+    /// The revoked keys, and the records of removed users.
     revoked: Vec<KeyId>,
     /// How many tokens the users had.
     pub(crate) tokens: u64,
@@ -71,8 +71,12 @@ impl Users {
         }
     }
 
-    /// The numbers of the users, roles and revocations that `other` does not have like this.
-    pub(crate) fn missing_in(&self, other: &Self) -> [usize; 3] {
+    pub(crate) fn revoked(&self) -> impl Iterator<Item = Digest> {
+        self.revoked.iter().map(|key| Digest(key.0))
+    }
+
+    /// The numbers of the users and of the roles that `other` does not have like this.
+    pub(crate) fn missing_in(&self, other: &Self) -> [usize; 2] {
         let lacks_limit =
             |name: &str| self.limits.contains_key(name) && !other.limits.contains_key(name);
         let members = self.members.iter();
@@ -81,7 +85,6 @@ impl Users {
                 .filter(|(name, it)| other.members.get(*name) != Some(it) || lacks_limit(name))
                 .count(),
             self.roles.iter().filter(|(name, it)| other.roles.get(*name) != Some(it)).count(),
-            self.revoked.iter().filter(|key| !other.revoked.contains(key)).count(),
         ]
     }
 
@@ -96,13 +99,11 @@ impl Users {
         }
     }
 
-    /// Adds them to the cluster, without their limits. Revocations come first, so that no revoked
-    /// certificate works meanwhile.
+    /// Adds the roles and the users to the cluster, without their limits.
     pub(crate) async fn apply(&self, cluster: &Cluster) -> Result<(), Error> {
-        let revoked = self.revoked.iter().map(|key| Change::Revoke(Digest(key.0)));
         let roles = self.roles.iter().map(|(name, it)| Change::SetRole(name.clone(), it.keys()));
         let users = self.members.iter().map(|(name, it)| Change::SetUser(name.clone(), it.clone()));
-        for change in revoked.chain(roles).chain(users) {
+        for change in roles.chain(users) {
             patiently(async || cluster.change_access(change.clone()).await).await?;
         }
         Ok(())

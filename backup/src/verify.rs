@@ -47,6 +47,10 @@ async fn verify_boxed(
     let segments = Keyspace::ALL.into_iter().flat_map(|keyspace| manifest.segments(keyspace));
     let check = |segment| check_segment(reader, segment, observer);
     stream::iter(segments).map(check).cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
+    match crate::revocations::followed(reader).await {
+        Err(error) if error.needs_key() => observer(Event::Notice(format!("warning: {error}"))),
+        read => drop(read?),
+    }
     let history = History::of(destination).await?;
     let chain = history.chain(summary.timestamp);
     crate::plain_changes::tell(destination, &chain, observer).await;

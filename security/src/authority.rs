@@ -1,5 +1,7 @@
 //! Making keys and certificates. Keys are ECDSA P-256, which every TLS library takes.
 
+use crate::certificate::SERIAL_MARK;
+use crate::removals::milliseconds;
 use crate::secret::random;
 use crate::subject::check_name;
 use crate::tls::{chain, explain_own, unsupported_key};
@@ -181,7 +183,9 @@ fn params(hosts: Vec<String>, expires: Duration) -> Result<CertificateParams, Er
     params.distinguished_name = DistinguishedName::new();
     params.not_before = (UNIX_EPOCH + wall_clock().saturating_sub(BACKDATED)).into();
     params.not_after = (UNIX_EPOCH + expires).into();
-    params.serial_number = Some(SerialNumber::from_slice(&random::<16>()));
+    // The start is backdated and has whole seconds, so it cannot be compared with a user's removal.
+    let serial = [SERIAL_MARK, &milliseconds(wall_clock()).to_be_bytes(), &random::<8>()].concat();
+    params.serial_number = Some(SerialNumber::from_slice(&serial));
     Ok(params)
 }
 

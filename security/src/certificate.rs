@@ -6,6 +6,10 @@ use rustls::pki_types::pem::PemObject as _;
 use std::time::{Duration, UNIX_EPOCH};
 use x509_parser::prelude::{AttributeTypeAndValue, GeneralName, X509Certificate};
 
+/// How Pinion's serial numbers begin. The time of issue follows, in milliseconds since the Unix
+/// epoch (8 bytes, big-endian), and then 8 random bytes.
+pub(crate) const SERIAL_MARK: &[u8] = b"PINI";
+
 /// A certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -22,6 +26,9 @@ pub struct Certificate {
     pub hosts: Vec<String>,
     /// When it becomes valid, since the Unix epoch.
     pub begins: Duration,
+    /// When it was issued, since the Unix epoch. Only Pinion's serial numbers say that; any other
+    /// certificate counts as issued when it begins.
+    pub(crate) issued: Duration,
     /// When it expires, since the Unix epoch.
     pub expires: Duration,
     /// The hash of its encoding, as OpenSSL shows it.
@@ -60,13 +67,15 @@ impl Certificate {
             let unit = only(name.iter_organizational_unit())?;
             Subject::parse(organization?, unit, only(name.iter_common_name())?)
         };
+        let begins = time(validity.not_before.timestamp());
         Ok(Self {
             subject: subject(),
             name: name.to_string().escape_debug().to_string(),
             organization: organization.map(str::to_owned),
             issuer: parsed.issuer().to_string().escape_debug().to_string(),
             hosts: hosts_of(&parsed),
-            begins: time(validity.not_before.timestamp()),
+            begins,
+            issued: time_in_serial(parsed.raw_serial()).unwrap_or(begins),
             expires: time(validity.not_after.timestamp()),
             fingerprint: Digest::of(der),
             key_id: Digest::of(&parsed.public_key().subject_public_key.data),
@@ -138,6 +147,13 @@ pub fn utc(time: Duration) -> String {
     /// The last second of the year 9999.
     const LAST: Duration = Duration::from_secs(253_402_300_799);
     humantime::format_rfc3339_seconds(UNIX_EPOCH + time.min(LAST)).to_string()
+}
+
+fn time_in_serial(serial: &[u8]) -> Option<Duration> {
+    let (time, random) = serial.strip_prefix(SERIAL_MARK)?.split_first_chunk()?;
+    // The time's first two bytes are zero until the year 10889, so they extend the mark.
+    let is_ours = random.len() == 8 && time.starts_with(&[0, 0]);
+    is_ours.then(|| Duration::from_millis(u64::from_be_bytes(*time)))
 }
 
 fn damaged() -> Error {

@@ -5,9 +5,10 @@
 
 use crate::audit::Audit;
 use crate::rates::Rates;
+use crate::removals::Entry;
 use crate::tls::explain;
 use crate::{Certificate, Credentials, Digest, Error, Kind, Mode, Prefixes, Rights, Secret};
-use crate::{ExceededQuotas, ShutOut, Subject, Table, UserLimit, simulated};
+use crate::{ExceededQuotas, ShutOut, Subject, Table, UserLimit, simulated, utc};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use pinion_runtime::{Instant, now, wall_clock};
 use rustls::pki_types::CertificateDer;
@@ -31,6 +32,7 @@ pub struct Proof {
 struct Shown {
     subject: Result<Subject, String>,
     key_id: Digest,
+    issued: Duration,
     /// When the first certificate of the chain expires.
     expires: Duration,
     chain: Vec<CertificateDer<'static>>,
@@ -84,6 +86,7 @@ impl Proof {
         let shown = all.first().map(|first| Shown {
             subject: first.owner().cloned().map_err(|why| format!("the certificate {why}")),
             key_id: first.key_id,
+            issued: first.issued,
             expires: all.iter().map(|it| it.expires).min().unwrap_or_default(),
             chain: chain.to_vec(),
         });
@@ -115,6 +118,7 @@ pub(crate) fn simulated_proof(subject: Option<Subject>) -> Proof {
     let shown = subject.map(|subject| Shown {
         key_id: simulated::key_id(&subject),
         subject: Ok(subject),
+        issued: Duration::ZERO,
         expires: Duration::MAX,
         chain: Vec::new(),
     });
@@ -199,7 +203,9 @@ impl Gate {
     pub fn confirm(&self, table: Option<Table>, asked: Instant) {
         if let Some(table) = table {
             self.0.exceeded.set(&table);
-            self.shut_out(&ShutOut { keys: table.revoked.clone(), ..ShutOut::default() });
+            // Users are served only by a confirmed table, so their removals need no file.
+            let keys = table.revoked.iter().filter(|entry| Entry::of(entry) == Entry::Key);
+            self.shut_out(&ShutOut { keys: keys.copied().collect(), ..ShutOut::default() });
             self.0.rates.update(&table, now());
             self.0.table.store(Arc::new(table));
             self.0.generation.fetch_add(1, Ordering::Release);
@@ -269,7 +275,11 @@ impl Gate {
         };
         let subject = self.owner_of(shown)?;
         let rights = match subject.kind {
-            Kind::Client => return of_user(&subject.name),
+            Kind::Client => {
+                let user = of_user(&subject.name)?;
+                let removed = table.removal_after(subject, &shown.key_id, shown.issued);
+                return removed.map_or(Ok(user), |time| refused(of_removed_user(subject, time)));
+            }
             Kind::Store(id) if self.all_shut_out().stores.contains(&id) => Rights::Removed,
             Kind::Store(id) => Rights::Store(id),
             Kind::Admin => Rights::Admin,
@@ -322,6 +332,14 @@ impl Gate {
             _ => Ok(()),
         }
     }
+}
+
+fn of_removed_user(subject: &Subject, removed: Duration) -> String {
+    format!(
+        "an earlier {subject} was removed at {}, and this certificate is not newer: `pinion cert \
+         client` makes a new one, and `pinion cert allow` admits one that was backdated",
+        utc(removed)
+    )
 }
 
 fn refused<T>(why: String) -> Result<T, Barred> {

@@ -26,6 +26,8 @@ mod limits;
 pub mod opening;
 #[doc(hidden)]
 pub mod rates;
+#[doc(hidden)]
+pub mod removals;
 mod rights;
 mod secret;
 mod session;

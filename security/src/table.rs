@@ -34,7 +34,8 @@ pub struct Table {
     pub users: BTreeMap<String, BTreeSet<String>>,
     /// The tokens, by their hashes.
     pub tokens: BTreeMap<Digest, Token>,
-    /// The [keys](crate::Certificate::key_id) whose certificates are revoked.
+    /// The [keys](crate::Certificate::key_id) whose certificates are revoked, and the records of
+    /// removed users.
     pub revoked: BTreeSet<Digest>,
     /// The highest id that a join token was spent for.
     pub last_store: StoreId,
@@ -71,7 +72,7 @@ pub enum Change {
     RemoveRole(String),
     /// Makes a user, or replaces its roles.
     SetUser(String, BTreeSet<String>),
-    /// Removes a user with its tokens and its limit.
+    /// Removes a user with its tokens and its limit. The cluster also revokes its certificates.
     RemoveUser(String),
     /// Adds a token.
     AddToken {
@@ -125,7 +126,9 @@ impl Table {
         }
         next.tokens.retain(|_, token| !token.is_expired(now));
         next.drop_old_verdicts(self);
-        if next.byte_len() > BYTES_MAX.max(self.byte_len()) {
+        // Removals have their own bound, so that they never take the room of users.
+        let counted = |table: &Self| table.byte_len() - table.removal_count() * ITEM_BYTES;
+        if counted(&next) > BYTES_MAX.max(counted(self)) {
             return invalid(
                 "there is no room for more users, roles, tokens and quotas: remove some",
             );
@@ -154,7 +157,9 @@ impl Table {
                 check_name(name)?;
                 let is_unknown = |it: &&String| !is_built_in(it) && !self.roles.contains_key(*it);
                 roles.iter().find(is_unknown).map_or(Ok(()), |role| Err(unknown("role", role)))?;
-                self.users.insert(name.clone(), roles.clone());
+                if self.users.insert(name.clone(), roles.clone()).is_none() {
+                    self.apply_floor(name);
+                }
             }
             Change::RemoveUser(name) => {
                 self.users.remove(name).ok_or_else(|| unknown("user", name))?;
@@ -178,7 +183,7 @@ impl Table {
                 let hash = self.tokens.keys().find(|hash| hash.id() == *id).copied();
                 self.tokens.remove(&hash.ok_or_else(|| unknown("token", &format!("{id:016x}")))?);
             }
-            Change::Revoke(key) => drop(self.revoked.insert(*key)),
+            Change::Revoke(entry) => self.revoke(*entry),
             Change::SetLimit(user, limit) => self.set_limit(user, *limit)?,
             Change::RemoveLimit(user) => self.remove_limit(user)?,
             Change::SetQuota(name, quota) => self.set_quota(name, quota)?,

@@ -173,8 +173,8 @@ pub(crate) struct RestoreArguments {
     /// Leaves the cluster's rules, settings and quotas alone.
     #[arg(long)]
     pub(crate) no_settings: bool,
-    /// Also adds the backup's users, roles, revoked certificates, limits and quotas. Tokens are in
-    /// no backup.
+    /// Also adds the backup's users, roles, limits and quotas. Revocations are always added, and
+    /// tokens are in no backup.
     #[arg(long)]
     pub(crate) users: bool,
     /// Finishes the interrupted restore, with its backup, time and keys. The cluster may have keys

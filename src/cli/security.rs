@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Options of `pinion cert`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CertArguments {
-    /// `--certs` names the folder that has the authority. Only `revoke` connects.
+    /// `--certs` names the folder that has the authority. Only `revoke` and `allow` connect.
     #[command(flatten)]
     pub(crate) connection: ConnectArguments,
     /// What to do.
@@ -64,6 +64,14 @@ pub(crate) enum CertCommand {
     /// Makes all stores refuse a certificate and all others for its key, for good.
     Revoke {
         /// Its file, its folder, or its id as `show` and the audit log have it.
+        certificate: PathBuf,
+    },
+    /// Admits a user's certificate that is refused as older than the removal of an earlier user.
+    ///
+    /// Use it if your own authority backdates its certificates. It holds for the certificate's key,
+    /// until the user is removed again. It undoes no `revoke`.
+    Allow {
+        /// Its file or its folder.
         certificate: PathBuf,
     },
 }
@@ -167,8 +175,8 @@ pub(crate) enum UserCommand {
     /// The options replace the user's whole limit. Each store applies it to its own callers, and
     /// never to an administrator. After the first limit, the stores cannot go back to 0.3.0.
     Limit(LimitArguments),
-    /// Removes a user with its tokens and its limit. Its certificates are refused until the name is
-    /// used again.
+    /// Removes a user with its tokens and its limit. Its certificates stay refused, even if the
+    /// name is used again.
     Remove {
         /// The user's name.
         name: String,

@@ -5,7 +5,7 @@ mod limits;
 mod tokens;
 
 use crate::cli::security::{AccessArguments, PrefixArguments, RoleCommand, UserCommand};
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use pinion_client::{Cluster, Identity};
 use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_common::failure::Failure;
@@ -13,12 +13,17 @@ use pinion_common::printer::{Output, json_line, line, print};
 use pinion_common::table::Table as Columns;
 use pinion_common::text::Notation;
 use pinion_common::{exit, text};
+use pinion_runtime::{sleep, wall_clock};
 use pinion_security::table::{ADMIN, Change, MONITOR};
 use pinion_security::{Access, Prefixes, Rights, Table, UserLimit};
 use pinion_types::key::Escaped;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
+
+/// How long `user add` waits at most for this machine's clock to pass the name's removal.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A subcommand of one of the four.
 pub(crate) trait Command: clap::Subcommand + 'static {
@@ -42,12 +47,7 @@ impl Command for UserCommand {
                 return list_users(&cluster.change_access(Change::None).await?, None, output);
             }
             Self::Limit(arguments) => return limits::limit_user(cluster, arguments, output).await,
-            Self::Remove { name } => {
-                let table = cluster.change_access(Change::RemoveUser(name.clone())).await?;
-                removed("user", &name, output)?;
-                left::say(cluster, left::after_user_removal(&table, &name)).await;
-                return Ok(());
-            }
+            Self::Remove { name } => return remove_user(cluster, &name, output).await,
             Self::Set { name, roles } => {
                 let earlier = cluster.change_access(Change::None).await?.users.remove(&name);
                 ensure!(earlier.is_some(), "there is no user {}", text::name(&name));
@@ -67,6 +67,33 @@ impl Command for UserCommand {
     }
 }
 
+async fn remove_user(cluster: &Cluster, name: &str, output: Output) -> Result<()> {
+    let begun = wall_clock();
+    let table = cluster.change_access(Change::RemoveUser(name.to_owned())).await?;
+    removed("user", name, output)?;
+    // This machine may have signed the certificates, by a clock that is ahead of the cluster's.
+    // A store of 0.5.0 records no time at all.
+    let own = cluster.certificate().and_then(|own| own.organization);
+    if table
+        .removed_at(own.as_deref(), name)
+        .is_none_or(|time| time.as_millis() < begun.as_millis())
+    {
+        let revoked = cluster.change_access(Change::revoke_user(own.as_deref(), name, begun)).await;
+        revoked.context("its certificates may work again if the name is used again")?;
+    }
+    left::say(cluster, left::after_user_removal(&table, name)).await;
+    Ok(())
+}
+
+/// Waits for the second after a removal. The certificates of other authorities have whole seconds,
+/// so one of the same second would count as the removed user's.
+async fn outlast_removal(table: &Table, name: &str) {
+    if let Some(removed) = table.removed_at(None, name) {
+        let next_second = Duration::from_secs(removed.as_secs() + 1);
+        sleep(next_second.saturating_sub(wall_clock()).min(REMOVAL_WAIT_MAX)).await;
+    }
+}
+
 /// Checks a new user, and makes its own role if it has keys. Returns all its roles.
 async fn prepare_user(
     cluster: &Cluster,
@@ -76,6 +103,7 @@ async fn prepare_user(
 ) -> Result<BTreeSet<String>> {
     let (table, shown) = (cluster.change_access(Change::None).await?, text::name(name));
     ensure!(!table.users.contains_key(name), "user {shown} exists: `pinion user set` changes it");
+    outlast_removal(&table, name).await;
     let mut roles = BTreeSet::from_iter(roles);
     if keys == Prefixes::default() {
         return Ok(roles);
@@ -86,7 +114,7 @@ async fn prepare_user(
     );
     roles.insert(name.to_owned());
     // No role is left over if the user is refused.
-    let (role, now) = (Change::SetRole(name.to_owned(), keys), pinion_runtime::wall_clock());
+    let (role, now) = (Change::SetRole(name.to_owned(), keys), wall_clock());
     table.changed(&role, now)?.changed(&Change::SetUser(name.to_owned(), roles.clone()), now)?;
     cluster.change_access(role).await?;
     Ok(roles)

@@ -1,4 +1,4 @@
-//! `pinion cert`: makes, shows and revokes certificates.
+//! `pinion cert`: makes, shows, revokes and admits certificates.
 
 use super::access::left;
 use crate::cli::security::{
@@ -51,6 +51,9 @@ pub(crate) fn run(CertArguments { connection, command }: CertArguments) -> Resul
         }
         CertCommand::Revoke { certificate } => {
             return revoke(connection, &certificate).map(|()| ExitCode::SUCCESS);
+        }
+        CertCommand::Allow { certificate } => {
+            return allow(connection, &certificate).map(|()| ExitCode::SUCCESS);
         }
     };
     show(&Folder::new(shown), connection.output).map(|()| ExitCode::SUCCESS)
@@ -201,13 +204,36 @@ fn revoke(connection: ConnectArguments, named: &Path) -> Result<()> {
     })
 }
 
+fn allow(connection: ConnectArguments, named: &Path) -> Result<()> {
+    let (certificate, owner) = certificate_in(named)?;
+    ensure!(owner.kind == Kind::Client, "the certificate is for {owner}, and not for a user");
+    block_on(async move {
+        let (cluster, key_id) = (connection.open().await?, certificate.key_id);
+        let table = cluster.change_access(Change::None).await?;
+        ensure!(table.users.contains_key(&owner.name), "there is no {owner}: add it first");
+        ensure!(!table.revoked.contains(&key_id), "this key of {owner} was revoked, for good");
+        if let Some(exception) = table.exception_for(&certificate) {
+            cluster.change_access(exception).await?;
+        }
+        match connection.output {
+            Output::Json => json_line(&json!({ "allowed": key_id.to_string() })),
+            Output::Plain => line(format!("allowed {key_id}").as_bytes()),
+        }
+    })
+}
+
 /// The key that an argument names, and its owner unless the argument is only an id.
 fn key_id_of(named: &Path) -> Result<(Digest, Option<Subject>)> {
     if let Some(key_id) = named.to_str().and_then(|id| id.parse().ok()) {
         return Ok((key_id, None));
     }
+    certificate_in(named).map(|(certificate, owner)| (certificate.key_id, Some(owner)))
+}
+
+/// The first certificate of a file or a folder, and its owner.
+fn certificate_in(named: &Path) -> Result<(Certificate, Subject)> {
     let file = if named.is_dir() { named.join(Folder::CHAIN) } else { named.to_owned() };
     let all = Certificate::all_of(pinion_common::lines::read_text(&file)?.as_bytes());
-    let key_id = all.and_then(|all| Ok((all[0].key_id, Some(all[0].owner()?.clone()))));
-    key_id.with_context(|| file.display().to_string())
+    let first = all.and_then(|all| Ok((all[0].clone(), all[0].owner()?.clone())));
+    first.with_context(|| file.display().to_string())
 }

@@ -8,6 +8,7 @@ mod limit_records;
 mod operating;
 mod reload;
 mod reports;
+mod restores;
 mod revocation;
 mod waiting;
 

@@ -132,3 +132,23 @@ def test_neither_end_takes_tls_1_2(shop):
         pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"),
     ):
         context.wrap_socket(stream, server_hostname="127.0.0.1")
+
+
+def test_a_removed_users_certificate_stays_refused(shop):
+    functions = COMMANDS[COMMANDS.index("sign() {") : COMMANDS.index("sign store-1")]
+
+    def sign(folder):
+        line = f"sign {folder} /O=shop/OU=pinion-client/CN=ada clientAuth -newkey ed25519"
+        output("sh", "-ec", functions + line, cwd=shop.path)
+
+    shop.run("user add ada --write app/")
+    sign("old-ada")
+    shop.run("user remove ada")
+    shop.run("user add ada --write app/")
+    sign("new-ada")
+    shop.wait_until_known("new-ada")
+    with pytest.raises(kv.PermissionDeniedError, match="user ada was removed"):
+        get(shop.addresses[1], shop / "old-ada")
+    # A backdated certificate of the new user looks the same.
+    shop.run("cert allow old-ada")
+    shop.wait_until_known("old-ada")

@@ -52,19 +52,19 @@ pub(super) async fn find(
         return Ok(found);
     }
     let Some(users) = &manifest.configuration.access else {
-        let text = "if the old cluster had users and roles, they are not restored: an earlier \
-                    release has made this backup";
+        let text = "if the old cluster had users, roles or revocations, they are not restored: \
+                    an earlier release has made this backup";
         add("users", text.to_owned());
         return Ok(found);
     };
     if !options.users && *users != Users::default() {
         // A caller who may not see the cluster's users is told of all.
         let there = Users::read(cluster).await.unwrap_or_default();
-        let [users, roles, revoked] = users.missing_in(&there);
-        if users + roles + revoked > 0 {
+        let [users, roles] = users.missing_in(&there);
+        if users + roles > 0 {
             let text = format!(
-                "the backup's users ({users}), roles ({roles}) and revoked certificates \
-                 ({revoked}) are not restored; a restore with {} --users adds them",
+                "the backup's users ({users}) and roles ({roles}) are not restored; a restore \
+                 with {} --users adds them",
                 record.arguments()
             );
             add("users", text);

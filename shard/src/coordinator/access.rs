@@ -41,7 +41,13 @@ impl<R: SystemRegion> Coordinator<R> {
     /// Makes an administrator's change, and returns the table after it.
     pub(crate) async fn change_access(&self, change: &Change) -> Result<Table, Refusal> {
         let apply = |table: &mut Table| {
-            *table = table.changed(change, wall_clock())?;
+            let now = wall_clock();
+            *table = table.changed(change, now)?;
+            if let Change::RemoveUser(name) = change {
+                let own = self.transport().credentials().certificate();
+                let cluster = own.and_then(|own| own.organization);
+                *table = table.changed(&Change::revoke_user(cluster.as_deref(), name, now), now)?;
+            }
             Ok(table.clone())
         };
         let table = self.update_access(apply).await?;

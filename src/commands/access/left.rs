@@ -42,13 +42,9 @@ pub(super) async fn say_open_stores(cluster: &Cluster) {
 
 /// The notes of `user remove`.
 pub(super) fn after_user_removal(table: &Table, name: &str) -> Vec<String> {
-    let again = format!(
-        "a certificate of `cert client {name}` works again if a user of that name is added, \
-         unless it is revoked"
-    );
     let role = (table.roles.contains_key(name))
         .then(|| format!("the role {name} is left: `pinion role remove {name}` removes it"));
-    [without_user(name), again].into_iter().chain(role).collect()
+    [without_user(name)].into_iter().chain(role).collect()
 }
 
 /// The notes of `user set`. There are none unless the user has lost one of its `earlier` roles.

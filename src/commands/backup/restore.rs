@@ -138,6 +138,18 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
             "no key was written; give the cluster the stores and labels that it needs, or pass \
              --no-settings"
         }
+        Error::Revocations(cause) if matches!(**cause, pinion_client::Error::Denied(_)) => {
+            "no key was written; restore as an administrator"
+        }
+        Error::Revocations(_) => "no key was written",
+        Error::CallerRevoked => {
+            "no key was written; restore as another administrator, or renew the certificate with \
+             --new-key"
+        }
+        Error::RevocationFile(_) => {
+            "no key was written; move the file away to restore without the revocations after the \
+             last backup"
+        }
         Error::Differs { .. } => "",
         Error::LeaseRecord { .. } => "restore into a new cluster, or the other keys by --prefix",
         Error::OtherRights { .. } => "remove it from the cluster, or restore without --users",

@@ -33,6 +33,49 @@ fn a_revoked_key_stays_out_after_a_renewal_and_without_the_system_region() {
 }
 
 #[test]
+fn a_removed_users_certificates_stay_refused_when_the_name_is_used_again() {
+    let (mut home, store) = Home::secure();
+    home.done("user add ada --write a --certs admin");
+    home.done("cert client ada --out old --certs admin");
+    home.done("cert client ada --out unused --certs admin");
+    home.soon_done("raw put a 1 --certs old");
+    home.done("user remove ada --certs admin");
+    home.done("cert client ada --out early --certs admin");
+    home.done("user add ada --write a --certs admin");
+    home.done("cert client ada --out new --certs admin");
+    let check = |home: &Home| {
+        for folder in ["new", "early"] {
+            home.soon_done(&format!("raw get a --certs {folder}"));
+        }
+        for folder in ["old", "unused"] {
+            home.refused(&format!("raw get a --certs {folder}"), &["user ada was removed"]);
+        }
+    };
+    check(&home);
+    drop(store);
+    let store = home.start("s1", &[]);
+    home.address.clone_from(&store.address);
+    check(&home);
+
+    home.refused("cert allow admin --certs admin", &["not for a user"]);
+    home.refused("cert allow unused --certs new", &["permission denied"]);
+    home.done("cert allow unused --certs admin");
+    home.soon_done("raw get a --certs unused");
+    home.refused("raw get a --certs old", &["was removed"]);
+    home.done("cert revoke old --certs admin");
+    home.refused("cert allow old --certs admin", &["was revoked"]);
+    home.done("user remove ada --certs admin");
+    home.refused("cert allow unused --certs admin", &["there is no user ada"]);
+    home.done("user add ada --write a --certs admin");
+    for folder in ["unused", "new"] {
+        wait_for(|| {
+            let said = home.attempt(&format!("raw get a --certs {folder}")).stderr;
+            crate::process::text(&said).contains("was removed")
+        });
+    }
+}
+
+#[test]
 fn a_revoked_token_is_refused() {
     let (home, _store) = Home::secure();
     home.done("user add ada --write a --certs admin");
@@ -70,7 +113,7 @@ fn a_command_that_takes_access_away_says_what_is_left() {
     says(&format!("token revoke {first}"), &[&second, "a certificate with the name ada"]);
     assert!(!notes("cert revoke ada").contains(&first));
     says("cert revoke ada", &[&second, "for another key"]);
-    says("user remove ada", &["`cert admin ada`", "works again", "the role ada is left"]);
+    says("user remove ada", &["`cert admin ada`", "the role ada is left"]);
 
     fs::write(home.path().join("s1/certs/allow-plain"), "").unwrap();
     wait_for(|| notes("cert revoke ada").contains("store 1 still lets everybody in"));

@@ -205,6 +205,20 @@ fn a_revocation_holds_for_open_connections_and_transactions() {
 }
 
 #[test]
+fn an_open_connection_of_a_removed_user_does_not_become_the_new_users() {
+    with_secure(1, async |cluster, admin| {
+        let old = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        old.put(FAMILY, b"m/1", b"", None).await.unwrap();
+        admin.change_access(Change::RemoveUser("app".into())).await.unwrap();
+        add_user(admin, "app", &[], &["m/"]).await;
+        assert_denied(old.get(FAMILY, b"m/1").await, "user app was removed");
+        let token = add_token(admin, "app", None).await;
+        let new = connect(cluster, credentials(None).with_token(token)).await.unwrap();
+        new.get(FAMILY, b"m/1").await.unwrap();
+    });
+}
+
+#[test]
 fn a_store_that_is_cut_off_stops_serving_users() {
     with_secure(1, async |cluster, _| {
         let (address, app) = (cluster.stores[2].address(), of(Kind::Client, "app"));
