@@ -220,6 +220,11 @@ pub fn doubt(shard: &Shard, region: RegionId) {
     }
 }
 
+/// Moves a region of this core to another core, even the system region. Returns whether it has.
+pub fn move_region(shard: &Shard, region: RegionId, to: CoreId) -> LocalBoxFuture<'_, bool> {
+    Box::pin(async move { shard.move_region(region, to).await.is_ok() })
+}
+
 /// The connections that a core serves.
 #[doc(hidden)]
 pub fn connections(shard: &Shard) -> usize {

@@ -53,6 +53,11 @@ number! {
     LogIndex(u64)
 }
 
+impl RegionId {
+    /// The system region, which has the cluster's metadata. Its leader runs the scheduler.
+    pub const SYSTEM: Self = Self(1);
+}
+
 impl LogIndex {
     /// The position after this one.
     #[must_use]

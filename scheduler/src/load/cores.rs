@@ -3,6 +3,8 @@
 //! Cores are evened out by four measures, in this order: load, data, the number of regions, and
 //! having a leader. A move narrows the gap between two cores, and never makes an earlier measure
 //! uneven. So moves come to an end. When all are even, followers are [`aligned`](alignment).
+//!
+//! The system region belongs on core 0, where the scheduler runs. It takes no part in the balance.
 
 mod alignment;
 
@@ -43,7 +45,7 @@ pub struct Resident {
     pub bytes: u64,
     /// Whether it leads the region.
     pub is_leader: bool,
-    /// `None` for the system region and for a replica without data yet, which never move.
+    /// `None` for the system region and for a replica without data yet, which no measure moves.
     zone: Option<u8>,
     /// The number of its leader's core, if it follows a store with as many cores.
     #[doc(hidden)]
@@ -105,6 +107,10 @@ impl CoreBalancer {
     /// The next moves, each of another region. `residents` are all replicas of the store.
     pub fn plan(&mut self, loads: &mut LoadTracker, residents: &[Resident]) -> Vec<Move> {
         self.held.retain(|_, until| *until > loads.round);
+        if let Some(home) = self.system_region_home(residents) {
+            self.settled = None;
+            return vec![home];
+        }
         let (mut layout, mut moves) = (self.layout(loads, residents), Vec::new());
         let moves_max = (LOOKS_MAX / residents.len().max(1)).clamp(1, MOVES_MAX);
         let mut moves_load = false;
@@ -177,6 +183,14 @@ impl CoreBalancer {
             layout.put(item, to)
         };
         new.into_iter().filter_map(place).collect()
+    }
+
+    /// The move to core 0 of a system region that an earlier release has put on another core.
+    fn system_region_home(&self, residents: &[Resident]) -> Option<Move> {
+        let is_system = |it: &&Resident| it.region == RegionId::SYSTEM && it.zone.is_none();
+        let Resident { region, core: from, .. } = *residents.iter().find(is_system)?;
+        let to = CoreId(0);
+        (from != to && !self.held.contains_key(&region)).then_some(Move { region, from, to })
     }
 
     fn layout<'a>(&self, loads: &'a LoadTracker, residents: &[Resident]) -> Layout<'a> {

@@ -150,6 +150,18 @@ fn an_added_core_gets_data_and_not_only_empty_regions() {
 }
 
 #[test]
+fn the_system_region_moves_to_core_0_after_a_failed_move_too() {
+    let mut store = Store::new(4, [(0, 0, 0)]);
+    store.residents.push(Resident::new(&region(1, b""), CoreId(2), 0, true));
+    store.percents.push(0);
+    store.balancer.hold(&store.loads, RegionId::SYSTEM, 5);
+    assert_eq!(store.run(3), 0);
+    store.run(20);
+    assert_eq!(store.residents[1].core, CoreId(0));
+    assert_eq!(store.run(20), 0);
+}
+
+#[test]
 fn a_thousand_regions_settle_quickly_and_then_cost_nothing() {
     let mut store = Store::new(4, (0..1000).map(|id| (0, 0, id % 7 * MIB)));
     assert!(store.run(10) <= 750);

@@ -238,7 +238,11 @@ impl Regions {
 
 /// The core that creates the peer of a region, by Fibonacci hashing. Region ids have gaps of equal
 /// length, because each peer takes an id too. Only the product's high bits spread them evenly.
+/// The system region is on core 0, where the scheduler runs.
 pub(super) fn default_core(region: RegionId, cores: usize) -> CoreId {
+    if region == RegionId::SYSTEM {
+        return CoreId(0);
+    }
     let fraction: u64 = region.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
     let core: u64 = (fraction * cores as u64) >> 32;
     CoreId(u16::try_from(core).expect("cores are counted in u16"))

@@ -68,7 +68,7 @@ async fn found_in(options: EngineOptions, bound_ms: Option<u64>) -> Result<u64, 
 /// Whether a start has found the system region as [`found`] has left it: it never had a leader.
 pub(super) fn is_first_start(regions: &[RecoveredRegion]) -> bool {
     let (index, term) = INITIAL_POSITION;
-    regions.iter().any(|region| region.id == RegionId(1) && region.hard_state == (term, 0, index))
+    regions.iter().any(|it| it.id == RegionId::SYSTEM && it.hard_state == (term, 0, index))
 }
 
 fn refuse_used(structures: &Structures) -> Result<(), ShardError> {

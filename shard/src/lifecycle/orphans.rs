@@ -125,7 +125,8 @@ impl Shard {
             }
             // Applying a split again may have created more regions.
             for peer in orphan.peers() {
-                let to = next % self.0.mailbox.cores();
+                let is_system = peer.id() == RegionId::SYSTEM;
+                let to = if is_system { 0 } else { next % self.0.mailbox.cores() };
                 next += 1;
                 let to = CoreId(u16::try_from(to).expect("cores are counted in u16"));
                 orphan.hand_to(&peer, to, Some(self)).await?;

@@ -67,7 +67,7 @@ pub(crate) async fn by_hand(shard: &Shard, call: MoveToCore) -> Result<RegionInf
         }
         None => Some(format!("store {store} has no replica of region {region}")),
         Some(route) if route.region.start.is_empty() => {
-            Some(format!("region {region} is the system region, which stays on its core"))
+            Some(format!("region {region} is the system region, which stays on core 0"))
         }
         Some(_) => None,
     };

@@ -2,7 +2,7 @@
 
 use super::convergence;
 use super::observer::Seen;
-use super::stores::Cluster;
+use super::stores::{Cluster, Store};
 use super::stories::FAMILY;
 use super::transactions::{Client, connect, with_client_of};
 use super::txn_steps::put;
@@ -14,6 +14,7 @@ use pinion_capnp::{Context, RawCall, RawReply, RawRequest};
 use pinion_client::{MoveToCore, RegionInfo, Timestamp};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
+use pinion_shard::{Shard, testing};
 use pinion_txn::Condition;
 use pinion_txn::command::AtomicWrite;
 use pinion_types::{CoreId, RegionId, StoreId};
@@ -149,4 +150,52 @@ async fn cut_power_at(
         }
     }
     is_done.get()
+}
+
+/// The cores of a store that have a replica of the system region.
+fn cores_of_system_region(store: &Store) -> Vec<CoreId> {
+    let has_it =
+        |shard: &&Shard| testing::peers(shard).iter().any(|it| it.region.id == RegionId::SYSTEM);
+    store.shards().iter().filter(has_it).map(Shard::core).collect()
+}
+
+#[test]
+fn the_system_region_begins_on_core_0_of_every_store() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[2, 2, 4]);
+        cluster.wait_for_voters(3);
+        for store in &cluster.stores {
+            assert_eq!(cores_of_system_region(store), [CoreId(0)]);
+        }
+    });
+}
+
+#[test]
+fn a_system_region_on_another_core_moves_to_core_0() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[2, 2, 2]);
+        cluster.wait_for_voters(3);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            for (place, store) in cluster.stores.iter().enumerate() {
+                let shard = store.shards().remove(0);
+                let moving =
+                    async move { testing::move_region(&shard, RegionId::SYSTEM, CoreId(1)).await };
+                assert!(store.host.spawn_core(CoreId(0), moving).await.unwrap());
+                assert_eq!(cores_of_system_region(store), [CoreId(1)]);
+                // The first store leads and stays up. The others find the region there at a start.
+                if place > 0 {
+                    cluster.cut_power(place);
+                    cluster.restart(place, 2).await;
+                }
+                let begun = pinion_runtime::now();
+                while cores_of_system_region(store) != [CoreId(0)] {
+                    assert!(begun.elapsed() < 60 * SECOND, "the region stays on its core");
+                    sleep(SECOND / 10).await;
+                }
+                client.transfer_leader(RegionId::SYSTEM, Store::id(place)).await.unwrap();
+                client.scheduler().await.unwrap();
+            }
+        });
+    });
 }
