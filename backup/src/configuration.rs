@@ -48,6 +48,12 @@ impl SavedRule {
         let Rule { name, start, end, replicas, voters, apart_by, on, leaders_on } = rule;
         Self { name, start, end, replicas, voters, apart_by, on, leaders_on, no_split_by_load }
     }
+
+    fn rule(&self) -> Rule {
+        let Self { name, start, end, replicas, voters, apart_by, on, leaders_on, .. } =
+            self.clone();
+        Rule { name, start, end, replicas, voters, apart_by, on, leaders_on }
+    }
 }
 
 /// The records of a system region that a backup keeps.
@@ -101,16 +107,15 @@ impl Configuration {
     /// Sets the rules and settings. Others that the cluster has stay as they are.
     pub(crate) async fn apply(&self, cluster: &Cluster) -> Result<(), Error> {
         let failed = |what: String| |error| Error::Configuration { what, error: Box::new(error) };
-        for saved in &self.rules {
-            let SavedRule { name, start, end, replicas, voters, apart_by, on, leaders_on, .. } =
-                saved.clone();
-            let rule = Rule { name, start, end, replicas, voters, apart_by, on, leaders_on };
-            let options = RuleOptions::new(&rule.name).split_by_load(!saved.no_split_by_load);
+        for named in self.rules.chunk_by(|one, other| one.name == other.name) {
+            let [saved, other @ ..] = named else { continue };
+            let change = ChangeRules::set(saved.rule(), other.first().map(SavedRule::rule));
+            let options = RuleOptions::new(&saved.name).split_by_load(!saved.no_split_by_load);
             let set = async || {
-                cluster.rules(ChangeRules::Set(rule.clone())).await?;
+                cluster.rules(change.clone()).await?;
                 cluster.rule_options(options.clone()).await
             };
-            patiently(set).await.map_err(failed(format!("the rule {:?}", rule.name)))?;
+            patiently(set).await.map_err(failed(format!("the rule {:?}", saved.name)))?;
         }
         for (name, value) in &self.settings {
             let change = ChangeSetting { name: name.clone(), value: Some(*value) };

@@ -20,7 +20,8 @@ const REPLICAS_MAX: usize = 7;
 /// What administrators want of the regions of a range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// Its name. Each rule has another one.
+    /// Its name. Two rules share a name only if they were set together, one for raw and one for
+    /// transactional keys. They are then neighbours in the list of rules.
     pub name: String,
     /// The first stored key.
     pub start: Vec<u8>,
@@ -202,7 +203,8 @@ impl ClusterView {
                 return Err(RuleError::Contradiction(other.name.clone(), name()));
             }
             // A rule in use that has lost its stores must not keep the last one from being set.
-            if place + 1 < rules.len() && self.rules.contains(rule) {
+            let is_last = rules.last().is_some_and(|last| last.name == rule.name);
+            if !is_last && self.rules.contains(rule) {
                 continue;
             }
             let fit = self.stores.iter().filter(|(_, store)| store.is_home());

@@ -306,14 +306,18 @@ pub(crate) enum ClusterCommand {
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RuleChange {
     /// Adds a rule, or replaces the one with its name, and splits regions where it begins and ends:
-    /// `rules set eu --prefix eu/ --on zone=eu`.
+    /// `rules set eu --prefix eu/ --on zone=eu`. It covers raw and transactional keys, unless it
+    /// names one kind. A rule that lowers the replicas or voters must name its kinds.
     Set {
         /// The rule's name.
         name: String,
         /// The rule is for the keys that begin with this; by default for all.
         #[arg(long, default_value = "", value_name = "KEY")]
         prefix: Bytes,
-        /// The keys are transactional; else they are raw.
+        /// The rule is for raw keys.
+        #[arg(long)]
+        raw: bool,
+        /// The rule is for transactional keys.
         #[arg(long)]
         txn: bool,
         /// The prefix is written in hexadecimal.

@@ -17,7 +17,7 @@ fn regions_merge_and_change_cores_and_what_is_refused_changes_nothing() {
         assert!(server.raw(&["put", key, key]).status.success());
     }
     ask("split c e");
-    ask("rules set apart --prefix p --replicas 1");
+    ask("rules set apart --raw --prefix p --replicas 1");
     let listed = || -> Vec<serde_json::Value> {
         ask("regions --output json").lines().map(|line| line.parse().unwrap()).collect()
     };

@@ -155,7 +155,7 @@ fn a_rule_decides_where_the_keys_of_a_prefix_are() {
     refused("rules set eu --on zone=b", &["needs 3 stores with its labels, and 0 have them"]);
     refused("rules remove eu", &["no rule eu"]);
     assert!(cluster(&servers[0], "labels 2 zone=b").status.success());
-    let set = cluster(&servers[0], "rules set eu --prefix eu/ --replicas 1 --on zone=b");
+    let set = cluster(&servers[0], "rules set eu --raw --prefix eu/ --replicas 1 --on zone=b");
     assert!(text(&set.stdout).contains("raw:eu/"), "{}{}", text(&set.stdout), text(&set.stderr));
     refused("rules set us --prefix eu/", &["eu and us contradict each other"]);
     let stores = |key: &str| -> Vec<u64> {
@@ -165,15 +165,59 @@ fn a_rule_decides_where_the_keys_of_a_prefix_are() {
     };
     wait_for("the rule is not followed", || stores("eu/1") == [2]);
     // Regions are split there already, and where the next one begins.
-    let again = cluster(&servers[0], "rules set eu --prefix eu/ --replicas 1 --on zone=b");
+    let again = cluster(&servers[0], "rules set eu --raw --prefix eu/ --replicas 1 --on zone=b");
     assert!(again.status.success(), "{}", text(&again.stderr));
-    let next = cluster(&servers[0], "rules set next --prefix eu0 --replicas 3");
+    let next = cluster(&servers[0], "rules set next --raw --prefix eu0 --replicas 3");
     assert!(next.status.success(), "{}", text(&next.stderr));
     assert_eq!((stores("et").len(), stores("eu0").len()), (3, 3));
     assert!(servers[0].raw(&["put", "eu/1", "value"]).status.success());
     assert_eq!(text(&cluster(&servers[0], "rules remove eu").stdout).lines().count(), 2);
     wait_for("the region gets no more replicas", || stores("eu/1").len() == 3);
     assert_eq!(text(&servers[2].raw(&["get", "eu/1"]).stdout), "value\n");
+}
+
+#[test]
+fn a_rule_covers_both_kinds_of_keys_unless_it_names_one() {
+    let home = scratch();
+    let servers = three(home.path());
+    let server = &servers[0];
+    let starts = |command: &str| -> Vec<String> {
+        let rules = listed(server, command);
+        rules.iter().map(|rule| rule["start"].as_str().unwrap().to_owned()).collect()
+    };
+    for lowering in ["--replicas 2", "--voters 1", "--replicas 1 --dry-run"] {
+        let output = cluster(server, &format!("rules set eu --prefix eu/ {lowering}"));
+        assert_refused(&output, 2, &["--raw", "--txn"]);
+    }
+    assert!(starts("rules").is_empty());
+    assert!(cluster(server, "labels 2 zone=eu").status.success());
+    let borders = starts("rules set eu --prefix eu/ --leaders-on zone=eu");
+    assert_eq!(borders, ["raw:eu/", "txn:eu/"]);
+    let stores_of_prefix = |field: fn(&Value) -> Vec<u64>| -> Vec<Vec<u64>> {
+        let regions = listed(server, "regions");
+        // The zone's byte, and `eu/` in hexadecimal.
+        let is_own = |region: &&Value| {
+            region["start"].as_str().unwrap().get(2..).is_some_and(|key| key.starts_with("65752f"))
+        };
+        regions.iter().filter(is_own).map(field).collect()
+    };
+    let leader = |region: &Value| region["leader_store"].as_u64().into_iter().collect();
+    wait_for("the leaders are elsewhere", || stores_of_prefix(leader) == [[2], [2]]);
+    let only_there = "--prefix eu/ --replicas 1 --on zone=eu";
+    assert_eq!(starts(&format!("rules set eu --raw --txn {only_there}")).len(), 2);
+    let peers = |region: &Value| {
+        let peers = region["peers"].as_array().unwrap().iter();
+        peers.map(|peer| peer["store"].as_u64().unwrap()).collect()
+    };
+    wait_for("replicas are elsewhere", || stores_of_prefix(peers) == [[2], [2]]);
+    // A name stands for all of its kinds, and a refused rule sets none of them.
+    assert_eq!(starts(&format!("rules set eu --txn {only_there}")), ["txn:eu/"]);
+    let contradicting = cluster(server, "rules set other --raw --txn --prefix eu/");
+    assert_refused(&contradicting, 3, &["eu and other contradict each other"]);
+    assert_eq!(starts("rules"), ["txn:eu/"]);
+    assert_eq!(starts("rules set eu --prefix eu/").len(), 2);
+    assert!(cluster(server, "rules remove eu").status.success());
+    assert!(starts("rules").is_empty());
 }
 
 #[test]
@@ -248,9 +292,10 @@ fn a_dry_run_says_what_would_happen_and_changes_nothing() {
     said("config unset store_down_after", "would be 5m instead of 5m");
     said("balance off", "balance would be off instead of on");
     said("labels 2 zone=b", "about 0 regions would move");
-    said("rules set eu --prefix eu/ --replicas 1", "split at 2 keys");
+    said("rules set eu --raw --prefix eu/ --replicas 1", "split at 2 keys");
+    said("rules set eu --prefix eu/", "split at 4 keys");
     // The rule for all keys takes two replicas from each region.
-    said("rules set all --replicas 1", "about 1 regions would move");
+    said("rules set all --raw --replicas 1", "about 1 regions would move");
     said("recover", "every region");
     let refused = |command: &str, said: &[&str]| {
         let output = cluster(&servers[0], &format!("{command} --dry-run"));

@@ -79,7 +79,7 @@ def test_a_cluster_is_founded_once_and_outlives_its_pods_and_a_volume(pods: list
     wait_for(third.is_ready)
 
     # The only replica of a range is away. The others are ready after a start, and serve the rest.
-    third.pinion("cluster rules set one --prefix one/ --replicas 1 --on zone=b")
+    third.pinion("cluster rules set one --raw --prefix one/ --replicas 1 --on zone=b")
     third.pinion("cluster status --wait")
     second.kill()
     first.stop()

@@ -119,7 +119,7 @@ def start_cluster(tour):
     # A name makes the C library's resolver run.
     by_name = first.address.replace("127.0.0.1", "localhost")
     tour.env |= {"PINION_CONNECT": by_name, "PINION_CERTS": "pinion-admin"}
-    tour.run_all("cluster balance off", "cluster rules set all --replicas 2")
+    tour.run_all("cluster balance off", "cluster rules set all --raw --replicas 2")
     token = tour.run("token create --join").strip()
     second = tour.serve("2", "--io", "portable", "--join", first.address, "--join-token", token)
     return first, second

@@ -154,7 +154,7 @@ def test_all_pods_start_together_even_without_one_range(cluster: Cluster) -> Non
     stores = map(json.loads, cluster.client("cluster stores --output json").splitlines())
     (third,) = (store["id"] for store in stores if "pinion-2" in store["addresses"][0])
     cluster.client(f"cluster labels {third} disk=large")
-    cluster.client("cluster rules set logs --prefix logs/ --replicas 1 --on disk=large")
+    cluster.client("cluster rules set logs --raw --prefix logs/ --replicas 1 --on disk=large")
     cluster.wait_until_healthy()
     cluster.kubelet.fail_node_of("pinion-2")
     cluster.run("kubectl delete pods pinion-0 pinion-1")

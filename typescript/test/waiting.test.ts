@@ -22,7 +22,7 @@ before(async () => {
   await store.command("cluster balance off");
   await lostStore.start();
   await store.command("cluster labels 2 disk=lost");
-  await store.command("cluster rules set raw --prefix key/0 --replicas 1 --on disk=lost");
+  await store.command("cluster rules set raw --raw --prefix key/0 --replicas 1 --on disk=lost");
   await store.command("cluster rules set txn --txn --prefix key/0 --replicas 1 --on disk=lost");
   await until(async () => {
     const regions = await store.command("cluster regions");

@@ -455,9 +455,12 @@ struct RulesRequest {
     none @0 :Void;
     # Changes nothing.
     set @1 :Rule;
-    # In the place of the rule with its name, if there is one.
+    # Replaces the rules with its name, if there are any.
     remove @2 :Text;
-    # The name of a rule.
+    # Removes the rules with this name.
+    setBoth @3 :List(Rule);
+    # The same as `set` for two rules with one name: one for raw and one for transactional keys.
+    # Both are set, or none. Stores before 0.6.0 refuse it.
   }
 }
 

@@ -7,6 +7,7 @@
 use super::{Rule, has_all};
 use crate::settings::Settings;
 use crate::view::ClusterView;
+use pinion_types::region::voters_wanted;
 use pinion_types::small_map::SmallSet;
 use pinion_types::{Region, StoreId};
 use std::collections::BTreeMap;
@@ -55,7 +56,21 @@ impl RuleCheck {
             let why = self.shortfall(rule).or_else(|| missing_split(rule, regions))?;
             Some(UnmetRule { name: rule.name.clone(), why })
         };
-        self.rules.iter().filter_map(unmet).collect()
+        let names = self.rules.chunk_by(|one, other| one.name == other.name);
+        names.filter_map(|rules| rules.iter().find_map(unmet)).collect()
+    }
+
+    /// Whether a rule gives its keys fewer replicas or voters than they have without it.
+    pub fn lowers(&self, rule: &Rule) -> bool {
+        let counts = |rule: Option<&Rule>| {
+            let replicas = rule.and_then(|rule| rule.replicas).unwrap_or(self.settings.replicas);
+            let voters = rule.and_then(|rule| rule.voters).unwrap_or(replicas);
+            (replicas, voters_wanted(voters, replicas))
+        };
+        let wider = self.rules.iter().filter(|it| it.name != rule.name && rule.is_within(it));
+        let (replicas, voters) = counts(wider.reduce(|a, b| if b.is_within(a) { b } else { a }));
+        let (new_replicas, new_voters) = counts(Some(rule));
+        new_replicas < replicas || new_voters < voters
     }
 
     /// The rule that a region follows.
@@ -141,6 +156,31 @@ mod tests {
     fn labels(text: &str) -> Labels {
         let pairs = text.split(' ').filter_map(|word| word.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    #[test]
+    fn a_rule_lowers_what_its_keys_would_have_without_it() {
+        let rule = |name: &str, start: &[u8], replicas, voters| Rule {
+            name: name.to_owned(),
+            start: start.to_vec(),
+            replicas,
+            voters,
+            ..Rule::default()
+        };
+        let check = check(&rule("wide", b"x", Some(5), None), &[]);
+        for (name, start, replicas, voters, lowers) in [
+            ("new", &b"r"[..], None, None, false),
+            ("new", b"r", Some(2), None, true),
+            ("new", b"r", None, Some(1), true),
+            ("new", b"r", Some(5), Some(3), false),
+            ("new", b"xa", None, None, true),
+            ("new", b"xa", Some(5), Some(3), true),
+            ("new", b"xa", Some(5), None, false),
+            ("wide", b"x", Some(3), None, false),
+        ] {
+            let rule = rule(name, start, replicas, voters);
+            assert_eq!(check.lowers(&rule), lowers, "{rule:?}");
+        }
     }
 
     fn check(rule: &Rule, stores: &[&str]) -> RuleCheck {

@@ -40,6 +40,7 @@ impl Call {
                 self.check_move(RegionId(region), StoreId(from), StoreId(to)).await
             }
             ClusterCommand::TransferLeader { store, .. } => self.check_leader(StoreId(store)).await,
+            ClusterCommand::Rules { change: Some(ref change) } => self.check_kinds(change).await,
             _ => Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use crate::cli::cluster::{BalanceChange, ClusterCommand, ClusterOutput};
 use anyhow::Context as _;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangePeers, ChangeRules, ChangeSetting, CheckChange, DrainStore, PeerChange,
-    PeerChangeKind, RegionId, RegionInfo, Rule, StoreId, TransferLeader,
+    PeerChangeKind, RegionId, RegionInfo, StoreId, TransferLeader,
 };
 use pinion_types::key::Zone;
 use pinion_types::{Peer, PeerRole};
@@ -186,16 +186,12 @@ impl Call {
 
     async fn preview_rules(&self, wished: ChangeRules) -> anyhow::Result<()> {
         let moves = self.cluster.check_change(CheckChange::Rules(wished.clone())).await?;
-        let splits = match wished {
-            ChangeRules::Set(Rule { start, end, .. }) => {
-                let regions = self.cluster.regions().await?;
-                let is_inner = |border: &&Vec<u8>| {
-                    !border.is_empty() && regions.iter().all(|info| info.region.start != **border)
-                };
-                [start, end].iter().filter(is_inner).count()
-            }
-            ChangeRules::None | ChangeRules::Remove(_) => 0,
+        let regions = self.cluster.regions().await?;
+        let borders = wished.new_rules().iter().flat_map(|rule| [&rule.start, &rule.end]);
+        let is_inner = |border: &&Vec<u8>| {
+            !border.is_empty() && regions.iter().all(|info| info.region.start != **border)
         };
+        let splits = borders.filter(is_inner).count();
         self.say_moves(moves, splits)
     }
 

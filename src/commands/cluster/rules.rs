@@ -6,6 +6,8 @@ use crate::cli::cluster::{ClusterOutput, RuleChange};
 use crate::commands::region::bound_for;
 use anyhow::Context as _;
 use pinion_client::{ChangeRules, ClientError, Error, Refusal, Rule, RuleOptions, UnmetRule};
+use pinion_common::exit;
+use pinion_common::failure::Failure;
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
 use pinion_common::text;
@@ -18,16 +20,34 @@ impl Call {
     pub(super) async fn rules(&self, change: Option<&RuleChange>) -> anyhow::Result<()> {
         let wished = change.map_or(Ok(ChangeRules::None), wished_rules)?;
         let rules = self.cluster.rules(wished).await?;
-        if let Some(RuleChange::Set { name, prefix, txn, hex, no_split_by_load, .. }) = change {
+        if let Some(RuleChange::Set { name, prefix, raw, txn, hex, no_split_by_load, .. }) = change
+        {
             let options = RuleOptions::new(name).split_by_load(!no_split_by_load);
             self.rule_options(options).await.context("the rule is set, but not its options")?;
-            let zone = if *txn { Zone::Transactional } else { Zone::Raw };
             let prefix = Notation::new(*hex).argument(prefix)?;
-            self.split_at(zone, [Some(prefix.clone()), after(&prefix)]).await.context(
-                "the rule is set, but regions are not split at its borders: repeat the command",
-            )?;
+            let (first, other) = zones(*raw, *txn);
+            for zone in [first].into_iter().chain(other) {
+                self.split_at(zone, [Some(prefix.clone()), after(&prefix)]).await.context(
+                    "the rule is set, but regions are not split at its borders: repeat the command",
+                )?;
+            }
         }
         self.show_rules(&rules).await
+    }
+
+    /// Refuses a rule that would make keys less safe which the administrator may not have in mind.
+    pub(super) async fn check_kinds(&self, change: &RuleChange) -> anyhow::Result<()> {
+        let RuleChange::Set { name, raw: false, txn: false, .. } = change else { return Ok(()) };
+        let check = self.cluster.rule_check().await?;
+        if !wished_rules(change)?.new_rules().iter().any(|rule| check.lowers(rule)) {
+            return Ok(());
+        }
+        let why = format!(
+            "rule {} lowers the replicas or voters of its keys, so it must name their kind: add \
+             --raw, --txn, or both",
+            text::name(name)
+        );
+        Err(Failure::new(exit::USAGE, why).into())
     }
 
     /// Splits regions where a rule begins and ends: one with other keys would not follow it.
@@ -114,6 +134,7 @@ pub(super) fn wished_rules(change: &RuleChange) -> anyhow::Result<ChangeRules> {
         RuleChange::Set {
             name,
             prefix,
+            raw,
             txn,
             hex,
             replicas,
@@ -123,20 +144,33 @@ pub(super) fn wished_rules(change: &RuleChange) -> anyhow::Result<ChangeRules> {
             leaders_on,
             ..
         } => {
-            let zone = if *txn { Zone::Transactional } else { Zone::Raw };
-            let (start, end) = range(zone, &Notation::new(*hex).argument(prefix)?);
-            ChangeRules::Set(Rule {
-                name: name.clone(),
-                start,
-                end,
-                replicas: replicas.map(usize::from),
-                voters: voters.map(usize::from),
-                apart_by: apart_by.clone(),
-                on: on.iter().cloned().collect(),
-                leaders_on: leaders_on.iter().cloned().collect(),
-            })
+            let prefix = Notation::new(*hex).argument(prefix)?;
+            let rule_in = |zone| {
+                let (start, end) = range(zone, &prefix);
+                Rule {
+                    name: name.clone(),
+                    start,
+                    end,
+                    replicas: replicas.map(usize::from),
+                    voters: voters.map(usize::from),
+                    apart_by: apart_by.clone(),
+                    on: on.iter().cloned().collect(),
+                    leaders_on: leaders_on.iter().cloned().collect(),
+                }
+            };
+            let (first, other) = zones(*raw, *txn);
+            ChangeRules::set(rule_in(first), other.map(rule_in))
         }
     })
+}
+
+/// The one or two zones of a rule with the flags `--raw` and `--txn`.
+fn zones(raw: bool, txn: bool) -> (Zone, Option<Zone>) {
+    match (raw, txn) {
+        (true, false) => (Zone::Raw, None),
+        (false, true) => (Zone::Transactional, None),
+        _ => (Zone::Raw, Some(Zone::Transactional)),
+    }
 }
 
 /// Unmet rules as a JSON array.

@@ -4,7 +4,7 @@
 use super::rules::wished_rules;
 use super::{Call, warn};
 use crate::cli::cluster::ClusterCommand;
-use pinion_client::{ChangeRules, RegionId, RuleCheck, StoreId};
+use pinion_client::{RegionId, RuleCheck, StoreId};
 
 impl Call {
     /// Prints the warnings for a command. The command is done, so nothing here can fail it.
@@ -59,14 +59,9 @@ impl Call {
 /// Makes a command's change in `check`, which lacks it after a dry run.
 fn apply(command: &ClusterCommand, check: &mut RuleCheck) {
     match command {
-        ClusterCommand::Rules { change: Some(change) } => match wished_rules(change) {
-            Ok(ChangeRules::Set(rule)) => {
-                check.rules.retain(|there| there.name != rule.name);
-                check.rules.push(rule);
-            }
-            Ok(ChangeRules::Remove(name)) => check.rules.retain(|there| there.name != name),
-            Ok(ChangeRules::None) | Err(_) => {}
-        },
+        ClusterCommand::Rules { change: Some(change) } => {
+            wished_rules(change).unwrap_or_default().apply(&mut check.rules);
+        }
         ClusterCommand::Labels { store, labels } => {
             if let Some(there) = check.stores.get_mut(&StoreId(*store)) {
                 *there = labels.iter().cloned().collect();

@@ -30,12 +30,12 @@ fn spawn(server: &Server, words: &str) -> Child {
 fn a_rule_that_cannot_be_met_is_named_until_a_store_joins() {
     let home = scratch();
     let first = Server::start(&home.path().join("1"), &[]);
-    assert_eq!(done(&first, "rules set plain --prefix p").1, "");
+    assert_eq!(done(&first, "rules set plain --raw --prefix p").1, "");
     done(&first, "status --wait --timeout 1m");
     let why = "it needs 2 stores, and has 1 in service";
     let unmet = format!("rule two cannot be met: {why}");
-    assert_says(&done(&first, "rules set two --prefix t --replicas 2 --dry-run").1, &unmet);
-    assert_says(&done(&first, "rules set two --prefix t --replicas 2").1, &unmet);
+    assert_says(&done(&first, "rules set two --raw --prefix t --replicas 2 --dry-run").1, &unmet);
+    assert_says(&done(&first, "rules set two --raw --prefix t --replicas 2").1, &unmet);
     let status = cluster(&first, "status");
     assert_eq!(status.status.code(), Some(1));
     assert_says(&text(&status.stdout), &unmet);
@@ -70,7 +70,7 @@ fn labels_are_shown_and_erased_aloud_and_names_are_escaped() {
     done(&store, "labels 1 zone=\x1b[2J rack=7");
     assert_says(&done(&store, "stores").0, r"rack=7,zone=\x1b[2J");
     assert_eq!(listed(&store, "stores")[0]["labels"], json!({"rack": "7", "zone": "\x1b[2J"}));
-    let rules = done(&store, "rules set \x1bc --replicas 1 --on zone=\x1b[2J").0;
+    let rules = done(&store, "rules set \x1bc --raw --replicas 1 --on zone=\x1b[2J").0;
     assert!(rules.contains(r"\x1bc") && !rules.contains('\x1b'), "{rules:?}");
     assert_refused(&cluster(&store, "rules set same"), 3, &[r"rules \x1bc and same"]);
     assert_refused(&cluster(&store, "rules set two --on a=1 --on a=2"), 2, &["given twice"]);
@@ -143,7 +143,7 @@ fn commands_say_when_they_have_no_effect() {
     let config = home.path().join("manual.toml");
     std::fs::write(&config, "replicas = 0\n").unwrap();
     let store = Server::start(&home.path().join("1"), &["--config", config.to_str().unwrap()]);
-    assert_says(&done(&store, "rules set all --replicas 1").1, "`replicas` is 0");
+    assert_says(&done(&store, "rules set all --raw --replicas 1").1, "`replicas` is 0");
     assert_says(&done(&store, "cancel-drain 1").1, "was not being drained");
     assert_says(&done(&store, "balance off --for 500ms --dry-run").0, "would be 1s");
     done(&store, "balance off");

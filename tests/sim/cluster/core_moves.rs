@@ -178,7 +178,7 @@ fn a_system_region_on_another_core_moves_to_core_0() {
         simulation.block_on(async {
             let client = connect(&cluster).await;
             for (place, store) in cluster.stores.iter().enumerate() {
-                let shard = store.shards().remove(0);
+                let shard = store.shards().into_iter().find(|it| it.core() == CoreId(0)).unwrap();
                 let moving =
                     async move { testing::move_region(&shard, RegionId::SYSTEM, CoreId(1)).await };
                 assert!(store.host.spawn_core(CoreId(0), moving).await.unwrap());

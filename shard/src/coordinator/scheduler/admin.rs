@@ -17,7 +17,8 @@ use pinion_scheduler::{ClusterView, Operator, Rule};
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{Refusal, RegionId, StoreId};
 
-/// Rules for ranges of keys at most. Each region is compared with all.
+/// Rules for ranges of keys at most. Two with one name count once.
+/// Each region is compared with all.
 const RULES_MAX: usize = 100;
 /// Regions that an answer lists at most.
 const LISTED_MAX: usize = 1000;
@@ -86,24 +87,18 @@ impl<R: SystemRegion> Coordinator<R> {
     ) -> Result<(Option<Bytes>, Vec<Rule>), Refusal> {
         self.load_scheduler(self.store()).await?;
         let (there, mut rules) = self.read_rules().await?;
-        match change {
-            ChangeRules::None => {}
-            ChangeRules::Remove(name) => {
-                let before = rules.len();
-                rules.retain(|rule| rule.name != name);
-                if rules.len() == before {
-                    return Err(Refusal::invalid(format!("there is no rule {name}")));
-                }
+        if let ChangeRules::Remove(name) = &change
+            && rules.iter().all(|rule| rule.name != *name)
+        {
+            return Err(Refusal::invalid(format!("there is no rule {name}")));
+        }
+        change.apply(&mut rules);
+        if !change.new_rules().is_empty() {
+            if rules.chunk_by(|one, other| one.name == other.name).count() > RULES_MAX {
+                return Err(Refusal::invalid(format!("there can be {RULES_MAX} rules")));
             }
-            ChangeRules::Set(rule) => {
-                rules.retain(|there| there.name != rule.name);
-                rules.push(rule);
-                if rules.len() > RULES_MAX {
-                    return Err(Refusal::invalid(format!("there can be {RULES_MAX} rules")));
-                }
-                let checked = self.with_scheduler(|there| there.view.check_rules(&rules))?;
-                checked.map_err(|error| Refusal::invalid(error.to_string()))?;
-            }
+            let checked = self.with_scheduler(|there| there.view.check_rules(&rules))?;
+            checked.map_err(|error| Refusal::invalid(error.to_string()))?;
         }
         Ok((there, rules))
     }

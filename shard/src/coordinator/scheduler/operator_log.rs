@@ -52,7 +52,8 @@ impl OperatorLog {
         for rule in unmet.iter().filter(|rule| !self.unmet.contains(rule)) {
             log::warn!("{}", rule.to_string().escape_debug());
         }
-        for rule in view.rules() {
+        let names = view.rules().chunk_by(|one, other| one.name == other.name);
+        for rule in names.filter_map(<[_]>::first) {
             let is_in = |list: &[UnmetRule]| list.iter().any(|there| there.name == rule.name);
             if is_in(&self.unmet) && !is_in(&unmet) {
                 log::info!("rule {} can be met now", rule.name.escape_debug());
