@@ -176,18 +176,17 @@ fn a_system_region_on_another_core_moves_to_core_0() {
         let cluster = Cluster::start(simulation, &[2, 2, 2]);
         cluster.wait_for_voters(3);
         simulation.block_on(async {
-            let client = connect(&cluster).await;
             for (place, store) in cluster.stores.iter().enumerate() {
                 let shard = store.shards().into_iter().find(|it| it.core() == CoreId(0)).unwrap();
                 let moving =
                     async move { testing::move_region(&shard, RegionId::SYSTEM, CoreId(1)).await };
                 assert!(store.host.spawn_core(CoreId(0), moving).await.unwrap());
                 assert_eq!(cores_of_system_region(store), [CoreId(1)]);
-                // The first store leads and stays up. The others find the region there at a start.
-                if place > 0 {
-                    cluster.cut_power(place);
-                    cluster.restart(place, 2).await;
-                }
+                cluster.cut_power(place);
+                cluster.restart(place, 2).await;
+                let client = connect(&cluster).await;
+                // The region moves as a leader on the first store, and as a follower on the others.
+                client.transfer_leader(RegionId::SYSTEM, Store::id(0)).await.unwrap();
                 let begun = pinion_runtime::now();
                 while cores_of_system_region(store) != [CoreId(0)] {
                     assert!(begun.elapsed() < 60 * SECOND, "the region stays on its core");
