@@ -249,6 +249,8 @@ impl Cluster {
         // How often in a row each region had no majority, and how often the same ranges were lost.
         let mut stopped: BTreeMap<RegionId, u32> = BTreeMap::new();
         let mut lost = (Vec::new(), 0);
+        // The regions that are too damaged to go on. They do not hold up the others.
+        let mut refused = BTreeMap::new();
         loop {
             let remains = self.remains().await?;
             let is_late = begun.elapsed() > RECOVER_MAX;
@@ -256,21 +258,31 @@ impl Cluster {
                 let seen: BTreeMap<RegionId, u32> = remains
                     .stopped()
                     .map(|there| there.region.id)
+                    .filter(|id| !refused.contains_key(id))
                     .map(|id| (id, stopped.get(&id).copied().unwrap_or(0) + 1))
                     .collect();
                 stopped = seen;
                 let times = if lost.0 == remains.lost_ranges { lost.1 + 1 } else { 1 };
                 lost = (remains.lost_ranges.clone(), times);
                 if stopped.is_empty() && (lost.0.is_empty() || lost.1 >= SEEN_MIN) {
-                    return self.fill(&remains).await;
+                    self.fill(&remains).await?;
+                    return refused.into_values().next().map_or(Ok(()), Err);
                 }
                 // Other regions may appear while one applies its log: they come next.
-                let due = remains.stopped().filter(|there| stopped[&there.region.id] >= SEEN_MIN);
-                let steps = due.map(|there| self.continue_alone(there, &remains));
+                let is_due = |id| stopped.get(&id).is_some_and(|times| *times >= SEEN_MIN);
+                let due = remains.stopped().filter(|there| is_due(there.region.id));
+                let steps = due.map(async |there| {
+                    (there.region.id, self.continue_alone(there, &remains).await)
+                });
                 let mut steps = stream::iter(steps).cold_buffer_unordered(STEPS_MAX);
-                while let Some(outcome) = steps.next().await {
+                while let Some((region, outcome)) = steps.next().await {
                     match outcome {
                         Ok(()) => failing = None,
+                        Err(Error::Failed(ClientError::Refused(
+                            damage @ Refusal::Corruption { .. },
+                        ))) => {
+                            refused.insert(region, Error::Refused(damage));
+                        }
                         Err(error) => {
                             let since = *failing.get_or_insert_with(now);
                             if is_late || since.elapsed() > FAILS_MAX {

@@ -35,7 +35,7 @@ pub use engine::{
 #[doc(hidden)]
 pub use engine::{Evidence, Leftovers, ReadEntry, RegionSurvey, SetAside, Unexplained, Unflushed};
 #[doc(hidden)]
-pub use engine::{FileWatch, Mending, Scrubbed, Slowed, TableScrub, WriterPlace};
+pub use engine::{FileWatch, Mending, Scrubbed, Slowed, Stop, TableScrub, WriterPlace};
 pub use error::{Error, Result};
 #[doc(hidden)]
 pub use memtable::index_inserts;

@@ -1,5 +1,7 @@
-//! Damage in the log: a single byte is corrected, of more only the writes are lost that it hit, and
-//! in a cluster nothing is.
+//! Damage in the log: a cluster repairs it from other replicas, and a single store stops the regions
+//! that it has hit.
+
+mod stops;
 
 use super::cluster::{cluster, three, wait_until};
 use super::copies::demand_equal_replicas;
@@ -48,27 +50,6 @@ fn damage(directory: &Path, number: usize, changed: &[usize]) {
         }
     }
     assert!(found > 0, "the log has the value");
-}
-
-#[test]
-fn a_store_with_a_damaged_log_serves_what_is_left() {
-    let home = scratch();
-    let directory = home.path().join("store");
-    let server = Server::start(&directory, &[]);
-    fill(&server);
-    // Without a clean end: a store that stops may write its memtables.
-    drop(server);
-    damage(&directory, 3, &[5]);
-    damage(&directory, 11, &[2, 7, 9]);
-    for _ in 0..2 {
-        let server = Server::start(&directory, &[]);
-        for number in (0..KEYS).filter(|number| *number != 11) {
-            let got = server.raw(&["get", &format!("key{number:03}")]);
-            assert_eq!(text(&got.stdout).trim(), value(number), "{}", text(&got.stderr));
-        }
-        assert_eq!(server.raw(&["get", "key011"]).status.code(), Some(1), "it was lost");
-        assert!(server.raw(&["put", "other", "kept"]).status.success());
-    }
 }
 
 #[test]
@@ -137,6 +118,8 @@ fn verify_names_the_entry_that_a_bad_block_costs_a_start() {
     }
     let said = verify(&directory);
     assert!(said.contains("of the log is damaged") && said.contains("starts=true"), "{said}");
+    let recovered = cluster(&Server::start(&directory, &[]), "recover --damaged --yes");
+    assert!(recovered.status.success(), "{}", text(&recovered.stderr));
     for _ in 0..2 {
         let server = Server::start(&directory, &[]);
         for (key, status) in [("key006", 0), ("key007", 1), ("key008", 0)] {
@@ -151,10 +134,12 @@ fn verify_foretells_a_refusal_which_names_the_file_and_the_way_on() {
         let home = scratch();
         let directory = home.path().join("store");
         assert!(Server::start(&directory, &[]).raw(&["put", "key", "value"]).status.success());
-        std::fs::write(directory.join(file), []).unwrap();
+        // A manifest of an unknown version is no damage that the log's copy could repair.
+        let content = [&b"PNMF"[..], &[9; 36]].concat();
         for other in std::fs::read_dir(directory.join(file).parent().unwrap()).unwrap() {
             std::fs::write(other.unwrap().path(), []).unwrap();
         }
+        std::fs::write(directory.join(file), content).unwrap();
         let said = verify(&directory);
         assert!(said.contains(file) && said.contains("starts=false"), "{said}");
         let refused = server(&directory, "127.0.0.1:0", &[]).output().unwrap();
@@ -328,6 +313,7 @@ fn a_watch_does_not_pass_over_a_lost_entry() {
     fill(&store);
     drop(store);
     damage(&directory, 5, &[2, 7, 9]);
+    assert!(cluster(&Server::start(&directory, &[]), "recover --damaged --yes").status.success());
     for _ in 0..2 {
         let watched = watch(&Server::start(&directory, &[]), "10");
         assert!(!watched.status.success() && !text(&watched.stdout).contains("key006"));

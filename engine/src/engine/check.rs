@@ -7,6 +7,8 @@ use super::manifest_file::{FILE_NAME, ManifestFile};
 use super::open::replay_edits;
 use super::options::{cores_directory, regions_directory};
 use super::removal::names;
+use super::salvage::meta_in;
+use super::stops::{Stop, is_marked};
 use crate::Error;
 use crate::log::{Checker, RecoveredStream, is_new_gap};
 use crate::manifest::{TreeState, table_file_number};
@@ -20,8 +22,9 @@ use std::path::{Path, PathBuf};
 /// A region that can be opened.
 pub(super) struct Checked {
     pub(super) file: ManifestFile,
-    /// Whether a byte of that file was corrected.
-    pub(super) is_mended: bool,
+    /// Whether that file is damaged, and the log has a copy of its content.
+    pub(super) is_file_damaged: bool,
+    pub(super) stop: Option<Stop>,
     pub(super) state: TreeState,
     pub(super) meta: Bytes,
     pub(super) damaged: Vec<LogIndex>,
@@ -37,14 +40,83 @@ pub(super) async fn check_region(
     stream: &RecoveredStream,
     log: &Checker<'_>,
 ) -> Result<Checked, Error> {
+    let path = directory.join(FILE_NAME);
+    let damage = match ManifestFile::read(directory).await {
+        Err(Error::ChecksumMismatch { .. }) => "its checksum is wrong",
+        Err(Error::Corrupt { what, .. }) => what,
+        Err(error @ Error::UnknownVersion { .. }) => {
+            return Err(Error::RegionDamaged { file: path, region, cause: error.to_string() });
+        }
+        read => return check_with(read?, directory, region, stream, log).await,
+    };
+    // The log has the whole manifest until the segment with the region's first records is freed.
+    match check_with(None, directory, region, stream, log).await {
+        Ok(mut copy) if is_complete(directory, &copy).await? => {
+            copy.findings.push((path, format!("{damage}, and the log has a copy")));
+            return Ok(Checked { is_file_damaged: true, ..copy });
+        }
+        Ok(_) | Err(Error::RegionDamaged { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    // A new gap needs the manifest to be judged.
+    let Some(meta) = guess_meta(directory, stream).await.filter(|_| log.new_gap().is_none()) else {
+        return Err(Error::RegionDamaged { file: path, region, cause: damage.into() });
+    };
+    let what = format!("{damage}. If no other store has a copy, region {region} stops");
+    Ok(Checked {
+        file: ManifestFile::default(),
+        is_file_damaged: false,
+        stop: Some(Stop::Manifest),
+        state: TreeState::default(),
+        meta,
+        damaged: Vec::new(),
+        findings: vec![(path, what)],
+    })
+}
+
+/// Checks a region whose manifest has one damaged byte, as if the checksum had corrected that.
+pub(super) async fn check_guess(
+    directory: &Path,
+    region: RegionId,
+    stream: &RecoveredStream,
+    log: &Checker<'_>,
+) -> Result<Checked, Error> {
+    let what = "the manifest cannot be corrected: put a copy of it back, or run `pinion salvage`";
+    let refusal = || Error::corrupt(&directory.join(FILE_NAME), 0, what);
+    let file = match ManifestFile::read_mended(directory).await {
+        Err(error) if error.damage().is_some() => return Err(refusal()),
+        read => read?.0.ok_or_else(refusal)?,
+    };
+    let checked = check_with(Some(file), directory, region, stream, log).await?;
+    // A tree removes the tables that it does not know, so the guess must fit the directory.
+    let (_, lacks_tables) = compare_tables(directory, &checked.state).await?;
+    if lacks_tables { Err(refusal()) } else { Ok(checked) }
+}
+
+/// Whether a region has all its tables and entries. An outdated manifest would lack some.
+async fn is_complete(directory: &Path, checked: &Checked) -> Result<bool, Error> {
+    let (has_unknown, lacks_tables) = compare_tables(directory, &checked.state).await?;
+    Ok(!lacks_tables && (checked.stop.is_none() || !has_unknown))
+}
+
+/// The description of a region whose manifest is damaged. It only says which keys have stopped.
+async fn guess_meta(directory: &Path, stream: &RecoveredStream) -> Option<Bytes> {
+    let file = ManifestFile::read_mended(directory).await.ok().and_then(|(file, _)| file);
+    let of_file = file.and_then(|file| Some(replay_edits(file, stream).ok()?.1));
+    of_file.or_else(|| stream.edits.iter().rev().find_map(|(_, edit)| meta_in(edit)))
+}
+
+/// Checks the log against a region's manifest file, or without one.
+#[compiled_once(?Send)]
+async fn check_with(
+    file: Option<ManifestFile>,
+    directory: &Path,
+    region: RegionId,
+    stream: &RecoveredStream,
+    log: &Checker<'_>,
+) -> Result<Checked, Error> {
     let (path, gap) = (directory.join(FILE_NAME), log.new_gap());
     let refusal = |file: &Path, cause| Error::RegionDamaged { file: file.into(), region, cause };
-    let (file, mended) = match ManifestFile::read_mended(directory).await {
-        Err(Error::ChecksumMismatch { .. }) => Err(refusal(&path, "its checksum is wrong".into())),
-        Err(Error::Corrupt { what, .. }) => Err(refusal(&path, what.into())),
-        Err(error @ Error::UnknownVersion { .. }) => Err(refusal(&path, error.to_string())),
-        read => read,
-    }?;
     let refuse = |cause: &str| Err(refusal(gap.as_ref().unwrap_or(&path), cause.into()));
     let has_file = file.as_ref().is_some_and(|file| file.generation == stream.generation);
     let has_edit = |kind| stream.edits.iter().any(|(_, edit)| edit.first() == Some(&kind));
@@ -79,10 +151,21 @@ pub(super) async fn check_region(
         return refuse("it is older than the log, which no longer has the entries after it");
     }
     let mut findings = damaged.describe(region, flushed);
-    let is_mended = mended.is_some();
-    let what = "a byte is damaged; the checksum says what it was";
-    findings.extend(is_mended.then(|| (path, what.to_owned())));
-    Ok(Checked { file, is_mended, state, meta, damaged: damaged.indexes().collect(), findings })
+    let damaged: Vec<_> = damaged.indexes().collect();
+    let lost = || damaged.iter().filter(|index| **index > flushed);
+    let is_in_gap = |index: &LogIndex| log.is_in_gap(region, *index);
+    let is_hit = log.may_lack_end(region) || (gap.is_some() && lost().any(is_in_gap));
+    let stop = if is_hit || is_marked(directory).await? {
+        let what = "a gap in the log may have held its entries. If no other store has a copy, the \
+                    region stops";
+        let file = gap.unwrap_or_else(|| log.directory().to_owned());
+        findings.push((file, format!("region {region}: {what}")));
+        Some(Stop::Gap)
+    } else {
+        // Without a marker, the region has already gone on without the entries of an earlier gap.
+        (!lost().all(is_in_gap)).then_some(Stop::Entries)
+    };
+    Ok(Checked { file, is_file_damaged: false, stop, state, meta, damaged, findings })
 }
 
 /// Whether the directory has tables that the state does not know, and whether it lacks any.

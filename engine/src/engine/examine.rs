@@ -1,7 +1,9 @@
 //! A stopped store as a start would find it: nothing is changed, and nothing is opened for writing.
 
 use super::check::{Checked, check_region, check_unowned};
+use super::manifest_file::FILE_NAME;
 use super::options::{core_directory, cores_directory, regions_directory};
+use super::stops::Stop;
 use crate::Error;
 use crate::log::{AtGap, Examined, ReadOnly};
 use crate::manifest::TreeState;
@@ -105,8 +107,12 @@ async fn examine_region(
 ) -> Result<ExaminedRegion, Error> {
     let directory = regions_directory(data_dir).join(region.to_string());
     let stream = &log.recovered.streams[&region];
-    let Checked { state, meta, findings, .. } =
+    let Checked { state, meta, findings, stop, .. } =
         check_region(&directory, region, stream, &index.checker()).await?;
+    if stop == Some(Stop::Manifest) {
+        let what = "the manifest is damaged, so a start stops its region";
+        return Err(Error::corrupt(&directory.join(FILE_NAME), 0, what));
+    }
     log.damage.extend(findings);
     let log = (stream.compacted.0.next(), stream.last_index);
     Ok(ExaminedRegion {

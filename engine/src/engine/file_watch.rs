@@ -9,6 +9,7 @@
 
 use super::manifest_file::FILE_NAME;
 use super::region::OpenRegion;
+use super::stops::Stop;
 use super::{Engine, regions_directory};
 use crate::Error;
 use crate::log::LogWatch;
@@ -197,6 +198,10 @@ impl FileWatch {
         look: &Look<'_>,
     ) -> Result<bool, Error> {
         if !self.engine.region(region.id).is_some_and(|there| Rc::ptr_eq(&there, region)) {
+            return Ok(true);
+        }
+        // Its tree is only a stand-in, and must not replace the file.
+        if region.stop.get() == Some(Stop::Manifest) {
             return Ok(true);
         }
         if region.is_held() {

@@ -60,7 +60,7 @@ impl ManifestFile {
     }
 
     /// The same, but if one byte alone is damaged, the checksum says what it was. Returns that
-    /// damage too.
+    /// damage too. This is a guess, so no region may serve from it unless an administrator says so.
     pub(crate) async fn read_mended(
         directory: &Path,
     ) -> Result<(Option<Self>, Option<Error>), Error> {

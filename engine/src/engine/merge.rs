@@ -114,7 +114,7 @@ impl Engine {
         let _held = self.hold_for_split(&region).await?;
         let directory = self.0.options.data_dir.join(staged.path());
         let missing = || Error::corrupt(&directory, 0, "the tables of a merged region are missing");
-        let source = ManifestFile::read_mended(&directory).await?.0.ok_or_else(missing)?.state;
+        let source = ManifestFile::read(&directory).await?.ok_or_else(missing)?.state;
         self.flush_now(&region).await?;
         region.tree.give_compaction_up().await;
         let mut state = region.tree.state().bounded(&merged.start, border);

@@ -13,6 +13,7 @@ use super::edits::{KIND_EDIT, KIND_META, KIND_STATE};
 use super::maintenance::Maintenance;
 use super::manifest_file::ManifestFile;
 use super::statistics::{Counters, count};
+use super::stops::{self, Stop};
 use super::survey::{ReadEntry, RegionSurvey};
 use super::{Engine, EngineOptions, Inner};
 use crate::Error;
@@ -232,23 +233,23 @@ impl Opening {
 
 impl Engine {
     #[compiled_once(?Send)]
-    async fn recover_region(
+    pub(super) async fn recover_region(
         &self,
         id: RegionId,
         stream: RecoveredStream,
         surveyed: Option<Checked>,
     ) -> Result<RecoveredRegion, Error> {
         let directory = self.region_directory(id);
-        let Checked { file, is_mended, state, meta, damaged, findings } = match surveyed {
+        let Checked { file, is_file_damaged, stop, state, meta, damaged, findings } = match surveyed
+        {
             Some(surveyed) => surveyed,
             None => check_region(&directory, id, &stream, &self.0.log.checker()).await?,
         };
         for (path, what) in findings {
             log::error!("{}: {what}", path.display());
         }
-        if is_mended {
-            // If this fails, the next start corrects the byte again.
-            drop(file.write(&directory).await);
+        if stop == Some(Stop::Manifest) {
+            return self.open_without_manifest(id, &stream, meta).await;
         }
         if file.generation == stream.generation {
             // The records that had them may be gone from the log, and others with lower sequences
@@ -263,16 +264,20 @@ impl Engine {
             let within = within.expect("a region is within the data directory");
             fs::create_dir_durably(&self.0.options.data_dir, within).await.map_err(failed)?;
         }
+        if stop == Some(Stop::Gap) {
+            stops::mark(&directory).await?;
+        }
         let mut recovered =
             self.open_region(id, stream.generation, state, meta, stream.compacted).await?;
         recovered.damaged = damaged;
         let region = self.region(id).expect("the region was just opened");
+        region.stop.set(stop);
         let (checker, (flushed, term)) = (self.0.log.checker(), recovered.tree.flushed());
         if checker.may_have_holes() && checker.lacks(id, self.0.log.first_index(id)) {
             self.compact_log(id, flushed, term, recovered.meta.clone());
         }
         // A start is the moment to shorten the next one: edits that pile up are checkpointed.
-        if stream.edits.len() > self.0.options.edits_max {
+        if is_file_damaged || stream.edits.len() > self.0.options.edits_max {
             match region.manifest.checkpoint(|| region.tree.state()).await {
                 Ok(()) => count(&self.0.counters.checkpoints),
                 Err(error) if error.may_pass() => log::warn!("region {id}: {error}"),

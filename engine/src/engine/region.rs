@@ -9,6 +9,7 @@ use super::Engine;
 use super::edits::ManifestLog;
 use super::file_watch::Seen;
 use super::reclaimer::Schedule;
+use super::stops::Stop;
 use super::throttle::Queue;
 use crate::Error;
 use crate::tree::Tree;
@@ -32,6 +33,8 @@ pub(crate) struct OpenRegion {
     /// The writers that wait for its compaction.
     pub(super) writers: Rc<Queue>,
     pub(super) files_seen: Cell<Seen>,
+    /// The damage for which the start has stopped it.
+    pub(super) stop: Cell<Option<Stop>>,
     /// How many occupy it.
     busy: Cell<u32>,
     /// A structural step has it: nothing else flushes or compacts it.
@@ -58,6 +61,7 @@ impl OpenRegion {
             schedule: RefCell::default(),
             writers: Rc::default(),
             files_seen: Cell::default(),
+            stop: Cell::new(None),
             busy: Cell::new(0),
             held: Cell::new(false),
             removing: Cell::new(false),

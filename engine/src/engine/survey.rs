@@ -3,6 +3,7 @@
 
 use super::check::Checked;
 use super::removal::entries;
+use super::stops::Stop;
 use crate::Error;
 use crate::log::{Log, LogEntry};
 use crate::manifest::table_file_number;
@@ -54,6 +55,8 @@ pub struct RegionSurvey {
     pub meta: Bytes,
     /// Whether entries of its log are damaged.
     pub has_damaged_entries: bool,
+    /// Whether damage keeps it from serving.
+    pub is_stopped: bool,
     /// A table of its manifest that is missing, or has another length.
     pub(super) missing: Option<PathBuf>,
     /// Whether its directory is missing.
@@ -113,6 +116,10 @@ impl RegionSurvey {
                 missing.get_or_insert_with(|| directory.join(table.file_name()));
             }
         }
+        if checked.stop == Some(Stop::Manifest) {
+            // Its tables stay as they are.
+            lengths.clear();
+        }
         let mut unknown = Vec::new();
         for file in lengths.into_keys() {
             // Such a table was begun before the last edit, so the other tables and the entries
@@ -128,6 +135,7 @@ impl RegionSurvey {
             core,
             meta: checked.meta.clone(),
             has_damaged_entries,
+            is_stopped: checked.stop.is_some(),
             missing,
             is_gone,
             last_sequence: state.last_sequence,

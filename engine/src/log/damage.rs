@@ -1,8 +1,9 @@
 //! Damaged entries, of the segments and of the archive alike (decision 0069).
 //!
 //! A start lists the damaged entries that no table has. The owner gives each of them up, which
-//! makes it read as empty. Then it restores the entry from another store, or accepts the loss.
-//! Damage that is found later is in entries that the tree has, so a flush repairs it.
+//! makes it read as empty. Then it restores the entry from another store, or an administrator
+//! accepts the loss. Damage that is found later is in entries that the tree has, so a flush
+//! repairs it.
 
 use super::archive::{self, MARKER};
 use super::gaps::Gaps;
@@ -13,7 +14,7 @@ use crate::Error;
 use bytes::Bytes;
 use pinion_types::{LogIndex, RegionId, Term};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -23,6 +24,8 @@ pub(super) struct Damage {
     pub(super) gaps: Gaps,
     /// The slots of streams whose entries the start has found twice, until their runs are checked.
     pub(super) twins: BTreeMap<RegionId, Slots>,
+    /// The streams whose last entries may have been in a new gap.
+    pub(super) open_ends: BTreeSet<RegionId>,
     unreadable: BTreeMap<RegionId, LogIndex>,
 }
 
@@ -59,7 +62,7 @@ impl DamagedEntries {
                 0 => format!("entry {first} of the log is"),
                 _ => format!("entries {first} to {last} of the log are"),
             };
-            let cost = "If no other store has a copy, these writes are lost";
+            let cost = "If no other store has a copy, the region stops";
             Some((path.clone(), format!("region {id}: {entries} damaged or missing. {cost}")))
         };
         self.0.iter().filter_map(describe).collect()
@@ -86,6 +89,22 @@ impl Checker<'_> {
     /// A file with a gap that no start has got past yet.
     pub(crate) fn new_gap(&self) -> Option<PathBuf> {
         self.state.borrow().damage.gaps.new_file().map(Path::to_owned)
+    }
+
+    /// Whether a new gap may have held the last entries of a stream.
+    pub(crate) fn may_lack_end(&self, id: RegionId) -> bool {
+        let state = self.state.borrow();
+        // An uninitialized peer has no entries until a snapshot has come.
+        state.damage.open_ends.contains(&id) && state.streams[&id].last_index() > LogIndex(0)
+    }
+
+    /// Whether a damaged entry is missing because of a gap. Other entries have a damaged payload,
+    /// or may have been in the archive.
+    pub(crate) fn is_in_gap(&self, id: RegionId, index: LogIndex) -> bool {
+        let state = self.state.borrow();
+        let has_had_archive = state.structures.iter().any(|it| it.2 == MARKER);
+        let slot = state.streams[&id].slots.get(index);
+        !state.damage.gaps.found.is_empty() && slot.map_or(!has_had_archive, |it| it.place.len == 0)
     }
 
     /// Whether a stream has its adopt record and its hard state.

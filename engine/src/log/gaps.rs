@@ -1,10 +1,12 @@
 //! Gaps: groups that were durable, and of which nothing can be read (decision 0069).
 //!
 //! A gap may have held any record. The start that first meets one checks the regions more strictly,
-//! and the store tells the others that it has lost part of its log. An empty file `FIRST-END.gap`
-//! says that this is due. The start renames it to `FIRST-END.skipped` when it is done.
+//! stops those that may have had entries in it, and the store tells the others that it has lost
+//! part of its log. An empty file `FIRST-END.gap` says that this is due. The start renames it to
+//! `FIRST-END.skipped` when it is done.
 
 use super::Log;
+use super::format::{ReadBody, ReadRecord};
 use super::reading::{Reading, Scanned, Visitor, read_all, scan};
 use crate::Error;
 use pinion_runtime::fs;
@@ -14,6 +16,8 @@ use std::path::{Path, PathBuf};
 
 const NEW: &str = "gap";
 const SKIPPED: &str = "skipped";
+/// A group after all others.
+const LOG_END: u64 = u64::MAX;
 
 /// What the reading of a log does at a gap.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,6 +41,44 @@ pub(super) struct Gaps {
     pub(super) found: Vec<Gap>,
     /// The note of each new gap, and the file to name for it.
     new: Vec<(PathBuf, PathBuf)>,
+    /// The first group of each new gap; [`LOG_END`] if that is not known.
+    new_starts: Vec<u64>,
+}
+
+/// Where in the log a stream may have lost entries after its last one.
+///
+/// A stream's records have consecutive sequences. So a later record shows whether any are missing
+/// before it, and a later entry shows which entries are.
+#[derive(Default)]
+pub(super) struct Trail {
+    /// The highest sequence, and the first group that has it.
+    sequence: u64,
+    group: u64,
+    /// The groups between two records after the last entry, if sequences are missing there.
+    breaks: Vec<Range<u64>>,
+}
+
+impl Trail {
+    /// Adds a record. Groups come in the order of their numbers.
+    pub(super) fn add(&mut self, record: &ReadRecord, group: u64) {
+        // A record that was written again says nothing about the groups before it.
+        if record.sequence <= self.sequence {
+            return;
+        }
+        if matches!(record.body, ReadBody::Entry { .. } | ReadBody::Adopt { .. }) {
+            self.breaks.clear();
+        } else if record.sequence - self.sequence > 1 {
+            self.breaks.push(self.group..group);
+        }
+        (self.sequence, self.group) = (record.sequence, group);
+    }
+
+    /// Whether the stream's last entries may have been in a new gap.
+    pub(super) fn may_end_in(&self, gaps: &Gaps) -> bool {
+        gaps.new_starts.iter().any(|start| {
+            *start > self.group || self.breaks.iter().any(|groups| groups.contains(start))
+        })
+    }
 }
 
 impl Gaps {
@@ -56,17 +98,20 @@ impl Gaps {
     /// Compares the gaps with the notes of earlier starts. Outdated notes become useless files.
     fn new(found: Vec<Gap>, scanned: &mut Scanned) -> Self {
         let (mut notes, mut new) = (std::mem::take(&mut scanned.notes), Vec::new());
+        let mut new_starts = Vec::new();
         for Gap { file, groups, .. } in &found {
             let note = file.with_file_name(format!("{}-{}.{NEW}", groups.start, groups.end));
             let skipped = note.with_extension(SKIPPED);
             if groups.is_empty() || !notes.contains(&skipped) {
                 new.push((note.clone(), file.clone()));
+                new_starts.push(if groups.is_empty() { LOG_END } else { groups.start });
             }
             notes.retain(|other| *other != note && *other != skipped);
         }
         new.extend(notes.extract_if(.., |it| is_new_gap(it)).map(|it| (it.clone(), it)));
+        new_starts.resize(new.len(), LOG_END);
         scanned.useless.extend(notes);
-        Self { found, new }
+        Self { found, new, new_starts }
     }
 }
 

@@ -1,14 +1,10 @@
-//! Repairs damaged groups at a start, as far as their checksums allow.
+//! Reads damaged groups, as far as their checksums allow.
 //!
-//! A group is repaired only if a later one says that it was durable. There are two ways:
-//!
-//! 1. If one byte alone is damaged, the group's checksum says which, and what it was. The group is
-//!    whole again. That [does not hold](is_credible) in a long payload.
-//! 2. Entries have checksums of their own. If damaged payloads explain the group's checksum,
-//!    everything else of the group counts, and the owner of each damaged entry learns of it.
-//!
-//! Otherwise the group is a [gap](super::gaps) in the log. A damaged byte in the header of a
-//! segment is found in the same way.
+//! - A start uses only [`without_damaged_entries`], which guesses nothing. Entries have checksums
+//!   of their own. If damaged payloads explain the group's checksum, everything else of the group
+//!   is as it was written. Otherwise the group is a [gap](super::gaps) in the log.
+//! - A salvage also uses [`mend`]. If one byte alone is damaged, the group's checksum says which,
+//!   and what it was. That is a guess, because larger damage can look the same.
 
 use super::format::{
     GROUP_HEADER, GROUP_MAGIC, GroupHeader, ReadBody, ReadRecord, SEGMENT_HEADER, SEGMENT_MAGIC,
@@ -34,8 +30,8 @@ pub(super) struct Mended {
     pub(super) corrected: Option<(usize, u8)>,
 }
 
-/// Mends the group that begins at the start of `bytes`. `is_due` recognises the group that belongs
-/// there by its header.
+/// Mends the group that begins at the start of `bytes`, and may guess a byte. `is_due` recognises
+/// the group that belongs there by its header.
 pub(super) fn mend(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mended> {
     mend_body(bytes, &is_due).or_else(|| mend_length(bytes, &is_due))
 }
@@ -84,6 +80,18 @@ fn mend_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mend
         (Some(_), Some(_)) => return None,
         _ => {}
     }
+    let (header, records) = without_damaged_entries(group, is_due)?;
+    Some(Mended { header, records, corrected: None })
+}
+
+/// The group at the start of `bytes`, if all its damage is in the payloads of entries. These
+/// entries are marked as not whole.
+pub(super) fn without_damaged_entries(
+    bytes: &[u8],
+    is_due: impl Fn(&GroupHeader) -> bool,
+) -> Option<(GroupHeader, Vec<ReadRecord>)> {
+    let header = GroupHeader::decode_unchecked(bytes)?;
+    let group = bytes.get(..GROUP_HEADER.checked_add(header.body_len as usize)?)?;
     if !group.starts_with(GROUP_MAGIC) || !is_due(&header) {
         return None;
     }
@@ -108,7 +116,7 @@ fn mend_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mend
     let is_explained = passed > 0
         && pass(difference, body.len() - passed) == checksum_difference(group)
         && records.len() == header.records as usize;
-    is_explained.then_some(Mended { header, records, corrected: None })
+    is_explained.then_some((header, records))
 }
 
 /// Whether `change` to one byte is a likely cause of a wrong checksum over `len` bytes.
@@ -136,16 +144,13 @@ fn payload_len_at(records: &[ReadRecord], position: usize) -> usize {
 #[cfg(test)]
 pub(super) const DISGUISED: [u8; 6] = [0x41, 0x06, 0x71, 0xdb, 0x01, 0xff];
 
-/// The header of a segment in which one byte is damaged. `is_due` recognises it.
-pub(super) fn mend_header(
-    block: &[u8],
-    is_due: impl Fn(&SegmentHeader) -> bool,
-) -> Option<SegmentHeader> {
-    let header = block.get(..SEGMENT_HEADER)?;
-    damaged_bytes(header, *SEGMENT_MAGIC).into_iter().find_map(|(position, was)| {
+/// Whether a block differs in one byte from a segment's header that `is_due` recognises.
+pub(super) fn is_nearly_header(block: &[u8], is_due: impl Fn(&SegmentHeader) -> bool) -> bool {
+    let Some(header) = block.get(..SEGMENT_HEADER) else { return false };
+    damaged_bytes(header, *SEGMENT_MAGIC).into_iter().any(|(position, was)| {
         let mut header = header.to_vec();
         header[position] = was;
-        SegmentHeader::decode(&header).ok().filter(&is_due)
+        SegmentHeader::decode(&header).is_ok_and(|header| is_due(&header))
     })
 }
 

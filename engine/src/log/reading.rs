@@ -5,7 +5,7 @@ use super::format::{
     segment_name, segment_number,
 };
 use super::gaps::{AtGap, Gap, is_note};
-use super::mend::{Mended, mend, mend_header};
+use super::mend::{is_nearly_header, without_damaged_entries};
 use super::replay::Replay;
 use super::segments::PROVISIONAL;
 use super::window::Window;
@@ -181,10 +181,9 @@ async fn read_header(
             let is_due = |header: &SegmentHeader| {
                 (header.number, header.core) == (number, u32::from(core.0))
             };
-            let mut known = mend_header(&block, is_due);
-            if known.is_none() {
-                known = header_from_groups(path, &file, number, core).await.map_err(failed)?;
-            }
+            let was_written = is_nearly_header(&block, is_due);
+            let known = header_from_groups(path, &file, number, core, was_written).await;
+            let known = known.map_err(failed)?;
             Ok(known.map(|header| (header, true)))
         }
         Err(BadHeader::Version(got)) => {
@@ -194,12 +193,14 @@ async fn read_header(
 }
 
 /// The header of a segment whose own is damaged, from the groups behind it. `None` if none of them
-/// says that the first was durable: then the header may never have been written.
+/// says that the first was durable: then the header may never have been written. If it
+/// `was_written`, the first group is enough.
 async fn header_from_groups(
     path: &Path,
     file: &File,
     number: u64,
     core: CoreId,
+    was_written: bool,
 ) -> std::io::Result<Option<SegmentHeader>> {
     let first = file.read_at(BLOCK as u64, BLOCK).await?;
     let Some((first, _)) = GroupHeader::decode_start(&first).filter(|(_, of)| *of == number) else {
@@ -210,9 +211,10 @@ async fn header_from_groups(
         bytes.get(offset..).and_then(GroupHeader::decode).map(|(header, _)| header)
     });
     let mut of_segment = groups.filter(|group| group.segment == number);
-    let Some(known) = of_segment.find(|group| group.durable_through >= first) else {
-        return Ok(None);
+    let is_proof = |group: &GroupHeader| {
+        group.durable_through >= first || (was_written && group.number == first)
     };
+    let Some(known) = of_segment.find(is_proof) else { return Ok(None) };
     Ok(Some(SegmentHeader {
         core: core.0.into(),
         number,
@@ -241,13 +243,10 @@ pub(super) struct Reading {
     pub(super) cut: u64,
     /// Up to here a group says that groups are durable.
     pub(super) durable: u64,
-    /// Groups up to here were durable, and are mended if they are damaged.
+    /// Groups up to here were durable, and are used in part if they are damaged.
     pub(super) known_durable: u64,
-    /// What was mended, in which file.
+    /// The damage that the reading has passed, with its file.
     pub(super) mended: Vec<(PathBuf, String)>,
-    /// Blocks in which a damaged byte was corrected: the segment's position, the block's offset and
-    /// its content.
-    pub(super) corrected: Vec<(usize, u64, Vec<u8>)>,
 }
 
 impl Reading {
@@ -265,7 +264,6 @@ impl Reading {
             durable: 0,
             known_durable,
             mended: Vec::new(),
-            corrected: Vec::new(),
         }
     }
 
@@ -314,7 +312,7 @@ impl Reading {
         let mut offset = BLOCK;
         loop {
             let bytes = match self.next <= self.known_durable {
-                // The length of a group that is mended may be what is damaged.
+                // The length of a damaged group may be wrong.
                 true => window.rest(offset).await?,
                 false => window.group(offset, segment.header.number).await?,
             };
@@ -400,22 +398,10 @@ impl Reading {
             }
             (header, records)
         } else if next <= self.known_durable {
-            let Some(Mended { header, records, corrected }) = mend(rest, is_due) else {
+            let Some((header, records)) = without_damaged_entries(rest, is_due) else {
                 return Ok(None);
             };
-            let what = match corrected {
-                Some((at, was)) => {
-                    let (block, at) = ((offset + at) / BLOCK * BLOCK, offset + at);
-                    let Some(content) = rest.get(block - offset..block - offset + BLOCK) else {
-                        return Ok(None);
-                    };
-                    let mut content = content.to_vec();
-                    content[at - block] = was;
-                    self.corrected.push((position, block as u64, content));
-                    format!("byte {at} is damaged; the checksum says what it was")
-                }
-                None => format!("entries are damaged from byte {offset} on"),
-            };
+            let what = format!("entries are damaged from byte {offset} on");
             self.mended.push((segment.path.clone(), what));
             (header, records)
         } else {

@@ -19,6 +19,7 @@ use super::format::{BLOCK, GROUP_HEADER, ReadBody, SegmentHeader};
 use super::gaps::{self, AtGap};
 use super::reading::{FoundGroup, Scanned};
 use super::segments::{Segment, Segments, Spare};
+use super::stream::Stream;
 use super::writer::Writer;
 use super::{Inner, Log, LogConfig, LogEntry, State};
 use crate::Error;
@@ -149,8 +150,6 @@ pub(crate) struct Unbegun {
     useless: Vec<PathBuf>,
     /// Whether the file after the live segments is ready.
     is_spare_ready: bool,
-    /// Blocks in which a byte was corrected: the segment's position, the offset, the content.
-    corrected: Vec<(usize, u64, Vec<u8>)>,
     /// For each live segment, whether it may have groups that are not durable.
     needs_sync: Vec<bool>,
     next_group: u64,
@@ -193,8 +192,8 @@ pub(crate) async fn read(
         });
     }
     segments.last_number = live.last().map_or(0, |last| last.header.number);
-    let (next_group, corrected) = (reading.next, reading.corrected);
-    let unbegun = Unbegun { useless, is_spare_ready: ready, corrected, needs_sync, next_group };
+    let next_group = reading.next;
+    let unbegun = Unbegun { useless, is_spare_ready: ready, needs_sync, next_group };
     let mut state = reading.replay.finish(gaps);
     let (archive, _) = archive::load(directory, &mut state).await?;
     let recovered = state.recovered(reading.cut);
@@ -242,7 +241,6 @@ impl Unbegun {
             let path = segments.borrow().path_of(number);
             let failed = |source| Error::io(&path, source);
             let file = reopen(&path, config.data_sync).await?;
-            correct(&file, position, &self.corrected).await.map_err(failed)?;
             if needs_sync {
                 // What a process that was killed had written and not synced is found like anything
                 // else, and is built upon from here on.
@@ -264,6 +262,11 @@ impl Unbegun {
 }
 
 impl Log {
+    /// A stream as a start would find it now.
+    pub(crate) fn recovered_stream(&self, id: RegionId) -> Option<RecoveredStream> {
+        self.with(id, Stream::recovered)
+    }
+
     /// Begins a segment of the new epoch, durably: from here on what stood behind the end can't
     /// come back.
     async fn begin_epoch(&self, first_group: u64) -> Result<(), Error> {
@@ -306,20 +309,6 @@ async fn remove_in_order(directory: &Path, files: &[PathBuf]) -> std::io::Result
     Ok(())
 }
 
-/// Writes the blocks of a segment in which a damaged byte was corrected.
-async fn correct(
-    file: &File,
-    position: usize,
-    blocks: &[(usize, u64, Vec<u8>)],
-) -> std::io::Result<()> {
-    for (_, offset, block) in blocks.iter().filter(|(at, ..)| *at == position) {
-        let mut buffer = fs::Buffer::new(BLOCK);
-        buffer.copy_from_slice(block);
-        file.write_at(buffer, *offset).await?;
-    }
-    Ok(())
-}
-
 async fn reopen(path: &Path, data_sync: bool) -> Result<File, Error> {
     let options = if data_sync { OpenOptions::write().data_sync() } else { OpenOptions::write() };
     options.open(path).await.map_err(|source| Error::io(path, source))
@@ -327,28 +316,24 @@ async fn reopen(path: &Path, data_sync: bool) -> Result<File, Error> {
 
 impl State {
     fn recovered(&self, cut_groups: u64) -> Recovered {
-        let streams = self.streams.iter().map(|(id, stream)| {
-            let recovered = RecoveredStream {
-                generation: stream.generation.value,
-                hard_state: stream.hard_state.value,
-                compacted: stream.compacted.value,
-                last_index: stream.last_index(),
-                edits: stream
-                    .edits
-                    .iter()
-                    .map(|(sequence, _, payload)| (*sequence, payload.clone()))
-                    .collect(),
-                damaged: stream
-                    .slots
-                    .iter()
-                    .filter(|(_, slot)| !slot.is_whole)
-                    .map(|(index, _)| index)
-                    .collect(),
-            };
-            (*id, recovered)
-        });
+        let streams = self.streams.iter().map(|(id, stream)| (*id, stream.recovered()));
         let structures = self.structures.iter().map(|(_, _, payload)| payload.clone());
         let structures = structures.filter(|payload| payload != MARKER).collect();
         Recovered { streams: streams.collect(), structures, cut_groups }
+    }
+}
+
+impl Stream {
+    fn recovered(&self) -> RecoveredStream {
+        let edits = self.edits.iter().map(|(sequence, _, payload)| (*sequence, payload.clone()));
+        let damaged = self.slots.iter().filter(|(_, slot)| !slot.is_whole);
+        RecoveredStream {
+            generation: self.generation.value,
+            hard_state: self.hard_state.value,
+            compacted: self.compacted.value,
+            last_index: self.last_index(),
+            edits: edits.collect(),
+            damaged: damaged.map(|(index, _)| index).collect(),
+        }
     }
 }

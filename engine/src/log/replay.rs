@@ -5,7 +5,7 @@
 
 use super::State;
 use super::format::{ReadBody, ReadRecord};
-use super::gaps::Gaps;
+use super::gaps::{Gaps, Trail};
 use super::slots::{Place, Slot, Slots};
 use super::stream::{Latest, Stream};
 use pinion_types::cold_sort::ColdSort as _;
@@ -26,12 +26,15 @@ struct Records {
     entries: Vec<(LogIndex, Slot)>,
     hard_state: Option<(u64, u64, ReadBody)>,
     others: Vec<(u64, u64, ReadBody)>,
+    trail: Trail,
 }
 
 impl Replay {
     /// Adds a record. Groups come in the order of their numbers.
-    pub(super) fn add(&mut self, ReadRecord { stream, sequence, body }: ReadRecord, group: u64) {
-        let records = self.0.entry(stream).or_default();
+    pub(super) fn add(&mut self, record: ReadRecord, group: u64) {
+        let records = self.0.entry(record.stream).or_default();
+        records.trail.add(&record, group);
+        let ReadRecord { sequence, body, .. } = record;
         match body {
             ReadBody::Entry { index, term, kind, offset, len, is_whole } => {
                 let [offset, len] = [offset, len].map(|it| it.try_into().expect("a group fits"));
@@ -49,7 +52,10 @@ impl Replay {
 
     pub(super) fn finish(self, gaps: Gaps) -> State {
         let mut state = State::default();
-        for (id, Records { mut entries, hard_state, mut others }) in self.0 {
+        for (id, Records { mut entries, hard_state, mut others, trail }) in self.0 {
+            if trail.may_end_in(&gaps) {
+                state.damage.open_ends.insert(id);
+            }
             // A record that was written again counts where it stands last: the place that is kept
             // longest. A damaged entry counts only if there is no whole one.
             others.extend(hard_state);

@@ -286,8 +286,7 @@ fn damage_below_what_was_durable_is_told_from_a_torn_tail() {
                 && marker.records.as_ref().unwrap().is_empty()
         );
         let offset = |group: &GroupSummary| usize::try_from(group.offset).unwrap();
-        // One damaged byte would be corrected.
-        let damage = || [10, 30].map(|at| flip(&path, offset(acknowledged) + at));
+        let damage = || flip(&path, offset(acknowledged) + 30);
         damage();
         match Log::open(&directory, config()).await {
             Err(Error::LogDamaged { file, offset, .. }) => {
@@ -310,7 +309,7 @@ fn damage_below_what_was_durable_is_told_from_a_torn_tail() {
 }
 
 #[test]
-fn a_damaged_byte_is_corrected_and_of_more_damage_only_the_entry_is_lost() {
+fn a_damaged_payload_is_not_corrected_and_costs_only_its_entry() {
     run("mended", async |directory| {
         let (log, _) = Log::open(&directory, config()).await.unwrap();
         for index in 1..=10 {
@@ -323,15 +322,7 @@ fn a_damaged_byte_is_corrected_and_of_more_damage_only_the_entry_is_lost() {
         let whole = content(&path);
         let payload = |text: &[u8]| whole.windows(text.len()).position(|there| there == text);
         let (fourth, last) = (payload(b"payload 4").unwrap(), payload(b"payload 10").unwrap());
-        flip(&path, fourth);
-        let (log, recovered) = Log::open(&directory, config()).await.unwrap();
-        assert_eq!(recovered.streams[&RegionId(1)].damaged, []);
-        assert_eq!(read(&log, 4).await, "payload 4");
-        log.close().await.unwrap();
-        drop(log);
-        assert!(content(&path) == whole, "the byte is corrected on the disk");
-
-        for at in [fourth, fourth + 3, last, last + 4] {
+        for at in [fourth, last, last + 4] {
             flip(&path, at);
         }
         for _ in 0..2 {

@@ -172,7 +172,7 @@ impl Shard {
     pub(crate) fn leading(&self, region: RegionId) -> Result<Rc<Peer>, Refusal> {
         let peer = self.peer(region).ok_or(Refusal::RegionNotFound(region))?;
         if !peer.is_leader() {
-            return Err(peer.not_leader());
+            return Err(peer.refusal_if_stopped().unwrap_or_else(|| peer.not_leader()));
         }
         if !peer.serves() {
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });

@@ -85,7 +85,7 @@ fn checked(
     }
     let region = peer.region();
     if must_lead && !peer.is_leader() {
-        return Err(peer.not_leader());
+        return Err(peer.refusal_if_stopped().unwrap_or_else(|| peer.not_leader()));
     }
     let Some(context) = context else { return Ok(()) };
     if let Some(addressed) = context.peer

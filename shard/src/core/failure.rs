@@ -36,6 +36,12 @@ impl Shard {
             return self.fail(error);
         }
         log::error!("region {}: this store's replica ends: {error}", peer.id());
+        self.stop_peer(peer);
+    }
+
+    /// Stops a damaged peer until its region's leader replaces it, or an administrator lets it go
+    /// on.
+    pub(crate) fn stop_peer(&self, peer: &Peer) {
         peer.set_broken();
         self.doubt_damaged(peer);
     }

@@ -68,17 +68,18 @@ pub(crate) async fn finish_removals(data_dir: &Path) -> Result<(), ShardError> {
     Ok(())
 }
 
-/// Refuses to move a region with damaged entries to one of so many cores. The move would make these
-/// entries empty ones, which the other replicas could then be sent.
+/// Refuses to move a damaged region to one of so many cores. The move would make its damaged
+/// entries empty ones, which it could then apply, or send to the other replicas.
 pub(crate) fn refuse_damaged(regions: &[RegionSurvey], cores: usize) -> Result<(), ShardError> {
     let needs_repair = |region: &&RegionSurvey| {
+        let has_others =
+            Meta::decode(region.meta.clone()).is_ok_and(|meta| meta.region.peers.len() > 1);
         usize::from(region.core.0) >= cores
-            && region.has_damaged_entries
-            && Meta::decode(region.meta.clone()).is_ok_and(|meta| meta.region.peers.len() > 1)
+            && (region.is_stopped || (region.has_damaged_entries && has_others))
     };
     let Some(region) = regions.iter().find(needs_repair) else { return Ok(()) };
     Err(ShardError::Identity(format!(
-        "cores/{}/log has damaged entries of region {}, which cannot move to another core: \
+        "cores/{}/log has the damaged region {}, which cannot move to another core: \
          start the store with as many cores as before until it is repaired",
         region.core, region.id
     )))

@@ -5,7 +5,7 @@ use crate::error::ShardError;
 use crate::replica::locks::read_locks;
 use crate::replica::{Past, Peer};
 use bytes::Bytes;
-use pinion_engine::RecoveredRegion;
+use pinion_engine::{RecoveredRegion, Stop};
 use pinion_runtime::compiled_once;
 use pinion_types::{LogIndex, RegionId};
 use std::rc::Rc;
@@ -13,18 +13,9 @@ use std::rc::Rc;
 /// No entry of the system region gives out more ids.
 pub(crate) const IDS_PER_ENTRY_MAX: u64 = 1 << 20;
 
-/// The damaged entries of a region's log that its tables lack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Lost {
-    Nothing,
-    Writes,
-    /// The region may have members that this store does not know.
-    ChangeOfMembers,
-}
-
 impl Shard {
     /// Opens the peer of a region that the engine has found or made. Applies the committed entries
-    /// that its tree lacks.
+    /// that its tree lacks, unless damage stops it.
     #[compiled_once(?Send)]
     pub(crate) async fn recover_peer(
         &self,
@@ -32,35 +23,33 @@ impl Shard {
         past: Past,
     ) -> Result<Rc<Peer>, ShardError> {
         let log = self.0.engine.log();
-        let lost = self.give_up_damaged_entries(&found);
+        let stop = self.0.engine.stop_of(found.id);
+        let lacks_entries = self.give_up_damaged_entries(&found);
         let roster = self.0.regions.roster().clone();
         let peer = Peer::open(self.0.store, log, &self.0.limits.raft, found, past, roster).await?;
         log.applied(peer.id(), peer.applied().0);
-        // Others may have what is lost here.
-        let is_broken = || match lost {
-            Lost::Nothing => false,
-            Lost::Writes => !peer.is_alone(),
-            Lost::ChangeOfMembers => true,
-        };
-        // The regions of a core that no longer exists move at once, with the empty entries.
-        if is_broken() && usize::from(self.0.core.0) < self.0.mailbox.cores() {
+        if stop == Some(Stop::Manifest) {
+            self.stop_peer(&peer);
+            return Ok(peer);
+        }
+        // Others may have what is lost here. Without a stop, the loss was accepted before.
+        if lacks_entries && (stop.is_some() || !peer.is_alone()) {
             peer.set_lacking();
             return Ok(peer);
         }
-        if !is_broken() {
-            match self.catch_up(&peer).await {
-                Err(error) if error.is_damage() => {
-                    if peer.is_applying() {
-                        peer.finish_slow();
-                    }
-                    self.fail_peer(&peer, &error);
+        match self.catch_up(&peer).await {
+            Err(error) if error.is_damage() => {
+                if peer.is_applying() {
+                    peer.finish_slow();
                 }
-                caught_up => caught_up?,
+                self.fail_peer(&peer, &error);
             }
+            caught_up => caught_up?,
         }
         // Now the peer knows all members that its log names.
-        if is_broken() {
-            peer.set_broken();
+        if stop == Some(Stop::Gap) && peer.is_alone() {
+            self.stop_peer(&peer);
+        } else if stop == Some(Stop::Gap) {
             self.doubt_damaged(&peer);
         } else if peer.is_alone() && !peer.is_broken() {
             accept_loss(self, &peer).await?;
@@ -68,18 +57,15 @@ impl Shard {
         Ok(peer)
     }
 
-    /// Gives up the damaged entries of a region's log. Returns what the tables lack of them. If
-    /// they have all, only the log has to begin behind them, so that no follower gets an empty
-    /// entry in the place of a damaged one.
-    fn give_up_damaged_entries(&self, found: &RecoveredRegion) -> Lost {
+    /// Gives up the damaged entries of a region's log. Returns whether the tables lack any. If they
+    /// have all, only the log has to begin behind them, so that no follower gets an empty entry in
+    /// the place of a damaged one.
+    fn give_up_damaged_entries(&self, found: &RecoveredRegion) -> bool {
         let (log, region) = (self.0.engine.log(), found.id);
-        let (applied, mut lost) = (found.tree.applied().0, Lost::Nothing);
+        let (applied, mut lacks_entries) = (found.tree.applied().0, false);
         for index in found.damaged.iter().filter(|index| **index > applied) {
-            lost = lost.max(match log.give_up_entry(region, *index) {
-                // An entry of unknown kind was applied before, so the metadata have its effect.
-                Some(0) => Lost::Writes,
-                _ => Lost::ChangeOfMembers,
-            });
+            log.give_up_entry(region, *index);
+            lacks_entries = true;
         }
         let in_tables = found.damaged.iter().filter(|index| **index <= applied).max();
         if let Some(index) = in_tables {
@@ -90,7 +76,7 @@ impl Shard {
         {
             self.0.engine.compact_log(region, index, term, found.meta.clone());
         }
-        lost
+        lacks_entries
     }
 
     /// Reads what the peer keeps in memory, and applies the committed entries that its tree lacks.
@@ -119,6 +105,7 @@ impl Shard {
 }
 
 /// Lets the only peer of a region go on without the entries that it has given up, if there are any.
+/// An administrator has asked for that, or an earlier release has done it before.
 async fn accept_loss(shard: &Shard, peer: &Peer) -> Result<(), ShardError> {
     let (log, id) = (shard.engine().log(), peer.id());
     let Some(first) = log.first_lost(id, LogIndex(0)) else { return Ok(()) };

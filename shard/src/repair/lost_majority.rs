@@ -107,11 +107,13 @@ impl Shard {
             }
             // Callers that wait for a lost majority would keep the peer from coming to rest.
             peer.abandon(true);
-            if let Err(error) = self.silence(&peer).await {
-                peer.resume();
-                return Err(error.refusal());
-            }
-            let alone = match self.reopen_alone(&peer, keys, version).await {
+            let lifted = async {
+                self.silence(&peer).await?;
+                Ok::<_, ShardError>(self.0.engine.lift_stop(region).await?)
+            };
+            let reopened = lifted.await.inspect_err(|_| peer.resume());
+            let reopened = reopened.map_err(|error| error.refusal())?;
+            let alone = match self.reopen_alone(&peer, reopened, keys, version).await {
                 Ok(alone) => alone,
                 Err(error) => {
                     // Part of the log may be applied. The next start finds out.
@@ -145,14 +147,21 @@ impl Shard {
     }
 
     /// Opens a region's peer again: first to apply everything that is in its log, and then as the
-    /// only member.
+    /// only member. `reopened` is the region, if the peer had only a stand-in for its tree.
     async fn reopen_alone(
         &self,
         peer: &Rc<Peer>,
+        reopened: Option<RecoveredRegion>,
         keys: (Vec<u8>, Vec<u8>),
         version: u64,
     ) -> Result<Rc<Peer>, ShardError> {
+        let peer = match reopened {
+            Some(found) => &self.recover_peer(found, Past::Unknown).await?,
+            None => peer,
+        };
         let log = self.0.engine.log();
+        // No flush may be ahead of the commit index that the log has.
+        log.note_commit(peer.id(), log.last_index(peer.id()));
         let open = async |peer: &Peer, meta: Meta| {
             let (term, vote, _) = log.hard_state(peer.id());
             let found = RecoveredRegion {
@@ -209,8 +218,7 @@ async fn end_fetching(shard: Shard) -> Result<(), Refusal> {
     while begun.elapsed() < SERVES_WITHIN {
         let peers = shard.0.regions.awake();
         for peer in peers.iter().filter(|peer| peer.is_lacking() && !peer.is_silent()) {
-            peer.set_broken();
-            shard.doubt_damaged(peer);
+            shard.stop_peer(peer);
         }
         if !peers.iter().any(|peer| peer.is_lacking()) {
             return Ok(());

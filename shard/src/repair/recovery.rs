@@ -5,6 +5,9 @@
 //! newest log. That log contains every acknowledged write that is still on any of the disks. Other
 //! acknowledged writes are lost. So `cluster status` names the region while it waits.
 //!
+//! A peer whose entries may have been in a gap of its log stops instead, unless every quorum has a
+//! trusted voter. Then only an administrator lets the region go on.
+//!
 //! Each doubted peer works independently. It asks all stores how their peers of the region stand,
 //! and supports only the voter with the newest log. The stores are asked because the doubted peer
 //! may have forgotten a change of members: the latest configuration that any store knows decides
@@ -14,6 +17,7 @@ use crate::core::Shard;
 use crate::replica::Peer;
 use crate::transport::Dialer;
 use pinion_capnp::admin::{AskStandings, Standing};
+use pinion_engine::Stop;
 use pinion_runtime::Instant;
 use pinion_types::map::HashMap;
 use pinion_types::small_map::SmallSet;
@@ -80,12 +84,7 @@ impl Shard {
             let answers = self.ask_for_standings(&doubted).await;
             for peer in doubted {
                 if peer.regains_trust() {
-                    let (region, own) = (peer.id(), peer.peer().id);
-                    self.tell_all(move |shard| shard.0.repair.doubts().unlist(region, own));
-                    log::warn!(
-                        "region {} goes on from its newest log; acknowledged writes may be missing",
-                        peer.id()
-                    );
+                    self.note_trusted(&peer).await;
                     continue;
                 }
                 let standings = answers.standings.get(&peer.id()).map_or(&[][..], Vec::as_slice);
@@ -107,6 +106,14 @@ impl Shard {
                         *inquired += 1;
                         self.inquire(&peer);
                     }
+                    Course::ContinuesFrom(newest)
+                        if self.0.engine.stop_of(peer.id()) == Some(Stop::Gap)
+                            && !peer.is_following()
+                            && !peer.is_broken()
+                            && may_all_lack_writes(&newest.region, standings) =>
+                    {
+                        self.stop_peer(&peer);
+                    }
                     Course::ContinuesFrom(newest) => {
                         peer.follow_newest(newest.peer, newest.last_term);
                         self.enqueue(&peer);
@@ -119,6 +126,18 @@ impl Shard {
                     Course::Served | Course::Waits => {}
                 }
             }
+        }
+    }
+
+    /// Ends the doubts about a peer that has caught up with the newest log.
+    async fn note_trusted(&self, peer: &Peer) {
+        let (region, own) = (peer.id(), peer.peer().id);
+        self.tell_all(move |shard| shard.0.repair.doubts().unlist(region, own));
+        log::warn!(
+            "region {region} goes on from its newest log; acknowledged writes may be missing"
+        );
+        if let Err(error) = self.0.engine.lift_stop(region).await {
+            log::warn!("region {region}: the next start doubts its replica again: {error}");
         }
     }
 
@@ -204,6 +223,11 @@ fn course<'a>(standings: &'a [Standing], answered: &SmallSet<StoreId>) -> Course
         .filter(|there| voters.len() == 1 || !has_only_voter(&there.region));
     let newest = candidates.max_by_key(|there| (there.last_term, there.last_index, there.peer));
     newest.map_or(Course::Waits, Course::ContinuesFrom)
+}
+
+/// Whether the voters that are not trusted are a quorum. They alone may have had a committed entry.
+fn may_all_lack_writes(region: &Region, standings: &[Standing]) -> bool {
+    region.has_quorum(|member| standings.iter().all(|it| it.peer != member.id || it.is_doubted))
 }
 
 /// Whether a region has one voter. A peer that takes itself for the only voter, because it has

@@ -2,7 +2,7 @@
 //! the peer may have forgotten a vote, or an entry that it acknowledged.
 
 use super::Peer;
-use pinion_types::{LogIndex, PeerId, Term};
+use pinion_types::{LogIndex, PeerId, Refusal, Term};
 
 /// Whether the peer's votes and acknowledgements count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,20 @@ impl Peer {
     /// Whether damage keeps the peer from applying its log.
     pub(crate) fn is_broken(&self) -> bool {
         matches!(self.trust.get(), Trust::Broken | Trust::Lacking)
+    }
+
+    /// The answer to every call, if damage has stopped the region's only replica.
+    #[cold]
+    pub(crate) fn refusal_if_stopped(&self) -> Option<Refusal> {
+        (self.is_broken() && self.is_alone()).then(|| Refusal::Corruption {
+            file: format!("regions/{}", self.id),
+            offset: 0,
+            message: format!(
+                "region {} has stopped, because its only replica is damaged. The store's log names \
+                 the file. See `pinion cluster recover`",
+                self.id
+            ),
+        })
     }
 
     /// Whether the peer's own log may be compacted through `index` now.

@@ -55,7 +55,11 @@ impl Call {
 
     /// Prints what was done, also if a part has failed.
     async fn recover_from_damage(&self) -> anyhow::Result<ExitCode> {
-        let mut outcome = Outcome { on_loss: Some(report::warn_of_loss), ..Outcome::default() };
+        let mut outcome = Outcome {
+            on_loss: Some(report::warn_of_loss),
+            on_continue: Some(report::warn_of_region),
+            ..Outcome::default()
+        };
         let recovered = outcome.recover(&self.cluster).await;
         let is_done = recovered.is_ok() && outcome.failed.is_empty();
         let cluster = format!("{:016x}", self.cluster.id());
@@ -65,7 +69,11 @@ impl Call {
                 is_done.then(|| format!("every region serves again, in cluster {cluster}")),
             );
             lines.iter().try_for_each(|line| say(line))?;
-        } else if is_done || !outcome.replaced.is_empty() || !outcome.lost.is_empty() {
+        } else if is_done
+            || !outcome.replaced.is_empty()
+            || !outcome.lost.is_empty()
+            || !outcome.continued.is_empty()
+        {
             let mut json = json!({"cluster": cluster, "lost_stores": []});
             report::add_outcome(&mut json, &outcome);
             say(&json)?;
@@ -134,8 +142,8 @@ impl Call {
         if missing.is_empty() {
             return say(
                 &"\nNothing was changed. All stores answer, and their logs name the damaged files. \
-                  They fetch from each other what they can, so look again in a minute. To go on \
-                  without the rest:\n  pinion cluster recover --damaged --yes",
+                  Replicas fetch from each other what they can, so look again in a minute. To go on \
+                  without the damaged writes:\n  pinion cluster recover --damaged --yes",
             );
         }
         let lost: Vec<String> = missing.iter().map(u64::to_string).collect();

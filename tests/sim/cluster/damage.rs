@@ -1,6 +1,7 @@
 //! Files of each kind are damaged, cut or removed: on one store and on three, with and without an
 //! absent store, on one replica or on all.
 
+mod seeded;
 mod stopped;
 
 use super::convergence;
@@ -148,8 +149,10 @@ async fn findings() -> Result<Vec<String>, String> {
     let data_dir = Path::new("/store");
     let leftovers = pinion_shard::foresee_start(data_dir).await.map_err(|it| it.to_string())?;
     leftovers.refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))?;
-    let logs = pinion_engine::examine(data_dir).await.unwrap().cores.into_values();
-    Ok(logs.flat_map(|log| log.unwrap().damage).map(|(_, what)| what).collect())
+    let store = pinion_engine::examine(data_dir).await.unwrap();
+    let of_logs = store.cores.into_values().flat_map(|log| log.unwrap().damage);
+    let of_manifests = store.regions.into_values().filter_map(|it| Some(it.err()?.to_string()));
+    Ok(of_logs.map(|(_, what)| what).chain(of_manifests).collect())
 }
 
 /// The entries that a finding names, each with its region.
@@ -157,6 +160,7 @@ fn named_entries(finding: &str) -> Vec<(u64, u64)> {
     let numbers: Vec<u64> = finding.split([' ', ':']).filter_map(|it| it.parse().ok()).collect();
     match numbers[..] {
         _ if !finding.starts_with("region") => Vec::new(),
+        [_] => Vec::new(),
         [region, index] => vec![(region, index)],
         [region, first, last] => (first..=last).map(|index| (region, index)).collect(),
         _ => panic!("{finding}"),
@@ -223,10 +227,12 @@ async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool,
         return;
     }
     let has_gap = found.iter().any(|what| what.contains("any region"));
+    let lacks_manifest = found.iter().any(|what| what.contains("stops its region"));
+    let lacks_voters = !refused.is_empty() || has_gap || lacks_manifest;
     sleep(SOON).await;
     if is_away {
         // A store with a gap may have forgotten promises, so it is no part of a majority.
-        if has_sound_copy && refused.is_empty() && !has_gap && kind[0] != "positions" {
+        if has_sound_copy && !lacks_voters && kind[0] != "positions" {
             assert_eq!(scene.read().await.0, 0);
         }
         cluster.restart(AWAY, 1).await;
@@ -234,12 +240,16 @@ async fn story(mut scene: Scene<'_>, kind: &'static [&str], shape: (usize, bool,
     }
     let client = scene.connect().await;
     if !client.remains().await.unwrap().is_whole() {
-        assert!(harmed > 1, "one damaged store has stopped a region");
+        assert!(harmed > 1 || stores == 1, "one damaged store has stopped a region");
         // A voter cannot apply an entry that must read a damaged table. If two cannot, the region
         // needs the command, and must then have lost nothing.
-        let lacks_majority = !refused.is_empty() || (kind[0] == ".sst" && folders[0] == folders[1]);
+        let is_same_table = kind[0] == ".sst" && folders.first() == folders.get(1);
+        // Two voters with gaps may have lost an entry that the third never got.
+        let lacks_majority = lacks_voters || is_same_table;
         assert!(!has_sound_copy || lacks_majority, "a region with a sound majority has stopped");
-        client.recover(&refused).await.unwrap();
+        if let Err(error) = client.recover(&refused).await {
+            return assert!(error.to_string().contains("manifest cannot be corrected"), "{error}");
+        }
     }
     // Reads find the damage of tables, one leader after the other.
     let mut read = scene.read().await;
@@ -364,6 +374,7 @@ fn ids_that_lost_entries_gave_out_are_not_used_again() {
         };
         scene.on(0, damage).await;
         assert!(scene.start(0).await.unwrap().iter().any(|what| what.starts_with("region 1:")));
+        scene.connect().await.recover(&[]).await.unwrap();
         scene.connect().await.split(&[b"k03-02".to_vec()]).await.unwrap();
         scene.demand_well().await;
     });

@@ -197,15 +197,21 @@ fn seal(part: &mut [u8], magic: [u8; 4], fill: impl FnOnce(&mut [u8])) {
     seal.put_u32_le(crc32fast::hash(body));
 }
 
-/// Decodes the parts of a file. It corrects one damaged byte in each, unless that is in a long
-/// entry.
+/// Decodes the parts of a file. The default one uses only what matches its checksum.
 #[derive(Default)]
 pub(super) struct Decoder {
     /// Whether a part was damaged, corrected or not.
     pub(super) has_met_damage: bool,
+    may_guess: bool,
 }
 
 impl Decoder {
+    /// A decoder for a salvage. It corrects one damaged byte in each part, unless that is in a long
+    /// entry. Larger damage can look the same.
+    pub(super) fn guessing() -> Self {
+        Self { has_met_damage: false, may_guess: true }
+    }
+
     /// The version, and the number of runs.
     pub(super) fn header(&mut self, part: &[u8]) -> Option<(u32, usize)> {
         self.open(part, HEADER_MAGIC, |mut body, _| {
@@ -275,6 +281,9 @@ impl Decoder {
         if is_whole {
             return decode(Bytes::copy_from_slice(body), None);
         }
+        if !self.may_guess {
+            return None;
+        }
         // The checksum does not cover the magic.
         let suspects = damaged_bytes(part, magic).into_iter().filter(|(at, _)| *at >= magic.len());
         let mut mended = suspects.filter_map(|(at, was)| {
@@ -306,7 +315,7 @@ mod tests {
     const SALTED: Layout = Layout { salt: Some(0x5a17_5a17) };
 
     fn decode(file: &[u8]) -> Option<(Vec<Row>, Vec<LogEntry>)> {
-        let mut decoder = Decoder::default();
+        let mut decoder = Decoder::guessing();
         let (version, rows) = decoder.header(file.get(..HEADER_BYTES)?)?;
         let offset = HEADER_BYTES + directory_bytes(version, rows);
         let (layout, rows) = decoder.directory(file.get(HEADER_BYTES..offset)?, version)?;
@@ -373,17 +382,18 @@ mod tests {
         let len = RUN_HEADER_BYTES + 2 * SALTED.entry_header_bytes() + 20_010;
         let row = Row { len: len.try_into().unwrap(), ..ROW };
         let file = encode(SALTED, row, &entries, 8 * BLOCK);
-        let read = |damage: &[u8]| {
+        let read = |mut decoder: Decoder, damage: &[u8]| {
             let mut run = file[SALTED.runs_offset(1)..][..len].to_vec();
             run[200..].iter_mut().zip(damage).for_each(|(byte, change)| *byte ^= change);
-            Decoder::default().run(&run, SALTED, ROW.stream, 6..8, ROW.term)
+            decoder.run(&run, SALTED, ROW.stream, 6..8, ROW.term)
         };
-        assert_eq!(read(&[0x10]), entries);
-        assert_eq!(read(&crate::log::mend::DISGUISED), entries[1..]);
+        assert_eq!(read(Decoder::default(), &[0x10]), entries[1..], "a start guesses nothing");
+        assert_eq!(read(Decoder::guessing(), &[0x10]), entries);
+        assert_eq!(read(Decoder::guessing(), &crate::log::mend::DISGUISED), entries[1..]);
     }
 
     #[test]
-    fn one_damaged_byte_is_corrected_and_more_never_give_other_entries() {
+    fn a_salvage_corrects_one_damaged_byte_and_more_never_give_other_entries() {
         let whole = decode(FIXTURE);
         for at in 0..FIXTURE.len() {
             assert_eq!(decode(&FIXTURE[..at]), None);

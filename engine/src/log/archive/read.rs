@@ -240,7 +240,12 @@ pub(super) async fn read_directory(
     if front.as_ref().is_some_and(|(layout, _)| layout.salt.is_none()) {
         return Ok(front);
     }
-    let copy = read_directory_at(path, file_bytes, true, decoder).await?;
+    // A file that was cut may end with a value that is itself a file of an archive.
+    let copy =
+        read_directory_at(path, file_bytes, true, decoder).await?.filter(|(layout, rows)| {
+            let runs_bytes = rows.iter().map(|row| row.len as usize).sum();
+            layout.file_bytes(rows.len(), runs_bytes) as u64 == file_bytes
+        });
     decoder.has_met_damage |= front.is_none() || copy.is_none();
     Ok(front.or(copy))
 }

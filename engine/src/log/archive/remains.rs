@@ -49,7 +49,7 @@ impl ArchivedRun {
     pub(in crate::log) fn entries(&self, part: &[u8]) -> Vec<LogEntry> {
         let indexes = self.first.0..self.last().0 + 1;
         let term = self.term.unwrap_or_default();
-        Decoder::default().run(part, self.layout, self.stream, indexes, term)
+        Decoder::guessing().run(part, self.layout, self.stream, indexes, term)
     }
 }
 
@@ -59,7 +59,7 @@ fn directory(file: &[u8], is_copy: bool) -> Option<(Layout, Vec<Row>)> {
         let rest = file.len().checked_sub(offset.checked_add(len)?)?;
         Some(&file[if is_copy { rest } else { offset }..][..len])
     };
-    let mut decoder = Decoder::default();
+    let mut decoder = Decoder::guessing();
     let (version, rows) = decoder.header(part(0, HEADER_BYTES)?)?;
     if !(1..=VERSION).contains(&version) {
         return None;

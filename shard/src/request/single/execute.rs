@@ -36,7 +36,7 @@ impl Shard {
             }
             None if !peer.is_leader() && !peer.is_alone() => Err(peer.not_leader()),
             None if peer.serves() => self.execute(&peer, request, execution).await,
-            None => return Err(Moved),
+            None => Err(peer.refusal_if_stopped().ok_or(Moved)?),
         };
         match answer {
             Err(refusal) if has_met_change(self, region, &refusal) => Err(Moved),

@@ -7,7 +7,7 @@ use pinion_client::{ColumnFamily, RegionId, Zone};
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
 use pinion_common::text::{bound, name};
-use pinion_types::memcomparable;
+use pinion_types::{Region, memcomparable};
 use serde_json::{Value, json};
 use std::io::Write as _;
 
@@ -41,14 +41,20 @@ impl UserKeys {
         Some(Self { start, end, content })
     }
 
+    /// The keys of a stopped region. Nothing says which of them a damaged entry has written.
+    fn of_region(region: &Region) -> Self {
+        let content = "damaged or missing writes";
+        Self { start: region.start.clone(), end: region.end.clone(), content }
+    }
+
     fn text(&self) -> String {
         let start = bound_for(Output::Plain, &self.start, "-");
         format!("the {} from {start} to {}", self.content, bound_for(Output::Plain, &self.end, "+"))
     }
 
-    fn json(&self) -> Value {
+    fn json(&self, region: RegionId) -> Value {
         let (start, end) = (bound(&self.start, "-"), bound(&self.end, "+"));
-        json!({"start": start, "end": end, "content": self.content})
+        json!({"start": start, "end": end, "content": self.content, "region": region.0})
     }
 }
 
@@ -75,13 +81,8 @@ fn lost(findings: &Findings) -> Vec<(RegionId, Keys)> {
     findings.damaged.iter().flat_map(of).collect()
 }
 
-fn ranges_json(ranges: &[(RegionId, Keys)]) -> Value {
-    let json = |(id, keys): &(RegionId, Keys)| {
-        let mut json = UserKeys::of(keys)?.json();
-        json["region"] = id.0.into();
-        Some(json)
-    };
-    ranges.iter().filter_map(json).collect()
+fn ranges_json(ranges: &[(RegionId, Keys)]) -> impl Iterator<Item = Value> {
+    ranges.iter().filter_map(|(id, keys)| Some(UserKeys::of(keys)?.json(*id)))
 }
 
 fn ranges_text(ranges: &[(RegionId, Keys)]) -> impl Iterator<Item = String> {
@@ -97,11 +98,11 @@ pub(super) fn add_findings(to: &mut Value, findings: &Findings) {
             "file": damage.file,
             "offset": damage.offset,
             "what": damage.what,
-            "keys": UserKeys::of(&damage.keys).map(|keys| keys.json()),
+            "keys": UserKeys::of(&damage.keys).map(|keys| keys.json(replica.info.region.id)),
         })
     };
     to["damaged_blocks"] = parts(findings).map(part).collect();
-    to["keys_without_copy"] = ranges_json(&lost(findings));
+    to["keys_without_copy"] = ranges_json(&lost(findings)).collect();
     to["stores_not_checked"] =
         findings.earlier.iter().chain(findings.unread.keys()).map(|store| store.0).collect();
 }
@@ -158,12 +159,23 @@ pub(super) fn warn_of_loss(keys: &Keys) {
     }
 }
 
+/// Names the keys of a stopped region on standard error before it goes on.
+pub(super) fn warn_of_region(region: &Region) {
+    // A closed standard error must not fail the command.
+    let _ = writeln!(std::io::stderr(), "pinion: giving up {}", region_text(region));
+}
+
+fn region_text(region: &Region) -> String {
+    format!("{} (region {})", UserKeys::of_region(region).text(), region.id)
+}
+
 /// Adds the outcome to the command's JSON.
 pub(super) fn add_outcome(to: &mut Value, outcome: &Outcome) {
     let replaced = outcome.replaced.iter();
     to["replaced_tables"] =
         replaced.map(|(store, file)| json!({"store": store.0, "file": file})).collect();
-    to["keys_given_up"] = ranges_json(&outcome.lost);
+    let continued = outcome.continued.iter().map(|it| UserKeys::of_region(it).json(it.id));
+    to["keys_given_up"] = ranges_json(&outcome.lost).chain(continued).collect();
 }
 
 /// The outcome for people.
@@ -173,7 +185,8 @@ pub(super) fn outcome_lines(outcome: &Outcome) -> Vec<String> {
         .map(|(store, file)| format!("store {store} has replaced {}", name(file)))
         .collect();
     lines.extend(ranges_text(&outcome.lost).map(|keys| format!("given up: {keys}")));
-    if !outcome.lost.is_empty() {
+    lines.extend(outcome.continued.iter().map(|it| format!("given up: {}", region_text(it))));
+    if !outcome.lost.is_empty() || !outcome.continued.is_empty() {
         lines.push(
             "Later writes of these keys are kept. Transactions on them may be applied in part, and \
              their watches have ended. Run `pinion backup create --fresh`, and keep the earlier \

@@ -59,6 +59,10 @@ pub(crate) struct Outcome {
     pub(crate) failed: BTreeMap<RegionId, Failure>,
     /// Hears of each range before it is given up, since the command may not come to its end.
     pub(crate) on_loss: Option<fn(&Keys)>,
+    /// The stopped regions that have gone on without their damaged or missing writes.
+    pub(crate) continued: Vec<Region>,
+    /// Hears of each stopped region before it goes on.
+    pub(crate) on_continue: Option<fn(&Region)>,
 }
 
 /// Why a region's tables were not replaced.
@@ -121,7 +125,7 @@ impl Outcome {
                 return Ok(());
             }
             if !remains.is_whole() {
-                cluster.recover(&[]).await?;
+                self.continue_stopped(cluster, &remains).await?;
                 has_continued = true;
             }
         }
@@ -139,6 +143,27 @@ impl Outcome {
             return Err(Refusal::invalid(text).into());
         }
         Ok(())
+    }
+
+    /// Lets the stopped regions go on from their newest logs.
+    async fn continue_stopped(
+        &mut self,
+        cluster: &Cluster,
+        remains: &Remains,
+    ) -> Result<(), Error> {
+        cluster.check_recovery(&[]).await?;
+        let mut regions: Vec<_> = remains.stopped().map(|it| it.region.clone()).collect();
+        if let Some(tell) = self.on_continue {
+            regions.iter().for_each(tell);
+        }
+        let recovered = cluster.recover(&[]).await;
+        if recovered.is_err() {
+            let after = cluster.remains().await?;
+            let serving = || after.regions.iter().filter(|it| it.has_majority);
+            regions.retain(|region| serving().any(|it| it.region.id == region.id));
+        }
+        self.continued = regions;
+        recovered.map(drop)
     }
 }
 
