@@ -106,7 +106,7 @@ fn a_reload_warns_of_an_address_that_the_next_start_would_refuse() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs network namespaces"]
 fn insecure_lets_callers_in_only_if_the_store_has_no_certificates() {
     let home = scratch();
     found(&home.path().join("plain"));

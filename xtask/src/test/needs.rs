@@ -13,11 +13,12 @@ use std::process::Command;
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 19] = [
+const NEEDS: [Need; 20] = [
     ("io_uring", || io_uring_features().map(drop)),
     ("NO_IOWAIT", no_iowait),
     ("root", root),
     ("mounts", mounts),
+    ("network namespaces", network_namespaces),
     ("btrfs", btrfs),
     ("sshfs", sshfs),
     ("a full proc", full_proc),
@@ -122,6 +123,11 @@ fn no_iowait() -> Result<()> {
 fn root() -> Result<()> {
     ensure!(setup::is_root()?, "this user is not root");
     Ok(())
+}
+
+fn network_namespaces() -> Result<()> {
+    setup::debian(&["iproute2"])?;
+    shell::quietly(&mut shell::command("unshare", ["--net", "ip", "link", "set", "lo", "up"]))
 }
 
 fn btrfs() -> Result<()> {
