@@ -66,7 +66,7 @@ spec:
           volumes:
             - name: backups
               persistentVolumeClaim: {claimName: pinion-backups}
-            # Only a cluster with TLS has this secret.
+            # A cluster without TLS does not have this secret.
             - name: certs
               secret: {secretName: pinion-admin, optional: true, defaultMode: 0440}
             - name: tmp

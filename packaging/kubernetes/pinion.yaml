@@ -1,10 +1,13 @@
-# Three stores. docs/operating/kubernetes.md explains this file, and says what was tested.
+# Three stores with TLS. docs/operating/kubernetes.md explains this file, and says what was tested.
+# Each pod needs its certificate in a secret of its own name; that page has the commands. Then:
 #
 #   kubectl apply --filename pinion.yaml
 #   kubectl exec pinion-0 --container find-cluster -- touch /var/lib/pinion/found
 #
 # The second command founds the cluster, once. No pod does that by itself: a store that has lost its
 # volume would found a second one.
+#
+# Do not apply this file to a cluster that runs without TLS. That page has an overlay for it.
 #
 # A change of this file restarts no pod. Run roll-out.sh afterwards.
 
@@ -30,6 +33,31 @@ spec:
   selector: {app.kubernetes.io/name: pinion}
   ports:
     - {name: rpc, port: 20160}
+---
+# Who may connect to the stores. The probes come from the pod's own node, which is always admitted.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: pinion
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: pinion}
+  policyTypes: [Ingress]
+  ingress:
+    # The stores and clients of this namespace, on the ports of up to 256 cores.
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: pinion}
+        - podSelector:
+            matchLabels: {pinion-client: "true"}
+      ports:
+        - {port: 20160, endPort: 20415}
+    # Prometheus, on the status port.
+    - from:
+        - namespaceSelector:
+            matchLabels: {kubernetes.io/metadata.name: monitoring}
+      ports:
+        - {port: 20159}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -129,6 +157,7 @@ spec:
               name: POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - &certs {name: PINION_CERTS, value: /var/lib/pinion-certs/$(POD)}
           # The store has a core for each whole processor of the limit, and at least one.
           resources: &resources
             limits: {cpu: "2", memory: 4Gi}
@@ -138,6 +167,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts: &mounts
             - {name: data, mountPath: /var/lib/pinion}
+            - {name: certs, mountPath: /var/lib/pinion-certs, readOnly: true}
       containers:
         - name: store
           image: *image
@@ -149,6 +179,7 @@ spec:
           envFrom: *settings
           env:
             - *pod
+            - *certs
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
@@ -161,18 +192,49 @@ spec:
             - {name: status, containerPort: 20159}
           # This also succeeds during a recovery, and while the store waits to join.
           livenessProbe:
-            httpGet: {path: /healthz, port: status}
+            httpGet: {path: /healthz, port: status, scheme: HTTPS}
             timeoutSeconds: 5
             failureThreshold: 6
           # This decides which pods get traffic, and which the budget lets go.
           readinessProbe:
-            httpGet: {path: "/readyz?caught-up=budget", port: status}
+            httpGet: {path: "/readyz?caught-up=budget", port: status, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
           resources: *resources
           securityContext: *restricted
           volumeMounts: *mounts
+      volumes:
+        - name: certs
+          projected:
+            defaultMode: 0440
+            # Add an entry for each further store. A pod needs only its own secret, and its store
+            # does not start without it. A secret has allow-plain only during a change to TLS.
+            sources:
+              - secret:
+                  name: pinion-0
+                  optional: true
+                  items:
+                    - {key: ca.crt, path: pinion-0/ca.crt}
+                    - {key: tls.crt, path: pinion-0/tls.crt}
+                    - {key: tls.key, path: pinion-0/tls.key}
+                    - {key: allow-plain, path: pinion-0/allow-plain}
+              - secret:
+                  name: pinion-1
+                  optional: true
+                  items:
+                    - {key: ca.crt, path: pinion-1/ca.crt}
+                    - {key: tls.crt, path: pinion-1/tls.crt}
+                    - {key: tls.key, path: pinion-1/tls.key}
+                    - {key: allow-plain, path: pinion-1/allow-plain}
+              - secret:
+                  name: pinion-2
+                  optional: true
+                  items:
+                    - {key: ca.crt, path: pinion-2/ca.crt}
+                    - {key: tls.crt, path: pinion-2/tls.crt}
+                    - {key: tls.key, path: pinion-2/tls.key}
+                    - {key: allow-plain, path: pinion-2/allow-plain}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,7 +1,7 @@
 """Runs the pods of packaging/kubernetes/pinion.yaml as processes of this machine.
 
 Commands, variables and probes come from the manifest. A loopback address stands for each pod's name
-and for its wildcard address, and a folder for its volume.
+and for its wildcard address, and folders for its volumes.
 """
 
 from __future__ import annotations
@@ -10,7 +10,9 @@ import os
 import random
 import re
 import shlex
+import shutil
 import signal
+import ssl
 import subprocess
 import urllib.request
 from pathlib import Path
@@ -30,7 +32,14 @@ PORTS = {port["name"]: port["containerPort"] for port in STORE["ports"]}
 NETWORK = f"127.{random.randint(1, 254)}.{random.randint(1, 254)}"
 
 
+def pinion(*words: str | Path) -> str:
+    command = [os.environ["PINION_SERVER"], *words]
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
 class Pod:
+    """`home` must have the authority's folder `admin`."""
+
     def __init__(self, home: Path, ordinal: int, zone: str) -> None:
         name = f"pinion-{ordinal}"
         self.ip = f"{NETWORK}.1{ordinal}"
@@ -41,6 +50,15 @@ class Pod:
             "metadata.labels['topology.kubernetes.io/zone']": zone,
         }
         self.process: subprocess.Popen | None = None
+        self.admin, self.secrets = home / "admin", home / f"{name}-secrets"
+        self.sign(store=ordinal + 1)
+
+    def sign(self, store: int) -> None:
+        """Replaces the pod's secret."""
+        shutil.rmtree(self.secrets, ignore_errors=True)
+        self.secrets.mkdir()
+        folders = ["--out", self.secrets / self.fields["metadata.name"], "--certs", self.admin]
+        pinion("cert", "store", str(store), "--host", self.ip, *folders)
 
     def start(self) -> None:
         self.volume.mkdir(exist_ok=True)
@@ -70,8 +88,13 @@ class Pod:
 
     def passes(self, probe: str, path: str = "") -> bool:
         request = STORE[probe]["httpGet"]
-        url = f"http://{self.ip}:{PORTS[request['port']]}{path or request['path']}"
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        origin = f"{request['scheme'].lower()}://{self.ip}:{PORTS[request['port']]}"
+        url = origin + (path or request["path"])
+        # A kubelet does not verify certificates.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        https = urllib.request.HTTPSHandler(context=tls)
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
         try:
             direct.open(url, timeout=STORE[probe]["timeoutSeconds"]).close()
         except OSError:
@@ -86,9 +109,8 @@ class Pod:
         return text in self.log.read_text()
 
     def pinion(self, line: str) -> str:
-        command = [os.environ["PINION_SERVER"], *line.split(), "--timeout", "60s"]
-        command += ["--connect", f"{self.ip}:{PORTS['rpc']}"]
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+        connection = ["--connect", f"{self.ip}:{PORTS['rpc']}", "--certs", self.admin]
+        return pinion(*line.split(), "--timeout", "60s", *connection)
 
     def command_line(self, container: dict[str, Any]) -> str:
         settings = BY_KIND["ConfigMap"]
@@ -96,6 +118,9 @@ class Pod:
         # These stand for the container's quota.
         variables = {**settings["data"], "PINION_CORES": "1", "PINION_CPUS": "none"}
         for variable in container["env"]:
+            if "value" in variable:
+                variables[variable["name"]] = variable["value"].replace("$(POD)", variables["POD"])
+                continue
             (source,) = variable["valueFrom"].values()
             (field,) = source.values()
             variables[variable["name"]] = self.fields[field]
@@ -107,4 +132,6 @@ class Pod:
         service = SET["serviceName"]
         text = text.replace("0.0.0.0", self.ip).replace(f"$POD.{service}.$NAMESPACE.svc", self.ip)
         text = re.sub(rf"pinion-(\d)\.{service}", rf"{NETWORK}.1\1", text)
-        return text.replace(STORE["volumeMounts"][0]["mountPath"], str(self.volume))
+        mounts = {mount["name"]: mount["mountPath"] for mount in STORE["volumeMounts"]}
+        text = text.replace(mounts["certs"], str(self.secrets))
+        return text.replace(mounts["data"], str(self.volume))

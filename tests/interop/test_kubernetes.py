@@ -9,12 +9,12 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 import yaml
-from pods import BY_KIND, OBJECTS, PACKAGING, SET, Pod
+from pods import BY_KIND, OBJECTS, PACKAGING, SET, Pod, pinion
 
 
 @pytest.mark.parametrize("version", ["1.30", "1.37"])
 def test_the_manifest_fits_the_schemas_of_kubernetes(version: str) -> None:
-    others = ["kubernetes/backup.yaml", "kubernetes-tls/network-policy.yaml"]
+    others = ["kubernetes/backup.yaml", "kubernetes/admin.yaml"]
     texts = [(PACKAGING / name).read_text() for name in others]
     for each in [*OBJECTS, *yaml.safe_load_all("---\n".join(texts))]:
         kubernetes_validate.validate(each, version, strict=True)
@@ -25,6 +25,7 @@ def test_the_manifest_fits_the_schemas_of_kubernetes(version: str) -> None:
 
 @pytest.fixture
 def pods(tmp_path: Path) -> Iterator[list[Pod]]:
+    pinion("cert", "authority", tmp_path / "admin")
     pods = [Pod(tmp_path, ordinal, zone) for ordinal, zone in enumerate(["a", "b", ""])]
     assert len(pods) == SET["replicas"] and SET["podManagementPolicy"] == "Parallel"
     yield pods
@@ -59,6 +60,7 @@ def test_a_cluster_is_founded_once_and_outlives_its_pods_and_a_volume(pods: list
     first.ask_to_found()
     start([second, third])
     wait_for(first.is_ready)
+    assert "security only TLS" in first.pinion("cluster status --wait")
     assert labels(first) == [{"zone": "a"}, {"zone": "b"}, {}]
     first.pinion("cluster labels 1 zone=wrong rack=7")
 
@@ -94,6 +96,7 @@ def test_a_cluster_is_founded_once_and_outlives_its_pods_and_a_volume(pods: list
     for pod in pods:
         pod.kill()
     shutil.rmtree(first.volume)
+    first.sign(store=4)
     first.start()
     wait_for(lambda: first.has_said("waiting for a cluster"))
     assert not any(first.volume.iterdir())

@@ -22,12 +22,17 @@ MANIFEST = "packaging/kubernetes/pinion.yaml"
 PODS = ["pinion-0", "pinion-1", "pinion-2"]
 STORES = ",".join(f"{pod}.pinion-stores:20160" for pod in PODS)
 BUDGET = "/apis/policy/v1/namespaces/default/poddisruptionbudgets/pinion"
-# `kubectl exec` needs a real kubelet, so each pod leaves a script that enters its container.
+# `kubectl exec` needs a real kubelet, so each container leaves a script that enters it.
 KUBECTL = """#!/bin/sh
-[ "$1 $3 $4 $5" = "exec --container store --" ] || exec "{real}" "$@"
-pod=$2
-shift 5
-exec sh "{home}/exec-$pod" "$@"
+[ "$1" = exec ] || exec "{real}" "$@"
+script="{home}/exec-$2"
+shift 2
+if [ "$1" = --container ]; then
+    script="$script-$2"
+    shift 2
+fi
+shift
+exec sh "$script" "$@"
 """
 
 
@@ -47,21 +52,28 @@ class Cluster:
         self.kubelet.note(f"$ {line}")
         return run(line, cwd=self.home, env=self.environment, timeout=2 * WAIT_MAX, **options)
 
-    def follow_manual(self, heading: str) -> None:
-        """Runs the first commands below a heading of the manual."""
+    def follow_manual(self, heading: str, block: int = 0) -> None:
+        """Runs a block of commands below a heading of the manual."""
         page = (ROOT / "docs/operating/kubernetes.md").read_text()
-        block = re.search(rf"# {heading}\n.*?```\n(.*?)```", page, re.DOTALL)[1]
-        print(self.run(f"sh -ec {shlex.quote(block)}"))
+        blocks = re.findall(r"```\w*\n(.*?)```", page.split(f"# {heading}\n")[1], re.DOTALL)
+        print(self.run(f"sh -ec {shlex.quote(blocks[block])}"))
 
-    def start(self, manifest: str = MANIFEST) -> None:
-        self.run(f"kubectl apply --filename {manifest}")
-        self.found()
+    def start(self) -> None:
+        self.follow_manual("Starting")
+        self.use_certificates()
+        self.wait_until_healthy()
 
-    def found(self) -> None:
-        command = r"kubectl exec (\S+) --container (\S+) -- (.*)"
-        pod, container, line = re.search(command, (ROOT / MANIFEST).read_text()).groups()
-        wait_for("the first pod", lambda: pod in self.kubelet.pods)
-        self.kubelet.pods[pod].execute(container, line)
+    def use_certificates(self) -> None:
+        self.environment["PINION_CERTS"] = str(self.home / "admin")
+
+    def start_released(self) -> None:
+        """Starts the last release with its own manifest, which has no TLS."""
+        manifest = os.environ["PINION_RELEASED_MANIFEST"]
+        (self.home / "released.yaml").write_text(manifest)
+        self.kubelet.set_image("pinion:latest", os.environ["PINION_RELEASED"])
+        self.run("kubectl apply --filename released.yaml")
+        wait_for("the first pod", (self.home / "exec-pinion-0-find-cluster").exists)
+        self.run(re.search(r"kubectl exec .*", manifest)[0])
         self.wait_until_healthy()
 
     def wait_until_healthy(self) -> None:

@@ -48,8 +48,7 @@ class Pod(threading.Thread):
         self.ends, self.is_lost = threading.Event(), False
         self.restarts = 0
         self.connect()
-        for volume in self.spec.get("volumes", []):
-            self.write_secrets(volume)
+        self.update_secrets()
 
     def connect(self) -> None:
         holder = ["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"]
@@ -85,16 +84,17 @@ class Pod(threading.Thread):
                 start_new_session=True,
             )
         is_main, is_ready = container is self.container, False
+        script = f'exec {shlex.join(self.command(container, []))} "$@"\n'
+        (self.kubelet.home / f"exec-{self.name}-{container['name']}").write_text(script)
         if is_main:
-            prefix = shlex.join(self.command(container, []))
-            (self.kubelet.home / f"exec-{self.name}").write_text(f'exec {prefix} "$@"\n')
+            (self.kubelet.home / f"exec-{self.name}").write_text(script)
             self.report("Running")
         probes = {name: Probe(self, container[name]) for name in container if "Probe" in name}
         while self.process.poll() is None and not self.ends.wait(0.1):
             passes = {name: probe.passes() for name, probe in probes.items()}
             if passes.get("livenessProbe") is False:
                 break
-            if is_main and bool(passes.get("readinessProbe")) != is_ready:
+            if is_main and bool(passes.get("readinessProbe", True)) != is_ready:
                 is_ready = not is_ready
                 self.report("Running", is_ready)
         self.process.terminate()
@@ -135,12 +135,6 @@ class Pod(threading.Thread):
             if not self.ends.is_set():
                 raise
 
-    def execute(self, name: str, line: str) -> str:
-        """Does what `kubectl exec` would."""
-        containers = [*self.spec["initContainers"], self.container]
-        (container,) = (each for each in containers if each["name"] == name)
-        return run(shlex.join(self.command(container, line.split())))
-
     def command(self, container: Object, words: list[str]) -> list[str]:
         steps = ["mount -t tmpfs none /var/lib"]
         for mount in container["volumeMounts"]:
@@ -179,9 +173,14 @@ class Pod(threading.Thread):
         claim = volume.get("persistentVolumeClaim")
         return self.kubelet.volume(claim["claimName"]) if claim else self.home / name
 
+    def update_secrets(self) -> None:
+        """A real kubelet does this by itself, about once a minute."""
+        for volume in self.spec.get("volumes", []):
+            self.write_secrets(volume)
+
     def write_secrets(self, volume: Object) -> None:
         folder = self.home / volume["name"]
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         sources = [each["secret"] for each in volume.get("projected", {}).get("sources", [])]
         sources += [volume["secret"]] if "secret" in volume else []
         secrets = {each["metadata"]["name"]: each["data"] for each in self.api.list("secrets")}
@@ -192,9 +191,15 @@ class Pod(threading.Thread):
                 continue
             for item in source.get("items", [{"key": key, "path": key} for key in data]):
                 file = folder / item["path"]
+                if item["key"] not in data:
+                    assert source["optional"]
+                    file.unlink(missing_ok=True)
+                    continue
                 file.parent.mkdir(exist_ok=True)
-                file.write_bytes(base64.b64decode(data[item["key"]]))
-                file.chmod(volume.get("projected", source)["defaultMode"])
+                new = file.with_suffix(".new")
+                new.write_bytes(base64.b64decode(data[item["key"]]))
+                new.chmod(volume.get("projected", source)["defaultMode"])
+                new.replace(file)
 
 
 def expand(text: str, variables: dict[str, str]) -> str:

@@ -11,12 +11,8 @@ from control_plane import run, wait_for
 from kubelet import VOLUME_SIZE
 
 ROLL_OUT = "packaging/kubernetes/roll-out.sh"
-
-
-def start_released(cluster: Cluster) -> None:
-    (cluster.home / "released.yaml").write_text(os.environ["PINION_RELEASED_MANIFEST"])
-    cluster.kubelet.set_image("pinion:latest", os.environ["PINION_RELEASED"])
-    cluster.start("released.yaml")
+OVERLAY = "packaging/kubernetes-insecure"
+POLICIES = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies"
 
 
 def roll_out(cluster: Cluster) -> None:
@@ -24,19 +20,6 @@ def roll_out(cluster: Cluster) -> None:
     with cluster.always_serving():
         print(cluster.run(ROLL_OUT))
     assert all(cluster.uids()[pod] != before[pod] for pod in PODS)
-
-
-def test_the_released_manifest_loses_its_quorum_in_a_rollout(cluster: Cluster) -> None:
-    start_released(cluster)
-    cluster.kubelet.fail_node_of("pinion-0")
-    cluster.wait_for_traffic(PODS[1:])
-    assert cluster.put("before").returncode == 0
-    # The replacement is slow to start, as if its node had to pull an image.
-    third = cluster.kubelet.pods["pinion-2"]
-    cluster.run(f"kubectl cordon {third.spec['nodeName']}")
-    cluster.run("kubectl rollout restart statefulset/pinion")
-    wait_for("the controller to delete a second pod", lambda: not third.is_alive())
-    assert cluster.put("during", timeout="5s").returncode != 0
 
 
 def test_a_rollout_waits_while_a_pod_is_away(cluster: Cluster) -> None:
@@ -61,31 +44,49 @@ def test_a_rollout_waits_while_a_pod_is_away(cluster: Cluster) -> None:
     assert all(cluster.uids()[pod] != before[pod] for pod in PODS)
 
 
-def test_the_manifest_applies_over_the_released_one(cluster: Cluster) -> None:
-    start_released(cluster)
+def assert_takes_only_tls(cluster: Cluster) -> None:
+    status = "kubectl exec pinion-1 -- pinion cluster status --wait"
+    wait_for("all stores to demand TLS", lambda: "only TLS" in cluster.run(status))
+    with pytest.raises(AssertionError, match="TLS|certificate"):
+        cluster.run("env --unset PINION_CERTS pinion raw get key --connect pinion:20160")
+    assert [policy["metadata"]["name"] for policy in cluster.api.list(POLICIES)] == ["pinion"]
+
+
+def test_the_manual_starts_a_cluster_that_admits_only_its_users(cluster: Cluster) -> None:
+    cluster.start()
+    assert_takes_only_tls(cluster)
+    cluster.follow_manual("Users and clients")
+    cluster.client("raw put app/key value --certs app")
+    with pytest.raises(AssertionError, match="other/key"):
+        cluster.client("raw put other/key value --certs app")
+
+
+def test_the_overlay_takes_over_the_released_cluster_which_then_gets_tls(cluster: Cluster) -> None:
+    cluster.start_released()
     cluster.client("txn put kept yes")
     before = cluster.uids()
-    cluster.run(f"kubectl apply --filename {MANIFEST}")
+    cluster.kubelet.set_image("pinion:latest", os.environ["PINION_SERVER"])
+    with cluster.always_serving():
+        cluster.follow_manual("Without TLS")
+    assert all(cluster.uids()[pod] != before[pod] for pod in PODS)
     cluster.wait_until_healthy()
-    assert cluster.uids() == before
-    # The budget does not see a full disk of the old program, but the script does.
-    fill(cluster, ["pinion-0"])
-    with pytest.raises(AssertionError, match="waiting until the cluster is healthy:"):
-        cluster.run(f"timeout 10 {ROLL_OUT}")
-    assert cluster.uids() == before and cluster.evictable() == PODS
-    cluster.kubelet.resize("data-pinion-0", VOLUME_SIZE)
-    # The old program meets the new probe, and is then replaced.
-    roll_out(cluster)
-    cluster.kubelet.set_image("pinion:new", os.environ["PINION_SERVER"])
-    cluster.run("kubectl set image statefulset/pinion *=pinion:new")
-    roll_out(cluster)
-    cluster.wait_until_healthy()
+    assert cluster.client("txn get kept") == "yes\n"
+    assert not cluster.api.list(POLICIES)
+
+    with cluster.always_serving():
+        cluster.follow_manual("Changing to TLS")
+    cluster.use_certificates()
+    with cluster.always_serving():
+        cluster.follow_manual("Changing to TLS", block=1)
+        for pod in PODS:
+            cluster.kubelet.pods[pod].update_secrets()
+        assert_takes_only_tls(cluster)
     assert cluster.client("txn get kept") == "yes\n"
 
     # Tools that deploy from a repository apply on the server. No pod runs in this namespace.
     cluster.run("kubectl create namespace other")
-    for manifest in ["released.yaml", MANIFEST]:
-        cluster.run(f"kubectl apply --namespace other --server-side --filename {manifest}")
+    for source in ["--filename released.yaml", f"--kustomize {OVERLAY}", f"--filename {MANIFEST}"]:
+        cluster.run(f"kubectl apply --namespace other --server-side {source}")
     cluster.run(f"kubectl delete --namespace other --filename {MANIFEST}")
 
 
@@ -182,7 +183,8 @@ def test_a_store_that_is_cut_off_gets_no_traffic_and_protects_the_others(cluster
     cluster.wait_until_healthy()
 
 
-def back_up(cluster: Cluster) -> None:
+def test_the_cron_job_makes_a_backup(cluster: Cluster) -> None:
+    cluster.start()
     cluster.client("txn put saved yes")
     cluster.follow_manual("Backups")
     destination = cluster.kubelet.volume("pinion-backups") / "pinion"
@@ -193,28 +195,13 @@ def back_up(cluster: Cluster) -> None:
     assert cluster.client("txn get saved") == "yes\n"
 
 
-def test_the_cron_job_makes_a_backup(cluster: Cluster) -> None:
+def test_a_cluster_outlives_a_rollout_and_a_lost_volume(cluster: Cluster) -> None:
     cluster.start()
-    back_up(cluster)
-
-
-def test_the_variant_with_tls(cluster: Cluster) -> None:
-    cluster.follow_manual("TLS")
-    cluster.environment["PINION_CERTS"] = str(cluster.home / "admin")
-    cluster.found()
-    assert "only TLS" in cluster.kubelet.pods["pinion-1"].execute("store", "pinion cluster status")
-    with pytest.raises(AssertionError, match="TLS|certificate"):
-        cluster.run("env --unset PINION_CERTS pinion raw get key --connect pinion:20160")
-    cluster.run(
-        "kubectl create secret generic pinion-admin --from-file admin/ca.crt"
-        " --from-file admin/tls.crt --from-file admin/tls.key"
-    )
-    back_up(cluster)
     cluster.run("kubectl rollout restart statefulset/pinion")
     roll_out(cluster)
 
     with cluster.always_serving():
-        cluster.follow_manual("A lost volume with TLS")
+        cluster.follow_manual("A lost volume")
         wait_for("a new store", lambda: "ready store=4 " in read_log(cluster, "pinion-1"))
         cluster.wait_until_healthy()
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The release whose manifest and program the tests upgrade.
-const RELEASE: &str = "4b7f6818";
+const RELEASE: &str = "80f26041";
 /// The server and kubectl must be of one version.
 const PACKAGES: [&str; 3] = ["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"];
 
@@ -19,7 +19,7 @@ pub(crate) struct KubernetesArguments {
     /// Use this `pinion` program. By default it is built with the tests
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Use this program of release 0.3.0. By default it is built
+    /// Use this program of release 0.5.0. By default it is built
     #[arg(long, value_name = "PATH")]
     released: Option<PathBuf>,
     /// Run only the tests with one of these words in their names
