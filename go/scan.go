@@ -12,8 +12,8 @@ type KeyValue struct {
 	Value []byte
 }
 
-// An Iterator reads a range, and asks for each page when it needs it. It holds nothing at the
-// store, so it needs no closing. It is not safe for concurrent use.
+// An Iterator reads a range, and asks for each page when it needs it. It needs no closing,
+// and is not safe for concurrent use.
 //
 //	pairs := client.Scan(ctx, pinion.Prefix("user/"))
 //	for pairs.Next() {
@@ -23,7 +23,6 @@ type KeyValue struct {
 type Iterator struct {
 	read    pageReader
 	query   pageQuery
-	left    int
 	isLast  bool
 	page    []scanned
 	current scanned
@@ -39,6 +38,8 @@ type pageQuery struct {
 	Range
 	limit             uint32
 	reverse, keysOnly bool
+	// How many pairs the iterator may still return.
+	left int
 }
 
 // A pageReader returns a page, and the key at which the range goes on, which is empty at its end.
@@ -52,18 +53,18 @@ func newIterator(keys Range, opts []Option, read pageReader) *Iterator {
 	if err != nil {
 		return &Iterator{err: err}
 	}
-	query := pageQuery{keys, firstPagePairs / 2, o.reverse, o.keysOnly}
-	return &Iterator{read: read, query: query, left: o.limit}
+	query := pageQuery{keys, firstPagePairs / 2, o.reverse, o.keysOnly, o.limit}
+	return &Iterator{read: read, query: query}
 }
 
 // Next moves to the next pair. It returns false at the end, and after an error.
 func (it *Iterator) Next() bool {
 	it.current = scanned{}
-	for it.err == nil && it.left > 0 {
+	for it.err == nil && it.query.left > 0 {
 		if len(it.page) > 0 {
 			it.current, it.page = it.page[0], it.page[1:]
 			it.current.Value = present(it.current.Value)
-			it.left--
+			it.query.left--
 			return true
 		}
 		if it.isLast || it.query.isEmpty() {
@@ -88,7 +89,8 @@ func (it *Iterator) Version() Timestamp { return it.current.version }
 func (it *Iterator) Err() error { return it.err }
 
 func (it *Iterator) readPage() {
-	it.query.limit = uint32(clamp(it.left, 1, clamp(2*int(it.query.limit), 1, pagePairsMax)))
+	doubled := clamp(2*int(it.query.limit), 1, pagePairsMax)
+	it.query.limit = uint32(clamp(it.query.left, 1, doubled))
 	var resumeKey string
 	it.page, resumeKey, it.err = it.read(it.query)
 	switch q := &it.query; {

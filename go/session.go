@@ -212,6 +212,7 @@ type attemptState struct {
 	session *session
 	unsent  []generated.TxnMutation
 	name    TxnName
+	scans   openScans
 	// What the store will count for the mutations that have no room yet.
 	unreservedBytes int
 	// The timestamp of the snapshot, once a read has returned it.
@@ -260,12 +261,21 @@ func (a *attemptState) get(keys []string, locks bool) ([]generated.TxnFound, *Er
 	return results.Results, checkFound(results.Results, len(keys))
 }
 
-func (a *attemptState) scan(
-	params *generated.TxnScanRequest, page *generated.TxnScanAnswer,
-) *Error {
-	err := a.call(generated.MethodTransactionScan, reads, params, page)
+func (a *attemptState) page(scan *openScan, q pageQuery, results *generated.TxnScanAnswer) *Error {
+	scan.rest = q.Range
+	// The writes may give the scan its id.
+	err := a.flush()
 	if err == nil {
-		a.readTs, a.name.Start = page.ReadTs, Timestamp(page.StartTs)
+		params := q.txnRequest()
+		params.ScanId = scan.id
+		err = a.ask(generated.MethodTransactionScan, reads, params, results)
+	}
+	if err == nil {
+		a.readTs, a.name.Start = results.ReadTs, Timestamp(results.StartTs)
+		err = a.scans.checkPage(scan)
+	}
+	if err != nil || results.Page.ResumeKey == "" || len(results.Page.Pairs) >= q.left {
+		a.scans.end(scan)
 	}
 	return err
 }
@@ -325,6 +335,14 @@ func (a *attemptState) publishName() TxnName {
 func (a *attemptState) call(
 	method wire.Method, effect effect, params wire.Value, results answer,
 ) *Error {
+	if err := a.flush(); err != nil {
+		return err
+	}
+	return a.ask(method, effect, params, results)
+}
+
+// flush begins the store's transaction, and sends the buffered mutations.
+func (a *attemptState) flush() *Error {
 	if err := a.session.budget.check(rpc.Now()); err != nil {
 		return err
 	}
@@ -341,6 +359,12 @@ func (a *attemptState) call(
 			return err
 		}
 	}
+	return nil
+}
+
+func (a *attemptState) ask(
+	method wire.Method, effect effect, params wire.Value, results answer,
+) *Error {
 	err := a.session.call(method, effect, params, results)
 	if denial := a.denial.Load(); denial != nil && err.isAny(ErrInvalidArgument) {
 		return denial
@@ -350,27 +374,41 @@ func (a *attemptState) call(
 
 // write sends some of the buffered mutations. If the store refuses them, it refuses the commit.
 func (a *attemptState) write() *Error {
+	countMax, err := a.scans.announce(a.send, clamp(len(a.unsent), 1, writeMutationsMax))
+	if err != nil {
+		return err
+	}
 	count, size := 0, 0
-	for count < len(a.unsent) && count < writeMutationsMax && size < writeBytesMax {
+	for count < countMax && size < writeBytesMax {
 		size += sizeOf(&a.unsent[count])
 		count++
 	}
-	s := a.session
 	params := &generated.TransactionWriteParams{Mutations: a.unsent[:count]}
+	if err := a.send(generated.MethodTransactionWrite, params, a.noteDenial); err != nil {
+		return err
+	}
+	a.scans.noteSent(params.Mutations)
+	a.unsent, a.hasWritten = a.unsent[count:], true
+	a.session.client.admission.holdings.noteWrite(&a.session.holding)
+	return nil
+}
+
+func (a *attemptState) send(
+	method wire.Method, params wire.Value, onException func(*rpc.Exception),
+) *Error {
+	s := a.session
 	if err := s.link.admit(&s.budget, params); err != nil {
 		return err
 	}
 	failure := s.link.conn.Send(s.budget.ctx, &rpc.Call{
 		Target:   s.target,
-		Method:   generated.MethodTransactionWrite,
+		Method:   method,
 		Params:   params,
 		Deadline: s.budget.deadline,
-	}, a.noteDenial)
+	}, onException)
 	if failure != nil {
 		return fromFailure(failure, s.link.address, reads)
 	}
-	a.unsent, a.hasWritten = a.unsent[count:], true
-	s.client.admission.holdings.noteWrite(&s.holding)
 	return nil
 }
 

@@ -97,13 +97,22 @@ func (tx *Txn) getter(locks bool) partGetter {
 }
 
 // Scan iterates over a range, before the transaction ends. It takes [WithLimit], [WithReverse] and
-// [WithKeysOnly].
+// [WithKeysOnly]. It shows the transaction's writes as they are at this call, so a loop may change
+// the range.
 func (tx *Txn) Scan(keys Range, opts ...Option) *Iterator {
-	return newIterator(keys, opts, func(q pageQuery) ([]scanned, string, error) {
+	var scan *openScan
+	it := newIterator(keys, opts, func(q pageQuery) ([]scanned, string, error) {
 		var results generated.TxnScanAnswer
-		err := tx.read(func() *Error { return tx.scan(q.txnRequest(), &results) })
+		err := tx.read(func() *Error { return tx.page(scan, q, &results) })
 		return pairsOf(&results), results.Page.ResumeKey, err.public()
 	})
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	scan = tx.scans.begin(keys, len(tx.unsent))
+	if it.err != nil || it.query.left == 0 {
+		tx.scans.end(scan)
+	}
+	return it
 }
 
 func (tx *Txn) read(call func() *Error) *Error {

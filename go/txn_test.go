@@ -7,6 +7,10 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"pinion.invalid/pinion/internal/generated"
+	"pinion.invalid/pinion/internal/rpc"
+	"pinion.invalid/pinion/internal/wire"
 )
 
 func TestASnapshotKeepsItsTimestamp(t *testing.T) {
@@ -162,4 +166,36 @@ func TestMoreTransactionsThanAConnectionTakes(t *testing.T) {
 	for i := 0; i < keys; i++ {
 		f.equal(string(f.committed(strconv.Itoa(i))), strconv.Itoa(each))
 	}
+}
+
+func TestAScanEndsAtTheStoreWithItsLimit(t *testing.T) {
+	f := newFixture(t)
+	must(f.AtomicWrite(background, OpPut(f.key("a"), []byte("1")), OpPut(f.key("b"), nil)))
+	must(f.Transact(background, func(tx *Txn) error {
+		// Together these values exceed a transaction's size.
+		for i := 0; i < 20; i++ {
+			pairs := tx.Scan(Prefix(f.prefix), WithLimit(1))
+			tx.Put(f.key("0"), nil)
+			tx.Put(f.key("z"), make([]byte, 1<<20))
+			f.equal(f.pairs(pairs), "a=1")
+			tx.Delete(f.key("0"))
+		}
+		return nil
+	}))
+}
+
+func TestWithAnOlderStoreOnlyAWriteAheadOfAScanFails(t *testing.T) {
+	f := newFixture(t)
+	var scans openScans
+	scan := scans.begin(Range{"b", "y"}, 0)
+	refuse := func(_ wire.Method, _ wire.Value, onException func(*rpc.Exception)) *Error {
+		onException(&rpc.Exception{Type: rpc.Unimplemented})
+		return nil
+	}
+	scans.announce(refuse, 1)
+	check := generated.TxnMutation{Key: "c", Which: generated.TxnMutationIsCheck}
+	scans.noteSent([]generated.TxnMutation{{Key: "a"}, {Key: "y"}, check})
+	f.equal(scans.checkPage(scan) == nil, true)
+	scans.noteSent([]generated.TxnMutation{{Key: "b"}})
+	f.equal(scans.checkPage(scan), errScanOvertaken)
 }

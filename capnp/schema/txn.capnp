@@ -376,6 +376,9 @@ struct ScanRequest {
   fromReplica @8 :Bool;
   ageMaxMs @9 :UInt32;
   # Only for `Txn.scan`; as in `GetRequest`.
+
+  scanId @10 :UInt32;
+  # Only for `Transaction.scan`: the `id` of a `beginScan`, or 0 to see all writes so far.
 }
 
 struct ScanAnswer {
@@ -1119,6 +1122,17 @@ interface Transaction {
   # Locks the first `limit` keys of a range that nobody has locked, 1 to 256, and reads their newest
   # values. It does not wait in line, so there may be fewer or none. It is like `lock` otherwise.
   # `header`, `readTs` and `bytesMax` are ignored, and the answer has no `resumeKey`.
+
+  beginScan @8 (id :UInt32, start :Data, end :Data) -> DoneAnswer;
+  # Begins a scan of `[start, end)`, with an `id` other than 0. A `scan` with that `scanId` shows
+  # the transaction's writes as they are now. Its range must lie within that of the scan's previous
+  # call. Only a scan that has a `write` between its beginning and its last page needs this.
+  #
+  # A change that a later one replaces still counts while an open scan has its key ahead. A store
+  # that lacks this method ignores `scanId`.
+
+  endScan @9 (id :UInt32) -> DoneAnswer;
+  # Frees what the store keeps for a scan. The end of the try does that too.
 }
 
 struct BeginRequest {

@@ -150,5 +150,5 @@ pub use pinion_txn::lease::{
 pub use pinion_types::{ColumnFamily, ErrorCode, Timestamp, TxnRefusal};
 pub use txn::{At, Changes, TxnOptions, TxnRange};
 #[doc(hidden)]
-pub use txn::{Caller, Draft, Failures, Read};
+pub use txn::{Caller, Draft, Failures, OpenScan, Read};
 pub use watch::{Commit, Commits};

@@ -8,7 +8,7 @@
 //! - `locks`: the locks of transactions under way;
 //! - `resolve`: what became of a transaction whose lock is in the way;
 //! - `snapshot`: reads;
-//! - `range`: scans;
+//! - `range`: scans; `open_scans`: the writes that they see; `lineage`: the scan of a range;
 //! - `mutations`: versions of keys, and changes with conditions;
 //! - `relay`: calls that are made for others;
 //! - `thin`: transactions that a store runs;
@@ -42,11 +42,13 @@ mod free;
 mod held;
 mod leased;
 mod limits;
+mod lineage;
 mod lines;
 mod lists;
 mod locks;
 mod mutations;
 mod obstacles;
+mod open_scans;
 mod outcome;
 mod pessimistic;
 mod range;
@@ -70,6 +72,7 @@ pub(crate) use limits::{Size, check_size};
 pub(crate) use lines::Lines;
 pub(crate) use lists::Lists;
 pub use lists::{Failures, Read};
+pub use open_scans::OpenScan;
 pub use range::TxnRange;
 pub use relay::Relayed;
 pub(crate) use replicas::Replicas;
@@ -330,6 +333,7 @@ impl Cluster {
             snapshot,
             options,
             writes: RefCell::default(),
+            scans: RefCell::default(),
             conditions: RefCell::default(),
             values: RefCell::default(),
             size: Cell::default(),
@@ -430,6 +434,8 @@ pub struct Transaction {
     options: TxnOptions,
     /// What it does to keys.
     writes: RefCell<BTreeMap<Key, Change>>,
+    /// What these were when its open scans began.
+    scans: RefCell<open_scans::OpenScans>,
     /// What must hold of some of these keys when it commits.
     conditions: RefCell<BTreeMap<Key, Condition>>,
     /// The memory of the values in `writes`.
@@ -538,11 +544,20 @@ impl Transaction {
         self.snapshot.values_of(self.versions(keys).await?)
     }
 
-    /// The pairs of a range, in ascending order, up to `scan.limit`.
-    pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-        let mut retry = self.snapshot.retry();
-        let read = async |range: &TxnRange| self.page(range, &mut retry).await.map(Into::into);
-        TxnRange::from(scan).collect(read).await
+    /// The pairs of a range, in ascending order, up to `scan.limit`. They show the transaction's
+    /// writes as they are at this call.
+    pub fn scan(
+        &self,
+        scan: TxnScan,
+    ) -> impl Future<Output = Result<Vec<(Vec<u8>, Bytes)>, Error>> {
+        let open = self.begin_scan(&scan.start, &scan.end);
+        async move {
+            let mut retry = self.snapshot.retry();
+            let read = async |range: &TxnRange| {
+                self.page(range, Some(&open), &mut retry).await.map(Into::into)
+            };
+            TxnRange::from(scan).collect(read).await
+        }
     }
 
     /// Gives a key a value when the transaction commits.
@@ -593,9 +608,10 @@ impl Transaction {
         let mut writes = self.writes.borrow_mut();
         let count = writes.len();
         let entry = writes.entry(Key::new(key));
-        let before =
-            if let Entry::Occupied(it) = &entry { Some(value_len(it.get())) } else { None };
+        let replaced = if let Entry::Occupied(it) = &entry { Some(it.get()) } else { None };
+        let before = replaced.map(value_len);
         self.size.set(self.size.get().with_write(key, before, bytes)?.with_bytes(more)?);
+        self.save_for_scans(entry.key(), replaced);
         self.computed.borrow_mut().remove(entry.key());
         self.leasing.detach(entry.key());
         entry.insert_entry(change(before.is_none().then_some(count)));
@@ -612,6 +628,7 @@ impl Transaction {
             }
             let (key_len, bytes) = (key.caller_key_inline().len(), value_len(&change));
             self.size.update(|size| size.unchecked(key_len, before, bytes));
+            self.save_for_scans(&key, writes.get(&key));
             self.computed.borrow_mut().remove(&key);
             self.leasing.detach(&key);
             writes.insert(key, change);

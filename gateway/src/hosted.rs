@@ -4,6 +4,7 @@
 //! - `plain`: its usual steps as rows of lists; `expiries`: its deadline meanwhile;
 //! - `transaction`: the task that runs all other steps in their order;
 //! - `gets`: its small reads; `snapshots`: those without a transaction;
+//! - `scans`: its scans that go on after a write;
 //! - `responder`: the way back to a call's connection;
 //! - `beginning`: when it begins on an overloaded core;
 //! - `caller`: whether its caller is silent, crowded or gone;
@@ -25,6 +26,7 @@ mod plain;
 mod reservations;
 mod reserved;
 mod responder;
+mod scans;
 mod snapshots;
 mod timing;
 mod transaction;

@@ -56,14 +56,19 @@ def _iterating(
 ) -> Callable[Concatenate[Any, P], Iterator[T]]:
     @functools.wraps(method)
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        items = method(self._inner, *args, **kwargs)
-        try:
-            while True:
-                yield _finish(anext(items))
-        except StopAsyncIteration:
-            return
+        # A transaction's scan begins at the call, and not with its first item.
+        return _iterate(method(self._inner, *args, **kwargs), self)
 
     return call
+
+
+def _iterate(items: AsyncIterator[T], _owner: object) -> Iterator[T]:
+    """Yields the items, and keeps their client or transaction from being freed meanwhile."""
+    try:
+        while True:
+            yield _finish(anext(items))
+    except StopAsyncIteration:
+        return
 
 
 class Transaction:

@@ -28,6 +28,7 @@ from ._errors import (
     UndeterminedError,
 )
 from ._name import TransactionName
+from ._open_scans import OpenScan, OpenScans
 from ._operations import size_of
 from ._places import Welcome
 from ._question import ask_outcome
@@ -59,6 +60,7 @@ class Session:
         self.unsent: deque[Struct] = deque()
         # The bytes of all mutations so far, as the store counts them.
         self.buffered_bytes = 0
+        self.scans = OpenScans()
         self.reservation: Reservation | None = None
         # False while the I/O thread has nothing of this try.
         self.needs_close = True
@@ -89,6 +91,7 @@ class Session:
         if not (self.changed_key or "check" in mutation):
             self.changed_key = mutation.get("key", b"")
         self.buffered_bytes += self._share.count(mutation)
+        self.scans.buffered_mutations += 1
         self.unsent.append(mutation)
 
     def known_name(self) -> TransactionName | None:
@@ -105,10 +108,19 @@ class Session:
             raise StoreError("the store is too old to name a transaction")
         return name
 
-    async def read(self, method: str, request: Struct) -> Struct:
-        answer = await self._call(method, request, Effect.READ)
+    async def read(self, method: str, request: Struct, scan: OpenScan | None = None) -> Struct:
+        answer = await self._call(method, request, Effect.READ, scan)
         self._read_ts, self.start_ts = answer["readTs"], answer["startTs"]
         self.origin = cluster_of(answer).id
+        return answer
+
+    async def page(self, scan: OpenScan, request: Struct) -> Struct:
+        scan.bounds = {"start": request["start"], "end": request["end"]}
+        answer = await self.read("scan", request, scan)
+        if request["scanId"]:
+            await self.scans.check_page(scan)
+        if not answer["page"].get("resumeKey"):
+            scan.end()
         return answer
 
     async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
@@ -338,7 +350,9 @@ class Session:
             raise self._stores.limit.late_in_line() from None
         self._check_open()
 
-    async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
+    async def _call(
+        self, method: str, request: Struct, effect: Effect, scan: OpenScan | None = None
+    ) -> Struct:
         connection = await self._begin()
         # A failed read does not end a transaction, whose commit would then miss conflicts.
         if repeating := self._repeating:
@@ -349,6 +363,9 @@ class Session:
             await self._wait_for_room(connection)
         while self.unsent:
             self._write(connection)
+        if scan:
+            # The writes above may have given it its id.
+            request["scanId"] = scan.id
         can_ask = self._may_restart and bool(self.start_ts)
         try:
             answer = await connection.call(
@@ -377,18 +394,25 @@ class Session:
 
     def _write(self, connection: Connection) -> None:
         """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""
+
+        def send(method: str, request: Struct) -> Reply:
+            return connection.send(self._target, method, request, Effect.READ)
+
+        # The caller's thread may begin a scan and buffer more from here on.
+        count = self.scans.announce(send, min(len(self.unsent), _WRITE_MUTATIONS_MAX))
         mutations: list[Struct] = []
         size = 0
-        while self.unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
+        while len(mutations) < count and size < _WRITE_BYTES_MAX:
             mutations.append(self.unsent.popleft())
             size += size_of(mutations[-1])
         try:
-            sent = connection.send(self._target, "write", {"mutations": mutations}, Effect.READ)
+            sent = send("write", {"mutations": mutations})
         except Exception:
             # A caller who ignores the error must not commit without these.
             self.unsent.extendleft(reversed(mutations))
             raise
         sent.add_done_callback(self._note_written)
+        self.scans.note_sent(mutations)
         self._has_written = True
 
     def _note_written(self, write: Reply) -> None:

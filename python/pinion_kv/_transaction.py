@@ -17,6 +17,7 @@ from ._errors import (
 from ._first_try import FirstTry
 from ._name import TransactionName
 from ._notices import notify_if_undetermined
+from ._open_scans import OpenScan
 from ._operations import (
     Check,
     Computed,
@@ -124,9 +125,12 @@ class AsyncTransaction:
         reverse: bool = False,
         keys_only: bool = False,
     ) -> AsyncIterator[tuple[bytes, bytes]]:
-        """Iterates over a range, like the client's `scan`. Use it before the transaction ends."""
+        """Iterates over a range, like the client's `scan`. Use it before the transaction ends.
+
+        It shows the transaction's writes as they are at this call, so a loop may change the range.
+        """
         bounds = to_bounds(start, end, prefix)
-        return scan_pages(self._page, bounds, limit, reverse, keys_only, to_pairs)
+        return scan_pages(_Pages(self), bounds, limit, reverse, keys_only, to_pairs)
 
     def scan_versioned(
         self,
@@ -140,7 +144,7 @@ class AsyncTransaction:
     ) -> AsyncIterator[tuple[bytes, bytes, int]]:
         """Like `scan`, and yields each key with its value and its version, as in `Versioned`."""
         bounds = to_bounds(start, end, prefix)
-        return scan_pages(self._page, bounds, limit, reverse, keys_only, to_versioned_pairs)
+        return scan_pages(_Pages(self), bounds, limit, reverse, keys_only, to_versioned_pairs)
 
     def put(
         self,
@@ -247,8 +251,8 @@ class AsyncTransaction:
             return await self._wait_for_locks(read)
         return await self._run(read, self._session.deadline)
 
-    async def _page(self, request: Struct) -> Struct:
-        return await self._run(self._hosted().read("scan", request), self._session.deadline)
+    async def _page(self, scan: OpenScan, request: Struct) -> Struct:
+        return await self._run(self._hosted().page(scan, request), self._session.deadline)
 
     def _hosted(self) -> Session:
         """Returns the session for a call that needs a store to keep the transaction."""
@@ -263,3 +267,17 @@ class AsyncTransaction:
         if self._process != os.getpid():
             raise ClosedError("the transaction began before a fork, and belongs to the parent")
         return self._session
+
+
+class _Pages:
+    """Reads the pages of one scan, which ends when its iterator drops this."""
+
+    def __init__(self, transaction: AsyncTransaction) -> None:
+        self._transaction = transaction
+        self._scan = transaction._session.scans.begin()
+
+    def __del__(self) -> None:
+        self._scan.end()
+
+    async def __call__(self, request: Struct) -> Struct:
+        return await self._transaction._page(self._scan, request)

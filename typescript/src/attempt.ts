@@ -9,6 +9,7 @@ import * as errors from "./errors";
 import { ConflictError, type PinionError, UndeterminedError } from "./errors";
 import * as codec from "./generated/codec";
 import { refuseForeignChanges } from "./lease-calls";
+import { type OpenScan, OpenScans } from "./open-scans";
 import { askOutcome, transactionName } from "./question";
 import type { Page, PageRequest } from "./range";
 import { checkFound } from "./snapshots";
@@ -35,6 +36,8 @@ const WRITE = {
   ...plan(codec.transactionWrite, "read", () => undefined),
   refuseForeign: refuseForeignChanges,
 };
+const BEGIN_SCAN = plan(codec.transactionBeginScan, "read", () => undefined);
+const END_SCAN = plan(codec.transactionEndScan, "read", () => undefined);
 const COMMIT = plan(codec.transactionCommit, "commit", (answer) => answer.committedTs);
 const RESTART = plan(codec.transactionRestart, "read", () => undefined);
 const PLAIN_READS = new Set<unknown>([GET, SCAN]);
@@ -51,6 +54,7 @@ export class Attempt {
   /** It is set when the try has committed, unless it has neither read nor written. */
   commitTs: bigint | undefined;
   private unsent: Mutation[] = [];
+  private readonly scans = new OpenScans();
   private hasWritten = false;
   private state: "open" | "committing" | "ended" = "open";
   private readonly pendingReads = new Set<Promise<unknown>>();
@@ -85,9 +89,23 @@ export class Attempt {
     return (await Promise.all(reads)).flatMap((read) => read.results);
   }
 
-  async scan(request: PageRequest): Promise<Page<codec.TxnPair>> {
+  beginScan(): OpenScan {
+    return this.scans.begin(this.unsent.length);
+  }
+
+  async page(scan: OpenScan, request: PageRequest): Promise<Page<codec.TxnPair>> {
     this.checkOpen();
-    return (await this.read(SCAN, request)).page;
+    scan.rest = { start: request.start, end: request.end };
+    // The writes may give the scan its id.
+    this.flush();
+    const scanId = scan.id;
+    const { page } = await this.read(SCAN, { ...request, scanId });
+    if (scanId !== 0) this.scans.checkPage(scan);
+    return page;
+  }
+
+  endScan(scan: OpenScan): void {
+    this.scans.end(scan);
   }
 
   async name(): Promise<string> {
@@ -213,8 +231,7 @@ export class Attempt {
   ): Promise<Value> {
     const { dispatcher, hosted } = this;
     const isPlainRead = PLAIN_READS.has(plan);
-    hosted.begin();
-    this.sendWrites();
+    this.flush();
     try {
       const value = await call(dispatcher, hosted.lane, plan, params, hosted.deadline);
       hosted.noteEnd(isPlainRead);
@@ -228,24 +245,47 @@ export class Attempt {
     }
   }
 
-  private sendWrites(): void {
+  /** Begins the store's transaction, and sends the buffered writes. */
+  private flush(): void {
+    this.hosted.begin();
+    if (this.unsent.length === 0) return;
+    for (const id of this.scans.takeEnded()) this.send(END_SCAN, { id }, () => undefined);
     let mutations: Mutation[] = [];
     let size = 0;
     let heldBytes = 0;
+    let index = 0;
     for (const mutation of this.unsent) {
-      mutations.push(mutation);
-      const ownSize = sizeOf(mutation);
-      size += ownSize;
-      heldBytes += ownSize + overheadOf(mutation);
-      if (mutations.length === WRITE_MUTATIONS_MAX || size >= WRITE_BYTES_MAX) {
+      const scans = this.scans.announceBefore(mutation, index++);
+      const isFull = mutations.length === WRITE_MUTATIONS_MAX || size >= WRITE_BYTES_MAX;
+      if (isFull || (scans && mutations.length > 0)) {
         this.write(mutations);
         mutations = [];
         size = 0;
       }
+      scans?.forEach((scan) => this.announce(scan));
+      mutations.push(mutation);
+      const ownSize = sizeOf(mutation);
+      size += ownSize;
+      heldBytes += ownSize + overheadOf(mutation);
     }
-    if (mutations.length > 0) this.write(mutations);
+    this.write(mutations);
+    this.scans.noteSent(this.unsent.length);
     this.unsent = [];
-    if (heldBytes > 0) this.hosted.reserve(heldBytes);
+    this.hosted.reserve(heldBytes);
+  }
+
+  private announce(scan: OpenScan): void {
+    this.send(BEGIN_SCAN, { id: scan.id, ...scan.rest }, (error) => (scan.refusal = error));
+  }
+
+  /** Sends a call whose answer nobody waits for. */
+  private send<Params extends object, Results extends Answer>(
+    plan: Plan<Params, Results, undefined>,
+    params: NoInfer<Params>,
+    onError: (error: PinionError) => void,
+  ): void {
+    const { lane, deadline } = this.hosted;
+    new Call(this.dispatcher, lane, plan, params, deadline, () => undefined, onError).start();
   }
 
   /** If the store refuses the write, it also refuses the commit. */

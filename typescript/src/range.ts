@@ -89,13 +89,32 @@ export function toVersionedPair({ key, value, commitTs }: TxnPair): VersionedPai
   return { key, value, version: commitTs };
 }
 
-/** @internal Yields the pairs of a range, and reads a page only when it is needed. */
+/**
+ * @internal Yields the pairs of a range, and reads a page only when it is needed. `onEnd` is called
+ * at least once when no further page will be read.
+ */
 export async function* scanPages<Stored extends Pair, Yielded>(
   range: Range,
   options: ScanOptions,
   convert: (pair: Stored) => Yielded,
   readPage: (request: PageRequest) => Promise<Page<Stored>>,
+  onEnd?: () => void,
 ): AsyncGenerator<Yielded, void, undefined> {
+  try {
+    for await (const { pairs, isLast } of pages(range, options, readPage)) {
+      if (isLast) onEnd?.();
+      for (const pair of pairs) yield convert(pair);
+    }
+  } finally {
+    onEnd?.();
+  }
+}
+
+async function* pages<Stored extends Pair>(
+  range: Range,
+  options: ScanOptions,
+  readPage: (request: PageRequest) => Promise<Page<Stored>>,
+): AsyncGenerator<{ pairs: readonly Stored[]; isLast: boolean }, void, undefined> {
   const bounds = toBounds(range);
   let left = checkObject("the options", options).limit ?? Infinity;
   if (left !== Infinity && !(Number.isInteger(left) && left >= 0)) {
@@ -108,8 +127,8 @@ export async function* scanPages<Stored extends Pair, Yielded>(
     const limit = Math.min(left, pagePairs);
     const { pairs, resumeKey } = await readPage({ ...bounds, limit, reverse, keysOnly });
     if (pairs.length > limit) throw new ProtocolError("a page has more pairs than its limit");
-    for (const pair of pairs) yield convert(pair);
     left -= pairs.length;
+    yield { pairs, isLast: left === 0 || resumeKey.length === 0 };
     if (resumeKey.length === 0) return;
     const side = reverse ? "end" : "start";
     const progress = resumeKey.compare(bounds[side]) * (reverse ? -1 : 1);

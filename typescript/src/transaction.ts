@@ -6,10 +6,10 @@ import { Attempt } from "./attempt";
 import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError } from "./errors";
-import type { TxnBeginRequest, TxnFound } from "./generated/codec";
+import type { TxnBeginRequest, TxnFound, TxnPair } from "./generated/codec";
 import { warnOfUnknown } from "./options";
-import { type Pair, type Range, type ScanOptions, scanPages } from "./range";
-import { toPair, toVersionedPair, type VersionedPair } from "./range";
+import { type Page, type PageRequest, type Pair, type Range, type ScanOptions } from "./range";
+import { scanPages, toPair, toVersionedPair, type VersionedPair } from "./range";
 import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
 import type { Deadline } from "./transport/deadline";
 import { Hosted } from "./transport/hosted";
@@ -67,10 +67,13 @@ export class Transaction {
     return quietly(this.#lock(keys));
   }
 
-  /** Iterates over a range, like the client's `scan`. Use it before the transaction ends. */
+  /**
+   * Iterates over a range, like the client's `scan`. Use it before the transaction ends. It shows
+   * the transaction's writes as they are at this call, so a loop may change the range.
+   */
   scan(range: Range, options: ScanOptions = {}): AsyncGenerator<Pair, void, undefined> {
     warnOfUnknown("Transaction.scan", options);
-    return scanPages(range, options, toPair, (request) => this.#attempt.scan(request));
+    return this.#scan(range, options, toPair);
   }
 
   /** Like `scan`, with each key's version. That of the transaction's own write is 0. */
@@ -79,7 +82,7 @@ export class Transaction {
     options: ScanOptions = {},
   ): AsyncGenerator<VersionedPair, void, undefined> {
     warnOfUnknown("Transaction.scanVersioned", options);
-    return scanPages(range, options, toVersionedPair, (request) => this.#attempt.scan(request));
+    return this.#scan(range, options, toVersionedPair);
   }
 
   /** Writes a key. The commit checks the condition against what others have committed. */
@@ -103,6 +106,17 @@ export class Transaction {
   /** Returns the name of this try for the client's `outcome`. Change a key first. */
   name(): Promise<string> {
     return quietly(this.#attempt.name());
+  }
+
+  #scan<T>(
+    range: Range,
+    options: ScanOptions,
+    convert: (pair: TxnPair) => T,
+  ): AsyncGenerator<T, void, undefined> {
+    const attempt = this.#attempt;
+    const scan = attempt.beginScan();
+    const readPage = (request: PageRequest): Promise<Page<TxnPair>> => attempt.page(scan, request);
+    return scanPages(range, options, convert, readPage, () => attempt.endScan(scan));
   }
 
   async #get<T>(keys: Iterable<Data>, convert: (found: TxnFound) => T): Promise<T[]> {

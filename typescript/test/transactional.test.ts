@@ -152,3 +152,33 @@ test("an estimate counts the raw and the transactional keys of its range", async
   assert.deepEqual(empty, { bytes: 0, keys: 0, transactionalBytes: 0, isComplete: true });
   await assert.rejects(client.estimate("sized/" as never), kv.InvalidArgumentError);
 });
+
+test("a scan that is left early leaves no replaced value at the store", async () => {
+  const keys = Array.from({ length: 1100 }, (_, number) => `left/${1000 + number}`);
+  await client.atomicWrite(keys.map((key) => ({ type: "put", key, value: "" })));
+  await client.transact(async (transaction) => {
+    // Together these values exceed a transaction's size.
+    for (let round = 0; round < 20; round++) {
+      for await (const { key } of transaction.scan({ prefix: "left/" })) {
+        transaction.put("left/z", Buffer.alloc(1 << 20));
+        assert.deepEqual(texts([await transaction.get(key)]), [""]);
+        break;
+      }
+    }
+  });
+});
+
+test("a limited scan of a pessimistic transaction hides later changes", async () => {
+  await put("hidden/b", "stored");
+  const run = async (transaction: kv.Transaction): Promise<string[]> => {
+    transaction.write([{ type: "add", key: "hidden/c", amount: 1n }]);
+    const pairs = transaction.scan({ prefix: "hidden/" }, { limit: 2 });
+    transaction.put("hidden/a", "later");
+    transaction.delete("hidden/b");
+    transaction.write([{ type: "add", key: "hidden/c", amount: 1n }]);
+    const seen = [];
+    for await (const { value } of pairs) seen.push(String(value));
+    return [...seen, String(await transaction.get("hidden/c"))];
+  };
+  assert.deepEqual(await client.transact(run, { pessimistic: true }), ["stored", "1", "2"]);
+});

@@ -28,7 +28,7 @@ pub struct ScanStream<'a> {
 enum Ahead {
     No,
     Yes,
-    /// A transaction's page must show the writes up to its first pair, and counts as read.
+    /// A transaction's page counts as read, so it may cause a conflict.
     Never,
 }
 
@@ -84,7 +84,7 @@ impl<'a> ScanStream<'a> {
     /// raw page may lack the writes that were made while the page before it was used. An error
     /// comes after all pairs before it.
     ///
-    /// It has no effect on the scan of a transaction, which must see the transaction's writes.
+    /// It has no effect on the scan of a transaction, whose pages count as read.
     ///
     /// # Examples
     /// ```

@@ -168,8 +168,8 @@ impl SendTransaction {
     /// Returns the pairs of a range as a stream, which reads a page at a time and fails as
     /// [`Self::get`] does.
     ///
-    /// A write that the transaction makes during the scan shows only if its page has not been read
-    /// yet.
+    /// It shows the transaction's writes as they are at this call, so the transaction may change
+    /// the range while it reads the stream.
     ///
     /// # Examples
     /// ```
@@ -187,7 +187,8 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub fn scan(&self, range: impl Into<TxnRange>) -> ScanStream<'_> {
-        ScanStream::of_txn(range.into(), |range| self.scan_page(range)).within_transaction()
+        let range = self.begin_scan(range.into());
+        ScanStream::of_txn(range, |range| self.scan_page(range)).within_transaction()
     }
 
     /// Gives a key a value when the transaction commits. Until then the write stays in the client.
@@ -412,6 +413,11 @@ impl SendTransaction {
     /// Discards the writes, as dropping the transaction does.
     pub fn rollback(self) {
         drop(self);
+    }
+
+    /// Begins a scan, and returns the range of its first page.
+    pub(super) fn begin_scan(&self, range: TxnRange) -> TxnRange {
+        self.attempt.owner().buffer.begin_scan(range)
     }
 
     pub(super) async fn scan_page(&self, range: TxnRange) -> Result<TxnPage, Error> {

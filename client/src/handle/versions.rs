@@ -34,7 +34,7 @@ impl SendTransaction {
         &self,
         range: impl Into<TxnRange>,
     ) -> impl Stream<Item = Result<Versioned, Error>> + Send + Unpin {
-        pairs(range.into(), |range| self.scan_page(range))
+        pairs(self.begin_scan(range.into()), |range| self.scan_page(range))
     }
 
     /// Like [`Self::put`], but the commit fails with

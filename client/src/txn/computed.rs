@@ -42,6 +42,7 @@ impl Transaction {
         check_value(operation.byte_len())?;
         let bytes = operation.byte_len() + OPERATION_BYTES;
         self.mutate_with(Mutation { key: key.clone(), change: Change::Check, condition }, bytes)?;
+        self.save_for_scans(&key, None);
         self.computed.borrow_mut().entry(key).or_default().push(operation);
         Ok(())
     }

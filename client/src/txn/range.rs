@@ -1,7 +1,9 @@
 //! Scans of transactional keys, a page at a time, in both directions.
 
 use super::computed::within;
-use super::{Snapshot, Transaction, TxnScan};
+use super::lineage::Lineage;
+use super::open_scans::Saved;
+use super::{OpenScan, Snapshot, Transaction, TxnScan};
 use crate::Error;
 use crate::holding::NextRegion;
 use crate::lease::records::Shown;
@@ -13,8 +15,9 @@ use pinion_capnp::txn::{FlatPage, FlatPair, FlatScan, ScanKeys, TxnCommand as _,
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_txn::lease::record;
-use pinion_txn::{Change, Key};
-use pinion_types::Timestamp;
+use pinion_txn::{Change, Key, compute};
+use pinion_types::{Refusal, Timestamp};
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Duration;
@@ -29,7 +32,7 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 /// A range of transactional keys, and how to scan it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct TxnRange(pub(super) ScanKeys);
+pub struct TxnRange(pub(super) ScanKeys, Lineage);
 
 impl TxnRange {
     /// All pairs of `[start, end)`, in ascending order. An empty `end` is the end of all keys.
@@ -39,27 +42,40 @@ impl TxnRange {
 
     /// Whether to begin at the end.
     pub fn reverse(self, is_reverse: bool) -> Self {
-        Self(ScanKeys { is_reverse, ..self.0 })
+        Self(ScanKeys { is_reverse, ..self.0 }, self.1)
     }
 
     /// Whether to leave the values empty.
     pub fn keys_only(self, keys_only: bool) -> Self {
-        Self(ScanKeys { keys_only, ..self.0 })
+        Self(ScanKeys { keys_only, ..self.0 }, self.1)
     }
 
     /// Pairs of all pages at most.
     pub fn limit(self, limit: usize) -> Self {
-        Self(ScanKeys { limit, ..self.0 })
+        Self(ScanKeys { limit, ..self.0 }, self.1)
     }
 
     /// A page ends with the pair that reaches so many bytes. The default is 1 MiB, also for 0.
     pub fn bytes_max(self, bytes: usize) -> Self {
-        Self(ScanKeys { bytes_max: if bytes == 0 { PAGE_BYTES } else { bytes }, ..self.0 })
+        let bytes_max = if bytes == 0 { PAGE_BYTES } else { bytes };
+        Self(ScanKeys { bytes_max, ..self.0 }, self.1)
     }
 
     /// The rest of the range and of its limit after one of its pages, if there is any.
+    ///
+    /// In a transaction, the rest continues the scan that has last read this range or a clone of
+    /// it. So call this before another scan reads the same value.
     pub fn after(&self, page: &TxnPage) -> Option<Self> {
-        self.after_pairs(page.pairs.len(), page.resume.as_deref())
+        let rest = self.after_pairs(page.pairs.len(), page.resume.as_deref())?;
+        Some(Self(rest.0, self.1.following()))
+    }
+
+    /// The range as a new scan, and the step that begins the scan in a transaction.
+    pub(crate) fn into_scan(self) -> (Self, impl FnOnce(&Transaction) + Send + 'static) {
+        let scan = OpenScan::default();
+        let (start, end) = (self.0.start.clone(), self.0.end.clone());
+        let range = Self(self.0, Lineage::of(scan.clone()));
+        (range, move |transaction: &Transaction| transaction.begin_scan_as(&scan, &start, &end))
     }
 
     pub(super) fn after_flat(&self, page: &FlatPage) -> Option<Self> {
@@ -174,15 +190,9 @@ impl TxnRange {
 impl From<TxnScan> for TxnRange {
     fn from(TxnScan { start, end, limit }: TxnScan) -> Self {
         let (read_ts, bytes_max) = (Timestamp::ZERO, PAGE_BYTES);
-        Self(ScanKeys {
-            start,
-            end,
-            read_ts,
-            limit,
-            bytes_max,
-            is_reverse: false,
-            keys_only: false,
-        })
+        let keys =
+            ScanKeys { start, end, read_ts, limit, bytes_max, is_reverse: false, keys_only: false };
+        Self(keys, Lineage::default())
     }
 }
 
@@ -296,28 +306,49 @@ impl Snapshot {
 
 impl Transaction {
     /// Like [`Snapshot::scan_page`], with the transaction's own writes. Their `commit_ts` is 0.
-    pub async fn scan_page(&self, range: &TxnRange) -> Result<TxnPage, Error> {
-        self.scan_flat(range).await.map(TxnPage::from)
+    ///
+    /// A range from [`TxnRange::after`] continues its scan, and any other range begins one. All
+    /// pages show the writes as they were at the call for the first page.
+    pub fn scan_page(&self, range: &TxnRange) -> impl Future<Output = Result<TxnPage, Error>> {
+        let ScanKeys { start, end, .. } = &range.0;
+        let is_open =
+            |scan: &&OpenScan| self.scans.borrow_mut().advance(scan, start, end).is_some();
+        let continued = range.1.continued().filter(is_open).cloned();
+        let scan = continued.unwrap_or_else(|| self.begin_scan(start, end));
+        async move {
+            let page = self.scan_flat(range, Some(&scan)).await?;
+            if page.resume.is_some() {
+                range.1.note_read(scan);
+            }
+            Ok(page.into())
+        }
     }
 
-    /// The same for a store that passes the page on.
+    /// The same for a store that passes the page on. Without a `scan`, it shows all writes.
     #[doc(hidden)]
-    pub async fn scan_flat(&self, range: &TxnRange) -> Result<FlatPage, Error> {
-        self.page(range, &mut self.snapshot.retry()).await
+    pub async fn scan_flat(
+        &self,
+        range: &TxnRange,
+        scan: Option<&OpenScan>,
+    ) -> Result<FlatPage, Error> {
+        self.page(range, scan, &mut self.snapshot.retry()).await
     }
 
     #[compiled_once(?Send)]
     pub(super) async fn page(
         &self,
         range: &TxnRange,
+        scan: Option<&OpenScan>,
         retry: &mut Retry,
     ) -> Result<FlatPage, Error> {
         if range.is_empty() {
             return Ok(FlatPage::default());
         }
+        let number = self.advance_scan(range, scan)?;
         if self.reads_slowly() {
             self.locking.check()?;
-            let computed = within(&self.computed.borrow(), &range.0.start, &range.0.end);
+            let mut computed = within(&self.computed.borrow(), &range.0.start, &range.0.end);
+            computed.retain(|key| self.scans.borrow().state(key, number).is_none());
             self.compute_here(computed).await?;
         }
         // Each own change may hide a pair.
@@ -332,7 +363,11 @@ impl Transaction {
             }
         };
         if hidden > 0 {
-            page = range.merge(&page, &self.writes.borrow());
+            page = if self.scans.borrow().has_saved_nothing() {
+                range.merge(&page, &self.writes.borrow())
+            } else {
+                range.merge(&page, &self.changes_before(number, range, &page)?)
+            };
         }
         let shown = self.snapshot.cluster().shown();
         if shown == Shown::Ordinary {
@@ -340,7 +375,7 @@ impl Transaction {
             let among = page.iter().filter(|pair| record::is_reserved(pair.key));
             self.seen.borrow_mut().keys.extend(among.map(|pair| Key::new(pair.key)));
         }
-        let TxnRange(seen) = range.seen_by(&page);
+        let TxnRange(seen, _) = range.seen_by(&page);
         let (ScanKeys { mut start, end, .. }, ranges) = (seen, &mut self.seen.borrow_mut().ranges);
         // A user with prefixes has read nothing under the prefix of the leases.
         if shown == Shown::Nothing
@@ -354,5 +389,47 @@ impl Transaction {
         }
         ranges.extend((start != end || end.is_empty()).then_some((start, end)));
         Ok(page)
+    }
+
+    /// Notes that a scan has come to a range, and returns the scan's number.
+    fn advance_scan(&self, range: &TxnRange, scan: Option<&OpenScan>) -> Result<u64, Refusal> {
+        // No saved state has so high a number.
+        let Some(scan) = scan else { return Ok(u64::MAX) };
+        let number = self.scans.borrow_mut().advance(scan, &range.0.start, &range.0.end);
+        number
+            .ok_or_else(|| Refusal::invalid("the page is not within the rest of its scan's range"))
+    }
+
+    /// The changes that were made before the scan `number` began, as far as one page needs them.
+    fn changes_before(
+        &self,
+        number: u64,
+        range: &TxnRange,
+        stored: &FlatPage,
+    ) -> Result<BTreeMap<Key, Change>, Error> {
+        let (writes, scans) = (self.writes.borrow(), self.scans.borrow());
+        let values = LazyCell::new(|| {
+            stored.iter().map(|pair| (pair.key, pair.value)).collect::<BTreeMap<_, _>>()
+        });
+        let (mut changes, mut puts) = (BTreeMap::new(), 0);
+        for (key, present) in range.seen_by(stored).changes(&writes) {
+            let change = match scans.state(key, number) {
+                None => present.clone(),
+                Some(Saved::Unchanged) => continue,
+                Some(Saved::Changed(change)) => change.clone(),
+                Some(Saved::Computed(_)) if range.0.keys_only => Change::Put(Bytes::new()),
+                Some(Saved::Computed(operations)) => {
+                    let value = values.get(&key.caller_key_inline()[..]).copied();
+                    Change::Put(compute::apply(key, value, operations)?)
+                }
+            };
+            puts += usize::from(matches!(change, Change::Put(_)));
+            changes.insert(key.clone(), change);
+            // The page is full before this put, which only tells the merge that the range goes on.
+            if puts > range.0.limit.min(PAGE_PAIRS_MAX) {
+                break;
+            }
+        }
+        Ok(changes)
     }
 }

@@ -3,8 +3,9 @@
 use super::{Changes, TxnRange, TxnScan};
 use crate::hosted::{Hosted, committed, found, outcome, page};
 use crate::retry::Retry;
-use crate::{ClientError, Credentials, Error};
+use crate::{ClientError, Credentials, Error, TxnPage};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::admin::Info;
 use pinion_capnp::client::RemoteHost;
 use pinion_capnp::txn::LeasedEdit;
@@ -14,8 +15,9 @@ use pinion_runtime::{Watch, now};
 use pinion_txn::compute::{Edit, Operation};
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::Timestamp;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// One connection to one store, which forwards calls and runs transactions. It tries nothing again.
@@ -34,6 +36,19 @@ pub struct ThinTransaction<'a> {
     hosted: Box<Hosted>,
     /// Changes that leave with the next read, or with the commit.
     unsent: RefCell<Vec<LeasedEdit>>,
+    /// The scans that have begun since the last change. The store does not know them yet.
+    new_scans: RefCell<Vec<Weak<Scan>>>,
+    latest_scan_id: Cell<u32>,
+}
+
+/// A scan under way.
+struct Scan {
+    start: Vec<u8>,
+    end: Vec<u8>,
+    /// Its id, once the store has to know it.
+    id: Cell<Option<u32>>,
+    /// The store's answer to its beginning, until a page has checked it.
+    begun: Cell<Option<LocalBoxFuture<'static, Result<Reply, Error>>>>,
 }
 
 impl ThinClient {
@@ -87,7 +102,13 @@ impl ThinClient {
         choose(&mut options);
         let hosted = Hosted::open((&self.connection, &self.host), &self.watch, options)
             .map_err(Error::Failed)?;
-        Ok(ThinTransaction { client: self, hosted: Box::new(hosted), unsent: RefCell::default() })
+        Ok(ThinTransaction {
+            client: self,
+            hosted: Box::new(hosted),
+            unsent: RefCell::default(),
+            new_scans: RefCell::default(),
+            latest_scan_id: Cell::new(0),
+        })
     }
 
     async fn wait<T>(
@@ -116,24 +137,37 @@ impl ThinTransaction<'_> {
         Ok(found.map(|found| found.value))
     }
 
-    /// The pairs of a range, in ascending order, up to `scan.limit`.
-    pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-        if scan.limit == 0 {
-            return Ok(Vec::new());
+    /// The pairs of a range, in ascending order, up to `scan.limit`. They show the transaction's
+    /// writes as they are at this call.
+    pub fn scan(
+        &self,
+        scan: TxnScan,
+    ) -> impl Future<Output = Result<Vec<(Vec<u8>, Bytes)>, Error>> {
+        let (start, end) = (scan.start.clone(), scan.end.clone());
+        let open = Rc::new(Scan { start, end, id: Cell::new(None), begun: Cell::new(None) });
+        self.new_scans.borrow_mut().push(Rc::downgrade(&open));
+        async move {
+            if scan.limit == 0 {
+                return Ok(Vec::new());
+            }
+            let read = async |range: &TxnRange| self.page_of(&open, range).await;
+            let pairs = TxnRange::from(scan).collect(read).await;
+            if let Some(id) = open.id.get() {
+                drop(self.hosted.send(Vec::new(), &Step::EndScan(id)));
+            }
+            pairs
         }
-        let read = async |range: &TxnRange| self.step(Step::Scan(range.0.clone())).await.map(page);
-        TxnRange::from(scan).collect(read).await
     }
 
     /// Gives a key a value. If the store refuses that, the next read or the commit fails.
     pub fn put(&self, key: &[u8], value: &[u8]) {
         let change = Change::Put(Bytes::copy_from_slice(value));
-        self.unsent.borrow_mut().push(Edit::Given(Mutation::new(Key::new(key), change)).into());
+        self.edit(Edit::Given(Mutation::new(Key::new(key), change)));
     }
 
     /// Lets the store compute a key's value from its newest one. It fails like [`Self::put`].
     pub fn compute(&self, key: &[u8], operation: Operation) {
-        self.unsent.borrow_mut().push(Edit::Computed(Key::new(key), operation, None).into());
+        self.edit(Edit::Computed(Key::new(key), operation, None));
     }
 
     /// Commits, and returns the timestamp of the commit.
@@ -152,6 +186,30 @@ impl ThinTransaction<'_> {
     pub fn restart(&self) {
         self.unsent.take();
         self.hosted.restart();
+    }
+
+    /// Buffers a change, after it has told the store of the scans that must not see it.
+    fn edit(&self, edit: Edit) {
+        for scan in self.new_scans.take().iter().filter_map(Weak::upgrade) {
+            self.latest_scan_id.update(|id| id + 1);
+            let id = self.latest_scan_id.get();
+            let begin = Step::BeginScan(id, scan.start.clone(), scan.end.clone());
+            scan.id.set(Some(id));
+            scan.begun.set(Some(self.hosted.send(self.unsent.take(), &begin)));
+        }
+        self.unsent.borrow_mut().push(edit.into());
+    }
+
+    async fn page_of(&self, scan: &Scan, range: &TxnRange) -> Result<TxnPage, Error> {
+        let Some(id) = scan.id.get() else {
+            return self.step(Step::Scan(range.0.clone())).await.map(page);
+        };
+        let reply = self.step(Step::ContinueScan(id, Box::new(range.0.clone()))).await?;
+        // An older store refuses the beginning, and shows all writes.
+        if let Some(begun) = scan.begun.take() {
+            begun.await?;
+        }
+        Ok(page(reply))
     }
 
     async fn step(&self, step: Step) -> Result<Reply, Error> {

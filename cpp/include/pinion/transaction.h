@@ -37,12 +37,12 @@ class Transaction {
   TxnScan scan(Range range, ScanOptions options = {}) {
     using Source = internal::TransactionScanSource;
     internal::PageQuery query{std::move(range), options};
-    return TxnScan(std::make_shared<Source>(session, reads, std::move(query), changes));
+    return TxnScan(std::make_shared<Source>(session, reads, std::move(query), changes, scans));
   }
 
   // The client keeps changes until the commit.
-  void put(std::string key, Bytes value) { changes[std::move(key)] = std::move(value); }
-  void remove(std::string key) { changes[std::move(key)].reset(); }
+  void put(std::string key, Bytes value) { entryToChange(std::move(key)) = std::move(value); }
+  void remove(std::string key) { entryToChange(std::move(key)).reset(); }
 
   // Makes the commit depend on what others have committed for a key, which this transaction may
   // also change. Throws if the key has a condition already.
@@ -56,6 +56,11 @@ class Transaction {
   friend class internal::Tries;
 
   explicit Transaction(std::shared_ptr<internal::Session> session) : session(std::move(session)) {}
+
+  std::optional<Bytes>& entryToChange(std::string key) {
+    scans->save(changes, key);
+    return changes[std::move(key)];
+  }
 
   template <typename Item>
   kj::Promise<std::vector<Item>> read(std::vector<std::string> keys) {
@@ -77,6 +82,7 @@ class Transaction {
   std::shared_ptr<internal::Session> session;
   internal::Changes changes;
   internal::Conditions conditions;
+  std::shared_ptr<internal::OpenScans> scans = std::make_shared<internal::OpenScans>();
 };
 
 }  // namespace pinion

@@ -143,7 +143,11 @@ pub(super) fn of_mutation(Mutation { key, change, .. }: &Mutation) -> usize {
 }
 
 pub(super) fn of_range(scan: &ScanKeys) -> usize {
-    scan.start.len() + scan.end.len() + ENTRY_BYTES
+    of_bounds(&scan.start, &scan.end)
+}
+
+pub(super) fn of_bounds(start: &[u8], end: &[u8]) -> usize {
+    start.len() + end.len() + ENTRY_BYTES
 }
 
 pub(super) fn of_edit(LeasedEdit { edit, lease }: &LeasedEdit) -> usize {

@@ -36,6 +36,8 @@ impl Shared {
         let region = match step {
             Step::Get(keys) | Step::Lock(keys) => self.region_of(keys.first()),
             Step::Scan(scan) | Step::LockFree(scan) => self.region_of(Some(&Key::new(&scan.start))),
+            Step::ContinueScan(_, scan) => self.region_of(Some(&Key::new(&scan.start))),
+            Step::BeginScan(..) | Step::EndScan(_) => return None,
             Step::Write(_) | Step::Edit(_) | Step::EditLeased(..) => {
                 if let Some(key) = first_change(step) {
                     changed.set(self.region_of_stored(Some(key)));
@@ -44,7 +46,8 @@ impl Shared {
             }
             _ => changed.get(),
         };
-        Some(self.timer(!matches!(step, Step::Get(_) | Step::Scan(_)), region))
+        let is_read = matches!(step, Step::Get(_) | Step::Scan(_) | Step::ContinueScan(..));
+        Some(self.timer(!is_read, region))
     }
 
     pub(super) fn region_of(&self, key: Option<&Key>) -> RegionId {

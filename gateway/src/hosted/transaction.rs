@@ -10,6 +10,7 @@
 
 use super::caller::Remote;
 use super::holding::{self, Holding};
+use super::scans::Scans;
 use super::{
     Limit, Responder, Shared, edits_of, for_caller, range_of, shape_of_keys, shape_of_scan,
     unknown_call, without_leases,
@@ -65,6 +66,7 @@ struct Open<'a> {
     session: &'a Shared,
     transaction: Transaction,
     holding: Holding,
+    scans: Scans,
     deadline: Instant,
     is_pessimistic: bool,
 }
@@ -148,7 +150,14 @@ impl<'a> Open<'a> {
         transaction.serve(caller.clone(), None);
         transaction.act_for(rights.clone());
         let is_pessimistic = options.is_pessimistic;
-        Self { session: &caller.session, transaction, holding, deadline: *deadline, is_pessimistic }
+        Self {
+            session: &caller.session,
+            transaction,
+            holding,
+            scans: Scans::default(),
+            deadline: *deadline,
+            is_pessimistic,
+        }
     }
 
     /// Begins a try. All but the first have a footprint, and wait in line for its keys.
@@ -238,6 +247,20 @@ impl<'a> Open<'a> {
                     Some(end) => return self.end(end),
                     None => continue,
                 },
+                Step::BeginScan(id, ref start, ref end) => {
+                    let range = (&start[..], &end[..]);
+                    let begun = self.scans.begin(&self.transaction, &self.holding, id, range);
+                    if let Err(refusal) = begun {
+                        return self.answer_last(refusal.into(), &step, responder);
+                    }
+                    responder.send(Ok(Reply::Done));
+                    continue;
+                }
+                Step::EndScan(id) => {
+                    self.scans.end(&self.holding, id);
+                    responder.send(Ok(Reply::Done));
+                    continue;
+                }
                 Step::Commit | Step::CommitSerializable => {
                     if step == Step::CommitSerializable {
                         self.transaction.set_serializable(true);
@@ -298,7 +321,8 @@ impl<'a> Open<'a> {
     }
 
     fn is_plain_read(&self, step: &Step) -> bool {
-        matches!(step, Step::Scan(_)) || (matches!(step, Step::Get(_)) && !self.is_pessimistic)
+        matches!(step, Step::Scan(_) | Step::ContinueScan(..))
+            || (matches!(step, Step::Get(_)) && !self.is_pessimistic)
     }
 
     fn keys_to_lock(&self, step: &Step) -> Option<Vec<Key>> {
@@ -311,6 +335,10 @@ impl<'a> Open<'a> {
 
     /// Answers a read or a lock request, and returns its error.
     async fn read(&self, step: Step, mut responder: Responder) -> Option<Failure> {
+        let (step, scan_id) = match step {
+            Step::ContinueScan(id, scan) => (Step::Scan(*scan), Some(id)),
+            step => (step, None),
+        };
         let bytes = match &step {
             Step::Get(keys) if !self.is_pessimistic => holding::of_keys(keys),
             // The transaction keeps a lock and a check for each key.
@@ -318,6 +346,7 @@ impl<'a> Open<'a> {
             Step::Scan(scan) => holding::of_range(scan),
             _ => unreachable!("the step is a read"),
         };
+        self.scans.count(&self.transaction, &self.holding, bytes);
         if let Err(refusal) = self.holding.add(bytes) {
             responder.send(Err(refusal.clone().into()));
             return Some(refusal.into());
@@ -350,18 +379,20 @@ impl<'a> Open<'a> {
             let transaction = &self.transaction;
             let found = match &step {
                 Step::Get(keys) | Step::Lock(keys) => transaction.versions(keys.clone()).await?,
-                Step::Scan(scan) => {
-                    let range = range_of(scan);
-                    let page = boxed(|| transaction.scan_flat(&range)).await?;
-                    // The transaction remembers where the page has ended.
-                    self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
-                    return Ok(self.reply(|read_ts| Reply::FlatPage(Box::new(page), read_ts)));
-                }
+                Step::Scan(scan) => return boxed(|| self.page(scan, scan_id)).await,
                 _ => unreachable!("the step is a read"),
             };
             Ok(self.reply(|read_ts| Reply::Found(found, read_ts)))
         };
         self.session.read(responder, shape, self.limit(), make_try).await
+    }
+
+    async fn page(&self, scan: &ScanKeys, scan_id: Option<u32>) -> Result<Reply, Error> {
+        let begun = scan_id.map(|id| self.scans.get(id)).transpose()?;
+        let page = self.transaction.scan_flat(&range_of(scan), begun.as_ref()).await?;
+        // The transaction remembers where the page has ended.
+        self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
+        Ok(self.reply(|read_ts| Reply::FlatPage(Box::new(page), read_ts)))
     }
 
     fn limit(&self) -> Limit {
@@ -412,6 +443,7 @@ impl<'a> Open<'a> {
     /// Takes changes one by one, so that it does not matter how they are packed into calls.
     async fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
         let bytes: usize = edits.iter().map(holding::of_edit).sum();
+        self.scans.count(&self.transaction, &self.holding, bytes);
         if self.holding.needs_turn(bytes) {
             boxed(|| {
                 self.holding.wait_for_turn(bytes, self.transaction.has_locks(), self.deadline)
@@ -421,7 +453,9 @@ impl<'a> Open<'a> {
         edits.into_iter().try_for_each(|edit| {
             self.holding.add_edit(&self.transaction, &edit)?;
             self.transaction.edit_leased(edit, user).map_err(refusal::of_hosted)
-        })
+        })?;
+        self.scans.count(&self.transaction, &self.holding, 0);
+        Ok(())
     }
 
     async fn commit(self) -> Ended {

@@ -6,43 +6,45 @@ package generated
 import "pinion.invalid/pinion/internal/wire"
 
 var (
-	MethodPinionRaw           = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 0}
-	MethodPinionAdmin         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 1}
-	MethodPinionLimits        = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 4}
-	MethodPinionTxn           = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 5}
-	MethodPinionWatch         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 6}
-	MethodPinionLogin         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 7}
-	MethodPinionIdentity      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 8}
-	MethodPinionDescribe      = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 11}
-	MethodAdminInfo           = wire.Method{Interface: 0xd1f844750b30a836, Number: 2}
-	MethodAdminStores         = wire.Method{Interface: 0xd1f844750b30a836, Number: 4}
-	MethodAdminUsage          = wire.Method{Interface: 0xd1f844750b30a836, Number: 41}
-	MethodRawGet              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 0}
-	MethodRawPut              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 1}
-	MethodRawDelete           = wire.Method{Interface: 0xff6269c0561dc46c, Number: 2}
-	MethodRawBatch            = wire.Method{Interface: 0xff6269c0561dc46c, Number: 3}
-	MethodRawBatchPut         = wire.Method{Interface: 0xff6269c0561dc46c, Number: 5}
-	MethodRawBatchDelete      = wire.Method{Interface: 0xff6269c0561dc46c, Number: 6}
-	MethodRawDeleteRange      = wire.Method{Interface: 0xff6269c0561dc46c, Number: 7}
-	MethodRawScan             = wire.Method{Interface: 0xff6269c0561dc46c, Number: 8}
-	MethodRawCompareAndSwap   = wire.Method{Interface: 0xff6269c0561dc46c, Number: 9}
-	MethodRawGetTtl           = wire.Method{Interface: 0xff6269c0561dc46c, Number: 10}
-	MethodTxnBegin            = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 0}
-	MethodTxnGet              = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 1}
-	MethodTxnScan             = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 2}
-	MethodTxnAtomicWrite      = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 3}
-	MethodTxnDeleteRange      = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 5}
-	MethodTxnOutcome          = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 6}
-	MethodTxnReserve          = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 7}
-	MethodTxnLease            = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 8}
-	MethodTransactionGet      = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 0}
-	MethodTransactionScan     = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 1}
-	MethodTransactionWrite    = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 2}
-	MethodTransactionCommit   = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 3}
-	MethodTransactionRollback = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 4}
-	MethodTransactionLock     = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 5}
-	MethodTransactionRestart  = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 6}
-	MethodWatchNext           = wire.Method{Interface: 0xba76d9e07e0ff581, Number: 0}
+	MethodPinionRaw            = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 0}
+	MethodPinionAdmin          = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 1}
+	MethodPinionLimits         = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 4}
+	MethodPinionTxn            = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 5}
+	MethodPinionWatch          = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 6}
+	MethodPinionLogin          = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 7}
+	MethodPinionIdentity       = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 8}
+	MethodPinionDescribe       = wire.Method{Interface: 0x8fdd6f11ffb7126d, Number: 11}
+	MethodAdminInfo            = wire.Method{Interface: 0xd1f844750b30a836, Number: 2}
+	MethodAdminStores          = wire.Method{Interface: 0xd1f844750b30a836, Number: 4}
+	MethodAdminUsage           = wire.Method{Interface: 0xd1f844750b30a836, Number: 41}
+	MethodRawGet               = wire.Method{Interface: 0xff6269c0561dc46c, Number: 0}
+	MethodRawPut               = wire.Method{Interface: 0xff6269c0561dc46c, Number: 1}
+	MethodRawDelete            = wire.Method{Interface: 0xff6269c0561dc46c, Number: 2}
+	MethodRawBatch             = wire.Method{Interface: 0xff6269c0561dc46c, Number: 3}
+	MethodRawBatchPut          = wire.Method{Interface: 0xff6269c0561dc46c, Number: 5}
+	MethodRawBatchDelete       = wire.Method{Interface: 0xff6269c0561dc46c, Number: 6}
+	MethodRawDeleteRange       = wire.Method{Interface: 0xff6269c0561dc46c, Number: 7}
+	MethodRawScan              = wire.Method{Interface: 0xff6269c0561dc46c, Number: 8}
+	MethodRawCompareAndSwap    = wire.Method{Interface: 0xff6269c0561dc46c, Number: 9}
+	MethodRawGetTtl            = wire.Method{Interface: 0xff6269c0561dc46c, Number: 10}
+	MethodTxnBegin             = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 0}
+	MethodTxnGet               = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 1}
+	MethodTxnScan              = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 2}
+	MethodTxnAtomicWrite       = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 3}
+	MethodTxnDeleteRange       = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 5}
+	MethodTxnOutcome           = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 6}
+	MethodTxnReserve           = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 7}
+	MethodTxnLease             = wire.Method{Interface: 0xf3cecbc8e09cc967, Number: 8}
+	MethodTransactionGet       = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 0}
+	MethodTransactionScan      = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 1}
+	MethodTransactionWrite     = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 2}
+	MethodTransactionCommit    = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 3}
+	MethodTransactionRollback  = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 4}
+	MethodTransactionLock      = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 5}
+	MethodTransactionRestart   = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 6}
+	MethodTransactionBeginScan = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 8}
+	MethodTransactionEndScan   = wire.Method{Interface: 0xc1a9bc01dc7126df, Number: 9}
+	MethodWatchNext            = wire.Method{Interface: 0xba76d9e07e0ff581, Number: 0}
 )
 
 // All returns a new value of each struct, for tests.
@@ -129,6 +131,8 @@ func All() []wire.Value {
 		new(TransactionRollbackParams),
 		new(TransactionLockParams),
 		new(TransactionRestartParams),
+		new(TransactionBeginScanParams),
+		new(TransactionEndScanParams),
 		new(WatchKeys),
 		new(WatchNextRequest),
 		new(WatchEvent),
@@ -2347,18 +2351,19 @@ type TxnScanRequest struct {
 	KeysOnly    bool
 	FromReplica bool
 	AgeMaxMs    uint32
+	ScanId      uint32
 }
 
 func (x *TxnScanRequest) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 3, 3))
+	x.fill(b, b.Struct(pointer, 4, 3))
 }
 
 func (x *TxnScanRequest) fill(b *wire.Builder, at int) {
 	if x.Header != nil {
-		x.Header.Encode(b, at+24)
+		x.Header.Encode(b, at+32)
 	}
-	b.Key(at+32, x.Start)
-	b.Key(at+40, x.End)
+	b.Key(at+40, x.Start)
+	b.Key(at+48, x.End)
 	b.Uint64(at, x.ReadTs)
 	b.Uint32(at+8, x.Limit)
 	b.Uint32(at+12, x.BytesMax)
@@ -2366,6 +2371,7 @@ func (x *TxnScanRequest) fill(b *wire.Builder, at int) {
 	b.Bool(at, 129, x.KeysOnly)
 	b.Bool(at, 130, x.FromReplica)
 	b.Uint32(at+20, x.AgeMaxMs)
+	b.Uint32(at+24, x.ScanId)
 }
 
 func (x *TxnScanRequest) Decode(s wire.Struct) {
@@ -2383,6 +2389,7 @@ func (x *TxnScanRequest) Decode(s wire.Struct) {
 	x.KeysOnly = s.Bool(129)
 	x.FromReplica = s.Bool(130)
 	x.AgeMaxMs = s.Uint32(20)
+	x.ScanId = s.Uint32(24)
 }
 
 type TxnPair struct {
@@ -3263,6 +3270,46 @@ func (x *TransactionRestartParams) fill(b *wire.Builder, at int) {
 
 func (x *TransactionRestartParams) Decode(s wire.Struct) {
 	*x = TransactionRestartParams{}
+}
+
+type TransactionBeginScanParams struct {
+	Id    uint32
+	Start string
+	End   string
+}
+
+func (x *TransactionBeginScanParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 1, 2))
+}
+
+func (x *TransactionBeginScanParams) fill(b *wire.Builder, at int) {
+	b.Uint32(at, x.Id)
+	b.Key(at+8, x.Start)
+	b.Key(at+16, x.End)
+}
+
+func (x *TransactionBeginScanParams) Decode(s wire.Struct) {
+	*x = TransactionBeginScanParams{}
+	x.Id = s.Uint32(0)
+	x.Start = s.Key(0)
+	x.End = s.Key(1)
+}
+
+type TransactionEndScanParams struct {
+	Id uint32
+}
+
+func (x *TransactionEndScanParams) Encode(b *wire.Builder, pointer int) {
+	x.fill(b, b.Struct(pointer, 1, 0))
+}
+
+func (x *TransactionEndScanParams) fill(b *wire.Builder, at int) {
+	b.Uint32(at, x.Id)
+}
+
+func (x *TransactionEndScanParams) Decode(s wire.Struct) {
+	*x = TransactionEndScanParams{}
+	x.Id = s.Uint32(0)
 }
 
 type WatchKeys struct {

@@ -3431,10 +3431,10 @@ TXN_GET_ANSWER = Layout(
 
 
 def read_txn_scan_request(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x30003:
-        d0, d1, d2, p0, p1, p2 = _unpack_6(reader.buffer, at)
+    if sizes == 0x30004:
+        d0, d1, d2, d3, p0, p1, p2 = _unpack_7(reader.buffer, at)
     else:
-        d0, d1, d2, p0, p1, p2 = reader.resized(at, sizes, 0x30003)
+        d0, d1, d2, d3, p0, p1, p2 = reader.resized(at, sizes, 0x30004)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     if p0:
@@ -3450,6 +3450,7 @@ def read_txn_scan_request(reader: Reader, at: int, sizes: int) -> Struct:
     value["keysOnly"] = bool(d2 >> 1 & 0x1)
     value["fromReplica"] = bool(d2 >> 2 & 0x1)
     value["ageMaxMs"] = d2 >> 32
+    value["scanId"] = d3 & 0xFFFFFFFF
     return value
 
 
@@ -3457,21 +3458,21 @@ def write_txn_scan_request(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 6 * len(values)
+    free = 7 * len(values)
     for value in values:
-        d0 = d1 = d2 = p0 = p1 = p2 = 0
+        d0 = d1 = d2 = d3 = p0 = p1 = p2 = 0
         if (item := value.get("header")) is not None:
-            p0, item = wire.one_struct(free - 4, item, TXN_HEADER)
+            p0, item = wire.one_struct(free - 5, item, TXN_HEADER)
             tails.append(item)
             free += len(item) >> 3
         if (item := value.get("start")) is not None:
             size = len(item)
-            p1 = (free - 5) << 2 | 0x200000001 | size << 35
+            p1 = (free - 6) << 2 | 0x200000001 | size << 35
             tails += item, PADDING[size & 7]
             free += (size + 7) >> 3
         if (item := value.get("end")) is not None:
             size = len(item)
-            p2 = (free - 6) << 2 | 0x200000001 | size << 35
+            p2 = (free - 7) << 2 | 0x200000001 | size << 35
             tails += item, PADDING[size & 7]
             free += (size + 7) >> 3
         if item := value.get("readTs"):
@@ -3496,14 +3497,18 @@ def write_txn_scan_request(values: Sequence[Struct]) -> bytes:
             if item >> 32:
                 raise wire.out_of_range("ageMaxMs", item)
             d2 |= item << 32
-        heads.append(_pack_6(d0, d1, d2, p0, p1, p2))
-        free -= 6
+        if item := value.get("scanId"):
+            if item >> 32:
+                raise wire.out_of_range("scanId", item)
+            d3 |= item
+        heads.append(_pack_7(d0, d1, d2, d3, p0, p1, p2))
+        free -= 7
     heads += tails
     return b"".join(heads)
 
 
 TXN_SCAN_REQUEST = Layout(
-    0x30003,
+    0x30004,
     read_txn_scan_request,
     write_txn_scan_request,
 )
@@ -4784,6 +4789,85 @@ TRANSACTION_RESTART_PARAMS = Layout(
 )
 
 
+def read_transaction_begin_scan_params(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x20001:
+        d0, p0, p1 = _unpack_3(reader.buffer, at)
+    else:
+        d0, p0, p1 = reader.resized(at, sizes, 0x20001)
+    at += (sizes & 0xFFFF) << 3
+    value: Struct = {}
+    value["id"] = d0 & 0xFFFFFFFF
+    if p0:
+        value["start"] = reader.data(p0, at + 8)
+    if p1:
+        value["end"] = reader.data(p1, at + 16)
+    return value
+
+
+def write_transaction_begin_scan_params(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    tails: list[bytes] = []
+    free = 3 * len(values)
+    for value in values:
+        d0 = p0 = p1 = 0
+        if item := value.get("id"):
+            if item >> 32:
+                raise wire.out_of_range("id", item)
+            d0 |= item
+        if (item := value.get("start")) is not None:
+            size = len(item)
+            p0 = (free - 2) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        if (item := value.get("end")) is not None:
+            size = len(item)
+            p1 = (free - 3) << 2 | 0x200000001 | size << 35
+            tails += item, PADDING[size & 7]
+            free += (size + 7) >> 3
+        heads.append(_pack_3(d0, p0, p1))
+        free -= 3
+    heads += tails
+    return b"".join(heads)
+
+
+TRANSACTION_BEGIN_SCAN_PARAMS = Layout(
+    0x20001,
+    read_transaction_begin_scan_params,
+    write_transaction_begin_scan_params,
+)
+
+
+def read_transaction_end_scan_params(reader: Reader, at: int, sizes: int) -> Struct:
+    if sizes == 0x1:
+        (d0,) = _unpack_1(reader.buffer, at)
+    else:
+        (d0,) = reader.resized(at, sizes, 0x1)
+    value: Struct = {}
+    value["id"] = d0 & 0xFFFFFFFF
+    return value
+
+
+def write_transaction_end_scan_params(values: Sequence[Struct]) -> bytes:
+    item: Any
+    heads: list[bytes] = []
+    for value in values:
+        d0 = 0
+        if item := value.get("id"):
+            if item >> 32:
+                raise wire.out_of_range("id", item)
+            d0 |= item
+        heads.append(_pack_1(d0))
+    return b"".join(heads)
+
+
+TRANSACTION_END_SCAN_PARAMS = Layout(
+    0x1,
+    read_transaction_end_scan_params,
+    write_transaction_end_scan_params,
+)
+
+
 def read_watch_keys(reader: Reader, at: int, sizes: int) -> Struct:
     if sizes == 0x1:
         (d0,) = _unpack_1(reader.buffer, at)
@@ -5147,6 +5231,8 @@ LAYOUTS: dict[str, Layout] = {
     "TransactionRollbackParams": TRANSACTION_ROLLBACK_PARAMS,
     "TransactionLockParams": TRANSACTION_LOCK_PARAMS,
     "TransactionRestartParams": TRANSACTION_RESTART_PARAMS,
+    "TransactionBeginScanParams": TRANSACTION_BEGIN_SCAN_PARAMS,
+    "TransactionEndScanParams": TRANSACTION_END_SCAN_PARAMS,
     "WatchKeys": WATCH_KEYS,
     "WatchNextRequest": WATCH_NEXT_REQUEST,
     "WatchEvent": WATCH_EVENT,
@@ -5446,6 +5532,20 @@ METHODS: dict[str, Method] = {
         0xC1A9BC01DC7126DF,
         6,
         TRANSACTION_RESTART_PARAMS,
+        TXN_DONE_ANSWER,
+    ),
+    "Transaction.beginScan": Method(
+        "Transaction.beginScan",
+        0xC1A9BC01DC7126DF,
+        8,
+        TRANSACTION_BEGIN_SCAN_PARAMS,
+        TXN_DONE_ANSWER,
+    ),
+    "Transaction.endScan": Method(
+        "Transaction.endScan",
+        0xC1A9BC01DC7126DF,
+        9,
+        TRANSACTION_END_SCAN_PARAMS,
         TXN_DONE_ANSWER,
     ),
     "Transaction.lockFree": Method(

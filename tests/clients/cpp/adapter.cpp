@@ -4,6 +4,7 @@
 
 #include <unistd.h>
 
+#include <deque>
 #include <iostream>
 #include <map>
 
@@ -72,12 +73,19 @@ const char* classOf(const kj::Exception& exception) {
   }
 }
 
+// A scan, and the pairs of its last page that no step has taken.
+struct OpenScan {
+  pinion::TxnScan pages;
+  std::deque<pinion::VersionedPair> pairs{};
+};
+
 // The steps of one try of `transact`.
 struct Steps {
   pinion::Transaction& txn;
   kj::Timer& timer;
   const Words& words;
   std::string found{};
+  std::vector<OpenScan> scans{};
 
   Result runFrom(size_t at) {
     if (at == words.size()) return found;
@@ -101,6 +109,18 @@ struct Steps {
       txn.remove(key);
       return kj::READY_NOW;
     }
+    if (step == "fill") {
+      for (int number = 0; number < std::stoi(argument); number++) {
+        txn.put(key + std::to_string(100000 + number).substr(1), "v");
+      }
+      return kj::READY_NOW;
+    }
+    if (step == "scan") {
+      pinion::ScanOptions options{argument == "reverse", argument == "keys"};
+      scans.push_back({txn.scan(pinion::Range::prefix(key), options)});
+      return kj::READY_NOW;
+    }
+    if (step == "take") return take(std::stoul(argument), 0, " - -");
     KJ_REQUIRE(step == "get" || step == "increase", "unknown step");
     return txn.get(key).then([this, key, &step, &argument](const pinion::Value& value) {
       if (step == "get") {
@@ -108,6 +128,26 @@ struct Steps {
       } else {
         txn.put(key, std::to_string(std::stoll(value.value_or("0")) + std::stoll(argument)));
       }
+    });
+  }
+
+  kj::Promise<void> take(size_t count, size_t taken, std::string last) {
+    auto& pairs = scans.back().pairs;
+    for (; taken < count && !pairs.empty(); taken++) {
+      last = toWord(pairs.front().key) + toWord(pairs.front().value);
+      pairs.pop_front();
+    }
+    if (taken == count) {
+      found += toWord(std::to_string(taken)) + last;
+      return kj::READY_NOW;
+    }
+    using Pairs = std::vector<pinion::VersionedPair>;
+    return scans.back().pages.next().then([this, count, taken, last](const Pairs& page) {
+      scans.back().pairs.assign(page.begin(), page.end());
+      if (!page.empty()) return take(count, taken, last);
+      scans.pop_back();
+      found += toWord(std::to_string(taken)) + last;
+      return kj::Promise<void>(kj::READY_NOW);
     });
   }
 };

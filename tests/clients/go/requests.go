@@ -108,8 +108,9 @@ func toRange(args []string) pinion.Range {
 func (a *adapter) transact(ctx context.Context, steps []string) (words []string, err error) {
 	_, err = a.client.Load().Transact(ctx, func(tx *pinion.Txn) error {
 		words = nil
+		var scans scanStack
 		for i := 0; i < len(steps); i += 3 {
-			read, err := a.step(ctx, tx, steps[i], toKey(steps[i+1]), steps[i+2])
+			read, err := a.step(ctx, tx, &scans, steps[i], toKey(steps[i+1]), steps[i+2])
 			if err != nil {
 				return err
 			}
@@ -120,8 +121,24 @@ func (a *adapter) transact(ctx context.Context, steps []string) (words []string,
 	return words, err
 }
 
+// A scanStack has the open scans of a transaction, with the latest one last.
+type scanStack []*pinion.Iterator
+
+func (s *scanStack) take(count int) ([]string, error) {
+	scan := (*s)[len(*s)-1]
+	var key, value []byte
+	taken := 0
+	for ; taken < count && scan.Next(); taken++ {
+		key, value = []byte(scan.Key()), scan.Value()
+	}
+	if taken < count {
+		*s = (*s)[:len(*s)-1]
+	}
+	return toWords([]byte(strconv.Itoa(taken)), key, value), scan.Err()
+}
+
 func (a *adapter) step(
-	ctx context.Context, tx *pinion.Txn, step, key, arg string,
+	ctx context.Context, tx *pinion.Txn, scans *scanStack, step, key, arg string,
 ) ([]string, error) {
 	switch step {
 	case "get":
@@ -131,6 +148,17 @@ func (a *adapter) step(
 		tx.Put(key, toBytes(arg))
 	case "delete":
 		tx.Delete(key)
+	case "fill":
+		for number := 0; number < must(strconv.Atoi(arg)); number++ {
+			tx.Put(fmt.Sprintf("%s%05d", key, number), []byte("v"))
+		}
+	case "scan":
+		options := map[string][]pinion.Option{
+			"reverse": {pinion.WithReverse()}, "keys": {pinion.WithKeysOnly()},
+		}
+		*scans = append(*scans, tx.Scan(pinion.Prefix(key), options[arg]...))
+	case "take":
+		return scans.take(must(strconv.Atoi(arg)))
 	case "insert":
 		tx.Put(key, toBytes(arg), pinion.IfAbsent())
 	case "attach":

@@ -47,6 +47,17 @@ def seconds(word):
     return int(word) / 1000
 
 
+async def take(scans, count):
+    taken, last = 0, (None, None)
+    async for pair in scans[-1]:
+        taken, last = taken + 1, pair
+        if taken == count:
+            break
+    else:
+        scans.pop()
+    return [b"%d" % taken, *last]
+
+
 class Notices(logging.Handler):
     def __init__(self):
         super().__init__()
@@ -125,10 +136,15 @@ class Adapter:
 
     async def transact(self, *steps):
         async def run(transaction):
-            read = []
+            read, scans = [], []
             for verb, key, argument in zip(steps[::3], steps[1::3], steps[2::3]):
                 if verb == "get":
                     read.append(await transaction.get(data(key)))
+                elif verb == "scan":
+                    options = {"reverse": argument == "reverse", "keys_only": argument == "keys"}
+                    scans.append(transaction.scan(prefix=data(key), **options))
+                elif verb == "take":
+                    read += await take(scans, int(argument))
                 else:
                     await self._step(transaction, verb, data(key), argument)
             return read
@@ -143,6 +159,9 @@ class Adapter:
         elif verb == "increase":
             number = int(await transaction.get(key) or 0)
             transaction.put(key, str(number + int(argument)))
+        elif verb == "fill":
+            for number in range(int(argument)):
+                transaction.put(b"%s%05d" % (key, number), "v")
         elif verb == "insert":
             transaction.put(key, data(argument), kv.Absent())
         elif verb == "attach":

@@ -140,8 +140,21 @@ function nest(key: Buffer, levels: number): Promise<void> {
   });
 }
 
+async function take(scans: AsyncGenerator<kv.Pair, void>[], count: number): Promise<Word[]> {
+  let last: kv.Pair | undefined;
+  let taken = 0;
+  for (; taken < count; taken++) {
+    const { value } = await scans[scans.length - 1].next();
+    if (!value) break;
+    last = value;
+  }
+  if (taken < count) scans.pop();
+  return [Buffer.from(String(taken)), last?.key ?? null, last?.value ?? null];
+}
+
 async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise<Word[]> {
   const values: Word[] = [];
+  const scans: AsyncGenerator<kv.Pair, void>[] = [];
   for (const [step, word, argument] of steps) {
     const key = bytes(word);
     if (step === "get") {
@@ -153,6 +166,15 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
     } else if (step === "increase") {
       const number = BigInt((await transaction.get(key))?.toString() ?? 0);
       transaction.put(key, String(number + BigInt(argument)));
+    } else if (step === "fill") {
+      for (let number = 0; number < Number(argument); number++) {
+        transaction.put(Buffer.concat([key, Buffer.from(String(number).padStart(5, "0"))]), "v");
+      }
+    } else if (step === "scan") {
+      const options = { reverse: argument === "reverse", keysOnly: argument === "keys" };
+      scans.push(transaction.scan({ prefix: key }, options));
+    } else if (step === "take") {
+      values.push(...(await take(scans, Number(argument))));
     } else if (step === "insert") {
       transaction.put(key, bytes(argument), { if: "absent" });
     } else if (step === "attach") {

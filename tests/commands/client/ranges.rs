@@ -95,9 +95,31 @@ fn a_stream_reads_one_page_ahead_on_request_and_never_within_a_transaction() {
     let txn = client.begin(TxnOptions::default()).unwrap();
     let mut values = txn.scan(range()).read_ahead().map(value);
     assert_eq!(values.next(), Some(b'1'));
-    put(&txn, b"2").unwrap();
-    assert!(values.eq(*b"22"));
-    assert!(client.snapshot(At::Now).unwrap().scan(range()).read_ahead().map(value).eq(*b"111"));
+    drop(values);
+    // The commit would fail if the second page had been read.
+    txn.set_serializable(true);
+    txn.put(b"z", b"1").unwrap();
+    client.transact_with(TxnOptions::default(), |other| other.put(b"b", b"2")).unwrap();
+    txn.commit().unwrap();
+    assert!(client.snapshot(At::Now).unwrap().scan(range()).read_ahead().map(value).eq(*b"1211"));
+}
+
+#[test]
+fn a_transaction_s_scans_show_its_writes_as_they_were_at_their_calls() {
+    let (_store, client) = Store::start(Options::default());
+    let txn = client.blocking().begin(TxnOptions::default()).unwrap();
+    let put = |value: &[u8]| [b"a", b"b", b"c"].map(|key| txn.put(key, value).unwrap());
+    let range = TxnRange::new(b"", b"").bytes_max(1);
+    put(b"1");
+    let mut first = txn.scan(range.clone()).map(|pair| pair.unwrap().1[0]);
+    assert_eq!(first.next(), Some(b'1'));
+    put(b"2");
+    txn.delete(b"b").unwrap();
+    let second = txn.scan_versioned(range.clone().reverse(true));
+    put(b"3");
+    assert!(txn.scan(range).map(|pair| pair.unwrap().1[0]).eq(*b"333"));
+    assert!(second.map(|it| it.unwrap().value.unwrap()[0]).eq(*b"22"));
+    assert!(first.eq(*b"11"));
 }
 
 #[test]

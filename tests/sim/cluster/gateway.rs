@@ -10,6 +10,7 @@ mod owners;
 mod priority;
 mod real_time;
 mod routes;
+mod scans;
 mod silent;
 mod transactions;
 mod waits;

@@ -2187,6 +2187,7 @@ export interface TxnScanRequest {
   keysOnly: boolean;
   fromReplica: boolean;
   ageMaxMs: number;
+  scanId: number;
 }
 
 function readTxnScanRequest(r: StructReader): TxnScanRequest {
@@ -2201,13 +2202,14 @@ function readTxnScanRequest(r: StructReader): TxnScanRequest {
     keysOnly: r.bool(129),
     fromReplica: r.bool(130),
     ageMaxMs: r.uint32(20),
+    scanId: r.uint32(24),
   };
 }
 
 function writeTxnScanRequest(w: Writer, at: number, v: Init<TxnScanRequest>): void {
-  w.struct(at + 24, TxnHeader, v.header);
-  w.data(at + 32, v.start);
-  w.data(at + 40, v.end);
+  w.struct(at + 32, TxnHeader, v.header);
+  w.data(at + 40, v.start);
+  w.data(at + 48, v.end);
   w.uint64(at, v.readTs);
   w.uint32(at + 8, v.limit);
   w.uint32(at + 12, v.bytesMax);
@@ -2215,10 +2217,11 @@ function writeTxnScanRequest(w: Writer, at: number, v: Init<TxnScanRequest>): vo
   w.bool(at + 16, 1, v.keysOnly);
   w.bool(at + 16, 2, v.fromReplica);
   w.uint32(at + 20, v.ageMaxMs);
+  w.uint32(at + 24, v.scanId);
 }
 
 export const TxnScanRequest: Codec<TxnScanRequest> = {
-  dataWords: 3,
+  dataWords: 4,
   pointers: 3,
   read: readTxnScanRequest,
   write: writeTxnScanRequest,
@@ -3117,6 +3120,46 @@ export const TransactionRestartParams: Codec<TransactionRestartParams> = {
   write: writeTransactionRestartParams,
 };
 
+export interface TransactionBeginScanParams { id: number; start: Buffer; end: Buffer }
+
+function readTransactionBeginScanParams(r: StructReader): TransactionBeginScanParams {
+  return { id: r.uint32(0), start: r.data(0), end: r.data(1) };
+}
+
+function writeTransactionBeginScanParams(
+  w: Writer, at: number, v: Init<TransactionBeginScanParams>,
+): void {
+  w.uint32(at, v.id);
+  w.data(at + 8, v.start);
+  w.data(at + 16, v.end);
+}
+
+export const TransactionBeginScanParams: Codec<TransactionBeginScanParams> = {
+  dataWords: 1,
+  pointers: 2,
+  read: readTransactionBeginScanParams,
+  write: writeTransactionBeginScanParams,
+};
+
+export interface TransactionEndScanParams { id: number }
+
+function readTransactionEndScanParams(r: StructReader): TransactionEndScanParams {
+  return { id: r.uint32(0) };
+}
+
+function writeTransactionEndScanParams(
+  w: Writer, at: number, v: Init<TransactionEndScanParams>,
+): void {
+  w.uint32(at, v.id);
+}
+
+export const TransactionEndScanParams: Codec<TransactionEndScanParams> = {
+  dataWords: 1,
+  pointers: 0,
+  read: readTransactionEndScanParams,
+  write: writeTransactionEndScanParams,
+};
+
 export type WatchKeys =
   | { which: "raw"; raw: number }
   | { which: "transactional" }
@@ -3915,6 +3958,22 @@ export const transactionRestart: Method<Init<TransactionRestartParams>, TxnDoneA
   interfaceId: 0xc1a9bc01dc7126dfn,
   number: 6,
   params: TransactionRestartParams,
+  read: readTxnDoneAnswer,
+};
+
+export const transactionBeginScan: Method<Init<TransactionBeginScanParams>, TxnDoneAnswer> = {
+  interfaceName: "Transaction",
+  interfaceId: 0xc1a9bc01dc7126dfn,
+  number: 8,
+  params: TransactionBeginScanParams,
+  read: readTxnDoneAnswer,
+};
+
+export const transactionEndScan: Method<Init<TransactionEndScanParams>, TxnDoneAnswer> = {
+  interfaceName: "Transaction",
+  interfaceId: 0xc1a9bc01dc7126dfn,
+  number: 9,
+  params: TransactionEndScanParams,
   read: readTxnDoneAnswer,
 };
 

@@ -48,6 +48,8 @@ const METHODS: &[&str] = &[
     "Transaction.rollback",
     "Transaction.lock",
     "Transaction.restart",
+    "Transaction.beginScan",
+    "Transaction.endScan",
     "Watch.next",
 ];
 

@@ -54,6 +54,8 @@ const METHODS: &[&str] = &[
     "Transaction.rollback",
     "Transaction.lock",
     "Transaction.restart",
+    "Transaction.beginScan",
+    "Transaction.endScan",
     "Transaction.lockFree",
     "Watch.next",
 ];

@@ -42,6 +42,8 @@ pub(super) const BACK_END: BackEnd = BackEnd {
         "Transaction.rollback",
         "Transaction.lock",
         "Transaction.restart",
+        "Transaction.beginScan",
+        "Transaction.endScan",
         "Watch.next",
         "Admin.info",
         "Admin.stores",

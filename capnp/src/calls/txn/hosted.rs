@@ -112,6 +112,15 @@ pub enum Step {
     /// Locks the first free keys of a range.
     #[doc(hidden)]
     LockFree(ScanKeys),
+    /// Begins the scan with this id, of the range from a key up to another.
+    #[doc(hidden)]
+    BeginScan(u32, Vec<u8>, Vec<u8>),
+    /// Reads a page of such a scan, with the writes that were made before it began.
+    #[doc(hidden)]
+    ContinueScan(u32, Box<ScanKeys>),
+    /// Ends such a scan.
+    #[doc(hidden)]
+    EndScan(u32),
 }
 
 /// A call of `Txn` that needs no `Transaction`. A timestamp of 0 reads the state of now.

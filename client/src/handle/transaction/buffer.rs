@@ -6,7 +6,7 @@
 #![expect(clippy::disallowed_types, reason = "neither of the two threads is a store's core")]
 
 use crate::txn::Size;
-use crate::{Error, Transaction};
+use crate::{Error, Transaction, TxnRange};
 use bytes::Bytes;
 use pinion_txn::{Change, Key, Mutation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ struct Writes {
     /// Bytes of the value of every key written so far, moved or not.
     sizes: BTreeMap<Key, usize>,
     size: Size,
-    /// Options that the transaction does not have yet.
+    /// Options that the transaction does not have yet, and scans with the changes before them.
     options: Vec<SetOption>,
 }
 
@@ -62,6 +62,18 @@ impl Buffer {
 
     pub(super) fn set(&self, option: impl FnOnce(&Transaction) + Send + 'static) {
         self.lock().options.push(Box::new(option));
+    }
+
+    /// Begins a scan after the changes so far, and returns the range of its first page.
+    pub(super) fn begin_scan(&self, range: TxnRange) -> TxnRange {
+        let (range, begin) = range.into_scan();
+        let mut writes = self.lock();
+        let changes = take(&mut writes.changes);
+        writes.options.push(Box::new(move |transaction| {
+            transaction.take_over(changes);
+            begin(transaction);
+        }));
+        range
     }
 
     /// Moves the waiting writes into the transaction.

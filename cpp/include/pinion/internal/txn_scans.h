@@ -2,6 +2,7 @@
 #pragma once
 
 #include "../cursor.h"
+#include "open_scans.h"
 #include "reads.h"
 #include "session.h"
 
@@ -52,21 +53,24 @@ class SnapshotScanSource final : public Source<VersionedPair> {
 class TransactionScanSource final : public Source<VersionedPair> {
  public:
   TransactionScanSource(std::weak_ptr<Session> session, std::shared_ptr<Reads> reads,
-                        PageQuery query, const Changes& changes)
-      : session(kj::mv(session)), reads(kj::mv(reads)), query(kj::mv(query)) {
-    const Range& range = this->query.rest;
-    auto change = changes.lower_bound(range.start);
-    for (; change != changes.end() && contains(range, change->first); ++change) {
-      auto& value = own.emplace_hint(own.end(), change->first, std::nullopt)->second;
-      if (change->second) value = this->query.options.keysOnly ? "" : *change->second;
-    }
-  }
+                        PageQuery query, const Changes& changes, std::shared_ptr<OpenScans> scans)
+      : session(kj::mv(session)),
+        reads(kj::mv(reads)),
+        query(kj::mv(query)),
+        changes(changes),
+        scans(kj::mv(scans)),
+        number(this->scans->begin()) {}
+
+  ~TransactionScanSource() noexcept(false) override { scans->end(number); }
 
   kj::Promise<void> fetch() override {
     auto page = track(reads, kj::evalNow([this] { return readPage(); }));
     return page.then([this](Page page) {
+      Range passed = query.rest;
       hasEnded = query.pass(page);
-      items = merge(std::move(page.pairs));
+      if (!hasEnded) (query.options.reverse ? passed.start : passed.end) = page.resumeKey;
+      items = merge(std::move(page.pairs), passed);
+      if (hasEnded) scans->end(number);
     });
   }
 
@@ -78,20 +82,22 @@ class TransactionScanSource final : public Source<VersionedPair> {
     return session.lock()->scan(query);
   }
 
-  // Applies the own changes that the scan has passed.
-  std::vector<VersionedPair> merge(std::vector<VersionedPair> pairs) {
-    if (own.empty()) return pairs;
-    auto isChanged = [this](const VersionedPair& pair) { return own.count(pair.key) > 0; };
+  // Applies the changes in the page's part of the range, as they were when the scan began.
+  std::vector<VersionedPair> merge(std::vector<VersionedPair> pairs, const Range& passed) const {
+    auto change = changes.lower_bound(passed.start);
+    if (change == changes.end() || !contains(passed, change->first)) return pairs;
+    auto isChanged = [this](const VersionedPair& pair) {
+      auto own = changes.find(pair.key);
+      return own != changes.end() && scans->seenBy(number, *own) != nullptr;
+    };
     pairs.erase(std::remove_if(pairs.begin(), pairs.end(), isChanged), pairs.end());
-    bool isReverse = query.options.reverse;
-    while (!own.empty()) {
-      auto next = isReverse ? std::prev(own.end()) : own.begin();
-      if (!hasEnded && contains(query.rest, next->first)) break;
-      if (const auto& value = next->second) {
-        pairs.push_back({next->first, std::string(value->view())});
-      }
-      own.erase(next);
+    for (; change != changes.end() && contains(passed, change->first); ++change) {
+      const auto* value = scans->seenBy(number, *change);
+      if (value == nullptr || !*value) continue;
+      std::string_view bytes = query.options.keysOnly ? "" : (*value)->view();
+      pairs.push_back({change->first, std::string(bytes)});
     }
+    bool isReverse = query.options.reverse;
     std::sort(pairs.begin(), pairs.end(), [isReverse](const auto& one, const auto& other) {
       return isReverse ? one.key > other.key : one.key < other.key;
     });
@@ -102,8 +108,10 @@ class TransactionScanSource final : public Source<VersionedPair> {
   std::weak_ptr<Session> session;
   std::shared_ptr<Reads> reads;
   PageQuery query;
-  // The changes in the rest of the range, as they were when the scan began.
-  Changes own;
+  // It is valid while `reads` is open, which `track` checks.
+  const Changes& changes;
+  std::shared_ptr<OpenScans> scans;
+  uint64_t number;
 };
 
 }  // namespace pinion::internal

@@ -9,8 +9,8 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pinion_client::security::Secret;
 use pinion_client::{
     Client, ColumnFamily, Commits, Condition, Credentials, Error, Event, EventKind, Lease, LeaseId,
-    Lock, LockOptions, OperationResult, Operations, Options, Scan, SendTransaction, SendWatcher,
-    TxnOptions, WatchFrom, WatchRange,
+    Lock, LockOptions, OperationResult, Operations, Options, Scan, ScanStream, SendTransaction,
+    SendWatcher, TxnOptions, TxnRange, WatchFrom, WatchRange,
 };
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -219,6 +219,7 @@ async fn raw(client: &Client, request: &[&str]) -> Answer {
 
 async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) -> Answer {
     let mut values = Vec::new();
+    let mut scans = Vec::new();
     for step in steps.as_chunks().0 {
         match *step {
             ["get", key, _] => values.push(word(txn.get(&bytes(key)?).await?.as_deref())),
@@ -230,6 +231,18 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
                 let sum = str::from_utf8(&text)?.parse::<i64>()? + amount.parse::<i64>()?;
                 txn.put(&key, sum.to_string().as_bytes())?;
             }
+            ["fill", prefix, count] => {
+                for number in 0..count.parse::<u32>()? {
+                    txn.put(&[bytes(prefix)?, format!("{number:05}").into()].concat(), b"v")?;
+                }
+            }
+            ["scan", prefix, kind] => {
+                let start = bytes(prefix)?;
+                // No key of a scenario has this byte.
+                let range = TxnRange::new(&start, &[&start[..], &[0xff]].concat());
+                scans.push(txn.scan(range.reverse(kind == "reverse").keys_only(kind == "keys")));
+            }
+            ["take", _, count] => values.extend(take(&mut scans, count.parse()?).await?),
             ["insert", key, value] => {
                 txn.put_if(Condition::Absent, &bytes(key)?, &bytes(value)?).await?;
             }
@@ -243,6 +256,16 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
         }
     }
     Ok(values)
+}
+
+async fn take(scans: &mut Vec<ScanStream<'_>>, count: usize) -> Answer {
+    let scan = scans.last_mut().context("no scan is open")?;
+    let pairs: Vec<_> = scan.take(count).try_collect().await?;
+    if pairs.len() < count {
+        scans.truncate(scans.len() - 1);
+    }
+    let (key, value) = pairs.last().map(|(key, value)| (&key[..], &value[..])).unzip();
+    Ok(vec![word(Some(pairs.len().to_string().as_bytes())), word(key), word(value)])
 }
 
 async fn flood(client: &Client, count: usize, call: &[&str]) -> Answer {

@@ -70,6 +70,7 @@ impl Progress {
             }
             // This only asks for the snapshot's timestamp.
             (Step::Get(keys), stage) if keys.is_empty() => stage,
+            (Step::BeginScan(..) | Step::EndScan(_), stage) => stage,
             _ => Stage::Working,
         });
     }

@@ -17,7 +17,7 @@ use crate::calls::txn::request::KEYS_AT_ONCE_MAX;
 use crate::calls::txn::{GetKeys, Header, InRegion, ScanKeys, TxnCommand};
 use crate::convert::{DecodeError, check_length, list_length, millis32, too_large};
 use crate::generated::txn_capnp::transaction::{
-    commit_params, get_params, lock_params, write_params,
+    begin_scan_params, commit_params, end_scan_params, get_params, lock_params, write_params,
 };
 use crate::generated::txn_capnp::{
     atomic_write_request, begin_request, delete_range_request, get_request, lease_request,
@@ -55,6 +55,8 @@ pub(crate) const ROLLBACK: u16 = 4;
 pub(crate) const LOCK: u16 = 5;
 pub(crate) const RESTART: u16 = 6;
 pub(crate) const LOCK_FREE: u16 = 7;
+pub(crate) const BEGIN_SCAN: u16 = 8;
+pub(crate) const END_SCAN: u16 = 9;
 
 impl Begin {
     pub(crate) fn read(params: Reader<'_>) -> capnp::Result<Self> {
@@ -112,7 +114,20 @@ impl Step {
                 let keys = params.get_as::<lock_params::Reader<'_>>()?.get_keys()?;
                 Self::Lock(read_some_keys(keys, limits)?)
             }
-            SCAN => Self::Scan(read_scan(params, limits)?.command),
+            SCAN => match params.get_as::<scan_request::Reader<'_>>()?.get_scan_id() {
+                0 => Self::Scan(read_scan(params, limits)?.command),
+                id => Self::ContinueScan(id, Box::new(read_scan(params, limits)?.command)),
+            },
+            BEGIN_SCAN => {
+                let scan: begin_scan_params::Reader<'_> = params.get_as()?;
+                let (start, end) = (scan.get_start()?, scan.get_end()?);
+                check_range(start, end)?;
+                if scan.get_id() == 0 {
+                    return Err(Refusal::invalid("beginScan needs an id other than 0").into());
+                }
+                Self::BeginScan(scan.get_id(), start.to_vec(), end.to_vec())
+            }
+            END_SCAN => Self::EndScan(params.get_as::<end_scan_params::Reader<'_>>()?.get_id()),
             WRITE => Self::read_write(
                 params.get_as::<write_params::Reader<'_>>()?.get_mutations()?,
                 limits,
@@ -153,7 +168,9 @@ impl Step {
     pub(crate) fn method(&self) -> (u16, usize) {
         match self {
             Self::Get(keys) => (GET, key_words(keys)),
-            Self::Scan(_) => (SCAN, 0),
+            Self::Scan(_) | Self::ContinueScan(..) => (SCAN, 0),
+            Self::BeginScan(..) => (BEGIN_SCAN, 0),
+            Self::EndScan(_) => (END_SCAN, 0),
             Self::Write(mutations) => (WRITE, mutation_words(mutations)),
             Self::Edit(edits) => (WRITE, edit_words(edits)),
             Self::Lock(keys) => (LOCK, key_words(keys)),
@@ -178,6 +195,18 @@ impl Step {
             Self::Scan(scan) | Self::LockFree(scan) => {
                 scan.write(&Header::default(), params.init_as());
             }
+            Self::BeginScan(id, start, end) => {
+                let mut params: begin_scan_params::Builder<'_> = params.init_as();
+                params.set_id(*id);
+                params.set_start(start);
+                params.set_end(end);
+            }
+            Self::ContinueScan(id, scan) => {
+                let mut params: scan_request::Builder<'_> = params.init_as();
+                params.set_scan_id(*id);
+                scan.write(&Header::default(), params);
+            }
+            Self::EndScan(id) => params.init_as::<end_scan_params::Builder<'_>>().set_id(*id),
             Self::Write(mutations) => {
                 let params: write_params::Builder<'_> = params.init_as();
                 write_mutations(params.init_mutations(list_length(mutations.len())), mutations);

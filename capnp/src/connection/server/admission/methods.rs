@@ -207,6 +207,9 @@ const TRANSACTION_METHODS: &[Row] = &[
     ("lock", continuing(WRITE, StepKeys, Hold::Never, Cancel::Never)),
     ("restart", continuing(READ, CommitOrRestart, Hold::Never, Cancel::Never)),
     ("lockFree", continuing(WRITE, StepScan, Hold::Never, Cancel::Never)),
+    // Like a commit, these cost nothing and must not overtake the steps before them.
+    ("beginScan", continuing(READ, CommitOrRestart, Hold::Never, Cancel::Never)),
+    ("endScan", continuing(READ, CommitOrRestart, Hold::Never, Cancel::Never)),
 ];
 
 const TXN_KV_METHODS: &[Row] = &[

@@ -196,11 +196,17 @@ pub(in crate::connection::server) fn step(keys: &Prefixes, step: &Step) -> Permi
         Step::Get(list) => txn_keys(keys, Read, list),
         Step::Lock(list) => txn_keys(keys, Write, list),
         Step::Scan(scan) => check_range(keys, Read, &scan.start, &scan.end),
+        Step::ContinueScan(_, scan) => check_range(keys, Read, &scan.start, &scan.end),
         Step::Write(list) => list.iter().try_for_each(|it| mutation(keys, it)),
         Step::Edit(list) => edits(keys, list),
         Step::EditLeased(list, _) => leased_edits(keys, list),
         Step::LockFree(scan) => check_range(keys, Write, &scan.start, &scan.end),
-        Step::Restart | Step::Commit | Step::CommitSerializable | Step::Rollback => Ok(()),
+        Step::BeginScan(..)
+        | Step::EndScan(_)
+        | Step::Restart
+        | Step::Commit
+        | Step::CommitSerializable
+        | Step::Rollback => Ok(()),
     }
 }
 

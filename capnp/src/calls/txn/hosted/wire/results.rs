@@ -1,8 +1,8 @@
 //! The answers of `Txn` and `Transaction` as messages.
 
 use super::{
-    ATOMIC_WRITE, COMMIT, DELETE_RANGE, GET, LEASE, LOCK, LOCK_FREE, OUTCOME, RESERVE, RESTART,
-    ROLLBACK, SCAN, TRANSACTION, TXN, TXN_COMMIT, TXN_GET, TXN_SCAN, WRITE,
+    ATOMIC_WRITE, BEGIN_SCAN, COMMIT, DELETE_RANGE, END_SCAN, GET, LEASE, LOCK, LOCK_FREE, OUTCOME,
+    RESERVE, RESTART, ROLLBACK, SCAN, TRANSACTION, TXN, TXN_COMMIT, TXN_GET, TXN_SCAN, WRITE,
 };
 use crate::calls::txn::answer::Payload;
 use crate::calls::txn::error::{read_failure, write_failure};
@@ -40,7 +40,7 @@ impl Results {
         match method {
             (TXN, TXN_GET) | (TRANSACTION, GET | LOCK) => Some(Self::Get),
             (TXN, TXN_SCAN) | (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
-            (TRANSACTION, WRITE | ROLLBACK | RESTART) => Some(Self::Done),
+            (TRANSACTION, WRITE | ROLLBACK | RESTART | BEGIN_SCAN | END_SCAN) => Some(Self::Done),
             (TXN, DELETE_RANGE) => Some(Self::DeleteRange),
             (TXN, ATOMIC_WRITE | TXN_COMMIT) | (TRANSACTION, COMMIT) => Some(Self::Commit),
             (TXN, OUTCOME) => Some(Self::Outcome),

@@ -1,0 +1,112 @@
+package pinion
+
+// The store holds a transaction's writes. Before it gets one that was made during a scan, beginScan
+// makes it keep the earlier state for that scan's pages. A scan that ends before then takes no
+// further call.
+
+import (
+	"sync/atomic"
+
+	"pinion.invalid/pinion/internal/generated"
+	"pinion.invalid/pinion/internal/rpc"
+	"pinion.invalid/pinion/internal/wire"
+)
+
+// An openScan is one scan of a transaction, from the call that creates it.
+type openScan struct {
+	// How many mutations were made before it.
+	position int
+	// The range of its latest page, with all that follows.
+	rest Range
+	// It is 0 until the store knows the scan.
+	id        uint32
+	isRefused atomic.Bool
+	// How many of the later keys cannot be in the rest of its range.
+	passedKeys int
+	hasEnded   bool
+}
+
+// openScans are the scans of one attempt.
+type openScans struct {
+	sentMutations int
+	unannounced   []*openScan
+	endedIDs      []uint32
+	latestID      uint32
+	// The keys that were changed since the first beginScan.
+	laterKeys []string
+}
+
+// A sender sends a call of the transaction, and does not wait for its answer.
+type sender func(wire.Method, wire.Value, func(*rpc.Exception)) *Error
+
+var errScanOvertaken = newError(ErrStore,
+	"the transaction has changed a key ahead of its scan: the store is too old for that")
+
+func (o *openScans) begin(keys Range, unsentMutations int) *openScan {
+	scan := &openScan{position: o.sentMutations + unsentMutations, rest: keys}
+	o.unannounced = append(o.unannounced, scan)
+	return scan
+}
+
+func (o *openScans) end(scan *openScan) {
+	scan.hasEnded = true
+	if scan.id != 0 {
+		o.endedIDs = append(o.endedIDs, scan.id)
+	}
+}
+
+// announce sends what must precede the next mutation, and returns how many of wanted may follow.
+func (o *openScans) announce(send sender, wanted int) (int, *Error) {
+	for ; len(o.endedIDs) > 0; o.endedIDs = o.endedIDs[1:] {
+		params := &generated.TransactionEndScanParams{Id: o.endedIDs[0]}
+		ignore := func(*rpc.Exception) {}
+		if err := send(generated.MethodTransactionEndScan, params, ignore); err != nil {
+			return 0, err
+		}
+	}
+	for ; len(o.unannounced) > 0; o.unannounced = o.unannounced[1:] {
+		scan := o.unannounced[0]
+		if scan.hasEnded {
+			continue
+		}
+		if scan.position > o.sentMutations {
+			return clamp(scan.position-o.sentMutations, 1, wanted), nil
+		}
+		o.latestID++
+		scan.id, scan.passedKeys = o.latestID, len(o.laterKeys)
+		params := &generated.TransactionBeginScanParams{
+			Id: scan.id, Start: scan.rest.Start, End: scan.rest.End,
+		}
+		noteRefusal := func(*rpc.Exception) { scan.isRefused.Store(true) }
+		if err := send(generated.MethodTransactionBeginScan, params, noteRefusal); err != nil {
+			return 0, err
+		}
+	}
+	return wanted, nil
+}
+
+func (o *openScans) noteSent(mutations []generated.TxnMutation) {
+	o.sentMutations += len(mutations)
+	if o.latestID == 0 {
+		return
+	}
+	for i := range mutations {
+		if m := &mutations[i]; m.Key != "" && m.Which != generated.TxnMutationIsCheck {
+			o.laterKeys = append(o.laterKeys, m.Key)
+		}
+	}
+}
+
+// checkPage fails if the store lacks beginScan, and so may have shown a later write.
+func (o *openScans) checkPage(scan *openScan) *Error {
+	if !scan.isRefused.Load() {
+		return nil
+	}
+	for _, key := range o.laterKeys[scan.passedKeys:] {
+		if scan.rest.Start <= key && (scan.rest.End == "" || key < scan.rest.End) {
+			return errScanOvertaken
+		}
+	}
+	scan.passedKeys = len(o.laterKeys)
+	return nil
+}
