@@ -18,7 +18,7 @@ mod waits;
 use super::stores::{Cluster, Store};
 use super::stories::{FAMILY, WITHIN};
 use super::transactions::{Client, connect};
-use crate::store::limits;
+use crate::store::{QUORUM_READS, limits};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::{Client as Connection, ClientError, Context, Limits, RawRequest};
@@ -56,7 +56,18 @@ fn with_gateways(
     limits: ShardLimits,
     test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send,
 ) {
+    with_reads(QUORUM_READS.get(), seed, limits, test);
+}
+
+/// The same with quorum reads or with lease reads.
+fn with_reads(
+    has_quorum_reads: bool,
+    seed: u64,
+    limits: ShardLimits,
+    test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send,
+) {
     run(Config::new(seed), |simulation| {
+        QUORUM_READS.set(has_quorum_reads);
         let cluster = Cluster::start_with(simulation, &[2; 3], limits);
         cluster.wait_for_voters(3);
         for shard in cluster.stores.iter().flat_map(Store::shards) {

@@ -8,7 +8,7 @@ use super::stores::{Cluster, Store};
 use super::stories::FAMILY;
 use super::transactions::{Client, begin, connect};
 use super::txn_steps::{SHORT, SLOW_DISK, alone};
-use crate::store::limits;
+use crate::store::{QUORUM_READS, limits};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::raw::{Each, Progress, RegionOperations};
@@ -86,7 +86,16 @@ async fn each(client: &Client, list: &[(&str, &str, OperationKind<'_>)]) -> Each
 
 /// The first store leads all regions. Those of the key `a` also need the second, which is paused.
 fn with_stuck_region(test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send) {
+    with_stuck_region_and_reads(QUORUM_READS.get(), test);
+}
+
+/// The same with quorum reads or with lease reads.
+fn with_stuck_region_and_reads(
+    has_quorum_reads: bool,
+    test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send,
+) {
     run(Config::new(1), |simulation| {
+        QUORUM_READS.set(has_quorum_reads);
         let limits = ShardLimits { replicas: 0, ..limits() };
         let cluster = Cluster::start_with(simulation, &[1, 1], limits);
         simulation.block_on(async {
@@ -261,7 +270,7 @@ fn only_the_stuck_part_of_a_batch_is_undetermined() {
 
 #[test]
 fn a_leader_without_a_lease_answers_no_shared_get() {
-    with_stuck_region(async |cluster, client| {
+    with_stuck_region_and_reads(false, async |cluster, client| {
         let gets = each(client, &["a", "b"].map(|key| (key, key, OperationKind::Get))).await;
         let with_lease = cluster.client(0).await.each(&gets).await.unwrap();
         assert_eq!(with_lease.results.at(0), OperationResult::Value(b"a"));

@@ -1,7 +1,7 @@
 //! Stores of their real size on a fast network, and the sums of their work.
 
 use crate::cluster::stores::{Cluster as Stores, Store};
-use crate::store::{FULL_SIZE, PORT, WITH_GATEWAYS, limits};
+use crate::store::{FULL_SIZE, PORT, QUORUM_READS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use pinion_capnp::client::Client;
 use pinion_client::{Cluster, Options, Zone};
@@ -93,6 +93,22 @@ impl Bed {
         test: impl AsyncFn(&Self) -> T + Sync,
     ) -> T {
         Self::run_cluster(1, || {}, layout, zone, regions, async |bed, _| test(bed).await)
+    }
+
+    /// The same twice: with lease reads and the first bounds, and with quorum reads and the second.
+    pub(super) fn run_with_both_reads<B: Copy + Sync>(
+        layout: (usize, u16),
+        zone: Zone,
+        regions: u64,
+        bounds: [B; 2],
+        test: impl AsyncFn(&Self, B) + Sync,
+    ) {
+        for (has_quorum_reads, bounds) in [false, true].into_iter().zip(&bounds) {
+            println!("with {} reads", if has_quorum_reads { "quorum" } else { "lease" });
+            let prepare = || QUORUM_READS.set(has_quorum_reads);
+            let test = async |bed: &Self, _: &mut Stores<'_>| test(bed, *bounds).await;
+            Self::run_cluster(1, prepare, layout, zone, regions, test);
+        }
     }
 
     /// The same for a test that stops or adds stores. `prepare` runs before the stores start.

@@ -73,29 +73,36 @@ fn cold_gets_on_one_store() {
 
 #[test]
 fn cold_gets_through_another_core_and_store() {
-    for (stores, cores, bounds) in [(1, 2, [9.0, 0.6]), (3, 2, [16.0, 0.55])] {
-        Bed::run_with_cores((stores, cores), Zone::Raw, REGIONS, async |bed| {
-            fill(bed).await;
-            let name = format!("{stores} stores of {cores} cores, a stock get");
-            count(bed, &name, 1, bounds, async |_| stock_get(bed, 0).await).await;
-            let hot = |number: u64| key(RECORDS + number % 64);
-            for number in 0..64 {
-                bed.ours[0].put(FAMILY, &hot(number), VALUE, None).await.unwrap();
-            }
-            // The cold gets of a mixed list are sent again as a list, and not one by one.
-            let both = async |_| {
-                let hot = hot(random_u64());
-                let (value, ()) = join(bed.stock[0].get(FAMILY, &hot), stock_get(bed, 0)).await;
-                assert_eq!(value.unwrap().unwrap(), VALUE);
-            };
-            count(
-                bed,
-                &format!("{name} and a cached one"),
-                1,
-                bounds.map(|bound| 2.0 * bound),
-                both,
-            )
-            .await;
-        });
+    let layouts = [((1, 2), [[9.0, 0.6]; 2]), ((3, 2), [[16.0, 0.55], [25.5, 0.55]])];
+    for ((stores, cores), bounds) in layouts {
+        Bed::run_with_both_reads(
+            (stores, cores),
+            Zone::Raw,
+            REGIONS,
+            bounds,
+            async |bed, bounds| {
+                fill(bed).await;
+                let name = format!("{stores} stores of {cores} cores, a stock get");
+                count(bed, &name, 1, bounds, async |_| stock_get(bed, 0).await).await;
+                let hot = |number: u64| key(RECORDS + number % 64);
+                for number in 0..64 {
+                    bed.ours[0].put(FAMILY, &hot(number), VALUE, None).await.unwrap();
+                }
+                // The cold gets of a mixed list are sent again as a list, and not one by one.
+                let both = async |_| {
+                    let hot = hot(random_u64());
+                    let (value, ()) = join(bed.stock[0].get(FAMILY, &hot), stock_get(bed, 0)).await;
+                    assert_eq!(value.unwrap().unwrap(), VALUE);
+                };
+                count(
+                    bed,
+                    &format!("{name} and a cached one"),
+                    1,
+                    bounds.map(|bound| 2.0 * bound),
+                    both,
+                )
+                .await;
+            },
+        );
     }
 }

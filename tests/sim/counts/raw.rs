@@ -102,16 +102,14 @@ fn forwarded_puts() {
 
 #[test]
 fn gets_in_many_regions() {
-    Bed::run(3, Zone::Raw, 64, async |bed| {
+    let lease = [[6.0, 0.005, 0.001, 0.001, 0.002, 0.0], [2.8, 0.05, 0.001, 0.001, 0.002, 0.0]];
+    let quorum = [[6.1, 0.105, 0.001, 0.001, 0.002, 0.0], [3.6, 0.075, 0.001, 0.001, 0.002, 0.0]];
+    Bed::run_with_both_reads((3, 1), Zone::Raw, 64, [lease, quorum], async |bed, [ours, stock]| {
         fill(bed).await;
         let get = async |at: usize, _| {
             assert_eq!(bed.ours[at].get(FAMILY, &any_key()).await.unwrap().unwrap(), VALUE);
         };
-        bed.count("64 regions, a get", PIPELINED, get)
-            .await
-            .assert_within([6.0, 0.005, 0.001, 0.001, 0.002, 0.0]);
-        stock_gets(bed, "64 regions, a stock get")
-            .await
-            .assert_within([2.8, 0.05, 0.001, 0.001, 0.002, 0.0]);
+        bed.count("64 regions, a get", PIPELINED, get).await.assert_within(ours);
+        stock_gets(bed, "64 regions, a stock get").await.assert_within(stock);
     });
 }

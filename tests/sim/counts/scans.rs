@@ -9,6 +9,7 @@ const RECORDS: u32 = 4000;
 const VALUE: &[u8] = &[7; 100];
 /// Scans of all records, and those in flight.
 const SCANS: (u64, usize) = (4, 1);
+const PAIR_ALLOCATIONS_MAX: f64 = 0.05;
 
 /// It is too long for a `Key` without an allocation.
 fn long_key(record: u64) -> Vec<u8> {
@@ -16,10 +17,10 @@ fn long_key(record: u64) -> Vec<u8> {
 }
 
 #[track_caller]
-fn assert_flat(counts: Counts) {
+fn assert_flat(counts: Counts, bound: f64) {
     let allocations = counts.allocations / f64::from(RECORDS);
     println!("  {allocations:.4} allocations for a pair");
-    assert!(allocations <= 0.05, "{allocations:.4} allocations for a pair");
+    assert!(allocations <= bound, "{allocations:.4} allocations for a pair");
 }
 
 #[test]
@@ -38,7 +39,7 @@ fn raw_scans() {
                     assert_eq!(page.pairs.len(), RECORDS as usize);
                 };
                 let name = format!("{stores} stores, reverse {reverse}, a raw scan");
-                assert_flat(bed.count(&name, SCANS, scan).await);
+                assert_flat(bed.count(&name, SCANS, scan).await, PAIR_ALLOCATIONS_MAX);
             }
         });
     }
@@ -46,7 +47,8 @@ fn raw_scans() {
 
 #[test]
 fn transactional_scans() {
-    Bed::run(3, Zone::Transactional, 1, async |bed| {
+    let bounds = [PAIR_ALLOCATIONS_MAX, 0.058];
+    Bed::run_with_both_reads((3, 1), Zone::Transactional, 1, bounds, async |bed, bound| {
         let write = async |at: usize, number: u64| {
             let transaction = bed.ours[at].begin(TxnOptions::default()).await.unwrap();
             for record in number * 250..(number + 1) * 250 {
@@ -60,7 +62,7 @@ fn transactional_scans() {
         let routed = async |_, _| {
             assert_eq!(snapshot.scan_page(&all).await.unwrap().pairs.len(), RECORDS as usize);
         };
-        assert_flat(bed.count("a routed scan", SCANS, routed).await);
+        assert_flat(bed.count("a routed scan", SCANS, routed).await, bound);
 
         let command = ScanKeys {
             start: key_at(0),
@@ -76,7 +78,7 @@ fn transactional_scans() {
             let page = bed.stock[at].ask_txn(&call).await.unwrap().unwrap();
             assert_eq!(page.pairs.len(), RECORDS as usize);
         };
-        assert_flat(bed.count("a forwarded scan", SCANS, forwarded).await);
+        assert_flat(bed.count("a forwarded scan", SCANS, forwarded).await, bound);
 
         let thin = ThinClient::connect(bed.address, Duration::from_secs(10)).await.unwrap();
         let transaction = thin.begin().unwrap();
@@ -84,6 +86,6 @@ fn transactional_scans() {
             let all = TxnScan { start: b"user".to_vec(), end: b"v".to_vec(), limit: usize::MAX };
             assert_eq!(transaction.scan(all).await.unwrap().len(), RECORDS as usize);
         };
-        assert_flat(bed.count("a hosted scan", SCANS, hosted).await);
+        assert_flat(bed.count("a hosted scan", SCANS, hosted).await, bound);
     });
 }

@@ -52,29 +52,26 @@ async fn transfers(
 
 #[test]
 fn in_one_region() {
-    Bed::run(3, Zone::Transactional, 1, async |bed| {
-        transfers(bed, "1 region, a transfer", uniform, <[u8]>::ne)
-            .await
-            .assert_within([23.0, 0.26, 0.053, 0.16, 0.22, 2.2]);
+    let bounds = [[23.0, 0.26, 0.053, 0.16, 0.22, 2.2], [28.0, 0.31, 0.065, 0.2, 0.27, 2.2]];
+    Bed::run_with_both_reads((3, 1), Zone::Transactional, 1, bounds, async |bed, bounds| {
+        transfers(bed, "1 region, a transfer", uniform, <[u8]>::ne).await.assert_within(bounds);
     });
 }
 
 #[test]
 fn across_two_regions() {
-    Bed::run(3, Zone::Transactional, 2, async |bed| {
+    let bounds = [[60.0, 0.46, 0.11, 0.31, 0.43, 6.5], [76.0, 0.62, 0.15, 0.42, 0.57, 6.5]];
+    Bed::run_with_both_reads((3, 1), Zone::Transactional, 2, bounds, async |bed, bounds| {
         let across = |from: &[u8], to: &[u8]| (from < &b"user8"[..]) != (to < &b"user8"[..]);
-        transfers(bed, "2 regions, a transfer across", uniform, across)
-            .await
-            .assert_within([60.0, 0.46, 0.11, 0.31, 0.43, 6.5]);
+        transfers(bed, "2 regions, a transfer across", uniform, across).await.assert_within(bounds);
     });
 }
 
 #[test]
 fn in_many_regions() {
-    Bed::run(3, Zone::Transactional, 64, async |bed| {
-        transfers(bed, "64 regions, a transfer", uniform, <[u8]>::ne)
-            .await
-            .assert_within([90.0, 0.75, 1.5, 0.38, 0.55, 6.5]);
+    let bounds = [[90.0, 0.75, 1.5, 0.38, 0.55, 6.5], [105.0, 0.81, 1.65, 0.5, 0.73, 6.5]];
+    Bed::run_with_both_reads((3, 1), Zone::Transactional, 64, bounds, async |bed, bounds| {
+        transfers(bed, "64 regions, a transfer", uniform, <[u8]>::ne).await.assert_within(bounds);
     });
 }
 
@@ -114,8 +111,9 @@ fn a_held_cleanup_delays_only_other_clients_and_those_by_less_than_a_commit() {
 
 #[test]
 fn of_hot_accounts() {
-    Bed::run(3, Zone::Transactional, 64, async |bed| {
+    let bounds = [[260.0, 4.0, 2.3, 2.3, 3.6, 8.6], [325.0, 4.1, 2.3, 2.45, 3.8, 8.6]];
+    Bed::run_with_both_reads((3, 1), Zone::Transactional, 64, bounds, async |bed, bounds| {
         let counts = transfers(bed, "64 regions, a zipfian transfer", zipfian, <[u8]>::ne).await;
-        counts.assert_within([260.0, 4.0, 2.3, 2.3, 3.6, 8.6]);
+        counts.assert_within(bounds);
     });
 }

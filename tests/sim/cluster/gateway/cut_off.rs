@@ -1,7 +1,7 @@
 //! A store that has lost the others, while clients still reach it.
 
 use super::transactions::{begin, get, put, with_host};
-use super::{Cluster, FAMILY, keys, puts, refusal, with_gateways};
+use super::{Cluster, FAMILY, keys, puts, refusal, with_gateways, with_reads};
 use crate::store::limits;
 use futures_util::future::join;
 use pinion_capnp::admin::AskUsage;
@@ -148,22 +148,25 @@ fn a_waiting_read_is_refused_and_a_write_that_has_left_is_not() {
 }
 
 #[test]
-fn stale_reads_and_usage_are_still_answered() {
-    with_gateways(1, limits(), async |cluster, client| {
-        client.put(FAMILY, b"a", b"1", None).await.unwrap();
-        let region = client.region(b"a").await.unwrap().region.id;
-        let mut request = RawRequest::new(RawCall::Get { family: FAMILY, key: b"a".to_vec() });
-        let read_from = ReadFrom::Stale(60 * SECOND);
-        request.context = Some(Box::new(Context { region, read_from, ..Context::default() }));
-        let connection = cluster.client(1).await;
-        let before = connection.call(&request).await.unwrap();
-        isolate(cluster, 1);
-        sleep(7 * SECOND).await;
-        assert_eq!(connection.call(&request).await, Ok(before));
-        let ranges = std::iter::once(b"a".to_vec()..b"z".to_vec()).collect();
-        let usage = connection.ask(&AskUsage { ranges, ..AskUsage::default() }).await;
-        assert_eq!(usage.unwrap().ranges.len(), 1);
-    });
+fn usage_is_still_answered_and_with_lease_reads_a_stale_read_too() {
+    for has_quorum_reads in [false, true] {
+        with_reads(has_quorum_reads, 1, limits(), async |cluster, client| {
+            client.put(FAMILY, b"a", b"1", None).await.unwrap();
+            let region = client.region(b"a").await.unwrap().region.id;
+            let mut request = RawRequest::new(RawCall::Get { family: FAMILY, key: b"a".to_vec() });
+            let read_from = ReadFrom::Stale(60 * SECOND);
+            request.context = Some(Box::new(Context { region, read_from, ..Context::default() }));
+            let connection = cluster.client(1).await;
+            let before = connection.call(&request).await.unwrap();
+            isolate(cluster, 1);
+            sleep(7 * SECOND).await;
+            // Only a clock could tell the age of the store's data.
+            assert_eq!(connection.call(&request).await.ok(), (!has_quorum_reads).then_some(before));
+            let ranges = std::iter::once(b"a".to_vec()..b"z".to_vec()).collect();
+            let usage = connection.ask(&AskUsage { ranges, ..AskUsage::default() }).await;
+            assert_eq!(usage.unwrap().ranges.len(), 1);
+        });
+    }
 }
 
 #[test]

@@ -66,7 +66,9 @@ fn a_transaction_that_ends_in_line_frees_its_other_locks() {
 
 #[test]
 fn waiters_that_fill_a_connection_give_way_to_the_owner() {
-    with_host(1, async |_, _, host| {
+    with_host(1, async |cluster, _, _| {
+        // The waiters commit one after another, and none of them may run out of time.
+        let host = cluster.client(1).await.with_timeout(10 * SECOND).host().await.unwrap();
         let owner = host.begin(Begin::within(60 * SECOND)).unwrap();
         owner.call(&lock("a")).await.unwrap().unwrap();
         let waiters = (0..3000).map(|_| host.call(Single::AtomicWrite(vec![put("2")])));

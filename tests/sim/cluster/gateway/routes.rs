@@ -4,7 +4,7 @@
 //! store is killed. Rivals change some keys between a read and its commit. So lists hand reads and
 //! commits over in each state, and every answer must be that of the model.
 
-use super::transactions::{put, with_host};
+use super::transactions::{put, with_host, with_host_and_reads};
 use super::{Client, Cluster, Store};
 use crate::seeds::from_environment;
 use futures_util::future::join_all;
@@ -230,8 +230,8 @@ async fn tasks_of(call: impl AsyncFn(usize)) -> u64 {
 }
 
 #[test]
-fn small_transactions_and_snapshot_reads_get_no_tasks() {
-    with_host(1, async |_, client, host| {
+fn with_lease_reads_small_transactions_and_snapshot_reads_get_no_tasks() {
+    with_host_and_reads(false, 1, async |_, client, host| {
         meter::run_steadily();
         let transfer = async |route, caller| {
             let keys = ["a", "c"].map(|letter| format!("{letter}{caller}"));

@@ -1,6 +1,7 @@
 //! Transactions that a store runs, and calls of `TxnKv` without a context.
 
-use super::{Client, Cluster, Store, WITHIN, keys, limits, refusal, with_gateways};
+use super::{Client, Cluster, Store, WITHIN, keys, limits, refusal, with_reads};
+use crate::store::QUORUM_READS;
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::ClientError;
@@ -22,7 +23,16 @@ pub(super) fn with_host(
     seed: u64,
     test: impl AsyncFnOnce(&Cluster<'_>, &Client, RemoteHost) + Send,
 ) {
-    with_gateways(seed, limits(), async |cluster, client| {
+    with_host_and_reads(QUORUM_READS.get(), seed, test);
+}
+
+/// The same with quorum reads or with lease reads.
+pub(super) fn with_host_and_reads(
+    has_quorum_reads: bool,
+    seed: u64,
+    test: impl AsyncFnOnce(&Cluster<'_>, &Client, RemoteHost) + Send,
+) {
+    with_reads(has_quorum_reads, seed, limits(), async |cluster, client| {
         client.split_in(Zone::Transactional, &keys()).await.unwrap();
         sleep(Duration::from_secs(1)).await;
         let regions = client.regions().await.unwrap();
