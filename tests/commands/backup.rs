@@ -136,7 +136,8 @@ fn families_expiry_rules_and_settings_come_through_a_pipe() {
         "raw --cf write put k write",
         "txn put t value",
         "cluster labels 1 disk=fast",
-        "cluster rules set one --raw --txn --prefix p --replicas 1 --on disk=fast --no-split-by-load",
+        "cluster rules set one --raw --txn --prefix p --replicas 1 --on disk=fast \
+         --no-split-by-load",
         "cluster config set merge_after 3m",
     ] {
         done(home, &source, line);
