@@ -50,6 +50,8 @@ impl Cluster {
         let mut faults: Vec<Fault> = reported.cloned().collect();
         faults.extend(behind(regions).filter(|fault| present.contains(&fault.store)));
         faults.cold_sort();
+        // Several stores may report the same clock.
+        faults.dedup();
         let spare = |info: &RegionInfo| {
             let is_behind = |peer: &pinion_types::Peer| info.peers_pending.contains(&peer.id);
             let spare = spare_voters(&info.region, &judgement.usable(&info.region, is_behind));

@@ -15,6 +15,9 @@
 //! - [`safe_points`]: which transactions are still served, and which versions may be removed;
 //! - [`clean_ranges`]: where no older transaction is left.
 //!
+//! Expiry:
+//! - [`cluster_time`]: the time by which raw keys expire, and which clocks are far off.
+//!
 //! Placement:
 //! - [`view`]: what is known of stores and regions;
 //! - [`plan`]: what has to change, and why;
@@ -25,6 +28,7 @@
 //! - [`settings`]: what an administrator can set; [`rules`]: the same for ranges of keys.
 
 pub mod clean_ranges;
+pub mod cluster_time;
 pub mod load;
 pub mod merge;
 pub mod operator;

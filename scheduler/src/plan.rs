@@ -124,7 +124,7 @@ pub enum Defect {
         /// Voters on stores that are not down.
         voters: usize,
     },
-    /// The leader is on a store that is to be emptied, or has a full disk.
+    /// The leader is on a store that is to be emptied, or has a full disk or a wrong clock.
     MisplacedLeader,
     /// A replica is where it should not be.
     Misplaced,

@@ -67,10 +67,13 @@ fn a_clock_that_was_ahead_once_keeps_no_key_alive() {
             for host in &hosts {
                 host.put_wall_clock_forward(day);
             }
+            // The cluster's time follows a step of the clocks when that has lasted.
+            sleep(Duration::from_secs(8)).await;
             writer.put(FAMILY, b"any", b"value", None).await.unwrap();
             for host in &hosts {
                 host.put_wall_clock_back(day);
             }
+            sleep(Duration::from_secs(8)).await;
             let ttl = Duration::from_secs(10);
             writer.put(FAMILY, b"short", b"value", Some(ttl)).await.unwrap();
             sleep(Duration::from_secs(9)).await;

@@ -32,6 +32,8 @@ pub enum Cause {
     Other,
     /// Files of the running store are gone, and it has not restored them.
     Files,
+    /// The store's wall clock is far from the cluster's time.
+    Clock,
 }
 
 impl Cause {
@@ -50,7 +52,7 @@ impl Cause {
     /// All causes.
     #[doc(hidden)]
     pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain([Self::Files])
+        Self::ALL.into_iter().chain([Self::Files, Self::Clock])
     }
 
     /// The name on the wire, in JSON and in metrics.
@@ -65,6 +67,7 @@ impl Cause {
             Self::Stopping => "stopping",
             Self::Other => "other",
             Self::Files => "files",
+            Self::Clock => "clock",
         }
     }
 

@@ -1208,6 +1208,11 @@ struct HealthAnswer {
     report :group {
       faults @0 :List(Fault);
       ticket @1 :Data;
+      clockMs @3 :UInt64;
+      # The store's wall clock, in milliseconds since the Unix epoch. 0 before release 0.6.0.
+      timeMs @4 :UInt64;
+      # The cluster's time, as the store carries it on. 0 while it has not settled one, and in a
+      # cluster of fewer than three stores.
     }
     error @2 :Common.Error;
   }

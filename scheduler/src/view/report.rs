@@ -321,6 +321,7 @@ impl ClusterView {
         let store = self.stores.get_mut(&id).expect("the caller has looked");
         let (replicas, cores) = (status.replicas, status.cores);
         let (capacity_bytes, refuses_writes) = (status.capacity_bytes, status.refuses_writes);
+        let has_wrong_clock = status.has_wrong_clock;
         let old = std::mem::replace(&mut store.status, status);
         let silence = std::mem::take(&mut store.silence);
         if old.capacity_bytes.abs_diff(capacity_bytes) < old.capacity_bytes / 16 {
@@ -336,7 +337,7 @@ impl ClusterView {
         if old.replicas != replicas {
             self.set_settings(self.settings.clone());
         }
-        if old.refuses_writes != refuses_writes {
+        if old.refuses_writes != refuses_writes || old.has_wrong_clock != has_wrong_clock {
             self.examine_store(id);
             self.stores_changed();
         } else if has_grown {

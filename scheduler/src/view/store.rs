@@ -55,6 +55,9 @@ pub struct StoreStatus {
     pub sends_max: u32,
     /// Its disk is full, or it is stopping: it should not lead.
     pub refuses_writes: bool,
+    /// Its clock is far from the cluster's time: it should not lead. The store does not say this;
+    /// the scheduler's own store finds it out.
+    pub has_wrong_clock: bool,
     /// How many stores should keep each region, by its configuration. 0: the regions that it leads
     /// are left to the administrator. `None` if it does not say.
     pub replicas: Option<usize>,
@@ -147,7 +150,8 @@ impl Store {
 
     /// Whether it may lead regions.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
-        self.is_home() && !self.status.refuses_writes && !self.is_slow
+        let StoreStatus { refuses_writes, has_wrong_clock, .. } = self.status;
+        self.is_home() && !refuses_writes && !has_wrong_clock && !self.is_slow
     }
 
     /// Whether it reports. Only then it executes steps.

@@ -47,7 +47,11 @@ impl Shard {
         &'a self,
         own: &'a [String],
     ) -> LocalBoxFuture<'a, Result<(), ShardError>> {
-        Box::pin(self.look_for_twin(own))
+        Box::pin(async move {
+            // The first calls should not meet a time that is in doubt.
+            let settled = timeout(CHECK_MAX, self.0.transport.settle_time());
+            futures_util::future::join(self.look_for_twin(own), settled).await.0
+        })
     }
 
     async fn look_for_twin(&self, own: &[String]) -> Result<(), ShardError> {

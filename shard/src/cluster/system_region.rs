@@ -4,11 +4,12 @@
 //! The cluster metadata is changed by compare-and-swap, like a client's keys. So two successive
 //! leaders cannot give out the same id.
 
-use crate::coordinator::{Coordinator, RETRY_AFTER, wall_ms};
+use crate::coordinator::{Coordinator, RETRY_AFTER};
 use crate::core::Shard;
 use crate::core::led_region::LedRegion;
 use crate::core::mailbox::NoAnswer;
 use crate::records::formats::FormatSet;
+use crate::replica::stamp::wall_ms;
 use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders, SpansRecord};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
 use pinion_runtime::compiled_once;

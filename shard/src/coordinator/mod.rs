@@ -23,6 +23,7 @@ pub(crate) use oracle::spans_of;
 pub(crate) use region::{KeyRange, SystemRegion};
 pub(crate) use scheduler::{MERGE_BUSY, named};
 
+use crate::replica::stamp::{monotonic, wall_ms};
 use crate::transport::Transport;
 use futures_util::future::{join3, select};
 use pinion_capnp::txn::Cycle;
@@ -139,16 +140,6 @@ impl<R: SystemRegion> Coordinator<R> {
             pinion_runtime::spawn(async move { task(&this).await });
         }
     }
-}
-
-/// Monotonic time, as the services count it.
-fn monotonic() -> Duration {
-    Duration::from_nanos(pinion_runtime::now().as_nanos())
-}
-
-/// The time of this store's clock, in milliseconds since the Unix epoch.
-pub(crate) fn wall_ms() -> u64 {
-    u64::try_from(pinion_runtime::wall_clock().as_millis()).unwrap_or(u64::MAX)
 }
 
 fn damaged(error: impl std::error::Error) -> Refusal {

@@ -172,8 +172,13 @@ impl<R: SystemRegion> Coordinator<R> {
         Ok((oracle, keeper, record))
     }
 
-    /// The time that the wall clocks of most stores agree about.
+    /// The time that the wall clocks of most stores agree about. The store's own view is the better
+    /// one: it outlasts a change of leader, and tells which of two clocks is wrong.
     pub(super) fn agreed_ms(&self) -> Option<u64> {
+        self.transport().clock().agreed_ms().or_else(|| self.median_of_reports_ms())
+    }
+
+    fn median_of_reports_ms(&self) -> Option<u64> {
         let now = monotonic();
         let mut clocks = self.carryover.clocks.borrow_mut();
         clocks.hear(self.store(), wall_ms(), now);

@@ -76,6 +76,8 @@ impl<R: SystemRegion> Coordinator<R> {
         StoreReport { mut heartbeat, load, .. }: StoreReport,
     ) -> Result<Directions, Refusal> {
         self.load_scheduler(heartbeat.store).await?;
+        heartbeat.status.has_wrong_clock =
+            self.transport().clock().ahead_ms(heartbeat.store).is_some();
         // Calls for timestamps must not wait until a long heartbeat is taken in.
         while self.with_scheduler(|it| it.view.hear_part(&mut heartbeat, monotonic()))? {
             pinion_runtime::yield_now().await;

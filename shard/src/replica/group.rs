@@ -242,7 +242,8 @@ impl Peer {
         reached.map(|(_, progress)| progress.matched).min().unwrap_or(LogIndex(u64::MAX))
     }
 
-    /// The best voter to take over leadership: it can be reached, and has the most of the log.
+    /// The best voter to take over leadership: it can be reached, and has the most of the log. One
+    /// whose store has a wrong clock comes last.
     pub(crate) fn successor(&self) -> Option<PeerId> {
         let region = self.region.borrow();
         let node = self.node.borrow();
@@ -252,9 +253,10 @@ impl Peer {
             let may_lead = member.role == pinion_types::PeerRole::Voter
                 && member.id != self.replica.id
                 && self.is_reached(member.id);
-            may_lead.then_some((progress.matched, member.id))
+            let has_right_clock = self.roster.clock.ahead_ms(member.store).is_none();
+            may_lead.then_some((has_right_clock, progress.matched, member.id))
         };
-        region.peers.iter().filter_map(rank).max().map(|(_, id)| id)
+        region.peers.iter().filter_map(rank).max().map(|(_, _, id)| id)
     }
 
     /// Asks a voter to take over leadership.

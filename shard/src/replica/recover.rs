@@ -105,7 +105,7 @@ impl Peer {
             orphaned_ticks: Cell::new(0),
             waiting_transfers: pinion_runtime::Semaphore::default(),
             reads: RefCell::new(Reads::new()),
-            stamp: Stamp::new(meta.stamp_ms),
+            stamp: Stamp::new(meta.stamp_ms, roster.clock.clone()),
             entry_bytes_max: entry_bytes_max(log),
             pending: RefCell::new(Pending::default()),
             is_due: Cell::new(false),
@@ -195,6 +195,11 @@ impl Peer {
     /// The region's stamp, after raising it to the clock.
     pub(crate) fn stamp_ms(&self) -> u64 {
         self.stamp.tick()
+    }
+
+    /// The time at which a time to live begins now.
+    pub(crate) fn start_of_life_ms(&self) -> u64 {
+        self.stamp.start_of_life()
     }
 
     pub(crate) fn raise_stamp(&self, stamp_ms: u64) {

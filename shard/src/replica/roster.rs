@@ -1,6 +1,7 @@
 //! The state that the peers of a core share: which of them are awake, how much memory their locks
 //! take, and which stores are live. It spares the core from visiting every peer.
 
+use super::stamp::Clock;
 use super::work::WorkCounter;
 use pinion_runtime::Notify;
 use pinion_txn::lock_queue::LockQueues;
@@ -27,6 +28,8 @@ pub(crate) struct StoreLiveness {
 pub(crate) struct Roster {
     /// The id of the store's cluster.
     pub(crate) cluster: Cell<u64>,
+    /// The time by which keys expire.
+    pub(crate) clock: Rc<Clock>,
     /// Value records that the peers have written, and those that sweeps have deleted.
     pub(crate) values_written: Cell<u64>,
     pub(crate) values_swept: Cell<u64>,

@@ -252,6 +252,6 @@ pub(super) fn encode(command: &mut WriteBatch, peer: &Peer, key: &[u8], operatio
 pub(super) fn envelope(peer: &Peer, ttl: Option<Duration>) -> value::Envelope {
     value::envelope(ttl.map(|ttl| {
         let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
-        peer.stamp_ms().saturating_add(ttl)
+        peer.start_of_life_ms().saturating_add(ttl)
     }))
 }

@@ -143,7 +143,10 @@ impl AdminService for StoreAdmin {
 
     async fn health(&self, call: AskHealth) -> Result<HealthReport, Refusal> {
         let ticket = if call.wants_ticket { tunnel::give_ticket(&self.shard).await } else { None };
-        Ok(HealthReport { faults: health::report(&self.shard), ticket })
+        let faults = health::report(&self.shard);
+        let mut report = HealthReport { faults, ticket, ..HealthReport::default() };
+        self.shard.0.transport.tell_clock(&mut report);
+        Ok(report)
     }
 
     async fn clients(&self, request: ListClients) -> Result<ClientList, Refusal> {

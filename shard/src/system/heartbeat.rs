@@ -146,6 +146,7 @@ impl Shard {
             receives_max: times(RECEIVING_MAX),
             sends_max: times(SENDING_MAX).min(useful_sends),
             refuses_writes: news.refuses_writes,
+            has_wrong_clock: false,
             write_time: news.write_time,
             replicas: Some(self.0.limits.replicas),
             shortages: news.shortages.into_iter().collect(),

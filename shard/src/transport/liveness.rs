@@ -80,7 +80,10 @@ impl Transport {
     pub(crate) fn receive_heartbeat(&self, Liveness { store, life, epoch }: Liveness) {
         if self.stores.is_listed(store) {
             self.on_first_core(move |it| {
-                it.detector.stores.borrow_mut().insert(store, it.detector.ticks.get());
+                if it.detector.stores.borrow_mut().insert(store, it.detector.ticks.get()).is_none()
+                {
+                    it.read_clock_of_newcomer(store);
+                }
                 it.change_liveness(store, |state| {
                     *state = StoreLiveness { is_live: true, life, epoch, ..*state }
                 });

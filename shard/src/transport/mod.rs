@@ -2,12 +2,14 @@
 //!
 //! - `stores`: their addresses;
 //! - `reachability`: whether each is up, and by which route; `liveness` and `probes` find that out;
+//! - `clocks`: their wall clocks, and the cluster's time;
 //! - `dial`, `meet`, `tunnels`: how connections are opened;
 //! - `links`, `relay`: the connections that carry Raft messages;
 //! - `features`, `formats`: what the other stores support.
 //!
 //! The transport cannot reach regions, the engine or the mailbox. It reports [`Event`]s instead.
 
+mod clocks;
 mod dial;
 mod features;
 mod formats;
@@ -46,6 +48,7 @@ pub(crate) struct Transport {
     stores: stores::Stores,
     reachability: reachability::Reachability,
     detector: liveness::FailureDetector,
+    clocks: clocks::Clocks,
     tunnels: tunnels::Tunnels,
     links: links::Links,
     relay: relay::Relay,
@@ -85,6 +88,7 @@ impl Transport {
             is_stopping: Cell::new(false),
             stores: stores::Stores::default(),
             reachability: reachability::Reachability::new(roster.clone()),
+            clocks: clocks::Clocks::new(roster.clock.clone()),
             detector: liveness::FailureDetector::new(roster),
             tunnels: tunnels::Tunnels::default(),
             links: links::Links::default(),

@@ -4,7 +4,8 @@
 //! no replica of the system region. So core 0 asks every store for its faults once a second. It
 //! also asks the scheduler for the placement rules, which that store reads only while it has a
 //! quorum. The results serve [monitoring](crate::core::health), and choose the routes to the other
-//! stores. Safety does not depend on them.
+//! stores. Safety does not depend on them. The answers also carry the stores'
+//! [clocks](super::clocks).
 //!
 //! Cost: one connection to each other store.
 
@@ -46,7 +47,7 @@ impl Transport {
         let own_faults = Box::new(own_faults);
         let begun: Instant = now();
         let probes = Rc::new(Probes { begun, replicas, own_faults, routes, scheduler, rules });
-        let ask = async move |_: &Probes| timeout(ASK_TIMEOUT, own_rules()).await?;
+        let ask = async move |_: &Transport, _: &Probes| timeout(ASK_TIMEOUT, own_rules()).await?;
         probes.clone().seek_scheduler(self, self.store, ask);
         loop {
             for store in self.stores.others() {
@@ -54,12 +55,15 @@ impl Transport {
                     let (route, all) = (Rc::new(Route::new(store)), probes.clone());
                     probes.routes.borrow_mut().insert(store, route.clone());
                     self.spawn(async move |transport| route.keep_probing(transport, &all).await);
-                    probes.clone().seek_scheduler(self, store, async move |probes| {
+                    probes.clone().seek_scheduler(self, store, async move |transport, probes| {
                         let client = probes.routes.borrow().get(&store)?.client()?;
-                        client.ask(&ChangeRules::None).await.ok()
+                        let rules = client.ask(&ChangeRules::None).await.ok()?;
+                        transport.ask_oracle_for_clocks(client);
+                        Some(rules)
                     });
                 }
             }
+            self.update_time();
             probes.publish(self);
             pause(PUBLISH_EVERY).await;
         }
@@ -94,13 +98,13 @@ impl Probes {
         self: Rc<Self>,
         transport: &Transport,
         store: StoreId,
-        ask: impl AsyncFn(&Self) -> Option<Vec<Rule>> + 'static,
+        ask: impl AsyncFn(&Transport, &Self) -> Option<Vec<Rule>> + 'static,
     ) {
         transport.spawn(async move |transport| {
             while transport.is_probed(store) {
                 let known = self.scheduler_within(SEEK_SCHEDULER_AFTER);
                 if known.is_none_or(|known| known == store)
-                    && let Some(rules) = ask(&self).await
+                    && let Some(rules) = ask(transport, &self).await
                 {
                     self.rules.replace(rules);
                     self.scheduler.set(Some((store, now())));
@@ -130,6 +134,7 @@ impl Probes {
             ..Probed::default()
         };
         let (routes, mut own) = (self.routes.borrow(), (self.own_faults)());
+        own.extend(transport.clock_faults());
         for (store, route) in routes.iter() {
             own.extend(route.fault(transport));
             probed.versions.extend(route.info().map(|info| (*store, info.version)));

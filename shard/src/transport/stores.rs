@@ -55,6 +55,10 @@ impl Transport {
         for record in records.iter().filter(|record| record.id != self.store) {
             is_changed |= self.stores.learn(record, &self.links);
         }
+        if is_changed {
+            // The number of stores decides which clocks count.
+            self.update_time();
+        }
         is_changed
     }
 

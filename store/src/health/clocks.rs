@@ -1,4 +1,5 @@
-//! The part of the status about wall clocks. It informs, and does not make a cluster unwell.
+//! The part of the status about wall clocks. It only informs: a store whose clock is far off also
+//! reports a fault, and that makes the cluster unwell.
 
 use pinion_client::ClockReport;
 use serde_json::{Value, json};

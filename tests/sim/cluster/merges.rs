@@ -158,8 +158,12 @@ fn a_key_that_has_expired_in_the_source_stays_expired() {
         client.transfer_leader(both[0], StoreId(1)).await.unwrap();
         client.transfer_leader(both[1], StoreId(2)).await.unwrap();
         client.put(FAMILY, b"x", b"", Some(60 * SECOND)).await.unwrap();
-        cluster.stores[1].host.put_wall_clock_forward(100 * SECOND);
+        // Only the source has a call while the cluster's time is ahead.
+        cluster.stores.iter().for_each(|store| store.host.put_wall_clock_forward(100 * SECOND));
+        sleep(8 * SECOND).await;
         assert_eq!(client.get(FAMILY, b"x").await.unwrap(), None);
+        cluster.stores.iter().for_each(|store| store.host.put_wall_clock_back(100 * SECOND));
+        sleep(8 * SECOND).await;
         merge(client, both).await.unwrap();
         assert_eq!(client.get(FAMILY, b"x").await.unwrap(), None);
     });

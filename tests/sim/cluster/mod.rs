@@ -51,6 +51,7 @@ mod batching;
 pub(crate) mod campaign;
 mod catch_up;
 mod clients;
+mod clocks;
 mod cold_gets;
 mod computed;
 mod contention;

@@ -7,7 +7,9 @@ use pinion_capnp::client::Client;
 use pinion_engine::Statistics;
 use pinion_runtime::fs;
 use pinion_runtime::sim::{Host, Simulation};
+use pinion_shard::core::metrics::Measured;
 use pinion_shard::{Join, Shard, ShardLimits, testing};
+use pinion_types::health::Cause;
 use pinion_types::{CoreId, PeerRole, StoreId};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -89,6 +91,14 @@ impl Store {
             Some(life) if self.host.is_up() && life.is_begun() => life.shards(),
             _ => Vec::new(),
         }
+    }
+
+    /// Whether its metrics say that its clock is far from the cluster's time.
+    pub(super) fn has_wrong_clock(&self) -> bool {
+        super::health::health(self).samples().iter().any(|sample| {
+            sample.label == Some(("cause", Cause::Clock.name()))
+                && sample.value == Measured::Level(1.0)
+        })
     }
 
     /// Where its core 0 listens.

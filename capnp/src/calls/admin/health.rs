@@ -31,6 +31,10 @@ pub struct HealthReport {
     pub faults: Vec<Fault>,
     /// What a tunnel through the store must begin with, if that was asked for.
     pub ticket: Option<u128>,
+    /// The store's wall clock, in milliseconds since the Unix epoch. `None` before release 0.6.0.
+    pub clock_ms: Option<u64>,
+    /// The cluster's time as the store carries it on, if that is settled.
+    pub time_ms: Option<u64>,
 }
 
 impl Call for AskHealth {
@@ -54,6 +58,8 @@ impl Answer for HealthReport {
         if let Some(ticket) = self.ticket {
             report.set_ticket(&ticket.to_le_bytes());
         }
+        report.set_clock_ms(self.clock_ms.map_or(0, |ms| ms.max(1)));
+        report.set_time_ms(self.time_ms.unwrap_or(0));
         let mut list = report.init_faults(list_length(self.faults.len().min(FAULTS_MAX)));
         for (index, fault) in (0..list.len()).zip(&self.faults) {
             let mut entry = list.reborrow().get(index);
@@ -81,7 +87,9 @@ impl Answer for HealthReport {
             faults.push(Fault::new(StoreId(entry.get_store_id()), cause, shortened(&what)));
         }
         let ticket = report.get_ticket()?.try_into().ok().map(u128::from_le_bytes);
-        Ok(Ok(Self { faults, ticket }))
+        let told = |ms: u64| (ms > 0).then_some(ms);
+        let (clock_ms, time_ms) = (told(report.get_clock_ms()), told(report.get_time_ms()));
+        Ok(Ok(Self { faults, ticket, clock_ms, time_ms }))
     }
 }
 

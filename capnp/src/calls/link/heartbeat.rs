@@ -74,6 +74,7 @@ impl Call for Heartbeat {
                 receives_max: params.get_receives_max(),
                 sends_max: params.get_sends_max(),
                 refuses_writes: params.get_refuses_writes(),
+                has_wrong_clock: false,
                 replicas: Some(params.get_replicas() as usize),
                 write_time: match params.get_write_us() {
                     0 => None,

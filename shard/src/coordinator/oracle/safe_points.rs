@@ -66,6 +66,7 @@ impl<R: SystemRegion> Coordinator<R> {
         if let Some((store, clock_ms)) = report.clock {
             if store == self.store() || self.transport().stores().is_listed(store) {
                 self.carryover.clocks.borrow_mut().hear(store, clock_ms, monotonic());
+                self.transport().hear_reported_clock(store, clock_ms);
             }
             self.note_sign_of_life(store);
         }

@@ -7,7 +7,7 @@ use super::{PROBE_EVERY, Probes};
 use crate::transport::tunnels::Tunnel;
 use crate::transport::{ASK_TIMEOUT, Dialer, Transport};
 use futures_util::future::{Either, select};
-use pinion_capnp::admin::{AskHealth, Info};
+use pinion_capnp::admin::{AskHealth, HealthReport, Info};
 use pinion_capnp::{Client, ClientError, StoreInfo};
 use pinion_runtime::{Instant, now, pause};
 use pinion_types::cold_sort::ColdSort as _;
@@ -111,7 +111,7 @@ impl Route {
             // Choose the proxies first: a store that has just come back needs no tunnel.
             let (proxies, had_fault) =
                 (self.proxies(transport, probes), self.fault(transport).is_some());
-            match self.probe(&self.direct, Dialer::direct(transport, self.store)).await {
+            match self.probe(transport, &self.direct, Dialer::direct(transport, self.store)).await {
                 Ok(()) => (heard, steady) = (now(), steady.saturating_add(1)),
                 Err(error) if heard.elapsed() >= DOWN_AFTER => {
                     steady = 0;
@@ -165,7 +165,10 @@ impl Route {
         loop {
             pause(PROXY_CHECK_EVERY).await;
             if !self.has_live_tunnel(transport)
-                && self.probe(&self.direct, Dialer::direct(transport, self.store)).await.is_ok()
+                && self
+                    .probe(transport, &self.direct, Dialer::direct(transport, self.store))
+                    .await
+                    .is_ok()
             {
                 return;
             }
@@ -175,12 +178,13 @@ impl Route {
     /// Probes a route. A connection that fails may only be an old one, so a new one decides.
     async fn probe(
         &self,
+        transport: &Transport,
         kept: &RefCell<Option<Probe>>,
         dialer: Dialer<'_>,
     ) -> Result<(), ClientError> {
         let open = kept.borrow().clone().filter(|probe| probe.opened.elapsed() < RENEW_AFTER);
         if let Some(probe) = open {
-            if self.ask(probe, kept).await.is_ok() {
+            if self.ask(transport, probe, kept).await.is_ok() {
                 return Ok(());
             }
             kept.take();
@@ -189,7 +193,7 @@ impl Route {
             let (client, info) = dialer.client(CoreId(0)).await?;
             self.info.replace(Some(info));
             let client = client.with_timeout(ASK_TIMEOUT);
-            self.ask(Probe { client, opened: now(), reports_faults: true }, kept).await
+            self.ask(transport, Probe { client, opened: now(), reports_faults: true }, kept).await
         };
         probed.await.inspect_err(|_| drop(kept.take()))
     }
@@ -197,11 +201,14 @@ impl Route {
     /// Gets the store's report, and keeps a connection that answers.
     async fn ask(
         &self,
+        transport: &Transport,
         mut probe: Probe,
         kept: &RefCell<Option<Probe>>,
     ) -> Result<(), ClientError> {
         let asked = now();
-        self.report.replace(probe.ask().await?);
+        let report = probe.ask().await?;
+        transport.hear_clock(self.store, &report, Duration::from_nanos(asked.as_nanos()));
+        self.report.replace(report.faults);
         self.round_trip.update(|[_, second, third]| [second, third, asked.elapsed()]);
         kept.replace(Some(probe));
         Ok(())
@@ -250,7 +257,7 @@ impl Route {
                 self.tunnelled.take();
             }
             if self
-                .probe(&self.tunnelled, Dialer::through(transport, self.store, tunnel))
+                .probe(transport, &self.tunnelled, Dialer::through(transport, self.store, tunnel))
                 .await
                 .is_ok()
             {
@@ -291,16 +298,16 @@ impl Route {
 }
 
 impl Probe {
-    async fn ask(&mut self) -> Result<Vec<Fault>, ClientError> {
+    async fn ask(&mut self) -> Result<HealthReport, ClientError> {
         if self.reports_faults {
             match self.client.ask(&AskHealth::default()).await {
                 // A secure store denies the calls that it does not know.
                 Err(ClientError::Unimplemented(_) | ClientError::Denied(_)) => {
                     self.reports_faults = false;
                 }
-                answer => return answer.map(|report| report.faults),
+                answer => return answer,
             }
         }
-        self.client.ask(&Info).await.map(|_| Vec::new())
+        self.client.ask(&Info).await.map(|_| HealthReport::default())
     }
 }
