@@ -46,6 +46,14 @@ impl Coverage {
         }
     }
 
+    /// Fails unless a replaced leader woke from a pause of its machine, and a store found its clock
+    /// wrong.
+    pub(super) fn demand_clock_faults(&self) {
+        for fault in [Fault::MachinePause, Fault::WallClockJump] {
+            assert!(self.get(&format!("fault: {fault:?}, met")) > 0, "no store met a {fault:?}");
+        }
+    }
+
     pub(super) fn add_clients(&mut self, session: &Session) {
         let what = ["operations done", "operations refused", "operations of unknown outcome"];
         for (what, count) in what.iter().zip(&session.counts) {

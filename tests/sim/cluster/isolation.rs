@@ -38,6 +38,9 @@ const SPLIT_EVERY: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Seeds from which on there must have been write skew.
 const MANY: u64 = 10;
+/// Seeds from which on stores must have met a paused machine and a wrong clock. A seed has only a
+/// few of the many kinds of faults.
+const MET_WITHIN: u64 = 50;
 
 /// What seeds have come to.
 #[derive(Default)]
@@ -173,7 +176,9 @@ async fn let_loose(
         }
         signals.ends.set(true);
     };
-    futures_util::join!(all_trouble(cluster, clients, &signals.ends, random), enough);
+    let (faults, ()) =
+        futures_util::join!(all_trouble(cluster, clients, &signals.ends, random), enough);
+    signals.counts.borrow_mut().add_faults(&faults);
     signals.is_calm.set(true);
     for ended in join_all(tasks).await {
         ended.expect("the clients' host is up");
@@ -181,13 +186,13 @@ async fn let_loose(
     signals
 }
 
-/// Troubles stores, links and machines until `ends` is set.
+/// Troubles stores, links and machines until `ends` is set. Returns what has come.
 pub(super) async fn all_trouble(
     cluster: &Cluster<'_>,
     clients: &Host,
     ends: &Cell<bool>,
     mut random: Random,
-) {
+) -> Counts {
     let counts = Counts::default();
     let mut trouble = |faults: &'static [Fault]| Trouble {
         cluster,
@@ -202,6 +207,7 @@ pub(super) async fn all_trouble(
     let of_links = trouble(&Fault::OF_LINKS).of_links();
     let of_machines = trouble(&Fault::OF_MACHINES).of_machines();
     futures_util::join!(of_stores, of_links, of_machines);
+    counts
 }
 
 fn play(seed: u64) -> Reached {
@@ -270,6 +276,9 @@ fn transactions_are_isolated_in_all_kinds_of_trouble() {
         reached.reshaped.demand_value_records();
         sharing::demand_all(&reached.reshaped);
     }
+    if reached.seeds >= MET_WITHIN {
+        reached.reshaped.demand_clock_faults();
+    }
     assert!(reached.seeds < MANY || reached.reshaped.get("merges") > 0, "nothing was merged");
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     // One seed that is played again need not have it.
@@ -282,6 +291,10 @@ fn locked_and_serializable_transactions_hold_in_all_kinds_of_trouble() {
     let play = |seed: u64| play_mix(if seed % 8 < 2 { Mix::All } else { Mix::Serializable }, seed);
     let reached = seeds::play("locked_and_serializable_transactions_hold", MANY, u64::MAX, play);
     println!("{} seeds: {} transactions committed", reached.seeds, reached.committed);
+    print!("{}", reached.reshaped);
+    if reached.seeds >= MET_WITHIN {
+        reached.reshaped.demand_clock_faults();
+    }
     if reached.seeds >= MANY {
         reached.reshaped.demand_value_records();
         sharing::demand_all(&reached.reshaped);

@@ -2,15 +2,17 @@
 //! what their disks hold, for links, for clocks and how fast disks are; and a store that joins
 //! meanwhile.
 
-use super::stores::Cluster;
-use crate::store::PORT;
+use super::stores::{Cluster, Store};
+use crate::store::{PORT, QUORUM_READS};
 use futures_util::StreamExt as _;
 use futures_util::future::select;
 use futures_util::stream::FuturesUnordered;
 use pinion_client::ThinClient;
 use pinion_runtime::sim::Host;
+use pinion_shard::testing::{self, PeerState};
 use pinion_workload::Random;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
@@ -26,6 +28,7 @@ pub(super) enum Fault {
     Stop,
     OtherCores,
     Pause,
+    MachinePause,
     DiskFails,
     DiskFull,
     BitFlip,
@@ -43,13 +46,13 @@ pub(super) enum Fault {
 }
 
 use Fault::{
-    BitFlip, ClockDrift, DiskFails, DiskFull, HalfOpen, Kill, OneWayCut, OtherCores, Overload,
-    Partition, Pause, PowerCut, PowerCutAtIo, PowerCutInRecovery, PowerCutOfAll, Reset, Silence,
-    SlowDisk, SlowNetwork, Stop, TwoWayCut, WallClockJump,
+    BitFlip, ClockDrift, DiskFails, DiskFull, HalfOpen, Kill, MachinePause, OneWayCut, OtherCores,
+    Overload, Partition, Pause, PowerCut, PowerCutAtIo, PowerCutInRecovery, PowerCutOfAll, Reset,
+    Silence, SlowDisk, SlowNetwork, Stop, TwoWayCut, WallClockJump,
 };
 
 impl Fault {
-    pub(super) const ALL: [Self; 22] = [
+    pub(super) const ALL: [Self; 23] = [
         PowerCut,
         PowerCutAtIo,
         PowerCutInRecovery,
@@ -58,6 +61,7 @@ impl Fault {
         Stop,
         OtherCores,
         Pause,
+        MachinePause,
         DiskFails,
         DiskFull,
         BitFlip,
@@ -74,7 +78,7 @@ impl Fault {
         Overload,
     ];
     /// What befalls stores.
-    pub(super) const OF_STORES: [Self; 11] = [
+    pub(super) const OF_STORES: [Self; 12] = [
         PowerCut,
         PowerCutAtIo,
         PowerCutInRecovery,
@@ -83,12 +87,14 @@ impl Fault {
         Stop,
         OtherCores,
         Pause,
+        MachinePause,
         DiskFails,
         DiskFull,
         BitFlip,
     ];
     /// What is of use only where the store meets it, which is counted besides.
-    pub(super) const TO_MEET: [Self; 3] = [DiskFails, DiskFull, BitFlip];
+    pub(super) const TO_MEET: [Self; 5] =
+        [DiskFails, DiskFull, BitFlip, MachinePause, WallClockJump];
     /// What befalls links.
     pub(super) const OF_LINKS: [Self; 7] =
         [OneWayCut, TwoWayCut, Partition, HalfOpen, Silence, Reset, SlowNetwork];
@@ -164,6 +170,16 @@ fn between(random: &mut Random, range: &std::ops::Range<u64>) -> Duration {
     Duration::from_micros(range.start + random.below(range.end - range.start))
 }
 
+/// The peers of a store that lead.
+fn leaders(store: &Store) -> Vec<PeerState> {
+    store.shards().iter().flat_map(testing::peers).filter(|peer| peer.is_leader).collect()
+}
+
+fn move_wall_clock(host: &Host, seconds: i64) {
+    let by = Duration::from_secs(seconds.unsigned_abs());
+    if seconds > 0 { host.put_wall_clock_forward(by) } else { host.put_wall_clock_back(by) }
+}
+
 /// Lets a store run transactions that only read, until this is dropped.
 async fn flood(store: SocketAddr) {
     if let Ok(client) = ThinClient::connect(store, FLOOD_TIMEOUT).await {
@@ -198,9 +214,15 @@ impl Trouble<'_> {
 
     /// Troubles disks and clocks until it is told to end; then they are as ever.
     pub(super) async fn of_machines(mut self) {
+        let mut wrong_clocks = BTreeMap::new();
         while self.rests().await {
-            let fault = self.next();
-            self.trouble_machine(fault).await;
+            match self.next() {
+                WallClockJump => self.jump_wall_clock(&mut wrong_clocks).await,
+                fault => self.trouble_machine(fault).await,
+            }
+        }
+        for (place, seconds) in wrong_clocks {
+            move_wall_clock(&self.cluster.stores[place].host, -seconds);
         }
     }
 
@@ -279,6 +301,7 @@ impl Trouble<'_> {
                 store.host.resume();
                 return;
             }
+            MachinePause => return self.pause_machine(place).await,
             DiskFails => return self.fail_disk(place).await,
             DiskFull => return self.fill_disk(place).await,
             BitFlip => return self.flip_bit(place).await,
@@ -290,6 +313,47 @@ impl Trouble<'_> {
             cores = self.any_cores();
         }
         cluster.restart(place, cores).await;
+    }
+
+    /// Pauses a machine with both its clocks, if possible one that leads. The fault is met if a
+    /// leader wakes up that has been replaced.
+    async fn pause_machine(&mut self, first: usize) {
+        let stores = &self.cluster.stores;
+        let mut from_first = stores[first..].iter().chain(&stores[..first]);
+        let store = from_first.find(|store| !leaders(store).is_empty()).unwrap_or(&stores[first]);
+        // Lease reads are only for machines that are never paused.
+        if QUORUM_READS.get() {
+            store.host.pause_with_clocks()
+        } else {
+            store.host.pause()
+        }
+        pinion_runtime::sleep(between(&mut self.random, &PAUSE_US)).await;
+        let all: Vec<_> = stores.iter().flat_map(leaders).collect();
+        let is_replaced = |old: &PeerState| {
+            all.iter().any(|new| new.region.id == old.region.id && new.term > old.term)
+        };
+        if leaders(store).iter().any(is_replaced) {
+            self.counts.meet(MachinePause);
+        }
+        store.host.resume();
+    }
+
+    /// Sets a wall clock wrong. Every other one stays so beyond this fault, so that stores start
+    /// with wrong clocks, and most clocks may be wrong. The fault is met if the store notices it.
+    async fn jump_wall_clock(&mut self, wrong_clocks: &mut BTreeMap<usize, i64>) {
+        let place = self.any_store();
+        let store = &self.cluster.stores[place];
+        let seconds = self.random.below(2 * JUMP_SECONDS_MAX).cast_signed();
+        let seconds = seconds - JUMP_SECONDS_MAX.cast_signed();
+        move_wall_clock(&store.host, seconds - wrong_clocks.insert(place, seconds).unwrap_or(0));
+        self.lasts().await;
+        if store.has_wrong_clock() {
+            self.counts.meet(WallClockJump);
+        }
+        if self.random.below(2) == 0 {
+            wrong_clocks.remove(&place);
+            move_wall_clock(&store.host, -seconds);
+        }
     }
 
     /// Waits for a power cut that was planned, and makes it when it does not come.
@@ -376,17 +440,10 @@ impl Trouble<'_> {
                 select(pin!(flood(host.address(PORT))), pin!(self.lasts())).await;
                 host.set_slowdown(0);
             }
-            ClockDrift => {
+            _ => {
                 let ppm =
                     i64::try_from(self.random.below(2 * DRIFT_PPM_MAX)).expect("a drift is small");
                 host.set_clock_drift(ppm - i64::try_from(DRIFT_PPM_MAX).expect("a drift is small"));
-            }
-            _ => {
-                let by = Duration::from_secs(self.random.below(JUMP_SECONDS_MAX));
-                match self.random.below(2) {
-                    0 => host.put_wall_clock_forward(by),
-                    _ => host.put_wall_clock_back(by),
-                }
             }
         }
     }
