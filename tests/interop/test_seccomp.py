@@ -27,7 +27,7 @@ from launcher import Server, read_address
 
 PROFILE = ROOT / "packaging/docker/seccomp.json"
 # The profile only grows, so the oldest is the strictest. That of 0.2.0 is the same.
-OLDEST = ROOT / "tests/released/4b7f6818/seccomp.json"
+OLDEST = ROOT / "tests/interop/seccomp-0.3.0.json"
 KEY_FILE = ROOT / "tests/fixtures/backup-1-encrypted.key"
 # A job that uses the shell's own commands, pipes, and the usual tools.
 SCRIPT = "echo $PINION_FENCE > fence; cat fence | sort > sorted; sleep 0 & wait; rm sorted"
