@@ -4,6 +4,7 @@
 mod large;
 mod leases;
 mod lookalikes;
+mod restore;
 mod salvage;
 mod secure;
 mod state;
@@ -20,6 +21,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The fixture of each release. `format-1` has the formats of `4adc09a`, which predates 0.1.0.
+const OF_RELEASES: [&str; 7] =
+    ["format-1", "dee9144e", "8dab5aec", "f10d6480", "4b7f6818", "d930cb9d", "80f26041"];
 /// The fixtures of versions that had no merges.
 const BEFORE_MERGES: [&str; 4] = ["format-1", "before-scheduler", "dee9144e", "uptime"];
 
@@ -209,7 +213,11 @@ fn every_fixture_is_opened_and_holds_what_it_held() {
     // it is of.
     let alone = File::open(std::env::temp_dir()).unwrap();
     alone.lock().unwrap();
-    for fixture in fixtures_in(&folder()) {
+    let fixtures = fixtures_in(&folder());
+    for name in OF_RELEASES {
+        assert!(fixtures.contains(&folder().join(format!("{name}.fixture"))), "{name} is missing");
+    }
+    for fixture in fixtures {
         println!("{}", fixture.display());
         open(&fixture);
     }

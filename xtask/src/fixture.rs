@@ -10,13 +10,15 @@
 //!
 //! A program that has TLS also writes the fixture of [`secure`], and one that retains entries that
 //! of [`archive`]. One that has leases writes that of [`leases`], and one that has zstd that of
-//! [`large`]. One that has backups and no leases writes that of [`lookalikes`].
+//! [`large`]. One that has backups and no leases writes that of [`lookalikes`]. One that restores
+//! ranges writes that of [`restore`].
 
 mod archive;
 mod large;
 mod leases;
 mod lookalikes;
 mod pack;
+mod restore;
 mod secure;
 mod state;
 
@@ -80,8 +82,9 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     let archived = fixtures.join(format!("archive/{}.fixture", arguments.name));
     let leased = fixtures.join(format!("leases/{}.fixture", arguments.name));
     let large = fixtures.join(format!("large/{}.fixture", arguments.name));
+    let restored = fixtures.join(format!("restore/{}.fixture", arguments.name));
     if let Some(packed) =
-        [&packed, &archived, &leased, &large].into_iter().find(|path| path.exists())
+        [&packed, &archived, &leased, &large, &restored].into_iter().find(|path| path.exists())
     {
         bail!("{} is there: what a version wrote is never written anew", packed.display());
     }
@@ -116,6 +119,12 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     if shell::output(Command::new(&program).args(["config", "print"]))?.contains("zstd") {
         large::work(&mut Maker::new(&program, &home, fixtures.join("large/config.toml")))?;
         save_folder(&home, &large)?;
+        crate::server::fresh(&home)?;
+    }
+    let help = shell::output(Command::new(&program).args(["restore", "--help"]));
+    if help.is_ok_and(|help| help.contains("--start")) {
+        restore::work(&program, &home, &fixtures.join("restore/config.toml"))?;
+        save_folder(&home, &restored)?;
         crate::server::fresh(&home)?;
     }
     let mut maker = Maker::new(&program, &home, config());
