@@ -60,8 +60,7 @@ def typescript(source):
     tsc = ["node", NODE_MODULES / "typescript/bin/tsc", "--strict", "--skipLibCheck"]
     tsc += ["--module", "node16", "--target", "es2022", "--lib", "es2022"]
     tsc += ["--types", "node", "--typeRoots", NODE_MODULES / "@types"]
-    # The compiler reports errors on its standard output.
-    run("sh", "-c", '"$@" >&2', "sh", *tsc, source, cwd=source.parent)
+    run(*tsc, source, cwd=source.parent)
     return ["node", source.with_suffix(".mjs")]
 
 

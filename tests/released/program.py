@@ -26,7 +26,9 @@ def run(*command, env=ENVIRONMENT, **options):
     """Returns the output of a command that must succeed."""
     options |= {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
     result = subprocess.run(command, env=env, timeout=PATIENCE_SECONDS, check=False, **options)
-    assert result.returncode == 0, f"exit status {result.returncode}\n{result.stderr}"
+    assert result.returncode == 0, (
+        f"exit status {result.returncode}\n{result.stdout}{result.stderr}"
+    )
     return result.stdout
 
 

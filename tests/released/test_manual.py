@@ -65,6 +65,8 @@ EDITS = [
     (r"(salvaged) --backup", r"\1-backup --backup"),
     (r"^(pinion import .*users\.csv.*)", r"pinion txn delete-range --prefix user/; \1"),
     (r"^(pinion cluster drain .*)", r"\1 --dry-run"),
+    # On a busy machine, a cluster may be unhealthy for a moment.
+    (r"^(pinion cluster status)$", r"\1 --wait"),
     # A watch would never end.
     (r"^(pinion watch .*)", r"\1 --limit 0"),
     # The check refuses what a start would refuse, but needs none of the page's addresses.
