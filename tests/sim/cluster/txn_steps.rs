@@ -84,7 +84,9 @@ impl Alone<'_> {
     /// Commits a transaction that has read nothing in one phase. Unlike an atomic write, it takes
     /// no fresh timestamp, so only the region's reads can raise its commit above later timestamps.
     pub(super) async fn commit_blindly(&self, start_ts: Timestamp, key: &[u8]) -> Timestamp {
-        let written = self.ask(blind_prewrite(start_ts, &[key], CommitPath::OnePhase)).await;
+        let prewrite = blind_prewrite(start_ts, &[key], CommitPath::OnePhase);
+        // A region that had to ask the oracle would commit above the reads for that reason.
+        let written = self.ask_as_of(start_ts, prewrite).await;
         let Ok(Ok(Prewritten::Committed(commit_ts))) = written else { panic!("{written:?}") };
         commit_ts
     }
