@@ -68,6 +68,9 @@ interface TxnKv {
   # Changes keys without a transaction, if conditions hold. After a lost answer nobody knows whether
   # it was done, and a second call would write over what others wrote meanwhile. With the condition
   # `unchangedSince` on each key the second call is refused if the first one was done.
+  #
+  # The store gets a fresh timestamp for the call. So whatever the header says, the write commits
+  # above every timestamp that was issued before the call, and above every commit that had ended.
 
   scanLocks @11 ScanLocksRequest -> ScanLocksAnswer;
   # The locks in a range of keys.
@@ -142,12 +145,12 @@ struct Header {
 
   observedTs @1 :UInt64;
   # The largest timestamp that the caller was told by any store. What the call changes is committed
-  # above it, so that one client's changes keep their order.
+  # above it, so that one client's transactions keep their order. `atomicWrite` does not need it.
 
   issuedTs @2 :UInt64;
   # The largest timestamp that the caller knows to be issued. It advances the leader's clock, which
-  # decides commit timestamps and lock expiry, and it can save a request to the oracle. A write may
-  # still commit up to 1 ms below it, and further below without it: set `observedTs` too.
+  # decides commit timestamps and lock expiry, and it can save a request to the oracle. A prewrite
+  # may commit up to 1 ms below it, and further below without it: set `observedTs` too.
   # Pass only what `getTimestamps` has returned, or 0. The store believes a value up to a second
   # ahead of the oracle. With a made-up one, the region's next commits are in the future, and other
   # clients do not see them for that long.
@@ -898,7 +901,8 @@ interface Txn {
   # Reads a page of a range likewise. Pass the answer's `readTs` with the calls for further pages.
 
   atomicWrite @3 AtomicWriteRequest -> CommitAnswer;
-  # Changes keys if all conditions hold: all of them, or none.
+  # Changes keys if all conditions hold: all of them, or none. It commits above every timestamp
+  # that was issued before the call.
 
   regions @4 () -> (kv :TxnKv);
   # The same as `Pinion.txnKv`.
@@ -1141,8 +1145,8 @@ struct BeginRequest {
   # that it is rolled back, and its calls are `timedOut`.
 
   strict @1 :Bool;
-  # The commit comes after everything that was committed before it began, by whomever. This costs
-  # the store another question for a timestamp.
+  # The commit comes after everything that was committed before `commit` was called, by whomever,
+  # and not only before `begin`. This costs the store another question for a timestamp.
 
   serializable @2 :Bool;
   # The commit fails if others have changed a key or a range that the transaction has read. The
