@@ -4,7 +4,7 @@
 use super::reads::FAR;
 use super::stores::{Cluster, Store};
 use crate::seeds;
-use crate::store::{REPLICAS, limits};
+use crate::store::{QUORUM_READS, REPLICAS, limits};
 use futures_util::future::join_all;
 use pinion_capnp::admin;
 use pinion_capnp::client::{Client, ClientError};
@@ -63,6 +63,8 @@ pub(super) fn tell_prepared(
     seeds::log_if_asked();
     for seed in seeds::fixed(seeds) {
         run(Config::new(seed), |simulation| {
+            // Every story must hold with lease reads too.
+            QUORUM_READS.set(QUORUM_READS.get() && seed % 2 == 0);
             prepare();
             let cluster = Cluster::start_with(simulation, &[1; STORES], limits);
             cluster.wait_for_voters(limits.replicas.max(1));
