@@ -40,7 +40,7 @@ fn a_killed_store_shows_its_keys_and_a_flipped_byte_is_named() {
     let damaged = run(&["inspect", shown, "verify"]);
     assert_eq!(damaged.status.code(), Some(3));
     let said = text(&damaged.stdout);
-    assert!(said.contains(file.to_str().unwrap()) && said.contains("byte 4196"), "{said}");
+    assert!(said.contains(file.to_str().unwrap()) && said.contains("byte 4096"), "{said}");
 }
 
 #[test]

@@ -47,7 +47,16 @@ pub(super) async fn check_region(
         Err(error @ Error::UnknownVersion { .. }) => {
             return Err(Error::RegionDamaged { file: path, region, cause: error.to_string() });
         }
-        read => return check_with(read?, directory, region, stream, log).await,
+        read => {
+            return match check_with(read?, directory, region, stream, log).await {
+                Err(Error::RegionDamaged { file, cause, .. })
+                    if has_gap(directory, log).await? =>
+                {
+                    without_manifest(directory, region, stream, log, (file, cause)).await
+                }
+                checked => checked,
+            };
+        }
     };
     // The log has the whole manifest until the segment with the region's first records is freed.
     match check_with(None, directory, region, stream, log).await {
@@ -58,19 +67,42 @@ pub(super) async fn check_region(
         Ok(_) | Err(Error::RegionDamaged { .. }) => {}
         Err(error) => return Err(error),
     }
-    // A new gap needs the manifest to be judged.
-    let Some(meta) = guess_meta(directory, stream).await.filter(|_| log.new_gap().is_none()) else {
-        return Err(Error::RegionDamaged { file: path, region, cause: damage.into() });
+    without_manifest(directory, region, stream, log, (path, damage.into())).await
+}
+
+/// Whether a gap is new, or has stopped the region at an earlier start.
+async fn has_gap(directory: &Path, log: &Checker<'_>) -> Result<bool, Error> {
+    Ok(log.new_gap().is_some() || is_marked(directory).await?)
+}
+
+/// Stops a region whose tables are unknown, because of this damage of `file`. Refuses the start if
+/// its keys or its state of Raft are unknown too, or if files of the log may only be misplaced.
+async fn without_manifest(
+    directory: &Path,
+    region: RegionId,
+    stream: &RecoveredStream,
+    log: &Checker<'_>,
+    (file, cause): (PathBuf, String),
+) -> Result<Checked, Error> {
+    let can_open = log.has_records(region) && !log.has_lost_end();
+    let Some(meta) = guess_meta(directory, stream).await.filter(|_| can_open) else {
+        return Err(Error::RegionDamaged { file, region, cause });
     };
-    let what = format!("{damage}. If no other store has a copy, region {region} stops");
+    let mut damaged = stream.damaged.clone();
+    if has_gap(directory, log).await? {
+        damaged = log.damaged_entries(region, stream.compacted).await?.indexes().collect();
+    }
+    // Raft reads only the uncommitted entries when it opens.
+    damaged.retain(|index| *index > stream.hard_state.2.max(stream.compacted.0));
+    let what = format!("region {region}: {cause}. If no other store has a copy, the region stops");
     Ok(Checked {
         file: ManifestFile::default(),
         is_file_damaged: false,
         stop: Some(Stop::Manifest),
         state: TreeState::default(),
         meta,
-        damaged: Vec::new(),
-        findings: vec![(path, what)],
+        damaged,
+        findings: vec![(file, what)],
     })
 }
 
@@ -81,13 +113,16 @@ pub(super) async fn check_guess(
     stream: &RecoveredStream,
     log: &Checker<'_>,
 ) -> Result<Checked, Error> {
-    let what = "the manifest cannot be corrected: put a copy of it back, or run `pinion salvage`";
+    let what = "the manifest cannot be corrected: put the file back, or run `pinion salvage`";
     let refusal = || Error::corrupt(&directory.join(FILE_NAME), 0, what);
     let file = match ManifestFile::read_mended(directory).await {
         Err(error) if error.damage().is_some() => return Err(refusal()),
         read => read?.0.ok_or_else(refusal)?,
     };
-    let checked = check_with(Some(file), directory, region, stream, log).await?;
+    let checked = match check_with(Some(file), directory, region, stream, log).await {
+        Err(Error::RegionDamaged { .. }) => return Err(refusal()),
+        checked => checked?,
+    };
     // A tree removes the tables that it does not know, so the guess must fit the directory.
     let (_, lacks_tables) = compare_tables(directory, &checked.state).await?;
     if lacks_tables { Err(refusal()) } else { Ok(checked) }
@@ -102,8 +137,10 @@ async fn is_complete(directory: &Path, checked: &Checked) -> Result<bool, Error>
 /// The description of a region whose manifest is damaged. It only says which keys have stopped.
 async fn guess_meta(directory: &Path, stream: &RecoveredStream) -> Option<Bytes> {
     let file = ManifestFile::read_mended(directory).await.ok().and_then(|(file, _)| file);
-    let of_file = file.and_then(|file| Some(replay_edits(file, stream).ok()?.1));
-    of_file.or_else(|| stream.edits.iter().rev().find_map(|(_, edit)| meta_in(edit)))
+    let of_generation = file.as_ref().filter(|file| file.generation == stream.generation);
+    let through = of_generation.map_or(0, |file| file.edits_through);
+    let mut later = stream.edits.iter().rev().filter(|(sequence, _)| *sequence > through);
+    later.find_map(|(_, edit)| meta_in(edit)).or(file.map(|file| file.meta))
 }
 
 /// Checks the log against a region's manifest file, or without one.
@@ -115,7 +152,8 @@ async fn check_with(
     stream: &RecoveredStream,
     log: &Checker<'_>,
 ) -> Result<Checked, Error> {
-    let (path, gap) = (directory.join(FILE_NAME), log.new_gap());
+    let (path, is_marked) = (directory.join(FILE_NAME), is_marked(directory).await?);
+    let gap = log.new_gap().or_else(|| is_marked.then(|| log.directory().to_owned()));
     let refusal = |file: &Path, cause| Error::RegionDamaged { file: file.into(), region, cause };
     let refuse = |cause: &str| Err(refusal(gap.as_ref().unwrap_or(&path), cause.into()));
     let has_file = file.as_ref().is_some_and(|file| file.generation == stream.generation);
@@ -155,7 +193,7 @@ async fn check_with(
     let lost = || damaged.iter().filter(|index| **index > flushed);
     let is_in_gap = |index: &LogIndex| log.is_in_gap(region, *index);
     let is_hit = log.may_lack_end(region) || (gap.is_some() && lost().any(is_in_gap));
-    let stop = if is_hit || is_marked(directory).await? {
+    let stop = if is_hit || is_marked {
         let what = "a gap in the log may have held its entries. If no other store has a copy, the \
                     region stops";
         let file = gap.unwrap_or_else(|| log.directory().to_owned());

@@ -110,7 +110,8 @@ async fn examine_region(
     let Checked { state, meta, findings, stop, .. } =
         check_region(&directory, region, stream, &index.checker()).await?;
     if stop == Some(Stop::Manifest) {
-        let what = "the manifest is damaged, so a start stops its region";
+        log.damage.extend(findings);
+        let what = "the manifest is damaged or lacks edits, so a start stops its region";
         return Err(Error::corrupt(&directory.join(FILE_NAME), 0, what));
     }
     log.damage.extend(findings);

@@ -248,9 +248,6 @@ impl Engine {
         for (path, what) in findings {
             log::error!("{}: {what}", path.display());
         }
-        if stop == Some(Stop::Manifest) {
-            return self.open_without_manifest(id, &stream, meta).await;
-        }
         if file.generation == stream.generation {
             // The records that had them may be gone from the log, and others with lower sequences
             // be there: what comes now must not look like what the file has.
@@ -264,8 +261,13 @@ impl Engine {
             let within = within.expect("a region is within the data directory");
             fs::create_dir_durably(&self.0.options.data_dir, within).await.map_err(failed)?;
         }
-        if stop == Some(Stop::Gap) {
+        if stop.is_some_and(|stop| stop != Stop::Entries)
+            && self.0.log.checker().new_gap().is_some()
+        {
             stops::mark(&directory).await?;
+        }
+        if stop == Some(Stop::Manifest) {
+            return self.open_without_manifest(id, &stream, meta, damaged).await;
         }
         let mut recovered =
             self.open_region(id, stream.generation, state, meta, stream.compacted).await?;

@@ -14,7 +14,7 @@ use crate::manifest::TreeState;
 use crate::tree::Tree;
 use bytes::Bytes;
 use pinion_runtime::{compiled_once, fs};
-use pinion_types::RegionId;
+use pinion_types::{LogIndex, RegionId};
 use std::io::ErrorKind::NotFound;
 use std::path::Path;
 use std::rc::Rc;
@@ -28,7 +28,8 @@ pub enum Stop {
     Entries,
     /// A gap in the log may have held entries of it, even its last ones.
     Gap,
-    /// Its manifest is damaged, so its tables are unknown. An empty tree stands in for them.
+    /// Its manifest is damaged, or a gap has held edits of it. So its tables are unknown, and an
+    /// empty tree stands in for them.
     Manifest,
 }
 
@@ -40,9 +41,6 @@ pub(super) async fn is_marked(directory: &Path) -> Result<bool, Error> {
 
 /// Records durably that a gap has stopped the region in `directory`.
 pub(super) async fn mark(directory: &Path) -> Result<(), Error> {
-    if is_marked(directory).await? {
-        return Ok(());
-    }
     let path = directory.join(MARKER);
     fs::write_atomically(&path, &[]).await.map_err(|source| Error::io(&path, source))
 }
@@ -93,18 +91,18 @@ impl Engine {
         id: RegionId,
         stream: &RecoveredStream,
         meta: Bytes,
+        damaged: Vec<LogIndex>,
     ) -> Result<RecoveredRegion, Error> {
         let manifest = Rc::new(self.manifest_log(id, meta.clone()));
         let (sink, directory) = (Rc::new(LogSink(manifest.clone())), self.region_directory(id));
         let tree =
             Tree::open_beside(self.0.tree_env.clone(), sink, directory, TreeState::default())
                 .await?;
-        let RecoveredStream { generation, hard_state, compacted, .. } = *stream;
+        let RecoveredStream { generation, compacted, .. } = *stream;
         let region = OpenRegion::new(id, generation, tree.clone(), manifest, compacted);
         region.stop.set(Some(Stop::Manifest));
         self.register(Rc::new(region));
-        // Raft reads the uncommitted entries when it opens.
-        let damaged = stream.damaged.iter().copied().filter(|index| *index > hard_state.2);
-        Ok(RecoveredRegion { id, generation, tree, meta, hard_state, damaged: damaged.collect() })
+        let hard_state = self.0.log.hard_state(id);
+        Ok(RecoveredRegion { id, generation, tree, meta, hard_state, damaged })
     }
 }

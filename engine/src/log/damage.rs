@@ -91,6 +91,11 @@ impl Checker<'_> {
         self.state.borrow().damage.gaps.new_file().map(Path::to_owned)
     }
 
+    /// Whether a new gap is the end of the log, as when a file is cut or missing.
+    pub(crate) fn has_lost_end(&self) -> bool {
+        self.state.borrow().damage.gaps.found.iter().any(|gap| gap.groups.is_empty())
+    }
+
     /// Whether a new gap may have held the last entries of a stream.
     pub(crate) fn may_lack_end(&self, id: RegionId) -> bool {
         let state = self.state.borrow();

@@ -4,6 +4,8 @@ use super::super::cluster::cluster;
 use super::super::process::{Server, scratch, text};
 use super::super::shortages::{put_large, small_segments};
 use super::{damage, value, verify};
+use pinion_engine::log::{GroupSummary, ReadBody};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 const BLOCK: usize = 4096;
@@ -147,6 +149,46 @@ fn a_gap_that_an_earlier_release_has_passed_stops_nothing() {
     demand_value(&store, "a", 0);
     demand_value(&store, "c", 2);
     assert!(cluster(&store, "status --wait --timeout 60s").status.success());
+}
+
+#[test]
+fn a_gap_that_held_a_flush_stops_its_region_and_keeps_its_tables() {
+    let home = scratch();
+    let (directory, settings) = (home.path().join("store"), home.path().join("settings.toml"));
+    std::fs::write(&settings, "[tree]\nmemtable_size = \"1M\"\n").unwrap();
+    let arguments = ["--config", settings.to_str().unwrap()];
+    let store = two_regions(&directory, &arguments);
+    for number in 0..8 {
+        assert!(put_large(&store, number).status.success());
+    }
+    put(&store, "a", 0);
+    put(&store, "b", 1);
+    drop(store);
+    let log = directory.join("cores/0/log");
+    let path = log.clone();
+    let inspect = async move { pinion_engine::log::inspect(&path).await.unwrap() };
+    let is_flush = |group: &&GroupSummary| {
+        let mut bodies = group.records.iter().flatten().map(|record| &record.body);
+        bodies.any(|body| matches!(body, ReadBody::Edit(edit) if edit[0] == 1))
+    };
+    let segments = pinion_runtime::machine::block_on(inspect).unwrap();
+    let segment = segments.iter().rfind(|it| it.header.is_some()).unwrap();
+    // The first flush is that of the split, which the split's own record supersedes.
+    let group = segment.groups.iter().filter(is_flush).nth(1).unwrap();
+    let file = std::fs::File::options().write(true).open(log.join(&segment.name)).unwrap();
+    file.write_all_at(&[0; 512], group.offset).unwrap();
+    let tables = || {
+        let regions = std::fs::read_dir(directory.join("regions")).unwrap();
+        let files = regions.flat_map(|it| std::fs::read_dir(it.unwrap().path()).unwrap());
+        files.filter(|it| it.as_ref().unwrap().path().extension() == Some("sst".as_ref())).count()
+    };
+    let before = tables();
+    for _ in 0..2 {
+        let store = Server::start(&directory, &arguments);
+        demand_stopped(&store, "large0");
+        demand_value(&store, "a", 0);
+        assert_eq!(tables(), before);
+    }
 }
 
 /// Flips the bits of the byte at each place in the manifest of region 3. Returns its new content.
