@@ -214,6 +214,7 @@ def administer_users(tour):
     (tour.home / "9").mkdir()
     tour.run_all("cert store 9 --out 9/certs", "cert show 9/certs")
     tour.run("cert admin second --out second")
+    tour.run("cert allow app")
     tour.run_all("cert revoke app/tls.crt", "user remove app", "role remove readers")
     tour.run_all("cert authority new --replaces pinion-admin", "cert trust second --certs new")
 
