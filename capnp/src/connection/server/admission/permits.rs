@@ -14,6 +14,7 @@ use crate::connection::methods::PINION;
 use crate::interface::Interface;
 use crate::{OperationKind, Operations, RawCall};
 use pinion_security::Access::{self, Read, Write};
+use pinion_security::removals::Entry;
 use pinion_security::table::Change as AccessChange;
 use pinion_security::{Prefixes, Rights};
 use pinion_txn::compute::Edit;
@@ -341,6 +342,9 @@ fn access_change(change: &AccessChange) -> Option<String> {
         AccessChange::RemoveToken(id) => format!("RemoveToken({id:016x})"),
         AccessChange::SetQuota(name, quota) => {
             format!("SetQuota({name:?}, {:?}, {} bytes)", shown(&quota.prefix), quota.bytes_max)
+        }
+        AccessChange::Revoke(entry) if Entry::of(entry) != Entry::Key => {
+            format!("{:?}({entry})", Entry::of(entry))
         }
         // A hash prints only its id.
         other => format!("{other:?}"),
