@@ -118,7 +118,7 @@ async fn of_backups(
 ) -> Result<BTreeSet<Digest>, Error> {
     let mut all = BTreeSet::new();
     let mut add = |manifest: &Manifest| {
-        all.extend(manifest.configuration.access.iter().flat_map(|users| users.revoked()));
+        all.extend(manifest.configuration.access.iter().flat_map(crate::users::Users::revoked));
     };
     add(manifest);
     for id in destination.backups().await?.into_iter().filter(|id| *id > manifest.id()) {

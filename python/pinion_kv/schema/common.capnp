@@ -99,14 +99,14 @@ struct Context {
 
 enum ReadFrom {
   leader @0;
-  # The leader alone: the newest acknowledged state, at once while its lease lasts.
+  # The leader alone: the newest acknowledged state.
 
   replica @1;
   # Any peer that has the data: the newest acknowledged state, which it asks the leader for.
 
   stale @2;
   # Any peer that has the data: a state that was the newest at some time within `ageMaxMs` before
-  # the call, without a question where the peer asked recently.
+  # the call. With lease reads, a peer that has asked recently needs no question.
 }
 
 struct Error {
