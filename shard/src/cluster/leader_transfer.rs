@@ -19,10 +19,6 @@ pub(crate) async fn elect(shard: &Shard, region: RegionId, to: StoreId) -> Resul
         shard.wait_until_readable(&peer).await?;
         return if peer.is_transferring() { Err(BUSY) } else { Ok(()) };
     }
-    if shard.0.transport.clock().ahead_ms(to).is_some() {
-        let text = format!("the clock of store {to} is far from the cluster's time; set it first");
-        return Err(Refusal::invalid(text));
-    }
     shard.transfer_leader(region, to).await?;
     let begun = pinion_runtime::now();
     while begun.elapsed() < ELECTION_MAX

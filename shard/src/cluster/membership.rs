@@ -352,6 +352,11 @@ impl Shard {
             return Ok(());
         }
         successors::until_ready(self, &peer, target, to).await?;
+        // The clock of a store that has just started was read during that wait.
+        if self.0.transport.clock().ahead_ms(to).is_some() {
+            let text = format!("the clock of store {to} is far from the cluster's time; set it");
+            return Err(Refusal::invalid(text));
+        }
         // The region may have changed meanwhile.
         let (peer, target) = self.check_transfer(region, to)?;
         peer.transfer_to(target);

@@ -65,10 +65,10 @@ impl Transport {
         self.on_first_core(move |it| it.hear_relayed(store, Reading::new(clock_ms, now, now)));
     }
 
-    /// Reads the clock of a store that has come up, if the time is not settled. That store's vote
-    /// may make this one a leader before the next probe.
+    /// Reads the clock of a store that has started. Before the next probe it could be given a
+    /// leader, or its vote could make this store a leader.
     pub(super) fn read_clock_of_newcomer(&self, store: StoreId) {
-        if self.clock().is_unsettled() {
+        if self.members().len() >= STORES_MIN {
             self.spawn(async move |transport| transport.read_clock(store).await);
         }
     }
@@ -79,6 +79,7 @@ impl Transport {
         let asked = monotonic();
         if let Ok(report) = client.ask(&AskHealth::default()).await {
             self.hear_clock(store, &report, asked);
+            self.update_time();
         }
     }
 

@@ -80,8 +80,8 @@ impl Transport {
     pub(crate) fn receive_heartbeat(&self, Liveness { store, life, epoch }: Liveness) {
         if self.stores.is_listed(store) {
             self.on_first_core(move |it| {
-                if it.detector.stores.borrow_mut().insert(store, it.detector.ticks.get()).is_none()
-                {
+                it.detector.stores.borrow_mut().insert(store, it.detector.ticks.get());
+                if it.detector.roster.store(store).is_none_or(|before| before.life != life) {
                     it.read_clock_of_newcomer(store);
                 }
                 it.change_liveness(store, |state| {

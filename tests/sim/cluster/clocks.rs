@@ -129,6 +129,23 @@ fn a_store_with_a_wrong_clock_is_unhealthy_and_leads_nothing_until_it_is_right()
     }
 }
 
+#[test]
+fn a_store_that_has_just_started_with_a_wrong_clock_gets_no_leader() {
+    with_client_of(limits(), async |cluster, client| {
+        lead_from(client, 0).await;
+        // The start meets the probes at different moments.
+        for tenths in 0..5 {
+            sleep(2 * SECOND + SECOND / 10 * tenths).await;
+            cluster.cut_power(WRONG);
+            jump(&cluster.stores[WRONG].host, true);
+            cluster.restart(WRONG, 2).await;
+            let refused = client.transfer_leader(RAW_REGION, Store::id(WRONG)).await.unwrap_err();
+            assert!(refused.to_string().contains("clock of store 3"), "{refused}");
+            jump(&cluster.stores[WRONG].host, false);
+        }
+    });
+}
+
 /// Starts two stores of a cluster that was down. The one with the wrong clock has the longer log,
 /// so it leads, and nobody can tell which clock is right.
 #[test]
