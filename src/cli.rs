@@ -154,8 +154,9 @@ pub(crate) enum Mode {
     /// Saves the keys of a stopped store that no longer starts, as a new store or as a backup.
     ///
     /// It needs only the tables, changes nothing in DIR, and names the keys that it cannot vouch
-    /// for. Exit status: 0 done, even if keys are lost; 2 wrong usage or DEST is not empty; 3 the
-    /// store runs, or a file cannot be read or written.
+    /// for. Exit status: 0 nothing is lost; 1 DEST is written, but keys are lost, in doubt or
+    /// guessed; 2 wrong usage or DEST is not empty; 3 the store runs, or a file cannot be read or
+    /// written.
     Salvage(salvage::SalvageArguments),
     /// Shows and checks the settings of a store, and lets it reload them while it runs.
     Config(ConfigArguments),

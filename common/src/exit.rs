@@ -2,6 +2,8 @@
 
 /// Not found, or not swapped.
 pub const NOT_FOUND: u8 = 1;
+/// A salvage is done, and has met a loss, a doubt or a guess.
+pub const LOSS: u8 = 1;
 /// Wrong usage.
 pub const USAGE: u8 = 2;
 /// An error from the server, or of this process.

@@ -31,7 +31,7 @@ pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
         }
         Output::Plain => line(text(&outcome, &report).as_bytes())?,
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::from(exit::LOSS) })
 }
 
 /// The settings of `--config`, which a backup does not need.
@@ -49,12 +49,13 @@ fn text(outcome: &Outcome, report: &Report) -> String {
     };
     let mut lines = vec![format!("salvaged {} into {result}", counted(*keys, "key"))];
     let effects = "may lack keys, or have old values, deleted keys and parts of transactions";
-    show(&report.files, "file", "could not be used", &mut lines);
+    show(&report.files, "file", "could not be used in full", &mut lines);
     show(&report.ranges, "range", effects, &mut lines);
     show(&report.keys, "key", "may be wrong", &mut lines);
-    lines.push(match report.files.count + report.ranges.count + report.keys.count {
-        0 => "no loss was found; a log that has lost only its last writes looks sound".to_owned(),
-        _ => format!("the whole list is in {destination}/{REPORT_NAME}"),
+    lines.push(if report.is_clean() {
+        "no loss was found; a log that has lost only its last writes looks sound".to_owned()
+    } else {
+        format!("the whole list is in {destination}/{REPORT_NAME}")
     });
     let notes = report.notes.lines.iter().cloned().chain(advice(outcome));
     lines.extend(notes.map(|note| format!("note: {note}")));

@@ -4,6 +4,7 @@ mod combined;
 mod holes;
 mod seeded;
 mod segments;
+mod values;
 
 use super::backup::done;
 use super::cluster::cluster;
@@ -46,12 +47,14 @@ fn attempt(home: &Path, line: &str) -> Output {
     command.current_dir(home).output().unwrap()
 }
 
-/// The report of a salvage that must succeed.
+/// The report of a salvage that must finish. Its status is 1 if it names anything.
 #[track_caller]
 pub(super) fn salvage(home: &Path, line: &str) -> Vec<Value> {
     let output = attempt(home, &format!("{line} --output json"));
-    assert!(output.status.success(), "{line}: {}", text(&output.stderr));
-    text(&output.stdout).lines().map(|line| line.parse().unwrap()).collect()
+    let report: Vec<Value> = text(&output.stdout).lines().map(|it| it.parse().unwrap()).collect();
+    let has_loss = report.iter().any(|it| it["kind"] != "note" && it["kind"] != "salvaged");
+    assert_eq!(output.status.code(), Some(has_loss.into()), "{line}: {}", text(&output.stderr));
+    report
 }
 
 /// All that is below a directory: when it was changed, and the bytes of a file.

@@ -67,7 +67,8 @@ class Tour(contextlib.ExitStack):
     def run(self, line, stdin="", status=0):
         process = self.start(line)
         printed, _ = process.communicate(stdin, timeout=2 * PATIENCE_SECONDS)
-        assert process.returncode == status, f"{line}: refused {self.confinement.refused()}"
+        statuses = status if isinstance(status, tuple) else (status,)
+        assert process.returncode in statuses, f"{line}: refused {self.confinement.refused()}"
         return printed
 
     def run_all(self, *lines):
@@ -259,7 +260,8 @@ def test_every_command_works_under_the_profile(profile, tmp_path):
             stop(store)
         for line in ["log", "manifest", "tables", "key k", "verify"]:
             tour.run(f"inspect 1 {line}")
-        tour.run("salvage 1 salvaged")
+        # A store of a cluster may have writes that it does not know to be committed.
+        tour.run("salvage 1 salvaged", status=(0, 1))
         refused = tour.confinement.refused()
     assert not [command for command in subcommands() if not tour.has_run(command)]
     if profile == PROFILE:

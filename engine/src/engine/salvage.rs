@@ -22,6 +22,8 @@ pub struct Description {
     pub state: Option<TreeState>,
     /// Whether these are its tables at the end of its log.
     pub is_current: bool,
+    /// Whether a checksum has corrected a byte of its manifest file.
+    pub is_guessed: bool,
     /// Its last flush that is known.
     pub flushed: Option<Flush>,
 }
@@ -66,8 +68,8 @@ pub(crate) fn meta_in(record: &Bytes) -> Option<Bytes> {
 /// Describes the region in `directory` by its manifest file and its log. Either may be missing.
 #[compiled_once(?Send)]
 pub async fn describe(directory: &Path, log: Option<&Ownership>) -> Description {
-    let file = ManifestFile::read_mended(directory).await.ok().and_then(|(file, _)| file);
-    let mut known = Description::default();
+    let (file, damage) = ManifestFile::read_mended(directory).await.unwrap_or_default();
+    let mut known = Description { is_guessed: damage.is_some(), ..Description::default() };
     if let Some(ManifestFile { meta, state, .. }) = file.clone() {
         known.flushed = Some(Flush::of(&state));
         known.state = Some(state);

@@ -120,6 +120,12 @@ pub(crate) fn is_new_gap(path: &Path) -> bool {
     path.extension().is_some_and(|end| end == NEW)
 }
 
+/// The group behind the gap that a note names, if a start has passed that gap.
+pub(super) fn resumed_at(path: &Path) -> Option<u64> {
+    let groups = path.file_stem().filter(|_| path.extension().is_some_and(|end| end == SKIPPED))?;
+    groups.to_str()?.split_once('-')?.1.parse().ok()
+}
+
 pub(super) fn is_note(path: &Path) -> bool {
     is_new_gap(path) || path.extension().is_some_and(|end| end == SKIPPED)
 }
@@ -133,7 +139,8 @@ pub(super) async fn read(
     look: &mut Visitor<'_>,
 ) -> Result<(Scanned, Reading, Gaps), Error> {
     let mut scanned = scan(directory, core, segment_bytes).await?;
-    let mut reading = read_all(&scanned.live, at_gap, look).await?;
+    let resumed: Vec<_> = scanned.notes.iter().filter_map(|note| resumed_at(note)).collect();
+    let mut reading = read_all(&scanned.live, &resumed, at_gap, look).await?;
     let needed_from = reading.oldest.min(reading.oldest_when_idle);
     if let Some(number) = scanned.missing.filter(|number| *number >= needed_from) {
         return Err(Error::SegmentMissing { directory: directory.to_owned(), number });
@@ -144,7 +151,7 @@ pub(super) async fn read(
     if let Some(last) = last_unused {
         let damage = (scanned.live[last].path.clone(), "it is damaged, and not needed".to_owned());
         scanned.useless.extend(scanned.live.drain(..=last).map(|segment| segment.path));
-        reading = read_all(&scanned.live, at_gap, look).await?;
+        reading = read_all(&scanned.live, &resumed, at_gap, look).await?;
         reading.mended.push(damage);
     }
     reading.check_oldest(directory, &scanned.live)?;

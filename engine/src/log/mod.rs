@@ -28,6 +28,7 @@
 mod archive;
 mod bounds;
 mod cache;
+mod chains;
 mod damage;
 mod entries;
 mod format;

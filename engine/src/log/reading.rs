@@ -1,5 +1,6 @@
 //! Reading the groups of a log's files in their order, and telling damage from a torn tail.
 
+use super::chains::{self, GroupId, Known};
 use super::format::{
     BLOCK, BadHeader, GroupHeader, ReadRecord, SegmentHeader, VERSION, decode_records, group_bytes,
     segment_name, segment_number,
@@ -45,9 +46,11 @@ pub(super) struct FoundGroup {
 }
 
 /// Reads all groups that count, and shows each with its bytes. If a damaged group is found
-/// that was durable, it begins again, and uses what it can of that group.
+/// that was durable, it begins again, and uses what it can of that group. `resumed` are the groups
+/// at which earlier starts have gone on behind a gap.
 pub(super) async fn read_all(
     live: &[Found],
+    resumed: &[u64],
     at_gap: AtGap,
     look: &mut Visitor<'_>,
 ) -> Result<Reading, Error> {
@@ -55,6 +58,7 @@ pub(super) async fn read_all(
     let mut known_durable = 0;
     loop {
         let mut reading = Reading::new(first, known_durable, at_gap);
+        reading.resumed = resumed.to_vec();
         for segment in live.iter().filter(|segment| segment.is_mended) {
             let what = "the header is damaged, and follows from what is behind it";
             reading.mended.push((segment.path.clone(), what.to_owned()));
@@ -203,18 +207,19 @@ async fn header_from_groups(
     was_written: bool,
 ) -> std::io::Result<Option<SegmentHeader>> {
     let first = file.read_at(BLOCK as u64, BLOCK).await?;
-    let Some((first, _)) = GroupHeader::decode_start(&first).filter(|(_, of)| *of == number) else {
-        return Ok(None);
-    };
+    let Some(due) = GroupId::at(&first).filter(|id| id.segment == number) else { return Ok(None) };
+    let first = due.number;
     let bytes = fs::read(path).await?;
     let groups = (BLOCK..bytes.len()).step_by(BLOCK).filter_map(|offset| {
         bytes.get(offset..).and_then(GroupHeader::decode).map(|(header, _)| header)
     });
-    let mut of_segment = groups.filter(|group| group.segment == number);
+    let of_segment = groups.filter(|group| group.segment == number);
     let is_proof = |group: &GroupHeader| {
         group.durable_through >= first || (was_written && group.number == first)
     };
-    let Some(known) = of_segment.find(is_proof) else { return Ok(None) };
+    // A group of another epoch is a part of a value, unless the first group's epoch is damaged.
+    let known = of_segment.filter(is_proof).max_by_key(|group| group.epoch == due.epoch);
+    let Some(known) = known else { return Ok(None) };
     Ok(Some(SegmentHeader {
         core: core.0.into(),
         number,
@@ -238,6 +243,7 @@ pub(super) struct Reading {
     /// The same of the last empty group. All that has superseded older segments is before that one.
     pub(super) oldest_when_idle: u64,
     at_gap: AtGap,
+    resumed: Vec<u64>,
     pub(super) gaps: Vec<Gap>,
     /// Groups behind the hole.
     pub(super) cut: u64,
@@ -259,6 +265,7 @@ impl Reading {
             oldest: 0,
             oldest_when_idle: 0,
             at_gap,
+            resumed: Vec::new(),
             gaps: Vec::new(),
             cut: 0,
             durable: 0,
@@ -300,7 +307,7 @@ impl Reading {
             if is_later_epoch {
                 return Err(self.damaged(segment, BLOCK, first_group - 1));
             }
-            return self.check_behind(segment, BLOCK, &mut window).await;
+            return self.check_behind(live, position, BLOCK, &mut window).await;
         }
         // A later start cut the log at this segment's first group: what older segments hold from
         // there on is void.
@@ -333,7 +340,7 @@ impl Reading {
         if cut_by_later {
             return Ok(());
         }
-        self.check_behind(segment, offset, &mut window).await
+        self.check_behind(live, position, offset, &mut window).await
     }
 
     /// Passes over the durable groups that should begin at `offset`, from where `rest` has the
@@ -346,7 +353,7 @@ impl Reading {
         rest: &[u8],
     ) -> Option<usize> {
         let (segment, offset, next) = (&live[position], offset as u64, self.next);
-        let SegmentHeader { epoch, number, .. } = segment.header;
+        let number = segment.header.number;
         let gap = |groups| Gap { file: segment.path.clone(), offset, groups };
         if self.at_gap == AtGap::Refuse {
             return None;
@@ -361,11 +368,8 @@ impl Reading {
             }
             return None;
         }
-        let behind = (BLOCK..rest.len()).step_by(BLOCK).find_map(|at| {
-            let (group, _) = GroupHeader::decode(&rest[at..])?;
-            let is_ours = (group.epoch, group.segment) == (epoch, number);
-            (is_ours && (next + 1..=limit).contains(&group.number)).then_some((at, group.number))
-        });
+        let behind = self.groups_behind(live, position, rest).into_iter().next();
+        let behind = behind.map(|(at, group)| (at, group.number)).filter(|it| it.1 <= limit);
         self.next = behind.map_or(limit, |(_, number)| number);
         self.gaps.push(gap(next..self.next));
         let end = offset + BLOCK as u64;
@@ -416,27 +420,49 @@ impl Reading {
         Ok(Some(FoundGroup { number: header.number, offset: offset as u64, end, records }))
     }
 
+    /// The log's own sound groups behind the missing one, from where `rest` has the bytes, each with
+    /// its offset in `rest`. Other groups there are parts of values.
+    fn groups_behind(
+        &self,
+        live: &[Found],
+        position: usize,
+        rest: &[u8],
+    ) -> Vec<(usize, GroupHeader)> {
+        let SegmentHeader { epoch, number: segment, first_group, .. } = live[position].header;
+        let due = GroupId { epoch, segment, number: self.next.max(first_group) };
+        let later = live.get(position + 1).map(|later| GroupId::first_of(&later.header));
+        let known = Known { segment, epochs: Some(epoch..=epoch), later, resumed: &self.resumed };
+        let own = chains::select(&chains::find(rest, Some(due)), rest.len(), &known).chains;
+        let offsets = own.into_iter().flat_map(|chain| chain.offsets);
+        let sound = offsets.filter_map(|at| Some((at, GroupHeader::decode(&rest[at..])?.0)));
+        sound.filter(|(_, group)| group.number > self.next).collect()
+    }
+
     /// Looks behind the end for groups that say that what is missing was durable.
     async fn check_behind(
         &mut self,
-        segment: &Found,
+        live: &[Found],
+        position: usize,
         from: usize,
         window: &mut Window<'_>,
     ) -> Result<(), Error> {
-        let (mut offset, mut proven) = (from, 0);
-        while let bytes @ [_, ..] = window.group(offset, segment.header.number).await? {
-            let found = GroupHeader::decode(bytes).filter(|(header, _)| {
-                (header.epoch, header.segment) == (segment.header.epoch, segment.header.number)
-                    && header.number > self.next
-            });
-            let Some((header, _)) = found else {
-                offset += BLOCK;
-                continue;
-            };
-            proven = header.durable_through.max(proven);
-            self.cut += 1;
-            offset += group_bytes(header.body_len as usize);
+        let segment = &live[position];
+        let SegmentHeader { epoch, number, .. } = segment.header;
+        let is_later =
+            |id: GroupId| (id.epoch, id.segment) == (epoch, number) && id.number > self.next;
+        // Usually no group follows, and the rest of the file need not be in memory at once.
+        let mut offset = from;
+        loop {
+            match window.group(offset, number).await? {
+                [] => return Ok(()),
+                bytes if GroupId::at(bytes).is_some_and(is_later) => break,
+                _ => offset += BLOCK,
+            }
         }
+        let mut window = Window::open(&segment.path).await?;
+        let behind = self.groups_behind(live, position, window.rest(from).await?);
+        self.cut += behind.len() as u64;
+        let proven = behind.iter().map(|(_, group)| group.durable_through).max().unwrap_or(0);
         match proven >= self.next {
             true => Err(self.damaged(segment, from, proven)),
             false => Ok(()),

@@ -14,6 +14,7 @@
 //! Only the last step changes files, so a start can take it when it knows that it will go on.
 
 use super::archive::{self, MARKER};
+use super::chains::next_epoch;
 use super::damage::Checker;
 use super::format::{BLOCK, GROUP_HEADER, ReadBody, SegmentHeader};
 use super::gaps::{self, AtGap};
@@ -166,7 +167,7 @@ pub(crate) async fn read(
     let (core, bytes) = (config.core, Some(config.segment_bytes));
     let (Scanned { live, ready, useless, .. }, reading, gaps) =
         gaps::read(directory, core, bytes, at_gap, &mut |_, _| {}).await?;
-    let epoch = live.iter().map(|segment| segment.header.epoch).max().unwrap_or(0) + 1;
+    let epoch = next_epoch(live.iter().map(|segment| segment.header.epoch).max().unwrap_or(0));
     let mut segments = Segments::new(directory, &config, reading.first);
     let mut needs_sync = Vec::new();
     for (position, segment) in live.iter().enumerate() {

@@ -26,6 +26,8 @@ const INDEX_BYTES_MAX: usize = 8 << 20;
 pub enum Doubt {
     /// Its entry of the log is not known to be committed.
     Uncommitted,
+    /// Its entry of the log is a guess.
+    Guessed,
     /// Its table may be another region's, and that region may have deleted it.
     OtherRegion,
     /// Its table was no longer in use, or not yet.
@@ -242,7 +244,8 @@ impl<'a> Merged<'a> {
             newest.rank = *rank;
             newest.value = match held {
                 Held::Tombstone => {
-                    newest.doubt = doubt.filter(|doubt| *doubt == Doubt::Uncommitted);
+                    newest.doubt =
+                        doubt.filter(|it| matches!(it, Doubt::Uncommitted | Doubt::Guessed));
                     break;
                 }
                 Held::Value(value) => Some(value.clone()),

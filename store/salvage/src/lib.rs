@@ -6,7 +6,8 @@
 //! 4. `copy` writes the newest version of each key to a backup; `txn` decides about locks.
 //! 5. `new_store` restores that backup, unless the backup is the result.
 //!
-//! The `report` names what may be wrong, and the `destination` shows only a whole result.
+//! The `report` names what may be wrong, with the help of `lost_writes`, and the `destination`
+//! shows only a whole result.
 //!
 //! This crate is a part of the program `pinion`. Its items may change in any release.
 #![expect(
@@ -17,6 +18,7 @@
 
 mod copy;
 mod destination;
+mod lost_writes;
 mod new_store;
 mod plan;
 mod ranges;
@@ -113,6 +115,7 @@ async fn save(
     let regions = regions::Regions::read(source, &tables, &mut report).await?;
     let mut plan = plan::Plan::new(&tables, &regions, &mut report)?;
     replay::add_writes(&regions, &mut plan, &mut report)?;
+    lost_writes::name(&regions, &plan, &mut report)?;
     let is_complete = regions.is_complete;
     drop(regions);
     let system = System::read(&plan, is_complete, &mut report)?;

@@ -4,7 +4,7 @@
 //! that the log does not explain.
 
 use crate::ranges::{KeySet, Keys, in_all_families};
-use crate::report::Report;
+use crate::report::{Loss, Report};
 use crate::source::{self, Source};
 use crate::tables::{self, Purpose, Tables};
 use crate::writes::{LOG_END, Writes};
@@ -35,6 +35,8 @@ pub(crate) struct Region {
     pub(crate) writes: Writes,
     /// Whether nothing is known to be lacking in that state and those writes.
     pub(crate) is_complete: bool,
+    /// Whether its manifest, or a record of its log that counts, rests on a guess.
+    has_guess: bool,
     /// The core whose log has it, and its last entry there.
     log: Option<(CoreId, LogIndex)>,
 }
@@ -87,6 +89,16 @@ impl Regions {
             let flushed = region.flushed.map(|flush| flush.index).unwrap_or_default();
             region.writes = Writes::read(&logs, id, Some(&region), flushed, LOG_END)?;
             region.is_complete = region.has_current_list && region.writes.is_complete;
+            if region.has_guess {
+                let why = "a byte is damaged, and its value is guessed by a checksum";
+                report.lost_file(&region.folder.join("MANIFEST"), &why)?;
+            }
+            region.has_guess |= region.writes.has_guess;
+            region.has_guess |= logs.streams.get(&id).is_some_and(|stream| stream.has_guess);
+            if let Some(keys) = region.keys().first().filter(|_| region.has_guess) {
+                let stored = keys.start[1..].to_vec()..keys.end[1..].to_vec();
+                report.stored_range(Loss::Guess, &stored)?;
+            }
             all.insert(id, region);
         }
         let mut regions = Self { all, is_complete: false, logs };
@@ -131,7 +143,7 @@ impl Region {
         tables: &Tables,
         log: Option<&Ownership>,
     ) -> Self {
-        let Description { meta, meta_of_file, state, is_current, flushed } =
+        let Description { meta, meta_of_file, state, is_current, is_guessed, flushed } =
             describe(&folder, log).await;
         let mut meta = Meta::decode(meta).ok();
         // Without the log's generation, its records may be older than the file.
@@ -152,6 +164,7 @@ impl Region {
             flushed,
             writes: Writes::default(),
             is_complete: false,
+            has_guess: is_guessed,
             log: log.map(|log| (log.core, log.last_index)),
         }
     }
@@ -223,6 +236,9 @@ async fn read_logs(source: &Source, report: &mut Report) -> anyhow::Result<(LogR
             report.lost_file(&folder, &loss)?;
         }
     }
+    for (path, guess) in &logs.guesses {
+        report.lost_file(path, guess)?;
+    }
     if losses.lacks_nothing()
         && let Err(error) = pinion_shard::check_logs_exist(&source.path, &|_| true).await
     {
@@ -261,6 +277,7 @@ mod tests {
             flushed: None,
             writes: Writes::default(),
             is_complete: true,
+            has_guess: false,
             log: None,
         };
         let from = |start: &[u8]| in_all_families(start, b"").into_iter().collect::<KeySet>();

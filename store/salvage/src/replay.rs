@@ -127,7 +127,7 @@ impl<'a> Replay<'a> {
         for section in &writes.sections {
             let is_guess = self.begin(section)?;
             for step in &section.steps {
-                let doubt = (is_guess || !step.is_committed).then_some(Doubt::Uncommitted);
+                let doubt = step.doubt.or(is_guess.then_some(Doubt::Uncommitted));
                 match &step.command {
                     Command::Write(batch) => self.write(batch, doubt)?,
                     Command::CompareAndSwap(swap) => self.swap(swap, step, doubt)?,
@@ -324,14 +324,14 @@ mod tests {
         batch.put(ColumnFamily::Default, b"rkey", b"deleted later");
         let command = Command::Write(batch.into_bytes().into());
         let section = Section {
-            steps: vec![Step { command, stamp_ms: 0, is_committed: true }],
+            steps: vec![Step { command, stamp_ms: 0, index: LogIndex(1), doubt: None }],
             floor: 10,
             ceiling: Some(20),
             begins_at_floor: true,
             ..Section::default()
         };
         let mut replay = Replay::new(&plan, None);
-        replay.run(&Writes { sections: vec![section], is_complete: false }).unwrap();
+        replay.run(&Writes { sections: vec![section], ..Writes::default() }).unwrap();
         plan.sources.logged = replay.written.into_values().map(|it| it.write).collect();
         let newest = plan.sources.read(only(&key)).next_key().unwrap().unwrap();
         assert_eq!(newest.value.unwrap(), "deleted later");

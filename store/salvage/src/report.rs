@@ -28,6 +28,8 @@ pub(crate) enum Loss {
     RangeDeletions,
     Log,
     Uncommitted,
+    Guess,
+    Record,
     OtherStores,
     Unknown,
 }
@@ -40,6 +42,8 @@ pub(crate) enum Reason {
     Undecided,
     /// The value that a swap in the log has met is unknown.
     Swap,
+    /// An entry that cannot be used seems to write it.
+    LostWrite,
 }
 
 /// The result of a salvage.
@@ -64,7 +68,7 @@ pub struct Outcome {
 /// What may be wrong with the result.
 pub struct Report {
     file: BufWriter<File>,
-    /// The files that could not be used.
+    /// The files that are lost or damaged.
     pub files: Findings,
     /// The ranges in doubt.
     pub ranges: Findings,
@@ -97,6 +101,10 @@ impl Loss {
             Self::Uncommitted => {
                 ("uncommitted", "they are kept, but the log may have deleted them")
             }
+            Self::Guess => {
+                ("guessed", "a damaged part of the log or the list of tables is guessed")
+            }
+            Self::Record => ("doubtful_record", "a record of them may be lost or outdated"),
             Self::OtherStores => ("other_stores", "the store had no region for them"),
             Self::Unknown => ("nothing_left", "no log, manifest or table of a region has them"),
         }
@@ -107,6 +115,8 @@ impl Reason {
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Swap => ("unjudged_swap", "a compare-and-swap may have changed it"),
+            Self::LostWrite => ("lost_write", "a write of it may be lost"),
+            Self::Doubt(Doubt::Guessed) => ("guessed", "its last write is a guess"),
             Self::Undecided => ("undecided", "a transaction that changes it may be committed"),
             Self::Doubt(Doubt::Uncommitted) => ("uncommitted", "its last write may not count"),
             Self::Doubt(Doubt::OtherRegion) => {
@@ -247,6 +257,11 @@ impl Report {
         }))?;
         let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
         synced.context("cannot write the report")
+    }
+
+    /// Whether the salvage has found no loss, has no doubt, and has made no guess.
+    pub fn is_clean(&self) -> bool {
+        self.files.count + self.ranges.count + self.keys.count == 0
     }
 
     /// The finished file, from its start.

@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 use crate::ranges::only;
 use crate::replay::tree_key;
-use crate::report::Report;
+use crate::report::{Loss, Report};
 use bytes::Bytes;
 use pinion_backup::ClusterRecords;
 use pinion_capnp::system_records::{
@@ -46,6 +46,12 @@ impl System {
         let mut settings = or_default(ClusterSettings::decode(read(b"c")?.as_deref()), report)?.0;
         settings.remove(BALANCE_OFF_UNTIL);
         let access = or_default(decode_table(read(b"u")?.as_deref()), report)?;
+        for name in [b"c", b"p", b"u"] {
+            if plan.sources.read(only(&key(name))).next_key()?.is_some_and(|it| it.doubt.is_some())
+            {
+                report.stored_range(Loss::Record, &only(&Zone::System.stored(name)))?;
+            }
+        }
         let users = key(b"u");
         if plan.lost.contains(&users)
             || (!is_complete && plan.unsure.contains(&users))
@@ -73,5 +79,9 @@ fn or_default<T: Default>(
     read: Result<T, MalformedRecord>,
     report: &mut Report,
 ) -> anyhow::Result<T> {
-    read.or_else(|error| report.note(&error.to_string()).map(|()| T::default()))
+    read.or_else(|error| {
+        report.note(&error.to_string())?;
+        report.stored_range(Loss::Record, &only(&[Zone::System.prefix()]))?;
+        Ok(T::default())
+    })
 }

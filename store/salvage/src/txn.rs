@@ -199,6 +199,7 @@ impl Records {
         for owner in [self.newest.as_mut(), lock, self.past.as_mut()].into_iter().flatten() {
             if owner.unread.take_if(|unread| *unread == reference).is_some() {
                 (owner.value, is_owned) = (Some(value.clone()), true);
+                owner.doubt = owner.doubt.or(record.doubt.filter(|it| *it == Doubt::Guessed));
             }
         }
         let written = reference.timestamp();

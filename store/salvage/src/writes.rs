@@ -6,7 +6,7 @@ use crate::ranges::{Keys, hull, only};
 use crate::regions::Region;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::log::LogEntry;
-use pinion_engine::salvage::{LogRemains, SalvagedEntry, StreamRemains};
+use pinion_engine::salvage::{Doubt, LogRemains, SalvagedEntry, StreamRemains};
 use pinion_shard::records::command::{self, Body, Command, Header};
 use pinion_shard::records::merge::MergeEntry;
 use pinion_shard::records::meta::Meta;
@@ -23,6 +23,10 @@ pub(crate) struct Writes {
     pub(crate) sections: Vec<Section>,
     /// Whether the log has all entries, and the region's range holds for them.
     pub(crate) is_complete: bool,
+    /// Whether any entry is a guess.
+    pub(crate) has_guess: bool,
+    /// The indexes of the entries that were read, in ascending order.
+    pub(crate) indexes: Vec<LogIndex>,
 }
 
 /// The commands of consecutive entries, among which no flush is known.
@@ -47,7 +51,8 @@ pub(crate) struct Section {
 pub(crate) struct Step {
     pub(crate) command: Command,
     pub(crate) stamp_ms: u64,
-    pub(crate) is_committed: bool,
+    pub(crate) index: LogIndex,
+    pub(crate) doubt: Option<Doubt>,
 }
 
 /// Follows a region's epoch through its entries.
@@ -72,15 +77,17 @@ impl Writes {
         let mut epochs = Epochs::new(stream, region);
         let own = region.and_then(|region| region.meta.as_ref()).map(|meta| &meta.region);
         let is_alone = own.is_some_and(|own| own.peers.len() == 1);
-        let mut writes = Self { sections: Vec::new(), is_complete: true };
+        let mut writes = Self { is_complete: true, ..Self::default() };
         let mut last = after;
         let mut follows_merge = false;
-        for SalvagedEntry { entry, is_committed, is_unconfirmed, .. } in
+        for SalvagedEntry { entry, is_committed, is_guessed, .. } in
             logs.entries(id, after, through, region.and_then(|region| region.flushed))?
         {
             let Some(decoded) = decode(&entry) else { continue };
             let before = entry.index.previous();
-            writes.is_complete &= before == last && !is_unconfirmed;
+            writes.is_complete &= before == last;
+            writes.has_guess |= is_guessed;
+            writes.indexes.push(entry.index);
             let follows_hole = before != last || follows_merge;
             follows_merge = matches!(decoded, Decoded::Change { is_merge: true, .. });
             last = entry.index;
@@ -96,13 +103,15 @@ impl Writes {
             }
             let section = writes.sections.last_mut().expect("a section has begun");
             section.ends_at_ceiling = flushes.contains_key(&last);
-            let known = epochs.reach(last);
+            epochs.reach(last);
             match decoded {
                 Decoded::Commands(header, commands) if epochs.admits(header) => {
                     let version = header.epoch.version;
                     writes.is_complete &= own.is_none_or(|own| own.epoch.version == version);
-                    let is_committed = (is_committed || is_alone) && !is_unconfirmed;
-                    let step = |command| Step { command, stamp_ms: header.stamp_ms, is_committed };
+                    let doubt = (!is_committed && !is_alone).then_some(Doubt::Uncommitted);
+                    let doubt = is_guessed.then_some(Doubt::Guessed).or(doubt);
+                    let stamp_ms = header.stamp_ms;
+                    let step = |command| Step { command, stamp_ms, index: last, doubt };
                     section.steps.extend(commands.into_iter().map(step));
                 }
                 // If a later flush is known, so is the epoch that this entry has left.
@@ -110,10 +119,6 @@ impl Writes {
                     epochs.change(header);
                 }
                 Decoded::Commands(..) | Decoded::Change { .. } | Decoded::Other => {}
-            }
-            // The epoch of another store must not void this region's later entries.
-            if is_unconfirmed {
-                epochs.present = known;
             }
         }
         let log = stream.ownership.as_ref().filter(|_| region.is_some());
@@ -145,7 +150,7 @@ impl Writes {
         hull(self.steps().filter_map(span))
     }
 
-    fn steps(&self) -> impl Iterator<Item = &Step> {
+    pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.sections.iter().flat_map(|section| &section.steps)
     }
 }
@@ -185,13 +190,12 @@ impl Epochs {
         Self { waiting, present: Epoch { version: 1, ..Epoch::default() } }
     }
 
-    /// Goes on to an entry, and returns the epoch before it.
-    fn reach(&mut self, index: LogIndex) -> Epoch {
+    /// Goes on to an entry.
+    fn reach(&mut self, index: LogIndex) {
         while let Some((_, epoch)) = self.waiting.pop_if(|(after, _)| *after < index) {
             self.present.version = self.present.version.max(epoch.version);
             self.present.conf_ver = self.present.conf_ver.max(epoch.conf_ver);
         }
-        self.present
     }
 
     /// Whether the region still had the version for which the entry was proposed.
@@ -205,6 +209,14 @@ impl Epochs {
         if self.admits(header) && header.epoch.conf_ver >= self.present.conf_ver {
             self.present.version += 1;
         }
+    }
+}
+
+/// The commands of an entry. It has none if it is malformed.
+pub(crate) fn commands_of(entry: &LogEntry) -> Vec<Command> {
+    match decode(entry) {
+        Some(Decoded::Commands(_, commands)) => commands,
+        _ => Vec::new(),
     }
 }
 

@@ -142,7 +142,7 @@ fn entries_from_before_a_split_fill_in_for_the_lost_table_of_either_part() {
 }
 
 #[test]
-fn a_key_that_only_a_search_finds_is_named_and_never_extends_a_sound_log() {
+fn an_entry_that_only_a_search_finds_is_named_and_never_used() {
     let scratch = scratch();
     let home = scratch.path();
     write(home, &["raw put a own"]);
@@ -167,10 +167,16 @@ fn a_key_that_only_a_search_finds_is_named_and_never_extends_a_sound_log() {
     let group = groups(bytes).into_iter().find(|it| has(&bytes[it.clone()], "searched")).unwrap();
     let mut bytes = bytes.clone();
     bytes[group.start..][..56].fill(0);
-    fs::write(path, bytes).unwrap();
+    fs::write(path, &bytes).unwrap();
+    assert_eq!(salvaged(home).1, "a=own\nb=searched\n", "it is where the group's records begin");
+
+    fs::remove_dir_all(home.join("new")).unwrap();
+    bytes.copy_within(group.start..group.end, group.start + 100);
+    bytes[group.start..][..100].fill(0);
+    fs::write(path, &bytes).unwrap();
     let (report, pairs) = salvaged(home);
-    assert_eq!(pairs, "a=own\nb=searched\n");
-    assert_eq!(named(&report, "uncommitted"), ["b"]);
+    assert_eq!(pairs, "a=own\n");
+    assert_eq!(named(&report, "lost_write"), ["b"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! `PINION_SALVAGE_SEEDS=FIRST..END` runs other seeds. A seed decides the writes, but the store is
 //! real, so its files differ from run to run.
 
-use super::segments::{entries, groups, segments};
+use super::segments::{groups, segments};
 use super::{contents, copy_store, keep_only_tables, salvage, start_result, start_small};
 use crate::backup::{done, json};
 use crate::cluster::{cluster, region};
@@ -184,14 +184,19 @@ fn marks_in_tables(store: &Path) -> BTreeSet<Vec<u8>> {
     tables.filter_map(|(_, (_, bytes))| bytes).flat_map(|bytes| marks(&bytes)).collect()
 }
 
-/// The marks in those entries of a store's logs that its damaged copy still has byte for byte.
+/// The marks in those entries of a store's logs that its damaged copy still has byte for byte, with
+/// their groups and their segment's header. Any other entry may be a part of a value.
 fn marks_in_logs(store: &Path, copy: &Path) -> BTreeSet<Vec<u8>> {
     let mut found = BTreeSet::new();
     for (path, whole) in segments(store) {
         let left = fs::read(copy.join(path.strip_prefix(store).unwrap())).unwrap_or_default();
-        for entry in entries(&whole) {
-            let sound = left.get(entry.clone()).filter(|bytes| **bytes == whole[entry]);
-            found.extend(sound.into_iter().flat_map(marks));
+        for group in groups(&whole) {
+            let is_sound = left.get(group.clone()) == whole.get(group.clone());
+            // The epoch and the segment's number.
+            let header = left.get(24..32).zip(left.get(16..24)).map(|it| [it.0, it.1].concat());
+            if is_sound && header.as_deref() == whole.get(group.start + 8..group.start + 24) {
+                found.extend(marks(&whole[group]));
+            }
         }
     }
     for (path, (_, whole)) in contents(&store.join("cores")) {

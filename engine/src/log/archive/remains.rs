@@ -1,4 +1,7 @@
 //! Finds the runs of an archive's file for a salvage, even if both directories are lost.
+//!
+//! A value can contain a run or a whole file. So a search uses a run only if its offset or its salt
+//! shows that it is the file's own.
 
 use super::format::{
     Decoder, HEADER_BYTES, Layout, RUN_HEADER_BYTES, RUN_MAGIC, Row, VERSION, directory_bytes,
@@ -45,11 +48,23 @@ impl ArchivedRun {
         LogIndex(self.first.0 + u64::from(self.count - 1))
     }
 
-    /// The sound entries in the run's bytes. Their term is 0 if it is unknown.
-    pub(in crate::log) fn entries(&self, part: &[u8]) -> Vec<LogEntry> {
+    /// The sound entries in the run's bytes, each with whether a checksum has corrected it. Their
+    /// term is 0 if it is unknown.
+    pub(in crate::log) fn entries(&self, part: &[u8]) -> Vec<(LogEntry, bool)> {
         let indexes = self.first.0..self.last().0 + 1;
         let term = self.term.unwrap_or_default();
-        Decoder::guessing().run(part, self.layout, self.stream, indexes, term)
+        let entries = Decoder::guessing().run(part, self.layout, self.stream, indexes, term);
+        // Only a whole run is ever corrected.
+        let is_whole = entries.len() == self.count as usize;
+        let mut end = RUN_HEADER_BYTES;
+        let compare = |entry: LogEntry| {
+            let kind_at = end + self.layout.entry_header_bytes() - 1;
+            end = kind_at + 1 + entry.payload.len();
+            let stored = part.get(kind_at..end).and_then(<[u8]>::split_first);
+            let is_corrected = is_whole && stored != Some((&entry.kind, &entry.payload[..]));
+            (entry, is_corrected)
+        };
+        entries.into_iter().map(compare).collect()
     }
 }
 
@@ -59,23 +74,42 @@ fn directory(file: &[u8], is_copy: bool) -> Option<(Layout, Vec<Row>)> {
         let rest = file.len().checked_sub(offset.checked_add(len)?)?;
         Some(&file[if is_copy { rest } else { offset }..][..len])
     };
-    let mut decoder = Decoder::guessing();
+    let mut decoder = Decoder::default();
     let (version, rows) = decoder.header(part(0, HEADER_BYTES)?)?;
     if !(1..=VERSION).contains(&version) {
         return None;
     }
-    decoder.directory(part(HEADER_BYTES, directory_bytes(version, rows))?, version)
+    let (layout, rows) =
+        decoder.directory(part(HEADER_BYTES, directory_bytes(version, rows))?, version)?;
+    // A file that was cut may end with a value that is itself a file of an archive.
+    let runs_bytes = rows.iter().map(|row| row.len as usize).sum();
+    (!is_copy || layout.file_bytes(rows.len(), runs_bytes) == file.len()).then_some((layout, rows))
 }
 
-/// Finds the sound runs by their magic.
+/// Finds the file's own sound runs by their magic.
 fn search(file: &[u8]) -> Vec<ArchivedRun> {
     let mut runs = Vec::new();
     let mut offset = 0;
     while offset < file.len() {
-        let layouts = [Some(0), None].map(|salt| Layout { salt });
-        let run = layouts.into_iter().find_map(|layout| sound_run(file, offset, layout));
+        // The tag of a run's first entry is the salt.
+        let salt =
+            file.get(offset + RUN_HEADER_BYTES..).and_then(|mut it| it.try_get_u32_le().ok());
+        let run =
+            [salt, None].into_iter().find_map(|salt| sound_run(file, offset, Layout { salt }));
         offset += run.as_ref().map_or(1, |run| run.len);
         runs.extend(run);
+    }
+    let Some(&ArchivedRun { offset, layout, .. }) = runs.first() else { return runs };
+    let adjacent = runs.windows(2).take_while(|it| it[0].offset + it[0].len == it[1].offset);
+    let adjacent = adjacent.count() + 1;
+    let listed = file.get(..HEADER_BYTES).and_then(|header| Decoder::default().header(header));
+    // The first run follows a directory with a row for each run.
+    if offset != layout.runs_offset(listed.map_or(adjacent, |(_, rows)| rows)) {
+        return Vec::new();
+    }
+    match layout.salt {
+        Some(_) => runs.retain(|run| run.layout == layout),
+        None => runs.truncate(adjacent),
     }
     runs
 }
@@ -111,7 +145,58 @@ mod tests {
 
     fn entries_of(file: &[u8]) -> Vec<(u64, Vec<u8>)> {
         let entries = |run: &ArchivedRun| run.entries(&file[run.offset..][..run.len]);
-        runs(file).iter().flat_map(entries).map(|it| (it.index.0, it.payload.to_vec())).collect()
+        runs(file)
+            .iter()
+            .flat_map(entries)
+            .map(|it| (it.0.index.0, it.0.payload.to_vec()))
+            .collect()
+    }
+
+    /// A file with one run, whose only entry has this payload.
+    fn file_with(payload: &[u8]) -> Vec<u8> {
+        let layout = Layout { salt: Some(77) };
+        let len = RUN_HEADER_BYTES + layout.entry_header_bytes() + payload.len();
+        let row = Row {
+            stream: RegionId(9),
+            adoption: (2, 3),
+            first: LogIndex(1),
+            term: Term(7),
+            term_before: Term(5),
+            count: 1,
+            len: len.try_into().unwrap(),
+        };
+        let mut file = vec![0; layout.file_bytes(1, len)];
+        let entry = &mut file[layout.runs_offset(1) + RUN_HEADER_BYTES..];
+        layout.encode_entry(entry, &row, row.first, 0, payload);
+        layout.finish(&mut file, &[row]);
+        file
+    }
+
+    #[test]
+    fn a_stored_file_is_not_taken_for_the_file_that_has_it() {
+        for stored in [FIRST, SECOND] {
+            let whole = file_with(stored);
+            assert_eq!(entries_of(&whole), [(1, stored.to_vec())]);
+            let run = &runs(&whole)[0];
+            for zeros in [HEADER_BYTES..run.offset + 8, 0..run.offset + 8] {
+                for len in [run.offset + run.len, run.offset + run.len + 1] {
+                    let mut file = whole[..len].to_vec();
+                    file[zeros.clone()].fill(0);
+                    assert!(runs(&file).is_empty(), "zeros at {zeros:?} of {len} bytes");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_corrected_entry_is_marked() {
+        let mut file = file_with(b"payload");
+        let run = &runs(&file)[0];
+        let read = |file: &[u8]| run.entries(&file[run.offset..][..run.len]);
+        let (entry, is_corrected) = read(&file).remove(0);
+        assert!(!is_corrected);
+        file[run.offset + run.len - 1] ^= 1;
+        assert_eq!(read(&file), [(entry, true)]);
     }
 
     #[test]

@@ -114,6 +114,8 @@ impl Order {
             format!("{} is lost", segment_name(next))
         } else if last.is_cut {
             format!("the end of {} is lost", segment_name(last.number))
+        } else if last.has_refused_end {
+            format!("the last groups of {} may be parts of a value", segment_name(last.number))
         } else {
             return;
         };

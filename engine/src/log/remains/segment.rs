@@ -1,26 +1,25 @@
 //! Finds what is sound in the file of a segment.
 //!
-//! A group begins on a block, so every block is tried. A recycled file also has groups of its
-//! earlier numbers. Between sound groups, an entry is found by its own checksum.
+//! [`chains`] says where its groups are. A recycled file also has groups of its earlier numbers. Of
+//! a damaged group, the sound entries count to which its records lead. Any other entry may be a
+//! part of a value, and is only a trace of what is lost.
 
+use crate::log::chains::records::{EntryRecord, Walk, record_at};
+use crate::log::chains::{self, CHECKS_MAX, Chain, GroupId, Known, Selection};
 use crate::log::format::{
-    BLOCK, BadHeader, ENTRY_HEADER, GROUP_HEADER, GROUP_MAGIC, GroupHeader, RECORD_HEADER,
-    ReadBody, ReadRecord, SegmentHeader, decode_records, entry_crc, group_bytes,
+    BLOCK, BadHeader, ENTRY_HEADER, GROUP_HEADER, GroupHeader, RECORD_HEADER, ReadBody, ReadRecord,
+    SegmentHeader, decode_records, group_bytes,
 };
 use crate::log::mend::{Mended, mend};
-use bytes::Buf as _;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 
-/// The kinds of records. The first one is an entry.
-const KINDS: RangeInclusive<u8> = 1..=7;
-/// No id, sequence, index or term is this high. So few other bytes are worth a checksum.
-const NUMBER_END: u64 = 1 << 56;
-/// How often the bytes of a damaged part are checksummed in vain at most. Values can look like
-/// many long records, and the search must not take quadratic time.
-const CHECKS_MAX: usize = 16;
+/// Bytes of an entry's record before its payload.
+const BEFORE_PAYLOAD: usize = RECORD_HEADER + ENTRY_HEADER;
 
 /// The sound groups and entries of one file.
+#[derive(Default)]
 pub(super) struct Segment {
     /// The number in the file's name.
     pub(super) number: u64,
@@ -31,15 +30,32 @@ pub(super) struct Segment {
     pub(super) groups: Vec<Group>,
     /// The sound entries of damaged groups.
     pub(super) loose: Vec<(RegionId, EntryCopy)>,
-    pub(super) corrections: Vec<(usize, u8)>,
+    /// The entries that are damaged, or may be parts of values.
+    pub(super) traces: Vec<(RegionId, EntryCopy)>,
     /// Whether the file is too short, and ends where the segment's groups may have gone on.
     pub(super) is_cut: bool,
+    /// Whether later groups follow its last one, which may be parts of a value.
+    pub(super) has_refused_end: bool,
+}
+
+/// What the other files of a log say.
+#[derive(Default)]
+pub(super) struct Neighbours {
+    pub(super) core: CoreId,
+    /// All sound headers, also those of earlier numbers.
+    pub(super) headers: Vec<SegmentHeader>,
+    /// The groups at which earlier starts have gone on behind a gap.
+    pub(super) resumed: Vec<u64>,
 }
 
 pub(super) struct Group {
     pub(super) header: GroupHeader,
     pub(super) body_offset: usize,
     pub(super) records: Vec<ReadRecord>,
+    /// The offset of a damaged byte, and the value that the checksum suggests.
+    pub(super) correction: Option<(usize, u8)>,
+    /// Whether the whole group may be a part of a value.
+    pub(super) is_guessed: bool,
 }
 
 /// Where the payload of an entry is.
@@ -59,14 +75,19 @@ pub(super) enum Origin {
     Group,
     /// The records of a damaged group lead from its header to the copy.
     DamagedGroup,
-    /// The copy may be a part of a value, because an entry's checksum has no salt.
-    Search,
+    /// A byte of it is corrected by a checksum, or its group is a guess.
+    Guess,
 }
 
-impl EntryCopy {
-    pub(super) fn of(record: &ReadRecord, file: usize, body_offset: usize) -> Option<Self> {
+impl Group {
+    /// Where one of its records is, if that is an entry.
+    pub(super) fn copy_of(&self, record: &ReadRecord, file: usize) -> Option<EntryCopy> {
         let ReadBody::Entry { index, term, offset, len, .. } = record.body else { return None };
-        Some(Self { index, term, origin: Origin::Group, file, offset: body_offset + offset, len })
+        let offset = self.body_offset + offset;
+        let bytes = offset - BEFORE_PAYLOAD..offset + len;
+        let is_corrected = self.correction.is_some_and(|(at, _)| bytes.contains(&at));
+        let origin = if is_corrected || self.is_guessed { Origin::Guess } else { Origin::Group };
+        Some(EntryCopy { index, term, origin, file, offset, len })
     }
 }
 
@@ -75,46 +96,45 @@ impl Segment {
     pub(super) fn scan(
         bytes: &[u8],
         number: u64,
-        core: CoreId,
         file: usize,
+        neighbours: &Neighbours,
     ) -> Result<Self, String> {
-        let header = match SegmentHeader::decode(bytes) {
-            Ok(header) if header.core != u32::from(core.0) => {
+        let found = match SegmentHeader::decode(bytes) {
+            Ok(header) if header.core != u32::from(neighbours.core.0) => {
                 return Err("is a segment of another core".to_owned());
             }
-            Ok(header) => (header.number == number).then_some(header),
+            Ok(header) => Some(header),
             Err(BadHeader::Version(got)) => return Err(format!("has the unknown version {got}")),
             Err(BadHeader::NotAHeader) => None,
         };
-        let mut segment = Self {
-            number,
-            file,
-            header,
-            groups: Vec::new(),
-            loose: Vec::new(),
-            corrections: Vec::new(),
-            is_cut: false,
-        };
-        let mut offset = BLOCK;
-        let mut sound_end = BLOCK;
-        let mut own_end = BLOCK;
-        let mut budget = bytes.len() * CHECKS_MAX;
-        while offset < bytes.len() {
-            let group = segment.group(&bytes[offset..], &mut budget);
-            let Some(Mended { header, records, corrected }) = group else {
-                offset += BLOCK;
-                continue;
-            };
-            segment.find_entries(bytes, sound_end..offset);
-            segment.corrections.extend(corrected.map(|(at, value)| (offset + at, value)));
-            segment.groups.push(Group { header, body_offset: offset + GROUP_HEADER, records });
-            offset += group_bytes(body_len(header));
-            sound_end = offset;
-            if header.segment == number {
-                own_end = offset;
+        let header = found.filter(|header| header.number == number);
+        let body = bytes.get(BLOCK..).unwrap_or_default();
+        let all = chains::find(body, header.as_ref().map(GroupId::first_of));
+        let Selection { chains: own, is_last_guessed, has_refused_end } =
+            chains::select(&all, body.len(), &neighbours.known(number, found));
+        let guessed = own.last().filter(|_| is_last_guessed).map(Chain::start);
+        let earlier = all.iter().filter(|chain| neighbours.is_earlier(chain, number));
+        let mut used: Vec<_> = own.iter().chain(earlier).collect();
+        used.cold_sort_by_key(|chain| chain.start());
+
+        let mut segment = Self { number, file, header, has_refused_end, ..Self::default() };
+        let mut end = BLOCK;
+        for chain in used {
+            for (count, offset) in chain.offsets.iter().chain([&chain.end]).enumerate() {
+                let offset = BLOCK + offset;
+                let id = chain.first.after(count);
+                if offset >= end && offset < bytes.len() {
+                    segment.find_traces(bytes, end..offset);
+                    let is_guessed = guessed == Some(chain.start());
+                    let is_linked = count < chain.offsets.len();
+                    end = segment.add_group(bytes, offset, id, is_linked, is_guessed);
+                }
             }
         }
-        segment.find_entries(bytes, sound_end..bytes.len());
+        segment.find_traces(bytes, end..bytes.len());
+        let own_end = segment.own_groups().last().map_or(BLOCK, |last| {
+            last.body_offset - GROUP_HEADER + group_bytes(last.header.body_len as usize)
+        });
         let rest = bytes.get(own_end..).unwrap_or_default();
         let may_go_on =
             rest.len() < BLOCK || GroupHeader::decode_start(rest).is_some_and(|it| it.1 == number);
@@ -127,107 +147,104 @@ impl Segment {
         self.groups.iter().filter(|group| group.header.segment == self.number)
     }
 
-    /// The group at the start of `bytes`, if it is sound or can be mended. `budget` is the bytes
-    /// that may still be checksummed in vain. Without any, a group must end before the next magic.
-    fn group(&self, bytes: &[u8], budget: &mut usize) -> Option<Mended> {
-        let is_due = |group: &GroupHeader| {
-            group.segment == self.number && self.header.is_none_or(|it| it.epoch == group.epoch)
-        };
-        let header = GroupHeader::decode_unchecked(bytes)?;
-        if header.segment != self.number && !bytes.starts_with(GROUP_MAGIC) {
-            return None;
+    /// Adds what is left of the group that belongs at `offset`. Returns where that ends. Unless
+    /// `is_linked`, the group may never have been written.
+    fn add_group(
+        &mut self,
+        file: &[u8],
+        offset: usize,
+        id: GroupId,
+        is_linked: bool,
+        is_guessed: bool,
+    ) -> usize {
+        let bytes = &file[offset..];
+        if let Some(Mended { header, records, corrected }) = read_group(bytes, id) {
+            let correction = corrected.map(|(at, value)| (offset + at, value));
+            let body_offset = offset + GROUP_HEADER;
+            self.groups.push(Group { header, body_offset, records, correction, is_guessed });
+            return offset + group_bytes(header.body_len as usize);
         }
-        let mut later_blocks = (BLOCK..bytes.len()).step_by(BLOCK);
-        let next = later_blocks.find(|at| bytes[*at..].starts_with(GROUP_MAGIC));
-        let alone = &bytes[..next.unwrap_or(bytes.len())];
-        if let Some((header, body)) = GroupHeader::decode(if *budget > 0 { bytes } else { alone }) {
-            let records = decode_records(body).ok()?;
-            let is_ours = is_due(&header) || header.segment < self.number;
-            return is_ours.then_some(Mended { header, records, corrected: None });
+        if !is_linked && GroupId::at(bytes) != Some(id) {
+            return offset;
         }
-        *budget = budget.saturating_sub(body_len(header).min(bytes.len()));
-        // Mending tries many lengths, so it gets only the bytes before the next group.
-        mend(alone, is_due)
+        let walk = Walk::new(bytes);
+        let origin = if is_guessed { Origin::Guess } else { Origin::DamagedGroup };
+        for record in walk.own_records() {
+            let Some(entry) = EntryRecord::decode(&bytes[record.clone()]) else { continue };
+            let copy = self.copy(&entry, offset + record.start..offset + record.end, origin);
+            let list = if entry.is_sound { &mut self.loose } else { &mut self.traces };
+            list.push((entry.stream, copy));
+        }
+        offset + walk.proven_end()
     }
 
-    /// Adds the sound entries in a part of the file that has no sound group.
-    fn find_entries(&mut self, bytes: &[u8], part: Range<usize>) {
+    /// Notes the sound entries in a part of the file whose records are not known.
+    fn find_traces(&mut self, bytes: &[u8], part: Range<usize>) {
         let mut budget = part.len() * CHECKS_MAX;
         let mut offset = part.start;
-        // Whether a record must begin here. Its body is then not searched if its length is sound,
-        // because a value may contain the records of another store.
-        let mut is_due = false;
-        // The end of the group from whose header the records have led here; 0 after a search.
-        let mut group_end = 0;
         while offset < part.end {
             let rest = &bytes[offset..part.end];
-            if offset.is_multiple_of(BLOCK) && rest.starts_with(GROUP_MAGIC) {
-                offset += GROUP_HEADER;
-                group_end = offset + GroupHeader::decode_unchecked(rest).map_or(0, body_len);
-                is_due = true;
-                continue;
-            }
-            if !is_due {
-                group_end = 0;
-            }
             if offset.is_multiple_of(BLOCK) && rest.starts_with(&[0; BLOCK]) {
                 offset += BLOCK;
-                is_due = false;
                 continue;
             }
-            let len = record_len(rest).filter(|len| *len <= rest.len());
-            let Some(len) = len.filter(|len| is_due || *len <= budget) else {
-                offset += 1;
-                is_due = false;
-                continue;
-            };
-            let end = offset + len;
-            if let Some((stream, index, term)) = sound_entry(&rest[..len]) {
-                let header = RECORD_HEADER + ENTRY_HEADER;
-                let origin = if end <= group_end { Origin::DamagedGroup } else { Origin::Search };
-                let offset = offset + header;
-                let len = len - header;
-                let copy = EntryCopy { index, term, origin, file: self.file, offset, len };
-                self.loose.push((stream, copy));
-                is_due = true;
-            } else {
-                let is_len_sound = end == group_end || record_len(&rest[len..]).is_some();
-                is_due &= is_len_sound || len > budget;
-                if !is_due && rest[0] == *KINDS.start() {
-                    budget -= len;
+            let record = record_at(rest).filter(|record| record.len() <= budget);
+            match record.and_then(|record| Some((EntryRecord::decode(record)?, record.len()))) {
+                Some((entry, len)) if entry.is_sound => {
+                    let copy = self.copy(&entry, offset..offset + len, Origin::Guess);
+                    self.traces.push((entry.stream, copy));
+                    offset += len;
+                }
+                tried => {
+                    budget -= tried.map_or(0, |(_, len)| len);
+                    offset += 1;
                 }
             }
-            offset = if is_due { end } else { offset + 1 };
         }
     }
+
+    fn copy(&self, entry: &EntryRecord, record: Range<usize>, origin: Origin) -> EntryCopy {
+        let EntryRecord { index, term, .. } = *entry;
+        let offset = record.start + BEFORE_PAYLOAD;
+        EntryCopy { index, term, origin, file: self.file, offset, len: record.end - offset }
+    }
 }
 
-fn body_len(header: GroupHeader) -> usize {
-    header.body_len as usize
+impl Neighbours {
+    /// What is known of the segment with this number, whose file has this header.
+    fn known(&self, segment: u64, header: Option<SegmentHeader>) -> Known<'_> {
+        let epochs = if let Some(header) = header {
+            (header.number == segment).then_some(header.epoch..=header.epoch)
+        } else {
+            let earlier = self.headers.iter().filter(|it| it.number < segment).map(|it| it.epoch);
+            let later = self.headers.iter().filter(|it| it.number > segment).map(|it| it.epoch);
+            Some(earlier.max().unwrap_or(0)..=later.min().unwrap_or(u64::MAX))
+        };
+        let later = self.headers.iter().find(|it| it.number.checked_sub(1) == Some(segment));
+        Known { segment, epochs, later: later.map(GroupId::first_of), resumed: &self.resumed }
+    }
+
+    /// Whether this log has written a chain before the file got this number.
+    fn is_earlier(&self, chain: &Chain, number: u64) -> bool {
+        let GroupId { epoch, segment, .. } = chain.first;
+        let has_salt = chains::is_salted(epoch) && self.headers.iter().any(|it| it.epoch == epoch);
+        segment < number && (has_salt || chain.start() == 0)
+    }
 }
 
-/// The length of the record at the start of `bytes`, if its header is plausible.
-fn record_len(bytes: &[u8]) -> Option<usize> {
-    bytes.first().filter(|kind| KINDS.contains(kind))?;
-    let mut header = bytes.get(1..RECORD_HEADER)?;
-    let len = header.get_u32_le() as usize;
-    let stream = header.get_u64_le();
-    let sequence = header.get_u64_le();
-    (stream < NUMBER_END && (1..NUMBER_END).contains(&sequence)).then_some(RECORD_HEADER + len)
-}
-
-/// The stream, index and term of a record, if it is an entry whose checksum matches.
-fn sound_entry(record: &[u8]) -> Option<(RegionId, LogIndex, Term)> {
-    let (mut header, payload) = record.split_at_checked(RECORD_HEADER + ENTRY_HEADER)?;
-    if header.get_u8() != *KINDS.start() {
+/// The group at the start of `bytes`, if it is sound or can be mended.
+fn read_group(bytes: &[u8], id: GroupId) -> Option<Mended> {
+    if let Some((header, body)) = GroupHeader::decode(bytes) {
+        let records = decode_records(body).ok().filter(|_| GroupId::of(&header) == id)?;
+        return Some(Mended { header, records, corrected: None });
+    }
+    // One damaged byte leaves the number or the epoch as it was.
+    let header = GroupHeader::decode_unchecked(bytes)?;
+    if header.number != id.number && header.epoch != id.epoch {
         return None;
     }
-    let _len = header.get_u32_le();
-    let stream = RegionId(header.get_u64_le());
-    let _sequence = header.get_u64_le();
-    let index = LogIndex(header.get_u64_le());
-    let term = Term(header.get_u64_le());
-    let crc = header.get_u32_le();
-    (crc == entry_crc(stream, index, term, header.get_u8(), payload))
-        .then_some((stream, index, term))
+    // Mending tries many lengths, so it gets only the bytes that the group can have.
+    let claimed = Some(group_bytes(header.body_len as usize)).filter(|len| *len <= bytes.len());
+    let len = chains::before_next_group(bytes).len().max(claimed.unwrap_or(0));
+    mend(&bytes[..len], |header| GroupId::of(header) == id)
 }

@@ -29,8 +29,8 @@ pub struct SalvagedEntry {
     pub entry: LogEntry,
     /// Whether any record proves that it is committed.
     pub is_committed: bool,
-    /// Whether only a search has found it. It may then be a part of a value, and no entry at all.
-    pub is_unconfirmed: bool,
+    /// Whether a checksum has corrected a byte of it, or its position in the log is a guess.
+    pub is_guessed: bool,
 }
 
 /// What the logs have of a region.
@@ -42,6 +42,8 @@ pub struct StreamRemains {
     pub flushes: Vec<Flush>,
     /// All descriptions that the region has had.
     pub metas: Vec<Bytes>,
+    /// Whether a live record other than an entry rests on a guess.
+    pub has_guess: bool,
     /// The runs in the archives, each with its file.
     pub(super) runs: Vec<(usize, ArchivedRun)>,
     copies: Vec<EntryCopy>,

@@ -1,8 +1,9 @@
 //! The reader after seeded damage to a log that the real writer has made.
 
 use super::*;
-use crate::log::format::{BLOCK, GROUP_HEADER, GroupHeader, SegmentHeader, seal, segment_name};
-use crate::log::{Durability, Log, LogConfig, RECORD_OVERHEAD_BYTES, Record, Released};
+use crate::log::chains::tests::{COUNTED, PAYLOAD_AT, SALTED, carrier, group, groups};
+use crate::log::format::{GROUP_HEADER, GroupHeader, segment_name};
+use crate::log::{Durability, Log, LogConfig, Record, Released};
 use pinion_runtime::{fs, random_u64, sim};
 use pinion_types::Term;
 use std::cell::RefCell;
@@ -127,6 +128,20 @@ fn places(files: &Files, models: &[Model; 2]) -> BTreeMap<Vec<u8>, Vec<(PathBuf,
     places
 }
 
+/// Whether a copy of a payload is in a sound group, which cannot be a part of a value: a header
+/// still has its epoch.
+fn is_provable(whole: &Files, files: &Files, path: &Path, at: usize, payload: &[u8]) -> bool {
+    let (before, now) = (&whole[path], files.get(path).map_or(&[][..], Vec::as_slice));
+    let mut starts = (0..=at / BLOCK).rev().map(|block| block * BLOCK);
+    let Some(start) = starts.find(|start| before[*start..].starts_with(b"PNGR")) else {
+        return false;
+    };
+    let Some((header, body)) = now.get(start..).and_then(GroupHeader::decode) else { return false };
+    let mut segments = files.values().filter_map(|bytes| SegmentHeader::decode(bytes).ok());
+    body.get(at - start - GROUP_HEADER..).is_some_and(|rest| rest.starts_with(payload))
+        && segments.any(|segment| segment.epoch == header.epoch)
+}
+
 /// Reads the files, and compares the result with the models. `is_sound` says whether a copy of an
 /// entry is undamaged. Returns the losses.
 fn check(
@@ -171,13 +186,8 @@ fn every_sound_entry_is_found_and_no_replaced_one_counts_as_committed() {
                 let (whole, last_group) = write(&mut models).await;
                 let places = places(&whole, &models);
                 let is_sound = |files: &Files, entry: &LogEntry| {
-                    places[&entry.payload[..8]].iter().any(|(path, offset)| {
-                        let record = offset - RECORD_OVERHEAD_BYTES..offset + entry.payload.len();
-                        let now = files.get(path).and_then(|bytes| bytes.get(record.clone()));
-                        now.is_some_and(|now| {
-                            *now == whole[path][record] && now.ends_with(&entry.payload)
-                        })
-                    })
+                    let mut copies = places[&entry.payload[..8]].iter();
+                    copies.any(|(path, at)| is_provable(&whole, files, path, *at, &entry.payload))
                 };
                 assert_eq!(check(&whole, last_group, &models, &is_sound), [""; 0]);
                 for _ in 0..15 {
@@ -192,119 +202,71 @@ fn every_sound_entry_is_found_and_no_replaced_one_counts_as_committed() {
     assert!(damaged_logs > 50, "{damaged_logs}");
 }
 
-#[test]
-fn records_within_a_damaged_value_are_not_taken_for_entries() {
-    let mut inner = vec![0; 100];
-    let payload = Bytes::from_static(b"of another store");
-    let entry = |index, payload| Record::Entry {
-        stream: STREAMS[0],
-        index: LogIndex(index),
-        term: Term(1),
-        kind: 0,
-        payload,
-    };
-    entry(3, &payload).encode(3, &mut inner);
-    let inner = Bytes::from(inner);
-    let mut group = vec![0; GROUP_HEADER];
-    entry(1, &inner).encode(1, &mut group);
-    entry(2, &payload).encode(2, &mut group);
-    seal(&mut group, 2);
-    // The checksum of the group, and the start of the first value.
-    group[4..8].fill(0);
-    group[100..110].fill(1);
-    let file = [vec![0; BLOCK], group].concat();
-    let found = Segment::scan(&file, 2, CoreId(0), 0).unwrap().loose;
-    assert_eq!(found.iter().map(|(_, copy)| copy.index).collect::<Vec<_>>(), [LogIndex(2)]);
-}
-
-#[test]
-fn damage_in_a_long_value_is_not_mistaken_for_one_wrong_byte() {
-    let file_with = |len: usize, damage: &[u8]| {
-        let payload = Bytes::from(vec![b'v'; len]);
-        let index = LogIndex(1);
-        let term = Term(1);
-        let mut group = vec![0; GROUP_HEADER];
-        Record::Entry { stream: STREAMS[0], index, term, kind: 0, payload: &payload }
-            .encode(1, &mut group);
-        seal(&mut group, 1);
-        group[200..].iter_mut().zip(damage).for_each(|(byte, change)| *byte ^= change);
-        Segment::scan(&[vec![0; BLOCK], group].concat(), 2, CoreId(0), 0).unwrap()
-    };
-    assert_eq!(file_with(1000, &[0xff]).corrections, [(BLOCK + 200, b'v')]);
-    assert_eq!(file_with(20_000, &[0x10]).corrections, [(BLOCK + 200, b'v')]);
-    let segment = file_with(20_000, &crate::log::mend::DISGUISED);
-    assert!(segment.corrections.is_empty() && segment.loose.is_empty());
-}
-
-/// The records of entries of the first stream, each with its index and its payload.
-fn records(entries: &[(u64, &str)]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for (index, payload) in entries {
-        let payload = &Bytes::copy_from_slice(payload.as_bytes());
-        Record::Entry {
-            stream: STREAMS[0],
-            index: LogIndex(*index),
-            term: Term(1),
-            kind: 0,
-            payload,
-        }
-        .encode(*index, &mut bytes);
-    }
-    bytes
-}
-
-/// A block with a group of segment 2, which is the oldest one in use.
-fn group(number: u64, entries: &[(u64, &str)]) -> Vec<u8> {
-    let mut group = [vec![0; GROUP_HEADER], records(entries)].concat();
-    let header = seal(&mut group, entries.len().try_into().unwrap());
-    GroupHeader { number, oldest: 2, ..header }.encode(&mut group);
-    group.resize(BLOCK, 0);
-    group
-}
-
-/// The payloads that a log with these blocks gives through an index. Unconfirmed ones end in `?`.
-fn payloads(blocks: &[Vec<u8>], durable: u64, through: u64) -> Vec<String> {
+/// The payloads that a segment with these blocks gives, each cut to 6 bytes. Guessed ones end in
+/// `?`, and traces of lost ones follow in brackets.
+fn payloads(epoch: u64, blocks: &[Vec<u8>], durable: u64) -> Vec<String> {
     let mut file = [vec![0; BLOCK], blocks.concat()].concat();
     let size = file.len() as u64;
-    SegmentHeader { core: 0, number: 2, epoch: 1, first_group: 3, size }.encode(&mut file[..BLOCK]);
+    SegmentHeader { core: 0, number: 2, epoch, first_group: 1, size }.encode(&mut file[..BLOCK]);
     let path = PathBuf::from(segment_name(2));
     FILES.set(Files::from([(path.clone(), file)]));
     let mut logs = LogRemains::new(read_at);
     logs.add_log(CoreId(0), &[(path, size)], durable).unwrap();
-    let text = |it: &SalvagedEntry| {
-        format!("{}{}", it.entry.payload.escape_ascii(), if it.is_unconfirmed { "?" } else { "" })
-    };
-    let entries = logs.entries(STREAMS[0], LogIndex(0), LogIndex(through), None).unwrap();
-    entries.iter().map(text).collect()
+    let text = |it: &LogEntry| it.payload[..it.payload.len().min(6)].escape_ascii().to_string();
+    let entries = logs.entries(STREAMS[0], LogIndex(0), LogIndex(u64::MAX), None).unwrap();
+    let mark = |it: &SalvagedEntry| text(&it.entry) + if it.is_guessed { "?" } else { "" };
+    let mut texts: Vec<_> = entries.iter().map(mark).collect();
+    let is_lost = |index| entries.iter().all(|it| it.entry.index != index);
+    logs.traces(STREAMS[0], &is_lost, &mut |it| texts.push(format!("[{}]", text(it)))).unwrap();
+    texts
 }
 
 #[test]
-fn records_in_the_rest_of_an_old_value_neither_replace_entries_nor_extend_a_sound_log() {
-    let mut rest = [vec![b'v'; 100], records(&[(2, "stored"), (3, "stored")])].concat();
-    rest.resize(BLOCK, b'v');
-    let blocks = [group(3, &[(1, "a"), (2, "b")]), rest];
-    assert_eq!(payloads(&blocks, 3, 9), ["a", "b"]);
-    assert_eq!(payloads(&blocks, 4, 9), ["a", "b", "stored?"], "the log has lost its end");
-    assert_eq!(payloads(&blocks, 4, 1), ["a"]);
-}
-
-#[test]
-fn a_damaged_length_hides_no_later_entry() {
-    for len in [300, u32::try_from(BLOCK).unwrap() + 300, 1 << 30] {
-        let mut blocks = [group(3, &[(1, "a"), (2, "b")]), group(4, &[(3, "c")])];
-        blocks[0][GROUP_HEADER + 1..][..4].copy_from_slice(&len.to_le_bytes());
-        for group in &mut blocks {
-            group[4..8].fill(0);
+fn a_stored_group_or_record_is_only_a_trace() {
+    for epoch in [COUNTED, SALTED] {
+        for padding in [0, 100] {
+            let stored = [vec![b'v'; padding], groups(epoch, 2..4, "stored"), vec![b'v'; 100]];
+            let mut carrier = carrier(epoch, 2, &stored.concat());
+            carrier[..512].fill(0);
+            let blocks = [groups(epoch, 1..2, "a"), carrier, groups(epoch, 3..4, "c")];
+            // Nothing confirms the last groups of a log without a salt.
+            let last = if epoch == SALTED { "c" } else { "c?" };
+            assert_eq!(payloads(epoch, &blocks, 3), ["a", last, "[stored]"]);
         }
-        assert_eq!(payloads(&blocks, 4, 9), ["b?", "c"], "length {len}");
     }
 }
 
 #[test]
-fn blocks_that_only_look_like_long_groups_hide_no_sound_one() {
-    let mut lookalike = group(9, &[]);
-    lookalike[48..52].copy_from_slice(&(50 * 4096_u32).to_le_bytes());
-    let file = [vec![0; BLOCK], lookalike.repeat(100), group(3, &[(1, "a")])];
-    let groups = Segment::scan(&file.concat(), 3, CoreId(0), 0).unwrap().groups;
-    assert_eq!(groups.iter().map(|it| it.header.number).collect::<Vec<_>>(), [3]);
+fn groups_in_the_rest_of_an_old_value_neither_replace_entries_nor_extend_a_sound_log() {
+    for (number, mut stored) in (1..4).map(|it| (it, groups(COUNTED, it..it + 1, "stored"))) {
+        let header = GroupHeader::decode(&stored).unwrap().0;
+        GroupHeader { segment: 1, ..header }.encode(&mut stored);
+        let blocks = [groups(COUNTED, 1..3, "own"), vec![b'v'; BLOCK], stored];
+        assert_eq!(payloads(COUNTED, &blocks, 2), ["own", "own"], "group {number}");
+    }
+}
+
+#[test]
+fn a_damaged_group_gives_the_entries_to_which_its_records_lead() {
+    let with = |damage: std::ops::Range<usize>| {
+        let mut damaged = group(SALTED, 1, &[b"first", b"second", b"third"]);
+        damaged[damage].fill(0xaa);
+        payloads(SALTED, &[damaged, group(SALTED, 2, &[])], 2)
+    };
+    assert_eq!(with(0..GROUP_HEADER), ["first", "second", "third"]);
+    assert_eq!(with(PAYLOAD_AT..PAYLOAD_AT + 2), ["second", "third", r"[\xaa\xaarst]"]);
+    let second = PAYLOAD_AT + 5;
+    assert_eq!(with(second..second + 9), ["first", "[third]"]);
+}
+
+#[test]
+fn a_corrected_entry_is_a_guess_and_a_long_one_is_not_corrected() {
+    let with = |len: usize, damage: &[u8]| {
+        let mut damaged = group(SALTED, 1, &[&vec![b'v'; len], b"sound"]);
+        damaged[200..].iter_mut().zip(damage).for_each(|(byte, change)| *byte ^= change);
+        payloads(SALTED, &[damaged], 1)
+    };
+    assert_eq!(with(1000, &[0xff]), ["vvvvvv?", "sound"]);
+    assert_eq!(with(20_000, &[0x10]), ["vvvvvv?", "sound"]);
+    assert_eq!(with(20_000, &crate::log::mend::DISGUISED), ["sound", "[vvvvvv]"]);
 }

@@ -88,3 +88,24 @@ fn damage_costs_only_the_blocks_that_it_touches() {
         }
     });
 }
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the file is real")]
+fn a_stored_table_is_not_taken_for_a_part_of_the_table_that_has_it() {
+    on_core(async |directory| {
+        let options = TableOptions { compression: Compression::None, ..TableOptions::default() };
+        let (inner, outer) = (directory.join("inner"), directory.join("outer"));
+        write(&inner, options, &[Entry::put("stored", 1, "value")], &[]).await;
+        let stored = std::fs::read(inner).unwrap();
+        write(&outer, options, &[Entry::put("own", 1, stored.clone())], &[]).await;
+        let whole = std::fs::read(outer).unwrap();
+        let start = whole.windows(stored.len()).position(|it| it == stored).unwrap();
+        for len in [start + stored.len(), whole.len() - 20, whole.len()] {
+            for zeros in [0..start, 16..start] {
+                let mut damaged = whole[..len].to_vec();
+                damaged[zeros].fill(0);
+                assert_eq!(salvage(damaged).1, Pairs::new(), "{len} bytes");
+            }
+        }
+    });
+}
