@@ -46,6 +46,7 @@ pub type ReadEntry = fn(&LogEntry, &mut Unflushed);
 
 /// A region that can be opened, and the tables in its directory that need an explanation.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a finding of its own")]
 pub struct RegionSurvey {
     /// The region.
     pub id: RegionId,
