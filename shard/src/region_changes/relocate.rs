@@ -286,7 +286,10 @@ impl Shard {
         if peer.tree().flushed() < peer.applied() {
             engine.flush_region(peer.id()).await?;
         }
-        peer.stamp_ms();
+        // A core that is gone does not know the cluster's time.
+        if near.is_none() {
+            peer.stamp_ms();
+        }
         let meta = peer.encoded_meta();
         // All that moves must fit into one append.
         let bytes_max = ENTRIES_BYTES_MAX.min(engine.log().append_bytes_max() / 4);

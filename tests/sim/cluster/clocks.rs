@@ -6,12 +6,12 @@ use crate::replica_reads::RAW_REGION;
 use crate::store::{WITHOUT_FRAMES, limits};
 use futures_util::future::join_all;
 use pinion_capnp::{Context, RawCall, RawReply, RawRequest, ReadFrom};
-use pinion_client::{At, Remaining};
+use pinion_client::{At, MoveToCore, Remaining};
 use pinion_runtime::sim::{Config, Host, run};
 use pinion_runtime::{Instant, now, sleep};
 use pinion_shard::{ShardLimits, testing};
 use pinion_types::health::Cause;
-use pinion_types::{ColumnFamily, StoreId};
+use pinion_types::{ColumnFamily, CoreId, StoreId};
 use std::time::Duration;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
@@ -190,6 +190,21 @@ fn a_store_that_restarts_with_a_wrong_clock_takes_the_time_of_the_only_other_one
             Key::put(client, b"new", HOUR).await.check(client).await;
         });
     }
+}
+
+#[test]
+fn a_wrong_clock_leaves_no_trace_in_the_regions_of_a_core_that_is_gone() {
+    with_client_of(limits(), async |cluster, client| {
+        let key = Key::put(client, b"k", HOUR).await;
+        let to_second_core = MoveToCore { region: RAW_REGION, core: CoreId(1), dry_run: false };
+        client.move_to_core(Store::id(WRONG), to_second_core).await.unwrap();
+        cluster.stop(WRONG).await;
+        jump(&cluster.stores[WRONG].host, true);
+        cluster.restart(WRONG, 1).await;
+        jump(&cluster.stores[WRONG].host, false);
+        lead_from(client, WRONG).await;
+        key.check(client).await;
+    });
 }
 
 #[test]
