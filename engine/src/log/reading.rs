@@ -420,8 +420,8 @@ impl Reading {
         Ok(Some(FoundGroup { number: header.number, offset: offset as u64, end, records }))
     }
 
-    /// The log's own sound groups behind the missing one, from where `rest` has the bytes, each with
-    /// its offset in `rest`. Other groups there are parts of values.
+    /// The log's own sound groups behind the missing one, from where `rest` has the bytes, each
+    /// with its offset in `rest`. Other groups there are parts of values.
     fn groups_behind(
         &self,
         live: &[Found],

@@ -50,7 +50,7 @@ pub struct LogRemains {
 
 struct LogFile {
     path: PathBuf,
-    /// The offsets of damaged bytes that a checksum has identified, and the values that it suggests.
+    /// The offsets of damaged bytes that a checksum has found, and the values that it suggests.
     corrections: Vec<(usize, u8)>,
 }
 
