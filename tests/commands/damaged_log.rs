@@ -1,5 +1,5 @@
-//! Damage in the log: a cluster repairs it from other replicas, and a single store stops the regions
-//! that it has hit.
+//! Damage in the log: a cluster repairs it from other replicas, and a single store stops the
+//! regions that it has hit.
 
 mod stops;
 

@@ -1,3 +1,5 @@
+//! The cluster's time under wrong, silent and stepping clocks.
+
 use super::*;
 
 const DAY: i64 = 86_400_000;

@@ -142,8 +142,8 @@ impl Call {
         if missing.is_empty() {
             return say(
                 &"\nNothing was changed. All stores answer, and their logs name the damaged files. \
-                  Replicas fetch from each other what they can, so look again in a minute. To go on \
-                  without the damaged writes:\n  pinion cluster recover --damaged --yes",
+                  Replicas fetch from each other what they can, so look again in a minute. To go \
+                  on without the damaged writes:\n  pinion cluster recover --damaged --yes",
             );
         }
         let lost: Vec<String> = missing.iter().map(u64::to_string).collect();

@@ -87,7 +87,8 @@ step "the check has the unit's files of variables"
 echo PINION_INSECURE=true >/etc/default/pinion
 upgrades_with EnvironmentFile=/etc/default/pinion
 step "the check has the unit's arguments, and leaves no unit behind"
-upgrades_with ExecStart= 'ExecStart=/usr/bin/pinion server --insecure \' "--config /etc/pinion/pinion.toml"
+upgrades_with ExecStart= 'ExecStart=/usr/bin/pinion server --insecure \' \
+    "--config /etc/pinion/pinion.toml"
 [ -z "$(systemctl list-units --all --no-legend 'pinion-*')" ]
 
 step "the store stops cleanly"
