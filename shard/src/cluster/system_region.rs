@@ -157,6 +157,12 @@ impl Shard {
                 *ms = wall_ms();
             }
             let answer = match self.cluster_call(call.clone()).await {
+                // Another try would only hide the damage from the client that waits.
+                Err(error @ Refusal::Corruption { .. })
+                    if matches!(call, ClusterCall::Timestamps(_)) =>
+                {
+                    return Err(error);
+                }
                 // A client waits for this call, and should go to another store.
                 Err(error)
                     if matches!(call, ClusterCall::Timestamps(_))

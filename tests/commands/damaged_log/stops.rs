@@ -127,7 +127,8 @@ fn a_gap_stops_each_region_that_may_have_had_entries_in_it() {
     demand_stopped(&store, "a");
     demand_value(&store, "y", 2);
     // The system region was idle too.
-    assert!(!store.txn(&["get", "account", "--timeout", "1s"]).status.success());
+    let refused = text(&store.txn(&["get", "account"]).stderr);
+    assert!(refused.contains("region 1 has stopped"), "{refused}");
     assert!(recover(&store).contains("(region 1)"));
     assert_eq!(text(&store.txn(&["get", "account"]).stdout).trim(), "kept");
     drop(store);
