@@ -84,7 +84,9 @@ fn checked(
         return Err(Refusal::StoreNotMatch { requested: addressed.store, actual: store });
     }
     let region = peer.region();
-    if must_lead && !peer.is_leader() {
+    // The tree of a replica that damage has stopped may lack writes, or be an empty stand-in.
+    let may_answer = if must_lead { peer.is_leader() } else { !peer.is_broken() };
+    if !may_answer {
         return Err(peer.refusal_if_stopped().unwrap_or_else(|| peer.not_leader()));
     }
     let Some(context) = context else { return Ok(()) };

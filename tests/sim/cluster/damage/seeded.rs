@@ -9,15 +9,23 @@ use crate::cluster::coverage::Coverage;
 use crate::cluster::removals::below;
 use crate::seeds;
 use futures_util::future::join_all;
-use pinion_client::{Cluster as Client, ErrorKind, TxnOptions};
+use pinion_capnp::{Context, RawCall, RawReply, RawRequest, ReadFrom};
+use pinion_client::{Cluster as Client, ErrorKind, TxnOptions, Zone};
 use pinion_runtime::{fs, random_u64, sleep};
+use pinion_shard::testing;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const SECTOR: usize = 512;
 /// How the names of each kind of file end. The logs come twice, because their damage varies most.
-const KINDS: [&[&str]; 6] =
-    [&[".log"], &[".arc"], &["MANIFEST"], &[".log"], &[".sst"], &["positions", "stores", "pulse"]];
+const KINDS: [&[&str]; 6] = [
+    &[".log"],
+    &[".arc"],
+    &["MANIFEST"],
+    &[".log"],
+    &[".sst"],
+    &["positions", "stores", "pulse", "scrub"],
+];
 /// The number of stores, and how many are damaged.
 const SHAPES: [(usize, usize); 4] = [(1, 1), (3, 1), (1, 1), (3, 3)];
 /// Damage that changes a CRC-32 as a change of its last byte alone would.
@@ -65,7 +73,32 @@ impl Scene<'_> {
                 }
             }
         }
+        self.demand_true_replica_reads(torn).await;
         failed + failed_accounts(&client).await
+    }
+
+    /// The same for reads that the first store may answer without being the leader.
+    async fn demand_true_replica_reads(&self, torn: Option<&Torn>) {
+        let shards = self.cluster.stores[0].shards();
+        if shards.is_empty() {
+            return;
+        }
+        let peers: Vec<_> = shards.iter().flat_map(testing::peers).collect();
+        let connection = self.cluster.client(0).await;
+        let check = async |(key, value): (&Vec<u8>, &Vec<u8>)| {
+            let stored = Zone::Raw.stored(key);
+            let Some(peer) = peers.iter().find(|it| it.region.contains(&stored)) else { return };
+            let (region, read_from) = (peer.region.id, ReadFrom::Replica);
+            let context = Some(Box::new(Context { region, read_from, ..Context::default() }));
+            let get = RawRequest::new(RawCall::Get { family: FAMILY, key: key.clone() });
+            if let Ok(RawReply::Value(read)) = connection.call(&RawRequest { context, ..get }).await
+            {
+                let read = read.unwrap_or_default();
+                let is_torn = torn.is_some_and(|torn| torn.0 == *key && torn.1 == read);
+                assert!(read == value || is_torn, "{} is wrong on a replica", key.escape_ascii());
+            }
+        };
+        join_all(self.model.iter().map(check)).await;
     }
 
     /// Damages a file of each of the first stores, and starts all stores. Returns the outcome.
@@ -188,4 +221,9 @@ fn damage_never_becomes_data() {
         reached
     });
     println!("{reached}");
+    let outcomes = ["failed reads", "starts without a loss", "reads from sound copies"];
+    let counts = outcomes.map(|outcome| reached.get(outcome));
+    let rounds = counts.iter().sum::<u64>() + reached.get("refused starts");
+    // A short run may miss an outcome.
+    assert!(rounds < 8 * KINDS.len() as u64 || !counts.contains(&0), "{reached}");
 }
