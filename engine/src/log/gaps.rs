@@ -10,7 +10,7 @@ use super::format::{ReadBody, ReadRecord};
 use super::reading::{Reading, Scanned, Visitor, read_all, scan};
 use crate::Error;
 use pinion_runtime::fs;
-use pinion_types::CoreId;
+use pinion_types::{CoreId, Term};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -56,6 +56,11 @@ pub(super) struct Trail {
     group: u64,
     /// The groups between two records after the last entry, if sequences are missing there.
     breaks: Vec<Range<u64>>,
+    /// The term of the last entry.
+    term: Option<Term>,
+    /// The breaks between entries of different terms. Lost entries of the later term may have
+    /// replaced those of the earlier one, and then no index is missing.
+    between_terms: Vec<Range<u64>>,
 }
 
 impl Trail {
@@ -65,19 +70,27 @@ impl Trail {
         if record.sequence <= self.sequence {
             return;
         }
-        if matches!(record.body, ReadBody::Entry { .. } | ReadBody::Adopt { .. }) {
-            self.breaks.clear();
-        } else if record.sequence - self.sequence > 1 {
+        if record.sequence - self.sequence > 1 {
             self.breaks.push(self.group..group);
+        }
+        match record.body {
+            ReadBody::Entry { term, .. } => {
+                if self.term.replace(term).is_some_and(|before| before != term) {
+                    self.between_terms.append(&mut self.breaks);
+                }
+                self.breaks.clear();
+            }
+            ReadBody::Adopt { .. } => *self = Self::default(),
+            _ => {}
         }
         (self.sequence, self.group) = (record.sequence, group);
     }
 
-    /// Whether the stream's last entries may have been in a new gap.
+    /// Whether a new gap may have had the stream's last entries, or some that replaced others.
     pub(super) fn may_end_in(&self, gaps: &Gaps) -> bool {
-        gaps.new_starts.iter().any(|start| {
-            *start > self.group || self.breaks.iter().any(|groups| groups.contains(start))
-        })
+        let breaks = || self.breaks.iter().chain(&self.between_terms);
+        let is_hidden = |start: &u64| breaks().any(|groups| groups.contains(start));
+        gaps.new_starts.iter().any(|start| *start > self.group || is_hidden(start))
     }
 }
 
@@ -192,5 +205,31 @@ impl Log {
             fs::sync_dir(&self.0.directory).await.map_err(failed)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pinion_types::{LogIndex, RegionId};
+
+    /// Whether a gap at group 3 stops a stream with these entries: group, sequence, index and term.
+    fn stops(entries: &[(u64, u64, u64, u64)]) -> bool {
+        let mut trail = Trail::default();
+        for &(group, sequence, index, term) in entries {
+            let (index, term) = (LogIndex(index), Term(term));
+            let body = ReadBody::Entry { index, term, kind: 0, offset: 0, len: 0, is_whole: true };
+            trail.add(&ReadRecord { stream: RegionId(7), sequence, body }, group);
+        }
+        trail.may_end_in(&Gaps { new_starts: vec![3], ..Gaps::default() })
+    }
+
+    #[test]
+    fn a_gap_between_two_terms_may_have_replaced_entries() {
+        assert!(stops(&[(1, 1, 5, 2), (2, 2, 6, 2), (4, 5, 7, 3), (5, 6, 8, 3)]));
+        // No record of the stream is missing.
+        assert!(!stops(&[(1, 1, 5, 2), (2, 2, 6, 2), (4, 3, 7, 3)]));
+        // A leader replaces no entry of its own term.
+        assert!(!stops(&[(1, 1, 5, 2), (2, 2, 6, 2), (4, 5, 7, 2)]));
     }
 }
