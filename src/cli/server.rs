@@ -105,7 +105,7 @@ pub(crate) struct InitArguments {
     pub(crate) secure: bool,
     /// Accepts a file whose `listen` is beyond loopback, although the store has no certificates.
     /// The server needs this option too.
-    #[arg(long, env = "PINION_INSECURE")]
+    #[arg(long, env = "PINION_INSECURE", value_parser = BoolishValueParser::new())]
     pub(crate) insecure: bool,
     /// With --secure: the administrator's folder.
     #[arg(long, env = "PINION_CERTS", default_value = "pinion-admin", value_name = "DIR")]

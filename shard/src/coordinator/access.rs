@@ -46,7 +46,10 @@ impl<R: SystemRegion> Coordinator<R> {
             if let Change::RemoveUser(name) = change {
                 let own = self.transport().credentials().certificate();
                 let cluster = own.and_then(|own| own.organization);
-                *table = table.changed(&Change::revoke_user(cluster.as_deref(), name, now), now)?;
+                // A clock that is ahead would refuse the certificates of the name's next user.
+                let removed = self.agreed_ms().map_or(now, Duration::from_millis);
+                let revocation = Change::revoke_user(cluster.as_deref(), name, removed);
+                *table = table.changed(&revocation, now)?;
             }
             Ok(table.clone())
         };
