@@ -193,7 +193,7 @@ impl ClusterTime {
     fn judge(&mut self, Estimate { earliest, latest, .. }: Estimate) {
         let before = std::mem::take(&mut self.far_off);
         let Some(earliest) = earliest else { return };
-        for (store, reading) in self.readings.iter() {
+        for (store, reading) in &self.readings {
             let ahead_ms = reading.low.0.saturating_sub(latest.0).max(0)
                 + reading.high.0.saturating_sub(earliest.0).min(0);
             let found = before.get(store).copied().filter(|ms| ms.signum() == ahead_ms.signum());

@@ -136,21 +136,7 @@ impl Shard {
             news.write_time = news.write_time.max(of_core.write_time);
             news.shortages.extend(of_core.shortages);
         }
-        let free = self.0.engine.available_bytes();
-        let cores = u32::try_from(self.all_cores().count()).unwrap_or(u32::MAX);
-        let times = |each: usize| cores.saturating_mul(u32::try_from(each).unwrap_or(u32::MAX));
-        let useful_sends = self.0.snapshots.useful_sends(self.0.live.snapshot_bytes_per_second());
-        let status = StoreStatus {
-            capacity_bytes: news.bytes + free,
-            cores,
-            receives_max: times(RECEIVING_MAX),
-            sends_max: times(SENDING_MAX).min(useful_sends),
-            refuses_writes: news.refuses_writes,
-            has_wrong_clock: false,
-            write_time: news.write_time,
-            replicas: Some(self.0.limits.replicas),
-            shortages: news.shortages.into_iter().collect(),
-        };
+        let status = self.store_status(&mut news);
         let mut previous = answered;
         loop {
             let rest = news.changed.split_off(news.changed.len().min(HEARTBEAT_REGIONS_MAX));
@@ -189,6 +175,25 @@ impl Shard {
                 return Ok(sequence);
             }
             previous = sequence;
+        }
+    }
+
+    /// The state of the whole store, from the news of all its cores. It takes their shortages.
+    fn store_status(&self, news: &mut News) -> StoreStatus {
+        let free = self.0.engine.available_bytes();
+        let cores = u32::try_from(self.all_cores().count()).unwrap_or(u32::MAX);
+        let times = |each: usize| cores.saturating_mul(u32::try_from(each).unwrap_or(u32::MAX));
+        let useful_sends = self.0.snapshots.useful_sends(self.0.live.snapshot_bytes_per_second());
+        StoreStatus {
+            capacity_bytes: news.bytes + free,
+            cores,
+            receives_max: times(RECEIVING_MAX),
+            sends_max: times(SENDING_MAX).min(useful_sends),
+            refuses_writes: news.refuses_writes,
+            has_wrong_clock: false,
+            write_time: news.write_time,
+            replicas: Some(self.0.limits.replicas),
+            shortages: std::mem::take(&mut news.shortages).into_iter().collect(),
         }
     }
 

@@ -28,8 +28,8 @@ pub(crate) fn name(regions: &Regions, plan: &Plan, report: &mut Report) -> anyho
         let mut lost = BTreeMap::<_, LogIndex>::new();
         regions.logs.traces(*id, &is_lost, &mut |entry| {
             for key in commands_of(entry).iter().flat_map(keys) {
-                let last = lost.entry(key).or_default();
-                *last = entry.index.max(*last);
+                let newest = lost.entry(key).or_default();
+                *newest = entry.index.max(*newest);
             }
         })?;
         if lost.is_empty() {

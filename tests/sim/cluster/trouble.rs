@@ -323,9 +323,9 @@ impl Trouble<'_> {
         let store = from_first.find(|store| !leaders(store).is_empty()).unwrap_or(&stores[first]);
         // Lease reads are only for machines that are never paused.
         if QUORUM_READS.get() {
-            store.host.pause_with_clocks()
+            store.host.pause_with_clocks();
         } else {
-            store.host.pause()
+            store.host.pause();
         }
         pinion_runtime::sleep(between(&mut self.random, &PAUSE_US)).await;
         let all: Vec<_> = stores.iter().flat_map(leaders).collect();
