@@ -58,7 +58,7 @@ fn a_paused_store_is_named_and_its_cluster_is_described() {
     assert_named(&summary, "store 1 was paused");
     assert!(summary["processor"]["stores_us_per_operation"].as_f64() > Some(0.0));
     let cluster = &summary["cluster"];
-    assert_eq!([&cluster["memory"], &cluster["raft.reads"]], ["256M", "lease"]);
+    assert_eq!([&cluster["memory"], &cluster["raft.reads"]], ["256M", "quorum"]);
     assert!(cluster["filesystem"].is_string(), "{cluster}");
 }
 

@@ -87,6 +87,7 @@ fn a_follower_waits_for_a_one_phase_commit_in_flight() {
 #[test]
 fn a_commit_is_above_what_a_follower_has_read() {
     with_client_of(limits(), async |cluster, client| {
+        super::contention::until_leaders_stay(client).await;
         write(client, b"a", b"old").await;
         let other = super::transactions::connect(cluster).await;
         // It begins before the read, so its own timestamp does not put it above the read.

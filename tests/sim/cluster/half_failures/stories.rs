@@ -95,7 +95,11 @@ fn regions_change_and_a_store_joins_while_links_are_cut() {
         stage.cluster.expect_store();
         simulation.block_on(async {
             let (cluster, admin) = (&stage.cluster, stage.admin.with_timeout(WITHIN));
-            stage.lead(|region, _| usize::from(region == 0)).await;
+            let place_of = |region, peers: &[pinion_types::Peer]| {
+                let store = Store::id(usize::from(region == 0));
+                peers.iter().position(|peer| peer.store == store).unwrap()
+            };
+            stage.lead(place_of).await;
             let system = admin.regions().await.unwrap()[0].leader.unwrap().store;
             assert_eq!(system, Store::id(1));
             stage.begin(Fault::Cut, [0, 1, 2]);

@@ -92,6 +92,8 @@ async fn take(transaction: &Transaction, is_reverse: bool) -> u8 {
 fn done_jobs_are_passed_and_an_earlier_job_is_still_taken_first() {
     for (is_reverse, first, last) in [(false, 0, JOBS - 1), (true, JOBS - 1, 0)] {
         with_client_of(limits(), async |cluster, client| {
+            // A new leader would not know the holder's lock.
+            super::super::contention::until_leaders_stay(client).await;
             write(client, 0..JOBS, Some(b"job")).await.unwrap();
             write(client, 1..JOBS - 1, None).await.unwrap();
             let (holder, worker) = (begin(client).await, begin(client).await);
