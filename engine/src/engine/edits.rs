@@ -129,7 +129,8 @@ impl ManifestLog {
     pub(super) fn needs_file(&self) -> bool {
         let kinds = self.log.edit_kinds(self.stream);
         let is_in_log = kinds.first() == Some(&KIND_STATE) && kinds.contains(&KIND_META);
-        self.newest_file.get().is_some() || !is_in_log
+        // A log that has failed may have dropped the edits for a removal that it never wrote.
+        self.newest_file.get().is_some() || (!is_in_log && self.log.failure().is_none())
     }
 
     /// Whether the manifest file is missing, damaged, or older than it has been.

@@ -236,6 +236,21 @@ fn a_removal_that_is_refused_changes_nothing() {
 }
 
 #[test]
+fn a_removal_that_fails_with_the_log_is_no_loss_of_a_manifest() {
+    sim::run(sim::Config::new(5), |simulation| {
+        let host = simulation.driver();
+        simulation.block_on(async {
+            let Started { engine, .. } = start_with_second().await;
+            let region = engine.region(MADE).unwrap();
+            assert!(!region.manifest.needs_file());
+            host.fail_io(sim::Failing::From(host.io_count()), sim::DiskError::Io);
+            assert!(engine.remove_region(MADE, TOMBSTONE).await.is_err());
+            assert!(!region.manifest.needs_file());
+        });
+    });
+}
+
+#[test]
 fn a_region_is_removed_between_flushes_and_compactions() {
     for seed in 0..20 {
         simulated(seed, async move || {
