@@ -2,7 +2,7 @@
 //!
 //! A value can contain a whole log, and its groups have valid checksums. So a group counts only by
 //! its position. A *chain* is a sequence of adjacent groups with consecutive numbers. No value can
-//! begin at the front of a segment, so the chain there is the log's own. [`select`] judges the
+//! begin at the front of a segment, so the chain there is the log's own. [`select()`] judges the
 //! chains behind damage, and [`records`] finds the borders within a damaged group.
 //!
 //! The epoch serves as a salt: each start raises it by a random number, so no other log has it.
