@@ -147,15 +147,21 @@ def test_closing_ends_a_call_in_flight(proxy, client, start, keys):
     assert isinstance(read.exception(), kv.ClosedError)
 
 
-def test_transact_runs_again_if_the_store_is_lost_before_the_commit(proxy, client, keys):
+def test_transact_runs_again_if_the_store_is_lost_before_the_commit(proxy, client, keys, start):
     unused = list(keys)
+
+    def cut_during_the_read():
+        wait_until(lambda: b"in flight" in proxy.requests)
+        proxy.cut()
 
     def write(transaction):
         transaction.put(unused.pop(0), "v")
         transaction.get("k")
         if len(unused) == 3:
-            proxy.cut()
-            transaction.get("k")
+            # Between two calls the try could go on, on a connection that was just being opened.
+            proxy.calling.clear()
+            start(cut_during_the_read)
+            transaction.get("in flight")
 
     client.transact(write)
     assert committed(client, keys) == [None, b"v", None, None]
