@@ -434,7 +434,7 @@ pub struct Transaction {
     options: TxnOptions,
     /// What it does to keys.
     writes: RefCell<BTreeMap<Key, Change>>,
-    /// What these were when its open scans began.
+    /// The undo log that shows each open scan the writes as they were when it began.
     scans: RefCell<open_scans::OpenScans>,
     /// What must hold of some of these keys when it commits.
     conditions: RefCell<BTreeMap<Key, Condition>>,

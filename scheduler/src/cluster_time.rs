@@ -33,7 +33,7 @@ const CONFIRMATION: Duration = Duration::from_secs(4);
 /// A clock that was far off is right again when it is this close.
 const RIGHT_AGAIN_MS_MAX: u64 = JUMP_MS_MIN - 5000;
 
-/// What a store knows of the cluster's time.
+/// One store's estimate of the cluster's time, with its bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Estimate {
     /// The time that the store carries on. `None` until most clocks have agreed about one.

@@ -35,7 +35,7 @@ pub(in crate::log) struct Selection {
     pub(in crate::log) has_refused_end: bool,
 }
 
-/// Where the chain at the front ends, and the group that is due there.
+/// The end of the segment's first chain, and the group that must follow it.
 #[derive(Clone, Copy)]
 struct Hole {
     start: usize,
