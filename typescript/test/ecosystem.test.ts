@@ -34,8 +34,15 @@ function program(key: string): string {
       await client.transact((transaction) => transaction.put("${key}", "value"));
       const [value] = await client.txnGet(["${key}"]);
       const owner = new kv.Client("${store.address}");
-      const lease = await owner.lease(1000, { timeoutMs: ${PATIENCE_MS} });
-      await client.revokeLease(lease.id);
+      // On a loaded machine, such a short lease may end before it is revoked.
+      const revokeOne = async () => {
+        const lease = await owner.lease(1000, { timeoutMs: ${PATIENCE_MS} });
+        await client.revokeLease(lease.id);
+        return lease;
+      };
+      const again = (error) => (error instanceof kv.LeaseError ? undefined : Promise.reject(error));
+      let lease;
+      while (!lease) lease = await revokeOne().catch(again);
       while (!lease.signal.aborted) await client.get("${key}");
       const waiting = client.transact(async (holder) => {
         await holder.lock(["${key}"]);
