@@ -73,7 +73,9 @@ export function checkDuration(name: string, ms: number): number {
 
 /** @internal The store takes 0 for no expiry. */
 export function toTtl(ttlMs: number | undefined): bigint {
-  return ttlMs === undefined ? 0n : BigInt(Math.ceil(checkDuration("ttlMs", ttlMs)));
+  if (ttlMs === undefined) return 0n;
+  if (!(ttlMs >= 1)) throw wrong("ttlMs", "at least 1, or left out for a permanent key", ttlMs);
+  return BigInt(Math.ceil(checkDuration("ttlMs", ttlMs)));
 }
 
 /** @internal */

@@ -4,7 +4,7 @@ import { checkAbsent, checkInt64, checkObject, checkUint64, toLeaseId } from "./
 import type { Data, LeaseRef } from "./arguments";
 import { InvalidArgumentError } from "./errors";
 import type { TxnCondition, TxnMutation } from "./generated/codec";
-import { warnOfChange } from "./options";
+import { checkChange } from "./options";
 import type { Init } from "./wire/writer";
 
 /** What must hold of a key's newest version. `unchangedSince` takes a commit's timestamp. */
@@ -45,7 +45,7 @@ type Take = (name: string, data: Data) => Data;
 /** @internal */
 export function toMutation(change: Change, take: Take): Mutation {
   const mutation = encode(change, take);
-  warnOfChange(change);
+  checkChange(change);
   return mutation;
 }
 

@@ -2,7 +2,7 @@ import { type CallOptions, checkData, checkDuration, checkObject, type Data } fr
 import { type LeaseRef, toArray, toKeys, toLeaseId, toTtl, wrong } from "./arguments";
 import { type Change, toMutation } from "./changes";
 import { Context } from "./context";
-import { InvalidArgumentError } from "./errors";
+import { InvalidArgumentError, type OperationResult } from "./errors";
 import { type Estimate, estimate } from "./estimate";
 import { ExplicitTransaction } from "./explicit";
 import { CommonFamily, type TxnPair } from "./generated/codec";
@@ -12,12 +12,12 @@ import { Election } from "./locks/election";
 import type { Lock, LockOptions } from "./locks/lock";
 import { Locks } from "./locks/locks";
 import type { Notice } from "./notices";
-import { warnOfUnknown } from "./options";
+import { checkOptions } from "./options";
 import { askOutcome } from "./question";
 import { type Pair, type Range, type ScanOptions, scanPages, toBoundsToDelete } from "./range";
 import { toPair, toVersionedPair, type VersionedPair } from "./range";
 import { deleteTransactional } from "./range-deletion";
-import { checkUnconditional, type Operation, type OperationResult } from "./raw";
+import { checkResults, checkUnconditional, type Operation } from "./raw";
 import { plans as raw, runBatch, valuesOf } from "./raw";
 import { Renewals } from "./renewals";
 import { type SnapshotOptions, toSnapshot, plans as txn, type VersionedValue } from "./snapshots";
@@ -33,6 +33,7 @@ const TIMEOUT_MS = 10_000;
 const FAILOVER_AFTER_MS = 3000;
 /** Node's timers take no more. */
 const FAILOVER_AFTER_MS_MAX = 2 ** 31 - 1;
+const ALL_KEYS: Range = { start: "", end: "" };
 
 export interface ClientOptions {
   /** The time for a call, a page of a scan or a transaction, with all retries: 10 s by default. */
@@ -52,11 +53,12 @@ export interface ClientOptions {
   /** Learns the other stores of the cluster, and spreads the clients over all. Off by default. */
   readonly discover?: boolean | undefined;
   /**
-   * The cluster's id, as `pinion init` prints it. The client then uses no other cluster: if all
-   * addresses lead to one, calls throw a `StoreError` of the kind "clusterNotMatch". Without an id,
-   * the client follows a cluster that has replaced its own.
+   * The cluster's id, as `pinion init` prints it; by default that of the first store to answer.
+   * If only stores of another answer, calls throw a `StoreError` of the kind "clusterNotMatch".
    */
   readonly clusterId?: string | undefined;
+  /** For tests: goes on with a cluster that has replaced the own. It excludes `clusterId`. */
+  readonly followReplacedCluster?: boolean | undefined;
   /** Hears of failovers, lost leases and unknown outcomes. Its errors are ignored. */
   readonly onNotice?: ((notice: Notice) => unknown) | undefined;
 }
@@ -69,6 +71,11 @@ export interface PutOptions extends CallOptions {
 export interface BatchOptions extends CallOptions {
   /** The keys may be in any regions, and some regions may be written despite an error. */
   readonly perRegion?: boolean | undefined;
+}
+
+export interface MixedBatchOptions extends PutOptions {
+  /** The error of an operation is its result, and is not thrown. */
+  readonly returnErrors?: boolean | undefined;
 }
 
 /**
@@ -88,7 +95,7 @@ export class Client {
   /** `addresses` are stores of one cluster as HOST:PORT, in a list or separated by commas. */
   constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
     const { certs, token, family = "default" } = checkObject("the options", options);
-    warnOfUnknown("new Client", options);
+    checkOptions("new Client", options);
     const timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? TIMEOUT_MS);
     const silenceMs = options.failoverAfterMs ?? FAILOVER_AFTER_MS;
     checkDuration("failoverAfterMs", silenceMs);
@@ -115,7 +122,7 @@ export class Client {
   get(key: Data, options?: CallOptions): Promise<Buffer | null> {
     // An async function would cost `get` and `put` a second promise.
     try {
-      warnOfUnknown("get", options);
+      checkOptions("get", options);
       const context = this.#context;
       const request = { key: checkData("a key", key), family: context.family, timeoutMs: 0 };
       return context.call(raw.get, request, context.deadline(options));
@@ -128,7 +135,7 @@ export class Client {
   put(key: Data, value: Data, options?: PutOptions): Promise<void> {
     try {
       checkUnconditional(options);
-      warnOfUnknown("put", options);
+      checkOptions("put", options);
       const context = this.#context;
       const request = {
         key: checkData("a key", key),
@@ -146,7 +153,7 @@ export class Client {
   /** Removes a raw key, if it is there. */
   async delete(key: Data, options?: CallOptions): Promise<void> {
     checkUnconditional(options);
-    warnOfUnknown("delete", options);
+    checkOptions("delete", options);
     const context = this.#context;
     const request = { key: checkData("a key", key), family: context.family };
     await context.call(raw.delete, request, context.deadline(options));
@@ -159,7 +166,7 @@ export class Client {
     value: Data,
     options?: PutOptions,
   ): Promise<boolean> {
-    warnOfUnknown("compareAndSwap", options);
+    checkOptions("compareAndSwap", options);
     const context = this.#context;
     const request = {
       key: checkData("a key", key),
@@ -176,15 +183,15 @@ export class Client {
 
   /** Returns the milliseconds that a raw key still lives: Infinity for ever, null if absent. */
   async ttl(key: Data, options?: CallOptions): Promise<number | null> {
-    warnOfUnknown("ttl", options);
+    checkOptions("ttl", options);
     const context = this.#context;
     const request = { key: checkData("a key", key), family: context.family };
     return context.call(raw.ttl, request, context.deadline(options));
   }
 
-  /** Removes the raw keys of a range, region by region. `{ prefix: "" }` means all keys. */
+  /** Removes the raw keys of a range, region by region. An empty prefix is refused. */
   async deleteRange(range: Range, options?: CallOptions): Promise<void> {
-    warnOfUnknown("deleteRange", options);
+    checkOptions("deleteRange", options);
     const context = this.#context;
     const bounds = toBoundsToDelete(range);
     const deadline = context.deadline(options);
@@ -192,18 +199,29 @@ export class Client {
     await context.call(raw.deleteRange, { ...bounds, family: context.family }, deadline);
   }
 
+  /** Removes all raw keys of the client's column family, region by region. */
+  async deleteAll(options?: CallOptions): Promise<void> {
+    checkOptions("deleteAll", options);
+    await this.deleteRange(ALL_KEYS, options);
+  }
+
   /**
-   * Runs operations on raw keys, and returns a result for each. A region's reads come before its
-   * writes, which are atomic. Regions fail independently.
+   * Runs operations on raw keys, and returns a result for each. A get sees the earlier writes of
+   * its key. A region's writes are atomic, and regions fail independently: a `BatchError` or an
+   * `UndeterminedBatchError` then has all results.
    */
-  async batch(operations: Iterable<Operation>, options?: PutOptions): Promise<OperationResult[]> {
-    warnOfUnknown("batch", options);
-    return this.#batch(toArray("operations", operations), options);
+  async batch(
+    operations: Iterable<Operation>,
+    options?: MixedBatchOptions,
+  ): Promise<OperationResult[]> {
+    checkOptions("batch", options);
+    const results = await this.#batch(toArray("operations", operations), options);
+    return options?.returnErrors ? results : checkResults(results);
   }
 
   /** Returns the values of raw keys in their order, from one snapshot for each region. */
   async batchGet(keys: Iterable<Data>, options?: CallOptions): Promise<(Buffer | null)[]> {
-    warnOfUnknown("batchGet", options);
+    checkOptions("batchGet", options);
     const gets = toKeys(keys).map((key) => ({ type: "get", key }) as const);
     return valuesOf(await this.#batch(gets, options), false);
   }
@@ -213,7 +231,7 @@ export class Client {
     entries: Iterable<readonly [key: Data, value: Data]>,
     options?: BatchOptions & PutOptions,
   ): Promise<void> {
-    warnOfUnknown("batchPut", options);
+    checkOptions("batchPut", options);
     const context = this.#context;
     const pairs = toArray("entries", entries).map((entry) => {
       if (!Array.isArray(entry)) throw wrong("an entry", "[key, value]", entry);
@@ -230,7 +248,7 @@ export class Client {
 
   /** Removes raw keys of one region atomically, or any keys with `perRegion`. */
   async batchDelete(keys: Iterable<Data>, options?: BatchOptions): Promise<void> {
-    warnOfUnknown("batchDelete", options);
+    checkOptions("batchDelete", options);
     const context = this.#context;
     const request = { keys: toKeys(keys), family: context.family };
     if (options?.perRegion) {
@@ -246,7 +264,7 @@ export class Client {
     range: Range,
     options: ScanOptions & CallOptions = {},
   ): AsyncGenerator<Pair, void, undefined> {
-    warnOfUnknown("scan", options);
+    checkOptions("scan", options);
     const context = this.#context;
     let cluster: Cluster | undefined;
     return scanPages(range, options, toPair, async (request) => {
@@ -269,23 +287,23 @@ export class Client {
    * effects. If it throws, the transaction is rolled back. If a commit gets no answer, the client
    * asks for its outcome, and throws `UndeterminedError` only if no store can tell in time.
    */
-  transact<T>(
+  async transact<T>(
     run: (transaction: Transaction) => T | PromiseLike<T>,
     options: TransactionOptions = {},
   ): Promise<T> {
-    warnOfUnknown("transact", options);
+    checkOptions("transact", options);
     return transact(this.#context, run, options);
   }
 
   /** Returns a transaction that is not run again. Its first read takes the snapshot. */
   begin(options: TransactionOptions = {}): ExplicitTransaction {
-    warnOfUnknown("begin", options);
+    checkOptions("begin", options);
     return new ExplicitTransaction(this.#context, options);
   }
 
   /** Returns the timestamp of the transactional keys as they are now, for `at` and `after`. */
   async timestamp(options?: CallOptions): Promise<bigint> {
-    warnOfUnknown("timestamp", options);
+    checkOptions("timestamp", options);
     const context = this.#context;
     return (await context.call(txn.getVersioned, { keys: [] }, context.deadline(options))).readTs;
   }
@@ -295,7 +313,7 @@ export class Client {
    * question bars a commit that has not arrived. No error says anything about the transaction.
    */
   async outcome(transactionName: string, options?: CallOptions): Promise<bigint | null> {
-    warnOfUnknown("outcome", options);
+    checkOptions("outcome", options);
     const { dispatcher } = this.#context;
     const deadline = this.#context.deadline(options).bind(dispatcher.stores.cluster);
     return askOutcome(dispatcher, transactionName, deadline);
@@ -303,7 +321,7 @@ export class Client {
 
   /** Changes transactional keys if all conditions hold. Returns the commit's timestamp. */
   async atomicWrite(changes: Iterable<Change>, options?: CallOptions): Promise<bigint> {
-    warnOfUnknown("atomicWrite", options);
+    checkOptions("atomicWrite", options);
     const { dispatcher } = this.#context;
     const mutations = toArray("changes", changes).map((change) => toMutation(change, checkData));
     const deadline = this.#context.deadline(options);
@@ -313,7 +331,7 @@ export class Client {
 
   /** Reads up to 256 transactional keys from one snapshot. */
   async txnGet(keys: Iterable<Data>, options: SnapshotOptions = {}): Promise<(Buffer | null)[]> {
-    warnOfUnknown("txnGet", options);
+    checkOptions("txnGet", options);
     const deadline = this.#context.snapshotDeadline(options);
     return this.#context.call(txn.get, { keys: toKeys(keys), ...toSnapshot(options) }, deadline);
   }
@@ -323,7 +341,7 @@ export class Client {
     keys: Iterable<Data>,
     options: SnapshotOptions = {},
   ): Promise<VersionedValue[]> {
-    warnOfUnknown("txnGetVersioned", options);
+    checkOptions("txnGetVersioned", options);
     const deadline = this.#context.snapshotDeadline(options);
     const request = { keys: toKeys(keys), ...toSnapshot(options) };
     return (await this.#context.call(txn.getVersioned, request, deadline)).found;
@@ -334,7 +352,7 @@ export class Client {
     range: Range,
     options: ScanOptions & SnapshotOptions = {},
   ): AsyncGenerator<Pair, void, undefined> {
-    warnOfUnknown("txnScan", options);
+    checkOptions("txnScan", options);
     return this.#txnScan(range, options, toPair);
   }
 
@@ -343,7 +361,7 @@ export class Client {
     range: Range,
     options: ScanOptions & SnapshotOptions = {},
   ): AsyncGenerator<VersionedPair, void, undefined> {
-    warnOfUnknown("txnScanVersioned", options);
+    checkOptions("txnScanVersioned", options);
     return this.#txnScan(range, options, toVersionedPair);
   }
 
@@ -351,9 +369,15 @@ export class Client {
    * Removes the transactional keys of a range, and returns their number. Each page is a transaction
    * with its own timeout, and earlier pages stay removed after an error.
    */
-  txnDeleteRange(range: Range, options?: CallOptions): Promise<number> {
-    warnOfUnknown("txnDeleteRange", options);
+  async txnDeleteRange(range: Range, options?: CallOptions): Promise<number> {
+    checkOptions("txnDeleteRange", options);
     return deleteTransactional(this.#context, range, options);
+  }
+
+  /** Removes all transactional keys as `txnDeleteRange` does, and returns their number. */
+  async txnDeleteAll(options?: CallOptions): Promise<number> {
+    checkOptions("txnDeleteAll", options);
+    return deleteTransactional(this.#context, ALL_KEYS, options);
   }
 
   /** Like `watch` for transactional keys. */
@@ -363,25 +387,25 @@ export class Client {
 
   /** Estimates how much a range holds, without a scan. */
   async estimate(range: Range, options?: CallOptions): Promise<Estimate> {
-    warnOfUnknown("estimate", options);
+    checkOptions("estimate", options);
     return estimate(this.#context, range, this.#context.deadline(options));
   }
 
   /** Gets a lease of a second to 30 days, and keeps it alive in the background. */
   async lease(ttlMs: number, options?: CallOptions): Promise<Lease> {
-    warnOfUnknown("lease", options);
+    checkOptions("lease", options);
     return hold(this.#context, this.#renewals, ttlMs, this.#context.deadline(options));
   }
 
   /** Returns a lease with its keys, or throws a `LeaseError`. */
   async describeLease(lease: LeaseRef, options?: CallOptions): Promise<LeaseInfo> {
-    warnOfUnknown("describeLease", options);
+    checkOptions("describeLease", options);
     return describe(this.#context.dispatcher, toLeaseId(lease), this.#context.deadline(options));
   }
 
   /** Ends any lease of the user, and deletes its keys. It may always be repeated. */
   async revokeLease(lease: LeaseRef, options?: CallOptions): Promise<void> {
-    warnOfUnknown("revokeLease", options);
+    checkOptions("revokeLease", options);
     const id = toLeaseId(lease);
     const deadline = this.#context.deadline(options);
     this.#renewals.giveUp(id);
@@ -393,8 +417,8 @@ export class Client {
    * served in the order of their arrival, and outlast times in which the cluster is away. With
    * `waitMs`, the cluster may also be away at first.
    */
-  lock(name: Data, options: LockOptions = {}): Promise<Lock> {
-    warnOfUnknown("lock", options);
+  async lock(name: Data, options: LockOptions = {}): Promise<Lock> {
+    checkOptions("lock", options);
     return this.#locks.acquire(name, "", options);
   }
 
@@ -427,11 +451,16 @@ export class Client {
   }
 }
 
-function toRouting({ discover = false, clusterId, onNotice }: ClientOptions): Routing {
+function toRouting(options: ClientOptions): Routing {
+  const { discover = false, clusterId, followReplacedCluster: follows = false, onNotice } = options;
+  if (typeof follows !== "boolean") throw wrong("followReplacedCluster", "a boolean", follows);
+  if (follows && clusterId !== undefined) {
+    throw new InvalidArgumentError("followReplacedCluster excludes clusterId");
+  }
   if (typeof discover !== "boolean") throw wrong("discover", "a boolean", discover);
   if (onNotice !== undefined && typeof onNotice !== "function") {
     throw wrong("onNotice", "a function", onNotice);
   }
   const id = clusterId === undefined ? undefined : parseClusterId(clusterId);
-  return { discover, clusterId: id, onNotice };
+  return { discover, clusterId: id, follows, onNotice };
 }

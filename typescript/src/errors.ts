@@ -1,5 +1,8 @@
 /** The package's errors. After any but `UndeterminedError`, an atomic write has changed nothing. */
 
+/** The value of a get, or null for an absent key and for a write that is done, or an error. */
+export type OperationResult = Buffer | null | PinionError;
+
 /** The base class of the package's errors. */
 export class PinionError extends Error {
   override name = "PinionError";
@@ -22,6 +25,18 @@ export class UndeterminedError extends PinionError {
   override name = "UndeterminedError";
   /** The name for `Client.outcome`, if this was the commit of a transaction that has one. */
   declare transactionName?: string;
+}
+
+/** A batch has operations that may or may not take effect. Others may be done or refused. */
+export class UndeterminedBatchError extends UndeterminedError {
+  override name = "UndeterminedBatchError";
+  declare results: OperationResult[];
+}
+
+/** An operation of a batch was refused, and `cause` is the first such error. Others may be done. */
+export class BatchError extends PinionError {
+  override name = "BatchError";
+  declare results: OperationResult[];
 }
 
 /** No store could be reached, or the store was busy or found no leader. */

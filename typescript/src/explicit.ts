@@ -4,6 +4,7 @@ import { Attempt } from "./attempt";
 import type { Context } from "./context";
 import { ClosedError } from "./errors";
 import type { Notices } from "./notices";
+import { refuseOptions } from "./options";
 import { toBeginRequest, Transaction, type TransactionOptions } from "./transaction";
 import { Hosted } from "./transport/hosted";
 
@@ -32,7 +33,9 @@ export class ExplicitTransaction extends Transaction {
    * Commits, and returns the timestamp. The transaction ends even if this fails. If the commit gets
    * no answer, the client asks for its outcome, as in `Client.transact`.
    */
-  async commit(): Promise<bigint> {
+  commit(): Promise<bigint>;
+  async commit(misplaced?: unknown): Promise<bigint> {
+    refuseOptions("Transaction.commit", misplaced);
     if (this.#hasEnded) throw new ClosedError("the transaction has ended");
     this.#hasEnded = true;
     try {

@@ -2,7 +2,8 @@
 
 export type { CallOptions, Data, LeaseRef } from "./arguments";
 export type { Change, Condition } from "./changes";
-export { type BatchOptions, Client, type ClientOptions, type PutOptions } from "./client";
+export type { BatchOptions, ClientOptions, MixedBatchOptions, PutOptions } from "./client";
+export { Client } from "./client";
 export * from "./errors";
 export type { Estimate } from "./estimate";
 export type { ExplicitTransaction } from "./explicit";
@@ -12,7 +13,7 @@ export type { Election, Leader } from "./locks/election";
 export type { Lock, LockOptions } from "./locks/lock";
 export type { Notice } from "./notices";
 export type { Pair, Range, ScanOptions, VersionedPair } from "./range";
-export type { Operation, OperationResult } from "./raw";
+export type { Operation } from "./raw";
 export type { SnapshotOptions, VersionedValue } from "./snapshots";
 export type { Transaction, TransactionOptions } from "./transaction";
 export * as tuple from "./tuple";

@@ -3,7 +3,7 @@
 import type { CallOptions } from "./arguments";
 import type { Context } from "./context";
 import { grant, keepAlive, only, revoke } from "./lease-calls";
-import { warnOfUnknown } from "./options";
+import { checkOptions } from "./options";
 import { clock, DUE_SHARE, Held, type Renewals } from "./renewals";
 import type { Deadline } from "./transport/deadline";
 
@@ -38,7 +38,7 @@ export class Lease {
 
   /** Ends it and deletes its keys. A `LeaseError` says that it had ended before. */
   async revoke(options?: CallOptions): Promise<void> {
-    warnOfUnknown("Lease.revoke", options);
+    checkOptions("Lease.revoke", options);
     const deadline = this.#context.deadline(options).bind(this.#held.cluster);
     this.#renewals.giveUp(this.id);
     await revoke(this.#context.dispatcher, this.id, deadline);

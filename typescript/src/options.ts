@@ -1,6 +1,9 @@
-/** Warns of options that a call does not know. They have no effect, which their caller may miss. */
+/** Refuses the options that a call does not know. */
 
-const CONNECTION = ["failoverAfterMs", "certs", "token", "discover", "clusterId"];
+import { InvalidArgumentError } from "./errors";
+
+const CONNECTION = ["failoverAfterMs", "certs", "token", "name", "lowPriority"];
+const ROUTING = ["discover", "clusterId", "followReplacedCluster"];
 const CALL = ["signal", "timeoutMs"];
 const PUT = [...CALL, "ttlMs"];
 const SCAN = ["limit", "reverse", "keysOnly"];
@@ -12,14 +15,15 @@ const CHANGE = ["type", "key", "if"];
 type Known = Record<string, readonly string[]>;
 
 const METHODS = {
-  "new Client": ["timeoutMs", ...CONNECTION, "family", "name", "lowPriority", "onNotice"],
+  "new Client": ["timeoutMs", "family", "onNotice", ...CONNECTION, ...ROUTING],
   get: CALL,
   put: PUT,
   delete: CALL,
   compareAndSwap: PUT,
   ttl: CALL,
   deleteRange: CALL,
-  batch: PUT,
+  deleteAll: CALL,
+  batch: [...PUT, "returnErrors"],
   batchGet: CALL,
   batchPut: [...PUT, "perRegion"],
   batchDelete: [...CALL, "perRegion"],
@@ -35,6 +39,7 @@ const METHODS = {
   txnScan: [...SNAPSHOT, ...SCAN],
   txnScanVersioned: [...SNAPSHOT, ...SCAN],
   txnDeleteRange: CALL,
+  txnDeleteAll: CALL,
   txnWatch: [...CALL, "after"],
   estimate: CALL,
   lease: CALL,
@@ -47,6 +52,13 @@ const METHODS = {
   "Lease.revoke": CALL,
   "Lock.proclaim": CALL,
   "Lock.release": CALL,
+  "Transaction.get": [],
+  "Transaction.batchGet": [],
+  "Transaction.batchGetVersioned": [],
+  "Transaction.lock": [],
+  "Transaction.put": ["if", "lease"],
+  "Transaction.delete": ["if"],
+  "Transaction.commit": [],
   "Transaction.scan": SCAN,
   "Transaction.scanVersioned": SCAN,
   "Transaction.write": [],
@@ -69,36 +81,40 @@ const CHANGES: Known = {
   demandLease: ["type", "lease"],
 };
 
-/** A program that passes its data as options must not fill the memory or the log. */
-const WARNINGS_MAX = 64;
+/** The longest part of an unknown name that an error shows. A program may have passed its data. */
+const SHOWN_CHARACTERS_MAX = 32;
 
-const warnings = new Set<string>();
+/** @internal */
+export function checkOptions(method: keyof typeof METHODS, options: unknown): void {
+  if (options === undefined) return;
+  // The entries of a map, or a bare signal, would have no effect.
+  if (Object.prototype.toString.call(options) !== "[object Object]") {
+    throw new InvalidArgumentError(`the options of ${method} must be a plain object`);
+  }
+  check("", method, METHODS[method], options as object);
+}
 
-/** @internal Other checks refuse options that are no object. */
-export function warnOfUnknown(method: keyof typeof METHODS, options: object | undefined): void {
-  if (typeof options !== "object" || ArrayBuffer.isView(options)) return;
-  warn("", method, METHODS[method], options);
+/** @internal For a call without options. `map` and `forEach` pass it an index, which is none. */
+export function refuseOptions(method: keyof typeof METHODS, argument: unknown): void {
+  if (typeof argument !== "number") checkOptions(method, argument);
 }
 
 /** @internal The operation's type must be a known one. */
-export function warnOfOperation(operation: { readonly type: string }): void {
-  warn("a raw ", operation.type, OPERATIONS[operation.type], operation);
+export function checkOperation(operation: { readonly type: string }): void {
+  check("a raw ", operation.type, OPERATIONS[operation.type], operation);
 }
 
 /** @internal The change's type must be a known one. */
-export function warnOfChange(change: { readonly type: string }): void {
-  warn("a transactional ", change.type, CHANGES[change.type], change);
+export function checkChange(change: { readonly type: string }): void {
+  check("a transactional ", change.type, CHANGES[change.type], change);
 }
 
-/** Each warning comes once in a process. */
-function warn(kind: string, taker: string, known: readonly string[], options: object): void {
+function check(kind: string, taker: string, known: readonly string[], options: object): void {
   for (const name in options) {
     if (known.includes(name) || !Object.hasOwn(options, name)) continue;
     if ((options as Record<string, unknown>)[name] === undefined) continue;
-    const warning = `${kind}${taker} ignores the unknown option \`${name}\``;
-    if (warnings.has(warning) || warnings.size >= WARNINGS_MAX) continue;
-    warnings.add(warning);
-    const advice = known.length > 0 ? `it knows ${known.join(", ")}` : "it has no options";
-    process.emitWarning(`${warning}: ${advice}`, "PinionWarning", "PINION_UNKNOWN_OPTION");
+    const shown = JSON.stringify(name.slice(0, SHOWN_CHARACTERS_MAX));
+    const advice = known.length > 0 ? `it takes ${known.join(", ")}` : "it takes none";
+    throw new InvalidArgumentError(`${kind}${taker} has no option ${shown}: ${advice}`);
   }
 }

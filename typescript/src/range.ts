@@ -7,6 +7,7 @@ import type { TxnPair } from "./generated/codec";
 /** Pages double, so a caller who stops early fetches little in vain. */
 const FIRST_PAGE_PAIRS = 1024;
 const PAGE_PAIRS_MAX = 8192;
+const DELETING_ALL = "deleteAll and txnDeleteAll remove all keys";
 
 /** The keys from `start` to before `end` that begin with `prefix`. An empty `end` is no end. */
 export interface Range {
@@ -69,12 +70,15 @@ export function toBounds(range: Range): Bounds | undefined {
   return end.length > 0 && start.compare(end) >= 0 ? undefined : { start, end };
 }
 
-/** @internal A bound that is missing by mistake must not mean all keys. */
+/** @internal A bound that is missing or a prefix that is empty must not mean all keys. */
 export function toBoundsToDelete(range: Range): Bounds | undefined {
   const bounds = toBounds(range);
   const given = Object.values(range);
   if (given.length === 0 || given.some((bound) => bound === undefined || bound === null)) {
-    throw new InvalidArgumentError("the bounds of a range to delete must not be missing");
+    throw new InvalidArgumentError(`a bound of the range to delete is missing; ${DELETING_ALL}`);
+  }
+  if (range.prefix?.length === 0) {
+    throw new InvalidArgumentError(`the prefix to delete is empty; ${DELETING_ALL}`);
   }
   return bounds;
 }

@@ -1,10 +1,11 @@
 /** The calls of raw keys, and batches that repeat only their refused operations. */
 
-import { checkAbsent, checkData, checkObject, type Data } from "./arguments";
+import { checkAbsent, checkData, checkObject, type Data, toBuffer } from "./arguments";
 import type { Context } from "./context";
-import { InvalidArgumentError, PinionError, ProtocolError, UndeterminedError } from "./errors";
+import { BatchError, InvalidArgumentError, type OperationResult, PinionError } from "./errors";
+import { ProtocolError, UndeterminedBatchError, UndeterminedError } from "./errors";
 import * as codec from "./generated/codec";
-import { warnOfOperation } from "./options";
+import { checkOperation } from "./options";
 import { type Origin, plan, type Success } from "./transport/call";
 import type { Deadline } from "./transport/deadline";
 import { fromError, fromUnknown } from "./transport/failures";
@@ -15,9 +16,6 @@ export type Operation =
   | { readonly type: "get"; readonly key: Data }
   | { readonly type: "put"; readonly key: Data; readonly value: Data }
   | { readonly type: "delete"; readonly key: Data };
-
-/** The value of a get, or null for an absent key and for a write that is done, or an error. */
-export type OperationResult = Buffer | null | PinionError;
 
 type Encoded = Init<codec.RawOperation>;
 
@@ -50,9 +48,15 @@ export async function runBatch(
   deadline: Deadline,
 ): Promise<OperationResult[]> {
   const encoded = operations.map((operation) => encode(operation, context.family, ttlMs));
-  operations.forEach(warnOfOperation);
+  operations.forEach(checkOperation);
   const results: OperationResult[] = [];
-  let pending = encoded.map((_, index) => index);
+  const { earlier, later } = writesAroundGets(operations);
+  // The store reads before it writes, so a get after a write of its key is answered here.
+  let pending = encoded.map((_, index) => index).filter((index) => !earlier.has(index));
+  const mayRepeat = (index: number): boolean => {
+    const result = results[index];
+    return isError(result) && result.retryable;
+  };
   while (pending.length > 0) {
     const sent = pending.map((index) => encoded[index]);
     const batch = sent.every((it) => it.which === "get") ? READING_BATCH : WRITING_BATCH;
@@ -65,10 +69,30 @@ export async function runBatch(
       for (const index of pending) results[index] = error;
       break;
     }
-    pending = pending.filter((index) => isError(results[index]) && results[index].retryable);
+    // A get that is repeated without a later write of its key could see that write.
+    pending = pending.filter((index) => mayRepeat(index) && mayRepeat(later.get(index) ?? index));
+  }
+  for (const [get, index] of earlier) {
+    const write = operations[index];
+    const written = write.type === "put" ? toBuffer("a value", write.value) : null;
+    results[get] = results[index] ?? written;
   }
   context.dispatcher.notices.noteFailure(results.find((it) => it instanceof UndeterminedError));
   return results;
+}
+
+/** @internal Returns a batch's values, or throws an error that has all its results. */
+export function checkResults(results: OperationResult[]): (Buffer | null)[] {
+  const errors = results.filter(isError);
+  if (errors.length === 0) return results as (Buffer | null)[];
+  const doubt = errors.find((it) => it instanceof UndeterminedError);
+  const cause = doubt ?? errors[0];
+  const message = `${errors.length} of ${results.length} operations have failed: ${cause.message}`;
+  const error = new (doubt ? UndeterminedBatchError : BatchError)(message, { cause });
+  const { kind, code, quota } = cause;
+  // A log that prints the error must not show the values.
+  Object.defineProperty(error, "results", { value: results });
+  throw Object.assign(error, { kind, code, quota });
 }
 
 /** @internal Returns a batch's values, or throws one of its errors: an unknown outcome first. */
@@ -85,6 +109,29 @@ export function checkUnconditional(fields: object | undefined): void {
   if (fields === undefined) return;
   checkAbsent(fields, "if", "raw keys have no conditions, so use compareAndSwap or atomicWrite");
   checkAbsent(fields, "lease", "raw keys have no leases, so use ttlMs or atomicWrite");
+}
+
+/** Maps the index of each get to that of the last earlier write of its key, or a later one. */
+function writesAroundGets(
+  operations: readonly Operation[],
+): Record<"earlier" | "later", Map<number, number>> {
+  const around = { earlier: new Map<number, number>(), later: new Map<number, number>() };
+  const isGet = (operation: Operation): boolean => operation.type === "get";
+  if (operations.every(isGet) || !operations.some(isGet)) return around;
+  const writes = new Map<string, number>();
+  const firstGets: [index: number, name: string][] = [];
+  operations.forEach(({ type, key }, index) => {
+    const name = toBuffer("a key", key).toString("latin1");
+    const write = writes.get(name);
+    if (type !== "get") writes.set(name, index);
+    else if (write === undefined) firstGets.push([index, name]);
+    else around.earlier.set(index, write);
+  });
+  for (const [index, name] of firstGets) {
+    const write = writes.get(name);
+    if (write !== undefined) around.later.set(index, write);
+  }
+  return around;
 }
 
 function isError(result: OperationResult): result is PinionError {

@@ -1,13 +1,13 @@
 /** A transaction as its caller sees it, and the loop that runs it again. */
 
-import { type CallOptions, checkObject, type Data, type LeaseRef } from "./arguments";
+import type { CallOptions, Data, LeaseRef } from "./arguments";
 import { toArray, toBuffer, toKeys, wrong } from "./arguments";
 import { Attempt } from "./attempt";
 import { type Change, type Condition, toMutation } from "./changes";
 import type { Context } from "./context";
 import { InvalidArgumentError, PinionError } from "./errors";
 import type { TxnBeginRequest, TxnFound, TxnPair } from "./generated/codec";
-import { warnOfUnknown } from "./options";
+import { checkOptions, refuseOptions } from "./options";
 import { type Page, type PageRequest, type Pair, type Range, type ScanOptions } from "./range";
 import { scanPages, toPair, toVersionedPair, type VersionedPair } from "./range";
 import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
@@ -48,22 +48,30 @@ export class Transaction {
   }
 
   /** Returns a key's value, or null. */
-  get(key: Data): Promise<Buffer | null> {
+  get(key: Data): Promise<Buffer | null>;
+  get(key: Data, misplaced?: unknown): Promise<Buffer | null> {
+    refuseOptions("Transaction.get", misplaced);
     return quietly(this.#get([key], toValue).then(([value]) => value));
   }
 
   /** Returns the values in the order of the keys. */
-  batchGet(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+  batchGet(keys: Iterable<Data>): Promise<(Buffer | null)[]>;
+  batchGet(keys: Iterable<Data>, misplaced?: unknown): Promise<(Buffer | null)[]> {
+    refuseOptions("Transaction.batchGet", misplaced);
     return quietly(this.#get(keys, toValue));
   }
 
   /** Like `batchGet`, with each key's version. */
-  batchGetVersioned(keys: Iterable<Data>): Promise<VersionedValue[]> {
+  batchGetVersioned(keys: Iterable<Data>): Promise<VersionedValue[]>;
+  batchGetVersioned(keys: Iterable<Data>, misplaced?: unknown): Promise<VersionedValue[]> {
+    refuseOptions("Transaction.batchGetVersioned", misplaced);
     return quietly(this.#get(keys, toVersionedValue));
   }
 
   /** Waits in line for keys, and returns their newest values. An error ends the try. */
-  lock(keys: Iterable<Data>): Promise<(Buffer | null)[]> {
+  lock(keys: Iterable<Data>): Promise<(Buffer | null)[]>;
+  lock(keys: Iterable<Data>, misplaced?: unknown): Promise<(Buffer | null)[]> {
+    refuseOptions("Transaction.lock", misplaced);
     return quietly(this.#lock(keys));
   }
 
@@ -72,7 +80,7 @@ export class Transaction {
    * the transaction's writes as they are at this call, so a loop may change the range.
    */
   scan(range: Range, options: ScanOptions = {}): AsyncGenerator<Pair, void, undefined> {
-    warnOfUnknown("Transaction.scan", options);
+    checkOptions("Transaction.scan", options);
     return this.#scan(range, options, toPair);
   }
 
@@ -81,23 +89,25 @@ export class Transaction {
     range: Range,
     options: ScanOptions = {},
   ): AsyncGenerator<VersionedPair, void, undefined> {
-    warnOfUnknown("Transaction.scanVersioned", options);
+    checkOptions("Transaction.scanVersioned", options);
     return this.#scan(range, options, toVersionedPair);
   }
 
   /** Writes a key. The commit checks the condition against what others have committed. */
   put(key: Data, value: Data, options: { if?: Condition; lease?: LeaseRef } = {}): void {
-    this.write([{ ...checkObject("the options", options), type: "put", key, value }]);
+    checkOptions("Transaction.put", options);
+    this.write([{ ...options, type: "put", key, value }]);
   }
 
   delete(key: Data, options: { if?: Condition } = {}): void {
-    this.write([{ ...checkObject("the options", options), type: "delete", key }]);
+    checkOptions("Transaction.delete", options);
+    this.write([{ ...options, type: "delete", key }]);
   }
 
   /** Makes changes of any type. It copies their bytes. */
   write(changes: Iterable<Change>): void;
-  write(changes: Iterable<Change>, misplaced?: object): void {
-    warnOfUnknown("Transaction.write", misplaced);
+  write(changes: Iterable<Change>, misplaced?: unknown): void {
+    refuseOptions("Transaction.write", misplaced);
     const copy = (name: string, data: Data): Data =>
       typeof data === "string" ? data : toBuffer(name, data);
     this.#attempt.buffer(toArray("changes", changes).map((change) => toMutation(change, copy)));

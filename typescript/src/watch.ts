@@ -6,7 +6,7 @@ import type { Context } from "./context";
 import { ClosedError, InvalidArgumentError, PinionError, ProtocolError } from "./errors";
 import { TimedOutError, WatchLostError } from "./errors";
 import * as codec from "./generated/codec";
-import { warnOfUnknown } from "./options";
+import { checkOptions } from "./options";
 import { type Bounds, type Range, toBounds } from "./range";
 import { Call, plan, type Success } from "./transport/call";
 import type { Cluster } from "./transport/cluster";
@@ -75,7 +75,7 @@ export class Watches {
     const keys = { which: "raw", raw: this.context.family } as const;
     const deadline = this.context.deadline(options);
     checkAbsent(options, "after", "a raw watch resumes from a `position`");
-    warnOfUnknown("watch", options);
+    checkOptions("watch", options);
     const scope = { keys, ...boundsOf(watched) };
     if (options.position === undefined) return this.begin({ ...scope, which: "now" }, deadline);
     return new Watch(this, scope, deadline, toBuffer("position", options.position));
@@ -89,7 +89,7 @@ export class Watches {
   ): Promise<Watch> {
     const deadline = this.context.deadline(options).bind(cluster);
     checkAbsent(options, "position", "a transactional watch resumes `after` a mark");
-    warnOfUnknown("txnWatch", options);
+    checkOptions("txnWatch", options);
     const scope = { keys: { which: "transactional" }, ...boundsOf(watched) } as const;
     if (options.after === undefined) return this.begin({ ...scope, which: "now" }, deadline);
     const afterTs = checkUint64("after", options.after);

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { getEventListeners, once } from "node:events";
 import { Readable } from "node:stream";
 import { after, before, test } from "node:test";
+import { inspect } from "node:util";
 
 import * as kv from "pinion-kv";
 
@@ -12,8 +13,10 @@ import { transact } from "#internal/transaction";
 import { Credentials } from "#internal/transport/credentials";
 import { Dispatcher } from "#internal/transport/dispatcher";
 
-import { keysOf, PATIENCE_MS, PATIENT, Store, texts } from "./support";
+import { keysOf, PATIENCE_MS, PATIENT, Store, texts, until } from "./support";
 
+/** It outlasts the stalls of a loaded machine, and is renewed within a few seconds. */
+const LEASE_MS = 12_000;
 const store = new Store();
 let client: kv.Client;
 
@@ -68,6 +71,32 @@ test("a batch has a result for each operation, and is atomic only in a region", 
   assert.deepEqual(await client.batchGet([]), []);
 });
 
+test("a get in a batch sees the earlier writes of its key, and no later one", async () => {
+  await client.put("seen", "old");
+  const get = { type: "get", key: "seen" } as const;
+  const put = { type: "put", key: Buffer.from("seen"), value: "new" } as const;
+  const results = await client.batch([get, put, get, { type: "delete", key: "seen" }, get]);
+  assert.deepEqual(texts(results), ["old", null, "new", null, null]);
+});
+
+test("a batch with a refused operation throws, unless errors are to be results", async () => {
+  await client.put("z/full", "old");
+  await store.command("quota set full --prefix z/full --size 1");
+  const operations = ["a/free", "z/full"].flatMap((key): kv.Operation[] => [
+    { type: "put", key, value: "secret" },
+    { type: "get", key },
+  ]);
+  const isRefused = (result: kv.OperationResult): boolean => result instanceof kv.StoreError;
+  await until(async () => (await client.batch(operations, { returnErrors: true })).some(isRefused));
+  await assert.rejects(client.batch(operations), (error) => {
+    assert.ok(error instanceof kv.BatchError && error.quota === "full" && !error.retryable);
+    assert.deepEqual(texts(error.results.slice(0, 2)), [null, "secret"]);
+    assert.doesNotMatch(inspect(error), /Buffer/);
+    return error.results.slice(2).every(isRefused);
+  });
+  await store.command("quota remove full");
+});
+
 test("a scan reads all pages of its range, in both directions", async () => {
   const keys = Array.from({ length: 3500 }, (_, index) => `scan/\xff${10_000 + index}`);
   await client.batchPut(["scan0", ...keys].map((key) => [Buffer.from(key, "latin1"), "v"]));
@@ -109,7 +138,8 @@ test("bad arguments reject with InvalidArgumentError, and delete nothing", async
     client.get("kept", { timeoutMs: NaN }),
     client.get("kept", { signal: new AbortController() as never }),
     client.put("kept", bad),
-    client.put("kept", "w", { ttlMs: 0 }),
+    ...[0, 0.5, -1, NaN].map((ttlMs) => client.put("kept", "w", { ttlMs })),
+    ...["", Buffer.of()].map((prefix) => client.deleteRange({ prefix })),
     client.compareAndSwap("kept", bad, "w"),
     client.batchGet("kept"),
     client.batchPut(["kw"] as never),
@@ -338,7 +368,7 @@ test("more watches than polls in flight all get their changes", async () => {
 });
 
 test("a lease that another revokes is lost, and the others live on", async () => {
-  const [lost, kept] = await Promise.all([client.lease(3000), client.lease(3000)]);
+  const [lost, kept] = await Promise.all([client.lease(LEASE_MS), client.lease(LEASE_MS)]);
   await client.atomicWrite([{ type: "put", key: "leased", value: "v", lease: lost }]);
   assert.deepEqual(texts((await client.describeLease(lost)).keys), ["leased"]);
   const other = new kv.Client(store.address, PATIENT);

@@ -1,4 +1,4 @@
-/** The warnings of options that a call does not know. */
+/** The refusal of options that a call does not know. */
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -8,12 +8,9 @@ import * as kv from "pinion-kv";
 import { keysOf, PATIENT, Store, texts } from "./support";
 
 const store = new Store();
-const warnings: string[] = [];
 let client: kv.Client;
 
 before(async () => {
-  process.removeAllListeners("warning");
-  process.on("warning", (warning) => warnings.push(`${warning.name}: ${warning.message}`));
   await store.start();
   client = new kv.Client(store.address, PATIENT);
 });
@@ -23,48 +20,52 @@ after(async () => {
   await store.kill();
 });
 
-/** Returns who has ignored which option since the last call. */
-async function takeWarnings(): Promise<string[]> {
-  await new Promise(setImmediate);
-  const pattern = /^PinionWarning: (.*) ignores the unknown option `(.*)`: .*/;
-  return warnings.splice(0).map((warning) => warning.replace(pattern, "$1 $2"));
+function refusal(taker: string, option: string): object {
+  const message = new RegExp(`^${taker} has no option "${option}"`);
+  return { name: "InvalidArgumentError", message };
 }
 
-test("a misplaced condition is reported once, and the write is still done", async () => {
-  const misplaced = { if: "absent" } as object;
-  for (const value of ["first", "second"]) {
-    await client.atomicWrite([{ type: "put", key: "misplaced", value }], misplaced);
-  }
-  assert.deepEqual(await takeWarnings(), ["atomicWrite if"]);
-  assert.deepEqual(texts(await client.txnGet(["misplaced"])), ["second"]);
+test("a write with a misplaced or misspelt condition or TTL is not done", async () => {
+  const put = { type: "put", key: "misplaced", value: "v" } as const;
+  const misplaced = client.atomicWrite([put], { if: "absent" } as object);
+  await assert.rejects(misplaced, refusal("atomicWrite", "if"));
+  const misspelt = client.atomicWrite([{ ...put, condition: "absent" } as kv.Change]);
+  await assert.rejects(misspelt, refusal("a transactional put", "condition"));
+  await assert.rejects(client.put("misplaced", "v", { ttl: 60 } as object), refusal("put", "ttl"));
+  assert.deepEqual(await client.txnGet(["misplaced"]), [null]);
+  assert.equal(await client.get("misplaced"), null);
 });
 
-test("unknown options of clients, calls, operations and changes are reported", async () => {
+test("unknown options of clients, calls, operations and transactions are refused", async () => {
   const odd = { odd: 1 } as object;
-  new kv.Client(store.address, odd).close();
-  await client.get("key", odd);
-  await client.batchPut([["key", "v"]], { perRegion: true, ...odd });
-  await client.batch([{ type: "get", key: "key", ...odd }]);
-  await client.transact(async (transaction) => {
-    transaction.put("key", "v", odd);
-    transaction.delete("key", { lease: 1n } as object);
-    (transaction.write as (changes: [], options: object) => void)([], odd);
-    await keysOf(transaction.scan({ prefix: "key" }, odd));
-  }, odd);
-  assert.deepEqual(await takeWarnings(), [
-    "new Client odd",
-    "get odd",
-    "batchPut odd",
-    "a raw get odd",
-    "transact odd",
-    "a transactional put odd",
-    "a transactional delete lease",
-    "Transaction.write odd",
-    "Transaction.scan odd",
-  ]);
+  type Loose = Record<string, (...values: unknown[]) => unknown>;
+  assert.throws(() => new kv.Client(store.address, odd), refusal("new Client", "odd"));
+  assert.throws(() => client.scan({}, odd), refusal("scan", "odd"));
+  const calls = {
+    get: client.get("key", odd),
+    batchPut: client.batchPut([["key", "v"]], { perRegion: true, ...odd }),
+    "a raw get": client.batch([{ type: "get", key: "key", ...odd }]),
+    transact: client.transact(() => assert.fail("it has run"), odd),
+    txnDeleteAll: client.txnDeleteAll(odd),
+    lock: client.lock("key", odd),
+  };
+  const named = Object.entries(calls);
+  await Promise.all(named.map(([name, call]) => assert.rejects(call, refusal(name, "odd"))));
+  const steps = { get: ["key"], lock: [["key"]], put: ["key", "v"], write: [[]], scan: [{}] };
+  for (const [name, values] of Object.entries(steps)) {
+    const run = client.transact((it) => (it as unknown as Loose)[name](...values, odd));
+    await assert.rejects(run, refusal(`Transaction.${name}`, "odd"));
+  }
 });
 
-test("known and undefined options give no warning", async () => {
+test("options that are no plain object are refused", async () => {
+  for (const options of [60, new Map([["ttlMs", 60]]), new AbortController().signal, null]) {
+    await assert.rejects(client.put("plain", "v", options as never), kv.InvalidArgumentError);
+  }
+  assert.equal(await client.get("plain"), null);
+});
+
+test("known and undefined options are taken", async () => {
   const call = { ...PATIENT, signal: new AbortController().signal };
   const lease = await client.lease(600_000, call);
   await client.put("known", "v", { ...call, ttlMs: 600_000, odd: undefined } as object);
@@ -74,7 +75,9 @@ test("known and undefined options give no warning", async () => {
     { type: "add", key: "known/sum", amount: 1n, min: 0n, max: 1n },
   ]);
   const scan = { limit: 1, reverse: true, keysOnly: true };
-  await keysOf(client.txnScan({}, { ...call, ...scan, at, fromReplicas: true }));
+  const keys = await keysOf(client.txnScan({}, { ...call, ...scan, at, fromReplicas: true }));
+  assert.deepEqual(keys, ["known/sum"]);
+  const values = await client.transact((it) => Promise.all(keys.map(it.get.bind(it))));
+  assert.deepEqual(texts(values), ["1"]);
   await lease.revoke(call);
-  assert.deepEqual(await takeWarnings(), []);
 });

@@ -103,6 +103,7 @@ function kindsOf(notices: kv.Notice[]): string[] {
 test("bad values of the options are refused", () => {
   const ids = ["", "12ab", "0x34567890abcdef", "g".repeat(16), "0".repeat(16), 12n];
   const wrong = [...ids.map((clusterId) => ({ clusterId })), { discover: 1 }, { onNotice: "log" }];
+  wrong.push({ clusterId: "0123456789abcdef", followReplacedCluster: true } as never);
   for (const options of wrong) {
     assert.throws(() => new kv.Client(own.address, options as object), kv.InvalidArgumentError);
   }
@@ -129,9 +130,27 @@ test("each client ranks the stores in its own order, which a new store does not 
   assert.deepEqual([...firsts].sort(), ["store-1", "store-3", "store-4"]);
 });
 
+test("a client keeps its first cluster, and serves again when that is back", async (t) => {
+  const balancer = await Balancer.start(t, own);
+  const down = await Balancer.start(t, undefined);
+  const [alone] = open(t, balancer.address);
+  const [beside] = open(t, `${balancer.address},${down.address}`);
+  for (const client of [alone, beside]) await client.put("first", "v");
+  balancer.switchTo(other);
+  const kind = "clusterNotMatch";
+  await assert.rejects(alone.get("first"), { kind });
+  await assert.rejects(alone.put("first", "w"), { kind });
+  const kindOf = (error: kv.PinionError): unknown => error.kind;
+  await until(async () => (await beside.get("first", { timeoutMs: 300 }).catch(kindOf)) === kind);
+  assert.equal(await open(t, other.address)[0].get("first"), null);
+  balancer.switchTo(own);
+  await until(async () => String(await alone.get("first").catch(kindOf)) === "v");
+});
+
 test("nothing crosses into a cluster that has replaced the own", async (t) => {
   const balancer = await Balancer.start(t, own);
-  const [client, notices] = open(t, balancer.address, { failoverAfterMs: PATIENT.timeoutMs });
+  const options = { failoverAfterMs: PATIENT.timeoutMs, followReplacedCluster: true };
+  const [client, notices] = open(t, balancer.address, options);
   const keys = Array.from({ length: 1100 }, (_, index) => `cross/${index}`);
   await client.batchPut(keys.map((key) => [key, "v"]));
   const name = await client.transact((transaction) => {

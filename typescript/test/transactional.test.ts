@@ -130,7 +130,7 @@ test("scans and transactions give the same versions, and plain scans none", asyn
 test("a range deletion removes all pages of its range, and counts the keys", async () => {
   const keys = Array.from({ length: 2500 }, (_, index) => `deleted/${10_000 + index}`);
   await client.transact((all) => [...keys, "deleted0"].forEach((key) => all.put(key, "v")));
-  for (const range of [{}, { prefix: undefined }, { prefx: "deleted/" }]) {
+  for (const range of [{}, { prefix: undefined }, { prefix: "" }, { prefx: "deleted/" }]) {
     await assert.rejects(client.txnDeleteRange(range), kv.InvalidArgumentError);
   }
   assert.equal(await client.txnDeleteRange({ prefix: "deleted/", start: "e" }), 0);
@@ -181,4 +181,13 @@ test("a limited scan of a pessimistic transaction hides later changes", async ()
     return [...seen, String(await transaction.get("hidden/c"))];
   };
   assert.deepEqual(await client.transact(run, { pessimistic: true }), ["stored", "1", "2"]);
+});
+
+test("all keys of one kind are deleted by name", async () => {
+  await Promise.all([put("all", "v"), client.put("all", "v")]);
+  assert.ok((await client.txnDeleteAll()) > 0);
+  assert.deepEqual(await keysOf(client.txnScan({})), []);
+  assert.equal(String(await client.get("all")), "v");
+  await client.deleteAll();
+  assert.deepEqual(await keysOf(client.scan({})), []);
 });

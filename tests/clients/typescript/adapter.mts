@@ -8,7 +8,7 @@ import * as kv from "pinion-kv";
 import { recode, structNames } from "./codec.mjs";
 
 type Word = Buffer | string | number | boolean | null;
-type Request = (words: string[], signal: AbortSignal) => Promise<Word[] | void> | Word[] | void;
+type Request = (words: string[], own: AbortController) => Promise<Word[] | void> | Word[] | void;
 
 class Abandoned extends Error {}
 
@@ -48,6 +48,7 @@ const requests: Record<string, Request> = {
       certs: certs === "-" ? undefined : certs,
       token: token === "-" ? undefined : token,
       discover: words.includes("discover"),
+      followReplacedCluster: words.includes("follow"),
       clusterId: words.find((word) => word.startsWith("cluster="))?.slice("cluster=".length),
     };
     settings = { addresses: addresses.split(","), options };
@@ -70,10 +71,18 @@ const requests: Record<string, Request> = {
     ["failover", "leaseLost", "undetermined"].map(
       (kind) => notices.filter((it) => it === kind).length,
     ),
-  get: async ([key], signal) => [await client.get(bytes(key), { signal })],
-  put: ([key, value, ttl], signal) =>
+  get: async ([key], { signal }) => [await client.get(bytes(key), { signal })],
+  put: ([key, value, ttl], { signal }) =>
     client.put(bytes(key), bytes(value), { ttlMs: Number(ttl) || undefined, signal }),
+  "put-ttl": ([key, value, microseconds]) =>
+    client.put(bytes(key), bytes(value), { ttlMs: Number(microseconds) / 1000 }),
+  "put-option": ([key, value, name]) => client.put(bytes(key), bytes(value), { [name]: 60 }),
   delete: ([key]) => client.delete(bytes(key)),
+  "delete-range": ([start, end]) => client.deleteRange({ start: bytes(start), end: bytes(end) }),
+  "delete-prefix": ([prefix]) => client.deleteRange({ prefix: bytes(prefix) }),
+  "delete-unset": () => client.deleteRange({}),
+  "delete-all": () => client.deleteAll(),
+  batch,
   async cas([key, expected, value]) {
     const old = expected === "-" ? null : bytes(expected);
     return [await client.compareAndSwap(bytes(key), old, bytes(value))];
@@ -81,15 +90,12 @@ const requests: Record<string, Request> = {
   "batch-get": (keys) => client.batchGet(keys.map(bytes)),
   "batch-put": (words) =>
     client.batchPut(groups(words, 2).map(([key, value]) => [bytes(key), bytes(value)])),
-  async scan([start, end]) {
-    const words = [];
-    for await (const { key, value } of client.scan({ start: bytes(start), end: bytes(end) })) {
-      words.push(key, value);
-    }
-    return words;
+  scan: ([start, end]) => scan(start, end),
+  "scan-limit": ([start, end, limit]) => scan(start, end, Number(limit)),
+  transact(words, controller) {
+    const run = (it: kv.Transaction): Promise<Word[]> => runSteps(it, groups(words, 3), controller);
+    return client.transact(run, { signal: controller.signal });
   },
-  transact: (words, signal) =>
-    client.transact((transaction) => runSteps(transaction, groups(words, 3)), { signal }),
   async watch([keys, start, end]) {
     watch?.close();
     const range = { start: bytes(start), end: bytes(end) };
@@ -132,6 +138,31 @@ async function next(watched: kv.Watch | undefined): Promise<Word[]> {
   throw new Error("there is no watch");
 }
 
+async function scan(start: string, end: string, limit?: number): Promise<Word[]> {
+  const words = [];
+  const range = { start: bytes(start), end: bytes(end) };
+  for await (const { key, value } of client.scan(range, { limit })) words.push(key, value);
+  return words;
+}
+
+async function batch([mode, ...words]: string[]): Promise<Word[]> {
+  const operations = groups(words, 3).map(([type, key, value]): kv.Operation => {
+    if (type === "put") return { type, key: bytes(key), value: bytes(value) };
+    return { type: type as "get" | "delete", key: bytes(key) };
+  });
+  const toWord = (result: kv.OperationResult, index: number): Word => {
+    if (result instanceof kv.PinionError) return "refused";
+    return operations[index].type === "get" ? result : "done";
+  };
+  try {
+    const options = mode === "results" ? { returnErrors: true } : undefined;
+    return ["returned", ...(await client.batch(operations, options)).map(toWord)];
+  } catch (error) {
+    if (!(error instanceof kv.BatchError)) throw error;
+    return ["raised", ...error.results.map(toWord)];
+  }
+}
+
 function nest(key: Buffer, levels: number): Promise<void> {
   return client.transact(async (transaction) => {
     await transaction.get(key);
@@ -152,7 +183,11 @@ async function take(scans: AsyncGenerator<kv.Pair, void>[], count: number): Prom
   return [Buffer.from(String(taken)), last?.key ?? null, last?.value ?? null];
 }
 
-async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise<Word[]> {
+async function runSteps(
+  transaction: kv.Transaction,
+  steps: string[][],
+  controller: AbortController,
+): Promise<Word[]> {
   const values: Word[] = [];
   const scans: AsyncGenerator<kv.Pair, void>[] = [];
   for (const [step, word, argument] of steps) {
@@ -179,6 +214,11 @@ async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise
       transaction.put(key, bytes(argument), { if: "absent" });
     } else if (step === "attach") {
       transaction.put(key, bytes(argument), { lease });
+    } else if (step === "drop") {
+      // Only the transaction's signal cancels a read.
+      const read = transaction.get(key);
+      controller.abort();
+      await read.catch(() => undefined);
     } else if (step === "sleep") {
       await sleep(Number(argument));
     } else {
@@ -236,7 +276,7 @@ async function answer(line: string): Promise<void> {
   const controller = new AbortController();
   running.set(id, controller);
   try {
-    const results = (await requests[name](words, controller.signal)) ?? [];
+    const results = (await requests[name](words, controller)) ?? [];
     console.log([id, "ok", ...results.map(print)].join(" "));
   } catch (error) {
     const kind = CLASSES.find(([type]) => error instanceof type)?.[1] ?? "untyped";

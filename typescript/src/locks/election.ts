@@ -2,7 +2,7 @@
 
 import { type CallOptions, checkObject, type Data } from "../arguments";
 import { PermissionDeniedError, PinionError, TooLargeError, WatchLostError } from "../errors";
-import { warnOfUnknown } from "../options";
+import { checkOptions } from "../options";
 import { plans as txn } from "../snapshots";
 import { type Cluster, leftError } from "../transport/cluster";
 import type { Deadline } from "../transport/deadline";
@@ -37,14 +37,14 @@ export class Election {
    * Waits until this candidate leads, as `Client.lock` does. The leader changes its value with the
    * lock's `proclaim`, and resigns with its `release`.
    */
-  campaign(value: Data, options: LockOptions = {}): Promise<Lock> {
-    warnOfUnknown("Election.campaign", options);
+  async campaign(value: Data, options: LockOptions = {}): Promise<Lock> {
+    checkOptions("Election.campaign", options);
     return this.#locks.acquire(this.#name, value, options);
   }
 
   /** Returns the present leader, or null. */
   async leader(options?: CallOptions): Promise<Leader | null> {
-    warnOfUnknown("Election.leader", options);
+    checkOptions("Election.leader", options);
     return (await this.#read(0n, this.#locks.context.deadline(options))).leader;
   }
 
@@ -53,7 +53,7 @@ export class Election {
    * which the cluster is away, and may skip the leaders of such a time. `signal` makes it throw.
    */
   async *observe(options: CallOptions = {}): AsyncGenerator<Leader | null, void, undefined> {
-    warnOfUnknown("Election.observe", options);
+    checkOptions("Election.observe", options);
     const { signal, timeoutMs } = checkObject("the options", options);
     let known: Leader | null | undefined;
     let cluster: Cluster | undefined;

@@ -5,7 +5,7 @@ import type { Context } from "../context";
 import { ConditionFailedError, LeaseError } from "../errors";
 import type { Lease } from "../lease";
 import { revoke } from "../lease-calls";
-import { warnOfUnknown } from "../options";
+import { checkOptions } from "../options";
 import { type Transaction, transact } from "../transaction";
 import type { Claim, Claims } from "./claims";
 
@@ -51,7 +51,7 @@ export class Lock {
    * lock is lost. After other errors the call may be repeated.
    */
   async proclaim(value: Data, options?: CallOptions): Promise<void> {
-    warnOfUnknown("Lock.proclaim", options);
+    checkOptions("Lock.proclaim", options);
     checkData("a value", value);
     const deadline = this.#context.deadline(options);
     const claim = this.#claim;
@@ -80,7 +80,7 @@ export class Lock {
    * other errors the key may still be there, and the call may be repeated.
    */
   async release(options?: CallOptions): Promise<void> {
-    warnOfUnknown("Lock.release", options);
+    checkOptions("Lock.release", options);
     const deadline = this.#context.deadline(options);
     const claim = this.#claim;
     const isRepeated = this.#isReleasing;

@@ -41,6 +41,8 @@ const POLL_STALL_MS = 2000;
 export interface Routing {
   readonly discover?: boolean | undefined;
   readonly clusterId?: bigint | undefined;
+  /** Whether the client goes on with a cluster that has replaced its own. */
+  readonly follows?: boolean | undefined;
   readonly onNotice?: ((notice: Notice) => unknown) | undefined;
 }
 
@@ -78,10 +80,10 @@ export class Dispatcher implements StoresOwner {
     credentials: Credentials,
     failoverAfterMs: number,
     timeoutMs: number,
-    { discover = false, clusterId, onNotice }: Routing = {},
+    { discover = false, onNotice, ...choice }: Routing = {},
   ) {
     this.notices = new Notices(onNotice);
-    this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs, clusterId);
+    this.stores = new Stores(this, addresses, credentials, failoverAfterMs, timeoutMs, choice);
     this.spare = new Spare(this.stores);
     this.spreading = new Spreading(this.stores, this.notices);
     if (discover) this.discovery = new Discovery(this.stores, () => this.spreading.onLearned());

@@ -27,7 +27,7 @@ export interface SearchOwner extends ConnectionOwner {
   readonly ranking: Ranking;
   readonly headStartMs: number;
   readonly cluster: Cluster;
-  readonly hasGivenId: boolean;
+  readonly follows: boolean;
   readonly isClosed: boolean;
 }
 
@@ -151,15 +151,14 @@ export class Search {
   /** Returns an error if another search would not help. */
   refusal(): PinionError | undefined {
     if (this.identity instanceof PinionError) return this.identity;
-    const { given, hasGivenId } = this.owner;
+    const { given, follows } = this.owner;
     const misses = this.givenMisses();
     const message = describe(misses.map((miss) => miss.error));
     const isAtAllAddresses = (fits: (miss: Miss) => boolean): boolean =>
       given.every((address) => this.misses.get(address)?.some(fits));
     if (isAtAllAddresses((miss) => miss.error instanceof TlsError)) return new TlsError(message);
-    if (hasGivenId && !this.hasMetOwn && misses.every((miss) => miss.stranger)) {
-      return mismatchError(message);
-    }
+    const isForeign = misses.length > 0 && misses.every((miss) => miss.stranger);
+    if (isForeign && !follows && !this.hasMetOwn) return mismatchError(message);
     return this.errors().find((error) => error instanceof PermissionDeniedError);
   }
 
@@ -229,7 +228,7 @@ export class Search {
     if (opened instanceof PinionError) return { error: opened };
     const { id } = this.cluster;
     const { clusterId, name } = opened;
-    const mayBeOwn = id === undefined || (clusterId === undefined && !this.owner.hasGivenId);
+    const mayBeOwn = id === undefined || (clusterId === undefined && this.owner.follows);
     if (!mayBeOwn && clusterId !== id) {
       if (opened.denial) return { error: opened.denial };
       const message = `${name} is a store of ${nameCluster(clusterId)}, not of ${nameCluster(id)}`;

@@ -5,10 +5,11 @@
 
 import { type PinionError, UnavailableError } from "../errors";
 import type { Notices } from "../notices";
-import { Cluster, nameCluster } from "./cluster";
+import { Cluster, mismatchError, nameCluster } from "./cluster";
 import type { Connection } from "./connection";
 import type { Credentials } from "./credentials";
 import { now } from "./deadline";
+import type { Routing } from "./dispatcher";
 import { type Address, type Endpoint, isSameEndpoint, parseAddresses, Ranking } from "./endpoints";
 import type { RecentLimit } from "./limit";
 import { describe, Search, type SearchOwner } from "./search";
@@ -40,7 +41,7 @@ export class Stores implements SearchOwner {
   readonly given: readonly Address[];
   readonly ranking = new Ranking();
   readonly headStartMs: number;
-  readonly hasGivenId: boolean;
+  readonly follows: boolean;
   cluster: Cluster;
   /** The connection for new calls, as long as it is usable. */
   latest: Connection | undefined;
@@ -66,11 +67,11 @@ export class Stores implements SearchOwner {
     readonly credentials: Credentials,
     readonly failoverAfterMs: number,
     private readonly timeoutMs: number,
-    clusterId: bigint | undefined,
+    { clusterId, follows = false }: Routing,
   ) {
     this.given = parseAddresses(addresses);
     this.cluster = new Cluster(clusterId);
-    this.hasGivenId = clusterId !== undefined;
+    this.follows = follows;
     // Even the last address gets more than half of a call's time.
     const shareMs = timeoutMs / (2 * this.given.length + 1);
     this.headStartMs = Math.min(failoverAfterMs * HEAD_START_SHARE, shareMs);
@@ -89,10 +90,12 @@ export class Stores implements SearchOwner {
   }
 
   /** Says why there is no connection, if there is none. */
-  failure(): UnavailableError | undefined {
+  failure(): PinionError | undefined {
     if (this.latest?.isUsable) return undefined;
-    const reasons = describe([...this.errors, ...(this.connecting?.errors() ?? [])]);
-    return new UnavailableError(`cannot reach a store: ${reasons || "no answer in time"}`);
+    const errors = [...this.errors, ...(this.connecting?.errors() ?? [])];
+    const message = `cannot reach a store: ${describe(errors) || "no answer in time"}`;
+    const isMismatch = !this.follows && errors.some((error) => error.kind === "clusterNotMatch");
+    return isMismatch ? mismatchError(message) : new UnavailableError(message);
   }
 
   /** Retires a connection after an answer that speaks against it. */
@@ -188,7 +191,7 @@ export class Stores implements SearchOwner {
 
   /** Returns a connection to another cluster if the client should follow that. */
   private successorIn(search: Search, isOverdue: boolean): Connection | undefined {
-    if (this.hasGivenId || search.hasMetOwn || !search.isNeeded) return undefined;
+    if (!this.follows || search.hasMetOwn || !search.isNeeded) return undefined;
     return isOverdue || search.isReplaced() ? search.stranger() : undefined;
   }
 
