@@ -8,11 +8,13 @@ from ._client import AsyncClient
 from ._connection import SCHEMA_DIR
 from ._election import AsyncElection, Leader
 from ._errors import (
+    BatchError,
     BatchSpansRegionsError,
     ClosedError,
     ConditionFailedError,
     ConflictError,
     DeadlockError,
+    DroppedStepError,
     InvalidArgumentError,
     LeaseEndedError,
     LeaseError,
@@ -70,6 +72,7 @@ __all__ = [
     "AsyncTransaction",
     "AsyncWatch",
     "Batch",
+    "BatchError",
     "BatchSpansRegionsError",
     "Check",
     "Client",
@@ -80,6 +83,7 @@ __all__ = [
     "DeadlockError",
     "Delete",
     "DemandLease",
+    "DroppedStepError",
     "Election",
     "Equals",
     "Event",

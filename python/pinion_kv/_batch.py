@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from ._answers import Effect, Struct, from_error
-from ._errors import PinionError, UndeterminedError
+from ._errors import BatchError, PinionError, UndeterminedBatchError, UndeterminedError
 from ._notices import notify_if_undetermined
 
 Result = bytes | PinionError | None
@@ -17,6 +17,7 @@ async def run_batch(
     back_off: Callable[[], Awaitable[bool]],
 ) -> list[Result]:
     """Returns a result for each operation. It repeats only the operations that were refused."""
+    reads = sum("get" in operation for operation in operations)
     results: list[Result] = [None] * len(operations)
     pending = list(range(len(operations)))
     is_retry = False
@@ -25,7 +26,7 @@ async def run_batch(
         try:
             if is_retry and not await back_off():
                 break
-            only_reads = all("get" in operation for operation in sent)
+            only_reads = all("get" in each for each in sent) if is_retry else reads == len(sent)
             effect = Effect.READ if only_reads else Effect.BATCH_WRITE
             answer = await send({"operations": sent}, effect)
         except PinionError as error:
@@ -50,4 +51,38 @@ async def run_batch(
             notify_if_undetermined(doubt, "a part of a batch")
         pending = refused
         is_retry = True
+    if 0 < reads < len(operations):
+        _show_own_writes(operations, results)
     return results
+
+
+def _show_own_writes(operations: list[Struct], results: list[Result]) -> None:
+    """Gives each get the outcome of the last write of its key before it, if there is one.
+
+    A store runs a region's reads before its writes. All operations have the client's family.
+    """
+    written: dict[bytes, Result] = {}
+    for index, operation in enumerate(operations):
+        key = operation["key"]
+        if "get" not in operation:
+            written[key] = results[index] or operation.get("put")
+        elif key in written:
+            results[index] = written[key]
+
+
+def raise_failures(operations: list[Struct], results: list[Result]) -> None:
+    """Raises a `BatchError` if any operation has failed."""
+    if not (failures := [result for result in results if isinstance(result, PinionError)]):
+        return
+    first = failures[0]
+    text = f"{len(failures)} of {len(results)} operations have failed; see `results`: {first}"
+    is_in_doubt = any(isinstance(failure, UndeterminedError) for failure in failures)
+    error = UndeterminedBatchError(text) if is_in_doubt else BatchError(text)
+    error.results = results
+    error.kind = first.kind
+    error.code = first.code
+    error.quota = first.quota
+    outcomes = zip(operations, results, strict=True)
+    has_written = any(result is None and "get" not in operation for operation, result in outcomes)
+    error.retryable = not has_written and all(failure.retryable for failure in failures)
+    raise error from first

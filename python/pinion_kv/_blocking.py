@@ -206,6 +206,7 @@ class Client:
         low_priority: bool = False,
         discover: bool = False,
         cluster_id: str | None = None,
+        follow_replaced_cluster: bool = False,
     ) -> None:
         self._inner = AsyncClient(
             addresses,
@@ -218,6 +219,7 @@ class Client:
             low_priority=low_priority,
             discover=discover,
             cluster_id=cluster_id,
+            follow_replaced_cluster=follow_replaced_cluster,
         )
         self._inner._run = run_blocking
         self._inner._drivers.block()
@@ -234,6 +236,8 @@ class Client:
     put = _blocking(AsyncClient.put)
     delete = _blocking(AsyncClient.delete)
     delete_range = _blocking(AsyncClient.delete_range)
+    delete_prefix = _blocking(AsyncClient.delete_prefix)
+    delete_all = _blocking(AsyncClient.delete_all)
     compare_and_swap = _blocking(AsyncClient.compare_and_swap)
     batch = _blocking(AsyncClient.batch)
     batch_get = _blocking(AsyncClient.batch_get)
@@ -248,6 +252,8 @@ class Client:
     txn_scan_versioned = _iterating(AsyncClient.txn_scan_versioned)
     timestamp = _blocking(AsyncClient.timestamp)
     txn_delete_range = _blocking(AsyncClient.txn_delete_range)
+    txn_delete_prefix = _blocking(AsyncClient.txn_delete_prefix)
+    txn_delete_all = _blocking(AsyncClient.txn_delete_all)
     outcome = _blocking(AsyncClient.outcome)
     grant_lease = _blocking(AsyncClient.grant_lease)
     keep_alive = _blocking(AsyncClient.keep_alive)

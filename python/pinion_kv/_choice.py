@@ -11,9 +11,10 @@ import time
 from collections.abc import Callable
 
 from ._attempt import Attempt
+from ._cluster import not_match
 from ._connection import Connection
 from ._deadline import Deadline
-from ._errors import ClosedError, UnavailableError
+from ._errors import ClosedError, PinionError, UnavailableError
 from ._former import Former
 from ._homing import Homing
 from ._limit import RecentLimit
@@ -39,7 +40,7 @@ _SEARCH_GAP_SECONDS_MAX = 1.0
 
 
 class Choice:
-    """`timeout` is how long the client's cluster may be away before it follows another one."""
+    """`timeout` is how long the client's cluster may be away before it may follow another."""
 
     def __init__(
         self, connector: Connector, pool: Pool, limit: RecentLimit, timeout: float, discovers: bool
@@ -56,7 +57,8 @@ class Choice:
         self._homing = Homing(self, connector, discovers)
         self._connecting: Attempt | None = None
         self._search: Search | None = None
-        self._earlier_failures = ""
+        # The latest search before that one in which an endpoint has failed.
+        self._earlier_search: Search | None = None
         # While a move waits for the ordered calls in flight, the time at which it gives up.
         self._drain_until = 0.0
         self._arrived_at = 0.0
@@ -103,8 +105,7 @@ class Choice:
             if is_retry and self._search and (refusal := self._search.refusal()):
                 raise refusal
             if is_retry and not await deadline.back_off():
-                failures = (self._search and self._search.failures()) or self._earlier_failures
-                raise UnavailableError(f"cannot reach a store: {failures or 'no answer in time'}")
+                raise self._unreachable()
             if not (self._connecting and self._connecting.is_running()):
                 self._connecting = Attempt(self._connect(deadline))
             await self._connecting.wait(deadline)
@@ -147,12 +148,21 @@ class Choice:
         notify("cluster_changed", reason)
         self.on_follow()
 
+    def _unreachable(self) -> PinionError:
+        """Returns the error of a call whose time is over. The last search may be incomplete."""
+        searches = [each for each in (self._search, self._earlier_search) if each]
+        foreign = next(filter(Search.has_met_only_others, searches), None)
+        if foreign and not (searches[0].has_met_own or self._connector.cluster.may_follow):
+            return not_match(f"only stores of another cluster answer: {foreign.failures()}")
+        failures = next(filter(None, map(Search.failures, searches)), "no answer in time")
+        return UnavailableError(f"cannot reach a store: {failures}")
+
     async def _connect(self, deadline: Deadline) -> None:
         """Tries each endpoint once, and once more if the cluster was replaced."""
         previous = self.current
         while True:
-            if self._search:
-                self._earlier_failures = self._search.failures() or self._earlier_failures
+            if self._search and self._search.failures():
+                self._earlier_search = self._search
             search = self._search = Search(self._connector, deadline.seconds_left())
             found = await self._find(search, previous)
             # A rescue may have been faster.
@@ -244,7 +254,7 @@ class Choice:
     def _set_current(self, connection: Connection) -> None:
         self.current = connection
         self._search = None
-        self._earlier_failures = ""
+        self._earlier_search = None
         self._away_seconds = 0.0
         self._drain_until = 0.0
         connection.spares.order()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from . import _lease_calls as lease_calls
 from ._answers import Effect, Struct
-from ._batch import run_batch
+from ._batch import raise_failures, run_batch
 from ._cluster import Cluster, cluster_of
 from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
@@ -56,7 +56,7 @@ from ._past import timestamp_ago, to_snapshot
 from ._question import ask_outcome
 from ._renewals import Renewals
 from ._routes import Routes
-from ._scan import scan_pages, to_bounds, to_pairs
+from ._scan import prefix_to_delete, range_to_delete, scan_pages, to_bounds, to_pairs
 from ._search import Connector
 from ._session import Session
 from ._stores import Stores
@@ -95,9 +95,12 @@ class AsyncClient:
     wait while a store has other callers.
 
     The client prefers its addresses in their order, and returns to an earlier one that serves
-    again. With `discover` it also learns the other stores, and prefers a random one. It stays in
-    the cluster that it finds first, until another has replaced that. With `cluster_id`, as `pinion
-    init` prints it, it uses no other: calls then raise a `StoreError` of kind "clusterNotMatch".
+    again. With `discover` it also learns the other stores, and prefers a random one.
+
+    It stays in the cluster that it finds first, or in that of `cluster_id`, as `pinion init` prints
+    it. If only stores of other clusters answer, calls raise a `StoreError` whose code is
+    "clusterNotMatch". With `follow_replaced_cluster`, which is for tests, it moves to a cluster
+    that has replaced its own.
 
     The logger `pinion_kv` gets notices at the level INFO, on a thread of the package. A record's
     `kind` is "failover", "move", "cluster_changed", "lease_lost" or "undetermined". Its `address`
@@ -121,13 +124,15 @@ class AsyncClient:
         low_priority: bool = False,
         discover: bool = False,
         cluster_id: str | None = None,
+        follow_replaced_cluster: bool = False,
     ) -> None:
         credentials = Credentials(certs, token, name, low_priority)
         if not isinstance(discover, bool):
             raise TypeError(f"discover must be bool, not {type(discover).__name__}")
         routes = Routes(addresses)
         positive_seconds("failover_after", failover_after)
-        connector = Connector(routes, failover_after, credentials, Cluster.parse(cluster_id))
+        cluster = Cluster.parse(cluster_id, follow_replaced_cluster)
+        connector = Connector(routes, failover_after, credentials, cluster)
         self._timeout = positive_seconds("timeout", timeout)
         self._stores = Stores(connector, self._timeout, discover)
         self._family = to_family(family)
@@ -179,7 +184,7 @@ class AsyncClient:
     async def put(
         self, key: Data, value: Data, *, ttl: float | None = None, timeout: float | None = None
     ) -> None:
-        """Writes a raw key durably. With `ttl` the key expires after so many seconds."""
+        """Writes a raw key durably. With `ttl`, from 0.001, it expires after so many seconds."""
         key = to_bytes(key)
         end = self._end(timeout)
         driver = self._drivers.current()
@@ -199,8 +204,16 @@ class AsyncClient:
 
     async def delete_range(self, start: Data, end: Data, *, timeout: float | None = None) -> None:
         """Removes the raw keys of `[start, end)`, region by region. An empty `end` is no end."""
-        request = {"start": to_bytes(start), "end": to_bytes(end)}
+        request = range_to_delete(start, end, "delete_all")
         await self._raw("deleteRange", request, Effect.RANGE_WRITE, timeout)
+
+    async def delete_prefix(self, prefix: Data, *, timeout: float | None = None) -> None:
+        """Removes the raw keys that begin with `prefix`, which must not be empty."""
+        await self.delete_range(*prefix_to_delete(prefix, "delete_all"), timeout=timeout)
+
+    async def delete_all(self, *, timeout: float | None = None) -> None:
+        """Removes all raw keys of the client's family, region by region."""
+        await self.delete_range(b"", b"", timeout=timeout)
 
     async def compare_and_swap(
         self,
@@ -226,26 +239,34 @@ class AsyncClient:
         operations: Iterable[Get | Put | Delete],
         *,
         ttl: float | None = None,
+        return_errors: bool = False,
         timeout: float | None = None,
     ) -> list[bytes | PinionError | None]:
-        """Runs operations on raw keys. Returns a value, None or an exception for each of them.
+        """Runs operations on raw keys, and returns a value or None for each of them.
 
-        A region's reads come before its writes, which are atomic. Regions fail independently.
+        A region's writes are atomic, and a get sees the earlier writes of the batch. Regions fail
+        independently. If some operations fail, this raises a `BatchError` with all results. With
+        `return_errors` it returns these instead, with an exception for each failed operation.
+        A call that fails as a whole has no results, and raises its own error in both cases.
         """
         ttl_ms = to_ttl_ms(ttl)
         encoded = [to_operation(operation, self._family, ttl_ms) for operation in operations]
         deadline = self._deadline(timeout)
-        return await run_batch(
+        results = await run_batch(
             encoded,
             lambda request, effect: self._call("raw", "batch", request, effect, deadline.end),
             lambda: self._run(deadline.back_off(), deadline),
         )
+        if not return_errors:
+            raise_failures(encoded, results)
+        return results
 
     async def batch_get(
         self, keys: Iterable[Data], *, timeout: float | None = None
     ) -> list[bytes | None]:
         """Returns the values of raw keys in their order, from one snapshot for each region."""
-        return _values(await self.batch(map(Get, to_keys(keys)), timeout=timeout))
+        gets = map(Get, to_keys(keys))
+        return _values(await self.batch(gets, return_errors=True, timeout=timeout))
 
     async def batch_put(
         self,
@@ -259,12 +280,13 @@ class AsyncClient:
 
         With `per_region` the keys may be in any regions, and some may be written despite an error.
         """
+        ttl_ms = to_ttl_ms(ttl)
         items = pairs.items() if isinstance(pairs, Mapping) else pairs
         if per_region:
             puts = [Put(key, value) for key, value in items]
-            _check_writes(await self.batch(puts, ttl=ttl, timeout=timeout))
+            _check_writes(await self.batch(puts, ttl=ttl, return_errors=True, timeout=timeout))
         elif encoded := [{"key": to_bytes(key), "value": to_bytes(value)} for key, value in items]:
-            request = {"pairs": encoded, "ttlMs": to_ttl_ms(ttl)}
+            request = {"pairs": encoded, "ttlMs": ttl_ms}
             await self._raw("batchPut", request, Effect.RAW_WRITE, timeout)
 
     async def batch_delete(
@@ -272,7 +294,8 @@ class AsyncClient:
     ) -> None:
         """Removes raw keys of one region atomically. `per_region` is as in `batch_put`."""
         if per_region:
-            _check_writes(await self.batch(map(Delete, to_keys(keys)), timeout=timeout))
+            deletes = map(Delete, to_keys(keys))
+            _check_writes(await self.batch(deletes, return_errors=True, timeout=timeout))
         elif encoded := to_keys(keys):
             await self._raw("batchDelete", {"keys": encoded}, Effect.RAW_WRITE, timeout)
 
@@ -450,7 +473,7 @@ class AsyncClient:
         This is not atomic. Each page is one transaction, with its own `timeout`, and earlier pages
         stay removed after an error. An empty `end` is no end.
         """
-        request: Struct = {"start": to_bytes(start), "end": to_bytes(end)}
+        request = range_to_delete(start, end, "txn_delete_all")
         deleted = 0
         while True:
             try:
@@ -467,6 +490,15 @@ class AsyncClient:
                 return deleted
             request["start"] = page["resumeKey"]
             request["origin"] = cluster_of(answer).id
+
+    async def txn_delete_prefix(self, prefix: Data, *, timeout: float | None = None) -> int:
+        """Like `txn_delete_range` for the keys with a prefix, which must not be empty."""
+        bounds = prefix_to_delete(prefix, "txn_delete_all")
+        return await self.txn_delete_range(*bounds, timeout=timeout)
+
+    async def txn_delete_all(self, *, timeout: float | None = None) -> int:
+        """Like `txn_delete_range` for all transactional keys."""
+        return await self.txn_delete_range(b"", b"", timeout=timeout)
 
     async def watch(
         self,
@@ -609,14 +641,20 @@ class AsyncClient:
         return await self._run(lease_calls.grant(self._stores, ttl, deadline), deadline)
 
     async def keep_alive(
-        self, ids: Iterable[LeaseRef], *, timeout: float | None = None
+        self, ids: Iterable[LeaseRef], *, return_errors: bool = False, timeout: float | None = None
     ) -> list[LeaseInfo | LeaseError]:
-        """Prolongs leases, and returns a description or an exception for each of them.
+        """Prolongs leases, and returns a description of each of them.
 
-        Each that lives has its time to live from when this call began, unless it is revoked.
+        Each that lives has its time to live from when this call began, unless it is revoked. If a
+        lease has ended or is another user's, this prolongs the others and raises its `LeaseError`.
+        With `return_errors` it returns such errors in place of the descriptions.
         """
         numbers, deadline = list(map(to_lease_id, ids)), self._deadline(timeout)
-        return await self._run(lease_calls.keep_alive(self._stores, numbers, deadline), deadline)
+        states = await self._run(lease_calls.keep_alive(self._stores, numbers, deadline), deadline)
+        for state in states:
+            if isinstance(state, LeaseError) and not return_errors:
+                raise state
+        return states
 
     async def revoke_lease(self, lease: LeaseRef, *, timeout: float | None = None) -> None:
         """Ends a lease and deletes its keys. It may be repeated after `UndeterminedError`."""

@@ -26,9 +26,14 @@ _ISSUED_MAX = 8192
 class Cluster:
     """An `id` of 0 is unknown. Any thread may use the methods."""
 
-    def __init__(self, cluster_id: int = 0, is_required: bool = False) -> None:
+    def __init__(
+        self, cluster_id: int = 0, *, is_required: bool = False, may_follow: bool = False
+    ) -> None:
         self.id = cluster_id
+        # Whether the caller has named the id, so that a store must name it too.
         self.is_required = is_required
+        # Whether the client moves to a cluster that has replaced this one.
+        self.may_follow = may_follow
         # A store orders only the commits of one connection. So each commit names the latest one.
         self.latest_commit_ts = 0
         # Whether the client was in another cluster before. Only then a request needs a check.
@@ -38,10 +43,15 @@ class Cluster:
         self._issued: deque[int] = deque(maxlen=_ISSUED_MAX)
 
     @classmethod
-    def parse(cls, text: str | None) -> Cluster:
-        """Takes the argument `cluster_id` of a client."""
+    def parse(cls, text: str | None, may_follow: bool) -> Cluster:
+        """Takes the arguments `cluster_id` and `follow_replaced_cluster` of a client."""
+        if not isinstance(may_follow, bool):
+            kind = type(may_follow).__name__
+            raise TypeError(f"follow_replaced_cluster must be bool, not {kind}")
         if text is None:
-            return cls()
+            return cls(may_follow=may_follow)
+        if may_follow:
+            raise InvalidArgumentError("give either `cluster_id` or `follow_replaced_cluster`")
         if not isinstance(text, str):
             raise TypeError(f"cluster_id must be str, not {type(text).__name__}")
         if not re.fullmatch("[0-9a-fA-F]{16}", text):
@@ -51,7 +61,7 @@ class Cluster:
         return cls(int(text, 16), is_required=True)
 
     def successor(self, cluster_id: int) -> Cluster:
-        following = Cluster(cluster_id)
+        following = Cluster(cluster_id, may_follow=True)
         following.is_successor = True
         following.lost = self.lost.union(self._issued)
         return following
@@ -96,7 +106,7 @@ class Cluster:
 
 def not_match(message: str) -> StoreError:
     error = StoreError(message)
-    error.kind = NOT_MATCH
+    error.kind = error.code = NOT_MATCH
     return error
 
 

@@ -98,13 +98,12 @@ class Connection:
         self.room.lower_bound(limits["messageBytesMax"])
         if login:
             self._check_login(await login)
-        info = info or self._ask_info()
+        self._check_cluster(await (info or self._ask_info()))
         name, low_priority = self._credentials.name, self._credentials.low_priority
         if name or low_priority:
             # Stores up to 0.3.0 refuse this call, and serve the others.
             description = {"name": name, "lowPriority": low_priority}
             await self.send("pinion", "describe", description, Effect.READ)
-        self._check_cluster(await info)
         self.channel.doubt.may_probe = True
 
     async def serves(self) -> bool:

@@ -42,6 +42,21 @@ class UndeterminedError(PinionError):
     """The name for the client's `outcome`, if this was the commit of a transaction with one."""
 
 
+class BatchError(PinionError):
+    """Some operations of a batch have failed, and the others are done.
+
+    `kind`, `code` and `quota` are those of the first failure. If the outcome of any write is
+    unknown, the error is also an `UndeterminedError`.
+    """
+
+    results: list[bytes | PinionError | None]
+    """A value, None or an exception for each operation."""
+
+
+class UndeterminedBatchError(BatchError, UndeterminedError):
+    """A `BatchError` in which the outcome of a write is unknown."""
+
+
 class UnavailableError(PinionError):
     """No store could be reached, or the store was busy or found no leader."""
 
@@ -117,6 +132,10 @@ class TlsError(PinionError):
 
 class ClosedError(PinionError):
     """The client is closed, or the transaction has ended."""
+
+
+class DroppedStepError(ClosedError):
+    """A step of the transaction was cancelled or left running, so nothing was committed."""
 
 
 class StoreError(PinionError):

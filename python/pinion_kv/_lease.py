@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from ._answers import Effect
 from ._deadline import Deadline, end_of_wait
 from ._errors import ClosedError, PinionError
-from ._lease_calls import LeaseInfo, only, revoke
+from ._lease_calls import LeaseInfo, revoke
 from ._notices import notify_if_undetermined
 from ._renewals import DUE_SHARE, SLEEP_SECONDS_MAX, Held, Renewals, clock
 from ._thread import call_soon, spawn
@@ -107,5 +107,5 @@ async def hold(
     # The grant may have waited for an election.
     if clock() - since > ttl * DUE_SHARE:
         since = clock()
-        only(await client.keep_alive([lease], timeout=timeout))
+        await client.keep_alive([lease], timeout=timeout)
     return AsyncLease(client, renewals, Held(lease, ttl, since))

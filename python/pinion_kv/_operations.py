@@ -8,12 +8,13 @@ from dataclasses import dataclass
 from typing import Literal, Protocol, get_args
 
 from ._answers import Struct
-from ._deadline import positive_seconds
 from ._errors import InvalidArgumentError
 
 # A key or a value. Text is stored as UTF-8.
 Data = bytes | bytearray | memoryview | str
 Family = Literal["default", "lock", "write"]
+
+_TTL_SECONDS_MIN = 0.001
 
 
 class _HeldLease(Protocol):
@@ -155,7 +156,14 @@ def to_family(family: Family) -> Family:
 
 
 def to_ttl_ms(ttl: float | None) -> int:
-    return 0 if ttl is None else math.ceil(positive_seconds("ttl", ttl) * 1000)
+    if ttl is None:
+        return 0
+    if not _TTL_SECONDS_MIN <= ttl < math.inf:
+        raise InvalidArgumentError(
+            f"ttl must be a finite number of seconds from {_TTL_SECONDS_MIN}, not {ttl}: "
+            "leave it out for a key that does not expire"
+        )
+    return math.ceil(ttl * 1000)
 
 
 def to_whole(number: float) -> float:

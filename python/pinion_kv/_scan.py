@@ -32,8 +32,8 @@ async def scan_pages(
 ) -> AsyncIterator[T]:
     """Yields the pairs within `bounds`, and reads a page only when it is needed."""
     left = sys.maxsize if limit is None else to_whole(limit)
-    if left < 0:
-        raise InvalidArgumentError(f"limit must not be negative, and is {limit}")
+    if not left >= 0:
+        raise InvalidArgumentError(f"limit must be None or at least 0, not {limit}")
     page_pairs = _FIRST_PAGE_PAIRS
     while bounds and left > 0:
         options = {"limit": min(left, page_pairs), "reverse": reverse, "keysOnly": keys_only}
@@ -55,7 +55,28 @@ def to_bounds(start: Data, end: Data, prefix: Data) -> Struct | None:
     if end and start > end:
         raise InvalidArgumentError("start must not be after end, also in a reverse scan")
     start = max(start, prefix)
-    if stem := prefix.rstrip(b"\xff"):
-        after = stem[:-1] + bytes([stem[-1] + 1])
+    if after := _after_prefix(prefix):
         end = min(end, after) if end else after
     return None if end and start >= end else {"start": start, "end": end}
+
+
+def range_to_delete(start: Data | None, end: Data | None, instead: str) -> Struct:
+    """Refuses a bound that was never set. `instead` is the method that deletes all keys."""
+    if start is None or end is None:
+        raise InvalidArgumentError(
+            f'the range needs both bounds: b"" is an open one, and `{instead}` deletes all keys'
+        )
+    return {"start": to_bytes(start), "end": to_bytes(end)}
+
+
+def prefix_to_delete(prefix: Data | None, instead: str) -> tuple[bytes, bytes]:
+    """Returns the bounds of a prefix, and refuses an empty one."""
+    if prefix is None or not (start := to_bytes(prefix)):
+        raise InvalidArgumentError(f"the prefix is empty: to delete all keys, call `{instead}`")
+    return start, _after_prefix(start)
+
+
+def _after_prefix(prefix: bytes) -> bytes:
+    """Returns the first key after all that have the prefix, or no bytes if there is none."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""

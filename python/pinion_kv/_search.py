@@ -84,8 +84,11 @@ class Search:
 
     def failures(self) -> str:
         """Returns the texts of the failures so far."""
-        lists = [*self._given_failures.values(), *self._other_failures.values()]
-        return "; ".join(dict.fromkeys(str(failure) for each in lists for failure in each))
+        return "; ".join(dict.fromkeys(map(str, self._all())))
+
+    def has_met_only_others(self) -> bool:
+        """Returns whether stores have answered, and all of them belong to other clusters."""
+        return not self.has_met_own and any(failure.kind == NOT_MATCH for failure in self._all())
 
     def refusal(self) -> PinionError | None:
         """Returns an error if another search would not help."""
@@ -99,17 +102,21 @@ class Search:
         tls = [_first(each, TlsError) for each in self._given_failures.values()]
         if tls and all(tls):
             return TlsError("; ".join(dict.fromkeys(map(str, tls))))
-        if self._connector.cluster.is_required and self._is_all_foreign():
+        if not self._connector.cluster.may_follow and self._is_all_foreign():
             return not_match("; ".join(dict.fromkeys(map(str, given))))
         return None
 
     def other_cluster(self, is_own_lost: bool) -> int:
         """Returns the id of the cluster that the client should follow, or 0."""
         ids = [failure._cluster_id for failure in self._given() if failure._cluster_id]
-        if not ids or self.has_met_own or self._connector.cluster.is_required:
+        if not ids or self.has_met_own or not self._connector.cluster.may_follow:
             return 0
         is_replaced = self._is_all_foreign() and len(set(ids)) == 1
         return ids[0] if is_replaced or is_own_lost else 0
+
+    def _all(self) -> list[PinionError]:
+        lists = [*self._given_failures.values(), *self._other_failures.values()]
+        return [failure for each in lists for failure in each]
 
     def _given(self) -> list[PinionError]:
         return [failure for each in self._given_failures.values() for failure in each]

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._answers import Effect, Struct
 from ._errors import (
     ClosedError,
     ConflictError,
+    DroppedStepError,
     InvalidArgumentError,
     PinionError,
     UndeterminedError,
@@ -50,6 +51,9 @@ class AsyncTransaction:
 
     Its first read takes the snapshot. Reads see the transaction's own writes. As a context manager
     it commits at the end of the block, or rolls back after an exception.
+
+    If a read or a lock was cancelled or interrupted, or is still running, the commit rolls back and
+    raises `DroppedStepError`.
     """
 
     def __init__(
@@ -61,6 +65,11 @@ class AsyncTransaction:
         # A client closes its connections when it is freed.
         self._client = client
         self._has_ended = False
+        # An element for each step that has begun, and has given its caller no result or error.
+        # Unlike a counter, a list needs no lock between threads.
+        self._open_steps: list[None] = []
+        # Whether the commit has begun, and has given its caller no result or error.
+        self._is_committing = False
         # False if the package handles an unknown outcome itself.
         self._notifies = True
         self._process = os.getpid()
@@ -77,6 +86,12 @@ class AsyncTransaction:
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is None and not self._has_ended:
             await self.commit()
+        elif kind is None and self._is_committing:
+            doubt = UndeterminedError(
+                "the commit may or may not take effect: it was cancelled, or not awaited to its end"
+            )
+            doubt.name = self._session.known_name()
+            raise doubt
         elif kind and issubclass(kind, ConflictError) and not self._has_ended:
             self._has_ended = True
             self._end_after_conflict()
@@ -190,6 +205,28 @@ class AsyncTransaction:
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
         session = self._active()
+        if self._open_steps:
+            self.rollback()
+            raise DroppedStepError(
+                "the transaction was rolled back, because one of its reads or locks was cancelled "
+                "or had not ended: await each step, and do not ignore its cancellation"
+            )
+        self._is_committing = True
+        try:
+            commit_ts = await self._commit(session)
+        except PinionError:
+            self._is_committing = False
+            raise
+        self._is_committing = False
+        return commit_ts
+
+    def rollback(self) -> None:
+        """Gives the transaction up, without waiting. Does nothing if it has ended."""
+        if not self._has_ended:
+            self._has_ended = True
+            self._close()
+
+    async def _commit(self, session: Session) -> int:
         end: Callable[[], None] = session.close_soon
         try:
             self._has_ended = True
@@ -209,12 +246,6 @@ class AsyncTransaction:
         finally:
             end()
 
-    def rollback(self) -> None:
-        """Gives the transaction up, without waiting. Does nothing if it has ended."""
-        if not self._has_ended:
-            self._has_ended = True
-            self._close()
-
     def _buffer(self, mutation: Struct) -> None:
         self._active().buffer(mutation)
         if self._first_try:
@@ -231,12 +262,23 @@ class AsyncTransaction:
         if self._session.needs_close:
             call_soon(self._session.end_after_conflict)
 
+    async def _step(self, work: Awaitable[T]) -> T:
+        """Runs a step, which stays open if its caller is cancelled or interrupted."""
+        self._open_steps.append(None)
+        try:
+            result = await work
+        except PinionError:
+            self._open_steps.pop()
+            raise
+        self._open_steps.pop()
+        return result
+
     async def _wait_for_locks(self, read: Coroutine[Any, Any, T]) -> T:
         try:
-            return await self._run(read, self._session.deadline)
+            return await self._step(self._run(read, self._session.deadline))
         except BaseException as error:
-            # The caller was cancelled or interrupted. `_has_ended` stays false, so that a block
-            # that ignores this fails at its commit.
+            # The caller was cancelled or interrupted, so its locks are freed at once. `_has_ended`
+            # stays false, so that a block that ignores this fails at its commit.
             if not isinstance(error, PinionError) and not self._has_ended:
                 call_soon(self._session.close)
             raise
@@ -244,15 +286,17 @@ class AsyncTransaction:
     async def _find(self, keys: Iterable[Data]) -> list[Struct]:
         self._active()
         wanted = to_keys(keys)
-        if self._first_try and (results := await self._first_try.find(wanted)) is not None:
+        first_try = self._first_try
+        if first_try and (results := await self._step(first_try.find(wanted))) is not None:
             return results
         read = self._hosted().find(wanted)
         if self._session.is_pessimistic:
             return await self._wait_for_locks(read)
-        return await self._run(read, self._session.deadline)
+        return await self._step(self._run(read, self._session.deadline))
 
     async def _page(self, scan: OpenScan, request: Struct) -> Struct:
-        return await self._run(self._hosted().page(scan, request), self._session.deadline)
+        read = self._hosted().page(scan, request)
+        return await self._step(self._run(read, self._session.deadline))
 
     def _hosted(self) -> Session:
         """Returns the session for a call that needs a store to keep the transaction."""

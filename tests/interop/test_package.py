@@ -35,7 +35,7 @@ def test_raw_keys(client, keys):
     assert client.compare_and_swap(keys[0], None, "ä")
     assert not client.compare_and_swap(keys[0], b"", "b")
     assert client.get(keys[0].decode()) == "ä".encode()
-    client.put(keys[0], "brief", ttl=0.0001)
+    client.put(keys[0], "brief", ttl=0.001)
     wait_until(lambda: client.get(keys[0]) is None)
 
 
@@ -66,7 +66,7 @@ def test_raw_batches(client, keys):
     assert client.batch_get(keys) == [None] * 4
     client.batch_put(zip(keys, "abcd"), per_region=True)
     mixed = [kv.Put(keys[3], "e"), kv.Get(keys[3]), kv.Delete(keys[0]), kv.Get(keys[1])]
-    assert client.batch(mixed) == [None, b"d", None, b"b"]
+    assert client.batch(mixed) == [None, b"e", None, b"b"]
     assert client.batch_get(keys) == [None, b"b", b"c", b"e"]
     client.batch_delete(keys[1:2])
     client.batch_delete(keys[2:], per_region=True)
@@ -95,6 +95,7 @@ def test_raw_scans_cross_pages_and_regions(client):
         (kv.InvalidArgumentError, "key", lambda client: client.put("", "v")),
         (kv.InvalidArgumentError, "timeout", lambda client: client.get("k", timeout=0)),
         (kv.InvalidArgumentError, "encode", lambda client: client.put("k", "v", ttl=1e30)),
+        (kv.InvalidArgumentError, "limit", lambda client: list(client.scan(limit=float("nan")))),
         (kv.InvalidArgumentError, "after end", lambda client: list(client.scan("b", "a"))),
         (kv.InvalidArgumentError, "conditions", lambda c: c.batch([kv.Delete("k", kv.Exists())])),
         (kv.TooLargeError, "4096", lambda client: client.put(bytes(5000), "v")),

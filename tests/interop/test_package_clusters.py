@@ -1,4 +1,4 @@
-"""The package pinion_kv follows a cluster that has replaced its own, and takes nothing along."""
+"""The package pinion_kv stays in its cluster. If it is told to follow, it takes nothing along."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def proxy(cluster: Cluster) -> Iterator[Balancer]:
 
 @pytest.fixture
 def client(proxy: Balancer) -> Iterator[kv.Client]:
-    with kv.Client(proxy.address, **PATIENT) as client:
+    with kv.Client(proxy.address, follow_replaced_cluster=True, **PATIENT) as client:
         yield warm(client)
 
 
@@ -42,7 +42,8 @@ def replace(proxy: Balancer, address: str) -> Callable[[], None]:
 def raises_not_match() -> Iterator[pytest.ExceptionInfo[kv.StoreError]]:
     with pytest.raises(kv.StoreError) as raised:
         yield raised
-    assert (raised.value.kind, raised.value.retryable) == ("clusterNotMatch", False)
+    assert raised.value.kind == raised.value.code == "clusterNotMatch"
+    assert not raised.value.retryable
 
 
 def id_at(address: str) -> str:
@@ -64,6 +65,28 @@ def test_a_refusal_names_both_ids(cluster: Cluster, address: str) -> None:
     with raises_not_match() as raised:
         kv.Client(address, cluster_id=own.upper(), timeout=6000).get("k")
     assert own in str(raised.value) and id_at(address) in str(raised.value)
+
+
+def test_another_cluster_is_only_asked_who_it_is(
+    proxy: Balancer, replace: Callable[[], None], keys: list[bytes]
+) -> None:
+    with kv.Client(proxy.address, name="a client's name", **PATIENT) as client:
+        lease = warm(client).hold_lease(600)
+        watch = client.watch(keys[0])
+        replace()
+        for call in [
+            lambda: client.get(keys[0]),
+            lambda: client.put(keys[0], "v"),
+            lambda: client.transact(lambda each: each.put(keys[0], "v")),
+            lambda: client.timestamp(ago=1),
+            lambda: client.bulk_load({keys[0]: "v"}),
+            watch.poll,
+            lease.revoke,
+        ]:
+            with raises_not_match():
+                call()
+    for secret in keys[0], b"a client's name", lease.id.to_bytes(8, "little"):
+        assert secret not in proxy.requests
 
 
 @pytest.mark.parametrize("certs", ["app", "app-token"])
@@ -169,7 +192,7 @@ def test_no_call_names_an_earlier_lease(
     ]:
         with pytest.raises(kv.LeaseEndedError):
             call()
-    states = client.keep_alive([granted, new])
+    states = client.keep_alive([granted, new], return_errors=True)
     assert [type(state) for state in states] == [kv.LeaseEndedError, kv.LeaseInfo]
     assert not any(lease.to_bytes(8, "little") in proxy.requests for lease in (held.id, granted))
 

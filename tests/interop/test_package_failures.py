@@ -183,7 +183,7 @@ def test_a_transaction_takes_two_round_trips(proxy, client, witness, start, keys
     done.result()
 
 
-def test_a_cancelled_read_loses_no_write_of_its_transaction(proxy, witness, keys):
+def test_a_transaction_with_a_cancelled_read_commits_nothing(proxy, witness, keys):
     async def test():
         async with kv.AsyncClient(proxy.address, **PATIENT) as client, client.begin() as each:
             # The first read is cancelled while it connects, the second after it was sent.
@@ -195,8 +195,9 @@ def test_a_cancelled_read_loses_no_write_of_its_transaction(proxy, witness, keys
                 proxy.answering.set()
                 await client.get("k")
 
-    asyncio.run(test())
-    assert committed(witness, keys) == [b"v", b"v", None, None]
+    with pytest.raises(kv.DroppedStepError):
+        asyncio.run(test())
+    assert committed(witness, keys) == [None] * 4
 
 
 @pytest.mark.parametrize(

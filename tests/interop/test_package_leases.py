@@ -28,6 +28,7 @@ def assert_refused(client, lease, key, error):
 
     for call in (
         lambda: client.describe_lease(lease),
+        lambda: client.keep_alive([lease]),
         lambda: client.revoke_lease(lease),
         lambda: client.atomic_write([kv.Put(key, "v", lease=lease)]),
         lambda: client.atomic_write([kv.DemandLease(lease), kv.Put(key, "v")]),
@@ -38,7 +39,7 @@ def assert_refused(client, lease, key, error):
         with pytest.raises(error) as raised:
             call()
         assert raised.value.lease == lease
-    assert isinstance(client.keep_alive([lease])[0], error)
+    assert isinstance(client.keep_alive([lease], return_errors=True)[0], error)
     assert lease not in [each.id for each in client.leases()]
     assert client.txn_get([key]) == [None]
 
@@ -62,7 +63,7 @@ def test_the_keys_of_a_lease_are_deleted_together(client, keys):
 
 def test_keep_alive_answers_for_each_lease(client):
     lease = client.grant_lease(LONG)
-    states = client.keep_alive([0] * 4096 + [lease])
+    states = client.keep_alive([0] * 4096 + [lease], return_errors=True)
     assert [type(state) for state in states] == [kv.LeaseEndedError] * 4096 + [kv.LeaseInfo]
     assert client.keep_alive([]) == []
     client.revoke_lease(lease)

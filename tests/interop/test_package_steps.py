@@ -1,0 +1,82 @@
+"""A transaction of the package pinion_kv commits nothing if one of its steps was dropped."""
+
+import asyncio
+
+import pinion_kv as kv
+import pytest
+from test_package import PATIENT
+
+STEPS = {
+    "get": lambda transaction, key: transaction.get(key),
+    "batch_get": lambda transaction, key: transaction.batch_get([key]),
+    "get_versioned": lambda transaction, key: transaction.get_versioned([key]),
+    "lock": lambda transaction, key: transaction.lock([key]),
+    "lock_free": lambda transaction, key: transaction.lock_free(prefix=key),
+    "scan": lambda transaction, key: transaction.scan(prefix=key).__anext__(),
+}
+
+
+async def begin(step):
+    """Returns the task of a step that has begun, and cannot have its answer yet."""
+    task = asyncio.ensure_future(step)
+    await asyncio.sleep(0)
+    return task
+
+
+@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize("end", ["cancelled", "running"])
+@pytest.mark.parametrize("pessimistic", [False, True])
+def test_a_dropped_step_commits_nothing_and_is_not_run_again(address, keys, step, end, pessimistic):
+    tasks = []
+
+    async def function(transaction):
+        await transaction.get(keys[0])
+        transaction.put(keys[0], "v")
+        tasks.append(await begin(STEPS[step](transaction, keys[1])))
+        if end == "cancelled":
+            tasks[0].cancel()
+            await asyncio.wait(tasks)
+
+    async def test():
+        async with kv.AsyncClient(address, **PATIENT) as client:
+            with pytest.raises(kv.DroppedStepError, match="rolled back"):
+                await client.transact(function, pessimistic=pessimistic)
+            await asyncio.gather(*tasks, return_exceptions=True)
+            assert len(tasks) == 1
+            assert await client.transact(lambda each: each.lock(keys[:2])) == [None, None]
+
+    asyncio.run(test())
+
+
+def test_a_step_whose_error_the_function_has_seen_is_not_dropped(address, keys):
+    def function(transaction):
+        with pytest.raises(TypeError):
+            transaction.get(5)
+        with pytest.raises(kv.InvalidArgumentError):
+            transaction.lock_free(limit=0)
+        transaction.put(keys[0], "v")
+
+    with kv.Client(address, **PATIENT) as client:
+        client.transact(function)
+        assert client.txn_get(keys[:1]) == [b"v"]
+
+
+@pytest.mark.parametrize("end", ["cancelled", "running"])
+def test_a_dropped_commit_is_undetermined(address, keys, end):
+    tasks = []
+
+    async def function(transaction):
+        transaction.put(keys[0], "v")
+        tasks.append(await begin(transaction.commit()))
+        if end == "cancelled":
+            tasks[0].cancel()
+            await asyncio.wait(tasks)
+
+    async def test():
+        async with kv.AsyncClient(address, **PATIENT) as client:
+            with pytest.raises(kv.UndeterminedError):
+                await client.transact(function)
+            await asyncio.gather(*tasks, return_exceptions=True)
+            assert len(tasks) == 1
+
+    asyncio.run(test())
