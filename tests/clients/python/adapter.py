@@ -20,7 +20,7 @@ class AbandonedError(Exception):
 
 CLASSES = [
     (kv.UndeterminedError, "undetermined"),
-    (asyncio.CancelledError, "cancelled"),
+    ((asyncio.CancelledError, kv.DroppedStepError), "cancelled"),
     (AbandonedError, "abandoned"),
     (kv.PermissionDeniedError, "denied"),
     (kv.TlsError, "tls"),
@@ -45,6 +45,18 @@ def words(values):
 
 def seconds(word):
     return int(word) / 1000
+
+
+def to_operation(verb, key, value):
+    if verb == "put":
+        return kv.Put(data(key), data(value))
+    return {"get": kv.Get, "delete": kv.Delete}[verb](data(key))
+
+
+def result_word(operation, result):
+    if isinstance(result, kv.PinionError):
+        return "refused"
+    return words([result])[0] if isinstance(operation, kv.Get) else "done"
 
 
 async def take(scans, count):
@@ -96,6 +108,7 @@ class Adapter:
             "token": "" if token == "-" else token,
             "discover": "discover" in named,
             "cluster_id": named.get("cluster"),
+            "follow_replaced_cluster": "follow" in named,
         }
         self._client = kv.AsyncClient(addresses, **self._options)
 
@@ -118,8 +131,29 @@ class Adapter:
     async def put(self, key, value, ttl):
         await self._client.put(data(key), data(value), ttl=seconds(ttl) or None)
 
+    async def put_ttl(self, key, value, microseconds):
+        await self._client.put(data(key), data(value), ttl=int(microseconds) / 1e6)
+
+    async def put_option(self, key, value, name):
+        try:
+            await self._client.put(data(key), data(value), **{name: 60})
+        except TypeError as error:
+            raise kv.InvalidArgumentError(str(error)) from error
+
     async def delete(self, key):
         await self._client.delete(data(key))
+
+    async def delete_range(self, start, end):
+        await self._client.delete_range(data(start), data(end))
+
+    async def delete_prefix(self, prefix):
+        await self._client.delete_prefix(data(prefix))
+
+    async def delete_unset(self):
+        await self._client.delete_range(None, None)
+
+    async def delete_all(self):
+        await self._client.delete_all()
 
     async def cas(self, *arguments):
         return [str(await self._client.compare_and_swap(*map(data, arguments))).lower()]
@@ -130,9 +164,21 @@ class Adapter:
     async def batch_put(self, *pairs):
         await self._client.batch_put(dict(zip(map(data, pairs[::2]), map(data, pairs[1::2]))))
 
-    async def scan(self, start, end):
-        pairs = self._client.scan(data(start), data(end))
+    async def batch(self, mode, *steps):
+        operations = list(map(to_operation, steps[::3], steps[1::3], steps[2::3]))
+        options = {"return_errors": True} if mode == "results" else {}
+        try:
+            end, results = "returned", await self._client.batch(operations, **options)
+        except kv.BatchError as error:
+            end, results = "raised", error.results
+        return [end, *map(result_word, operations, results)]
+
+    async def scan(self, start, end, **options):
+        pairs = self._client.scan(data(start), data(end), **options)
         return [word async for pair in pairs for word in words(pair)]
+
+    async def scan_limit(self, start, end, limit):
+        return await self.scan(start, end, limit=int(limit))
 
     async def transact(self, *steps):
         async def run(transaction):
@@ -166,6 +212,11 @@ class Adapter:
             transaction.put(key, data(argument), kv.Absent())
         elif verb == "attach":
             transaction.put(key, data(argument), lease=self._lease)
+        elif verb == "drop":
+            read = asyncio.create_task(transaction.get(key))
+            await asyncio.sleep(0)
+            read.cancel()
+            await asyncio.wait([read])
         elif verb == "sleep":
             await asyncio.sleep(seconds(argument))
         else:

@@ -104,7 +104,7 @@ class Player:
         addresses = self._world.addresses(chosen.get("to"))
         credentials = self._world.credentials(chosen["certs"], chosen["token"])
         times = chosen["timeout"], chosen["failover"]
-        options = ["discover"] if "discover" in chosen else []
+        options = [name for name in ("discover", "follow") if name in chosen]
         if "cluster" in chosen:
             options.append(f"cluster={self._world.cluster_id(chosen['cluster'])}")
         return self.driver.call("connect", addresses, *times, *credentials, *options)
@@ -135,6 +135,9 @@ class Player:
         while len(words) < 2 * int(count):
             words += self.driver.results("next")
         return ["ok", *words]
+
+    def step_pairs(self, *request):
+        return ["ok", str(len(self.driver.results(*map(self.encode, request))) // 2)]
 
     def step_witness(self, *request):
         return self._world.witness.call(*map(self.encode, request))

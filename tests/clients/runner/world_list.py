@@ -4,6 +4,7 @@ import routes
 import worlds
 
 WORLDS = {
+    "alone": worlds.Alone,
     "clusters": routes.TwoClusters,
     "cut": routes.Partitioned,
     "faults": worlds.ThreeStores,

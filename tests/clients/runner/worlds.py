@@ -5,13 +5,14 @@ A method `all_NAME` is a step that is done once, when all languages have come to
 """
 
 import contextlib
+import itertools
 import os
 import signal
 import socket
 import threading
 
-from cluster import PATIENCE_SECONDS, Cluster, wait_until
-from driver import Driver, data_of
+from cluster import PATIENCE_SECONDS, Cluster, output, wait_until
+from driver import Driver, data_of, word
 from language import language
 from proxy import Proxy
 from secure import Home
@@ -102,6 +103,30 @@ class Forwarding(World):
     def step_split(self, player, keys, key):
         kind = ["--txn"] if keys == "txn" else []
         self._cluster.command("split", *kind, data_of(player.encode(key)).decode())
+
+
+class Alone(World):
+    """One store, in which a player may delete all keys. Those of `full/` have a quota."""
+
+    takes_turns = True
+
+    def found(self, directory):
+        cluster = self.enter_context(Cluster(directory, stores=1))
+        cluster.command("split", "full/", "full0")
+        self.stores = cluster.addresses
+        quota = ["quota", "set", "full", "--prefix", "full/", "--size", "1K"]
+        output(cluster.program, *quota, "--connect", self.stores[0], "--timeout", PATIENCE_SECONDS)
+        self._start_witness(self.stores)
+
+    def all_fill(self):
+        """Writes keys until the quota refuses one."""
+        keys = (word(b"full/%d" % number) for number in itertools.count())
+
+        def is_refused():
+            answer = self.witness.call("put", next(keys), word(os.urandom(4000)), 0)
+            return answer[:2] == ["error", "failed"]
+
+        wait_until(is_refused)
 
 
 class ThreeStores(World):
