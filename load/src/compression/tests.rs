@@ -81,3 +81,42 @@ fn other_compressors_are_named() {
     }
     assert_eq!(read(b"BZh9\tvalue\n").unwrap(), b"BZh9\tvalue\n");
 }
+
+#[test]
+fn zeros_may_follow_a_member_but_other_data_may_not() {
+    for compress in [gzip, zstd] {
+        let member = compress(b"a\t1\n");
+        for length in [1, 512, 200_000] {
+            let padded = [member.clone(), vec![0; length]].concat();
+            assert_eq!(read(&padded).unwrap(), b"a\t1\n");
+            let joined = [padded.clone(), gzip(b"b"), zstd(b"c"), padded.clone()].concat();
+            assert_eq!(read(&joined).unwrap(), b"a\t1\nbca\t1\n");
+            for start in [&member, &padded] {
+                let error = read(&[start, &b"b\t2\n"[..]].concat()).unwrap_err();
+                assert!(error.contains("other data follows"), "{error}");
+                for rest in [&b"S\t2\n"[..], b"(", b"\x1f"] {
+                    assert!(read(&[start, rest].concat()).unwrap_err().contains("cut or damaged"));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn archives_are_refused_also_within_compressed_data() {
+    let tar = |signature: &[u8]| [b"a.tsv", &[0; 252][..], signature, &[0; 300]].concat();
+    for (content, cause) in [
+        (tar(b"ustar\0"), "tar archive"),
+        (tar(b"ustar  \0"), "tar archive"),
+        (b"PK\x03\x04\n\0".to_vec(), "archive"),
+        (b"7z\xbc\xaf\x27\x1c\0".to_vec(), "archive"),
+        (b"!<arch>\na.tsv/".to_vec(), "archive"),
+    ] {
+        for compress in [gzip, zstd, <[u8]>::to_vec] {
+            assert!(read(&compress(&content)).unwrap_err().contains(cause), "{cause}");
+        }
+    }
+    assert!(read(&gzip(&gzip(b"a\t1\n"))).unwrap_err().contains("compressed twice"));
+    let text = [&[b'a'; 255][..], b"\tmustard\n"].concat();
+    assert_eq!(read(&text).unwrap(), text);
+}
