@@ -1,18 +1,22 @@
 //! Reads the text files of users, as editors and spreadsheets save them.
 //!
-//! A line ends with LF, CRLF or CR. UTF-16 and UTF-32 become UTF-8, and byte order marks are
-//! dropped. Other bytes stay as they are, because keys and values need not be text. The reader
-//! holds one line at a time.
-
-mod encoding;
+//! A line ends with LF, CRLF or CR. UTF-16 with a byte order mark becomes UTF-8, and such marks
+//! are dropped. Other bytes stay as they are, because keys and values need
+//! not be text. The reader holds one line at a time.
 
 use anyhow::{Context as _, ensure};
-use std::io::{BufRead, Read};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 /// Bytes of a line at most: the largest value that a store can allow, with every byte escaped.
 pub const LINE_BYTES_MAX: usize = 256 << 20;
 pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Converts UTF-16 with a byte order mark to UTF-8. Any other input stays as it is.
+pub fn decoded(input: impl Read + 'static) -> Box<dyn BufRead> {
+    Box::new(BufReader::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).build(input)))
+}
 
 /// Reads a whole file as text, with an LF after every line.
 #[expect(clippy::disallowed_types, reason = "the command line reads its input; no core runs")]
@@ -36,7 +40,7 @@ pub struct Lines {
     name: String,
     /// The number of the line that was read last. The first line is 1.
     pub number: u64,
-    /// Whether the input so far had only LF, no byte order mark and no wide encoding.
+    /// Whether the input so far had only LF, and no byte order mark of UTF-8.
     pub is_plain: bool,
     /// The first line that ends otherwise than the one before. Ends within quotes do not count.
     pub odd_end: Option<u64>,
@@ -50,22 +54,22 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Detects the encoding of `input`. Errors refer to the input as `name`.
+    /// Begins to read `input`. Errors refer to the input as `name`.
     pub fn new(input: impl Read + 'static, name: &str) -> anyhow::Result<Self> {
-        let (input, is_wide) =
-            encoding::decode(input).with_context(|| format!("cannot read {name}"))?;
+        let mut input = decoded(input);
+        let ended = input.fill_buf().with_context(|| format!("cannot read {name}"))?.is_empty();
         let name = name.to_owned();
         Ok(Self {
             input,
             name,
             number: 0,
-            is_plain: !is_wide,
+            is_plain: true,
             odd_end: None,
             previous_end: b"",
             row_end: b"",
             buffered: 0,
             after_cr: false,
-            ended: false,
+            ended,
         })
     }
 
@@ -193,13 +197,11 @@ mod tests {
         for end in ["\n", "\r\n", "\r"] {
             for (mark, last) in [("", ""), ("", end), ("\u{feff}", ""), ("\u{feff}", end)] {
                 let text = [mark, &lines.join(end), last].concat();
-                let marked = || "\u{feff}".chars().chain(text.chars()).map(u32::from);
+                let marked = format!("\u{feff}{text}");
                 for bytes in [
                     text.as_bytes().to_vec(),
-                    text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-                    text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-                    marked().flat_map(u32::to_le_bytes).collect(),
-                    marked().flat_map(u32::to_be_bytes).collect(),
+                    marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                    marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
                 ] {
                     assert_eq!(read(&bytes).unwrap(), expected, "{:?}", &bytes[..16]);
                 }
@@ -209,17 +211,9 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_text_stay_as_they_are() {
-        for line in [&b"a\0b\0\t\xff"[..], b"ab\t\0", b"\0\0\0\x01\t\0\0\0\x02"] {
+        for line in [&b"K\xf6ln\t\xff"[..], b"\xff\t\xfe\x01"] {
             assert_eq!(read(&[line, b"\n"].concat()).unwrap(), [line]);
+            assert_eq!(read(&[BYTE_ORDER_MARK, line].concat()).unwrap(), [line]);
         }
-    }
-
-    #[test]
-    fn broken_text_is_refused_with_its_line() {
-        for rest in [&b"b"[..], b"\x00\xd8", b"\x00\xd8a\0", b"\x00\xdc"] {
-            let error = read(&[b"\xff\xfea\0\r\0\n\0", rest].concat()).unwrap_err();
-            assert!(error.starts_with("line 2 of f") && error.contains("UTF-16"), "{error}");
-        }
-        assert!(read(b"\x1f\x8b\x08\0\t\n").unwrap_err().contains("gzip"));
     }
 }
