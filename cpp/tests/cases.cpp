@@ -94,6 +94,46 @@ void pendingRead(Case& it) {
   KJ_ASSERT(it.wait(it.client.snapshot({it.key(0), it.key(1)})) == pinion::Values(2));
 }
 
+// The function goes on after it has dropped a read, with the change that was to follow it.
+void droppedReads(Case& it) {
+  int tries = 0;
+  auto check = [&](std::function<kj::Promise<void>(pinion::Transaction&)> drop) {
+    auto half = it.client.transact([&](pinion::Transaction& txn) {
+      tries++;
+      txn.put(it.key(0), "debit");
+      return drop(txn);
+    });
+    KJ_ASSERT(it.errorOf(kj::mv(half)).kind == ErrorKind::CANCELLED);
+    KJ_ASSERT(std::exchange(tries, 0) == 1);
+    KJ_ASSERT(it.wait(it.client.snapshot({it.key(0), it.key(1)})) == pinion::Values(2));
+  };
+  check([&](pinion::Transaction& txn) {
+    auto credit = txn.get(it.key(1)).then([&](pinion::Value) { txn.put(it.key(1), "credit"); });
+    return credit.exclusiveJoin(kj::READY_NOW);
+  });
+  // The page has arrived when its promise is dropped.
+  check([&](pinion::Transaction& txn) {
+    auto page = txn.scan({it.key(1), it.key(1)}).next();
+    return txn.get(it.key(1)).ignoreResult().attach(kj::mv(page));
+  });
+  // A scan that is left between its pages is no dropped read.
+  it.wait(it.client.transact([&](pinion::Transaction& txn) {
+    txn.put(it.key(0), "whole");
+    return txn.scan(pinion::Range::prefix(it.prefix), {false, false, 1}).next().ignoreResult();
+  }));
+  KJ_ASSERT(it.wait(it.client.snapshot({it.key(0)})).front() == "whole");
+}
+
+// A task that the function's promise does not cover makes a change during the commit.
+void lateChange(Case& it) {
+  kj::Promise<void> late = nullptr;
+  it.wait(it.client.transact([&](pinion::Transaction& txn) {
+    txn.put(it.key(0), "debit");
+    late = kj::evalLast([&] { txn.put(it.key(1), "credit"); }).eagerlyEvaluate(nullptr);
+  }));
+  KJ_ASSERT(it.errorOf(kj::mv(late)).kind == ErrorKind::CLOSED);
+}
+
 void swallowedError(Case& it) {
   auto blind = it.client.transact([&](pinion::Transaction& txn) {
     auto read = txn.getMany(std::vector<std::string>(257, it.key(0))).ignoreResult();
@@ -377,8 +417,14 @@ void arguments(Case& it) {
   }
   KJ_ASSERT(refuses({}, {}));
   KJ_ASSERT(refuses({it.address}, {0 * kj::SECONDS}));
-  auto expired = it.client.put(it.key(0), "", 0 * kj::SECONDS);
-  KJ_ASSERT(it.errorOf(kj::mv(expired)).kind == ErrorKind::INVALID_ARGUMENT);
+  pinion::Options torn;
+  torn.clusterId = "00000000000000ab";
+  torn.followReplacedCluster = true;
+  KJ_ASSERT(refuses({it.address}, torn));
+  for (kj::Duration ttl : {-1 * kj::SECONDS, 0 * kj::SECONDS, 999 * kj::MICROSECONDS}) {
+    KJ_ASSERT(it.errorOf(it.client.put(it.key(0), "", ttl)).kind == ErrorKind::INVALID_ARGUMENT);
+  }
+  it.wait(it.client.put(it.key(0), "", 1 * kj::MILLISECONDS));
   KJ_ASSERT(pinion::Range::prefix("a\x7f\xff").end == "a\x80");
   KJ_ASSERT(pinion::Range::prefix("\xff").end.empty());
 }
@@ -437,13 +483,16 @@ int main(int argc, char** argv) try {
       {"described", described},
       {"destroyed", destroyed},
       {"dropped", dropped},
+      {"dropped_reads", droppedReads},
       {"estimate", estimate},
       {"frames", frames},
       {"gone_callers", impatient<true>},
       {"hasty_callers", impatient<false>},
       {"idle", idle},
+      {"kept_cluster", keptCluster},
       {"large_commits", largeCommits},
       {"large_values", largeValues},
+      {"late_change", lateChange},
       {"late_write", lateWrite},
       {"leaderless", leaderless},
       {"lost_outcome", lostOutcome},

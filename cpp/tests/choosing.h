@@ -91,9 +91,31 @@ inline void lateWrite(Case& it) {
   it.wait(kj::mv(put));
 }
 
+// During the pause, the test puts another cluster at the first address. No store is at the second.
+inline void keptCluster(Case& it) {
+  pinion::Options options{PATIENCE, PATIENCE};
+  options.name = it.prefix;
+  pinion::Client alone(*it.io.provider, {it.address}, options);
+  pinion::Client both(*it.io.provider, {it.address, it.otherAddress}, options);
+  for (const auto& client : {alone, both}) it.wait(client.put(it.key(0), "own"));
+  Case::pause();
+  for (const auto& refusal : {it.errorOf(alone.get(it.key(0))), it.errorOf(alone.remove("a"))}) {
+    KJ_ASSERT(refusal.kind == ErrorKind::FAILED && refusal.code == "clusterNotMatch");
+  }
+  // The client's own store may yet come up at the second address, so a call takes all its time.
+  auto hasty = both.withTimeout(100 * kj::MILLISECONDS);
+  while (it.errorOf(hasty.get(it.key(0))).code != "clusterNotMatch") continue;
+}
+
+inline pinion::Options following() {
+  pinion::Options options{PATIENCE, PATIENCE};
+  options.followReplacedCluster = true;
+  return options;
+}
+
 // During the pause, the test puts another cluster at the address.
 inline void replaced(Case& it) {
-  Heard heard(it, {it.address}, {PATIENCE, PATIENCE});
+  Heard heard(it, {it.address}, following());
   const pinion::Client& client = heard.client;
   it.fill(2);
   it.wait(client.transact([&](pinion::Transaction& txn) {
@@ -121,7 +143,7 @@ inline void replaced(Case& it) {
 
 // The test replaces the cluster when the commit has got no answer.
 inline void lostOutcome(Case& it) {
-  Heard heard(it, {it.address}, {PATIENCE, PATIENCE});
+  Heard heard(it, {it.address}, following());
   it.wait(heard.client.get(it.key(0)));
   Case::pause();
   auto lost = heard.client.transact([&](pinion::Transaction& txn) { txn.put(it.key(0), "v"); });
@@ -148,7 +170,8 @@ inline void preferred(Case& it) {
   namespace internal = pinion::internal;
   internal::Dialer dialer(*it.io.provider, {PATIENCE, PATIENCE});
   auto endpoints = it.wait(dialer.resolve(internal::Address::parse(it.address).value()));
-  internal::Opened used = it.wait(dialer.open(endpoints.at(0)));
+  internal::Cluster cluster(pinion::Options{});
+  internal::Opened used = it.wait(dialer.open(endpoints.at(0), cluster));
   internal::Order order({"first:1", it.address});
   auto preferredWith = [&](const std::string& learned) {
     order.learn({internal::Address::parse(learned, used->storeId()).value()});

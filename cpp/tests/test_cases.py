@@ -83,10 +83,12 @@ def raw_calls(proxy):
         "arguments",
         "commits",
         "conditions",
+        "dropped_reads",
         "estimate",
         "frames",
         "large_commits",
         "large_values",
+        "late_change",
         "outlived",
         "own_errors",
         "pages",
@@ -274,6 +276,17 @@ def replacing(proxy: Proxy, other: Cluster) -> Iterator[Proxy]:
     wait_until(is_free)
     with contextlib.closing(Proxy(other.addresses[0], (host, int(port)))) as successor:
         yield successor
+
+
+def test_a_client_keeps_its_first_cluster(proxy: ScriptedStore, other: Cluster) -> None:
+    with contextlib.ExitStack() as stack:
+        # A socket that is bound and does not listen refuses connections.
+        unused = stack.enter_context(socket.socket())
+        unused.bind(("127.0.0.1", 0))
+        addresses = proxy.address, f"127.0.0.1:{unused.getsockname()[1]}"
+        with Case("kept_cluster", proxy, *addresses) as case, case.paused():
+            successor = stack.enter_context(replacing(proxy, other))
+    assert b"kept_cluster" not in successor.requests
 
 
 def test_nothing_crosses_into_another_cluster(proxy: ScriptedStore, other: Cluster) -> None:

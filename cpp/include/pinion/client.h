@@ -36,19 +36,20 @@ class Client {
   }
 
   // Returns a copy whose calls have another timeout.
-  Client withTimeout(kj::Duration other) const {
+  [[nodiscard]] Client withTimeout(kj::Duration other) const {
     Client copy = *this;
     copy.timeout = checked("timeout", other);
     return copy;
   }
 
   // The gets that are started before the event loop runs out of work share one request.
-  kj::Promise<Value> get(Bytes key) const {
+  [[nodiscard]] kj::Promise<Value> get(Bytes key) const {
     return dispatcher->start<Value, internal::Get>(deadline(), std::move(key));
   }
 
-  // Writes a key durably. With `ttl` the key expires after that time.
-  kj::Promise<void> put(Bytes key, Bytes value, std::optional<kj::Duration> ttl = {}) const {
+  // Writes a key durably. With `ttl` the key expires after that time, of at least a millisecond.
+  [[nodiscard]] kj::Promise<void> put(Bytes key, Bytes value,
+                                      std::optional<kj::Duration> ttl = {}) const {
     return kj::evalNow([&] {
       uint64_t ttlMs = internal::toTtlMs(ttl);
       return internal::put(*dispatcher, deadline(), std::move(key), std::move(value), ttlMs);
@@ -56,12 +57,12 @@ class Client {
   }
 
   // Removes a key, if it is there.
-  kj::Promise<void> remove(Bytes key) const {
+  [[nodiscard]] kj::Promise<void> remove(Bytes key) const {
     return internal::remove(*dispatcher, deadline(), std::move(key));
   }
 
   // Writes a key if it has the expected value, or is absent as expected. Returns whether it has.
-  kj::Promise<bool> compareAndSwap(Bytes key, Value expected, Bytes value) const {
+  [[nodiscard]] kj::Promise<bool> compareAndSwap(Bytes key, Value expected, Bytes value) const {
     return internal::compareAndSwap(*dispatcher, deadline(), std::move(key), std::move(expected),
                                     std::move(value));
   }
@@ -73,18 +74,19 @@ class Client {
   }
 
   // Begins a watch, which sees every change after this promise has ended, also across failovers.
-  kj::Promise<Watch> watch(Range range) const {
+  [[nodiscard]] kj::Promise<Watch> watch(Range range) const {
     auto source = std::make_shared<internal::WatchSource>(dispatcher, timeout, std::move(range));
     return source->fetch().then([source] { return Watch(source); });
   }
 
   // Reads up to 256 transactional keys from one snapshot.
-  kj::Promise<Values> snapshot(std::vector<std::string> keys) const {
+  [[nodiscard]] kj::Promise<Values> snapshot(std::vector<std::string> keys) const {
     return internal::readSnapshot<Value>(*dispatcher, deadline(), std::move(keys));
   }
 
   // Like `snapshot`, and also returns the version of each key.
-  kj::Promise<std::vector<Versioned>> snapshotVersioned(std::vector<std::string> keys) const {
+  [[nodiscard]] kj::Promise<std::vector<Versioned>> snapshotVersioned(
+      std::vector<std::string> keys) const {
     return internal::readSnapshot<Versioned>(*dispatcher, deadline(), std::move(keys));
   }
 
@@ -97,7 +99,8 @@ class Client {
 
   // Begins a watch of transactional keys, which gives their commits in order. It sees those after
   // this promise has ended, or else after the timestamp `after`, such as that of an earlier commit.
-  kj::Promise<TxnWatch> txnWatch(Range range, std::optional<Timestamp> after = {}) const {
+  [[nodiscard]] kj::Promise<TxnWatch> txnWatch(Range range,
+                                               std::optional<Timestamp> after = {}) const {
     using Source = internal::TxnWatchSource;
     auto source = std::make_shared<Source>(dispatcher, timeout, std::move(range), after);
     return source->fetch().then([source] { return TxnWatch(source); });
@@ -105,7 +108,7 @@ class Client {
 
   // Returns the approximate size of a range, for raw and transactional keys together. It needs the
   // right to read the range, and no scan or quorum.
-  kj::Promise<Usage> estimate(Range range) const {
+  [[nodiscard]] kj::Promise<Usage> estimate(Range range) const {
     return kj::evalNow([&] { return internal::estimate(*dispatcher, deadline(), kj::mv(range)); });
   }
 
@@ -116,7 +119,7 @@ class Client {
   // effects. If a commit gets no answer, the client asks for its outcome. The error is
   // `UNDETERMINED` only if no store can tell in time.
   template <typename Function>
-  auto transact(Function function, Isolation isolation = Isolation::SNAPSHOT) const
+  [[nodiscard]] auto transact(Function function, Isolation isolation = Isolation::SNAPSHOT) const
       -> kj::PromiseForResult<Function, Transaction&> {
     using Promise = kj::PromiseForResult<Function, Transaction&>;
     using Result = decltype(std::declval<Promise>().wait(std::declval<kj::WaitScope&>()));

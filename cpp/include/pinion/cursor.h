@@ -20,6 +20,11 @@ struct Source {
   // Makes one call, and sets `items` and `hasEnded`. The items may be none.
   virtual kj::Promise<void> fetch() = 0;
 
+  // Gets each promise of `Cursor::next` before the caller does.
+  virtual kj::Promise<std::vector<Item>> handOut(kj::Promise<std::vector<Item>> next) {
+    return next;
+  }
+
   std::vector<Item> items;
   bool hasEnded = false;
   bool isBusy = false;
@@ -37,20 +42,21 @@ class Cursor {
  public:
   // Waits for the next items, and returns none only at the end of a scan. One call at a time may
   // be under way. After an error or a dropped promise, the next call goes on at the same place.
-  kj::Promise<std::vector<Item>> next() {
+  // In a transaction, either one also prevents the commit.
+  [[nodiscard]] kj::Promise<std::vector<Item>> next() {
     if (std::exchange(source->isBusy, true)) {
-      return internal::toException({ErrorKind::INVALID_ARGUMENT, "`next` is already under way"});
+      Error busy{ErrorKind::INVALID_ARGUMENT, "`next` is already under way"};
+      return source->handOut(internal::toException(busy));
     }
     auto release = kj::defer([source = source] { source->isBusy = false; });
     // KJ runs the last step only when the caller takes the result, so a dropped promise loses none.
     auto items = fill(*source).then([source = source] { return std::exchange(source->items, {}); });
-    return items.attach(kj::mv(release));
+    return source->handOut(items.attach(kj::mv(release)));
   }
 
  private:
   friend class Client;
   friend class Transaction;
-class Transaction;
 
   explicit Cursor(std::shared_ptr<Source> source) : source(std::move(source)) {}
 

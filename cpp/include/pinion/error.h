@@ -37,6 +37,8 @@ enum class ErrorKind {
   // Any other failure, such as damaged data or a malformed answer. With the code "conditionFailed",
   // a condition of a transaction does not hold.
   FAILED,
+  // A transaction's function has dropped the promise of a read, so nothing was committed.
+  CANCELLED,
 };
 
 struct Error {
@@ -56,9 +58,9 @@ namespace internal {
 
 inline constexpr std::string_view ERROR_PREFIX = "pinion: ";
 // In the order of `ErrorKind`.
-inline constexpr std::array<std::string_view, 12> KIND_NAMES = {
-    "undetermined",     "unavailable", "timedOut",  "conflict", "invalidArgument", "tooLarge",
-    "permissionDenied", "tls",         "watchLost", "diskFull", "closed",          "failed"};
+inline constexpr std::array<std::string_view, 13> KIND_NAMES = {
+    "undetermined", "unavailable", "timedOut", "conflict", "invalidArgument", "tooLarge",
+    "permissionDenied", "tls", "watchLost", "diskFull", "closed", "failed", "cancelled"};
 
 inline std::string_view descriptionOf(const kj::Exception& exception) {
   return {exception.getDescription().cStr(), exception.getDescription().size()};

@@ -13,7 +13,7 @@ struct Notice {
     FAILOVER,
     // The client has left a working connection for a store that it prefers.
     MOVED,
-    // The client has followed another cluster.
+    // The client has followed another cluster, as `Options::followReplacedCluster` allows.
     CLUSTER_CHANGED,
     // A write or a commit has failed with `UNDETERMINED`.
     UNDETERMINED,

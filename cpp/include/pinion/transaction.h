@@ -11,24 +11,24 @@ class Tries;
 
 // The first read takes the snapshot, and reads see the transaction's own changes. The reference is
 // valid until the promise of the transaction's function has ended. A try does not commit if a read
-// has failed, or is still pending then.
+// has failed, was dropped, or is still pending then.
 class Transaction {
  public:
   Transaction(const Transaction&) = delete;
   Transaction& operator=(const Transaction&) = delete;
   ~Transaction() { reads->hasTryEnded = true; }
 
-  kj::Promise<Value> get(const std::string& key) {
+  [[nodiscard]] kj::Promise<Value> get(const std::string& key) {
     return getMany({key}).then([](Values values) { return std::move(values.front()); });
   }
 
   // Reads up to 256 keys in one round trip, and returns their values in the same order.
-  kj::Promise<Values> getMany(std::vector<std::string> keys) {
+  [[nodiscard]] kj::Promise<Values> getMany(std::vector<std::string> keys) {
     return read<Value>(std::move(keys));
   }
 
   // Like `getMany`, and also returns the version of each key.
-  kj::Promise<std::vector<Versioned>> getVersioned(std::vector<std::string> keys) {
+  [[nodiscard]] kj::Promise<std::vector<Versioned>> getVersioned(std::vector<std::string> keys) {
     return read<Versioned>(std::move(keys));
   }
 
@@ -40,13 +40,14 @@ class Transaction {
     return TxnScan(std::make_shared<Source>(session, reads, std::move(query), changes, scans));
   }
 
-  // The client keeps changes until the commit.
+  // The client keeps changes until the commit. They throw once the commit has begun.
   void put(std::string key, Bytes value) { entryToChange(std::move(key)) = std::move(value); }
   void remove(std::string key) { entryToChange(std::move(key)).reset(); }
 
   // Makes the commit depend on what others have committed for a key, which this transaction may
   // also change. Throws if the key has a condition already.
   void check(std::string key, Condition condition) {
+    reads->checkOpen();
     if (!conditions.emplace(std::move(key), std::move(condition)).second) {
       internal::fail(ErrorKind::INVALID_ARGUMENT, "a key may have only one condition");
     }
@@ -58,6 +59,7 @@ class Transaction {
   explicit Transaction(std::shared_ptr<internal::Session> session) : session(std::move(session)) {}
 
   std::optional<Bytes>& entryToChange(std::string key) {
+    reads->checkOpen();
     scans->save(changes, key);
     return changes[std::move(key)];
   }

@@ -113,12 +113,15 @@ struct Options {
   // reachable at the addresses that they advertise.
   bool discover = false;
   // The only cluster that the client may use, as the 16 hexadecimal digits that `pinion init`
-  // prints. If all addresses lead to others, a call fails with `FAILED` and the code
-  // "clusterNotMatch". Without an id, the client follows a cluster that has replaced its own.
+  // prints. Without an id, it is the first one that answers. If only other clusters answer, a call
+  // fails with `FAILED` and the code "clusterNotMatch".
   std::string clusterId{};
   // Hears of failovers, moves and unknown outcomes, on the event loop and until the client is
   // destroyed. It may start calls, and cannot wait for them. Its exceptions are ignored.
   std::function<void(const Notice&)> onNotice{};
+  // For tests: the client follows another cluster if all addresses lead there, or if its own has
+  // been out of reach for `timeout`. It cannot be combined with `clusterId`.
+  bool followReplacedCluster = false;
 };
 
 }  // namespace pinion

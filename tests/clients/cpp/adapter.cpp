@@ -61,6 +61,7 @@ const char* classOf(const kj::Exception& exception) {
   if (!error) return exception.getDescription() == ABANDONED ? "abandoned" : "untyped";
   switch (error->kind) {
     case ErrorKind::UNDETERMINED: return "undetermined";
+    case ErrorKind::CANCELLED: return "cancelled";
     case ErrorKind::PERMISSION_DENIED: return "denied";
     case ErrorKind::TLS: return "tls";
     case ErrorKind::INVALID_ARGUMENT:
@@ -118,6 +119,10 @@ struct Steps {
     if (step == "scan") {
       pinion::ScanOptions options{argument == "reverse", argument == "keys"};
       scans.push_back({txn.scan(pinion::Range::prefix(key), options)});
+      return kj::READY_NOW;
+    }
+    if (step == "drop") {
+      auto dropped = txn.get(key);
       return kj::READY_NOW;
     }
     if (step == "take") return take(std::stoul(argument), 0, " - -");
@@ -195,6 +200,10 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
       auto ttl = words[3] == "0" ? std::nullopt : std::optional(toTime(words[3]));
       return done(client->put(toBytes(words[1]), toBytes(words[2]), ttl));
     }
+    if (request == "put-ttl") {
+      kj::Duration ttl = std::stoll(words[3]) * kj::MICROSECONDS;
+      return done(client->put(toBytes(words[1]), toBytes(words[2]), ttl));
+    }
     if (request == "delete") return done(client->remove(toBytes(words[1])));
     if (request == "cas") {
       auto expected = words[2] == "-" ? std::nullopt : pinion::Value(toBytes(words[2]));
@@ -225,6 +234,7 @@ class Adapter final : private kj::TaskSet::ErrorHandler {
     for (size_t at = 6; at < words.size(); at++) {
       Words option = split(words[at], '=');
       if (option[0] == "discover") options.discover = true;
+      if (option[0] == "follow") options.followReplacedCluster = true;
       if (option[0] == "cluster") options.clusterId = option.at(1);
     }
     if (words[4] != "-") {

@@ -1,6 +1,7 @@
 // The cluster that a client belongs to.
 #pragma once
 
+#include "../types.h"
 #include "connection.h"
 #include "deadline.h"
 
@@ -39,8 +40,12 @@ class Origin {
 class Cluster {
  public:
   // Without a given id, the first store that names its cluster decides.
-  explicit Cluster(const std::string& givenId) : isGiven(!givenId.empty()) {
-    if (!isGiven) return;
+  explicit Cluster(const Options& options) : follows(options.followReplacedCluster) {
+    const std::string& givenId = options.clusterId;
+    if (givenId.empty()) return;
+    if (follows) {
+      fail(ErrorKind::INVALID_ARGUMENT, "set only one of clusterId and followReplacedCluster");
+    }
     uint64_t number = 0;
     const char* end = givenId.data() + givenId.size();
     if (givenId.size() != DIGITS || std::from_chars(givenId.data(), end, number, 16).ptr != end) {
@@ -49,7 +54,7 @@ class Cluster {
     id = number;
   }
 
-  bool isFixed() const { return isGiven; }
+  bool isFixed() const { return !follows; }
 
   // Counts the clusters that the client has belonged to, from 1.
   uint64_t generation() const { return count; }
@@ -57,7 +62,7 @@ class Cluster {
   std::string name() const { return nameOf(id); }
 
   bool accepts(const Connection& connection) const {
-    if (!connection.clusterId()) return !isGiven;
+    if (follows && !connection.clusterId()) return true;
     return !id || id == connection.clusterId();
   }
 
@@ -101,7 +106,7 @@ class Cluster {
     return "the cluster " + std::string(DIGITS - digits.size(), '0') + digits;
   }
 
-  bool isGiven;
+  bool follows;
   std::optional<uint64_t> id;
   uint64_t count = 1;
   std::shared_ptr<Commits> commits = std::make_shared<Commits>();

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "../types.h"
+#include "cluster.h"
 #include "connection.h"
 #include "deadline.h"
 
@@ -16,19 +17,22 @@ class Dialer {
     return within(options.failoverAfter, resolver.resolve(address), "the resolver is silent");
   }
 
-  // The connection is logged in, and knows its store and its cluster.
-  kj::Promise<Opened> open(const Endpoint& endpoint) {
+  // The connection is logged in, and knows its store and its cluster. A store that the client will
+  // never use does not learn its name.
+  kj::Promise<Opened> open(const Endpoint& endpoint, const Cluster& cluster) {
     auto greeted = connect(endpoint).then([this, endpoint](kj::Own<kj::AsyncIoStream> socket) {
       auto connection = std::make_shared<Connection>(endpoint, kj::mv(socket));
       auto answered = connection->greet();
       if (!hasToken()) answered = both(kj::mv(answered), connection->askInfo());
       return answered.then([connection] { return connection; });
     });
-    return within(options.failoverAfter, kj::mv(greeted)).then([this](const Opened& connection) {
+    auto prompt = within(options.failoverAfter, kj::mv(greeted));
+    return prompt.then([this, &cluster](const Opened& connection) {
       auto identified = identify(*connection);
       // Only a connection that has logged in may ask.
       if (!connection->clusterId()) identified = both(kj::mv(identified), connection->askInfo());
-      auto described = identified.then([this, connection] {
+      auto described = identified.then([this, &cluster, connection]() -> kj::Promise<void> {
+        if (cluster.isFixed() && !cluster.accepts(*connection)) return kj::READY_NOW;
         return connection->describe(options.name, options.lowPriority);
       });
       return within(LOGIN_MAX, described.then([connection] { return connection; }));

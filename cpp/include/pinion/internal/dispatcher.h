@@ -239,12 +239,8 @@ class Dispatcher final : private kj::TaskSet::ErrorHandler {
     }
     for (Lane lane : LANES) {
       while (Call* call = firstDue(waitingIn(lane), time)) {
-        std::string why = call->plan.pinned ? "" : stores.describeErrors();
-        if (why.empty()) {
-          call->reject(unsentError(time));
-        } else {
-          call->reject({ErrorKind::UNAVAILABLE, "cannot reach a store: " + why});
-        }
+        auto unreachable = call->plan.pinned ? std::nullopt : stores.whyUnreachable();
+        call->reject(unreachable ? *unreachable : unsentError(time));
       }
     }
   }

@@ -39,9 +39,14 @@ struct Findings {
     return hasAny;
   }
 
-  bool isAllForeign() const {
-    auto isForeign = [](const Error& error) { return error.code == CLUSTER_NOT_MATCH; };
-    return !hasMetOwn && haveAllGivenFailed(isForeign);
+  static bool isForeign(const Error& error) { return error.code == CLUSTER_NOT_MATCH; }
+
+  bool isAllForeign() const { return !hasMetOwn && haveAllGivenFailed(isForeign); }
+
+  // Whether stores have answered, and all of them belong to other clusters.
+  bool hasMetOnlyForeign() const {
+    auto isOfForeign = [](const Loss& loss) { return isForeign(loss.error); };
+    return !hasMetOwn && std::any_of(losses.begin(), losses.end(), isOfForeign);
   }
 
   std::string describe() const {
@@ -150,7 +155,7 @@ class Race {
 
   kj::Promise<void> dial(Track& track, const Endpoint& endpoint) {
     track.dialed++;
-    auto opened = dialer.open(endpoint).then([this](const Opened& connection) {
+    auto opened = dialer.open(endpoint, cluster).then([this](const Opened& connection) {
       checkCluster(connection);
       auto probed = rules.needsProbe ? dialer.probe(connection) : kj::READY_NOW;
       return probed.then([connection] { return connection; });

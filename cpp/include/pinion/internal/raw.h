@@ -7,10 +7,13 @@ namespace pinion::internal {
 
 inline void readDone(DoneAnswer::Reader answer) { expect(answer.isDone()); }
 
-// Rounds up, because 0 means that the key never expires.
+// Rounds up, so that no key expires early.
 inline uint64_t toTtlMs(std::optional<kj::Duration> ttl) {
   if (!ttl) return 0;
-  if (*ttl <= 0 * kj::SECONDS) fail(ErrorKind::INVALID_ARGUMENT, "a TTL must be positive");
+  if (*ttl < 1 * kj::MILLISECONDS) {
+    fail(ErrorKind::INVALID_ARGUMENT,
+         "a TTL must be at least a millisecond: leave it out for a key that does not expire");
+  }
   return static_cast<uint64_t>((*ttl - 1 * kj::NANOSECONDS) / kj::MILLISECONDS) + 1;
 }
 

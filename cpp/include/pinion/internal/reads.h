@@ -13,6 +13,8 @@ struct Reads {
   size_t pending = 0;
   // The first error that the function was given.
   std::optional<kj::Exception> failure;
+  // A promise was destroyed before its result was taken, so the steps after it have not run.
+  bool hasDropped = false;
   bool hasTryEnded = false;
 
   void checkOpen() const {
@@ -24,16 +26,22 @@ struct Reads {
 template <typename Result>
 kj::Promise<Result> track(const std::shared_ptr<Reads>& reads, kj::Promise<Result> read) {
   reads->pending++;
+  auto isTaken = std::make_shared<bool>(false);
   auto checked = read.then(
-      [reads](Result result) {
+      [reads, isTaken](Result result) {
+        *isTaken = true;
         reads->checkOpen();
         return result;
       },
-      [reads](kj::Exception&& exception) -> Result {
+      [reads, isTaken](kj::Exception&& exception) -> Result {
+        *isTaken = true;
         if (!reads->failure) reads->failure.emplace(exception);
         kj::throwFatalException(kj::mv(exception));
       });
-  return checked.attach(kj::defer([reads] { reads->pending--; }));
+  return checked.attach(kj::defer([reads, isTaken] {
+    reads->pending--;
+    if (!*isTaken) reads->hasDropped = true;
+  }));
 }
 
 }  // namespace pinion::internal

@@ -19,7 +19,7 @@ class Stores {
         discovers(options.discover),
         notices(notices),
         order(addresses),
-        cluster(options.clusterId),
+        cluster(options),
         dialer(io, options) {}
 
   // The connection for new calls, or null.
@@ -64,7 +64,7 @@ class Stores {
   // Opens another connection to the endpoint of `old`, and makes it the current one. The result is
   // null if `old` is not current by then.
   kj::Promise<Opened> replace(const Opened& old) {
-    return dialer.open(old->endpoint()).then([this, old](const Opened& fresh) {
+    return dialer.open(old->endpoint(), cluster).then([this, old](const Opened& fresh) {
       if (current() != old || !fits(*fresh)) return Opened();
       use(fresh);
       return fresh;
@@ -120,8 +120,15 @@ class Stores {
         });
   }
 
-  // Empty if no attempt to connect has failed since the last connection was made.
-  std::string describeErrors() const { return failure ? failure->describe() : ""; }
+  // Nothing if no attempt to connect has failed since the last connection was made.
+  std::optional<Error> whyUnreachable() const {
+    if (!failure || failure->losses.empty()) return std::nullopt;
+    std::string message = "cannot reach a store: " + failure->describe();
+    if (cluster.isFixed() && failure->hasMetOnlyForeign()) {
+      return Error{ErrorKind::FAILED, message, CLUSTER_NOT_MATCH};
+    }
+    return Error{ErrorKind::UNAVAILABLE, message};
+  }
 
  private:
   static constexpr kj::Duration DISCOVERY_PERIOD = 20 * kj::SECONDS;

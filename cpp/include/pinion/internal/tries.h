@@ -45,8 +45,13 @@ class Tries {
   }
 
   kj::Promise<void> learnStartAndCommit() {
-    const Reads& reads = *transaction->reads;
+    Reads& reads = *transaction->reads;
+    reads.hasTryEnded = true;
     if (reads.failure) return kj::cp(*reads.failure);
+    if (reads.hasDropped) {
+      fail(ErrorKind::CANCELLED,
+           "the transaction's function has dropped one of its reads: return that promise");
+    }
     if (reads.pending > 0) {
       fail(ErrorKind::INVALID_ARGUMENT,
            "the transaction's function has ended before one of its reads: return that promise");

@@ -64,14 +64,20 @@ class TransactionScanSource final : public Source<VersionedPair> {
   ~TransactionScanSource() noexcept(false) override { scans->end(number); }
 
   kj::Promise<void> fetch() override {
-    auto page = track(reads, kj::evalNow([this] { return readPage(); }));
-    return page.then([this](Page page) {
+    return kj::evalNow([this] { return readPage(); }).then([this](Page page) {
+      reads->checkOpen();
       Range passed = query.rest;
       hasEnded = query.pass(page);
       if (!hasEnded) (query.options.reverse ? passed.start : passed.end) = page.resumeKey;
       items = merge(std::move(page.pairs), passed);
       if (hasEnded) scans->end(number);
     });
+  }
+
+  // A page may arrive before the caller takes it, so the step is `next` and not the fetch.
+  kj::Promise<std::vector<VersionedPair>> handOut(
+      kj::Promise<std::vector<VersionedPair>> next) override {
+    return track(reads, kj::mv(next));
   }
 
  private:
@@ -108,7 +114,7 @@ class TransactionScanSource final : public Source<VersionedPair> {
   std::weak_ptr<Session> session;
   std::shared_ptr<Reads> reads;
   PageQuery query;
-  // It is valid while `reads` is open, which `track` checks.
+  // It is valid while `reads` is open.
   const Changes& changes;
   std::shared_ptr<OpenScans> scans;
   uint64_t number;
