@@ -14,9 +14,25 @@ type Result struct {
 	Err   error
 }
 
-// Batch runs [OpGet], [OpPut] and [OpDelete] on raw keys, and returns a result for each. A region's
-// reads come before its writes, which are atomic. Regions fail independently, so check each result.
+func (r *Result) failure() *Error {
+	err, _ := r.Err.(*Error)
+	return err
+}
+
+func (r *Result) isRetryable() bool { return r.Err != nil && r.failure().Retryable }
+
+// Batch runs [OpGet], [OpPut] and [OpDelete] on raw keys, and returns a result for each. A get
+// that follows writes of its key has the value of the last one, or its error.
+//
+// The writes of a region are atomic, and regions fail independently. If any operation fails, Batch
+// returns the results together with a [*BatchError]. If the call fails as a whole, there are none.
 func (c *Client) Batch(ctx context.Context, ops ...Op) ([]Result, error) {
+	results, err := c.BatchResults(ctx, ops...)
+	return results, errorOfBatch(results, err)
+}
+
+// BatchResults is like [Client.Batch], but reports a failed operation only in its result.
+func (c *Client) BatchResults(ctx context.Context, ops ...Op) ([]Result, error) {
 	return c.batch(ctx, len(ops), func(i int) Op { return ops[i] })
 }
 
@@ -43,7 +59,7 @@ func (c *Client) BatchPut(ctx context.Context, pairs []KeyValue, opts ...Option)
 		return err.public()
 	}
 	if o.has(perRegionOption) {
-		return worstOf(c.batch(ctx, len(pairs), func(i int) Op {
+		return errorOfBatch(c.batch(ctx, len(pairs), func(i int) Op {
 			op := OpPut(pairs[i].Key, pairs[i].Value)
 			op.options = o
 			return op
@@ -65,7 +81,7 @@ func (c *Client) BatchDelete(ctx context.Context, keys []string, opts ...Option)
 		return err.public()
 	}
 	if o.has(perRegionOption) {
-		return worstOf(c.batch(ctx, len(keys), func(i int) Op { return OpDelete(keys[i]) }))
+		return errorOfBatch(c.batch(ctx, len(keys), func(i int) Op { return OpDelete(keys[i]) }))
 	}
 	params := &generated.RawBatchDeleteRequest{Keys: keys, Family: c.family}
 	return c.raw(ctx, generated.MethodRawBatchDelete, writesRaw, params, &params.TimeoutMs, done())
@@ -105,12 +121,18 @@ func (c *Client) batch(ctx context.Context, count int, op func(int) Op) ([]Resul
 		}
 		run.indexes[i] = i
 	}
+	order := orderOf(run.pending)
+	run.keep(order.needsStore)
+	sent := len(run.pending)
 	for len(run.pending) > 0 {
 		refusal, err := run.try(c, &b)
-		if err == nil && refusal != nil {
+		if refusal != nil {
+			run.keep(func(index int) bool { return !order.isOvertaken(index, run.results) })
+		}
+		if err == nil && len(run.pending) > 0 {
 			err = c.awaitRetry(&b, refusal)
 		}
-		if err != nil && len(run.pending) == count {
+		if err != nil && len(run.pending) == sent {
 			return nil, err
 		}
 		if err != nil {
@@ -120,16 +142,29 @@ func (c *Client) batch(ctx context.Context, count int, op func(int) Op) ([]Resul
 			break
 		}
 	}
+	order.answerGets(run.results)
 	return run.results, nil
 }
 
 type batchRun struct {
-	// The operations without a result, and their indexes in results.
+	// The operations that are still to be sent, and their indexes in results.
 	pending []generated.RawOperation
 	indexes []int
 	results []Result
 	// The outcome of an operation is unknown. One notice tells of all such.
 	hasDoubt bool
+}
+
+// keep takes the operations out of the pending ones unless their index passes the test.
+func (run *batchRun) keep(passes func(index int) bool) {
+	kept := 0
+	for i, index := range run.indexes {
+		if passes(index) {
+			run.pending[kept], run.indexes[kept] = run.pending[i], index
+			kept++
+		}
+	}
+	run.pending, run.indexes = run.pending[:kept], run.indexes[:kept]
 }
 
 // try sends the pending operations. It returns why some of them are still pending, if any are.
@@ -148,22 +183,18 @@ func (run *batchRun) try(c *Client, b *budget) (refusal, err *Error) {
 	if err != nil {
 		return nil, err
 	}
-	kept := 0
 	for i := range answer.Results {
 		value, err := resultOf(&answer.Results[i], &run.pending[i])
+		run.results[run.indexes[i]] = Result{value, err.public()}
 		if err != nil && err.Retryable {
 			refusal = err
-			run.pending[kept], run.indexes[kept] = run.pending[i], run.indexes[i]
-			kept++
-		} else {
-			run.results[run.indexes[i]] = Result{value, err.public()}
 		}
 		if err.isAny(ErrUndetermined) && !run.hasDoubt {
 			run.hasDoubt = true
 			c.notices.noteResult(err)
 		}
 	}
-	run.pending, run.indexes = run.pending[:kept], run.indexes[:kept]
+	run.keep(func(index int) bool { return run.results[index].isRetryable() })
 	return refusal, nil
 }
 
@@ -183,24 +214,4 @@ func resultOf(result *generated.RawOperationResult, of *generated.RawOperation) 
 		return nil, nil
 	}
 	return nil, fromRefusal(wire.UnknownMember(result.Which), effect)
-}
-
-// worstOf returns one error of a batch of writes: an unknown outcome if there is one. The error is
-// not retryable if a part was written.
-func worstOf(results []Result, err error) error {
-	var worst *Error
-	isPartlyDone := false
-	for _, result := range results {
-		if result.Err == nil {
-			isPartlyDone = true
-		} else if !worst.isAny(ErrUndetermined) {
-			worst = result.Err.(*Error)
-		}
-	}
-	if worst == nil {
-		return err
-	}
-	copied := *worst
-	copied.Retryable = copied.Retryable && !isPartlyDone
-	return &copied
 }

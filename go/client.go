@@ -61,7 +61,7 @@ type settings struct {
 	family, certs      string
 	token, tokenSource string
 	description        generated.PinionDescribeParams
-	discovers          bool
+	discovers, follows bool
 	// It is nil if the user has given none.
 	clusterID *string
 	onNotice  func(Notice)
@@ -118,15 +118,20 @@ func WithDiscovery() ClientOption {
 }
 
 // WithClusterID makes the client use only this cluster. The id has 16 hexadecimal digits, as
-// "pinion init" prints it. If all addresses lead to other clusters, a call fails at once with
-// [ErrStore] and the Kind "clusterNotMatch".
+// "pinion init" prints it. Without an id, the client uses only the first cluster that it reaches.
 //
-// Without an id, the client stays in the first cluster that it reaches. It follows another one if
-// all addresses lead there, or if its own has been out of reach for the client's timeout. Leases,
-// locks and watches are then lost, and open transactions, snapshots, scans and waits for locks
-// fail.
+// If only other clusters answer, a call fails with [ErrStore] and the Code "clusterNotMatch": at
+// once if all addresses lead to them, and otherwise at its deadline.
 func WithClusterID(id string) ClientOption {
 	return func(s *settings) { s.clusterID = &id }
+}
+
+// WithFollowReplacedCluster is for tests that replace their cluster. The client follows another one
+// if all addresses lead there, or if its own has been out of reach for the client's timeout.
+// Leases, locks and watches are then lost, and open transactions, snapshots, scans and waits for
+// locks fail. It cannot be combined with [WithClusterID].
+func WithFollowReplacedCluster() ClientOption {
+	return func(s *settings) { s.follows = true }
 }
 
 // WithNotices sets a function that hears of failovers, moves, lost leases and unknown outcomes. It
@@ -162,8 +167,11 @@ func New(addresses []string, opts ...ClientOption) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	var wanted wantedCluster
+	wanted := wantedCluster{follows: s.follows}
 	if s.clusterID != nil {
+		if s.follows {
+			return nil, invalid("give only one of WithClusterID and WithFollowReplacedCluster")
+		}
 		if wanted, err = parseClusterID(*s.clusterID); err != nil {
 			return nil, err
 		}

@@ -1,11 +1,13 @@
 package pinion
 
-// A client stays in its cluster. It follows another one only if its own seems to be replaced, and
-// takes nothing along.
+// A client stays in its cluster. With WithFollowReplacedCluster it follows another one if its own
+// seems to be replaced, and takes nothing along.
 
 import (
+	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -26,14 +28,16 @@ type cluster struct {
 var errClusterLeft = otherCluster("the client has followed another cluster since this began")
 
 func otherCluster(message string) *Error {
-	return ofKind(kind{clusterNotMatch, ErrStore}, message)
+	err := ofKind(kind{clusterNotMatch, ErrStore}, message)
+	err.Code = clusterNotMatch
+	return err
 }
 
 // A wantedCluster says which stores a client may use. The zero value takes all.
 type wantedCluster struct {
 	id uint64
-	// The user has given the id.
-	isGiven bool
+	// The client may leave the cluster for one that has replaced it.
+	follows bool
 }
 
 func parseClusterID(text string) (wantedCluster, *Error) {
@@ -41,17 +45,17 @@ func parseClusterID(text string) (wantedCluster, *Error) {
 	if err != nil || len(text) != clusterIDDigits {
 		return wantedCluster{}, invalid("%q is not a cluster's id of 16 hexadecimal digits", text)
 	}
-	return wantedCluster{id: id, isGiven: true}, nil
+	return wantedCluster{id: id}, nil
 }
 
 // check returns an error if a link's store counts as unreachable.
 func (w wantedCluster) check(l *link) *Error {
 	switch {
-	case l.clusterID == 0 && w.isGiven:
+	case w.id == 0, l.clusterID == w.id, l.clusterID == 0 && w.follows:
+		return nil
+	case l.clusterID == 0:
 		return newError(ErrUnavailable, "%s: the store does not tell whether it is of cluster "+
 			"%016x", l.address, w.id)
-	case l.clusterID == w.id, !w.isGiven && (l.clusterID == 0 || w.id == 0):
-		return nil
 	}
 	return newError(ErrUnavailable, "%s: the store is of cluster %016x, and the client of %016x",
 		l.address, l.clusterID, w.id)
@@ -64,12 +68,37 @@ type membership struct {
 	outOfReach time.Duration
 	// The client's timeout.
 	patience time.Duration
+	// Why a store of another cluster was passed over in the latest attempt, or nil.
+	foreign *Error
+}
+
+// noteFailure hears of each failure of an attempt to connect.
+func (m *membership) noteFailure(each failure) {
+	if each.isForeign && !m.wanted.follows {
+		m.foreign = each.err
+	}
+}
+
+// atDeadline returns the error of a call whose time has ended after the failure of an attempt.
+func (m *membership) atDeadline(failure *Error) *Error {
+	err := newError(ErrUnavailable, "cannot reach a store: %s", failure.message)
+	if m.foreign != nil {
+		if !strings.Contains(err.message, m.foreign.message) {
+			err.message += "; " + m.foreign.message
+		}
+		err = otherCluster(err.message)
+	}
+	return err.because(context.DeadlineExceeded)
 }
 
 // explain returns the error of a failed attempt to connect.
 func (m *membership) explain(failures []failure) *Error {
+	m.foreign = nil
+	for _, each := range failures {
+		m.noteFailure(each)
+	}
 	err := summary(failures)
-	if m.wanted.isGiven && areAllForeign(failures) {
+	if !m.wanted.follows && areAllForeign(failures) {
 		return otherCluster(err.message)
 	}
 	return err
@@ -85,7 +114,7 @@ func (m *membership) successor(failures []failure, took time.Duration) uint64 {
 		}
 	}
 	isReplaced := len(ids) == 1 && areAllForeign(failures)
-	if m.wanted.isGiven || len(ids) == 0 || !isReplaced && m.outOfReach < m.patience {
+	if !m.wanted.follows || len(ids) == 0 || !isReplaced && m.outOfReach < m.patience {
 		return 0
 	}
 	return ids[0]
@@ -123,7 +152,7 @@ func (s *stores) raceToFollow(failures []failure, took time.Duration) *race {
 	}
 	given, _ := s.order.givenLane(endpoint{})
 	r := s.newRace(given)
-	r.wanted = wantedCluster{id: id, isGiven: true}
+	r.wanted = wantedCluster{id: id}
 	return r
 }
 
@@ -143,6 +172,7 @@ func (s *stores) follow(l *link) {
 // enter notes that a link is about to be the current one. It needs the mutex.
 func (s *stores) enter(l *link) {
 	s.membership.outOfReach = 0
+	s.membership.foreign = nil
 	if l.clusterID != 0 {
 		s.membership.wanted.id = l.clusterID
 	}

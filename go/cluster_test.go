@@ -1,6 +1,7 @@
 package pinion
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -24,12 +25,37 @@ func TestAClusterIDIsCheckedAndNamed(t *testing.T) {
 	f.equal(strings.Contains(err.Error(), own) && strings.Contains(err.Error(), other), true)
 }
 
+func TestAClientKeepsItsFirstCluster(t *testing.T) {
+	f := newFixture(t)
+	own := WithClusterID(clusterIDOf(f.Client))
+	f.fails(errorOf(New([]string{address}, own, WithFollowReplacedCluster())), ErrInvalidArgument)
+	first, second, other := newProxy(t), newProxy(t), newCluster(t, "1")
+	one := connectTo(t, first.address())
+	both := connectTo(t, first.address()+","+second.address())
+	f.ok(one.Put(background, f.key("a"), []byte("own")))
+	must(both.Get(background, f.key("a")))
+	second.leadTo("")
+	first.leadTo(other)
+
+	f.equal(f.fails(errorOf(one.Get(background, f.key("a"))), ErrStore).Code, clusterNotMatch)
+	f.equal(f.fails(one.Put(background, f.key("b"), nil), ErrStore).Code, clusterNotMatch)
+	// The client's own store may return at the second address, so a call takes all its time.
+	f.eventually(func() bool {
+		_, err := both.Get(within(t, 100*time.Millisecond), f.key("a"))
+		typed := f.fails(err, context.DeadlineExceeded)
+		return typed.Code == clusterNotMatch && typed.Is(ErrStore) && typed.isTransient()
+	})
+	f.equal(f.pairs(connectTo(t, other).Scan(background, Range{})), "")
+	second.leadTo(address)
+	f.equal(must(both.Get(background, f.key("a"))), []byte("own"))
+}
+
 func TestNothingCrossesIntoAnotherCluster(t *testing.T) {
 	var notices journal
 	f := newFixture(t)
 	p := newProxy(t)
 	other := newCluster(t, "1")
-	client := connectTo(t, p.address(), WithNotices(notices.add))
+	client := connectTo(t, p.address(), WithNotices(notices.add), WithFollowReplacedCluster())
 	pairs := make([]KeyValue, firstPagePairs+1)
 	for i := range pairs {
 		pairs[i].Key = f.key(i)
@@ -101,7 +127,7 @@ func TestWhenAClientFollowsAnotherCluster(t *testing.T) {
 		return failure{endpoint: e, isForeign: clusterID != 0, clusterID: clusterID}
 	}
 	successor := func(took time.Duration, failures ...failure) uint64 {
-		m := membership{wanted: wantedCluster{id: 1}, patience: time.Minute}
+		m := membership{wanted: wantedCluster{id: 1, follows: true}, patience: time.Minute}
 		return m.successor(failures, took)
 	}
 	foreign := at("a:1", "127.0.0.1:1", 2)

@@ -46,8 +46,8 @@ func (d *dialer) lookUp(ctx context.Context, address string) ([]string, *Error) 
 	return sockets, nil
 }
 
-// open returns a link to the store at an endpoint.
-func (d *dialer) open(ctx context.Context, e endpoint) (*link, *Error) {
+// open returns a link to the store at an endpoint. The caller must check its cluster.
+func (d *dialer) open(ctx context.Context, e endpoint, wanted wantedCluster) (*link, *Error) {
 	identity, err := d.credentials.reload()
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (d *dialer) open(ctx context.Context, e endpoint) (*link, *Error) {
 	}
 	l := &link{endpoint: e, failover: d.failover}
 	l.conn, l.pinion = rpc.NewConn(socket)
-	if failure := l.greet(ctx, token, d.description); failure != nil {
+	if failure := l.greet(ctx, token, wanted, d.description); failure != nil {
 		l.conn.Close(failure)
 		return nil, explainGreeting(failure, e.address, identity, hasTLS)
 	}

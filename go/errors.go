@@ -66,7 +66,7 @@ type class struct {
 func (c *class) Error() string { return "pinion: " + c.name }
 func (c *class) Unwrap() error { return c.parent }
 
-// Error is the type of all errors of this package, for [errors.As].
+// Error is the type that [errors.As] finds in all errors of this package.
 type Error struct {
 	// Kind is the error's name in the schemas, such as "diskFull", if a store has sent it.
 	Kind string
@@ -145,4 +145,8 @@ func (e *Error) isAny(classes ...error) bool {
 }
 
 // isTransient reports whether nothing was changed, and the same call may succeed later.
-func (e *Error) isTransient() bool { return e.isAny(ErrUnavailable, ErrTimedOut, ErrConflict) }
+func (e *Error) isTransient() bool {
+	// A call has waited for its deadline because the client's cluster may return at some address.
+	mayReturn := e != nil && e.Code == clusterNotMatch && e.cause == context.DeadlineExceeded
+	return mayReturn || e.isAny(ErrUnavailable, ErrTimedOut, ErrConflict)
+}

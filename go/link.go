@@ -79,14 +79,19 @@ type link struct {
 	isUsed, hasServed atomic.Bool
 }
 
-// greet asks for the store's limits, logs in if there is a token, describes the client, and asks
-// for the services and the store's cluster.
+// greet asks for the store's limits and its cluster, and logs in if there is a token. Unless the
+// store names another cluster, it then describes the client, and asks for the services.
 func (l *link) greet(
-	ctx context.Context, token string, description generated.PinionDescribeParams,
+	ctx context.Context, token string, wanted wantedCluster,
+	description generated.PinionDescribeParams,
 ) *rpc.Failure {
 	call := func(call rpc.Call) *rpc.Failure {
 		call.Target, call.Deadline = l.pinion, rpc.Now()+l.failover
 		return l.conn.Do(ctx, &call)
+	}
+	identified := make(chan *rpc.Failure, 1)
+	if token == "" {
+		go func() { identified <- l.identify(ctx) }()
 	}
 	var limits generated.PinionLimitsResults
 	failure := call(rpc.Call{Method: generated.MethodPinionLimits, Results: &limits})
@@ -95,9 +100,16 @@ func (l *link) greet(
 		login := rpc.Call{Target: l.pinion, Method: generated.MethodPinionLogin}
 		login.Params = &generated.PinionLoginParams{Token: wire.Text(token)}
 		login.Deadline = rpc.Now() + l.failover + loginTimeMax
-		failure = l.conn.Do(ctx, &login)
+		// Only a connection that has logged in may ask.
+		if failure = l.conn.Do(ctx, &login); failure == nil {
+			identified <- l.identify(ctx)
+		}
 	}
-	if failure != nil {
+	if failure == nil {
+		failure = <-identified
+	}
+	// A store that has denied the question says why when it is asked for the services.
+	if failure != nil || l.clusterID != 0 && wanted.check(l) != nil {
 		return failure
 	}
 	if description != (generated.PinionDescribeParams{}) {
@@ -109,8 +121,7 @@ func (l *link) greet(
 		}
 		failure = nil
 	}
-	failures := make(chan *rpc.Failure, len(serviceMethods)+1)
-	go func() { failures <- l.identify(ctx) }()
+	failures := make(chan *rpc.Failure, len(serviceMethods))
 	for i := range serviceMethods {
 		go func(i int) {
 			failure := call(rpc.Call{Method: serviceMethods[i], Import: &l.services[i]})

@@ -29,7 +29,8 @@ const (
 	NoticeFailover NoticeKind = "failover"
 	// NoticeMove says that the client has moved to a store that it prefers.
 	NoticeMove NoticeKind = "move"
-	// NoticeClusterChange says that the client has followed another cluster.
+	// NoticeClusterChange says that the client has followed another cluster, as
+	// [WithFollowReplacedCluster] allows.
 	NoticeClusterChange NoticeKind = "clusterChange"
 	// NoticeLeaseLost says that a held lease or lock is lost. Its revocation by this client and
 	// [Client.Close] cause no notice.

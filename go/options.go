@@ -79,19 +79,21 @@ func (o *options) demand(holds bool, format string, argument any) {
 	}
 }
 
-// ttlMs rounds up, because 0 would keep a key for ever.
+// ttlMs rounds up, so that no key expires early.
 func (o *options) ttlMs() uint64 { return (uint64(o.ttl) + 999_999) / 1_000_000 }
 
-// WithTTL makes a raw key expire after this time. For a lock it sets the time to live of the lease.
+// WithTTL makes a raw key expire after this time, of at least a millisecond. For a lock it sets the
+// time to live of the lease.
 func WithTTL(ttl time.Duration) Option {
 	return Option{ttlOption, "WithTTL", func(o *options) {
-		o.demand(ttl > 0, "a time to live must be positive, not %v", ttl)
+		o.demand(ttl >= time.Millisecond, "a time to live must be at least 1ms, not %v: give it "+
+			"a unit, as in 60*time.Second, or leave WithTTL out", ttl)
 		o.ttl = ttl
 	}}
 }
 
 // WithPerRegion lets a batch of writes have keys of any regions. It is then atomic only within each
-// region, and some may be written despite an error.
+// region, and a [*BatchError] says which keys were written.
 func WithPerRegion() Option { return Option{kind: perRegionOption, name: "WithPerRegion"} }
 
 // WithLimit ends a scan after so many pairs. A limit of 0 gives none.
@@ -171,7 +173,8 @@ func WithPessimistic() Option {
 // WithReplicas lets followers answer the reads of a transaction or a snapshot.
 func WithReplicas() Option { return Option{kind: replicasOption, name: "WithReplicas"} }
 
-// WithAgeMax lets a snapshot be so old, which can save a round trip.
+// WithAgeMax lets a snapshot be so old, which can save a round trip. It cannot be combined with
+// [AtTimestamp].
 func WithAgeMax(age time.Duration) Option {
 	return Option{ageOption, "WithAgeMax", func(o *options) {
 		o.demand(age >= 0, "an age must not be negative, and is %v", age)
@@ -211,7 +214,7 @@ func WithWait(wait time.Duration) Option {
 }
 
 // A Range has the keys from Start to before End. An empty End is no end, so the zero value has all
-// keys.
+// keys. Deletions refuse it: see [Client.DeleteAll].
 type Range struct {
 	Start, End string
 }
@@ -236,6 +239,15 @@ func (r Range) check() *Error {
 		return invalid("a range's Start must not be after its End, also in a reverse scan")
 	}
 	return nil
+}
+
+// checkDeletion refuses the zero value, which an empty prefix or an unset variable gives too.
+func (r Range) checkDeletion(callForAll string) *Error {
+	if r == (Range{}) {
+		return invalid("the prefix is empty or the range is not set: to delete all keys, call %s",
+			callForAll)
+	}
+	return r.check()
 }
 
 // isEmpty knows that no key is empty.

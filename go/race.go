@@ -197,7 +197,7 @@ func (r *race) repeatGiven(ctx context.Context) {
 }
 
 func (r *race) open(ctx context.Context, e endpoint) (*link, failure) {
-	l, err := r.dialer.open(ctx, e)
+	l, err := r.dialer.open(ctx, e, r.wanted)
 	if err != nil {
 		return nil, failure{endpoint: e, err: err}
 	}

@@ -86,11 +86,19 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 	return c.raw(ctx, generated.MethodRawDelete, writesRaw, params, &params.TimeoutMs, results)
 }
 
-// DeleteRange removes the raw keys of a range, region by region.
+// DeleteRange removes the raw keys of a range, region by region. It refuses the zero Range, and so
+// the empty [Prefix].
 func (c *Client) DeleteRange(ctx context.Context, keys Range) error {
-	if err := keys.check(); err != nil || keys.isEmpty() {
+	if err := keys.checkDeletion("DeleteAll"); err != nil || keys.isEmpty() {
 		return err.public()
 	}
+	return c.deleteRange(ctx, keys)
+}
+
+// DeleteAll removes all raw keys of the client's family, region by region.
+func (c *Client) DeleteAll(ctx context.Context) error { return c.deleteRange(ctx, Range{}) }
+
+func (c *Client) deleteRange(ctx context.Context, keys Range) error {
 	params := &generated.RawDeleteRangeRequest{Start: keys.Start, End: keys.End, Family: c.family}
 	method := generated.MethodRawDeleteRange
 	return c.raw(ctx, method, writesRange, params, &params.TimeoutMs, done())

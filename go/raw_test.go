@@ -27,7 +27,7 @@ func TestTheTimeToLiveOfKeys(t *testing.T) {
 	f := newFixture(t)
 	f.ok(f.Put(background, f.key("hour"), nil, WithTTL(time.Hour)))
 	f.ok(f.Put(background, f.key("ever"), nil))
-	f.ok(f.Put(background, f.key("instant"), nil, WithTTL(time.Nanosecond)))
+	f.ok(f.Put(background, f.key("instant"), nil, WithTTL(time.Millisecond)))
 	ttl := func(name string) string { return fmt.Sprintln(f.TTL(background, f.key(name))) }
 	f.equal(ttl("ever"), fmt.Sprintln(Forever, true, nil))
 	f.eventually(func() bool { return ttl("instant") == "0s false <nil>\n" })
@@ -61,6 +61,29 @@ func TestBatchesAndScansOverRegions(t *testing.T) {
 	f.equal(scan(), "")
 }
 
+func TestAllKeysAreDeletedOnlyByName(t *testing.T) {
+	t.Parallel()
+	own := newCluster(t, "1")
+	f, locks := fixture{connectTo(t, own), t, ""}, connectTo(t, own, WithFamily("lock"))
+	f.ok(f.Put(background, "raw", nil))
+	f.ok(locks.Put(background, "lock", nil))
+	must(f.AtomicWrite(background, OpPut("txn", nil)))
+	left := func() string {
+		all := Range{}
+		return f.pairs(f.Scan(background, all)) + f.pairs(locks.Scan(background, all)) +
+			f.pairs(f.Snapshot().Scan(background, all))
+	}
+	for _, unset := range []Range{{}, Prefix("")} {
+		f.fails(f.DeleteRange(background, unset), ErrInvalidArgument)
+		f.fails(errorOf(f.TxnDeleteRange(background, unset)), ErrInvalidArgument)
+	}
+	f.equal(left(), "raw=lock=txn=")
+	f.ok(f.DeleteAll(background))
+	f.equal(left(), "lock=txn=")
+	f.equal(must(f.TxnDeleteAll(background)), uint64(1))
+	f.equal(left(), "lock=")
+}
+
 func TestAFamilyHasItsOwnKeys(t *testing.T) {
 	f := newFixture(t, WithFamily("lock"))
 	f.ok(f.Put(background, f.key("a"), []byte("1")))
@@ -90,6 +113,11 @@ func TestBadArgumentsAreRefused(t *testing.T) {
 		errorOf(New([]string{address}, WithCerts(""), WithToken("secret"))),
 		f.Put(background, "", nil),
 		f.Put(background, key, nil, WithTTL(0)),
+		f.Put(background, key, nil, WithTTL(60)),
+		f.BatchPut(background, []KeyValue{{key, nil}}, WithTTL(time.Millisecond-1)),
+		errorOf(f.CompareAndSwap(background, key, nil, nil, WithTTL(60))),
+		errorOf(f.Batch(background, OpPut(key, nil, WithTTL(60)))),
+		errorOf(f.Snapshot(AtTimestamp(1), WithAgeMax(time.Hour)).Get(background, key)),
 		f.Put(background, key, nil, WithLease(1)),
 		f.Put(background, key, nil, Option{}),
 		f.DeleteRange(background, Range{"b", "a"}),

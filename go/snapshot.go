@@ -30,10 +30,13 @@ type Snapshot struct {
 	cluster atomic.Pointer[cluster]
 }
 
-// Snapshot returns a snapshot. It takes [AtTimestamp], [WithAgeMax] and [WithReplicas].
+// Snapshot returns a snapshot. It takes [AtTimestamp] or [WithAgeMax], and [WithReplicas].
 func (c *Client) Snapshot(opts ...Option) *Snapshot {
 	s := &Snapshot{client: c}
 	s.options, s.err = parseOptions("Snapshot", atOption|ageOption|replicasOption, opts)
+	if s.err == nil && s.options.has(atOption) && s.options.has(ageOption) {
+		s.err = invalid("Snapshot takes only one of AtTimestamp and WithAgeMax")
+	}
 	if s.err == nil && s.options.has(atOption) {
 		s.cluster.Store(c.stores.cluster.Load())
 		s.at.Store(uint64(s.options.timestamp))
@@ -139,11 +142,21 @@ func (c *Client) AtomicWrite(ctx context.Context, ops ...Op) (Timestamp, error) 
 }
 
 // TxnDeleteRange removes the transactional keys of a range, and returns how many there were. It is
-// not atomic: each page is one transaction, and earlier pages stay removed after an error.
+// not atomic: each page is one transaction, and earlier pages stay removed after an error. It
+// refuses the zero Range, and so the empty [Prefix].
 func (c *Client) TxnDeleteRange(ctx context.Context, keys Range) (deleted uint64, err error) {
-	if err := keys.check(); err != nil {
+	if err := keys.checkDeletion("TxnDeleteAll"); err != nil {
 		return 0, err
 	}
+	return c.txnDeleteRange(ctx, keys)
+}
+
+// TxnDeleteAll is like [Client.TxnDeleteRange], and removes all transactional keys.
+func (c *Client) TxnDeleteAll(ctx context.Context) (deleted uint64, err error) {
+	return c.txnDeleteRange(ctx, Range{})
+}
+
+func (c *Client) txnDeleteRange(ctx context.Context, keys Range) (deleted uint64, err error) {
 	var origin *cluster
 	for !keys.isEmpty() {
 		params := &generated.TxnDeleteRangeRequest{Start: keys.Start, End: keys.End}

@@ -87,8 +87,7 @@ func (s *stores) unreachable(b *budget) *Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failure != nil {
-		err := newError(ErrUnavailable, "cannot reach a store: %s", s.failure.message)
-		return err.because(context.DeadlineExceeded)
+		return s.membership.atDeadline(s.failure)
 	}
 	if l := s.current.Load(); l != nil {
 		if fault := l.fault.Load(); fault.isAny(ErrUnavailable) && fault.Kind == "notLeader" {
@@ -117,7 +116,7 @@ func (s *stores) join(left time.Duration) *attempt {
 		pause = longer(pause, old.openedAt+s.rest-rpc.Now())
 	}
 	r := s.raceAfter(old, left)
-	r.onFailure = s.noteFirstFailure
+	r.onFailure = s.noteFailure
 	r.repeatsGiven = true
 	// A store that is cut off would win against the learned ones, if it were not tried last.
 	r.shunsFailed = old != nil && s.failure == nil && !isEndOfConnection(old.fault.Load())
@@ -174,12 +173,13 @@ func (s *stores) connect(a *attempt, r *race, pause time.Duration) {
 	}
 }
 
-// noteFirstFailure gives a reason to the callers whose time ends before the first attempt does.
-func (s *stores) noteFirstFailure(first failure) {
+// noteFailure gives a reason to the callers whose time ends before the first attempt does.
+func (s *stores) noteFailure(each failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure == nil && !first.isLearned {
-		s.failure = first.err
+	s.membership.noteFailure(each)
+	if s.failure == nil && !each.isLearned {
+		s.failure = each.err
 	}
 }
 

@@ -61,7 +61,9 @@ func (tx *Txn) run(function func(*Txn) error) (committed Timestamp, failure *Err
 	if failure = tx.session.budget.check(rpc.Now()); failure != nil {
 		return 0, failure, failure
 	}
-	err = function(tx)
+	if err = function(tx); err == nil {
+		tx.noteDroppedRead()
+	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	failure = tx.check()

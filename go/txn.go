@@ -4,6 +4,7 @@ import (
 	"context"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pinion.invalid/pinion/internal/generated"
@@ -14,8 +15,16 @@ import (
 //
 // Writes are sent with the next read or the commit, which also reports their errors. After a failed
 // read the transaction commits nothing, unless the error was about that read's arguments or rights.
-// Concurrent calls run one after the other.
+//
+// Concurrent calls run one after the other. If a read is still under way when the function of
+// Transact returns, or when Commit is called, the transaction commits nothing, and its error
+// matches [context.Canceled].
 type Txn struct {
+	// It is above 0 while a read runs or waits for its turn.
+	reading atomic.Int32
+	// The commit was asked for during a read, so the changes that were to follow that are missing.
+	hasDroppedRead atomic.Bool
+
 	mu sync.Mutex
 	attemptState
 	// Why later calls fail, or nil.
@@ -25,7 +34,11 @@ type Txn struct {
 	ended chan struct{}
 }
 
-var errTxnEnded = newError(ErrClosed, "the transaction has ended")
+var (
+	errTxnEnded    = newError(ErrClosed, "the transaction has ended")
+	errReadDropped = newError(context.Canceled, "the transaction is rolled back, because one of "+
+		"its reads was still under way at its end: wait for the goroutines that use it")
+)
 
 // Begin begins a transaction that is not retried, and that does not ask for the outcome of a lost
 // commit. It is rolled back when the context ends. The options are those of [Client.Transact].
@@ -83,17 +96,22 @@ func (tx *Txn) Lock(keys ...string) ([][]byte, error) {
 }
 
 func (tx *Txn) get(keys []string, locks bool) ([][]byte, error) {
-	return getInParts(keys, valueOf, tx.getter(locks))
+	return getInTxn(tx, keys, locks, valueOf)
 }
 
-func (tx *Txn) getter(locks bool) partGetter {
-	return func(part []string) (found []generated.TxnFound, err *Error) {
+func getInTxn[T any](
+	tx *Txn, keys []string, locks bool, convert func(*generated.TxnFound) T,
+) ([]T, error) {
+	// The read is also under way between its parts.
+	tx.reading.Add(1)
+	defer tx.reading.Add(-1)
+	return getInParts(keys, convert, func(part []string) (found []generated.TxnFound, err *Error) {
 		err = tx.read(func() (err *Error) {
 			found, err = tx.attemptState.get(part, locks)
 			return err
 		})
 		return found, err
-	}
+	})
 }
 
 // Scan iterates over a range, before the transaction ends. It takes [WithLimit], [WithReverse] and
@@ -116,6 +134,8 @@ func (tx *Txn) Scan(keys Range, opts ...Option) *Iterator {
 }
 
 func (tx *Txn) read(call func() *Error) *Error {
+	tx.reading.Add(1)
+	defer tx.reading.Add(-1)
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if err := tx.check(); err != nil {
@@ -129,16 +149,17 @@ func (tx *Txn) read(call func() *Error) *Error {
 	return err
 }
 
-// Put writes a key. The options are those of [OpPut].
-func (tx *Txn) Put(key string, value []byte, opts ...Option) {
-	tx.Write(OpPut(key, value, opts...))
+// Put writes a key, as [Txn.Write] does. The options are those of [OpPut].
+func (tx *Txn) Put(key string, value []byte, opts ...Option) error {
+	return tx.Write(OpPut(key, value, opts...))
 }
 
-// Delete removes a key. It takes a condition.
-func (tx *Txn) Delete(key string, opts ...Option) { tx.Write(OpDelete(key, opts...)) }
+// Delete removes a key, as [Txn.Write] does. It takes a condition.
+func (tx *Txn) Delete(key string, opts ...Option) error { return tx.Write(OpDelete(key, opts...)) }
 
-// Write adds changes to the transaction. After its end, they have no effect.
-func (tx *Txn) Write(ops ...Op) {
+// Write adds changes to the transaction. The commit repeats its error, so only code that may run
+// after the transaction's end needs to check it. That code gets [ErrClosed].
+func (tx *Txn) Write(ops ...Op) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	for i := 0; i < len(ops) && tx.check() == nil; i++ {
@@ -148,6 +169,7 @@ func (tx *Txn) Write(ops ...Op) {
 			tx.buffer(mutation)
 		}
 	}
+	return tx.check().public()
 }
 
 // Name returns the name of this attempt for [Client.Outcome]. The attempt must have changed a key.
@@ -171,6 +193,7 @@ func (tx *Txn) Name() (name TxnName, err error) {
 // Commit commits a transaction from [Client.Begin], and returns its timestamp. The transaction ends
 // even if this fails. Within [Client.Transact], return nil from the function instead.
 func (tx *Txn) Commit() (Timestamp, error) {
+	tx.noteDroppedRead()
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if tx.ended == nil && !tx.hasEnded {
@@ -203,9 +226,19 @@ func (tx *Txn) end() {
 	}
 }
 
+// noteDroppedRead must come before the commit's wait for the mutex, which a read holds.
+func (tx *Txn) noteDroppedRead() {
+	if tx.reading.Load() > 0 {
+		tx.hasDroppedRead.Store(true)
+	}
+}
+
 func (tx *Txn) check() *Error {
 	if tx.hasEnded {
 		return errTxnEnded
+	}
+	if tx.hasDroppedRead.Load() {
+		return errReadDropped
 	}
 	return tx.failure
 }

@@ -94,6 +94,46 @@ func TestAFunctionThatGoesWrongCommitsNothingAndKeepsNoLock(t *testing.T) {
 	f.equal(len(f.admission.transactions), 0)
 }
 
+func TestATransactionThatEndsDuringAReadCommitsNothing(t *testing.T) {
+	f := newFixture(t)
+	p := newProxy(t)
+	client := connectTo(t, p.address())
+	// The answer to the read comes only when the transaction's end waits for it.
+	leaveRead := func(tx *Txn) {
+		must(tx.Get(f.key("debit")))
+		tx.Put(f.key("debit"), nil)
+		p.answers.Lock()
+		go tx.Get(f.key("credit"))
+		f.eventually(func() bool { return tx.reading.Load() > 0 })
+		go func() {
+			defer p.answers.Unlock()
+			for !tx.hasDroppedRead.Load() {
+				time.Sleep(5 * time.Millisecond)
+			}
+		}()
+	}
+	runs := 0
+	f.fails(errorOf(client.Transact(background, func(tx *Txn) error {
+		runs++
+		leaveRead(tx)
+		return nil
+	})), context.Canceled)
+	f.equal(runs, 1)
+	tx := must(client.Begin(background))
+	leaveRead(tx)
+	f.fails(errorOf(tx.Commit()), context.Canceled)
+	f.equal(f.committed("debit"), []byte(nil))
+}
+
+func TestAWriteAfterTheEndOfItsTransactionFails(t *testing.T) {
+	f := newFixture(t)
+	tx := must(f.Begin(background))
+	f.ok(tx.Put(f.key("a"), nil))
+	must(tx.Commit())
+	f.fails(tx.Put(f.key("b"), nil), ErrClosed)
+	f.fails(tx.Delete(f.key("a")), ErrClosed)
+}
+
 func TestAConflictOfOneAttemptAndItsOutcome(t *testing.T) {
 	f := newFixture(t)
 	winner, loser := must(f.Begin(background)), must(f.Begin(background))

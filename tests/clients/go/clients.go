@@ -34,6 +34,8 @@ func optionsOf(args []string) []pinion.ClientOption {
 		switch name, value, _ := strings.Cut(option, "="); name {
 		case "discover":
 			opts = append(opts, pinion.WithDiscovery())
+		case "follow":
+			opts = append(opts, pinion.WithFollowReplacedCluster())
 		case "cluster":
 			opts = append(opts, pinion.WithClusterID(value))
 		}

@@ -71,8 +71,21 @@ func (a *adapter) raw(ctx context.Context, request string, args []string) ([]str
 			opts = append(opts, pinion.WithTTL(ttl))
 		}
 		return nil, client.Put(ctx, toKey(args[0]), toBytes(args[1]), opts...)
+	case "put-ttl":
+		ttl := time.Duration(must(strconv.Atoi(args[2]))) * time.Microsecond
+		return nil, client.Put(ctx, toKey(args[0]), toBytes(args[1]), pinion.WithTTL(ttl))
 	case "delete":
 		return nil, client.Delete(ctx, toKey(args[0]))
+	case "delete-range":
+		return nil, client.DeleteRange(ctx, toRange(args))
+	case "delete-prefix":
+		return nil, client.DeleteRange(ctx, pinion.Prefix(toKey(args[0])))
+	case "delete-unset":
+		return nil, client.DeleteRange(ctx, pinion.Range{})
+	case "delete-all":
+		return nil, client.DeleteAll(ctx)
+	case "batch":
+		return batch(ctx, client, args[0], args[1:])
 	case "cas":
 		expected, value := toBytes(args[1]), toBytes(args[2])
 		swapped, err := client.CompareAndSwap(ctx, toKey(args[0]), expected, value)
@@ -90,9 +103,13 @@ func (a *adapter) raw(ctx context.Context, request string, args []string) ([]str
 			pairs = append(pairs, pinion.KeyValue{Key: toKey(args[i]), Value: toBytes(args[i+1])})
 		}
 		return nil, client.BatchPut(ctx, pairs)
-	case "scan":
+	case "scan", "scan-limit":
 		var words []string
-		pairs := client.Scan(ctx, toRange(args))
+		var opts []pinion.Option
+		if request == "scan-limit" {
+			opts = append(opts, pinion.WithLimit(must(strconv.Atoi(args[2]))))
+		}
+		pairs := client.Scan(ctx, toRange(args), opts...)
 		for pairs.Next() {
 			words = append(words, toWords([]byte(pairs.Key()), pairs.Value())...)
 		}
@@ -101,15 +118,59 @@ func (a *adapter) raw(ctx context.Context, request string, args []string) ([]str
 	return nil, fmt.Errorf("there is no request %q", request)
 }
 
+func batch(
+	ctx context.Context, client *pinion.Client, mode string, steps []string,
+) ([]string, error) {
+	var ops []pinion.Op
+	for i := 0; i < len(steps); i += 3 {
+		switch key := toKey(steps[i+1]); steps[i] {
+		case "get":
+			ops = append(ops, pinion.OpGet(key))
+		case "put":
+			ops = append(ops, pinion.OpPut(key, toBytes(steps[i+2])))
+		default:
+			ops = append(ops, pinion.OpDelete(key))
+		}
+	}
+	run := client.Batch
+	if mode == "results" {
+		run = client.BatchResults
+	}
+	results, err := run(ctx, ops...)
+	words := []string{"returned"}
+	if raised := new(*pinion.BatchError); errors.As(err, raised) {
+		words[0], results, err = "raised", (*raised).Results, nil
+	}
+	for i, result := range results {
+		switch {
+		case result.Err != nil:
+			words = append(words, "refused")
+		case steps[3*i] == "get":
+			words = append(words, toWords(result.Value)...)
+		default:
+			words = append(words, "done")
+		}
+	}
+	return words, err
+}
+
 func toRange(args []string) pinion.Range {
 	return pinion.Range{Start: toKey(args[0]), End: toKey(args[1])}
 }
 
 func (a *adapter) transact(ctx context.Context, steps []string) (words []string, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	_, err = a.client.Load().Transact(ctx, func(tx *pinion.Txn) error {
 		words = nil
 		var scans scanStack
 		for i := 0; i < len(steps); i += 3 {
+			if steps[i] == "drop" {
+				// A read has the context of its transaction.
+				cancel()
+				tx.Get(toKey(steps[i+1]))
+				continue
+			}
 			read, err := a.step(ctx, tx, &scans, steps[i], toKey(steps[i+1]), steps[i+2])
 			if err != nil {
 				return err
