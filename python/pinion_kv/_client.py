@@ -48,6 +48,7 @@ from ._operations import (
     to_lease_id,
     to_mutation,
     to_operation,
+    to_pair,
     to_ttl_ms,
     to_whole,
     written_bytes,
@@ -282,10 +283,11 @@ class AsyncClient:
         """
         ttl_ms = to_ttl_ms(ttl)
         items = pairs.items() if isinstance(pairs, Mapping) else pairs
+        encoded = list(map(to_pair, items))
         if per_region:
-            puts = [Put(key, value) for key, value in items]
+            puts = [Put(pair["key"], pair["value"]) for pair in encoded]
             _check_writes(await self.batch(puts, ttl=ttl, return_errors=True, timeout=timeout))
-        elif encoded := [{"key": to_bytes(key), "value": to_bytes(value)} for key, value in items]:
+        elif encoded:
             request = {"pairs": encoded, "ttlMs": ttl_ms}
             await self._raw("batchPut", request, Effect.RAW_WRITE, timeout)
 

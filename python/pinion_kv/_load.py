@@ -15,7 +15,7 @@ from ._connection import Connection
 from ._deadline import Deadline
 from ._errors import PermissionDeniedError, PinionError, TimedOutError, UndeterminedError
 from ._notices import notify_if_undetermined
-from ._operations import Data, to_bytes
+from ._operations import Data, to_pair
 from ._stores import Stores
 from ._thread import Runner, call_soon, spawn
 
@@ -59,9 +59,9 @@ async def bulk_load(
         deadline.end += _HELD_SECONDS_MAX if is_limited else 0
         return deadline
 
-    async def add(key: Data, value: Data) -> None:
+    async def add(item: tuple[Data, Data]) -> None:
         nonlocal chunk, size
-        pair = {"key": to_bytes(key), "value": to_bytes(value)}
+        pair = to_pair(item)
         more = len(pair["key"]) + len(pair["value"])
         if chunk and (size + more > _CHUNK_BYTES_MAX or len(chunk) == _CHUNK_PAIRS_MAX):
             deadline = await chunk_deadline()
@@ -72,11 +72,11 @@ async def bulk_load(
 
     try:
         if isinstance(pairs, AsyncIterable):
-            async for key, value in pairs:
-                await add(key, value)
+            async for item in pairs:
+                await add(item)
         else:
-            for key, value in pairs.items() if isinstance(pairs, Mapping) else pairs:
-                await add(key, value)
+            for item in pairs.items() if isinstance(pairs, Mapping) else pairs:
+                await add(item)
         if not chunk:
             return 0
         deadline = await chunk_deadline()

@@ -149,6 +149,15 @@ def to_keys(keys: Iterable[Data]) -> list[bytes]:
     return [to_bytes(key) for key in keys]
 
 
+def to_pair(pair: tuple[Data, Data]) -> Struct:
+    """Returns a `KeyValue` of raw.capnp."""
+    # A text of two characters would unpack like a pair.
+    if isinstance(pair, str):
+        raise TypeError("expected a mapping, or a list of pairs of a key and a value")
+    key, value = pair
+    return {"key": to_bytes(key), "value": to_bytes(value)}
+
+
 def to_family(family: Family) -> Family:
     if family not in get_args(Family):
         raise InvalidArgumentError(f"family must be one of {get_args(Family)}, not {family!r}")
@@ -212,9 +221,9 @@ def to_mutation(change: Change) -> Struct:
         case Check():
             mutation = {"check": None}
         case Add():
-            numbers = {"amount": change.amount, "min": change.min, "max": change.max}
-            given = {name: number for name, number in numbers.items() if number is not None}
-            mutation = {"add": {name: _to_number(number) for name, number in given.items()}}
+            bounds = {"min": change.min, "max": change.max}
+            given = {name: _to_number(bound) for name, bound in bounds.items() if bound is not None}
+            mutation = {"add": {"amount": _to_number(change.amount), **given}}
         case Append():
             mutation = {"append": to_bytes(change.value)}
         case Max():

@@ -81,6 +81,21 @@ def test_each_call_refuses_a_time_to_live_below_a_millisecond(client, ttl):
     assert client.get("k") == b"old"
 
 
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.batch_put(("x1", "y1")),
+        lambda client: client.batch_put(("x1", "y1"), per_region=True),
+        lambda client: client.bulk_load(("x1", "y1")),
+        lambda client: client.atomic_write([kv.Add("x", None)]),
+    ],
+)
+def test_a_malformed_write_is_not_taken_for_another(client, call):
+    with pytest.raises(TypeError):
+        call(client)
+    assert (client.get("x"), client.txn_get(["x"])) == (None, [None])
+
+
 @pytest.mark.parametrize("kind", ["", "txn_"])
 def test_all_keys_are_deleted_only_on_request(client, kind):
     names = "delete_range", "delete_prefix", "delete_all", "scan"
