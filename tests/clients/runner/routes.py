@@ -2,6 +2,7 @@
 
 import functools
 import itertools
+import signal
 import socket
 import time
 
@@ -145,11 +146,19 @@ class TwoClusters(World):
         return self._clusters[int(number) - 1].id
 
     def reset(self):
+        self.all_resume()
         if self._clusters[0].servers[0].poll() is not None:
             self._clusters[0].restart(1)
 
     def all_restart(self):
         self.reset()
+
+    def all_pause(self):
+        """Keeps the second cluster from being the first that answers a new client."""
+        self._clusters[1].servers[0].send_signal(signal.SIGSTOP)
+
+    def all_resume(self):
+        self._clusters[1].servers[0].send_signal(signal.SIGCONT)
 
     def all_kill(self):
         self._clusters[0].servers[0].kill()
