@@ -169,5 +169,5 @@ def test_no_writer_leaves_a_key_under_a_dropped_prefix(client):
 def test_a_raw_prefix_is_dropped_by_one_call(client):
     run_callers(lambda caller: client.batch_put({f"old/{caller}/{n}": "" for n in range(100)}))
     client.put("old0", "")
-    client.delete_range("old/", "old0")
+    client.delete_prefix("old/")
     assert [key for key, _ in client.scan(prefix="old")] == [b"old0"]
