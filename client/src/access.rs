@@ -87,7 +87,8 @@ impl Cluster {
     }
 
     /// Whether the client has the right to only some prefixes, or is a user without TLS so far.
-    pub(crate) fn is_confined(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_confined(&self) -> bool {
         self.known.dialer.is_confined.get()
     }
 

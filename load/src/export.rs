@@ -5,20 +5,23 @@
 //! before it hands one to that thread. Four pages are in memory at most.
 
 mod barrier;
+mod compressor;
 mod destination;
 mod encoder;
-mod omissions;
+mod families;
+mod leased;
+mod lifetimes;
 
 use crate::options::export::{ExportArguments, ExportCommand, ExportOptions, Format};
 use crate::rows::{Record, counted, progress_bar};
 use anyhow::{Context as _, ensure};
 use barrier::Barrier;
+use compressor::{Compression, Compressor};
 use destination::Destination;
-pub(super) use encoder::Encoder;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+pub(super) use encoder::{Encoder, Lifetime};
 use indicatif::ProgressBar;
-use omissions::Expiry;
-use pinion_client::{Cluster, Page, Remaining, Scan, Snapshot, TxnPage, TxnRange};
+use leased::LeasedKeys;
+use pinion_client::{Cluster, Scan, Snapshot, TxnPage, TxnRange};
 use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_common::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
 use pinion_common::exit;
@@ -36,8 +39,6 @@ use std::time::Duration;
 
 /// Pairs of a raw page at most.
 const PAGE_PAIRS_MAX: usize = 4096;
-/// Calls for times to live that are in flight at most.
-const TTL_CALLS_MAX: usize = 128;
 /// How long it may take after a signal to release the GC barrier and remove the partial file.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
@@ -54,9 +55,7 @@ pub fn run(arguments: &ExportArguments, explain: Explain) -> anyhow::Result<Exit
         let (ExportCommand::Raw { options, .. } | ExportCommand::Txn { options, .. }) =
             &arguments.command;
         let source = match arguments.command {
-            ExportCommand::Raw { family, with_ttl, .. } => {
-                Source::Raw { family: family.cf, with_ttl }
-            }
+            ExportCommand::Raw { cf, .. } => Source::Raw(cf),
             ExportCommand::Txn { at, .. } => Source::Txn(at.snapshot(&client).await?),
         };
         crate::limited::wait_for_limits(&client);
@@ -71,26 +70,34 @@ struct Plan {
     start: Vec<u8>,
     end: Vec<u8>,
     encoder: Encoder,
+    compression: Option<Compression>,
 }
 
 enum Source {
-    Raw { family: ColumnFamily, with_ttl: bool },
+    /// The family, if the user has named one.
+    Raw(Option<ColumnFamily>),
     Txn(Snapshot),
 }
 
 impl Plan {
     fn new(command: &ExportCommand) -> anyhow::Result<Self> {
         let (ExportCommand::Raw { options, .. } | ExportCommand::Txn { options, .. }) = command;
-        let format = Format::choose(options.format, &options.file)?;
+        let (compression, name) = Compression::of_name(&options.file)?;
+        let format = Format::choose(options.format, &name)?;
         ensure!(
             format != Format::Jsonl || !(options.bom || options.no_header),
             "--bom and --no-header are for CSV and TSV"
         );
         let (start, end) = Notation::new(options.hex).range(&options.range)?;
         ensure!(end.is_empty() || start <= end, "the range's start is after its end");
-        let has_ttl = matches!(command, ExportCommand::Raw { with_ttl: true, .. });
-        ensure!(!(has_ttl && options.no_header), "--with-ttl needs the header row");
-        Ok(Self { start, end, encoder: Encoder { format, is_hex: options.hex, has_ttl } })
+        let lifetime = match command {
+            ExportCommand::Raw { with_ttl: true, .. } => Lifetime::Ttl,
+            ExportCommand::Raw { with_ttl: false, .. } => Lifetime::Expiry,
+            ExportCommand::Txn { .. } => Lifetime::Endless,
+        };
+        let has_header = !options.no_header;
+        let encoder = Encoder { format, is_hex: options.hex, has_header, lifetime };
+        Ok(Self { start, end, encoder, compression })
     }
 
     async fn run(
@@ -102,24 +109,20 @@ impl Plan {
     ) -> anyhow::Result<ExitCode> {
         let (destination, file) = Destination::open(&options.file, options.force)?;
         let signals = Signals::catch_for(&[SIGINT, SIGTERM], STOP_MAX)?;
-        let head = self.encoder.head(options.bom, !options.no_header);
+        let head = self.encoder.head(options.bom);
+        let file = Compressor::new(file, self.compression)?;
         let mut writer = Writer::start(file, &destination, head, self.encoder)?;
         let ended = match source {
-            Source::Raw { family, with_ttl } => {
-                let is_reported = destination.is_file() && output == Output::Plain;
+            Source::Raw(family) => {
                 let copy = async {
-                    self.copy_raw(client, *family, *with_ttl, &mut writer).await?.warn(is_reported);
-                    let range = (self.start.as_slice(), self.end.as_slice());
-                    Ok(omissions::warn_of_families(client, *family, range).await?)
+                    let family = families::choose(client, *family, &self.start, &self.end).await?;
+                    self.copy_raw(client, family, &mut writer).await.map(|()| 0)
                 };
                 signals.cancel(copy).await
             }
             Source::Txn(snapshot) => {
                 let barrier = Barrier::new(client, snapshot.read_ts());
-                let copy = async {
-                    omissions::warn_of_leases(client).await;
-                    self.copy_txn(snapshot, &mut writer).await
-                };
+                let copy = self.copy_txn(client, snapshot, &mut writer);
                 let ended = signals.cancel(barrier.hold(Box::pin(copy))).await;
                 barrier.release().await;
                 ended
@@ -127,7 +130,7 @@ impl Plan {
         };
         let (count, remains) = (writer.progress.position(), destination.remains());
         drop(writer);
-        match ended {
+        let leased = match ended {
             Ok(copied) => copied.with_context(|| remains)?,
             Err(signal) => {
                 drop(destination);
@@ -135,23 +138,19 @@ impl Plan {
                 warn(format_args!("interrupted; {remains}"));
                 die_of(signal);
             }
-        }
-        if destination.is_file() {
-            let name = destination.name.clone();
-            destination.finish()?;
-            report(output, &name, count, source)?;
-        }
-        Ok(ExitCode::SUCCESS)
+        };
+        let name = destination.is_file().then(|| destination.name.clone());
+        destination.finish()?;
+        report(output, name.as_deref(), count, leased, source).map(|()| ExitCode::SUCCESS)
     }
 
     async fn copy_raw(
         &self,
         client: &Cluster,
         family: ColumnFamily,
-        with_ttl: bool,
         writer: &mut Writer,
-    ) -> anyhow::Result<Expiry> {
-        let (mut rest, mut expiry) = (Some(self.start.clone()), Expiry::None(0));
+    ) -> anyhow::Result<()> {
+        let mut rest = Some(self.start.clone());
         let read = async || -> anyhow::Result<_> {
             let Some(start) = rest.take() else { return Ok(None) };
             let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
@@ -159,24 +158,21 @@ impl Plan {
                 client.scan(Scan { family, start, end, limit, ..Scan::default() }).await?;
             rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
             // A page may wait long for the writer, and its keys may get other values meanwhile.
-            let timed = match with_ttl {
-                true => Some(add_ttls(client, family, records(&page)).await?),
-                false => None,
-            };
-            Ok(Some((page, timed)))
+            Ok(Some(lifetimes::read(client, family, &page, self.encoder.lifetime).await?))
         };
-        let write = async |(page, timed): (Page, Option<Vec<Record>>)| {
-            writer.write(timed.unwrap_or_else(|| records(&page).collect())).await?;
-            if !with_ttl {
-                expiry = expiry.after(client, family, page.pairs.iter().map(|it| it.0)).await?;
-            }
-            Ok(())
-        };
-        pipeline(read, write).await?;
-        writer.finish().await.map(|()| expiry)
+        pipeline(read, async |records| writer.write(records).await).await?;
+        writer.finish().await
     }
 
-    async fn copy_txn(&self, snapshot: &Snapshot, writer: &mut Writer) -> anyhow::Result<()> {
+    /// Returns how many keys were left out because they belong to leases.
+    async fn copy_txn(
+        &self,
+        client: &Cluster,
+        snapshot: &Snapshot,
+        writer: &mut Writer,
+    ) -> anyhow::Result<u64> {
+        let leased = LeasedKeys::read(client, snapshot, &self.start, &self.end).await?;
+        let mut left_out = 0;
         let mut rest = Some(TxnRange::new(&self.start, &self.end));
         let read = async || -> anyhow::Result<_> {
             let Some(range) = rest.take() else { return Ok(None) };
@@ -184,60 +180,51 @@ impl Plan {
             rest = range.after(&page);
             Ok(Some(page))
         };
-        let write = async |page: TxnPage| {
+        let write = async |mut page: TxnPage| {
+            let found = page.pairs.len();
+            page.pairs.retain(|pair| !leased.contains(pair));
+            left_out += (found - page.pairs.len()) as u64;
             let pairs = page.pairs.into_iter().map(|pair| Record::new(pair.key, pair.value.into()));
             writer.write(pairs.collect()).await
         };
         pipeline(read, write).await?;
-        writer.finish().await
+        writer.finish().await.map(|()| left_out)
     }
 }
 
-fn records(page: &Page) -> impl Iterator<Item = Record> {
-    page.pairs.iter().map(|(key, value)| Record::new(key.into(), value.into()))
-}
-
-/// Reads each key's time to live. A key that has gone since the scan is left out.
-async fn add_ttls(
-    client: &Cluster,
-    family: ColumnFamily,
-    records: impl Iterator<Item = Record>,
-) -> Result<Vec<Record>, pinion_client::Error> {
-    let add = async |record: Record| {
-        Ok(match client.time_to_live(family, &record.key).await? {
-            Remaining::NotFound => None,
-            Remaining::Forever => Some(record),
-            Remaining::For(time) => Some(Record { ttl: Some(time), ..record }),
-        })
-    };
-    let found = stream::iter(records).map(add).buffered(TTL_CALLS_MAX);
-    found.try_filter_map(async |record| Ok(record)).try_collect().await
-}
-
-fn report(output: Output, name: &str, count: u64, source: &Source) -> anyhow::Result<()> {
+/// Prints the counts. `file` is `None` for a stream, whose counts go to standard error.
+fn report(
+    output: Output,
+    file: Option<&str>,
+    count: u64,
+    leased: u64,
+    source: &Source,
+) -> anyhow::Result<()> {
     let mut json = json!({ "exported": count });
-    let detail = match source {
-        Source::Raw { with_ttl: true, .. } => "with times to live".to_owned(),
-        Source::Raw { with_ttl: false, .. } => "without times to live".to_owned(),
-        Source::Txn(snapshot) => {
-            let read_ts = snapshot.read_ts();
-            json["timestamp"] = read_ts.0.into();
-            json["timestamp_string"] = read_ts.0.to_string().into();
-            format!("as of timestamp {read_ts}")
-        }
-    };
-    match output {
-        Output::Json => json_line(&json),
-        Output::Plain => {
-            line(format!("exported {} to {name}, {detail}", counted(count, "pair")).as_bytes())
-        }
+    let mut parts = vec![format!("exported {}", counted(count, "pair"))];
+    parts.extend(file.map(|name| format!(" to {name}")));
+    if let Source::Txn(snapshot) = source {
+        let read_ts = snapshot.read_ts();
+        json["leased"] = leased.into();
+        json["timestamp"] = read_ts.0.into();
+        json["timestamp_string"] = read_ts.0.to_string().into();
+        parts.push(format!(", as of timestamp {read_ts}"));
     }
+    parts.extend((leased > 0).then(|| format!("; left out {}", counted(leased, "leased key"))));
+    match (output, file) {
+        (Output::Json, Some(_)) => return json_line(&json),
+        (Output::Plain, Some(_)) => return line(parts.concat().as_bytes()),
+        (Output::Json, None) => writeln!(io::stderr(), "{json}")?,
+        (Output::Plain, None) if leased > 0 => warn(parts.concat()),
+        (Output::Plain, None) => {}
+    }
+    Ok(())
 }
 
 /// The client's end of the thread that writes.
 struct Writer {
-    /// `None` after the last page.
-    pages: Option<flume::Sender<Vec<Record>>>,
+    /// `None` after the last page. The message `None` says that the export is complete.
+    pages: Option<flume::Sender<Option<Vec<Record>>>>,
     ended: flume::Receiver<io::Result<()>>,
     name: String,
     /// Its position is the number of pairs.
@@ -246,7 +233,7 @@ struct Writer {
 
 impl Writer {
     fn start(
-        mut file: impl Write + Send + 'static,
+        mut file: Compressor<impl Write + Send + 'static>,
         destination: &Destination,
         mut text: String,
         encoder: Encoder,
@@ -254,11 +241,13 @@ impl Writer {
         let ((pages, queue), (end, ended)) = (flume::bounded(1), flume::bounded(1));
         let write = move || {
             // The head waits for the first page, so a refused export writes nothing.
-            let written = queue.into_iter().try_for_each(|page: Vec<Record>| {
-                for record in page {
-                    encoder.row(&record, &mut text);
+            let written = queue.into_iter().try_for_each(|page: Option<Vec<Record>>| {
+                for record in page.iter().flatten() {
+                    encoder.row(record, &mut text);
                 }
-                file.write_all(text.as_bytes()).map(|()| text.clear())
+                file.write_all(text.as_bytes())?;
+                text.clear();
+                if page.is_some() { Ok(()) } else { file.finish() }
             });
             // The export may have been given up; ignore the error.
             let _ = end.send(written);
@@ -276,7 +265,7 @@ impl Writer {
     async fn write(&mut self, page: Vec<Record>) -> anyhow::Result<()> {
         self.progress.inc(page.len() as u64);
         match &self.pages {
-            Some(pages) if pages.send_async(page).await.is_ok() => Ok(()),
+            Some(pages) if pages.send_async(Some(page)).await.is_ok() => Ok(()),
             // The thread ends early only with an error.
             _ => self.finish().await,
         }
@@ -284,7 +273,10 @@ impl Writer {
 
     /// Waits until all pages are written.
     async fn finish(&mut self) -> anyhow::Result<()> {
-        self.pages = None;
+        if let Some(pages) = self.pages.take() {
+            // A thread that has ended reports its error below.
+            let _ = pages.send_async(None).await;
+        }
         let written = self.ended.recv_async().await.context("the writing thread has failed")?;
         written.with_context(|| format!("cannot write to {}", self.name))
     }

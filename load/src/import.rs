@@ -200,24 +200,25 @@ impl Import {
         self.batches.halve();
     }
 
-    /// Writes the current batch. Returns how many of its pairs were left out.
-    async fn send(&self, client: &Cluster, is_bulk: bool) -> Result<usize, Error> {
-        let batch = &self.batches.batch;
-        let written = match (self.family, self.options.existing) {
+    /// Writes the current batch. Returns how many of its pairs were left out as existing.
+    async fn send(&mut self, client: &Cluster, is_bulk: bool) -> Result<usize, Error> {
+        match (self.family, self.options.existing) {
             (Some(_), Existing::Replace) => {
-                self.batches.put(client, Atomicity::PerRegion).await?;
-                batch.len()
+                self.batches.put(client, Atomicity::PerRegion).await.map(|()| 0)
             }
             (Some(family), Existing::Keep) => {
-                let swaps = stream::iter(first_puts(batch)).map(async |(key, value, ttl)| {
+                let batch = self.batches.living(client).await?;
+                let swaps = stream::iter(first_puts(&batch)).map(async |(key, value, ttl)| {
                     client.compare_and_swap(family, key, None, value, ttl).await
                 });
                 let count = async |sum, (swapped, _)| Ok(sum + usize::from(swapped));
-                swaps.buffer_unordered(SWAPS_MAX).try_fold(0, count).await?
+                Ok(batch.len() - swaps.buffer_unordered(SWAPS_MAX).try_fold(0, count).await?)
             }
-            (None, _) => self.commit(client, batch, is_bulk).await?,
-        };
-        Ok(batch.len() - written)
+            (None, _) => {
+                let batch = &self.batches.batch;
+                Ok(batch.len() - self.commit(client, batch, is_bulk).await?)
+            }
+        }
     }
 
     /// Writes pairs as one transaction. Returns how many of them are written.
@@ -288,7 +289,7 @@ impl Import {
     }
 
     fn imported(&self) -> u64 {
-        self.batches.written - self.skipped
+        self.batches.written - self.skipped - self.batches.expired
     }
 
     fn report(&self, output: Output) -> anyhow::Result<()> {
@@ -300,6 +301,7 @@ impl Import {
             return json_line(&json!({
                 "imported": self.imported(),
                 "skipped": self.skipped,
+                "expired": self.batches.expired,
                 "repeated": self.repeats.count,
                 "repeated_is_exact": self.repeats.is_exact(),
             }));
@@ -309,7 +311,11 @@ impl Import {
             Existing::Replace => ", replacing any keys that existed".to_owned(),
             Existing::Keep => format!(", and kept {}", counted(self.skipped, "existing key")),
         };
-        line(format!("imported {}{existing}", counted(self.imported(), "pair")).as_bytes())
+        let expired = match self.batches.expired {
+            0 => String::new(),
+            count => format!("; left out {}", counted(count, "expired key")),
+        };
+        line(format!("imported {}{existing}{expired}", counted(self.imported(), "pair")).as_bytes())
     }
 }
 
@@ -348,14 +354,15 @@ impl Records for Selection {
         while let Some((line, record)) = self.records.record()? {
             ensure!(
                 self.is_raw
-                    || record.ttl.is_none()
+                    || record.ttl.is_none() && record.expires_ms.is_none()
                     || input.extra_cells == Some(ExtraCells::Ignore),
                 "line {line} of {}: a transactional key cannot have a time to live; pass \
-                 --extra-cells ignore to leave `ttl_ms` out",
+                 --extra-cells ignore to leave it out",
                 input.name()
             );
             if line >= *from_line {
-                return Ok(Some((line, record)));
+                let expires_ms = record.expires_ms.filter(|_| self.is_raw);
+                return Ok(Some((line, Record { expires_ms, ..record })));
             }
         }
         Ok(None)

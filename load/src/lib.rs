@@ -9,6 +9,7 @@
 pub mod batch_put;
 #[doc(hidden)]
 pub mod bench;
+mod cluster_clock;
 mod compression;
 #[doc(hidden)]
 pub mod export;

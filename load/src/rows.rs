@@ -5,6 +5,7 @@
 
 mod batches;
 mod doubts;
+mod escapes;
 mod first_row;
 mod quotes;
 mod record;
@@ -16,6 +17,7 @@ mod warnings;
 mod wide_table;
 
 pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
+pub(super) use escapes::{Mark, unmarked_bytes};
 pub(super) use quotes::unquote;
 pub(super) use record::{Record, Title};
 pub(super) use table::Table;
@@ -47,8 +49,6 @@ const WHOLE_ROWS: &str = "--key-field TITLE stores each row as a JSON object";
 
 /// The cells of a row, without their quotes but still escaped.
 pub(super) type Cells = Vec<Vec<u8>>;
-/// A key and its value.
-pub(super) type Pair = (Vec<u8>, Vec<u8>);
 
 impl FileArguments {
     /// Opens the file, or standard input.
@@ -142,13 +142,17 @@ impl Rows {
     }
 
     /// Reads the next row as a key and its value.
-    pub(super) fn pair(&mut self) -> anyhow::Result<Option<Pair>> {
+    pub(super) fn pair(&mut self) -> anyhow::Result<Option<Record>> {
         let separator = self.separator;
         let is_comment = |line: &[u8]| is_comment(line, separator);
         let pair = self.read(is_comment, |rows, cells| {
             if cells.len() < 2 {
                 let separator = separator_name(separator);
                 bail!("there is no {separator} between key and value{}", rows.advice(cells));
+            }
+            if let Some(record) = escapes::marked_row(cells, rows.notation, &rows.format)? {
+                rows.look_for_quotes(&cells[..2], true);
+                return Ok(record);
             }
             let cells = rows.without_index(cells)?;
             if !(rows.format.header || rows.format.no_header) {
@@ -168,7 +172,7 @@ impl Rows {
                 ensure!(rows.joins(cells), EXTRA_CELLS);
                 rows.note("the value includes further cells; --extra-cells ignore leaves them out");
             }
-            Ok((rows.key(&cells[0])?, rows.value(&cells[1..])?))
+            Ok(Record::new(rows.key(&cells[0])?, rows.value(&cells[1..])?))
         });
         // A quoted cell of several lines shows as a malformed row, and is the real cause.
         pair.or_else(|error| self.refuse_doubt().and(Err(error)))
@@ -357,16 +361,7 @@ impl Rows {
             Ok(_) => self.note(SPACES),
             Err(_) => self.note("the text is not UTF-8; its bytes are kept as they are"),
         }
-        match self.notation {
-            Notation::Hex | Notation::Escaped => self.notation.field(cell),
-            Notation::Plain if self.format.no_escapes => Ok(cell.to_vec()),
-            Notation::Plain => {
-                self.warnings.look_for_escapes(cell, &self.format, self.line);
-                self.notation.field(cell).map_err(|error| {
-                    anyhow::anyhow!("{error}; write a backslash as `\\\\`, or pass --no-escapes")
-                })
-            }
-        }
+        unmarked_bytes(cell, self.notation, &self.format)
     }
 
     /// Whether the file has the line ends, the encoding and the separator that `scan` prints.
@@ -388,7 +383,7 @@ impl Rows {
 
 impl Records for Rows {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
-        Ok(self.pair()?.map(|(key, value)| (self.line, Record::new(key, value))))
+        Ok(self.pair()?.map(|record| (self.line, record)))
     }
 
     fn settle(&mut self) -> anyhow::Result<()> {

@@ -2,6 +2,7 @@
 
 mod batches;
 mod documents;
+mod round_trip;
 mod saved_files;
 mod tables;
 
@@ -101,7 +102,7 @@ fn binary_pairs_of_several_regions_come_back_from_each_format() {
             assert!(said.starts_with(&format!("exported {} pairs", pairs.len())), "{said}");
             place.told(&format!("{kind} delete-range  {family}"));
             assert_eq!(place.told(&format!("{kind} scan{family}")), "");
-            place.told(&format!("import {kind} {kind}-{file}{family} --escapes"));
+            place.told(&format!("import {kind} {kind}-{file}{family}"));
             assert_eq!(place.told(&format!("{kind} scan --hex --limit 1000{family}")), dump);
         }
     }
@@ -109,21 +110,20 @@ fn binary_pairs_of_several_regions_come_back_from_each_format() {
 }
 
 #[test]
-fn an_export_has_its_range_as_text_and_times_to_live_on_request() {
+fn an_export_has_its_range_as_text_and_remaining_times_on_request() {
     let place = Place::new();
     place.write("in.csv", "key,value,ttl_ms\nu/1,\"Köln, =\",\nu/2,=A1,3600000\nv,3,\n");
     place.told("import raw in.csv");
-    let csv = "key,value\nu/1,\"Köln, =\"\nu/2,\\x3dA1\n";
-    let expiring = place.run("export raw - --format csv --prefix u/");
-    assert_refused(&expiring, 0, &["times to live are not exported", "--with-ttl"]);
-    assert_eq!(text(&expiring.stdout), csv);
+    let csv = "key,value,notation,expires_unix_ms\nu/1,\"Köln, =\",pinion,\nu/2,\\x3dA1,pinion,";
+    let exported = place.told("export raw - --format csv --prefix u/");
+    assert!(exported.strip_prefix(csv).unwrap().trim().parse::<u64>().is_ok(), "{exported}");
     assert_eq!(place.told("export raw - --start v"), "{\"key\":\"v\",\"value\":\"3\"}\n");
-    assert_eq!(place.told("export raw - --format tsv --start w"), "key\tvalue\n");
+    let header = "key\tvalue\tttl_ms\tnotation\n";
+    assert_eq!(place.told("export raw - --format tsv --start w --with-ttl"), header);
     assert_eq!(place.told("export raw all.tsv --with-ttl --output json"), "{\"exported\":3}\n");
-    let warned = ["line 3 of all.tsv", "--no-escapes", "--escapes"];
-    assert_refused(&place.run("import raw all.tsv --cf write"), 0, &warned);
+    place.told("import raw all.tsv --cf write");
     assert_eq!(place.told("raw get u/2 --cf write"), "=A1\n");
-    assert_refused(&place.run("export raw - --start v"), 0, &["--cf write"]);
+    assert_refused(&place.run("export raw - --start v"), 2, &["--cf write"]);
     assert_eq!(place.told("raw ttl v --cf write"), "forever\n");
     let ttl_ms: u64 = place.told("raw ttl u/2 --cf write").trim().parse().unwrap();
     assert!((1..=3_600_000).contains(&ttl_ms), "{ttl_ms}");
@@ -144,8 +144,8 @@ fn an_export_replaces_a_file_only_on_request_and_only_when_it_is_complete() {
     let too_long = format!("export raw old.csv --force --start {}", "k".repeat(20_000));
     assert_refused(&place.run(&too_long), 3, &["old.csv was not written"]);
     assert_eq!((place.read("old.csv").as_str(), place.file_count()), ("precious", 1));
-    place.told("export raw old.csv --force");
-    assert_eq!((place.read("old.csv").as_str(), place.file_count()), ("key,value\na,1\n", 1));
+    place.told("export raw old.csv --force --no-header");
+    assert_eq!((place.read("old.csv").as_str(), place.file_count()), ("a,1\n", 1));
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 }
 
@@ -167,7 +167,7 @@ fn a_transactional_export_is_one_snapshot_and_holds_a_barrier_while_it_runs() {
     place.told("txn put 00099 changed");
     let mut rest = String::new();
     output.read_to_string(&mut rest).unwrap();
-    assert!(export.wait().unwrap().success() && rest == dump);
+    assert!(export.wait().unwrap().success() && rest == dump.replace('\n', "\tpinion\n"));
     assert!(!place.told("txn safe-point").contains("export-"));
 
     let (export, _unread) = begin();
@@ -189,7 +189,7 @@ fn an_import_replaces_or_keeps_the_keys_that_exist() {
         assert_refused(&kept, 0, &["`b` is repeated", "its first value"]);
         assert_eq!(
             text(&kept.stdout).parse::<Value>().unwrap(),
-            json!({"imported": 1, "skipped": 2, "repeated": 1, "repeated_is_exact": true})
+            json!({"imported": 1, "skipped": 2, "expired": 0, "repeated": 1, "repeated_is_exact": true})
         );
         assert_eq!(place.told(&format!("{kind} scan")), "a\told\nb\tfirst\n");
         let replaced = place.run(&format!("import {kind} in.csv"));

@@ -31,13 +31,13 @@ fn a_lease_is_granted_shown_and_revoked() {
         assert_eq!(lease["id_string"], id);
         assert_eq!(lease["id"].as_u64(), id.parse().ok());
     }
-    assert_refused(&attempt(home, server, "export txn a.csv"), 0, &["leases are not exported"]);
+    assert!(done(home, server, "export txn a.csv").contains("left out 1 leased key"));
     done(home, server, &format!("lease revoke {id}"));
     for line in ["lease show", "lease revoke", "lease keep-alive", "txn put c 1 --lease"] {
         assert_refused(&attempt(home, server, &format!("{line} {id}")), 1, &["has ended"]);
     }
     assert_eq!(done(home, server, "txn scan"), "b\t2\n");
-    assert!(!text(&attempt(home, server, "export txn b.csv").stderr).contains("leases"));
+    assert!(!done(home, server, "export txn b.csv").contains("leased"));
 }
 
 #[test]

@@ -137,8 +137,8 @@ fn eight_commands_give_three_secure_stores_and_a_client_with_a_prefix() {
     home.soon_done("txn put app/2 pear --certs by-token");
     assert_eq!(home.done("txn scan --prefix app/ --certs app"), "app/2\tpear\n");
     assert_eq!(
-        home.done("export raw - --prefix app/ --format tsv --certs app"),
-        "key\tvalue\napp/1\tplum\n"
+        home.done("export raw - --prefix app/ --format tsv --no-header --certs app"),
+        "app/1\tplum\n"
     );
     home.done("backup create b --certs admin");
     home.done("cert monitor probe --out probe --certs admin");

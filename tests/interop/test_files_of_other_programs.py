@@ -99,7 +99,6 @@ def test_an_import_is_exact_or_says_why_it_may_not_be(pinion, kind):
 @pytest.mark.parametrize(
     ("options", "text", "line", "advice"),
     [
-        ("jsonl", '{"key":"a","value":"1"}\n{"key":"b","value":"\\\\x41"}\n', 2, "--no-escapes"),
         ("tsv", 'key\tvalue\na\t"x\ny\tz"\n', 2, "--quotes"),
         ("tsv --extra-cells ignore", 'key\tvalue\tnote\na\t1\t"x\nb\ty"\n', 2, "--quotes"),
         ("csv", "key,value\na,1\n , \n", 3, "--no-escapes"),

@@ -1,4 +1,4 @@
-//! Where an export goes. A file has a temporary name until it is complete and durable.
+//! The destination of an export. A file has a temporary name until it is complete and durable.
 
 #![expect(clippy::disallowed_types, reason = "the command line writes its output; no core runs")]
 
@@ -79,9 +79,8 @@ impl Destination {
     fn create_partial(&mut self, path: &Path) -> io::Result<File> {
         // A symbolic link stays, and its target is replaced.
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        // The new file must not be open to more people than the one it replaces.
-        let permissions =
-            path.metadata().map_or(Permissions::from_mode(0o666), |it| it.permissions());
+        // Only the owner may read the keys, as with a backup.
+        let permissions = Permissions::from_mode(0o600);
         let mut builder = tempfile::Builder::new();
         builder.prefix("pinion-export-").suffix(".partial").permissions(permissions);
         // The library's error would name the temporary file, which the user has not asked for.

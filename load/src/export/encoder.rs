@@ -3,9 +3,12 @@
 //! All formats have the escapes of `scan`, but keep printable characters beyond ASCII. So a pair is
 //! always one line. A cell also escapes each character that a spreadsheet would act on. An import
 //! needs no rule for those, because any byte may be written as `\xNN`.
+//!
+//! A row names its notation with a [`Mark`], so that each part of a file can be imported by itself.
+//! Below a header, all rows have all columns. Elsewhere a row has only the fields that it needs.
 
 use crate::options::export::Format;
-use crate::rows::{Record, Title};
+use crate::rows::{Mark, Record, Title};
 use pinion_common::text::{Notation, readable};
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -18,51 +21,81 @@ const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠
 pub(crate) struct Encoder {
     pub(crate) format: Format,
     pub(crate) is_hex: bool,
-    pub(crate) has_ttl: bool,
+    /// Whether a table has a header row.
+    pub(crate) has_header: bool,
+    pub(crate) lifetime: Lifetime,
+}
+
+/// How an export says when its keys expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// Transactional keys never expire.
+    Endless,
+    /// The time of expiry.
+    Expiry,
+    /// The remaining time to live.
+    Ttl,
 }
 
 impl Encoder {
     /// The text before the first row.
-    pub(crate) fn head(self, has_bom: bool, has_header: bool) -> String {
+    pub(crate) fn head(self, has_bom: bool) -> String {
         let mut head = String::from(if has_bom { "\u{feff}" } else { "" });
-        if has_header && self.format != Format::Jsonl {
-            let ttl = self.has_ttl.then(|| self.title(Title::Ttl));
-            let [key, value] = [Title::Key, Title::Value].map(|title| self.title(title));
-            self.cells(key, value, ttl, &mut head);
+        if self.has_header && self.format != Format::Jsonl {
+            let [key, value, ttl, expiry] =
+                [Title::Key, Title::Value, Title::Ttl, Title::Expiry].map(|it| self.title(it));
+            self.cells([key, value, ttl, Mark::TITLE, expiry], &mut head);
         }
         head
     }
 
     /// Appends a pair's line to `text`.
     pub(crate) fn row(self, record: &Record, text: &mut String) {
-        let (key, value) = (self.field(&record.key), self.field(&record.value));
-        let ttl_ms = record.ttl.map(|ttl| ttl.as_millis().max(1).to_string());
-        if self.format != Format::Jsonl {
-            return self.cells(
-                &key,
-                &value,
-                self.has_ttl.then(|| ttl_ms.as_deref().unwrap_or_default()),
-                text,
-            );
+        let key = self.field(&record.key);
+        let value = self.field(&record.value);
+        let ttl = record.ttl.map(|ttl| ttl.as_millis().max(1).to_string()).unwrap_or_default();
+        let expiry = record.expires_ms.map(|ms| ms.to_string()).unwrap_or_default();
+        let mark = if self.is_hex { Mark::Hex } else { Mark::Escaped }.name();
+        let has_escapes = key.contains('\\') || value.contains('\\');
+        if self.format == Format::Jsonl {
+            let json = |text: String| Value::from(text).to_string();
+            let fields = [
+                (self.title(Title::Key), json(key)),
+                (self.title(Title::Value), json(value)),
+                (self.title(Title::Ttl), ttl),
+                (Mark::TITLE, if has_escapes { json(mark.to_owned()) } else { String::new() }),
+                (self.title(Title::Expiry), expiry),
+            ];
+            let mut before = '{';
+            for (name, json) in fields.into_iter().filter(|(_, json)| !json.is_empty()) {
+                text.push(std::mem::replace(&mut before, ','));
+                text.extend(["\"", name, "\":", &json]);
+            }
+            text.push_str("}\n");
+        } else if self.has_header || has_escapes || !(ttl.is_empty() && expiry.is_empty()) {
+            self.cells([&key, &value, &ttl, mark, &expiry], text);
+        } else {
+            text.extend([&key, self.separator(), &value, "\n"]);
         }
-        let fields = [(Title::Key, key), (Title::Value, value)];
-        let fields = fields.map(|(title, field)| (title, Value::from(field).to_string()));
-        let mut before = '{';
-        for (title, json) in fields.into_iter().chain(ttl_ms.map(|ttl_ms| (Title::Ttl, ttl_ms))) {
-            text.push(std::mem::replace(&mut before, ','));
-            text.extend(["\"", self.title(title), "\":", &json]);
-        }
-        text.push_str("}\n");
     }
 
     fn title(self, title: Title) -> &'static str {
         title.name(self.is_hex)
     }
 
-    fn cells(self, key: &str, value: &str, ttl: Option<&str>, text: &mut String) {
-        let separator = if self.format == Format::Csv { "," } else { "\t" };
-        text.extend([key, separator, value]);
-        text.extend(ttl.into_iter().flat_map(|ttl| [separator, ttl]));
+    fn separator(self) -> &'static str {
+        if self.format == Format::Csv { "," } else { "\t" }
+    }
+
+    /// Without a header, the mark's position tells a time to live from a time of expiry.
+    fn cells(self, [key, value, ttl, mark, expiry]: [&str; 5], text: &mut String) {
+        let cells: &[&str] = match self.lifetime {
+            Lifetime::Endless => &[value, mark],
+            Lifetime::Expiry => &[value, mark, expiry],
+            Lifetime::Ttl => &[value, ttl, mark],
+        };
+        text.push_str(key);
+        text.extend(cells.iter().flat_map(|cell| [self.separator(), cell]));
         text.push('\n');
     }
 
@@ -117,7 +150,8 @@ mod tests {
     use super::*;
 
     fn field(format: Format, text: &str) -> String {
-        Encoder { format, is_hex: false, has_ttl: false }.field(text.as_bytes())
+        Encoder { format, is_hex: false, has_header: true, lifetime: Lifetime::Endless }
+            .field(text.as_bytes())
     }
 
     #[test]

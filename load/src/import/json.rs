@@ -1,7 +1,7 @@
 //! Reads JSON Lines, as `pinion export` and `scan --output json` write them.
 
 use crate::options::file::{ExtraCells, FileArguments};
-use crate::rows::{Record, Records, Title, Warnings, checked_key};
+use crate::rows::{Mark, Record, Records, Title, checked_key, unmarked_bytes};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pinion_common::lines::Lines;
 use pinion_common::text::{Notation, excerpt, printable};
@@ -16,7 +16,6 @@ pub(super) struct JsonLines {
     lines: Lines,
     options: FileArguments,
     notation: Notation,
-    warnings: Warnings,
 }
 
 impl JsonLines {
@@ -27,7 +26,7 @@ impl JsonLines {
     ) -> anyhow::Result<Self> {
         refuse_table_options(options)?;
         let lines = Lines::new(input, &options.name())?;
-        Ok(Self { lines, options: options.clone(), notation, warnings: Warnings::default() })
+        Ok(Self { lines, options: options.clone(), notation })
     }
 
     fn read_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
@@ -38,9 +37,14 @@ impl JsonLines {
         })
     }
 
-    fn parse(&mut self, line: &[u8]) -> anyhow::Result<Record> {
-        let (mut key, mut value, mut ttl) = (None, None, None);
-        for (name, json) in fields(line)? {
+    fn parse(&self, line: &[u8]) -> anyhow::Result<Record> {
+        let (mut key, mut value, mut ttl, mut expiry) = (None, None, None, None);
+        let fields = fields(line)?;
+        let mark = match fields.iter().find(|(name, _)| Mark::is_title(name.as_bytes())) {
+            Some((_, json)) => Mark::of_column(json.text().as_bytes(), &self.options)?,
+            None => None,
+        };
+        for (name, json) in fields {
             let is_repeated = match Title::parse(name.as_bytes()) {
                 Some((Title::Key, is_hex)) => {
                     ensure!(
@@ -49,19 +53,14 @@ impl JsonLines {
                          string",
                         excerpt(name.as_bytes())
                     );
-                    key.replace(self.bytes(&name, json, is_hex)?).is_some()
+                    key.replace(self.bytes(&name, json, is_hex, mark)?).is_some()
                 }
                 Some((Title::Value, is_hex)) => {
-                    value.replace(self.bytes(&name, json, is_hex)?).is_some()
+                    value.replace(self.bytes(&name, json, is_hex, mark)?).is_some()
                 }
-                Some((Title::Ttl, _)) => {
-                    let text = match json {
-                        Json::Other("null") => String::new(),
-                        Json::String(text) => text,
-                        Json::Other(text) => text.parse::<Value>()?.to_string(),
-                    };
-                    ttl.replace(Record::parse_ttl(text.as_bytes())?).is_some()
-                }
+                Some((Title::Ttl, _)) => ttl.replace(json.number()?).is_some(),
+                Some((Title::Expiry, _)) => expiry.replace(json.number()?).is_some(),
+                None if Mark::is_title(name.as_bytes()) => false,
                 None if self.options.extra_cells == Some(ExtraCells::Ignore) => false,
                 None => bail!(
                     "the field {} is not `key`, `value` or `ttl_ms`; pass --extra-cells ignore to \
@@ -72,14 +71,18 @@ impl JsonLines {
             ensure!(!is_repeated, "the field {} is repeated", excerpt(name.as_bytes()));
         }
         let missing = |name| format!("the object has no field `{name}`; {DOCUMENTS}");
-        Ok(Record {
-            key: checked_key(key.with_context(|| missing("key"))?)?,
-            value: value.with_context(|| missing("value"))?,
-            ttl: ttl.flatten(),
-        })
+        let key = checked_key(key.with_context(|| missing("key"))?)?;
+        let record = Record::new(key, value.with_context(|| missing("value"))?);
+        record.with_times(ttl.unwrap_or_default().as_bytes(), expiry.unwrap_or_default().as_bytes())
     }
 
-    fn bytes(&mut self, name: &str, json: Json<'_>, is_hex: bool) -> anyhow::Result<Vec<u8>> {
+    fn bytes(
+        &self,
+        name: &str,
+        json: Json<'_>,
+        is_hex: bool,
+        mark: Option<Mark>,
+    ) -> anyhow::Result<Vec<u8>> {
         let text = match json {
             Json::String(text) => text,
             Json::Other("null") => {
@@ -96,16 +99,10 @@ impl JsonLines {
             }
             Json::Other(text) => text.to_owned(),
         };
-        match self.notation {
+        match mark {
             _ if is_hex => Notation::Hex.field(text.as_bytes()),
-            Notation::Plain if self.options.no_escapes => Ok(text.into_bytes()),
-            Notation::Plain => {
-                self.warnings.look_for_escapes(text.as_bytes(), &self.options, self.lines.number);
-                self.notation.field(text.as_bytes()).map_err(|error| {
-                    anyhow!("{error}; pass --no-escapes if backslashes are ordinary characters")
-                })
-            }
-            Notation::Hex | Notation::Escaped => self.notation.field(text.as_bytes()),
+            Some(mark) => mark.bytes(text.as_bytes(), self.notation, &self.options),
+            None => unmarked_bytes(text.as_bytes(), self.notation, &self.options),
         }
     }
 }
@@ -123,7 +120,6 @@ impl Records for JsonLines {
     }
 
     fn settle(&mut self) -> anyhow::Result<()> {
-        self.warnings.print(&self.lines);
         Ok(())
     }
 }
@@ -168,6 +164,25 @@ pub(super) enum Json<'a> {
 }
 
 impl Json<'_> {
+    /// The text of a string, nothing for `null`, and any other value as it is written.
+    fn text(&self) -> &str {
+        match self {
+            Self::String(text) => text,
+            Self::Other("null") => "",
+            Self::Other(text) => text,
+        }
+    }
+
+    /// The same, but a number has no exponent.
+    fn number(&self) -> anyhow::Result<String> {
+        match self {
+            Self::Other(text) if text.starts_with(|first: char| first.is_ascii_digit()) => {
+                Ok(text.parse::<serde_json::Number>()?.to_string())
+            }
+            _ => Ok(self.text().to_owned()),
+        }
+    }
+
     /// Whether it is an object, an array, or a number with a fraction or an exponent.
     pub(super) fn is_document(&self) -> bool {
         let Self::Other(text) = self else { return false };

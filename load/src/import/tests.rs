@@ -1,10 +1,10 @@
 //! Files as an export, people and spreadsheets write them.
 
 mod documents;
+mod exports;
 mod wide_tables;
 
 use super::*;
-use crate::export::Encoder;
 use clap::Parser;
 use std::io::Cursor;
 
@@ -26,7 +26,7 @@ fn records(text: &(impl AsRef<[u8]> + ?Sized), arguments: &str) -> anyhow::Resul
 
 #[track_caller]
 fn read(text: &str, arguments: &str) -> String {
-    let show = |Record { key, value, ttl }| {
+    let show = |Record { key, value, ttl, .. }| {
         let ttl = ttl.map(|ttl| format!("@{}", ttl.as_millis())).unwrap_or_default();
         String::from_utf8([key, value].join(&b'=')).unwrap() + &ttl
     };
@@ -44,49 +44,6 @@ fn random_bytes(random: &mut fastrand::Rng) -> Vec<u8> {
         false => vec![random.u8(..)],
     };
     (0..count).flat_map(piece).collect()
-}
-
-#[test]
-fn any_export_is_read_back_byte_for_byte() {
-    for seed in 0..400 {
-        for (format, file) in
-            [(Format::Jsonl, "f.jsonl"), (Format::Csv, "f.csv"), (Format::Tsv, "f.tsv")]
-        {
-            let mut random = fastrand::Rng::with_seed(seed);
-            let encoder = Encoder { format, is_hex: seed % 8 == 0, has_ttl: random.bool() };
-            let has_header = format == Format::Jsonl || encoder.has_ttl || random.bool();
-            let mut written: Vec<_> = (0..random.usize(..8))
-                .map(|_| Record {
-                    key: random_bytes(&mut random),
-                    value: random_bytes(&mut random),
-                    ttl: Some(Duration::from_millis(random.u64(1..)))
-                        .filter(|_| encoder.has_ttl && random.bool()),
-                })
-                .collect();
-            written.retain(|record| !record.key.is_empty());
-            let mut text = encoder.head(random.bool(), has_header);
-            for record in &written {
-                encoder.row(record, &mut text);
-            }
-            let options = match (has_header, encoder.is_hex) {
-                (true, _) => "",
-                (false, false) => "--no-header",
-                (false, true) => "--no-header --hex",
-            };
-            // The option only spares the warning, which would fill the output of the tests.
-            let escapes = if seed % 100 == 1 { "" } else { "--escapes" };
-            for text in [text.clone(), text.replace('\n', "\r\n")] {
-                let read = records(&text, &format!("{file} {options} {escapes}"));
-                assert_eq!(
-                    read.map_err(|it| format!("{it:#}")),
-                    Ok(written.clone()),
-                    "seed {seed}"
-                );
-            }
-            let is_control = |it: char| it.is_control() && !"\t\n".contains(it);
-            assert!(!text.contains(is_control), "seed {seed}: {text:?}");
-        }
-    }
 }
 
 #[test]
@@ -130,7 +87,7 @@ fn a_header_settles_the_separator_and_the_columns() {
 fn json_takes_whole_numbers_and_the_output_of_scan() {
     let text = "{\"value\": 5, \"key\": 18446744073709551615, \"ttl_ms\": null}\n\n\
                 {\"key\":\"\\\\xc3\\\\xbc\",\"value\":\"a\\nb\",\"ttl_ms\":7}";
-    assert_eq!(read(text, "-"), "18446744073709551615=5&ü=a\nb@7");
+    assert_eq!(read(text, "- --escapes"), "18446744073709551615=5&ü=a\nb@7");
 }
 
 #[test]
@@ -142,13 +99,15 @@ fn an_ambiguous_file_is_refused_with_the_option_that_settles_it() {
         ("\nExport,\nkey,value\na,1\n", "f.csv", 2, "--skip-lines 2", "a=1"),
         ("key,note,value\na,x,1\n", "f.csv", 1, "--extra-cells ignore", "a=1"),
         ("key,value\na,1,5\n", "f.csv", 2, "--extra-cells keep", "a=1,5"),
-        ("key,value\na,C:\\Temp\n", "f.csv", 2, "--no-escapes", "a=C:\\Temp"),
+        ("key,value\na,\\\\host\n", "f.csv", 2, "--no-escapes", "a=\\\\host"),
+        ("key,value\na,\\x3dA1\n", "f.csv", 2, "--escapes", "a==A1"),
         ("key\tvalue\r\na\t\"5\"\" disk\"\r\n", "f.tsv", 2, "--quotes", "a=5\" disk"),
         ("a\t1\t5000\n", "f.tsv", 1, "--extra-cells ignore", "a=1"),
         ("id\tname\na\t1\n", "f.tsv", 1, "--header", "a=1"),
         ("key,value\na,1\n", "-", 1, "--format csv", "a=1"),
         (r#"{"key":"a","value":"1","b":2}"#, "-", 1, "--extra-cells ignore", "a=1"),
-        (r#"{"key":"a","value":"C:\\Temp"}"#, "-", 1, "--no-escapes", "a=C:\\Temp"),
+        (r#"{"key":"a","value":"C:\\\\Temp"}"#, "-", 1, "--no-escapes", r"a=C:\\Temp"),
+        (r#"{"key":"a","value":"C:\\\\Temp"}"#, "-", 1, "--escapes", r"a=C:\Temp"),
     ] {
         let error = format!("{:#}", records(text, file).unwrap_err());
         assert!(

@@ -34,10 +34,12 @@ pub(crate) enum ExportCommand {
     Raw {
         #[command(flatten)]
         options: ExportOptions,
-        #[command(flatten)]
-        family: FamilyArgument,
-        /// Adds each key's remaining time to live, as `ttl_ms`. This takes one more call for each
-        /// key. Without it, imported keys never expire.
+        /// The column family: default, lock or write. Without it, the export has the family
+        /// `default`, and is refused if another one has keys in the range.
+        #[arg(long, env = "PINION_CF", value_parser = family, value_name = "FAMILY")]
+        cf: Option<ColumnFamily>,
+        /// Writes each key's remaining time to live, as `ttl_ms`, in place of its time of expiry.
+        /// That time then counts from the import.
         #[arg(long)]
         with_ttl: bool,
     },
@@ -54,7 +56,7 @@ pub(crate) enum ExportCommand {
 #[derive(Clone, Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct ExportOptions {
-    /// The file to write; `-` is standard output.
+    /// The file to write; `-` is standard output. A name that ends with .gz or .zst compresses it.
     pub(crate) file: PathBuf,
     /// The keys to export.
     #[command(flatten)]
@@ -97,7 +99,7 @@ pub(crate) enum ImportCommand {
     Raw {
         #[command(flatten)]
         family: FamilyArgument,
-        /// How long the keys live that have no `ttl_ms` in the file; for ever without it.
+        /// How long the keys live that do not expire according to the file; for ever without it.
         #[arg(long, value_parser = units::duration, value_name = "TIME")]
         ttl: Option<Duration>,
         #[command(flatten)]

@@ -15,8 +15,8 @@ pub struct FileArguments {
     /// The character between cells, or `tab` or `space`. The default is a tab, or a comma in CSV.
     #[arg(long, value_parser = separator, value_name = "CHARACTER", help_heading = HEADING)]
     pub separator: Option<u8>,
-    /// Backslashes begin the escapes that `export` and `scan` write. This is the default, with a
-    /// warning.
+    /// Backslashes begin the escapes `\\` and `\xNN`, as `scan` and exports up to 0.5.0 write them.
+    /// A file with these needs --escapes or --no-escapes, unless it is a newer export.
     #[arg(long, conflicts_with = "no_escapes", help_heading = HEADING)]
     pub escapes: bool,
     /// Backslashes are ordinary characters: cells are stored as other programs wrote them.

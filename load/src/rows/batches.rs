@@ -4,6 +4,7 @@
 //! batch are written.
 
 use super::Record;
+use crate::cluster_clock;
 use crate::compression::Decompressed;
 use crate::options::file::FileArguments;
 use anyhow::Context as _;
@@ -53,12 +54,18 @@ pub(crate) struct Batches {
     /// The current batch, and the line of each of its pairs.
     pub(crate) batch: Operations,
     pub(crate) lines: Vec<u64>,
+    /// The time of expiry of each of its pairs that has one.
+    expiries_ms: Vec<Option<u64>>,
+    /// The cluster's time when the current batch was sent, if it has such a pair.
+    now_ms: u64,
     /// The pair for which the batch had no room, after those that were cut off from it.
     waiting: VecDeque<(u64, Record)>,
     /// The size of the current batch in a message.
     pub(crate) bytes: usize,
     /// Pairs of the earlier batches.
     pub(crate) written: u64,
+    /// Those of them that were left out because they had expired.
+    pub(crate) expired: u64,
     pub(crate) progress: ProgressBar,
 }
 
@@ -112,9 +119,12 @@ impl Batches {
             is_checked,
             batch: Operations::default(),
             lines: Vec::new(),
+            expiries_ms: Vec::new(),
+            now_ms: 0,
             waiting: VecDeque::new(),
             bytes: 0,
             written: 0,
+            expired: 0,
             progress,
         };
         batches.read_batch()?;
@@ -130,6 +140,8 @@ impl Batches {
     /// After an error, `lines` begins with the first line that is not written.
     pub(crate) fn advance(&mut self) -> anyhow::Result<bool> {
         self.written += self.batch.len() as u64;
+        self.expired +=
+            self.expiries_ms.iter().flatten().filter(|ms| **ms <= self.now_ms).count() as u64;
         self.progress.set_position(self.written);
         if !self.has_more() {
             return Ok(false);
@@ -156,16 +168,20 @@ impl Batches {
     pub(crate) fn cut(&mut self, count: usize) {
         let whole = std::mem::take(&mut self.batch);
         let mut rest = VecDeque::new();
-        for (put, line) in whole.iter().zip(&self.lines) {
+        for ((put, line), &expires_ms) in whole.iter().zip(&self.lines).zip(&self.expiries_ms) {
             let OperationKind::Put { value, ttl } = put.kind else { continue };
             if self.batch.len() < count {
                 self.batch.put(self.options.family, put.key, value, ttl);
             } else {
                 self.bytes -= put.key.len() + value.len() + PAIR_OVERHEAD_BYTES;
-                rest.push_back((*line, Record { key: put.key.into(), value: value.into(), ttl }));
+                rest.push_back((
+                    *line,
+                    Record { key: put.key.into(), value: value.into(), ttl, expires_ms },
+                ));
             }
         }
         self.lines.truncate(count);
+        self.expiries_ms.truncate(count);
         rest.append(&mut self.waiting);
         self.waiting = rest;
     }
@@ -176,9 +192,35 @@ impl Batches {
         self.cut(self.batch.len() / 2);
     }
 
+    /// The current batch as it is sent now. A time of expiry becomes a time to live, and a pair
+    /// that has expired is left out.
+    pub(crate) async fn living(&mut self, client: &Cluster) -> Result<Operations, Error> {
+        if self.expiries_ms.iter().all(Option::is_none) {
+            return Ok(self.batch.clone());
+        }
+        self.now_ms = cluster_clock::now_ms(client).await?;
+        let mut living = Operations::default();
+        for (put, expires_ms) in self.batch.iter().zip(&self.expiries_ms) {
+            let OperationKind::Put { value, ttl } = put.kind else { continue };
+            let left = expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(self.now_ms)));
+            if left != Some(Duration::ZERO) {
+                living.put(self.options.family, put.key, value, left.or(ttl));
+            }
+        }
+        Ok(living)
+    }
+
     /// Writes the current batch as raw keys.
-    pub(crate) async fn put(&self, client: &Cluster, atomicity: Atomicity) -> Result<(), Error> {
-        Error::check_writes(&client.run_batch(self.batch.clone(), atomicity).await?)
+    pub(crate) async fn put(
+        &mut self,
+        client: &Cluster,
+        atomicity: Atomicity,
+    ) -> Result<(), Error> {
+        let living = self.living(client).await?;
+        if living.is_empty() {
+            return Ok(());
+        }
+        Error::check_writes(&client.run_batch(living, atomicity).await?)
     }
 
     /// The line of the key or value that a store refused for its size.
@@ -207,18 +249,21 @@ impl Batches {
 
     fn read_batch(&mut self) -> anyhow::Result<()> {
         let BatchOptions { family, pairs_max, bytes_max, .. } = self.options;
-        (self.batch, self.lines, self.bytes) = Default::default();
+        (self.batch, self.lines, self.expiries_ms, self.bytes) = Default::default();
         loop {
             if self.waiting.is_empty() {
                 self.waiting.extend(self.records.record()?);
             }
-            let Some((line, Record { key, value, ttl })) = self.waiting.front() else { break };
+            let Some((line, Record { key, value, ttl, expires_ms })) = self.waiting.front() else {
+                break;
+            };
             let bytes = self.bytes + key.len() + value.len() + PAIR_OVERHEAD_BYTES;
             if self.batch.len() == pairs_max || (bytes > bytes_max && !self.batch.is_empty()) {
                 break;
             }
             self.batch.put(family, key, value, ttl.or(self.options.ttl));
             self.lines.push(*line);
+            self.expiries_ms.push(*expires_ms);
             self.bytes = bytes;
             self.waiting.pop_front();
         }

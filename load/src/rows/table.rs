@@ -3,7 +3,8 @@
 //! A first row with the titles `key` and `value` is the header. It settles the separator and the
 //! order of the columns. Without it, the rows are read like those of `raw batch-put`.
 
-use super::{EXTRA_CELLS, Record, Records, Rows, Title, WHOLE_ROWS, quotes, separator_name};
+use super::escapes::is_marked_line;
+use super::{EXTRA_CELLS, Mark, Record, Records, Rows, Title, WHOLE_ROWS, quotes, separator_name};
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
 use pinion_common::lines::BYTE_ORDER_MARK;
@@ -19,6 +20,8 @@ pub(crate) struct Table {
     columns: Option<Columns>,
     /// There was no header, and no row with a value yet: the rows so far may be a caption.
     awaits_header: bool,
+    /// The header's line if it is an export's. Exports that were joined repeat it.
+    export_header: Option<Vec<u8>>,
 }
 
 /// What a header says.
@@ -26,6 +29,9 @@ struct Columns {
     key: Column,
     value: Column,
     ttl: Option<Column>,
+    expiry: Option<Column>,
+    /// The index of the column in which an export marks its rows.
+    mark: Option<usize>,
     /// The header's cells.
     titles: Vec<Vec<u8>>,
     /// The header's line.
@@ -63,19 +69,22 @@ impl Table {
         // A third cell may be the time to live of a file that has lost its header.
         rows.may_join_cells = false;
         let mut columns = None;
+        let mut export_header = None;
         if let Some(line) = rows.first_line()? {
             let place = rows.lines.place(rows.line);
             if !options.no_header {
                 columns = rows.read_header(&line, options.separator).context(place.clone())?;
             }
             if columns.is_none() {
-                if is_csv {
+                if is_csv && !is_marked_line(&line, rows.separator) {
                     check_first_csv_row(&line, rows.line, options).context(place)?;
                 }
                 rows.unread.push_front((rows.line, line));
+            } else if columns.as_ref().is_some_and(|columns| columns.mark.is_some()) {
+                export_header = Some(line);
             }
         }
-        Ok(Self { rows, columns, awaits_header: !options.no_header })
+        Ok(Self { rows, columns, awaits_header: !options.no_header, export_header })
     }
 
     /// Refuses a header below a caption. As data, it would not say how its columns are read.
@@ -101,7 +110,9 @@ impl Records for Table {
         let Some(columns) = &mut self.columns else { return self.record_without_header() };
         let (separator, mut is_spaced) = (self.rows.separator, false);
         let record = self.rows.read(
-            |line| super::is_comment(line, separator),
+            |line| {
+                super::is_comment(line, separator) || self.export_header.as_deref() == Some(line)
+            },
             |rows, cells| {
                 is_spaced = columns.is_spaced_too(cells);
                 Ok((rows.line, columns.record(rows, cells)?))
@@ -194,6 +205,8 @@ impl Columns {
             key: find(Title::Key)?,
             value: find(Title::Value)?,
             ttl: find(Title::Ttl),
+            expiry: find(Title::Expiry),
+            mark: titles.iter().position(|title| Mark::is_title(title)),
             titles,
             line: 0,
             spaced: Vec::new(),
@@ -212,11 +225,14 @@ impl Columns {
         is_spaced
     }
 
-    /// The cells with text that are neither key, value nor time to live.
+    /// The cells with text that are in none of the known columns.
     fn others<'a>(&self, cells: &'a [Vec<u8>]) -> impl Iterator<Item = &'a Vec<u8>> {
-        let known = [Some(self.key), Some(self.value), self.ttl].map(|it| it.map(|it| it.index));
-        let other =
-            cells.iter().enumerate().filter(move |(index, _)| !known.contains(&Some(*index)));
+        let known = [Some(self.key), Some(self.value), self.ttl, self.expiry]
+            .map(|it| it.map(|it| it.index));
+        let other = cells
+            .iter()
+            .enumerate()
+            .filter(move |(index, _)| !known.contains(&Some(*index)) && self.mark != Some(*index));
         other.map(|(_, cell)| cell).filter(|cell| !cell.trim_ascii().is_empty())
     }
 
@@ -254,13 +270,18 @@ impl Columns {
         }
         let pair = [key.clone(), value];
         rows.look_for_quotes(&pair, true);
-        let mut field = |column: Column, cell: &[u8]| match column.is_hex {
-            true => Notation::Hex.field(cell),
-            false => rows.field(cell),
+        let cell = |index: Option<usize>| {
+            index.and_then(|index| cells.get(index)).map(Vec::as_slice).unwrap_or_default()
+        };
+        let mark = Mark::of_column(cell(self.mark), &rows.format)?;
+        let mut field = |column: Column, cell: &[u8]| match mark {
+            _ if column.is_hex => Notation::Hex.field(cell),
+            Some(mark) => mark.bytes(cell, rows.notation, &rows.format),
+            None => rows.field(cell),
         };
         let key = super::checked_key(field(self.key, &pair[0])?)?;
         let value = field(self.value, &pair[1])?;
-        let ttl = self.ttl.and_then(|column| cells.get(column.index));
-        Ok(Record { key, value, ttl: Record::parse_ttl(ttl.map_or(&[], Vec::as_slice))? })
+        let [ttl, expiry] = [self.ttl, self.expiry].map(|column| cell(column.map(|it| it.index)));
+        Record::new(key, value).with_times(ttl, expiry)
     }
 }

@@ -10,7 +10,7 @@ struct Command {
     format: FileArguments,
 }
 
-fn pairs(text: &str, options: &str) -> anyhow::Result<Vec<Pair>> {
+fn pairs(text: &str, options: &str) -> anyhow::Result<Vec<Record>> {
     let format = Command::parse_from(format!("load f {options}").split_whitespace()).format;
     let mut rows = Rows::new(Cursor::new(text.to_owned()), &format, Notation::Plain)?;
     let pairs = std::iter::from_fn(|| rows.pair().transpose()).collect::<Result<_, _>>()?;
@@ -19,7 +19,7 @@ fn pairs(text: &str, options: &str) -> anyhow::Result<Vec<Pair>> {
 
 fn read(text: &str, options: &str) -> String {
     let pairs = pairs(text, options).unwrap().into_iter();
-    let pairs: Vec<_> = pairs.map(|(key, value)| [key, value].join(&b'=')).collect();
+    let pairs: Vec<_> = pairs.map(|pair| [pair.key, pair.value].join(&b'=')).collect();
     String::from_utf8(pairs.join(&b'&')).unwrap()
 }
 
@@ -42,7 +42,8 @@ fn an_ambiguous_file_is_refused_with_the_option_that_settles_it() {
         ("a 1\n", 1, "--separator space", "a=1"),
         ("a\t1\t\n", 1, "--extra-cells ignore", "a=1"),
         ("a\t1\t2\r\n", 1, "--extra-cells keep", "a=1\t2"),
-        ("a\tD:\\xml\n", 1, "--no-escapes", "a=D:\\xml"),
+        ("a\tD:\\x41\n", 1, "--no-escapes", "a=D:\\x41"),
+        ("a\t1\nb\tD:\\x41\\\\\n", 2, "--escapes", "a=1&b=D:A\\"),
     ] {
         let error = format!("{:#}", pairs(text, "").unwrap_err());
         assert!(error.starts_with(&format!("line {line} of f: ")), "{error}");
@@ -58,6 +59,7 @@ fn data_that_resembles_quotes_titles_or_comments_is_data() {
         "\"a\"\t1\nb\t2",
         "\"a\"\t\"1\"\nb\t{\"c\":2}",
         "key\tvalue",
+        "a\\\tD:\\xml\\new",
         "key\tvalue\nkey2\tvalue2",
         " \t\n# a\t1,2;3",
     ] {
@@ -103,10 +105,10 @@ fn no_short_pair_is_misread_from_a_dump_or_from_quoted_cells() {
     for key in &cells[1..] {
         for value in &cells {
             let expected = format!("{key}={value}");
-            let options = if key == "\"\"" { "--no-quotes" } else { "" };
+            let options = if key == "\"\"" { "--no-quotes --escapes" } else { "--escapes" };
             assert_eq!(read(&format!("{}\t{}\n", show(key), show(value)), options), expected);
             let quoted = format!("{}\t{}\r\n", quote(&format!("k{key}")), quote(value));
-            assert_eq!(read(&quoted, "--quotes"), format!("k{expected}"));
+            assert_eq!(read(&quoted, "--quotes --escapes"), format!("k{expected}"));
         }
     }
 }

@@ -1,11 +1,7 @@
 //! The warnings about a file. Each kind is printed once, with its first line.
 
-use crate::options::file::FileArguments;
 use pinion_common::failure::warn;
 use pinion_common::lines::Lines;
-
-const ESCAPES: &str = "a backslash is read as an escape, as `export` and `scan` write it; pass \
-    --no-escapes to keep backslashes as they are, or --escapes if the file is from Pinion";
 
 /// The warnings so far.
 #[derive(Default)]
@@ -18,14 +14,6 @@ impl Warnings {
     pub(crate) fn note(&mut self, warning: &str, line: u64) {
         if !self.has(warning) {
             self.noted.push((warning.to_owned(), line));
-        }
-    }
-
-    /// Notes a text with escapes. Another program may have written the same text, and meant it
-    /// as it is; only an option can tell.
-    pub(crate) fn look_for_escapes(&mut self, text: &[u8], options: &FileArguments, line: u64) {
-        if !options.escapes && text.contains(&b'\\') {
-            self.note(ESCAPES, line);
         }
     }
 

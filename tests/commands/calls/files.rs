@@ -30,7 +30,7 @@ fn a_file_means_the_same_however_it_was_saved() {
     let write =
         |bytes: &[u8]| std::fs::write(&file, bytes).map(|()| file.to_str().unwrap()).unwrap();
     for bytes in saved("a\t1\n\t\nü\t2\\x0d\n") {
-        assert!(server.raw(&["batch-put", write(&bytes)]).status.success());
+        assert!(server.raw(&["batch-put", "--escapes", write(&bytes)]).status.success());
         assert_eq!(all(&server), "a\t1\n\\xc3\\xbc\t2\\x0d\n");
     }
     assert!(server.txn(&["run", write(b"Absent\tk\t\nPUT\tk\told\n")]).status.success());
@@ -39,7 +39,11 @@ fn a_file_means_the_same_however_it_was_saved() {
     }
     for (condition, advice) in [("absent\tk ", "\\x20"), ("absent\t\"k\"", "--quotes")] {
         let steps = format!("{condition}\nput\tk\tnew\nput\tl\t\\x00\n");
-        assert_refused(&server.txn(&["run", write(steps.as_bytes())]), 2, &["line 1", advice]);
+        assert_refused(
+            &server.txn(&["run", "--escapes", write(steps.as_bytes())]),
+            2,
+            &["line 1", advice],
+        );
     }
     assert_eq!(text(&server.txn(&["scan"]).stdout), "k\told\n");
     for bytes in saved("# Größe\nmemory = '1.5Gi'\n") {

@@ -99,6 +99,6 @@ fn repeated_keys_and_unusual_titles_get_one_warning_each() {
     assert_eq!(text(&done.stderr).lines().count(), 2);
     assert_eq!(
         text(&done.stdout).parse::<Value>().unwrap(),
-        json!({"imported": 5, "skipped": 0, "repeated": 2, "repeated_is_exact": true})
+        json!({"imported": 5, "skipped": 0, "expired": 0, "repeated": 2, "repeated_is_exact": true})
     );
 }

@@ -1,0 +1,81 @@
+//! The rows of exports, and the backslashes of other files.
+
+use super::{random_bytes, read, records};
+use crate::export::{Encoder, Lifetime};
+use crate::options::export::Format;
+use crate::rows::Record;
+use std::time::Duration;
+
+fn random_record(random: &mut fastrand::Rng, lifetime: Lifetime) -> Record {
+    let millis = random.bool().then(|| random.u64(1..));
+    Record {
+        key: random_bytes(random),
+        value: random_bytes(random),
+        ttl: millis.filter(|_| lifetime == Lifetime::Ttl).map(Duration::from_millis),
+        expires_ms: millis.filter(|_| lifetime == Lifetime::Expiry),
+    }
+}
+
+#[test]
+fn any_export_is_read_back_byte_for_byte() {
+    for seed in 0..400 {
+        for (format, file) in
+            [(Format::Jsonl, "f.jsonl"), (Format::Csv, "f.csv"), (Format::Tsv, "f.tsv")]
+        {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let lifetime = random.choice([Lifetime::Endless, Lifetime::Expiry, Lifetime::Ttl]);
+            let lifetime = lifetime.unwrap();
+            let has_header = format == Format::Jsonl || random.bool();
+            let encoder = Encoder { format, is_hex: seed % 8 == 0, has_header, lifetime };
+            let mut written: Vec<_> =
+                (0..random.usize(..8)).map(|_| random_record(&mut random, lifetime)).collect();
+            written.retain(|record| !record.key.is_empty());
+            let mut rows = String::new();
+            for record in &written {
+                encoder.row(record, &mut rows);
+            }
+            let check = |text: &str, options: &str, expected: &[Record]| {
+                let read = records(text, &format!("{file} {options}"));
+                let read = read.map_err(|error| format!("{error:#}"));
+                assert_eq!(read.as_deref(), Ok(expected), "seed {seed}: {options}: {text:?}");
+            };
+            let options = match (has_header, encoder.is_hex) {
+                (true, _) => "",
+                (false, false) => "--no-header",
+                (false, true) => "--no-header --hex",
+            };
+            let text = encoder.head(random.bool()) + &rows;
+            check(&text, options, &written);
+            check(&text.replace('\n', "\r\n"), options, &written);
+            check(&text, &format!("{options} --escapes"), &written);
+            if has_header {
+                check(&rows, "", &written);
+                let joined = [text.as_str(), &encoder.head(false), &rows].concat();
+                check(&joined, "", &[written.as_slice(), &written].concat());
+            }
+            let is_control = |it: char| it.is_control() && !"\t\n".contains(it);
+            assert!(!text.contains(is_control), "seed {seed}: {text:?}");
+        }
+    }
+}
+
+#[test]
+fn a_backslash_that_begins_no_escape_is_data() {
+    assert_eq!(read("key,value\na\\,C:\\Temp\\xml\n", "f.csv"), r"a\=C:\Temp\xml");
+    assert_eq!(read(r#"{"key":"a","value":"^\\d+\\x4"}"#, "-"), r"a=^\d+\x4");
+}
+
+#[test]
+fn a_row_that_contradicts_itself_or_an_option_is_refused() {
+    for (text, file, cause) in [
+        ("key,value,notation\na,\\x00,pinion\n", "f.csv --no-escapes", "omit --no-escapes"),
+        ("61,31,pinion\n", "f.csv --hex", "omit --hex"),
+        ("key,value,notation\na,1,algebraic\n", "f.csv", "--extra-cells ignore"),
+        ("key,value,notation\na,1,pinion\nb,\\x00,\n", "f.csv", "--escapes"),
+        ("key,value,expires_unix_ms\na,1,1.8E+12\n", "f.csv", "expires_unix_ms is"),
+        (r#"{"key":"a","value":"1","ttl_ms":5,"expires_unix_ms":7}"#, "-", "both"),
+    ] {
+        let error = format!("{:#}", records(text, file).unwrap_err());
+        assert!(error.contains(cause), "{error}");
+    }
+}
