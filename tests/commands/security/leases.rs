@@ -21,6 +21,15 @@ fn a_user_with_a_prefix_has_locks_and_leases_that_a_backup_keeps() {
     home.done(&format!("lease proclaim {own} app/a 2 --certs app"));
     assert_eq!(home.done("lease leader app/a --certs app"), leader.replace("\t1", "\t2"));
     assert!(home.done("lease show --key app/a --certs app").starts_with(&own));
+    assert!(home.done("export txn t.csv --prefix app/ --certs app").contains("1 leased key"));
+    // A user may not read the stores' clocks, and takes the time from a timestamp.
+    home.done("raw put app/session 1 --ttl 1h --certs app");
+    home.done("export raw r.csv --prefix app/ --certs app");
+    home.done("raw delete app/session --certs app");
+    home.done("import raw r.csv --certs app");
+    let ttl_ms: u64 = home.done("raw ttl app/session --certs app").trim().parse().unwrap();
+    assert!(ttl_ms.abs_diff(3_600_000) < 600_000, "{ttl_ms}");
+    home.done("raw delete app/session --certs app");
     std::fs::write(home.path().join("a.tsv"), "a\t1\n").unwrap();
     home.refused("raw batch-put a.tsv --per-region --certs app", &["are not written"]);
     for keys in ["raw", "txn"] {
