@@ -113,3 +113,14 @@ pub(crate) fn millis32(duration: std::time::Duration) -> u32 {
 pub(crate) fn text(reader: capnp::text::Reader<'_>) -> String {
     String::from_utf8_lossy(reader.as_bytes()).into_owned()
 }
+
+/// Refuses a range deletion that has no bound at all. Null pointers read as empty bounds, so a
+/// request that was never filled in would delete all keys.
+pub(crate) fn check_range_is_set(has_start: bool, has_end: bool) -> Result<(), Refusal> {
+    if has_start || has_end {
+        return Ok(());
+    }
+    Err(Refusal::invalid(
+        "the range to delete has no start and no end; to delete all keys, set both to empty data",
+    ))
+}

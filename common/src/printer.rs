@@ -10,6 +10,9 @@ use serde_json::json;
 use std::io::Write as _;
 use std::process::ExitCode;
 
+/// Pairs, locks or versions that a terminal gets without `--limit`.
+pub const TERMINAL_ROWS: usize = 100;
+
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
@@ -132,6 +135,12 @@ pub fn line(bytes: &[u8]) -> anyhow::Result<()> {
 pub fn print(bytes: &[u8]) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).context("cannot write to standard output")
+}
+
+/// Returns how many rows of a list to print. Unless the user has `given` a limit, a terminal gets
+/// `on_terminal` rows, and a pipe or a file gets all.
+pub fn row_limit(given: Option<usize>, on_terminal: usize) -> usize {
+    given.unwrap_or_else(|| if is_terminal() { on_terminal } else { usize::MAX })
 }
 
 /// Says that a list was cut short.

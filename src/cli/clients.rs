@@ -16,7 +16,7 @@ pub(crate) struct ClientsArguments {
     /// What to sort by. The largest comes first.
     #[arg(long, default_value = "load", value_enum)]
     pub(crate) sort: ClientSort,
-    /// How many to print at most; 0 prints all. The default is 40 in a table, and all in JSON.
+    /// How many to print at most; 0 prints all. The default is all, or 40 in a terminal's table.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u32>,
     /// Also print the connections that stores have opened, after those of clients. They carry

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use pinion_common::connection::ConnectArguments;
-use pinion_common::keys::{Bytes, RangeArguments, family};
+use pinion_common::keys::{Bytes, DeletionArguments, RangeArguments, family};
 use pinion_common::units;
 use pinion_load::options::file::BatchPutArguments;
 use pinion_types::ColumnFamily;
@@ -64,9 +64,9 @@ pub(crate) enum RawCommand {
         /// The keys to print.
         #[command(flatten)]
         range: RangeArguments,
-        /// Pairs at most.
-        #[arg(long, default_value_t = 100, value_name = "N")]
-        limit: u64,
+        /// Pairs at most. The default is all, or 100 on a terminal.
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
         /// From the last key backwards.
         #[arg(long)]
         reverse: bool,
@@ -79,17 +79,7 @@ pub(crate) enum RawCommand {
     /// One pair a line: key, tab, value, escaped as `scan` prints them.
     BatchPut(BatchPutArguments),
     /// Removes every key of a range.
-    DeleteRange {
-        /// First key to go; empty is the first of all.
-        #[arg(required_unless_present = "prefix")]
-        start: Option<Bytes>,
-        /// First key to stay; empty is no end.
-        #[arg(required_unless_present = "prefix")]
-        end: Option<Bytes>,
-        /// Removes the keys that begin with this, instead of a range.
-        #[arg(long, value_name = "KEY", conflicts_with_all = ["start", "end"])]
-        prefix: Option<Bytes>,
-    },
+    DeleteRange(DeletionArguments),
     /// Writes a key if its value is the expected one, and prints the value that was there.
     Cas {
         /// The key.

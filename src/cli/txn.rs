@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use pinion_client::LeaseId;
 use pinion_common::connection::ConnectArguments;
-use pinion_common::keys::{Bytes, RangeArguments};
+use pinion_common::keys::{Bytes, DeletionArguments, RangeArguments};
 use pinion_common::snapshot::AtArguments;
 use pinion_common::units;
 use pinion_load::options::file::FileArguments;
@@ -66,17 +66,7 @@ pub(crate) enum TxnCommand {
     /// Removes every key of a range, and prints their number. This is not atomic.
     ///
     /// Each page of keys is one transaction. After an error, earlier pages stay removed.
-    DeleteRange {
-        /// First key to go; empty is the first of all.
-        #[arg(required_unless_present = "prefix")]
-        start: Option<Bytes>,
-        /// First key to stay; empty is no end.
-        #[arg(required_unless_present = "prefix")]
-        end: Option<Bytes>,
-        /// Removes the keys that begin with this, instead of a range.
-        #[arg(long, value_name = "KEY", conflicts_with_all = ["start", "end"])]
-        prefix: Option<Bytes>,
-    },
+    DeleteRange(DeletionArguments),
     /// Adds to a key's decimal number. A key without a value counts as 0.
     #[command(allow_negative_numbers = true)]
     Add {
@@ -108,9 +98,9 @@ pub(crate) enum TxnCommand {
         /// The keys to print.
         #[command(flatten)]
         range: RangeArguments,
-        /// Pairs at most.
-        #[arg(long, default_value_t = 100, value_name = "N")]
-        limit: usize,
+        /// Pairs at most. The default is all, or 100 on a terminal.
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
         /// From the last key backwards.
         #[arg(long)]
         reverse: bool,
@@ -149,19 +139,19 @@ pub(crate) enum TxnCommand {
         /// Only locks of transactions that began at least this long ago.
         #[arg(long, value_parser = units::duration, value_name = "TIME")]
         older: Option<Duration>,
-        /// Locks at most.
-        #[arg(long, default_value_t = 100, value_name = "N")]
-        limit: usize,
+        /// Locks at most. The default is all, or 100 on a terminal.
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
     },
     /// Prints the versions of a key that are still there, the newest first: when it was written,
     /// and its value.
     History {
         /// The key.
         key: Bytes,
-        /// Versions at most.
-        #[arg(long, default_value_t = 100, value_name = "N")]
+        /// Versions at most. The default is all, or 100 on a terminal.
+        #[arg(long, value_name = "N")]
         #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
-        limit: usize,
+        limit: Option<usize>,
     },
     /// Removes the locks of transactions whose clients are gone. Prints what became of each.
     ///
@@ -170,9 +160,9 @@ pub(crate) enum TxnCommand {
         /// Only transactions that began at least this long ago.
         #[arg(long, value_parser = units::duration, value_name = "TIME")]
         older: Option<Duration>,
-        /// Locks at most.
-        #[arg(long, default_value_t = 1000, value_name = "N")]
-        limit: usize,
+        /// Locks at most. The default is all.
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
     },
     /// Prints which transactions and snapshots are still served, and who holds old versions.
     SafePoint {

@@ -6,8 +6,7 @@ use pinion_client::{Cluster, Scan};
 use pinion_common::connection::block_on;
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
-use pinion_common::keys::RangeArguments;
-use pinion_common::printer::{Printer, warn_of_limit};
+use pinion_common::printer::{Printer, TERMINAL_ROWS, row_limit, warn_of_limit};
 use pinion_common::text::Notation;
 use pinion_load::batch_put::Load;
 use pinion_load::options::file::BatchPutArguments;
@@ -35,7 +34,7 @@ pub(super) enum Request {
     Get { key: Vec<u8>, exact: bool },
     Put(Vec<u8>, Vec<u8>, Option<Duration>),
     Delete(Vec<u8>),
-    Scan { scan: Scan, limit: u64 },
+    Scan { scan: Scan, limit: usize },
     BatchPut(Box<Load>),
     DeleteRange(Vec<u8>, Vec<u8>),
     Cas { key: Vec<u8>, expected: Option<Vec<u8>>, value: Vec<u8>, ttl: Option<Duration> },
@@ -55,9 +54,11 @@ impl Request {
         if let RawCommand::Put { ttl, .. }
         | RawCommand::Cas { ttl, .. }
         | RawCommand::BatchPut(BatchPutArguments { ttl, .. }) = command
-            && *ttl == Some(Duration::ZERO)
         {
-            warn("warning: with --ttl 0 a key expires at once; without --ttl it lives for ever");
+            ensure!(
+                ttl.is_none_or(|ttl| ttl >= Duration::from_millis(1)),
+                "--ttl takes 1ms at least; without --ttl a key lives for ever"
+            );
         }
         Ok(match command {
             RawCommand::Get { key, exact } => {
@@ -76,19 +77,13 @@ impl Request {
                     keys_only: *keys_only,
                     ..Scan::default()
                 };
-                Self::Scan { scan, limit: *limit }
+                Self::Scan { scan, limit: row_limit(*limit, TERMINAL_ROWS) }
             }
             RawCommand::BatchPut(arguments) => {
                 Self::BatchPut(Box::new(Load::open(arguments, family, notation)?))
             }
-            RawCommand::DeleteRange { start, end, prefix } => {
-                // A shell variable that is not set must not remove everything.
-                ensure!(
-                    prefix.as_ref().is_none_or(|prefix| !prefix.is_empty()),
-                    "--prefix is empty; `delete-range '' ''` removes all keys"
-                );
-                let (start, end, prefix) = (start.clone(), end.clone(), prefix.clone());
-                let (start, end) = notation.range(&RangeArguments { start, end, prefix })?;
+            RawCommand::DeleteRange(keys) => {
+                let (start, end) = keys.range(notation)?;
                 if start == end && !end.is_empty() {
                     warn("warning: the range is empty, since its end is the first key to stay");
                 }
@@ -162,8 +157,7 @@ impl Call {
     }
 
     /// Asks for page after page until the limit or the range's end.
-    async fn scan(&self, mut scan: Scan, limit: u64) -> anyhow::Result<ExitCode> {
-        let limit = usize::try_from(limit)?;
+    async fn scan(&self, mut scan: Scan, limit: usize) -> anyhow::Result<ExitCode> {
         let mut left = limit;
         loop {
             // One pair more tells whether the limit has cut the scan short.

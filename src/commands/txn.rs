@@ -8,14 +8,16 @@ pub(super) use step::Step;
 use super::raw::value_argument;
 use crate::cli::txn::{TxnArguments, TxnCommand};
 use anyhow::{Context as _, ensure};
+use futures_util::{Stream, TryStreamExt as _};
 use pinion_client::{
     Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, SafePointsReport, Timestamp,
     Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
 };
 use pinion_common::connection::{ConnectArguments, block_on, finish_cleanups};
 use pinion_common::failure::{Failure, warn};
-use pinion_common::keys::RangeArguments;
-use pinion_common::printer::{Output, Printer, json_line, line, warn_of_limit};
+use pinion_common::printer::{
+    Output, Printer, TERMINAL_ROWS, json_line, line, row_limit, warn_of_limit,
+};
 use pinion_common::signals::{Signals, die_of};
 use pinion_common::snapshot::AtArguments;
 use pinion_common::text::Notation;
@@ -23,6 +25,7 @@ use pinion_common::{exit, text};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::os::unix::ffi::OsStrExt as _;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -111,17 +114,11 @@ pub(super) struct Hold {
 }
 
 impl Request {
-    fn delete_range(range: &RangeArguments, notation: Notation) -> anyhow::Result<Self> {
-        // A shell variable that is not set must not remove everything.
-        let has_empty_prefix = range.prefix.as_ref().is_some_and(|prefix| prefix.is_empty());
-        ensure!(!has_empty_prefix, "--prefix is empty; `delete-range '' ''` removes all keys");
-        notation.range(range).map(|(start, end)| Self::DeleteRange(start, end))
-    }
-
     pub(super) fn new(command: &TxnCommand, notation: Notation) -> anyhow::Result<Self> {
         let compute = |key, operation| {
             anyhow::Ok(Self::Run(vec![Step::Compute(notation.argument(key)?, operation)]))
         };
+        let rows = |limit: Option<usize>| row_limit(limit, TERMINAL_ROWS);
         Ok(match command {
             TxnCommand::Get { key, at, exact } => {
                 Self::Get { key: notation.argument(key)?, at: *at, exact: *exact }
@@ -131,9 +128,9 @@ impl Request {
                 Self::Run(vec![Step::put(key, value, *lease)])
             }
             TxnCommand::Delete { key } => Self::Run(vec![Step::Delete(notation.argument(key)?)]),
-            TxnCommand::DeleteRange { start, end, prefix } => {
-                let (start, end, prefix) = (start.clone(), end.clone(), prefix.clone());
-                Self::delete_range(&RangeArguments { start, end, prefix }, notation)?
+            TxnCommand::DeleteRange(keys) => {
+                let (start, end) = keys.range(notation)?;
+                Self::DeleteRange(start, end)
             }
             TxnCommand::Add { key, amount, min, max } => {
                 let bounds = min.unwrap_or(i64::MIN)..=max.unwrap_or(i64::MAX);
@@ -148,7 +145,7 @@ impl Request {
             TxnCommand::Scan { range, limit, reverse, keys_only, at } => {
                 let (start, end) = notation.range(range)?;
                 let range = TxnRange::new(&start, &end).reverse(*reverse);
-                Self::Scan { range, limit: *limit, keys_only: *keys_only, at: *at }
+                Self::Scan { range, limit: rows(*limit), keys_only: *keys_only, at: *at }
             }
             TxnCommand::Cas { key, value, expect, absent: _ } => {
                 let key = notation.argument(key)?;
@@ -160,13 +157,14 @@ impl Request {
             }
             TxnCommand::Run(input) => Self::Run(file::read(input, notation)?),
             TxnCommand::Locks { older, limit } => {
-                Self::Locks { older: older.unwrap_or_default(), limit: *limit }
+                Self::Locks { older: older.unwrap_or_default(), limit: rows(*limit) }
             }
             TxnCommand::History { key, limit } => {
-                Self::History { key: notation.argument(key)?, limit: *limit }
+                Self::History { key: notation.argument(key)?, limit: rows(*limit) }
             }
             TxnCommand::Resolve { older, limit } => {
-                Self::Resolve { older: older.unwrap_or_default(), limit: *limit }
+                let limit = limit.unwrap_or(usize::MAX);
+                Self::Resolve { older: older.unwrap_or_default(), limit }
             }
             TxnCommand::SafePoint { hold, lasts, at, release } => {
                 let owner = hold.clone().or_else(|| release.clone());
@@ -327,11 +325,10 @@ impl Call {
     }
 
     async fn history(&self, key: &[u8], limit: usize) -> anyhow::Result<ExitCode> {
-        let versions = self.client.history(key, limit.saturating_add(1)).await?;
-        if versions.is_empty() {
-            return self.printer.not_found(key);
-        }
-        for Version { commit_ts, value } in at_most(limit, "versions", versions) {
+        let mut versions = pin!(at_most(limit, "versions", self.client.history_stream(key)));
+        let mut is_found = false;
+        while let Some(Version { commit_ts, value }) = versions.try_next().await? {
+            is_found = true;
             let value = value.map(|value| self.printer.show(&value));
             match self.printer.output {
                 Output::Json => json_line(&json!({
@@ -348,14 +345,15 @@ impl Call {
                 }
             }
         }
-        Ok(ExitCode::SUCCESS)
+        if is_found { Ok(ExitCode::SUCCESS) } else { self.printer.not_found(key) }
     }
 
     async fn resolve(&self, older: Duration, limit: usize) -> anyhow::Result<ExitCode> {
         let now = self.client.timestamp().await?;
         let older_ms = u64::try_from(older.as_millis())?;
-        let locks = self.client.locks(now.minus_ms(older_ms), limit.saturating_add(1)).await?;
-        for lock in at_most(limit, "locks", locks) {
+        let locks = self.client.lock_stream(now.minus_ms(older_ms));
+        let mut locks = pin!(at_most(limit, "locks", locks));
+        while let Some(lock) = locks.try_next().await? {
             let (outcome, commit_ts) = match self.client.resolve(&lock).await? {
                 TxnOutcome::Committed(commit_ts) => ("committed", Some(commit_ts.0)),
                 TxnOutcome::RolledBack => ("rolled back", None),
@@ -460,8 +458,9 @@ impl Call {
     async fn locks(&self, older: Duration, limit: usize) -> anyhow::Result<ExitCode> {
         let now = self.client.timestamp().await?;
         let older_ms = u64::try_from(older.as_millis())?;
-        let locks = self.client.locks(now.minus_ms(older_ms), limit.saturating_add(1)).await?;
-        for lock in at_most(limit, "locks", locks) {
+        let locks = self.client.lock_stream(now.minus_ms(older_ms));
+        let mut locks = pin!(at_most(limit, "locks", locks));
+        while let Some(lock) = locks.try_next().await? {
             let age_ms = now.physical_ms().saturating_sub(lock.start_ts.physical_ms());
             let (key, primary) = (self.printer.show(&lock.key), self.printer.show(&lock.primary));
             match self.printer.output {
@@ -482,10 +481,17 @@ impl Call {
 }
 
 /// The first `limit` rows. Tells the user if there are more.
-fn at_most<T>(limit: usize, name: &str, mut rows: Vec<T>) -> Vec<T> {
-    if rows.len() > limit {
-        warn_of_limit(limit, name);
-        rows.truncate(limit);
-    }
-    rows
+fn at_most<T>(
+    limit: usize,
+    name: &'static str,
+    rows: impl Stream<Item = Result<T, Error>>,
+) -> impl Stream<Item = Result<T, Error>> {
+    let mut count: usize = 0;
+    rows.try_take_while(move |_| {
+        count += 1;
+        if count > limit {
+            warn_of_limit(limit, name);
+        }
+        std::future::ready(Ok(count <= limit))
+    })
 }

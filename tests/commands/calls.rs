@@ -64,6 +64,43 @@ fn every_refusal_has_its_status_and_says_why() {
 }
 
 #[test]
+fn a_ttl_below_a_millisecond_is_refused_and_keeps_the_value() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    assert!(server.raw(&["put", "k", "kept"]).status.success());
+    let script = home.path().join("script");
+    for ttl in ["0", "0ms", "0.5ms"] {
+        for call in [&["put", "k", "v"][..], &["cas", "k", "v", "--expect", "kept"]] {
+            assert_refused(&server.raw(&[call, &["--ttl", ttl]].concat()), 2, &["1ms"]);
+        }
+        let load = server.raw_with_input(&["batch-put", "-", "--ttl", ttl], b"");
+        assert_refused(&load, 2, &["1ms"]);
+        std::fs::write(&script, format!("raw delete k\nraw put k v --ttl {ttl}\n")).unwrap();
+        let shell = run(&["shell", "--connect", &server.address, script.to_str().unwrap()]);
+        assert_refused(&shell, 2, &["1ms"]);
+    }
+    assert_eq!(text(&server.raw(&["get", "k"]).stdout), "kept\n");
+    assert!(server.raw(&["put", "k", "v", "--ttl", "1ms"]).status.success());
+}
+
+#[test]
+fn all_keys_are_deleted_by_name_or_by_empty_bounds() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    for call in [Server::raw, Server::txn] {
+        for all in [&["delete-range", "--all"][..], &["delete-range", "", ""]] {
+            assert!(call(&server, &["put", "k", "v"]).status.success());
+            assert_refused(&call(&server, &["delete-range"]), 2, &["START"]);
+            assert_refused(&call(&server, &["delete-range", "--prefix", ""]), 2, &["--all"]);
+            assert_refused(&call(&server, &["delete-range", "--all", "a", "b"]), 2, &["--all"]);
+            assert_eq!(text(&call(&server, &["scan"]).stdout), "k\tv\n");
+            assert!(call(&server, all).status.success());
+            assert_eq!(text(&call(&server, &["scan"]).stdout), "");
+        }
+    }
+}
+
+#[test]
 fn keys_print_escaped_and_read_back() {
     let home = scratch();
     let server = Server::start(&home.path().join("store"), &[]);

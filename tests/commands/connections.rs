@@ -51,9 +51,10 @@ fn connections_are_listed_as_text_and_closed() {
     let row: Vec<_> = table.lines().nth(1).unwrap().split_whitespace().collect();
     assert_eq!(row[1..5], [address.as_str(), "-", r"\x1b[2J\x0a\xff", "1"]);
     assert!(table.ends_with("low priority\n"), "{table}");
-    let cut = cluster(&server, "clients --name many");
-    assert_eq!(text(&cut.stdout).lines().count(), 41);
-    assert!(text(&cut.stderr).contains("40 of 50 connections"));
+    for (options, lines) in [("", 51), (" --limit 40", 41)] {
+        let listed = cluster(&server, &format!("clients --name many{options}"));
+        assert_eq!(text(&listed.stdout).lines().count(), lines);
+    }
     let top = text(&run(&["top", "--once", "--connect", &server.address]).stdout);
     assert!(top.contains(" many ") && !top.contains('\x1b'), "{top}");
 

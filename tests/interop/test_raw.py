@@ -114,8 +114,8 @@ def test_scan(run):
         assert [key for key, _ in pairs(answer)] == [b"scan-003"]
         answer = await store.raw.scan(**span, limit=2, reverse=True)
         assert [key for key, _ in pairs(answer)] == [b"scan-099", b"scan-098"]
-        answer = await store.raw.scan(**span, limit=0)
-        assert pairs(answer) == []
+        answer = await store.raw.scan(**span)
+        assert len(pairs(answer)) == len(given)
 
     run(test)
 
@@ -152,6 +152,9 @@ def test_delete_range(run):
     async def test(store):
         given = [{"key": b"range-%d" % index, "value": b"v"} for index in range(10)]
         await store.raw.batchPut(pairs=given)
+        txn = store.pinion.txn().txn
+        for unset in (await store.raw.deleteRange(), await txn.deleteRange()):
+            assert "no start and no end" in str(unset.to_dict()["error"])
         answer = await store.raw.deleteRange(start=b"range-2", end=b"range-8")
         assert answer.which() == "done", answer
         answer = await store.raw.scan(start=b"range-", end=b"range.", limit=100)

@@ -177,8 +177,8 @@ pub enum Atomicity {
     PerRegion,
 }
 
-/// A range to read, in order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A range to read, in order. The default is all pairs of the default family.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
     /// The namespace.
     pub family: ColumnFamily,
@@ -186,7 +186,7 @@ pub struct Scan {
     pub start: Vec<u8>,
     /// First key after the range, backwards too; empty for no end.
     pub end: Vec<u8>,
-    /// Pairs at most; at 0 there is nothing to read.
+    /// Pairs at most. By default there is no limit; at 0 there is nothing to read.
     pub limit: usize,
     /// Bytes of keys and values at most, except that one pair always fits. Never 0 when it reaches
     /// a service.
@@ -195,6 +195,20 @@ pub struct Scan {
     pub reverse: bool,
     /// Leaves the values empty.
     pub keys_only: bool,
+}
+
+impl Default for Scan {
+    fn default() -> Self {
+        Self {
+            family: ColumnFamily::Default,
+            start: Vec::new(),
+            end: Vec::new(),
+            limit: usize::MAX,
+            bytes_max: 0,
+            reverse: false,
+            keys_only: false,
+        }
+    }
 }
 
 /// What a call answers: what it was asked for, or why not.

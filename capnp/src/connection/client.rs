@@ -295,6 +295,10 @@ impl Client {
     /// Does any raw call. A batch that is to be one whole has operations of one kind, one family
     /// and one time to live. An answer to one that writes carries no results: all of it was done.
     pub async fn call(&self, request: &RawRequest) -> Result<RawReply, ClientError> {
+        // On the wire, a limit of 0 asks for a full page.
+        if matches!(&request.call, RawCall::Scan(scan) if scan.limit == 0) {
+            return Ok(RawReply::Page(crate::Page::default()));
+        }
         let method = method_of(&request.call)?;
         let now = now();
         let deadline = request.deadline.or_else(|| self.timeout.map(|timeout| now + timeout));

@@ -2,11 +2,16 @@
 
 use crate::Error;
 use crate::cluster::Cluster;
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use pinion_capnp::txn::ScanLocks;
 use pinion_txn::Key;
 use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Timestamp};
 use std::time::Duration;
+
+/// Locks of a page at most. Each has two keys.
+const PAGE_LOCKS_MAX: usize = 256;
 
 impl Cluster {
     /// Up to `limit` locks of transactions that began before a timestamp, in the order of their
@@ -16,43 +21,50 @@ impl Cluster {
         started_before: Timestamp,
         limit: usize,
     ) -> Result<Vec<LockInfo>, Error> {
-        if started_before == Timestamp::ZERO {
-            return Ok(Vec::new());
-        }
+        self.lock_stream(started_before).take(limit).try_collect().await
+    }
+
+    /// All of these locks, as a stream that holds one page. The call timeout applies to each page.
+    pub fn lock_stream(
+        &self,
+        started_before: Timestamp,
+    ) -> LocalBoxStream<'_, Result<LockInfo, Error>> {
+        // On the wire, a timestamp of 0 asks for the locks of all transactions.
+        let first = (started_before != Timestamp::ZERO).then(Vec::new);
+        let next = move |start: Option<Vec<u8>>| async move {
+            let Some(start) = start else { return Ok::<_, Error>(None) };
+            let (locks, resume) = self.page_of_locks(start, started_before).await?;
+            Ok(Some((stream::iter(locks.into_iter().map(Ok)), resume)))
+        };
+        stream::try_unfold(first, next).try_flatten().boxed_local()
+    }
+
+    /// The first locks from `start` on, and the key at which to go on.
+    async fn page_of_locks(
+        &self,
+        start: Vec<u8>,
+        started_before: Timestamp,
+    ) -> Result<(Vec<LockInfo>, Option<Vec<u8>>), Error> {
+        let stored = if start.is_empty() {
+            vec![Zone::Transactional.prefix()]
+        } else {
+            Key::new(&start).stored().to_vec()
+        };
+        let scan = ScanLocks { start, end: Vec::new(), started_before, limit: PAGE_LOCKS_MAX };
         let mut retry = self.retry();
-        let (mut locks, mut start) = (Vec::new(), Vec::new());
-        while locks.len() < limit {
-            let stored = match start.is_empty() {
-                true => vec![Zone::Transactional.prefix()],
-                false => Key::new(&start).stored().to_vec(),
-            };
-            let entry = match self.locate(&stored).await {
-                Ok(entry) => entry,
-                Err(failure) => {
-                    retry.after(failure).await?;
-                    continue;
+        loop {
+            let answer = match self.locate(&stored).await {
+                Ok(entry) => {
+                    let header = self.txn_header(&entry, &retry, Duration::ZERO);
+                    self.try_txn(&entry, &retry, header, scan.clone()).await
                 }
+                Err(failure) => Err(failure),
             };
-            let scan = ScanLocks {
-                start: start.clone(),
-                end: Vec::new(),
-                started_before,
-                limit: limit - locks.len(),
-            };
-            let header = self.txn_header(&entry, &retry, Duration::ZERO);
-            let page = match self.try_txn(&entry, &retry, header, scan).await {
-                Ok(page) => page.map_err(Error::from_txn)?,
-                Err(failure) => {
-                    retry.after(failure).await?;
-                    continue;
-                }
-            };
-            locks.extend(page.locks);
-            match page.resume {
-                Some(next) => start = next,
-                None => break,
+            match answer {
+                Ok(Ok(page)) => return Ok((page.locks, page.resume)),
+                Ok(Err(refusal)) => return Err(Error::from_txn(refusal)),
+                Err(failure) => retry.after(failure).await?,
             }
         }
-        Ok(locks)
     }
 }

@@ -4,6 +4,8 @@ use super::{Snapshot, TxnOptions};
 use crate::Error;
 use crate::cluster::Cluster;
 use bytes::Bytes;
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use pinion_capnp::interface::Method;
 use pinion_capnp::txn::{GcBarrier, GetSafePoints, SafePointsReport, TxnKv};
 use pinion_types::key::Zone;
@@ -33,22 +35,43 @@ impl Cluster {
 
     /// The versions of a key that are still there, the newest first, `limit` at most.
     pub async fn history(&self, key: &[u8], limit: usize) -> Result<Vec<Version>, Error> {
-        let mut versions = Vec::new();
-        let mut read_ts = self.timestamp().await?;
-        while versions.len() < limit && read_ts > Timestamp::ZERO {
-            let snapshot = Snapshot::new(self.clone(), read_ts, &TxnOptions::default());
-            let found = match snapshot.find(&[key.to_vec()]).await {
-                // What is older may be removed.
-                Err(Error::Txn(TxnRefusal::TooOld(_))) if !versions.is_empty() => break,
-                found => found?.pop().unwrap_or_default(),
-            };
-            if found.commit_ts == Timestamp::ZERO {
-                break;
-            }
-            read_ts = Timestamp(found.commit_ts.0 - 1);
-            versions.push(Version { commit_ts: found.commit_ts, value: found.value });
+        self.history_stream(key).take(limit).try_collect().await
+    }
+
+    /// All of these versions, as a stream that holds one at a time.
+    pub fn history_stream<'a>(
+        &'a self,
+        key: &'a [u8],
+    ) -> LocalBoxStream<'a, Result<Version, Error>> {
+        let next = move |newer: Option<Timestamp>| async move {
+            let version = self.version_before(key, newer).await?;
+            let commit_ts = version.as_ref().map(|version| version.commit_ts);
+            Ok(version.map(|version| (version, commit_ts)))
+        };
+        stream::try_unfold(None, next).boxed_local()
+    }
+
+    /// The version of a key before the commit at `newer`. Without that it is the newest one.
+    async fn version_before(
+        &self,
+        key: &[u8],
+        newer: Option<Timestamp>,
+    ) -> Result<Option<Version>, Error> {
+        let read_ts = match newer {
+            Some(commit_ts) => Timestamp(commit_ts.0 - 1),
+            None => self.timestamp().await?,
+        };
+        if read_ts == Timestamp::ZERO {
+            return Ok(None);
         }
-        Ok(versions)
+        let snapshot = Snapshot::new(self.clone(), read_ts, &TxnOptions::default());
+        let found = match snapshot.find(&[key.to_vec()]).await {
+            // Older versions may have been removed.
+            Err(Error::Txn(TxnRefusal::TooOld(_))) if newer.is_some() => return Ok(None),
+            found => found?.pop().unwrap_or_default(),
+        };
+        let version = Version { commit_ts: found.commit_ts, value: found.value };
+        Ok(Some(version).filter(|version| version.commit_ts != Timestamp::ZERO))
     }
 
     /// Asks whoever leads the system region.

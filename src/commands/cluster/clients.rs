@@ -10,12 +10,13 @@ use pinion_capnp::admin::{ClientList, ClientOrder, ListClients};
 use pinion_client::{ClientError, Error, StoreId};
 use pinion_common::failure::Failure;
 use pinion_common::table::Table;
+use pinion_common::text::is_terminal;
 use pinion_common::{exit, printer};
 use pinion_store::view::model::Client;
 use pinion_types::CoreId;
 use std::time::Duration;
 
-/// Rows of a table, unless the user asks for another number.
+/// Rows of a table on a terminal, unless the user asks for another number.
 const ROWS_DEFAULT: u32 = 40;
 
 /// The answers of the stores.
@@ -31,8 +32,8 @@ impl Call {
             return self.close_clients(*id, filter).await;
         }
         let mut request = request_of(&arguments.filter);
-        let is_table = self.output == ClusterOutput::Table;
-        request.limit = arguments.limit.unwrap_or(if is_table { ROWS_DEFAULT } else { 0 });
+        let is_cut = self.output == ClusterOutput::Table && is_terminal();
+        request.limit = arguments.limit.unwrap_or(if is_cut { ROWS_DEFAULT } else { 0 });
         request.with_stores = arguments.with_stores;
         request.with_closed = true;
         request.order = match arguments.sort {

@@ -143,3 +143,38 @@ fn too_old_names_the_retention_and_the_hold() {
     let shell = command(&server.address, "shell").arg(script).output().unwrap();
     assert_refused(&shell, 3, &["too old", "--hold"]);
 }
+
+#[test]
+fn without_a_limit_a_pipe_gets_all_rows_and_a_terminal_gets_100() {
+    // More than a page.
+    const KEYS: usize = 5000;
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    let write = |name: &str, lines: Vec<String>| {
+        let path = home.path().join(name);
+        std::fs::write(&path, lines.concat()).unwrap();
+        path.display().to_string()
+    };
+    let rows = |line: &str| {
+        let output = command(&server.address, line).output().unwrap();
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
+        assert!(!text(&output.stderr).contains("--limit"), "{line}");
+        text(&output.stdout).lines().count()
+    };
+    let lines = |word| (0..KEYS).map(|key| format!("{word}{key:04}\tv\n")).collect();
+    rows(&format!("raw batch-put {}", write("pairs", lines(""))));
+    rows(&format!("txn run {}", write("puts", lines("put\t"))));
+    rows(&format!("shell {}", write("versions", vec!["put 0000 again\n".to_owned(); 101])));
+    for line in ["raw scan", "raw scan --reverse", "txn scan", "txn scan --output json"] {
+        assert_eq!(rows(line), KEYS, "{line}");
+        assert_eq!(rows(&format!("{line} --limit 5000")), KEYS, "{line}");
+    }
+    assert_eq!(rows("txn history 0000"), 102);
+    let script = write("scans", vec!["raw scan\nscan\nbegin\nscan\nrollback\n".to_owned()]);
+    assert_eq!(rows(&format!("shell {script}")), 3 * KEYS);
+    for line in ["raw scan", "txn scan", "txn history 0000"] {
+        let shown = on_terminal(&server, line);
+        assert_eq!(shown.lines().count(), 101, "{line}");
+        assert!(shown.lines().last().unwrap().contains("more than 100"), "{shown}");
+    }
+}

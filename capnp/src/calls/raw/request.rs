@@ -5,7 +5,7 @@ use crate::calls::raw::ttl_ms;
 use crate::convert::region::{
     read_context, read_family, read_unboxed_context, write_context, write_family,
 };
-use crate::convert::{DecodeError, list_length, millis32, too_large};
+use crate::convert::{DecodeError, check_range_is_set, list_length, millis32, too_large};
 use crate::generated::raw_capnp as schema;
 use crate::limits::{BOUND_BYTES_MAX, KEY_BYTES_MAX, RequestLimits};
 use crate::{
@@ -213,6 +213,7 @@ impl Check<'_> {
     }
 
     fn delete_range(&self, reader: schema::delete_range_request::Reader<'_>) -> Read {
+        check_range_is_set(reader.has_start(), reader.has_end())?;
         let family = read_family(reader.get_family())?;
         let (start, end) = self.range(reader.get_start()?, reader.get_end()?)?;
         Ok((RawCall::DeleteRange { family, start, end }, envelope!(reader)))
@@ -224,11 +225,15 @@ impl Check<'_> {
             0 => self.limits.scan_bytes_max,
             bytes => self.limits.scan_bytes_max.min(bytes as usize),
         };
+        let limit = match reader.get_limit() {
+            0 => self.limits.scan_pairs_max,
+            pairs => self.limits.scan_pairs_max.min(pairs as usize),
+        };
         let scan = Scan {
             family: read_family(reader.get_family())?,
             start,
             end,
-            limit: self.limits.scan_pairs_max.min(reader.get_limit() as usize),
+            limit,
             bytes_max,
             reverse: reader.get_reverse(),
             keys_only: reader.get_keys_only(),

@@ -269,14 +269,36 @@ fn a_scan_goes_on_behind_the_longest_key() {
 
 #[test]
 fn a_scan_gets_the_servers_bounds() {
-    let scan = Scan { limit: usize::MAX, bytes_max: 0, ..Scan::default() };
-    let RawCall::Scan(read) =
-        request_round_trip(&RawRequest::new(RawCall::Scan(scan))).unwrap().call
-    else {
-        panic!("not a scan")
-    };
+    // The wire has 0 if the caller has set no limit.
+    for scan in [Scan::default(), Scan { limit: 0, ..Scan::default() }] {
+        let request = request_round_trip(&RawRequest::new(RawCall::Scan(scan))).unwrap();
+        let RawCall::Scan(read) = request.call else { panic!("not a scan") };
+        let limits = RequestLimits::default();
+        assert_eq!((read.limit, read.bytes_max), (limits.scan_pairs_max, limits.scan_bytes_max));
+    }
+}
+
+#[test]
+fn a_range_deletion_needs_a_bound_which_may_be_empty() {
+    use crate::calls::txn::hosted::Single;
     let limits = RequestLimits::default();
-    assert_eq!((read.limit, read.bytes_max), (limits.scan_pairs_max, limits.scan_bytes_max));
+    let mut unset = capnp::message::Builder::new_default();
+    unset.init_root::<any_pointer::Builder<'_>>();
+    let unset = unset.get_root_as_reader::<any_pointer::Reader<'_>>().unwrap();
+    let (method, _) = Single::DeleteRange(Vec::new(), Vec::new()).method();
+    for error in [
+        read_request(RawMethod::DeleteRange, unset, &limits, Instant::from_nanos(5)).err(),
+        Single::read(method, unset, &limits).err(),
+    ] {
+        assert!(matches!(error, Some(DecodeError::Refused(Refusal::InvalidArgument(_)))));
+    }
+
+    let family = ColumnFamily::Default;
+    let all = RawRequest::new(RawCall::DeleteRange { family, start: Vec::new(), end: Vec::new() });
+    assert_eq!(request_round_trip(&all).unwrap(), all);
+    let mut message = capnp::message::Builder::new_default();
+    Single::DeleteRange(Vec::new(), Vec::new()).write(None, message.init_root());
+    assert!(Single::read(method, message.get_root_as_reader().unwrap(), &limits).is_ok());
 }
 
 #[test]

@@ -15,7 +15,9 @@ use crate::calls::txn::parts::{
 };
 use crate::calls::txn::request::KEYS_AT_ONCE_MAX;
 use crate::calls::txn::{GetKeys, Header, InRegion, ScanKeys, TxnCommand};
-use crate::convert::{DecodeError, check_length, list_length, millis32, too_large};
+use crate::convert::{
+    DecodeError, check_length, check_range_is_set, list_length, millis32, too_large,
+};
 use crate::generated::txn_capnp::transaction::{
     begin_scan_params, commit_params, end_scan_params, get_params, lock_params, write_params,
 };
@@ -262,6 +264,7 @@ impl Single {
             }
             DELETE_RANGE => {
                 let range: delete_range_request::Reader<'_> = params.get_as()?;
+                check_range_is_set(range.has_start(), range.has_end())?;
                 let (start, end) = (range.get_start()?, range.get_end()?);
                 check_range(start, end)?;
                 let timeout = Header::read(range.get_header()?)?.timeout;
