@@ -16,7 +16,7 @@ pub(crate) async fn load_and_sum(client: &Client) -> Result<u64> {
     client.bulk_load(LoadOptions::default(), pairs).await?;
 
     let (start, end) = (b"item:".to_vec(), b"item;".to_vec());
-    let mut items = client.scan_stream(Scan { start, end, limit: usize::MAX, ..Scan::default() });
+    let mut items = client.scan_stream(Scan { start, end, ..Scan::default() });
     let mut sum = 0;
     while let Some((_key, value)) = items.try_next().await? {
         sum += str::from_utf8(&value)?.parse::<u64>()?;

@@ -18,7 +18,7 @@ fn main() -> anyhow::Result<()> {
             seen += 1;
         }
     }
-    for pair in client.scan_iter(Scan { start, end, limit: usize::MAX, ..Scan::default() }) {
+    for pair in client.scan_iter(Scan { start, end, ..Scan::default() }) {
         let (key, value) = pair?;
         println!("{} {}", key.escape_ascii(), value.escape_ascii());
     }

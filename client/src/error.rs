@@ -58,7 +58,8 @@ pub enum Error {
         /// What went wrong with the last one.
         last: ClientError,
     },
-    /// The store at this address belongs to another cluster than the options name.
+    /// The store at this address belongs to another cluster than the options name, or than the
+    /// client's first one.
     #[error(
         "the store at {address} belongs to cluster {actual:016x}, not to {requested:016x}: give \
          the address of a store of that cluster, or the right id"
@@ -66,7 +67,7 @@ pub enum Error {
     OtherCluster {
         /// The store's address.
         address: SocketAddr,
-        /// The id in the options.
+        /// The id of the client's cluster.
         requested: u64,
         /// The store's cluster.
         actual: u64,
@@ -123,12 +124,38 @@ pub enum Error {
     /// When the time to wait was over, the lock of this name had a holder or earlier waiters.
     #[error("the lock {:?} is held by somebody else, or others wait for it", Escaped(.0))]
     LockHeld(Vec<u8>),
+    /// Some operations of a batch have failed, and others may be done.
+    #[error(transparent)]
+    Batch(Box<BatchError>),
+    /// The future of a read, a lock or a change was dropped before its end, so the transaction was
+    /// rolled back.
+    #[error(
+        "the transaction was rolled back, because one of its steps was dropped before its end; \
+         await every read, lock and change"
+    )]
+    StepDropped,
+}
+
+/// A batch of which some operations have failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not all {} operations of the batch have succeeded: {cause}", .results.len())]
+#[non_exhaustive]
+pub struct BatchError {
+    /// A result for each operation, in their order.
+    pub results: Results,
+    /// The failure of a write whose outcome is unknown, or else the first failure. The error has
+    /// its kind.
+    pub cause: Error,
 }
 
 impl Error {
     /// Whether a write may have been done.
     pub fn is_undetermined(&self) -> bool {
-        matches!(self, Self::Undetermined(_) | Self::TxnUndetermined { .. } | Self::Panicked(_))
+        match self {
+            Self::Undetermined(_) | Self::TxnUndetermined { .. } | Self::Panicked(_) => true,
+            Self::Batch(batch) => batch.cause.is_undetermined(),
+            _ => false,
+        }
     }
 
     /// Whether nothing was committed, and the same transaction may succeed if it is run again from

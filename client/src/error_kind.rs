@@ -55,6 +55,8 @@ pub enum ErrorKind {
     Corruption,
     /// The client has ended, or cannot start.
     Closed,
+    /// A step of the transaction was dropped, so nothing was committed.
+    Cancelled,
     /// Any other failure, such as an internal error of a store. See the message.
     Other,
 }
@@ -100,14 +102,18 @@ impl Error {
             Self::Lease(LeaseError::Foreign(_)) => ErrorKind::LeaseForeign,
             Self::Lease(_) => ErrorKind::LeaseEnded,
             Self::LockHeld(_) => ErrorKind::LockHeld,
+            Self::Batch(batch) => batch.cause.kind(),
+            Self::StepDropped => ErrorKind::Cancelled,
         }
     }
 
     /// The code of the store's error, if it has one. After several tries it is that of the last.
+    /// For a batch it is that of the first failure.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused(refusal) => refusal.code(),
             Self::Txn(refusal) => refusal.code(),
+            Self::Batch(batch) => batch.results.first_error()?.code(),
             Self::Undetermined(last)
             | Self::Failed(last)
             | Self::TimedOut { last, .. }
@@ -121,6 +127,7 @@ impl Error {
     pub fn quota(&self) -> Option<&str> {
         match self {
             Self::Refused(refusal) | Self::Txn(TxnRefusal::Store(refusal)) => refusal.quota(),
+            Self::Batch(batch) => batch.results.first_error()?.quota(),
             _ => None,
         }
     }

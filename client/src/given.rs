@@ -29,8 +29,11 @@ impl Cluster {
     async fn learn_stores_at(&self, address: SocketAddr) -> Option<()> {
         let ask = async {
             let connecting = pool::connect(address, None, pool::STEP_MAX, &self.known.dialer);
-            let (connection, info) =
-                connecting.await.ok().filter(|it| it.1.cluster == self.id())?;
+            let (connection, info) = connecting.await.ok()?;
+            if info.cluster != self.id() {
+                self.known.dialer.other_store.note(address, info.cluster);
+                return None;
+            }
             Some((info, connection.ask(&admin::Stores).await.ok()?))
         };
         let (info, records) = self.known.watch.until(now() + ASK_MAX, ask).await??;

@@ -3,6 +3,7 @@
 
 mod blocking;
 mod builder;
+mod following;
 mod inner;
 mod lists;
 mod queue;
@@ -15,6 +16,8 @@ mod transaction;
 mod snapshot;
 
 mod raw;
+
+mod batch;
 mod scan;
 
 mod load;
@@ -123,7 +126,7 @@ impl Client {
         Blocking(self)
     }
 
-    /// The cluster's id.
+    /// The id of the cluster that the client has connected to first.
     pub fn id(&self) -> u64 {
         self.id
     }
@@ -159,7 +162,14 @@ impl Client {
         let deadline: Option<Deadline> = copies.deadline.or_else(|| self.deadline());
         let job: Job = Box::new(move |cluster| {
             async move {
-                let result = catch_panic(async move { work(cluster?).await }).await;
+                let result = match cluster {
+                    Ok(cluster) => {
+                        let own = cluster.clone();
+                        let result = catch_panic(async move { work(own).await }).await;
+                        result.map_err(|error| cluster.explain(error))
+                    }
+                    Err(error) => Err(error),
+                };
                 notices::if_undetermined(result.as_ref().err());
                 copies.end(result.as_ref().err());
                 // Nobody may wait for it any more.
@@ -215,17 +225,19 @@ fn owned(keys: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
 }
 
 /// Gives both handles a call of [`Cluster`]. Each argument has its type, how it is owned on its way
-/// to the client's thread, and how the call takes it there. A large call names its bytes.
+/// to the client's thread, and how the call takes it there. A large call names its bytes, and a call
+/// may name a check of its arguments.
 macro_rules! handles {
     ($(#![$heading:meta])* $(
         $(#[$doc:meta])*
         $name:ident($($argument:ident: $given:ty => $owned:expr, $lent:expr),*) -> $answer:ty
-        $(, of $bytes:expr)?;
+        $(, of $bytes:expr)? $(=> after $check:expr)?;
     )*) => {
         $(#[$heading])*
         impl $crate::Client {
             $($(#[$doc])*
             pub async fn $name(&self, $($argument: $given),*) -> Result<$answer, $crate::Error> {
+                $($check?;)?
                 let copies = None $(.or(Some(self.make_room($bytes).await?)))?;
                 let ($($argument,)*) = ($($owned,)*);
                 let work = move |cluster: $crate::Cluster| async move {

@@ -95,6 +95,7 @@ mod lookup;
 mod options;
 mod pool;
 mod raw;
+mod replacement;
 mod retry;
 mod store_list;
 mod usage;
@@ -116,7 +117,7 @@ pub use advanced::*;
 /// The type of the values that reads return.
 #[doc(no_inline)]
 pub use bytes::Bytes;
-pub use error::Error;
+pub use error::{BatchError, Error};
 pub use error_kind::ErrorKind;
 pub use handle::{
     Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,

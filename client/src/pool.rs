@@ -2,6 +2,7 @@
 //! for each [`Lane`].
 
 use crate::raw::across_cores::AcrossCores;
+use crate::replacement::OtherStore;
 use crate::windows::Windows;
 use crate::within::{Home, OWN_CORE};
 use futures_util::FutureExt as _;
@@ -54,6 +55,7 @@ pub(crate) struct Dialer {
     pub(crate) is_confined: Rc<Cell<bool>>,
     pub(crate) watch: Watch,
     pub(crate) home: Option<Home>,
+    pub(crate) other_store: OtherStore,
 }
 
 impl Dialer {
@@ -97,6 +99,11 @@ impl Pool {
             Slot::Ready(connection) if !connection.is_closed() => Some(connection.clone()),
             _ => None,
         }
+    }
+
+    pub(crate) fn has_open_connection(&self) -> bool {
+        let is_open = |slot: &Slot| matches!(slot, Slot::Ready(it) if !it.is_closed());
+        self.slots.borrow().values().any(is_open)
     }
 
     /// A connection to the store at an address that can be used now.
@@ -197,6 +204,7 @@ async fn connect_to(
 ) -> Result<Connection, ClientError> {
     let (connection, info) = connect(address, Some(whom.store), STEP_MAX, &dialer).await?;
     if info.cluster != whom.cluster {
+        dialer.other_store.note(address, info.cluster);
         let (requested, actual) = (whom.cluster, info.cluster);
         return Err(Refusal::ClusterNotMatch { requested, actual }.into());
     }

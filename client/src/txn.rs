@@ -9,6 +9,7 @@
 //! - `resolve`: what became of a transaction whose lock is in the way;
 //! - `snapshot`: reads;
 //! - `range`: scans; `open_scans`: the writes that they see; `lineage`: the scan of a range;
+//! - `open_steps`: the steps that a caller has dropped;
 //! - `mutations`: versions of keys, and changes with conditions;
 //! - `relay`: calls that are made for others;
 //! - `thin`: transactions that a store runs;
@@ -49,6 +50,7 @@ mod locks;
 mod mutations;
 mod obstacles;
 mod open_scans;
+mod open_steps;
 mod outcome;
 mod pessimistic;
 mod range;
@@ -73,6 +75,7 @@ pub(crate) use lines::Lines;
 pub(crate) use lists::Lists;
 pub use lists::{Failures, Read};
 pub use open_scans::OpenScan;
+pub(crate) use open_steps::OpenSteps;
 pub use range::TxnRange;
 pub use relay::Relayed;
 pub(crate) use replicas::Replicas;
@@ -178,6 +181,9 @@ handles! {
         start: &[u8] => start.to_vec(), &start,
         end: &[u8] => end.to_vec(), &end
     ) -> u64;
+    /// Deletes all transactional keys, and returns how many there were. Fails as
+    /// [`delete_txn_range`](Self::delete_txn_range) does.
+    delete_txn_all() -> u64;
     /// A timestamp that is issued after this call.
     timestamp() -> Timestamp;
     /// What became of a transaction whose outcome was unknown; see [`Cluster::txn_outcome`].
@@ -345,6 +351,7 @@ impl Cluster {
             locking: pessimistic::Locking::default(),
             footprint: RefCell::default(),
             unfinished: RefCell::default(),
+            open_steps: OpenSteps::default(),
         }
     }
 
@@ -423,6 +430,9 @@ impl Cluster {
 
 /// A transaction on the client's thread. It reads the snapshot of its beginning and its own writes.
 /// Most programs want [`SendTransaction`](crate::SendTransaction).
+///
+/// If the future of a get, a scan or a lock is dropped before its end, the commit fails with
+/// [`Error::StepDropped`].
 pub struct Transaction {
     start_ts: Timestamp,
     begun: pinion_runtime::Instant,
@@ -455,6 +465,7 @@ pub struct Transaction {
     footprint: RefCell<Footprint>,
     /// The commit that a list has begun for its draft.
     unfinished: RefCell<Option<Box<lists::Unfinished>>>,
+    open_steps: OpenSteps,
 }
 
 /// Keys and ranges that a transaction has read.
@@ -494,6 +505,10 @@ impl Transaction {
         self.snapshot.has_begun.set(true);
     }
 
+    pub(crate) fn cluster(&self) -> &Cluster {
+        self.snapshot.cluster()
+    }
+
     /// Fails if it has a deadline, and that has passed.
     pub(crate) fn check_deadline(&self) -> Result<(), Error> {
         match self.snapshot.deadline.is_some_and(|deadline| pinion_runtime::now() >= deadline) {
@@ -519,29 +534,36 @@ impl Transaction {
     }
 
     /// A key's value.
-    pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let key = Key::new(key);
-        if self.reads_slowly() {
-            return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
-        }
-        match self.writes.borrow().get(&key) {
-            Some(Change::Put(value)) => return Ok(Some(value.clone())),
-            Some(Change::Delete) => return Ok(None),
-            Some(Change::Check) | None => {}
-        }
-        let read_ts = self.read_ts();
-        let value = self.snapshot.find_one(key.clone()).await?.value;
-        if self.read_ts() != read_ts {
-            return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
-        }
-        self.seen.borrow_mut().keys.insert(key);
-        Ok(value)
+    pub fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, Error>> {
+        self.open_steps.track(async move {
+            let key = Key::new(key);
+            if self.reads_slowly() {
+                return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
+            }
+            match self.writes.borrow().get(&key) {
+                Some(Change::Put(value)) => return Ok(Some(value.clone())),
+                Some(Change::Delete) => return Ok(None),
+                Some(Change::Check) | None => {}
+            }
+            let read_ts = self.read_ts();
+            let value = self.snapshot.find_one(key.clone()).await?.value;
+            if self.read_ts() != read_ts {
+                return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
+            }
+            self.seen.borrow_mut().keys.insert(key);
+            Ok(value)
+        })
     }
 
     /// The values of several keys, in their order. Those of one region take one call.
-    pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
-        let keys = keys.iter().map(|key| Key::new(key)).collect();
-        self.snapshot.values_of(self.versions(keys).await?)
+    pub fn batch_get(
+        &self,
+        keys: &[Vec<u8>],
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> {
+        self.open_steps.track(async move {
+            let keys = keys.iter().map(|key| Key::new(key)).collect();
+            self.snapshot.values_of(self.versions(keys).await?)
+        })
     }
 
     /// The pairs of a range, in ascending order, up to `scan.limit`. They show the transaction's
@@ -551,13 +573,13 @@ impl Transaction {
         scan: TxnScan,
     ) -> impl Future<Output = Result<Vec<(Vec<u8>, Bytes)>, Error>> {
         let open = self.begin_scan(&scan.start, &scan.end);
-        async move {
+        self.open_steps.track(async move {
             let mut retry = self.snapshot.retry();
             let read = async |range: &TxnRange| {
                 self.page(range, Some(&open), &mut retry).await.map(Into::into)
             };
             TxnRange::from(scan).collect(read).await
-        }
+        })
     }
 
     /// Gives a key a value when the transaction commits.

@@ -10,7 +10,7 @@
 
 mod commits;
 mod confined;
-mod replaced;
+pub(crate) mod replaced;
 mod round;
 
 pub use commits::{Commit, Commits};

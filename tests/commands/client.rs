@@ -3,6 +3,7 @@
 
 mod drafts;
 mod examples;
+mod guards;
 mod lists;
 mod ranges;
 mod timeouts;

@@ -19,6 +19,8 @@ mod results;
 mod tests;
 
 pub use each::{Each, EachAnswer, Progress, RegionOperations};
+#[doc(hidden)]
+pub use operations::check_ttl;
 pub(crate) use operations::ttl_ms;
 pub use operations::{Operation, OperationKind, Operations};
 #[doc(hidden)]

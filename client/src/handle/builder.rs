@@ -1,7 +1,7 @@
 //! Connecting by host names.
 
 use super::{Client, block_on};
-use crate::{Cluster, Credentials, Error, Options};
+use crate::{Cluster, Credentials, Error, Options, Refusal};
 use futures_util::future::join_all;
 use pinion_runtime::{Watch, net, now, sleep};
 use std::io;
@@ -21,6 +21,7 @@ pub struct ClientBuilder {
     pub(super) options: Options,
     credentials: Credentials,
     wait: Duration,
+    pub(super) follows: bool,
 }
 
 /// # Connecting
@@ -52,6 +53,7 @@ impl Client {
             options: Options::default(),
             credentials: Credentials::default(),
             wait: Duration::ZERO,
+            follows: false,
         }
     }
 }
@@ -89,12 +91,23 @@ impl ClientBuilder {
         Self { wait, ..self }
     }
 
+    /// Lets new calls move to a cluster that has replaced the client's first one. This is for
+    /// tests, whose stores start with new data at the same addresses. Open transactions, snapshots,
+    /// leases and watches fail. It cannot be combined with [`Options::cluster`].
+    pub fn follow_replaced_cluster(self, follows: bool) -> Self {
+        Self { follows, ..self }
+    }
+
     /// Looks up the names, and tries all their addresses in order. It never blocks the caller's
     /// thread. A lookup may take [`Options::call_timeout`].
     ///
     /// # Errors
     /// [`Error::Resolve`] if no name has an address; otherwise as [`Client::connect`].
     pub async fn connect(self) -> Result<Client, Error> {
+        if self.follows && self.options.cluster.is_some() {
+            let why = "a client with a cluster's id cannot follow another; leave out one option";
+            return Err(Refusal::invalid(why).into());
+        }
         Client::start(self).await
     }
 
@@ -105,22 +118,26 @@ impl ClientBuilder {
     }
 
     /// Connects on the client's thread.
-    pub(super) async fn reach(self, is_canceled: impl Fn() -> bool) -> Result<Cluster, Error> {
+    pub(super) async fn reach(&self, is_canceled: impl Fn() -> bool) -> Result<Cluster, Error> {
         let begun = now();
         loop {
-            let (options, credentials) = (self.options.clone(), self.credentials.clone());
-            let connected = match addresses(&self.stores, options.call_timeout).await {
-                Ok(addresses) => Cluster::connect_with(&addresses, options, credentials).await,
-                Err(error) => Err(error),
-            };
+            let connected = self.connect_once().await;
             let left = self.wait.saturating_sub(begun.elapsed());
             let is_away =
                 matches!(connected, Err(Error::Unreachable { .. } | Error::Resolve { .. }));
             if !is_away || left.is_zero() || is_canceled() {
-                return connected.inspect(|cluster| cluster.note_given_names(&self.stores));
+                return connected;
             }
             sleep(CONNECT_PAUSE.min(left)).await;
         }
+    }
+
+    pub(super) async fn connect_once(&self) -> Result<Cluster, Error> {
+        let addresses = addresses(&self.stores, self.options.call_timeout).await?;
+        let credentials = self.credentials.clone();
+        let cluster = Cluster::connect_with(&addresses, self.options.clone(), credentials).await?;
+        cluster.note_given_names(&self.stores);
+        Ok(cluster)
     }
 }
 

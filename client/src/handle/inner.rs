@@ -3,24 +3,24 @@
 
 use super::Client;
 use super::deadline::Deadline;
+use super::following::Current;
 use super::queue::{Job, QueueId};
-use crate::Cluster;
 use pinion_runtime::spawn;
 use std::cell::{Cell, RefCell};
 
 thread_local! {
     /// The queue that this thread serves. Each call looks at it, so it has no destructor.
     static QUEUE: Cell<Option<QueueId>> = const { Cell::new(None) };
-    static CLUSTER: RefCell<Option<Cluster>> = const { RefCell::new(None) };
+    static CLUSTER: RefCell<Option<Current>> = const { RefCell::new(None) };
 }
 
 /// Marks this thread as a client's own, until it is dropped.
 pub(super) struct OwnThread(());
 
 impl OwnThread {
-    pub(super) fn enter(queue: QueueId, cluster: &Cluster) -> Self {
+    pub(super) fn enter(queue: QueueId, current: &Current) -> Self {
         QUEUE.set(Some(queue));
-        CLUSTER.set(Some(cluster.clone()));
+        CLUSTER.set(Some(current.clone()));
         Self(())
     }
 }
@@ -41,6 +41,6 @@ impl Client {
 
 /// Starts a job on the client's own thread.
 pub(super) fn start(job: Job, deadline: Option<Deadline>) {
-    let cluster: Cluster = CLUSTER.with_borrow(Clone::clone).expect("this is the client's thread");
-    drop(spawn(job(Deadline::limit(deadline, &cluster))));
+    let current: Current = CLUSTER.with_borrow(Clone::clone).expect("this is the client's thread");
+    drop(spawn(job(Deadline::limit(deadline, &current.get()))));
 }

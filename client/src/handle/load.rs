@@ -10,6 +10,7 @@ use futures_util::future::{BoxFuture, try_join};
 use futures_util::stream::{self, Peekable};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pinion_capnp::limits::{ENTRY_BYTES_MAX, RequestLimits};
+use pinion_capnp::raw::check_ttl;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
@@ -93,7 +94,7 @@ impl Client {
     }
 
     async fn write_batch(&self, batch: Operations) -> Result<(), Error> {
-        Error::check_writes(&self.batch(batch).await?)
+        Error::check_writes(&self.batch_returning_errors(batch).await?)
     }
 }
 
@@ -125,7 +126,7 @@ impl LoadOptions {
         Self { family, ..self }
     }
 
-    /// How long the keys live. By default they do not expire.
+    /// How long the keys live, a millisecond at least. By default they do not expire.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl: Some(ttl), ..self }
     }
@@ -146,6 +147,7 @@ impl LoadOptions {
         self,
         mut pairs: Pin<&mut Peekable<impl Stream<Item = (K, V)>>>,
     ) -> Result<Operations, Error> {
+        check_ttl(self.ttl)?;
         let (mut batch, mut bytes) = (Operations::default(), 0);
         while batch.len() < self.batch_pairs_max {
             let Some((key, value)) = pairs.as_mut().peek().await else { break };

@@ -2,10 +2,9 @@
 
 use super::queue::SMALL_BYTES_MAX;
 use super::{Blocking, Client, block_on, handles};
-use crate::{
-    Atomicity, ColumnFamily, Error, OperationKind, Operations, Page, Remaining, Results, Scan,
-};
+use crate::{ColumnFamily, Error, OperationKind, Operations, Page, Remaining, Scan};
 use bytes::Bytes;
+use pinion_capnp::raw::check_ttl;
 use pinion_capnp::{Operation, RawReply};
 use std::time::Duration;
 
@@ -41,7 +40,8 @@ impl Client {
     /// - [`Undetermined`](crate::ErrorKind::Undetermined): the write may still take effect. The
     ///   client has not sent it again.
     /// - [`TimedOut`](crate::ErrorKind::TimedOut): nothing was written.
-    /// - [`InvalidArgument`](crate::ErrorKind::InvalidArgument): the key is empty.
+    /// - [`InvalidArgument`](crate::ErrorKind::InvalidArgument): the key is empty, or `ttl` is
+    ///   below a millisecond.
     /// - [`TooLarge`](crate::ErrorKind::TooLarge): by default a key may have 4 KiB, and a value 8
     ///   MiB.
     ///
@@ -65,6 +65,7 @@ impl Client {
         value: &[u8],
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
+        check_ttl(ttl)?;
         let kind = OperationKind::Put { value, ttl };
         self.operate(Operation { family, key, kind }).await.map(drop)
     }
@@ -157,7 +158,8 @@ handles! {
         expected: Option<&[u8]> => expected.map(<[u8]>::to_vec), expected.as_deref(),
         value: &[u8] => value.to_vec(), &value,
         ttl: Option<Duration> => ttl, ttl
-    ) -> (bool, Option<Bytes>), of value.len() + expected.map_or(0, <[u8]>::len);
+    ) -> (bool, Option<Bytes>), of value.len() + expected.map_or(0, <[u8]>::len)
+        => after check_ttl(ttl);
     /// Returns the time until a raw key expires.
     ///
     /// # Errors
@@ -182,61 +184,8 @@ handles! {
 }
 
 handles! {
-    //! # Batches of raw keys
+    //! # Atomic batches of raw keys
 
-    /// Runs gets, puts and deletes of any raw keys, and returns a result for each, in their order.
-    ///
-    /// The writes within one region are atomic. The batch as a whole is not: some regions may
-    /// succeed while others fail. It returns when all regions have answered.
-    ///
-    /// # Errors
-    /// A batch can fail as a whole, as [`put`](Self::put) does, or in its results, so check both.
-    /// [`Refusal::may_be_done`](crate::Refusal::may_be_done) says whether a failed write may still
-    /// take effect. An empty batch is [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
-    ///
-    /// # Examples
-    /// ```
-    /// use pinion_client::{ColumnFamily, OperationResult, Operations};
-    ///
-    /// # pinion_client_tests::example(async |client| {
-    /// let mut operations = Operations::default();
-    /// operations.put(ColumnFamily::Default, b"session/1", b"ada", None);
-    /// operations.delete(ColumnFamily::Default, b"session/2");
-    /// operations.get(ColumnFamily::Default, b"session/3");
-    /// let results = client.batch(operations).await?;
-    /// assert_eq!(results.first_error(), None);
-    /// assert_eq!(results.at(2), OperationResult::NotFound);
-    /// # Ok(()) });
-    /// ```
-    batch(operations: Operations => operations, operations) -> Results, of operations.size_bytes();
-    /// Like [`batch`](Self::batch), with a choice of what is atomic. With [`Atomicity::Whole`],
-    /// writes to several regions fail with [`SeveralRegions`](crate::ErrorKind::SeveralRegions).
-    run_batch(
-        operations: Operations => operations, operations,
-        atomicity: Atomicity => atomicity, atomicity
-    ) -> Results, of operations.size_bytes();
-    /// Reads raw keys of any regions, and returns a result for each, in their order.
-    ///
-    /// # Errors
-    /// As [`batch`](Self::batch). A value that does not fit in the 16 MiB of the answer has an
-    /// error as its result; read that key again in a smaller batch.
-    ///
-    /// # Examples
-    /// ```
-    /// use pinion_client::{ColumnFamily, OperationResult};
-    ///
-    /// # pinion_client_tests::example(async |client| {
-    /// client.put(ColumnFamily::Default, b"a", b"1", None).await?;
-    /// let keys = [b"a".to_vec(), b"b".to_vec()];
-    /// let results = client.batch_get(ColumnFamily::Default, &keys).await?;
-    /// assert_eq!(results.at(0), OperationResult::Value(b"1"));
-    /// assert_eq!(results.at(1), OperationResult::NotFound);
-    /// # Ok(()) });
-    /// ```
-    batch_get(
-        family: ColumnFamily => family, family,
-        keys: &[Vec<u8>] => keys.to_vec(), &keys
-    ) -> Results;
     /// Writes raw keys of one region atomically, and returns once they are durable. `operations`
     /// are puts of one family and one time to live.
     ///
@@ -257,7 +206,8 @@ handles! {
     /// assert_eq!(client.get(ColumnFamily::Default, b"point/y").await?.unwrap(), "4");
     /// # Ok(()) });
     /// ```
-    batch_put(operations: Operations => operations, operations) -> (), of operations.size_bytes();
+    batch_put(operations: Operations => operations, operations) -> (), of operations.size_bytes()
+        => after operations.check_ttls();
     /// Deletes raw keys of one region atomically, and returns once that is durable.
     ///
     /// # Errors
@@ -286,7 +236,7 @@ handles! {
     /// Reads one page of a range of raw keys. [`scan_stream`](Self::scan_stream) reads all pages.
     ///
     /// A page may be short, or empty, where many keys were deleted. The range has ended only if
-    /// [`Page::resume`] is `None`. Set `scan.limit`: its default of 0 reads nothing.
+    /// [`Page::resume`] is `None`.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -331,4 +281,12 @@ handles! {
         start: &[u8] => start.to_vec(), &start,
         end: &[u8] => end.to_vec(), &end
     ) -> ();
+    /// Deletes the raw keys with a prefix. Fails as [`delete_range`](Self::delete_range) does, and
+    /// with [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the prefix is empty.
+    delete_prefix(
+        family: ColumnFamily => family, family,
+        prefix: &[u8] => prefix.to_vec(), &prefix
+    ) -> ();
+    /// Deletes all raw keys of a family. Fails as [`delete_range`](Self::delete_range) does.
+    delete_all(family: ColumnFamily => family, family) -> ();
 }

@@ -41,8 +41,8 @@ impl Client {
     /// Returns the raw pairs of a range as a stream, over all regions. It is not a snapshot: a
     /// later page may show later writes.
     ///
-    /// `scan.limit` bounds the whole stream and is 0 by default, so give `usize::MAX` for all
-    /// pairs. `scan.bytes_max` and the call timeout apply to each page.
+    /// `scan.limit` bounds the whole stream; by default it has all pairs. `scan.bytes_max` and the
+    /// call timeout apply to each page.
     ///
     /// # Errors
     /// The stream fails as [`Self::get`] does, and ends after its first error.
@@ -58,7 +58,7 @@ impl Client {
     ///     client.put(ColumnFamily::Default, &key, id.to_string().as_bytes(), None).await?;
     /// }
     /// let (start, end) = tuple::range(("sessions",))?;
-    /// let pairs = client.scan_stream(Scan { start, end, limit: usize::MAX, ..Scan::default() });
+    /// let pairs = client.scan_stream(Scan { start, end, ..Scan::default() });
     /// let values: Vec<_> = pairs.map_ok(|(_, value)| value).try_collect().await?;
     /// assert_eq!(values, ["9", "10"]);
     /// # Ok(()) });
@@ -93,7 +93,7 @@ impl<'a> ScanStream<'a> {
     ///
     /// # pinion_client_tests::example(async |client| {
     /// client.put(ColumnFamily::Default, b"greeting", b"hello", None).await?;
-    /// let all = client.scan_stream(Scan { limit: usize::MAX, ..Scan::default() }).read_ahead();
+    /// let all = client.scan_stream(Scan::default()).read_ahead();
     /// assert_eq!(all.try_collect::<Vec<_>>().await?.len(), 1);
     /// # Ok(()) });
     /// ```

@@ -2,11 +2,12 @@
 
 use super::ClientBuilder;
 use super::deadline::Deadline;
+use super::following::Current;
 use super::inner::OwnThread;
 use super::lists::List;
 use super::queue::{Item, Receiver};
 use super::transaction::Taker;
-use crate::{Cluster, Error};
+use crate::Error;
 use futures_channel::oneshot;
 use futures_util::future::select;
 use pinion_runtime::{machine, spawn};
@@ -21,7 +22,7 @@ const WAITING_TIMES_MAX: usize = 32;
 
 /// The calls under way.
 struct Running {
-    cluster: Cluster,
+    current: Current,
     count_max: usize,
     count: Cell<usize>,
     /// The task that waits for fewer.
@@ -50,12 +51,13 @@ pub(super) fn run(
         match connected {
             Ok(cluster) => {
                 let _ = ready.send(Ok(cluster.id()));
-                let _own: OwnThread = OwnThread::enter(queue.id(), &cluster);
-                spawn(steps.run(cluster.clone()));
-                let serving = pin!(serve(&cluster, &queue, calls_max));
+                let current = Current::new(cluster, builder);
+                let _own: OwnThread = OwnThread::enter(queue.id(), &current);
+                spawn(steps.run(current.clone()));
+                let serving = pin!(serve(&current, &queue, calls_max));
                 select(serving, pin!(queue.look_after_waiters(end_late))).await;
                 // Locks that stay after this expire.
-                drop(cluster.finish_cleanups().await);
+                drop(current.get().finish_cleanups().await);
             }
             Err(error) => drop(ready.send(Err(error))),
         }
@@ -65,19 +67,23 @@ pub(super) fn run(
     }
 }
 
-async fn serve(cluster: &Cluster, queue: &Receiver, count_max: usize) {
+async fn serve(current: &Current, queue: &Receiver, count_max: usize) {
     let running: Rc<Running> = Rc::new(Running {
-        cluster: cluster.clone(),
+        current: current.clone(),
         count_max,
         count: Cell::default(),
         waker: Cell::default(),
     });
     loop {
         running.free_places().await;
-        match poll_fn(|context| queue.poll_next(context)).await {
+        let item = poll_fn(|context| queue.poll_next(context)).await;
+        if item.is_some() && current.may_be_replaced() {
+            current.follow().await;
+        }
+        match item {
             Some(Item::Job(job, _, deadline)) => {
                 let place: Places = running.add(1);
-                let call = job(Deadline::limit(deadline, cluster));
+                let call = job(Deadline::limit(deadline, &current.get()));
                 spawn(async move {
                     call.await;
                     drop(place);
@@ -90,15 +96,16 @@ async fn serve(cluster: &Cluster, queue: &Receiver, count_max: usize) {
 }
 
 async fn start_list(mut list: List, running: &Rc<Running>) {
+    let cluster = running.current.get();
     while list.left() > 0 {
         let free: usize = match list.deadline {
             None => running.free_places().await,
             Some(Deadline { at, .. }) => {
-                let free = running.cluster.known.watch.until(at, running.free_places()).await;
+                let free = cluster.known.watch.until(at, running.free_places()).await;
                 free.unwrap_or(0)
             }
         };
-        match Deadline::limit(list.deadline, &running.cluster) {
+        match Deadline::limit(list.deadline, &cluster) {
             Ok(cluster) => list.start(&cluster, running.add(list.left().min(free))),
             Err(error) => return list.fail(&error),
         }
@@ -118,7 +125,7 @@ impl Running {
     /// Waits until a place is free, and returns how many are.
     async fn free_places(&self) -> usize {
         self.until(|| {
-            let waiting: usize = self.cluster.known.elections.calls_for_lost_regions();
+            let waiting: usize = self.current.get().known.elections.calls_for_lost_regions();
             let more: usize = waiting.min(self.count_max.saturating_mul(WAITING_TIMES_MAX));
             let free: usize = self.count_max.saturating_add(more).saturating_sub(self.count.get());
             (free > 0).then_some(free)
@@ -132,7 +139,7 @@ impl Running {
                 return Poll::Ready(found);
             }
             self.waker.set(Some(context.waker().clone()));
-            self.cluster.known.elections.wake_at_next_lost_call(context.waker());
+            self.current.get().known.elections.wake_at_next_lost_call(context.waker());
             Poll::Pending
         })
         .await

@@ -2,7 +2,7 @@
 //! for it between reads.
 
 use super::{Client, ScanStream};
-use crate::{At, Error, Snapshot, Timestamp, TxnOptions, TxnRange};
+use crate::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnOptions, TxnRange};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -11,6 +11,8 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct SendSnapshot {
     client: Client,
+    /// The id of the cluster that has issued the timestamp.
+    cluster: u64,
     read_ts: Timestamp,
     from_replicas: bool,
 }
@@ -40,16 +42,17 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn snapshot(&self, at: At) -> Result<SendSnapshot, Error> {
-        let read_ts = self.read(at, async |snapshot| Ok(snapshot.read_ts())).await?;
-        Ok(SendSnapshot { client: self.clone(), read_ts, from_replicas: false })
+        let take = async move |it: Cluster| Ok((it.id(), it.snapshot(at).await?.read_ts()));
+        let (cluster, read_ts) = self.run(take).await?;
+        Ok(SendSnapshot { client: self.clone(), cluster, read_ts, from_replicas: false })
     }
 
     /// Takes a snapshot that is at most `age` old; see
     /// [`Cluster::snapshot_within`](crate::Cluster::snapshot_within).
     pub async fn snapshot_within(&self, age: Duration) -> Result<SendSnapshot, Error> {
-        let taken = self
-            .run(move |cluster| async move { Ok(cluster.snapshot_within(age).await?.read_ts()) });
-        Ok(SendSnapshot { client: self.clone(), read_ts: taken.await?, from_replicas: false })
+        let take = async move |it: Cluster| Ok((it.id(), it.snapshot_within(age).await?.read_ts()));
+        let (cluster, read_ts) = self.run(take).await?;
+        Ok(SendSnapshot { client: self.clone(), cluster, read_ts, from_replicas: false })
     }
 }
 
@@ -113,8 +116,11 @@ impl SendSnapshot {
         self,
         read: impl AsyncFnOnce(Snapshot) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let Self { client, read_ts, from_replicas } = self;
+        let Self { client, cluster: requested, read_ts, from_replicas } = self;
         let answer = client.run(move |cluster| async move {
+            if cluster.id() != requested {
+                return Err(Refusal::ClusterNotMatch { requested, actual: cluster.id() }.into());
+            }
             let timeout = cluster.options.call_timeout;
             let options = TxnOptions { timeout, ..TxnOptions::default() };
             let snapshot = Snapshot::new(cluster, read_ts, &options);

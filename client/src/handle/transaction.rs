@@ -12,6 +12,7 @@ mod steps;
 pub(super) use steps::{Steps, Taker};
 
 use super::{Client, ScanStream};
+use crate::txn::OpenSteps;
 use crate::{Error, LeaseId, Operation, Timestamp, Transaction, TxnOptions, TxnPage, TxnRange};
 use bytes::Bytes;
 use owner::Next;
@@ -25,12 +26,15 @@ use std::sync::OnceLock;
 /// It reads the snapshot of its beginning, and its own writes. No store sees a write before the
 /// commit, so dropping the transaction rolls it back.
 ///
-/// Reads may run concurrently. Dropping the future of a read leaves the transaction usable.
+/// Reads may run concurrently. If the future of a read, a lock or a change is dropped before its
+/// end, as by a timeout around it, nothing commits: the transaction fails with
+/// [`Error::StepDropped`], and is not run again. A scan may be left between its pairs.
 #[must_use = "dropping a transaction rolls it back"]
 pub struct SendTransaction {
     attempt: Try,
     /// The first error of a read that a new transaction may not get.
     retryable: OnceLock<Error>,
+    pub(super) open_steps: OpenSteps,
 }
 
 /// # Transactions
@@ -137,12 +141,14 @@ impl SendTransaction {
     /// assert_eq!(txn.get(b"alice").await?.unwrap(), "100");
     /// # Ok(()) });
     /// ```
-    pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        if let Some(read) = self.attempt.read_as_draft(&[key]).await {
-            return Ok(self.noted(read)?.into_values().next().flatten());
-        }
-        let key = key.to_vec();
-        self.read(async move |transaction| transaction.get(&key).await).await
+    pub fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, Error>> {
+        self.open_steps.track(async move {
+            if let Some(read) = self.attempt.read_as_draft(&[key]).await {
+                return Ok(self.noted(read)?.into_values().next().flatten());
+            }
+            let key = key.to_vec();
+            self.read(async move |transaction| transaction.get(&key).await).await
+        })
     }
 
     /// Returns the values of several keys, in their order. Fails as [`Self::get`] does.
@@ -157,12 +163,17 @@ impl SendTransaction {
     /// assert_eq!(txn.batch_get(&["alice", "bob"]).await?, [None, Some("100".into())]);
     /// # Ok(()) });
     /// ```
-    pub async fn batch_get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
-        if let Some(read) = self.attempt.read_as_draft(keys).await {
-            return Ok(self.noted(read)?.into_values().collect());
-        }
-        let keys = super::owned(keys);
-        self.read(async move |transaction| transaction.batch_get(&keys).await).await
+    pub fn batch_get(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> {
+        self.open_steps.track(async move {
+            if let Some(read) = self.attempt.read_as_draft(keys).await {
+                return Ok(self.noted(read)?.into_values().collect());
+            }
+            let keys = super::owned(keys);
+            self.read(async move |transaction| transaction.batch_get(&keys).await).await
+        })
     }
 
     /// Returns the pairs of a range as a stream, which reads a page at a time and fails as
@@ -279,6 +290,7 @@ impl SendTransaction {
     /// # Ok(()) });
     /// ```
     pub async fn commit(self) -> Result<Timestamp, Error> {
+        self.open_steps.check()?;
         match self.attempt.end(Ok(())).await {
             Next::Done(done) => done,
             Next::Try(_) => unreachable!("a closure only borrows its transaction"),
@@ -304,9 +316,15 @@ impl SendTransaction {
     /// assert_eq!(txn.commit().await.unwrap_err().kind(), ErrorKind::ComputeFailed);
     /// # Ok(()) });
     /// ```
-    pub async fn compute(&self, key: &[u8], operation: Operation) -> Result<(), Error> {
-        let key = key.to_vec();
-        self.read(async move |transaction| transaction.compute(&key, operation)).await
+    pub fn compute(
+        &self,
+        key: &[u8],
+        operation: Operation,
+    ) -> impl Future<Output = Result<(), Error>> {
+        self.open_steps.track(async move {
+            let key = key.to_vec();
+            self.read(async move |transaction| transaction.compute(&key, operation)).await
+        })
     }
 
     /// Waits in line for keys, and returns their newest values, like `SELECT FOR UPDATE`. The locks
@@ -328,9 +346,14 @@ impl SendTransaction {
     /// txn.commit().await?;
     /// # Ok(()) });
     /// ```
-    pub async fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
-        let keys = super::owned(keys);
-        self.read(async move |transaction| transaction.lock(&keys).await).await
+    pub fn lock(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> {
+        self.open_steps.track(async move {
+            let keys = super::owned(keys);
+            self.read(async move |transaction| transaction.lock(&keys).await).await
+        })
     }
 
     /// Locks the first keys of a range that nobody has locked, and returns them with their newest
@@ -352,9 +375,14 @@ impl SendTransaction {
     /// txn.commit().await?;
     /// # Ok(()) });
     /// ```
-    pub async fn lock_free(&self, range: &TxnRange) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-        let range = range.clone();
-        self.read(async move |transaction| transaction.lock_free(&range).await).await
+    pub fn lock_free(
+        &self,
+        range: &TxnRange,
+    ) -> impl Future<Output = Result<Vec<(Vec<u8>, Bytes)>, Error>> {
+        self.open_steps.track(async move {
+            let range = range.clone();
+            self.read(async move |transaction| transaction.lock_free(&range).await).await
+        })
     }
 
     /// Gives a key a value until a lease ends. Any later change of the key takes it from the lease.
@@ -362,9 +390,16 @@ impl SendTransaction {
     ///
     /// # Errors
     /// As [`Self::put`]. The commit fails with [`Error::Lease`] if the lease has ended.
-    pub async fn put_leased(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Result<(), Error> {
-        let (key, value) = (key.to_vec(), value.to_vec());
-        self.read(async move |transaction| transaction.put_leased(&key, &value, lease)).await
+    pub fn put_leased(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        lease: LeaseId,
+    ) -> impl Future<Output = Result<(), Error>> {
+        self.open_steps.track(async move {
+            let (key, value) = (key.to_vec(), value.to_vec());
+            self.read(async move |transaction| transaction.put_leased(&key, &value, lease)).await
+        })
     }
 
     /// Makes the commit fail with [`Error::Lease`] unless the lease lives then. [`Client::lock`]
@@ -420,8 +455,13 @@ impl SendTransaction {
         self.attempt.owner().buffer.begin_scan(range)
     }
 
-    pub(super) async fn scan_page(&self, range: TxnRange) -> Result<TxnPage, Error> {
-        self.read(async move |transaction| transaction.scan_page(&range).await).await
+    pub(super) fn scan_page(
+        &self,
+        range: TxnRange,
+    ) -> impl Future<Output = Result<TxnPage, Error>> {
+        self.open_steps.track(async move {
+            self.read(async move |transaction| transaction.scan_page(&range).await).await
+        })
     }
 
     pub(super) async fn read<T: Send + 'static>(
@@ -441,9 +481,13 @@ impl SendTransaction {
         result
     }
 
+    fn of(attempt: Try) -> Self {
+        Self { attempt, retryable: OnceLock::new(), open_steps: OpenSteps::default() }
+    }
+
     async fn start(client: &Client, options: TxnOptions, repeats: bool) -> Result<Self, Error> {
         match Try::begin(client, options, repeats).await {
-            Next::Try(attempt) => Ok(Self { attempt, retryable: OnceLock::new() }),
+            Next::Try(attempt) => Ok(Self::of(attempt)),
             Next::Done(done) => Err(done.expect_err("no try has run")),
         }
     }
@@ -459,15 +503,16 @@ impl SendTransaction {
         self,
         result: Result<T, E>,
     ) -> ControlFlow<Result<T, E>, Self> {
+        if let (Ok(_), Err(dropped)) = (&result, self.open_steps.check()) {
+            return ControlFlow::Break(Err(dropped.into()));
+        }
         let end = match (result.is_ok(), self.retryable.into_inner()) {
             (true, _) => Ok(()),
             (false, Some(retryable)) => Err(retryable),
             (false, None) => return ControlFlow::Break(result),
         };
         match self.attempt.end(end.clone()).await {
-            Next::Try(attempt) => {
-                ControlFlow::Continue(Self { attempt, retryable: OnceLock::new() })
-            }
+            Next::Try(attempt) => ControlFlow::Continue(Self::of(attempt)),
             Next::Done(Err(error)) if end.as_ref() != Err(&error) => {
                 ControlFlow::Break(Err(error.into()))
             }

@@ -24,9 +24,14 @@ pub struct Versioned {
 /// # Versions and conditions
 impl SendTransaction {
     /// Like [`Self::batch_get`], with the version of each key.
-    pub async fn get_versioned(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Versioned>, Error> {
-        let stored: Vec<Key> = stored(keys);
-        Ok(named(keys, self.read(async move |it| it.versions(stored).await).await?))
+    pub fn get_versioned(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+    ) -> impl Future<Output = Result<Vec<Versioned>, Error>> {
+        self.open_steps.track(async move {
+            let stored: Vec<Key> = stored(keys);
+            Ok(named(keys, self.read(async move |it| it.versions(stored).await).await?))
+        })
     }
 
     /// Like [`Self::scan`], with the version of each key.
@@ -58,23 +63,35 @@ impl SendTransaction {
     /// assert_eq!(txn.commit().await.unwrap_err().kind(), ErrorKind::ConditionFailed);
     /// # Ok(()) });
     /// ```
-    pub async fn put_if(
+    pub fn put_if(
         &self,
         condition: Condition,
         key: &[u8],
         value: &[u8],
-    ) -> Result<(), Error> {
-        self.change_if(condition, key, Change::Put(Bytes::copy_from_slice(value))).await
+    ) -> impl Future<Output = Result<(), Error>> {
+        self.open_steps.track(self.change_if(
+            condition,
+            key,
+            Change::Put(Bytes::copy_from_slice(value)),
+        ))
     }
 
     /// Like [`Self::delete`], on a condition as in [`Self::put_if`].
-    pub async fn delete_if(&self, condition: Condition, key: &[u8]) -> Result<(), Error> {
-        self.change_if(condition, key, Change::Delete).await
+    pub fn delete_if(
+        &self,
+        condition: Condition,
+        key: &[u8],
+    ) -> impl Future<Output = Result<(), Error>> {
+        self.open_steps.track(self.change_if(condition, key, Change::Delete))
     }
 
     /// Like [`Self::check`], on a condition as in [`Self::put_if`].
-    pub async fn check_if(&self, condition: Condition, key: &[u8]) -> Result<(), Error> {
-        self.change_if(condition, key, Change::Check).await
+    pub fn check_if(
+        &self,
+        condition: Condition,
+        key: &[u8],
+    ) -> impl Future<Output = Result<(), Error>> {
+        self.open_steps.track(self.change_if(condition, key, Change::Check))
     }
 
     async fn change_if(

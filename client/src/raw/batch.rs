@@ -28,7 +28,8 @@ pub(super) type Part = (Rc<Entry>, Vec<usize>);
 
 impl Cluster {
     /// Runs a mixed list of operations; each region's part is all or nothing, and a part that was
-    /// not done has the reason in its operations' results.
+    /// not done has the reason in its operations' results. As on the wire, gets do not see the
+    /// list's writes. Programs want [`Client::batch`](crate::Client::batch).
     pub async fn batch(&self, operations: Operations) -> Result<Results, Error> {
         self.run_batch(operations, Atomicity::PerRegion).await
     }

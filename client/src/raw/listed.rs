@@ -184,7 +184,8 @@ impl Listed {
         let call: RawCall = operation.to_call();
         spawn(async move {
             let ending = cluster.end_alone(&stored, call, retry, handover);
-            let outcome: Outcome = catch_panic(ending).await.map_err(Box::new);
+            let outcome: Outcome =
+                catch_panic(ending).await.map_err(|error| Box::new(cluster.explain(error)));
             notices::if_undetermined(outcome.as_ref().err().map(Box::as_ref));
             outcomes.deliver(&mut std::iter::once((index, outcome)));
         });

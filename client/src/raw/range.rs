@@ -139,7 +139,24 @@ impl Cluster {
         self.delete_range_counting(family, start, end, &mut 0).await
     }
 
-    /// The same, and counts the regions that are done before the last one.
+    /// Removes every key with a prefix, as [`Self::delete_range`] does. It refuses an empty one.
+    pub async fn delete_prefix(&self, family: ColumnFamily, prefix: &[u8]) -> Result<(), Error> {
+        if prefix.is_empty() {
+            let why = "the prefix to delete is empty; `delete_all` deletes all keys";
+            return Err(Refusal::invalid(why).into());
+        }
+        // A prefix of only 0xff has no key after it.
+        let last = prefix.iter().rposition(|&byte| byte != u8::MAX);
+        let end = last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
+        self.delete_range(family, prefix, &end.unwrap_or_default()).await
+    }
+
+    /// Removes every key of a family, as [`Self::delete_range`] does.
+    pub async fn delete_all(&self, family: ColumnFamily) -> Result<(), Error> {
+        self.delete_range(family, &[], &[]).await
+    }
+
+    /// Like [`Self::delete_range`], and counts the regions that are done before the last one.
     #[doc(hidden)]
     pub async fn delete_range_counting(
         &self,

@@ -26,6 +26,11 @@ impl Cluster {
         Ok(deleted)
     }
 
+    /// Deletes all transactional keys, as [`Self::delete_txn_range`] does.
+    pub async fn delete_txn_all(&self) -> Result<u64, Error> {
+        self.delete_txn_range(&[], &[]).await
+    }
+
     /// Deletes the first page of a range, in one transaction. Returns how many keys it had, and
     /// where the range goes on.
     pub async fn delete_txn_page(

@@ -25,9 +25,14 @@ impl Transaction {
     ///
     /// # Errors
     /// As [`Self::lock`].
-    pub async fn lock_free(&self, range: &TxnRange) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-        let pairs = self.lock_free_versions(range).await?;
-        Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
+    pub fn lock_free(
+        &self,
+        range: &TxnRange,
+    ) -> impl Future<Output = Result<Vec<(Vec<u8>, Bytes)>, Error>> {
+        self.open_steps.track(async move {
+            let pairs = self.lock_free_versions(range).await?;
+            Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect())
+        })
     }
 
     /// Like [`Self::lock_free`], with the timestamps of the versions.

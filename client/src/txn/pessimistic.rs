@@ -184,9 +184,14 @@ impl Transaction {
     /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in line, and
     /// [`TxnRefusal::RefreshFailed`] if a key that the transaction has read before has changed.
     /// Each error ends the transaction and its locks.
-    pub async fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
-        let keys = keys.iter().map(|key| Key::new(key.as_ref())).collect();
-        Ok(self.lock_versions(keys).await?.into_iter().map(|found| found.value).collect())
+    pub fn lock(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+    ) -> impl Future<Output = Result<Vec<Option<Bytes>>, Error>> {
+        self.open_steps.track(async move {
+            let keys = keys.iter().map(|key| Key::new(key.as_ref())).collect();
+            Ok(self.lock_versions(keys).await?.into_iter().map(|found| found.value).collect())
+        })
     }
 
     /// Like [`Self::lock`], with the timestamps of the versions.

@@ -315,13 +315,13 @@ impl Transaction {
             |scan: &&OpenScan| self.scans.borrow_mut().advance(scan, start, end).is_some();
         let continued = range.1.continued().filter(is_open).cloned();
         let scan = continued.unwrap_or_else(|| self.begin_scan(start, end));
-        async move {
+        self.open_steps.track(async move {
             let page = self.scan_flat(range, Some(&scan)).await?;
             if page.resume.is_some() {
                 range.1.note_read(scan);
             }
             Ok(page.into())
-        }
+        })
     }
 
     /// The same for a store that passes the page on. Without a `scan`, it shows all writes.

@@ -182,6 +182,7 @@ impl Cluster {
                     Box::pin(transaction.follow(footprint)).await?;
                 }
                 let value = work(&transaction).await?;
+                transaction.open_steps.check()?;
                 if retry.tries == 0 && options.tries_max > 1 && !transaction.is_committing() {
                     transaction.give_way_to_waiters()?;
                 }

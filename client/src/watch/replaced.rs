@@ -9,7 +9,7 @@ use pinion_types::small_map::SmallSet;
 
 /// The error for a client that reaches a store of another cluster, and none of its own.
 #[compiled_once(?Send)]
-pub(super) async fn by_another(cluster: &Cluster) -> Option<Error> {
+pub(crate) async fn by_another(cluster: &Cluster) -> Option<Error> {
     let known = &cluster.known;
     let mut addresses: SmallSet<_> = known.given.iter().copied().collect();
     for store in known.stores.borrow().stores() {

@@ -99,8 +99,8 @@ async fn dropped_reads_and_refused_commits_shift_no_answer_of_a_burst() {
     join_all((0..CALLERS).map(write)).await;
     let change = async |caller: usize| {
         let [from, to] = keys(caller);
-        let txn = begin(&client).await;
-        drop(txn.get(from.as_bytes()).now_or_never());
+        let (given_up, txn) = join(begin(&client), begin(&client)).await;
+        drop(given_up.get(from.as_bytes()).now_or_never());
         assert_eq!(txn.get(to.as_bytes()).await.unwrap().unwrap(), to);
         txn.delete(from.as_bytes()).unwrap();
         txn.delete(to.as_bytes()).unwrap();

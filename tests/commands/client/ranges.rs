@@ -8,10 +8,6 @@ use pinion_client::{
 };
 use std::time::Duration;
 
-fn all() -> Scan {
-    Scan { limit: usize::MAX, ..Scan::default() }
-}
-
 /// All keys and values, one after the other.
 async fn joined(pairs: ScanStream<'_>) -> String {
     let bytes = pairs.map_ok(|(key, value)| [key, value.to_vec()].concat()).try_concat();
@@ -34,12 +30,16 @@ async fn a_raw_stream_crosses_pages_and_regions_and_ends_after_an_error() {
             let pairs = client.scan_stream(Scan { bytes_max, ..scan });
             joined(if is_ahead { pairs.read_ahead() } else { pairs })
         };
-        assert_eq!(scan(all()).await, "a1b2p3z4");
-        assert_eq!(scan(Scan { limit: 3, keys_only: true, ..all() }).await, "abp");
-        assert_eq!(scan(Scan { reverse: true, end: b"z".into(), ..all() }).await, "p3b2a1");
-        assert_eq!(scan(Scan { limit: 0, ..all() }).await, "");
+        assert_eq!(scan(Scan::default()).await, "a1b2p3z4");
+        assert_eq!(scan(Scan { limit: 3, keys_only: true, ..Scan::default() }).await, "abp");
+        assert_eq!(
+            scan(Scan { reverse: true, end: b"z".into(), ..Scan::default() }).await,
+            "p3b2a1"
+        );
+        assert_eq!(scan(Scan { limit: 0, ..Scan::default() }).await, "");
     }
-    let wrong = client.scan_stream(Scan { start: b"z".into(), end: b"a".into(), ..all() });
+    let wrong =
+        client.scan_stream(Scan { start: b"z".into(), end: b"a".into(), ..Scan::default() });
     assert!(matches!(wrong.collect::<Vec<_>>().await[..], [Err(Error::Refused(_))]));
 }
 
@@ -81,7 +81,7 @@ fn a_stream_reads_one_page_ahead_on_request_and_never_within_a_transaction() {
     for (is_ahead, rest) in [(false, *b"22"), (true, *b"12")] {
         let put = |value| keys.map(|key| client.put(FAMILY, key, value, None).unwrap());
         put(b"1");
-        let pairs = client.scan_iter(Scan { bytes_max: 1, ..all() });
+        let pairs = client.scan_iter(Scan { bytes_max: 1, ..Scan::default() });
         let mut values = if is_ahead { pairs.read_ahead() } else { pairs }.map(value);
         assert_eq!(values.next(), Some(b'1'));
         put(b"2");
@@ -135,7 +135,7 @@ fn a_load_that_fails_says_where_to_continue() {
     assert_eq!(alone.unwrap_err().written, 1);
     pairs[2].0 = "b";
     assert_eq!(client.bulk_load(options, pairs.into_iter().skip(stopped.written)), Ok(3));
-    assert!(client.scan_iter(all()).flat_map(|pair| pair.unwrap().0).eq(*b"abiyz"));
+    assert!(client.scan_iter(Scan::default()).flat_map(|pair| pair.unwrap().0).eq(*b"abiyz"));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn the_source_of_a_blocking_load_may_block_on_the_same_client() {
     let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
     let (client, options) = (client.blocking(), LoadOptions::default().batch_pairs_max(2));
     assert_eq!(client.bulk_load(options, (b'a'..=b'z').map(|key| ([key], [key]))), Ok(26));
-    let source = client.scan_iter(Scan { bytes_max: 1, ..all() }).map(Result::unwrap);
+    let source = client.scan_iter(Scan { bytes_max: 1, ..Scan::default() }).map(Result::unwrap);
     let options = options.family(ColumnFamily::Write).ttl(Duration::from_hours(1));
     assert_eq!(client.bulk_load(options, source), Ok(26));
     assert!(matches!(client.time_to_live(ColumnFamily::Write, b"z"), Ok(Remaining::For(_))));

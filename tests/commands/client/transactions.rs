@@ -65,7 +65,7 @@ async fn open_transactions_take_no_call_and_dropped_ones_write_nothing() {
 }
 
 #[tokio::test]
-async fn abandoned_reads_and_refused_writes_leave_the_transaction_intact() {
+async fn refused_writes_leave_the_transaction_intact() {
     let (store, client) = Store::start(Options::default());
     let txn = begin(&client).await;
     let is_too_large = |result| matches!(result, Err(Error::Refused(Refusal::TooLarge { .. })));
@@ -76,7 +76,6 @@ async fn abandoned_reads_and_refused_writes_leave_the_transaction_intact() {
     assert_eq!(tokio::try_join!(txn.get(b"a"), txn.get(b"z")), Ok((Some("1".into()), None)));
     txn.check(b"a").unwrap();
     txn.put(b"z", b"2").unwrap();
-    drop(txn.get(b"i").now_or_never());
     txn.commit().await.unwrap();
     assert_eq!(store.server.txn(&["scan"]).stdout, b"a\t1\nz\t2\n");
 
@@ -87,6 +86,35 @@ async fn abandoned_reads_and_refused_writes_leave_the_transaction_intact() {
     let value = vec![0; 64 << 10];
     // Together these are over the limit of bytes, but each replaces the one before it.
     (0..5000).try_for_each(|_| full.put(&[0; 4], &value)).unwrap();
+}
+
+#[tokio::test]
+async fn a_transaction_with_a_dropped_step_commits_nothing_and_does_not_run_again() {
+    let (store, client) = Store::start(Options::default());
+    let owner = client.begin(patient()).await.unwrap();
+    owner.lock(&["held"]).await.unwrap();
+
+    let tries = AtomicU32::new(0);
+    let timed_out = client.transact_with(patient(), async |txn| {
+        tries.fetch_add(1, Ordering::Relaxed);
+        txn.put(b"a", b"1")?;
+        let lock = tokio::time::timeout(Duration::from_millis(1), txn.lock(&["held"]));
+        assert!(lock.await.is_err());
+        txn.put(b"z", b"1")
+    });
+    assert_eq!((timed_out.await, tries.into_inner()), (Err(Error::StepDropped), 1));
+
+    let unpolled = client.begin(patient()).await.unwrap();
+    unpolled.put(b"a", b"2").unwrap();
+    drop(unpolled.put_if(pinion_client::Condition::Absent, b"z", b"2"));
+    assert_eq!(unpolled.commit().await, Err(Error::StepDropped));
+
+    let on_its_thread = client.transact(patient(), async |txn| {
+        assert!(txn.get(b"i").now_or_never().is_none());
+        txn.put(b"a", b"3")
+    });
+    assert_eq!(on_its_thread.await, Err(Error::StepDropped));
+    assert_eq!(store.server.txn(&["scan"]).stdout, b"");
 }
 
 #[test]

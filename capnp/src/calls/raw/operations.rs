@@ -1,9 +1,12 @@
 //! A batch's operations in one piece of memory: two allocations for the whole list.
 
-use crate::RawCall;
+use crate::{RawCall, Refusal};
 use pinion_types::ColumnFamily;
 use std::fmt;
 use std::time::Duration;
+
+/// The shortest time to live that the wire can carry.
+const TTL_MIN: Duration = Duration::from_millis(1);
 
 /// One operation of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +65,7 @@ pub struct Operations {
     /// Key and value of each, one after the other.
     bytes: Vec<u8>,
     items: Vec<Item>,
+    has_short_ttl: bool,
 }
 
 /// Where an operation's bytes end; they begin where the one before it ends.
@@ -85,7 +89,11 @@ enum Kind {
 impl Operations {
     /// An empty list with room for `count` operations with `bytes` bytes of keys and values.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
-        Self { bytes: Vec::with_capacity(bytes), items: Vec::with_capacity(count) }
+        Self {
+            bytes: Vec::with_capacity(bytes),
+            items: Vec::with_capacity(count),
+            has_short_ttl: false,
+        }
     }
 
     /// Appends a read.
@@ -103,7 +111,8 @@ impl Operations {
         self.push(Operation { family, key, kind: OperationKind::Delete });
     }
 
-    /// Appends an operation. A time to live counts whole milliseconds, one at least.
+    /// Appends an operation. A time to live counts whole milliseconds. The client refuses a list
+    /// with a shorter one.
     ///
     /// # Panics
     /// When the list's keys and values come to 4 GiB; what came by wire is far below.
@@ -117,7 +126,11 @@ impl Operations {
             OperationKind::Delete => (Kind::Delete, 0),
             OperationKind::Put { value, ttl } => {
                 self.bytes.extend_from_slice(value);
-                (Kind::Put, ttl.map_or(0, ttl_ms))
+                let whole_ms = ttl.map_or(0, |ttl| {
+                    self.has_short_ttl |= ttl < TTL_MIN;
+                    ttl_ms(ttl)
+                });
+                (Kind::Put, whole_ms)
             }
         };
         self.items.push(Item { key_end, end: self.position(), family, kind, ttl_ms });
@@ -127,6 +140,13 @@ impl Operations {
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
         self.items.clear();
+        self.has_short_ttl = false;
+    }
+
+    /// Refuses the list if a put was given a time to live below a millisecond.
+    #[doc(hidden)]
+    pub fn check_ttls(&self) -> Result<(), Refusal> {
+        if self.has_short_ttl { Err(short_ttl()) } else { Ok(()) }
     }
 
     #[inline]
@@ -182,6 +202,17 @@ impl Operations {
         };
         Operation { family: item.family, key, kind }
     }
+}
+
+/// Refuses a time to live below a millisecond. Such a put would only destroy the key's value.
+#[doc(hidden)]
+#[inline]
+pub fn check_ttl(ttl: Option<Duration>) -> Result<(), Refusal> {
+    if ttl.is_some_and(|ttl| ttl < TTL_MIN) { Err(short_ttl()) } else { Ok(()) }
+}
+
+fn short_ttl() -> Refusal {
+    Refusal::invalid("a time to live is 1 ms at least; give none for a key that does not expire")
 }
 
 /// A time to live in whole milliseconds, one at least: 0 would be for ever.

@@ -31,6 +31,8 @@ pub(super) struct Requests(Buffer, mpsc::UnboundedReceiver<Request>);
 pub(super) struct Terms {
     /// The client's thread must outlast a commit whose caller is gone.
     pub(super) client: Client,
+    /// The id of the cluster in which a draft has begun.
+    pub(super) cluster: u64,
     /// Whether all tries share the timeout. Otherwise there is one try, and each call has it.
     pub(super) repeats: bool,
 }
@@ -78,7 +80,7 @@ impl Owner {
         let request = Request::Read(Box::new(move |transaction| {
             let read = catch_panic(async {
                 transaction.check_deadline()?;
-                read(transaction).await
+                read(transaction).await.map_err(|error| transaction.cluster().explain(error))
             });
             answer_unless_dropped(answer, read).boxed_local()
         }));
@@ -125,7 +127,7 @@ pub(super) fn start(
         let caller: Rc<Waiting> = Rc::new(Waiting(RefCell::new(caller)));
         let done = catch_panic(run(&cluster, options, terms.repeats, &caller, first)).await;
         if let Some(caller) = caller.0.take() {
-            drop(caller.send(Next::Done(done)));
+            drop(caller.send(Next::Done(done.map_err(|error| cluster.explain(error)))));
         }
         drop(terms);
     });

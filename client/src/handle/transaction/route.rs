@@ -25,7 +25,7 @@ impl Try {
     pub(super) async fn begin(client: &Client, options: TxnOptions, repeats: bool) -> Next {
         let (caller, next) = oneshot::channel();
         drop(client.steps.send(Step::Begin(
-            Terms { client: client.clone(), repeats },
+            Terms { client: client.clone(), cluster: client.id, repeats },
             client.within_timeout(options),
             caller,
         )));
@@ -61,7 +61,7 @@ impl Try {
         let answered = self.with_draft(|terms, draft| {
             let read: Read = draft.read(keys.iter().map(|key| Key::new(key.as_ref())))?;
             let (caller, answered) = oneshot::channel();
-            drop(terms.client.steps.send(Step::Read(read, caller)));
+            drop(terms.client.steps.send(Step::Read(terms.cluster, read, caller)));
             Some(answered)
         })??;
         let read: Result<Read, Error> = answered.await.unwrap_or(Err(Error::Ended));

@@ -8,16 +8,19 @@
 use super::owner::{self, First, Next, Requests, Terms};
 use super::route::Try;
 use crate::handle::catch_panic;
+use crate::handle::following::Current;
 use crate::{Cluster, Draft, Error, Read, Timestamp, TxnOptions};
 use futures_channel::oneshot;
-use pinion_runtime::{Instant, now, spawn};
+use futures_util::TryFutureExt as _;
+use pinion_runtime::{Instant, now, spawn, yield_now};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 pub(super) enum Step {
     Begin(Terms, TxnOptions, oneshot::Sender<Next>),
-    Read(Read, oneshot::Sender<Result<Read, Error>>),
+    /// A read, with the id of its cluster.
+    Read(u64, Read, oneshot::Sender<Result<Read, Error>>),
     Commit(Terms, Draft, oneshot::Sender<Next>),
     /// Gives a draft a task, which takes its further requests.
     HandOver(Terms, Draft, Requests),
@@ -58,17 +61,23 @@ impl Steps {
 
 impl Taker {
     /// Starts the steps as they come.
-    pub(in crate::handle) async fn run(self, cluster: Cluster) {
+    pub(in crate::handle) async fn run(self, current: Current) {
         let mut taken: Vec<Step> = Vec::new();
-        poll_fn(|context| {
-            let mut state = self.0.lock();
-            std::mem::swap(&mut state.steps, &mut taken);
-            state.taker.get_or_insert_with(|| context.waker().clone());
-            drop(state);
-            taken.drain(..).for_each(|step| step.start(&cluster));
-            Poll::<()>::Pending
-        })
-        .await;
+        loop {
+            poll_fn(|context| {
+                let mut state = self.0.lock();
+                std::mem::swap(&mut state.steps, &mut taken);
+                state.taker.get_or_insert_with(|| context.waker().clone());
+                if taken.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+            })
+            .await;
+            if current.may_be_replaced() {
+                current.follow().await;
+            }
+            taken.drain(..).for_each(|step| step.start(&current));
+            // Other tasks run before the next steps, however fast those come.
+            yield_now().await;
+        }
     }
 }
 
@@ -82,14 +91,19 @@ impl Drop for Taker {
 
 impl Step {
     /// A caller may be gone, so sending to it may fail.
-    fn start(self, cluster: &Cluster) {
+    fn start(self, current: &Current) {
+        let cluster: &Cluster = &match &self {
+            Self::Begin(..) => current.get(),
+            Self::Read(id, ..) => current.with_id(*id),
+            Self::Commit(terms, ..) | Self::HandOver(terms, ..) => current.with_id(terms.cluster),
+        };
         match self {
             // A store runs the transactions of such a client.
             Self::Begin(terms, options, caller) if cluster.is_confined() => {
                 owner::start(cluster, terms, options, Some(caller), None);
             }
             Self::Begin(terms, options, caller) => begin(cluster, terms, options, caller),
-            Self::Read(read, caller) => start_read(cluster, read, caller),
+            Self::Read(_, read, caller) => start_read(cluster, read, caller),
             Self::Commit(terms, draft, caller) => {
                 let options: TxnOptions = draft.options().clone();
                 let own: Cluster = cluster.clone();
@@ -112,6 +126,7 @@ impl Step {
 }
 
 fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::Sender<Next>) {
+    let terms = Terms { cluster: cluster.id(), ..terms };
     let begun: Instant = now();
     let deadline: Instant = begun + options.timeout;
     let own: Cluster = cluster.clone();
@@ -123,7 +138,7 @@ fn begin(cluster: &Cluster, terms: Terms, options: TxnOptions, caller: oneshot::
                 let deadline: Option<Instant> = terms.repeats.then_some(deadline);
                 Next::Try(Try::of_draft(terms, own.draft((start_ts, begun), options, deadline)))
             }
-            Err(error) => Next::Done(Err(error)),
+            Err(error) => Next::Done(Err(own.explain(error))),
         }));
     });
 }
@@ -135,7 +150,8 @@ fn start_read(cluster: &Cluster, read: Read, caller: oneshot::Sender<Result<Read
             return drop(caller.send(Ok(read)));
         }
         spawn(async move {
-            let reading = catch_panic(own.finish_read(read, failures));
+            let reading =
+                catch_panic(own.finish_read(read, failures)).map_err(|it| own.explain(it));
             owner::answer_unless_dropped(caller, reading).await;
         });
     });

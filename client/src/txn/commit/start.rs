@@ -21,6 +21,7 @@ impl Transaction {
     /// [`Error::is_retryable`] says whether another transaction may succeed. After
     /// [`Error::TxnUndetermined`] nobody knows yet whether this one has.
     pub async fn commit(self) -> Result<Timestamp, Error> {
+        self.open_steps.check()?;
         self.try_commit().await
     }
 

@@ -64,6 +64,7 @@ fn class(error: &anyhow::Error) -> &'static str {
         (Some(error), _) => class_of_kind(error.kind()),
         (_, Some(Ended::Cancelled)) => "cancelled",
         (_, Some(Ended::Abandoned)) => "abandoned",
+        (_, Some(Ended::Inexpressible)) => "invalid",
         _ if error.is::<security::Error>() => "tls",
         _ => "untyped",
     }
@@ -73,6 +74,7 @@ fn class_of_kind(kind: ErrorKind) -> &'static str {
     match kind {
         ErrorKind::Undetermined => "undetermined",
         ErrorKind::PermissionDenied => "denied",
+        ErrorKind::Cancelled => "cancelled",
         ErrorKind::Tls => "tls",
         ErrorKind::InvalidArgument | ErrorKind::TooLarge | ErrorKind::SeveralRegions => "invalid",
         ErrorKind::ConditionFailed => "condition",

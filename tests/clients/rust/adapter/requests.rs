@@ -28,6 +28,8 @@ pub(crate) enum Ended {
     Cancelled,
     #[error("the step `fail` has ended the transaction")]
     Abandoned,
+    #[error("a range deletion takes both of its bounds")]
+    Inexpressible,
 }
 
 #[derive(Default)]
@@ -179,6 +181,17 @@ async fn raw(client: &Client, request: &[&str]) -> Answer {
             let ttl = Some(time(ttl)?).filter(|ttl| !ttl.is_zero());
             client.put(FAMILY, &bytes(key)?, &bytes(value)?, ttl).await?;
         }
+        ["put-ttl", key, value, microseconds] => {
+            let ttl = Duration::from_micros(microseconds.parse()?);
+            client.put(FAMILY, &bytes(key)?, &bytes(value)?, Some(ttl)).await?;
+        }
+        ["delete-range", start, end] => {
+            client.delete_range(FAMILY, &bytes(start)?, &bytes(end)?).await?;
+        }
+        ["delete-prefix", prefix] => client.delete_prefix(FAMILY, &bytes(prefix)?).await?,
+        ["delete-unset"] => bail!(Ended::Inexpressible),
+        ["delete-all"] => client.delete_all(FAMILY).await?,
+        ["batch", mode, ref steps @ ..] => return batch(client, mode, steps).await,
         ["delete", key] => client.delete(FAMILY, &bytes(key)?).await?,
         ["cas", key, expected, value] => {
             let key = bytes(key)?;
@@ -189,13 +202,7 @@ async fn raw(client: &Client, request: &[&str]) -> Answer {
         }
         ["batch-get", ref keys @ ..] => {
             let keys = keys.iter().map(|key| bytes(key)).collect::<Result<Vec<_>>>()?;
-            for result in client.batch_get(FAMILY, &keys).await?.iter() {
-                words.push(match result {
-                    OperationResult::Value(value) => word(Some(value)),
-                    OperationResult::Error(refusal) => bail!(Error::from(refusal.clone())),
-                    OperationResult::NotFound | OperationResult::Done => word(None),
-                });
-            }
+            words.extend(client.batch_get(FAMILY, &keys).await?.iter().map(result_word));
         }
         ["batch-put", ref pairs @ ..] => {
             let mut puts = Operations::default();
@@ -204,10 +211,12 @@ async fn raw(client: &Client, request: &[&str]) -> Answer {
             }
             client.batch_put(puts).await?;
         }
-        ["scan", start, end] => {
-            let all = Scan { limit: usize::MAX, ..Scan::default() };
-            let mut pairs =
-                client.scan_stream(Scan { start: bytes(start)?, end: bytes(end)?, ..all });
+        ["scan" | "scan-limit", start, end, ref limit @ ..] => {
+            let mut scan = Scan { start: bytes(start)?, end: bytes(end)?, ..Scan::default() };
+            if let [limit] = limit {
+                scan.limit = limit.parse()?;
+            }
+            let mut pairs = client.scan_stream(scan);
             while let Some((key, value)) = pairs.try_next().await? {
                 words.extend([word(Some(&key)), word(Some(&value))]);
             }
@@ -215,6 +224,37 @@ async fn raw(client: &Client, request: &[&str]) -> Answer {
         _ => bail!("unknown request {:?}", request.first()),
     }
     Ok(words)
+}
+
+async fn batch(client: &Client, mode: &str, steps: &[&str]) -> Answer {
+    let mut operations = Operations::default();
+    for step in steps.as_chunks().0 {
+        match *step {
+            ["get", key, _] => operations.get(FAMILY, &bytes(key)?),
+            ["put", key, value] => operations.put(FAMILY, &bytes(key)?, &bytes(value)?, None),
+            ["delete", key, _] => operations.delete(FAMILY, &bytes(key)?),
+            [name, ..] => bail!("unknown step {name:?}"),
+        }
+    }
+    let ended = if mode == "results" {
+        client.batch_returning_errors(operations).await
+    } else {
+        client.batch(operations).await
+    };
+    let (how, results) = match ended {
+        Err(Error::Batch(error)) => ("raised", error.results),
+        ended => ("returned", ended?),
+    };
+    Ok(std::iter::once(how.to_owned()).chain(results.iter().map(result_word)).collect())
+}
+
+fn result_word(result: OperationResult<'_>) -> String {
+    match result {
+        OperationResult::Value(value) => word(Some(value)),
+        OperationResult::NotFound => word(None),
+        OperationResult::Done => "done".to_owned(),
+        OperationResult::Error(_) => "refused".to_owned(),
+    }
 }
 
 async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) -> Answer {
@@ -250,6 +290,8 @@ async fn attempt(txn: &SendTransaction, steps: &[&str], lease: Option<LeaseId>) 
                 let lease = lease.context("no lease was granted")?;
                 txn.put_leased(&bytes(key)?, &bytes(value)?, lease).await?;
             }
+            // The answer could come before a first poll returns.
+            ["drop", key, _] => drop(txn.get(&bytes(key)?)),
             ["sleep", _, pause] => tokio::time::sleep(time(pause)?).await,
             ["fail", ..] => bail!(Ended::Abandoned),
             [name, ..] => bail!("unknown step {name:?}"),

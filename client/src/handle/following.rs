@@ -1,0 +1,56 @@
+//! The cluster to which the client's thread sends new calls.
+//!
+//! It changes only with [`ClientBuilder::follow_replaced_cluster`]. Work that has begun keeps its
+//! own [`Cluster`], so no transaction, lease or timestamp passes into the new one.
+
+use super::ClientBuilder;
+use crate::Cluster;
+use crate::watch::replaced::by_another;
+use pinion_runtime::compiled_once;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Clones share the clusters.
+#[derive(Clone)]
+pub(super) struct Current(Rc<State>);
+
+struct State {
+    cluster: RefCell<Cluster>,
+    former: RefCell<Vec<Cluster>>,
+    builder: ClientBuilder,
+}
+
+impl Current {
+    pub(super) fn new(cluster: Cluster, builder: ClientBuilder) -> Self {
+        Self(Rc::new(State { cluster: cluster.into(), former: RefCell::default(), builder }))
+    }
+
+    pub(super) fn get(&self) -> Cluster {
+        self.0.cluster.borrow().clone()
+    }
+
+    /// The cluster with this id, in which some work has begun.
+    pub(super) fn with_id(&self, id: u64) -> Cluster {
+        let former = self.0.former.borrow().iter().find(|cluster| cluster.id() == id).cloned();
+        former.unwrap_or_else(|| self.get())
+    }
+
+    /// Whether [`Self::follow`] is due before a new call.
+    pub(super) fn may_be_replaced(&self) -> bool {
+        self.0.builder.follows && !self.0.cluster.borrow().pool.has_open_connection()
+    }
+
+    /// Moves to another cluster if only its stores answer.
+    #[compiled_once(?Send)]
+    pub(super) async fn follow(&self) {
+        if by_another(&self.get()).await.is_some()
+            && let Ok(cluster) = self.0.builder.connect_once().await
+            // Another task may have moved meanwhile.
+            && cluster.id() != self.get().id()
+        {
+            let mut former = self.0.former.borrow_mut();
+            former.retain(|former| former.id() != cluster.id());
+            former.push(self.0.cluster.replace(cluster));
+        }
+    }
+}
