@@ -212,6 +212,8 @@ struct BatchDeleteRequest {
 }
 
 struct DeleteRangeRequest {
+  # If `start` and `end` are both null, the call is refused. To delete all keys, set them to empty.
+
   start @0 :Data;
   # First key to go. Empty is the first key of all.
   end @1 :Data;
@@ -227,7 +229,7 @@ struct ScanRequest {
   end @1 :Data;
   # First key after the range, backwards too. Empty is no end.
   limit @2 :UInt32;
-  # Pairs at most; 0 is none, as in the course.
+  # Pairs at most; 0 is the server's bound, a full page. Stores up to 0.5.0 take 0 for no pairs.
   bytesMax @3 :UInt32;
   # Bytes of keys and values at most; 0 is the server's bound, which a larger number does not lift.
   # One pair always fits.

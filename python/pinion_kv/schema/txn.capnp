@@ -1052,6 +1052,8 @@ struct Lease {
 }
 
 struct DeleteRangeRequest {
+  # If `start` and `end` are both null, the call is refused. To delete all keys, set them to empty.
+
   header @0 :Header;
   start @1 :Data;
   end @2 :Data;
