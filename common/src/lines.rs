@@ -1,7 +1,7 @@
 //! Reads the text files of users, as editors and spreadsheets save them.
 //!
 //! A line ends with LF, CRLF or CR. UTF-16 with a byte order mark becomes UTF-8, and such marks
-//! are dropped. Other bytes stay as they are, because keys and values need
+//! are dropped. A zero byte is refused. Other bytes stay as they are, because keys and values need
 //! not be text. The reader holds one line at a time.
 
 use anyhow::{Context as _, ensure};
@@ -12,6 +12,8 @@ use std::path::Path;
 /// Bytes of a line at most: the largest value that a store can allow, with every byte escaped.
 pub const LINE_BYTES_MAX: usize = 256 << 20;
 pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// The refusal of a binary file, of UTF-32, and of UTF-16 without a byte order mark.
+pub const ZERO_BYTE: &str = "the line has a zero byte; save the file as UTF-8 text";
 
 /// Converts UTF-16 with a byte order mark to UTF-8. Any other input stays as it is.
 pub fn decoded(input: impl Read + 'static) -> Box<dyn BufRead> {
@@ -156,6 +158,7 @@ impl Lines {
                 line.len() + length <= LINE_BYTES_MAX,
                 "the line is longer than {LINE_BYTES_MAX} bytes"
             );
+            ensure!(!buffer[..length].contains(&0), ZERO_BYTE);
             line.extend_from_slice(&buffer[..length]);
             if let Some(end) = end {
                 self.after_cr = buffer[end] == b'\r';
@@ -214,6 +217,21 @@ mod tests {
         for line in [&b"K\xf6ln\t\xff"[..], b"\xff\t\xfe\x01"] {
             assert_eq!(read(&[line, b"\n"].concat()).unwrap(), [line]);
             assert_eq!(read(&[BYTE_ORDER_MARK, line].concat()).unwrap(), [line]);
+        }
+    }
+
+    #[test]
+    fn a_zero_byte_is_refused_with_its_line() {
+        let text = "a\t1\nb\t2\n";
+        let marked = || "\u{feff}".chars().chain(text.chars()).map(u32::from);
+        for (bytes, line) in [
+            (b"a\t1\r\nb\t\0\n".to_vec(), 2),
+            (text.encode_utf16().flat_map(u16::to_le_bytes).collect(), 1),
+            (text.encode_utf16().flat_map(u16::to_be_bytes).collect(), 1),
+            (marked().flat_map(u32::to_le_bytes).collect(), 1),
+            (marked().flat_map(u32::to_be_bytes).collect(), 1),
+        ] {
+            assert_eq!(read(&bytes), Err(format!("line {line} of f: {ZERO_BYTE}")));
         }
     }
 }

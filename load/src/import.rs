@@ -2,12 +2,12 @@
 
 mod by_region;
 mod documents;
+mod fields;
 mod json;
 mod objects;
 mod repeats;
 #[cfg(test)]
 mod tests;
-mod text;
 
 use crate::limited;
 use crate::options::export::{Existing, Format, ImportArguments, ImportCommand, ImportOptions};
@@ -29,7 +29,7 @@ use pinion_common::printer::{Output, json_line, line};
 use pinion_common::text::{Notation, excerpt};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashSet;
-use repeats::{KNOWN_KEYS_MAX, Repeats};
+use repeats::{KNOWN_KEYS_MAX, KeyCheck, Repeats};
 use serde_json::json;
 use std::io::Read;
 use std::process::ExitCode;
@@ -68,7 +68,9 @@ struct Import {
     timeout: Duration,
     /// Pairs that were left out because their keys exist.
     skipped: u64,
+    /// Counts repeated keys, unless `key_check` does.
     repeats: Repeats,
+    key_check: Option<KeyCheck>,
     /// The stores' limit, if they have told it. They close the connection on a longer message.
     message_bytes_max: Option<usize>,
     /// The last line of any batch that was sent. One that was halved may be written in part.
@@ -101,10 +103,15 @@ impl Import {
             bytes_max: options.batch_size.bytes().min(ENTRY_BYTES_MAX),
             has_many: true,
         };
+        let key_check = KeyCheck::new(options);
         let batches = Batches::open(&options.input, batch, |input| {
-            let records = parse(input, format, options)?;
+            let mut records = parse(input, format, options)?;
+            if let Some(key_check) = &key_check {
+                records = key_check.wrap(records);
+            }
             Ok(Box::new(Selection { records, options: options.clone(), is_raw }))
         })?;
+        key_check.as_ref().map_or(Ok(()), KeyCheck::ensure_decidable)?;
         Ok(Self {
             options: options.clone(),
             family,
@@ -113,6 +120,7 @@ impl Import {
             timeout,
             skipped: 0,
             repeats: Repeats::new(KNOWN_KEYS_MAX),
+            key_check,
             message_bytes_max: None,
             sent_line: 0,
             written_line: None,
@@ -128,8 +136,10 @@ impl Import {
             let sent = self.send_fitting(client).await;
             self.skipped += sent.map_err(|error| self.explain(&error))? as u64;
             self.written_line = self.batches.lines.last().copied();
-            for ((key, ..), line) in puts(&self.batches.batch).zip(&self.batches.lines) {
-                self.repeats.note(key, *line);
+            if self.key_check.is_none() {
+                for ((key, ..), line) in puts(&self.batches.batch).zip(&self.batches.lines) {
+                    self.repeats.note(key, *line);
+                }
             }
             has_batch = self.batches.advance().map_err(|error| {
                 let caveat = self.batches.caveat();
@@ -293,7 +303,9 @@ impl Import {
     }
 
     fn report(&self, output: Output) -> anyhow::Result<()> {
-        if let Some(text) = self.repeats.warning(&self.options.input.name(), self.options.existing)
+        if self.options.repeated_keys.is_none()
+            && let Some(text) =
+                self.repeats.warning(&self.options.input.name(), self.options.existing)
         {
             warn(text);
         }
@@ -302,7 +314,7 @@ impl Import {
                 "imported": self.imported(),
                 "skipped": self.skipped,
                 "expired": self.batches.expired,
-                "repeated": self.repeats.count,
+                "repeated": self.key_check.as_ref().map_or(self.repeats.count, KeyCheck::repeated),
                 "repeated_is_exact": self.repeats.is_exact(),
             }));
         }

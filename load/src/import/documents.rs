@@ -1,11 +1,13 @@
 //! Reads the JSON documents of `--key-field`. One field is the key, and the value is the whole
 //! document as it is written.
 
-use super::json::{Json, refuse_table_options, spelled_fields};
+use super::fields::{Field, Fields, is_document, string};
+use super::json::refuse_table_options;
 use super::objects::{OBJECT_BYTES_MAX, Objects};
 use crate::options::file::FileArguments;
 use crate::rows::{Record, Records, checked_key};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, Error, bail, ensure};
+use pinion_common::lines::{ZERO_BYTE, decoded};
 use pinion_common::size::Size;
 use pinion_common::text::{Notation, excerpt, printable};
 use serde::de::IgnoredAny;
@@ -33,30 +35,27 @@ impl Documents {
         notation: Notation,
     ) -> anyhow::Result<Self> {
         refuse_table_options(options)?;
-        let mut objects = Objects::new(super::text::open(input, &options.name())?, options.name());
-        objects.skip_lines(options.skip_lines)?;
+        let mut objects = Objects::new(decoded(input), options.name());
+        objects
+            .skip_lines(options.skip_lines)
+            .with_context(|| format!("cannot read {}", options.name()))?;
         let notation = (options.escapes || matches!(notation, Notation::Hex)).then_some(notation);
         Ok(Self { objects, key_field: key_field.to_owned(), notation, count: 0 })
     }
 
-    fn key(&self, document: &[u8], line: u64) -> anyhow::Result<Vec<u8>> {
-        let fields = str::from_utf8(document).ok().and_then(spelled_fields);
-        let fields = fields.with_context(|| malformation(document, line))?;
+    fn key(&self, document: &[u8]) -> anyhow::Result<Vec<u8>> {
+        let document = str::from_utf8(document)?;
         let name = || excerpt(self.key_field.as_bytes());
-        let Some(mut spelling) = find(&fields, &self.key_field)? else {
-            bail!("there is no field {}{}", name(), advice(&fields));
+        let Some(spelling) = find(document, &self.key_field)? else {
+            bail!("there is no field {}{}", name(), advice(document));
         };
-        if let Some([(wrapper, id)]) = spelled_fields(spelling).as_deref()
-            && WRAPPERS.contains(&wrapper.as_str())
-        {
-            spelling = id;
-        }
+        let spelling = unwrapped(spelling).unwrap_or(spelling);
         let text = if spelling.starts_with('"') {
-            let text = serde_json::from_str(spelling).ok();
+            let text = string(spelling).map(String::from);
             text.with_context(|| format!("the field {} has half of a surrogate pair", name()))?
         } else {
             ensure!(
-                spelling != "null" && !Json::Other(spelling).is_document(),
+                spelling != "null" && !is_document(spelling),
                 "the field {} is {}, but a key is a string, a whole number or a boolean",
                 name(),
                 excerpt(spelling.as_bytes())
@@ -75,7 +74,9 @@ impl Records for Documents {
         let Some((line, document)) = self.objects.read()? else { return Ok(None) };
         self.count += 1;
         let place = || format!("{}: document {}", self.objects.place(line), self.count);
-        let key = self.key(&document, line).with_context(place)?;
+        let key = self.key(&document);
+        let key = key.map_err(|error| malformation(&document, line).map_or(error, Error::msg));
+        let key = key.with_context(place)?;
         Ok(Some((line, Record::new(key, document))))
     }
 
@@ -85,36 +86,53 @@ impl Records for Documents {
 }
 
 /// The field with this name. If there is none, a dot in the name leads into an inner object.
-fn find<'a>(fields: &[(String, &'a str)], path: &str) -> anyhow::Result<Option<&'a str>> {
-    let mut named = fields.iter().filter(|(name, _)| name == path);
-    if let Some((_, spelling)) = named.next() {
-        ensure!(named.next().is_none(), "the field {} is repeated", excerpt(path.as_bytes()));
-        return Ok(Some(spelling));
+fn find<'a>(object: &'a str, path: &str) -> anyhow::Result<Option<&'a str>> {
+    let mut found = None;
+    for field in Fields::new(object) {
+        let Field { name, value } = field?;
+        if name == path {
+            let is_first = found.replace(value).is_none();
+            ensure!(is_first, "the field {} is repeated", excerpt(path.as_bytes()));
+        }
     }
-    let Some((outer, rest)) = path.split_once('.') else { return Ok(None) };
-    find(fields, outer)?.and_then(spelled_fields).map_or(Ok(None), |inner| find(&inner, rest))
+    let (None, Some((outer, rest))) = (found, path.split_once('.')) else { return Ok(found) };
+    let inner = find(object, outer)?.filter(|inner| inner.starts_with('{'));
+    inner.map_or(Ok(None), |inner| find(inner, rest))
+}
+
+/// The id within an object that has only one of the [`WRAPPERS`].
+fn unwrapped(spelling: &str) -> Option<&str> {
+    if !spelling.starts_with('{') {
+        return None;
+    }
+    let mut fields = Fields::new(spelling);
+    let Field { name, value } = fields.next()?.ok()?;
+    (WRAPPERS.contains(&&*name) && fields.next().is_none()).then_some(value)
 }
 
 /// The end of the message for a document without the key's field.
-fn advice(fields: &[(String, &str)]) -> String {
-    if fields.is_empty() {
+fn advice(document: &str) -> String {
+    let fields = || Fields::new(document).flatten();
+    let names = fields().take(LISTED_MAX).map(|field| excerpt(field.name.as_bytes()));
+    let names: Vec<_> = names.collect();
+    if names.is_empty() {
         return String::new();
     }
-    let names = fields.iter().take(LISTED_MAX).map(|(name, _)| excerpt(name.as_bytes()));
-    let mut advice = format!("; the document has {}", names.collect::<Vec<_>>().join(", "));
-    if fields.len() > LISTED_MAX {
+    let mut advice = format!("; the document has {}", names.join(", "));
+    if fields().nth(LISTED_MAX).is_some() {
         advice.push_str(" and more");
     }
-    let mut arrays = fields.iter().filter_map(|(_, spelling)| spelling.strip_prefix('['));
+    let mut arrays = fields().filter_map(|field| field.value.strip_prefix('['));
     if arrays.any(|elements| elements.trim_start().starts_with('{')) {
         advice.push_str("; if a field holds the documents, `jq .FIELD` takes them out");
     }
     advice
 }
 
-/// Why the document that begins on this line cannot be read.
-fn malformation(document: &[u8], line: u64) -> String {
-    match serde_json::from_slice::<IgnoredAny>(document) {
+/// Why the document that begins on this line cannot be read; `None` if it is valid JSON.
+fn malformation(document: &[u8], line: u64) -> Option<String> {
+    Some(match serde_json::from_slice::<IgnoredAny>(document) {
+        _ if document.contains(&0) => ZERO_BYTE.to_owned(),
         Err(error) if !error.is_eof() => {
             let position = format!(" at line {} column {}", error.line(), error.column());
             let cause = printable(error.to_string().replace(&position, "").as_bytes());
@@ -125,6 +143,7 @@ fn malformation(document: &[u8], line: u64) -> String {
             format!("no store takes a value of more than {}", Size(OBJECT_BYTES_MAX as u64))
         }
         Err(_) => "the file is cut: it ends within the document".to_owned(),
+        Ok(_) if str::from_utf8(document).is_ok() => return None,
         Ok(_) => "the text is not UTF-8; save the file as UTF-8".to_owned(),
-    }
+    })
 }

@@ -4,7 +4,7 @@
 //! finds the end of each object, and the caller has that library check the object's text.
 
 use anyhow::{bail, ensure};
-use pinion_common::lines::{BYTE_ORDER_MARK, LINE_BYTES_MAX};
+use pinion_common::lines::{BYTE_ORDER_MARK, LINE_BYTES_MAX, ZERO_BYTE};
 use pinion_common::text::excerpt;
 use std::io::{self, BufRead};
 
@@ -38,8 +38,9 @@ impl Objects {
         Self { input, name, state: State::OutsideArray, line: 1, after_cr: false, has_ended: false }
     }
 
+    /// Stops at a zero byte, which [`Self::read`] then refuses.
     pub(super) fn skip_lines(&mut self, count: u64) -> io::Result<()> {
-        self.consume_while(|_, line| line <= count).map(drop)
+        self.consume_while(|byte, line| byte != 0 && line <= count).map(drop)
     }
 
     /// The next object and its first line. It is incomplete if the file ends within it, or if it
@@ -111,6 +112,9 @@ impl Objects {
             text.extend(is_shown.then_some(byte));
             is_shown
         })?;
+        if text.contains(&0) {
+            return Ok(format!("{}: {ZERO_BYTE}", self.place(self.line)));
+        }
         let expected = match self.state {
             State::OutsideArray => "a JSON object or an array of objects",
             State::AfterBracket => "a JSON object in the array",

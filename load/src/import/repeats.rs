@@ -1,8 +1,14 @@
-//! Counts the repeated keys of an import in bounded memory.
+//! Counts the repeated keys of an import in bounded memory. [`KeyCheck`] compares all of them
+//! instead, if the result depends on that.
 //!
 //! A key is known by a hash of 64 bits. Whenever the set is full, it drops the upper half of its
 //! range of hashes (adaptive sampling). The count is a lower bound from then on. A key that follows
 //! itself is always found, so the count for a sorted file stays complete.
+
+mod check;
+mod index;
+
+pub(super) use check::KeyCheck;
 
 use crate::options::export::Existing;
 use crate::rows::counted;

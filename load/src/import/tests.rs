@@ -33,8 +33,13 @@ fn read(text: &str, arguments: &str) -> String {
     records(text, arguments).unwrap().into_iter().map(show).collect::<Vec<_>>().join("&")
 }
 
-/// Random bytes, mixed with text that means something to a reader or to a spreadsheet.
+/// The same as [`any_bytes`], without the zeros that a file can have only as escapes.
 fn random_bytes(random: &mut fastrand::Rng) -> Vec<u8> {
+    any_bytes(random).into_iter().filter(|byte| *byte != 0).collect()
+}
+
+/// Random bytes, mixed with text that means something to a reader or to a spreadsheet.
+fn any_bytes(random: &mut fastrand::Rng) -> Vec<u8> {
     let pieces = "\"/\"/,/;/\t/\n/\r/\r\n/ / /\\/\\x41/#/=/-/5/@/＝/\u{feff}/\u{a0}/\u{2028}/\
                   \0/\x1a/ü/🦀/\u{200d}/key/value/{/null";
     let pieces: Vec<_> = pieces.split('/').collect();
@@ -130,6 +135,8 @@ fn a_broken_line_is_refused_with_its_cause() {
         ("\n{\"key\":\"a\",\"val", "-", "not valid JSON"),
         ("\n{\"key\":\"a\",\"value\":\"1\"}{}", "-", "not valid JSON"),
         ("\n{\"key\":\"a\",\"key\":\"b\",\"value\":\"1\"}", "-", "repeated"),
+        ("\n{\"key\":\"a\",\"value\":\"\\ud83e\"}", "-", "half of a surrogate pair"),
+        ("key,value\na,\0\n", "f.csv", "zero byte"),
         ("\n{\"key\":1.50,\"value\":1}", "-", "as a string"),
         ("\n{\"key\":\"a\",\"value_hex\":1e10}", "-", "not hexadecimal"),
         (",key,value\nx,a,1\n", "f.csv", "index of pandas"),

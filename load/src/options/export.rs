@@ -127,6 +127,10 @@ pub(crate) struct ImportOptions {
     /// TSV, this column is the key, and the value is the row as a JSON object.
     #[arg(long, value_name = "NAME")]
     pub(crate) key_field: Option<String>,
+    /// Which of several different rows or documents with one key is stored. Without it, they are
+    /// refused.
+    #[arg(long, value_enum, requires = "key_field", value_name = "WINNER")]
+    pub(crate) repeated_keys: Option<Winner>,
     /// What happens to keys that exist in the cluster.
     #[arg(long, value_enum, default_value = "replace", value_name = "ACTION")]
     pub(crate) existing: Existing,
@@ -177,6 +181,15 @@ pub(crate) enum Existing {
     Replace,
     /// The key stays as it is.
     Keep,
+}
+
+/// The row that is stored if several have one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Winner {
+    /// The first in the file.
+    First,
+    /// The last in the file.
+    Last,
 }
 
 /// The format of an exported file.

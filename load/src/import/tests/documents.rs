@@ -38,6 +38,7 @@ fn a_key_is_the_text_of_its_field() {
         (r#"{"a":1},"id.a":2"#, ".a", "2"),
         (r#""\\x41\u00fc","cut":"\ud83e""#, "", "\\x41ü"),
         (r#""\\x41""#, " --escapes", "A"),
+        (r#""a","\ud83e":1"#, "", "a"),
         (r#""41""#, " --hex", "A"),
     ] {
         let text = format!(r#"{{"id":{id}}}"#);
@@ -55,6 +56,10 @@ fn a_wrong_document_is_named_with_its_line_and_cause() {
         (r#"{"id":1.5}]"#, "is `1.5`"),
         (r#"{"id":""}]"#, "the key is empty"),
         (r#"{"id":1,"id":2}]"#, "repeated"),
+        (r#"{"id":{"$oid":"a","$oid":"b"}}]"#, "but a key is"),
+        (r#"{"id":"\ud83e"}]"#, "half of a surrogate pair"),
+        ("{\"id\":\"\0\"}]", "zero byte"),
+        ("\0{\0", "zero byte"),
         (r#"{"id":"a"#, "ends within the document"),
         ("{\"id\":1}\n", "no `]`"),
         ("{\"id\":1,\n\"a\":NaN}]", "expected value on line 3"),

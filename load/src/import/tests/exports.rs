@@ -1,6 +1,6 @@
 //! The rows of exports, and the backslashes of other files.
 
-use super::{random_bytes, read, records};
+use super::{any_bytes, read, records};
 use crate::export::{Encoder, Lifetime};
 use crate::options::export::Format;
 use crate::rows::Record;
@@ -9,8 +9,8 @@ use std::time::Duration;
 fn random_record(random: &mut fastrand::Rng, lifetime: Lifetime) -> Record {
     let millis = random.bool().then(|| random.u64(1..));
     Record {
-        key: random_bytes(random),
-        value: random_bytes(random),
+        key: any_bytes(random),
+        value: any_bytes(random),
         ttl: millis.filter(|_| lifetime == Lifetime::Ttl).map(Duration::from_millis),
         expires_ms: millis.filter(|_| lifetime == Lifetime::Expiry),
     }
