@@ -23,6 +23,9 @@ pub fn kill() {
             return;
         }
         for (process, name) in children {
+            if matches!(waitpid(Some(process), WaitOptions::NOHANG), Ok(Some(_))) {
+                continue;
+            }
             eprintln!("xtask: `{name}` was left running, and is killed");
             // It may have ended by itself.
             let _ = kill_process(process, Signal::KILL);

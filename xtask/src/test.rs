@@ -2,6 +2,7 @@
 
 mod cargo;
 pub(crate) mod clients;
+mod excerpts;
 mod long;
 pub(crate) mod needs;
 mod output;

@@ -2,6 +2,7 @@
 
 import functools
 import os
+import re
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -16,6 +17,8 @@ FOLDER = Path(__file__).resolve().parents[1]
 ROOT = FOLDER.parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 COMMAND_SECONDS_MAX = 1000
+# The report of a failed test, in the formats of Node and Go.
+FAILED_TEST = re.compile(r"^ *(?:not ok |✖ |--- FAIL).*\n(?: .*\n){0,10}", re.MULTILINE)
 # pytest changes os.environ while other threads start adapters.
 ENVIRONMENT = dict(os.environ)
 # Runs a command with another file of hosts, which is the first argument.
@@ -65,7 +68,9 @@ class Language:
                 **both,
                 **self._options(),
             )
-            assert done.returncode == 0, f"`{command}` has failed:\n{done.stdout}"
+            # The end of a run repeats only the first lines of this message.
+            failures = "".join(FAILED_TEST.findall(done.stdout))
+            assert done.returncode == 0, f"`{command}` has failed:\n{failures}{done.stdout}"
 
     def start(self, command, *arguments, hosts=None, **streams):
         """Starts one simple command, which takes the place of the shell."""

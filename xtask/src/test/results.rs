@@ -1,5 +1,6 @@
 //! The results of a test run, read from the output of cargo and pytest.
 
+use super::excerpts::Excerpts;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -12,6 +13,7 @@ pub(super) struct Results {
     /// How many tests pytest was told not to run.
     deselected: u64,
     failures: Vec<Failure>,
+    excerpts: Excerpts,
     /// The tests that libtest has ignored, each with its reason.
     ignored: Vec<(String, String)>,
     /// How many they are by libtest's summaries.
@@ -32,11 +34,13 @@ struct Failure {
     what: String,
     /// The command that runs it again.
     command: String,
+    excerpt: Vec<String>,
 }
 
 impl Results {
     /// Takes a line of `cargo test --no-fail-fast`, with both of its streams in order.
     pub(super) fn add_cargo(&mut self, line: &str) {
+        self.excerpts.add_cargo(line);
         let listed = line.strip_prefix("    ").filter(|_| self.is_in_list);
         self.is_in_list = line == "failures:" || listed.is_some();
         // A binary that crashes prints no list, and `--quiet` prints nothing but the list.
@@ -64,8 +68,11 @@ impl Results {
 
     /// Takes a line of `pytest -rfE`, which `command` runs.
     pub(super) fn add_pytest(&mut self, line: &str, command: &str) {
+        self.excerpts.add_pytest(line);
         if let Some(test) = line.strip_prefix("FAILED ").or_else(|| line.strip_prefix("ERROR ")) {
-            self.fail(test, command);
+            // `FILE::NAME - MESSAGE`
+            let name = test.split_once("::").and_then(|(_, rest)| rest.split(" - ").next());
+            self.fail_test(name.unwrap_or(test), test, command);
         } else if line.starts_with('=') {
             self.passed += count(line, " passed");
             self.deselected += count(line, " deselected");
@@ -130,7 +137,12 @@ impl Results {
 
     /// Adds a failure.
     pub(super) fn fail(&mut self, what: &str, command: &str) {
-        self.failures.push(Failure { what: what.to_owned(), command: command.to_owned() });
+        self.fail_test(what, what, command);
+    }
+
+    fn fail_test(&mut self, name: &str, what: &str, command: &str) {
+        let excerpt = self.excerpts.take(name);
+        self.failures.push(Failure { what: what.to_owned(), command: command.to_owned(), excerpt });
     }
 
     /// The number of failures so far.
@@ -168,8 +180,9 @@ impl fmt::Display for Results {
         if !self.failures.is_empty() {
             writeln!(f, "\nAll failures, with the commands that repeat them; details are above:")?;
         }
-        for Failure { what, command } in &self.failures {
+        for Failure { what, command, excerpt } in &self.failures {
             writeln!(f, "  {what}\n      {command}")?;
+            excerpt.iter().try_for_each(|line| writeln!(f, "      | {line}"))?;
         }
         write!(f, "{} passed, {} failed", self.passed, self.failed())?;
         match self.left_out.values().flatten().count() as u64 + self.long {
@@ -197,7 +210,7 @@ mod tests {
         fs::create_dir(package.path().join("tests")).unwrap();
         for (path, text) in [
             ("Cargo.toml", "[package]\nname = 'p'\nedition = '2024'\n[workspace]"),
-            ("tests/a.rs", "#[test] fn good() {} #[test] fn bad() { panic!() }"),
+            ("tests/a.rs", "#[test] fn good() {} #[test] fn bad() { panic!(\"the cause\") }"),
             (
                 "tests/b.rs",
                 "#[test] fn early() { panic!() } #[test] fn late() { std::process::abort() }",
@@ -223,6 +236,7 @@ mod tests {
             "cargo xtask test --test b",
         ];
         assert_eq!(commands, expected, "{output}");
+        assert!(results.to_string().contains("\n      | the cause\n"), "{results}");
         assert!(results.failures[2].what.contains("crashed"));
         assert!(results.to_string().ends_with("\n3 passed, 3 failed"), "{results}");
         assert_eq!(results.take_ignored(), [("mounts".to_owned(), "needs root".to_owned())]);
@@ -273,10 +287,14 @@ mod tests {
     fn results_of_pytest_are_added_to_those_of_cargo() {
         let mut results = Results::default();
         results.add_cargo("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured");
+        for line in ["____ test_one ____", "_ _ _ _", "    source", "E       the cause"] {
+            results.add_pytest(line, "pytest");
+        }
         results.add_pytest("FAILED tests/test_a.py::test_one - assert 1 == 2", "pytest");
         results.add_pytest("ERROR tests/test_a.py::test_two", "pytest");
         results.add_pytest("====== 1 failed, 12 passed, 1 error in 3.21s ======", "pytest");
         assert_eq!((results.passed, results.failed()), (15, 2));
         assert!(results.to_string().contains("test_a.py::test_two"));
+        assert!(results.to_string().contains("pytest\n      | the cause\n"), "{results}");
     }
 }
