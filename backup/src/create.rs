@@ -5,6 +5,8 @@
 //! 2. Read the ranges that no part covers yet, several regions at a time. Each gets its data files
 //!    and indexes, and then the record of its part.
 //! 3. Check that all files are there, write the manifest, and release the barrier.
+//! 4. A backup that was continued lacks the writes since its start. So make another one, with that
+//!    one as its base.
 
 pub(crate) mod assembly;
 mod barrier;
@@ -72,7 +74,7 @@ impl CreateOptions {
         Self { incremental, ..self }
     }
 
-    /// Whether to begin a new backup even if an unfinished one could be continued. Default false.
+    /// Whether to leave an interrupted backup unfinished, and not to build on it. Default false.
     pub fn fresh(self, fresh: bool) -> Self {
         Self { fresh, ..self }
     }
@@ -95,8 +97,10 @@ impl CreateOptions {
     }
 }
 
-/// Adds a backup of the cluster to the destination, or continues the one that was interrupted.
-/// Beside a backup that still runs, it makes one of its own.
+/// Adds a backup that has every write which was acknowledged before the call.
+///
+/// It first finishes a backup that was interrupted, and then stores only what differs from that
+/// one. It does not join a backup that still runs. It refuses a cluster with an unfinished restore.
 pub async fn create(
     cluster: &Cluster,
     destination: &Destination,
@@ -120,7 +124,7 @@ async fn create_boxed(
     crate::key_check::before_change(destination).await?;
     let unfinished = backup.survey().await?;
     crate::lineage::check_newest(cluster, destination).await?;
-    let base = match options.incremental {
+    let mut base = match options.incremental {
         true => Some(catalog::choose(destination, None, &drop).await?),
         false => None,
     };
@@ -131,26 +135,22 @@ async fn create_boxed(
         crate::unread::tell(destination, observer).await;
         Reader { destination, manifest }.check_files().await?;
     }
-    let configuration = Configuration::read(cluster).await?;
-    for restore in crate::restore::unfinished::read(cluster).await? {
-        observer(Event::Notice(format!("{restore} is unfinished, so the cluster lacks keys")));
+    check_is_whole(cluster).await?;
+    let base_id = base.as_ref().map(Manifest::id);
+    if let Some(start) = unfinished.filter(|start| !options.fresh && start.base == base_id)
+        && let Some(barrier) = backup.take_over(&start).await?
+    {
+        base = Some(backup.fill(start, barrier, base.as_ref()).await?);
     }
-    let (start, barrier) = backup.begin(unfinished, base.as_ref().map(Manifest::id)).await?;
-    let work = async {
-        let parts = backup.read_all(&start, base.as_ref()).await?;
-        // The cluster may have gone back while it was read.
-        crate::lineage::check(cluster, destination, Timestamp(start.timestamp)).await?;
-        backup.finish(&Manifest { start: start.clone(), configuration, parts }).await
-    };
-    let Either::Left((outcome, _)) = select(pin!(work), pin!(barrier.keep())).await;
-    let outcome = match outcome {
-        Err(error) => backup.finished_by_another(start.id, error).await,
-        made => made,
-    };
-    if outcome.is_ok() || destination.is_stream() || matches!(outcome, Err(Error::OldStore)) {
-        barrier.release(observer).await;
-    }
-    outcome
+    let (start, barrier) = backup.begin(base.as_ref().map(Manifest::id)).await?;
+    Ok(Summary::of(&backup.fill(start, barrier, base.as_ref()).await?))
+}
+
+/// Refuses a cluster with an unfinished restore. Its backup would lack keys, and would displace the
+/// complete ones.
+async fn check_is_whole(cluster: &Cluster) -> Result<(), Error> {
+    let restores = crate::restore::unfinished::read(cluster).await?;
+    restores.first().map_or(Ok(()), |restore| Err(Error::HalfRestored(restore.to_string())))
 }
 
 struct Backup<'a> {
@@ -191,9 +191,38 @@ impl<'a> Backup<'a> {
         }
     }
 
+    /// Reads the ranges that a backup lacks, and writes its manifest.
+    async fn fill(
+        &self,
+        start: Start,
+        barrier: Barrier<'_>,
+        base: Option<&Manifest>,
+    ) -> Result<Manifest, Error> {
+        let Self { cluster, destination, observer, .. } = *self;
+        let work = async {
+            let configuration = Configuration::read(cluster).await?;
+            let parts = self.read_all(&start, base).await?;
+            // The cluster may have gone back while it was read, or a restore may have begun.
+            crate::lineage::check(cluster, destination, Timestamp(start.timestamp)).await?;
+            check_is_whole(cluster).await?;
+            let manifest = Manifest { start: start.clone(), configuration, parts };
+            self.finish(&manifest).await.map(|()| manifest)
+        };
+        let Either::Left((outcome, _)) = select(Box::pin(work), pin!(barrier.keep())).await;
+        let outcome = match outcome {
+            Err(error) => self.finished_by_another(start.id, error).await,
+            made => made,
+        };
+        let is_over = matches!(outcome, Ok(_) | Err(Error::OldStore | Error::HalfRestored(_)));
+        if is_over || destination.is_stream() {
+            barrier.release(observer).await;
+        }
+        outcome
+    }
+
     /// Two commands may continue one backup at the same time. The first that finishes removes
     /// the other's files, so that one fails although the backup is there.
-    async fn finished_by_another(&self, id: BackupId, error: Error) -> Result<Summary, Error> {
+    async fn finished_by_another(&self, id: BackupId, error: Error) -> Result<Manifest, Error> {
         let may_have_lost = match &error {
             Error::Storage { error, .. } => matches!(error.kind(), NotFound | AlreadyExists),
             other => matches!(other, Error::Missing { .. }),
@@ -203,23 +232,14 @@ impl<'a> Backup<'a> {
             && let Ok(Some(manifest)) = self.destination.record(id, MANIFEST).await
         {
             (self.observer)(Event::Notice(format!("another command has finished backup {id}")));
-            return Ok(Summary::of(&manifest));
+            return Ok(manifest);
         }
         Err(error)
     }
 
-    async fn begin(
-        &self,
-        unfinished: Option<Start>,
-        base: Option<BackupId>,
-    ) -> Result<(Start, Barrier<'a>), Error> {
+    /// Begins a backup of the present.
+    async fn begin(&self, base: Option<BackupId>) -> Result<(Start, Barrier<'a>), Error> {
         let Self { cluster, destination, options, observer } = *self;
-        let is_same = |it: &Start| !options.fresh && it.cluster == cluster.id() && it.base == base;
-        if let Some(start) = unfinished.filter(is_same)
-            && let Some(barrier) = self.take_over(&start).await?
-        {
-            return Ok((start, barrier));
-        }
         let barrier = Barrier::new(cluster, options.hold).await?;
         let (id, timestamp) = (BackupId::at(barrier.timestamp()), barrier.timestamp().0);
         let renew_every_ms = Some(RENEW_EVERY_MS);
@@ -256,9 +276,7 @@ impl<'a> Backup<'a> {
             if let Some(barrier) = Barrier::resume(cluster, timestamp, options.hold).await? {
                 observer(Event::Continued);
                 observer(Event::Notice(format!(
-                    "continuing the unfinished backup {id}, which lacks the commits after {}, and \
-                     may lack the raw writes since then; --fresh makes a backup of the present",
-                    crate::time_of(timestamp)
+                    "continuing the unfinished backup {id}; the new backup will have it as its base"
                 )));
                 return Ok(Some(barrier));
             }
@@ -327,18 +345,17 @@ impl<'a> Backup<'a> {
         Ok(ranges)
     }
 
-    async fn finish(&self, manifest: &Manifest) -> Result<Summary, Error> {
+    async fn finish(&self, manifest: &Manifest) -> Result<(), Error> {
         let (destination, path) = (self.destination, manifest.id().path(MANIFEST));
         if destination.is_stream() {
-            destination.put(&path, manifest.encode()).await?;
-            return Ok(Summary::of(manifest));
+            return destination.put(&path, manifest.encode()).await;
         }
         let files = Reader { destination, manifest }.check_files().await?;
         destination.put(&path, manifest.encode()).await?;
         if let Err(error) = self.remove_unused(manifest, &files).await {
             (self.observer)(Event::Notice(format!("some unused files stay: {error}")));
         }
-        Ok(Summary::of(manifest))
+        Ok(())
     }
 
     /// Removes the records of parts, and the files of reads that had to begin again.

@@ -67,6 +67,8 @@ pub trait Storage {
 pub struct Destination {
     storage: Rc<dyn Storage>,
     keys: Keys,
+    /// Whether a file that is not encrypted is an error.
+    refuses_plain: bool,
     /// The data files whose headers were read, by their paths. `None` for a plain one.
     layouts: Rc<RefCell<BTreeMap<String, Option<Layout>>>>,
 }
@@ -74,7 +76,8 @@ pub struct Destination {
 impl Destination {
     /// A destination on any storage.
     pub fn new(storage: impl Storage + 'static) -> Self {
-        Self { storage: Rc::new(storage), keys: Keys::default(), layouts: Rc::default() }
+        let storage = Rc::new(storage);
+        Self { storage, keys: Keys::default(), refuses_plain: false, layouts: Rc::default() }
     }
 
     /// A directory for new backups. It is made if it is missing, but its parent is not: that may be

@@ -133,7 +133,7 @@ impl Keys {
         const LAST_LINE: &[u8] = b"\n--- ";
         /// The MAC in base64, the line's end and the nonce.
         const REST_BYTES: usize = 43 + 1 + 16;
-        if !file.starts_with(MAGIC) {
+        if !is_encrypted(file) {
             return Ok(None);
         }
         if self.is_empty() {
@@ -144,6 +144,11 @@ impl Keys {
         let end = last_line.ok_or(OpenError::Damaged)? + LAST_LINE.len() + REST_BYTES;
         file.split_at_checked(end).map(Some).ok_or(OpenError::Damaged)
     }
+}
+
+/// Whether a file begins as encrypted ones do.
+pub(crate) fn is_encrypted(start: &[u8]) -> bool {
+    start.starts_with(MAGIC)
 }
 
 type HeaderAndBlocks<'a> = (&'a [u8], &'a [u8]);

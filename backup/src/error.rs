@@ -24,6 +24,8 @@ pub enum Error {
     MissingKey { file: String },
     #[error("wrong key: {file} is encrypted with a key that was not given")]
     WrongKey { file: String },
+    #[error("{file} is not encrypted, so anyone with write access may have written it")]
+    NotEncrypted { file: String },
     #[error("backup {base} is not encrypted with the first key: a new key needs a full backup")]
     NewKey { base: BackupId },
     #[error("{file} is missing, so backup {backup} cannot be restored")]
@@ -53,6 +55,12 @@ pub enum Error {
          that has gone back to copies of its directories needs a new destination"
     )]
     WentBack { destination: String, end: String },
+    #[error("backup {backup} is of {time}, and the destination has later commits, until {end}")]
+    LaterCommits { backup: BackupId, time: String, end: String },
+    #[error("the destination may have later backups or changes: {}", .0.join("; "))]
+    Unread(Vec<String>),
+    #[error("{0} is unfinished, so a backup of this cluster would lack keys")]
+    HalfRestored(String),
     #[error("a store runs a release that cannot be backed up: upgrade all stores first")]
     OldStore,
     #[error("the cluster has {keys} already, such as {:?}; nothing was written", Escaped(.key))]
@@ -64,6 +72,12 @@ pub enum Error {
     Differs { keys: &'static str, key: Vec<u8> },
     #[error("the cluster has {what} with other rights than the backup; nothing was written")]
     OtherRights { what: String },
+    #[error("the cluster has the {kind} {name:?}, which conflicts with one of the backup's")]
+    OtherLimit { kind: &'static str, name: String },
+    #[error("the cluster refuses the {kind} {name:?}: {why}")]
+    LimitRefused { kind: &'static str, name: String, why: String },
+    #[error("some keys belong to leases, which only an administrator may restore")]
+    LeaseRights,
     #[error("backup {0} has no users and roles: an earlier release has made it")]
     NoUsers(BackupId),
     #[error("it is not clear which unfinished restore to continue: {}", .0.join(", "))]

@@ -39,6 +39,8 @@ const AFTER_FAILURE: Duration = Duration::from_secs(1);
 const STALL_TELL: Duration = Duration::from_mins(1);
 /// How long a follower that is told to stop waits for its last files.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long it waits for the cluster's time then. A cluster that is lost has no more to give.
+const STOP_TIME_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// How long the changes wait for the cluster's revocations.
 const REVOCATIONS_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -72,7 +74,8 @@ impl FollowOptions {
 }
 
 /// Adds the cluster's commits to a destination until `stop` ends. Returns the timestamp up to which
-/// they are kept. It waits for a destination that is out of reach as long as its hold lasts.
+/// they are kept, which is after the stop if the cluster answers. It waits for a destination that
+/// is out of reach as long as its hold lasts.
 pub async fn follow(
     cluster: &Cluster,
     destination: &Destination,
@@ -119,10 +122,22 @@ async fn follow_until(
     let mut backlog = Backlog::new(observer, destination.keys().clone());
     let (mut stop, mut last_write) = (pin!(stop), now());
     let mut progress = (follower.complete, now());
-    loop {
-        let polled = match select(stop.as_mut(), pin!(watcher.poll(options.every))).await {
-            Either::Left(_) => break,
-            Either::Right((polled, _)) => polled,
+    let mut end = None;
+    while end.is_none_or(|end| follower.complete < end) {
+        let polled = if end.is_some() {
+            watcher.poll(options.every).await
+        } else if let Either::Right((polled, _)) =
+            select(stop.as_mut(), pin!(watcher.poll(options.every))).await
+        {
+            polled
+        } else {
+            let Some(Ok(time)) = timeout(STOP_TIME_WAIT_MAX, cluster.timestamp()).await else {
+                break;
+            };
+            end = Some(time);
+            // The rest may not come in time.
+            follower.write().await?;
+            continue;
         };
         match polled {
             Ok(batch) => {

@@ -4,9 +4,8 @@ use crate::follow::ID_SUFFIX;
 use crate::format::changes::FOLDER;
 use crate::format::names::{MANIFEST, START};
 use crate::history::History;
-use crate::progress::Observer;
 use crate::retry::is_outage;
-use crate::{BackupId, Destination, Error, Event};
+use crate::{BackupId, Destination, Error};
 
 /// Refuses to change a destination with a forgotten or a wrong key.
 ///
@@ -47,16 +46,4 @@ async fn opens(destination: &Destination, path: &str) -> Result<bool, Error> {
         Err(error) if error.needs_key() || is_outage(&error) => Err(error),
         read => Ok(read.is_ok_and(|file| file.starts_with(crate::format::MAGIC))),
     }
-}
-
-/// Warns of a plain backup, which a caller with keys may believe to be encrypted.
-pub(crate) async fn tell_if_plain(
-    destination: &Destination,
-    id: BackupId,
-    observer: Observer<'_>,
-) -> Result<(), Error> {
-    if !destination.keys().is_empty() && destination.key_of(&id.path(MANIFEST)).await?.is_none() {
-        observer(Event::Notice(format!("warning: backup {id} is not encrypted")));
-    }
-    Ok(())
 }

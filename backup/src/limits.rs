@@ -1,14 +1,13 @@
 //! The limits of users and the quotas, as a backup keeps them.
 //!
 //! A restore sets them after the keys, because the keys may exceed their own quota. It replaces
-//! none that the cluster has.
+//! none that the cluster has, and looks for conflicts before the first key.
 
 use crate::format::base64_bytes;
-use crate::restore::Omission;
 use crate::retry::patiently;
 use crate::{Error, users};
 use pinion_client::security::table::Change;
-use pinion_client::security::{Quota, UserLimit};
+use pinion_client::security::{Quota, Table, UserLimit};
 use pinion_client::{Cluster, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -42,60 +41,75 @@ impl SavedQuota {
     }
 }
 
-/// Adds limits to the cluster, and says which are left out.
-pub(crate) async fn restore_limits(
-    cluster: &Cluster,
-    limits: &BTreeMap<String, SavedLimit>,
-) -> Result<Option<Omission>, Error> {
-    let change = |(user, it): (&String, &SavedLimit)| {
-        let limit = UserLimit::new(it.calls_per_second, it.bytes_per_second, it.low_priority);
-        Change::SetLimit(user.clone(), limit)
-    };
-    add(cluster, "limits", limits.iter().map(change).collect()).await
+/// The limits and quotas that a restore sets.
+pub(crate) struct Limits<'a> {
+    pub(crate) of_users: Option<&'a BTreeMap<String, SavedLimit>>,
+    pub(crate) quotas: Option<&'a BTreeMap<String, SavedQuota>>,
 }
 
-/// The same for quotas.
-pub(crate) async fn restore_quotas(
-    cluster: &Cluster,
-    quotas: &BTreeMap<String, SavedQuota>,
-) -> Result<Option<Omission>, Error> {
-    let change = |(name, it): (&String, &SavedQuota)| {
-        Change::SetQuota(name.clone(), Quota::new(it.prefix.clone(), it.bytes_max))
-    };
-    add(cluster, "quotas", quotas.iter().map(change).collect()).await
-}
-
-/// A refusal does not fail the restore: the keys are complete, and an older cluster can have them.
-async fn add(
-    cluster: &Cluster,
+/// A limit or a quota that the cluster lacks.
+struct Missing {
     kind: &'static str,
-    changes: Vec<Change>,
-) -> Result<Option<Omission>, Error> {
-    if changes.is_empty() {
-        return Ok(None);
+    name: String,
+    change: Change,
+}
+
+impl Limits<'_> {
+    /// Fails if the cluster has another limit for a user, or another quota of a name or prefix.
+    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<(), Error> {
+        self.missing(cluster).await.map(drop)
     }
-    let (there, mut left_out) = (users::read_table(cluster).await?, Vec::new());
-    for change in changes {
-        let (name, is_equal) = match &change {
-            Change::SetLimit(user, limit) => (user, there.limits.get(user).map(|it| it == limit)),
-            Change::SetQuota(name, quota) => (name, there.quotas.get(name).map(|it| it == quota)),
-            _ => continue,
-        };
-        let why = match is_equal {
-            Some(true) => continue,
-            Some(false) => "the cluster has another, which stays".to_owned(),
-            None => match patiently(async || cluster.change_access(change.clone()).await).await {
-                Ok(_) => continue,
-                Err(pinion_client::Error::Refused(Refusal::InvalidArgument(why))) => why,
-                Err(error) => return Err(error.into()),
-            },
-        };
-        left_out.push(format!("{name:?}: {why}"));
+
+    /// Adds those that the cluster lacks.
+    pub(crate) async fn apply(&self, cluster: &Cluster) -> Result<(), Error> {
+        for Missing { kind, name, change } in self.missing(cluster).await? {
+            match patiently(async || cluster.change_access(change.clone()).await).await {
+                Err(pinion_client::Error::Refused(Refusal::InvalidArgument(why))) => {
+                    return Err(Error::LimitRefused { kind, name, why });
+                }
+                changed => drop(changed?),
+            }
+        }
+        Ok(())
     }
-    Ok(left_out.first().map(|first| {
-        let count = left_out.len();
-        let text =
-            format!("some of the backup's {kind} ({count}) are not restored, such as {first}");
-        Omission { kind, text }
-    }))
+
+    async fn missing(&self, cluster: &Cluster) -> Result<Vec<Missing>, Error> {
+        // Reading the table needs rights that a restore without limits may not have.
+        if self.of_users.is_none_or(BTreeMap::is_empty)
+            && self.quotas.is_none_or(BTreeMap::is_empty)
+        {
+            return Ok(Vec::new());
+        }
+        self.missing_in(&users::read_table(cluster).await?)
+    }
+
+    fn missing_in(&self, there: &Table) -> Result<Vec<Missing>, Error> {
+        let mut missing = Vec::new();
+        for (user, it) in self.of_users.into_iter().flatten() {
+            let kind = "limit of the user";
+            let limit = UserLimit::new(it.calls_per_second, it.bytes_per_second, it.low_priority);
+            match there.limits.get(user) {
+                Some(other) if *other == limit => {}
+                Some(_) => return Err(Error::OtherLimit { kind, name: user.clone() }),
+                None => {
+                    let change = Change::SetLimit(user.clone(), limit);
+                    missing.push(Missing { kind, name: user.clone(), change });
+                }
+            }
+        }
+        for (name, it) in self.quotas.into_iter().flatten() {
+            let kind = "quota";
+            let quota = Quota::new(it.prefix.clone(), it.bytes_max);
+            let mut all = there.quotas.iter();
+            match all.find(|(other, theirs)| *other == name || theirs.prefix == quota.prefix) {
+                Some(other) if other == (name, &quota) => {}
+                Some((other, _)) => return Err(Error::OtherLimit { kind, name: other.clone() }),
+                None => {
+                    let change = Change::SetQuota(name.clone(), quota);
+                    missing.push(Missing { kind, name: name.clone(), change });
+                }
+            }
+        }
+        Ok(missing)
+    }
 }

@@ -3,15 +3,13 @@
 
 use crate::format::changes::Span;
 use crate::history::{History, time_of};
-use crate::progress::Observer;
-use crate::{BackupId, Destination, Event};
+use crate::{BackupId, Destination};
 use futures_util::{StreamExt as _, stream};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
 use pinion_types::Timestamp;
 
-/// Files whose start is read, besides those that the command reads anyway. A follower writes
-/// thousands in a day, all in the same way.
+/// Files whose start is read. A follower writes thousands in a day, all in the same way.
 const SAMPLED_MAX: usize = 1000;
 /// Files whose start is read at the same time.
 const PARALLEL: usize = 16;
@@ -20,28 +18,15 @@ const PARALLEL: usize = 16;
 /// be listed or read is passed over.
 #[doc(hidden)]
 pub async fn plain_changes(destination: &Destination) -> Option<String> {
-    warning(destination, &[]).await
-}
-
-/// Gives that warning to the observer of a caller with keys. No file of `chain` escapes it.
-pub(crate) async fn tell(
-    destination: &Destination,
-    chain: &[(Timestamp, Span)],
-    observer: Observer<'_>,
-) {
-    if !destination.keys().is_empty()
-        && let Some(text) = warning(destination, chain).await
-    {
-        observer(Event::Notice(text));
-    }
+    warning(destination).await
 }
 
 #[compiled_once(?Send)]
-async fn warning(destination: &Destination, chain: &[(Timestamp, Span)]) -> Option<String> {
+async fn warning(destination: &Destination) -> Option<String> {
     let history = History::of(destination).await.ok()?;
     let newest = destination.backups().await.ok()?.pop();
     let examine = async |span: Span| destination.is_plain(&span.path()).await.then_some(span);
-    let chosen = choose(history.spans(), chain, newest);
+    let chosen = choose(history.spans(), newest);
     let mut found = stream::iter(chosen).map(examine).cold_buffered(PARALLEL);
     let (mut first, mut through) = (None::<Span>, Timestamp(0));
     while let Some(examined) = found.next().await {
@@ -61,16 +46,13 @@ async fn warning(destination: &Destination, chain: &[(Timestamp, Span)]) -> Opti
     })
 }
 
-/// The files of `chain`, and others at even distances from the last one. A file without commits
-/// hides nothing, but after the newest backup it shows how a follower writes.
-fn choose(spans: &[Span], chain: &[(Timestamp, Span)], newest: Option<BackupId>) -> Vec<Span> {
+/// Files at even distances from the last one. A file without commits hides nothing, but after the
+/// newest backup it shows how a follower writes.
+fn choose(spans: &[Span], newest: Option<BackupId>) -> Vec<Span> {
     let counts = |span: &&Span| !span.is_empty || Some(BackupId::at(span.through)) > newest;
     let count = spans.iter().filter(counts).count();
     let stride = count.div_ceil(SAMPLED_MAX);
-    let is_chosen = |(index, span): &(usize, &Span)| {
-        (count - 1 - index).is_multiple_of(stride)
-            || chain.binary_search_by_key(span, |(_, link)| link).is_ok()
-    };
+    let is_chosen = |(index, _): &(usize, &Span)| (count - 1 - index).is_multiple_of(stride);
     spans.iter().filter(counts).enumerate().filter(is_chosen).map(|(_, span)| *span).collect()
 }
 
@@ -79,15 +61,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_history_is_sampled_and_its_chain_is_taken_whole() {
+    fn a_long_history_is_sampled() {
         let span = |at| Span { after: Timestamp(at), through: Timestamp(at + 1), is_empty: false };
         let spans: Vec<_> = (0..100_000).map(span).collect();
-        let sample = choose(&spans, &[], None);
+        let sample = choose(&spans, None);
         assert_eq!((sample.len(), sample.last()), (SAMPLED_MAX, spans.last()));
-        let chain: Vec<_> = spans[500..600].iter().map(|span| (span.after, *span)).collect();
-        let chosen = choose(&spans, &chain, None);
-        assert!(chain.iter().all(|(_, span)| chosen.contains(span)));
-        assert_eq!(choose(&spans[..SAMPLED_MAX], &[], None), spans[..SAMPLED_MAX]);
-        assert_eq!(choose(&[], &[], None), []);
+        assert_eq!(choose(&spans[..SAMPLED_MAX], None), spans[..SAMPLED_MAX]);
+        assert_eq!(choose(&[], None), []);
     }
 }

@@ -1,8 +1,10 @@
 //! Writing a backup into a cluster.
 //!
-//! 1. Check that all files are there.
+//! 1. Choose the backup, and check that all files are there. If the destination has later commits,
+//!    the caller must have chosen the time.
 //! 2. Check that the cluster has no keys in the range. A restore that is continued accepts keys
-//!    that equal the backup's, and so learns where to go on.
+//!    that equal the backup's, and so learns where to go on. Check that the caller may write
+//!    the leases, and that no user, limit or quota conflicts with the backup's.
 //! 3. Add the revocations. Set rules, settings and users. Record in the cluster which restore this
 //!    is. Split at the borders of the backup's regions, and scatter.
 //! 4. Write the pairs, several regions at a time, and those of a region in their order.
@@ -28,12 +30,14 @@ pub use replay::Until;
 use crate::format::Keyspace;
 use crate::format::index::Chunk;
 use crate::format::manifest::Segment;
+use crate::limits::Limits;
 use crate::pace::Pace;
 use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::reader::{Reader, windows};
 use crate::revocations::Revocations;
-use crate::{BackupId, Destination, Error, Event, Summary, catalog, limits};
+use crate::users::Users;
+use crate::{BackupId, Destination, Error, Event, Summary, catalog};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use leases::Leases;
@@ -42,7 +46,7 @@ use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Timestamp, Zone};
 use pinion_runtime::compiled_once;
 use replay::{Changed, Replay};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::num::NonZeroUsize;
 use target::Target;
 use unfinished::UnfinishedRestore;
@@ -56,7 +60,8 @@ pub struct RestoreOptions {
     part: Option<Part>,
     zone: Option<Zone>,
     settings: bool,
-    users: bool,
+    /// `None` leaves it to [`Self::has_all_keys`].
+    users: Option<bool>,
     continues: bool,
     bytes_per_second: u64,
     parallel: usize,
@@ -70,7 +75,7 @@ impl Default for RestoreOptions {
             part: None,
             zone: None,
             settings: true,
-            users: false,
+            users: None,
             continues: false,
             bytes_per_second: 0,
             parallel: 4,
@@ -79,7 +84,8 @@ impl Default for RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// The backup to restore. By default it is the newest complete one.
+    /// The backup to restore. By default it is the newest complete one, and the restore fails with
+    /// [`Error::LaterCommits`] if that would leave out saved commits.
     pub fn backup(self, backup: BackupId) -> Self {
         Self { backup: Some(backup), ..self }
     }
@@ -111,11 +117,11 @@ impl RestoreOptions {
         Self { settings, ..self }
     }
 
-    /// Whether to add the backup's users, roles, limits and quotas. Default false. Revocations are
-    /// always added.
+    /// Whether to add the backup's users, roles and limits. By default a restore of all keys does.
+    /// `true` also adds the quotas. Revocations are always added.
     #[doc(hidden)]
     pub fn users(self, users: bool) -> Self {
-        Self { users, ..self }
+        Self { users: Some(users), ..self }
     }
 
     /// Whether the cluster may have keys already, if they equal those of the backup. Default false.
@@ -133,6 +139,18 @@ impl RestoreOptions {
     /// Default 4. Each takes about 8 MiB of memory.
     pub fn parallel(self, regions: NonZeroUsize) -> Self {
         Self { parallel: regions.get(), ..self }
+    }
+
+    fn has_all_keys(&self) -> bool {
+        self.part.is_none() && self.zone.is_none()
+    }
+
+    fn has_settings(&self) -> bool {
+        self.settings && self.has_all_keys()
+    }
+
+    fn has_users(&self) -> bool {
+        self.users.unwrap_or(self.has_all_keys())
     }
 
     fn zones(&self) -> impl Iterator<Item = Zone> {
@@ -163,10 +181,10 @@ pub struct Restored {
     pub left_out: Vec<Omission>,
 }
 
-/// Writes a backup into a cluster that has no keys in the restored range. Nobody else may write
-/// there meanwhile. Transactional keys get new commit timestamps, and leases their whole time to
-/// live. Before the first key it adds all revocations that the destination knows, which needs an
-/// administrator.
+/// Writes a backup into a cluster that has no keys in the restored range. The restore of a
+/// prefix or range fails at a key that somebody writes meanwhile; during any other, nobody may
+/// write. Transactional keys get new commit timestamps, and leases their whole time to live. Before
+/// the first key it adds all revocations that the destination knows, which needs an administrator.
 pub async fn restore(
     cluster: &Cluster,
     destination: &Destination,
@@ -183,37 +201,39 @@ async fn restore_boxed(
     options: &RestoreOptions,
     observer: &dyn Fn(Event),
 ) -> Result<Restored, Error> {
-    crate::unread::tell(destination, observer).await;
     let earlier = unfinished::read(cluster).await?;
     let options = &unfinished::complete(options, &earlier, observer)?;
-    let manifest = choice::choose(destination, options.backup, options.until, observer).await?;
-    crate::key_check::tell_if_plain(destination, manifest.id(), observer).await?;
+    let manifest = Box::pin(choice::choose(destination, options, observer)).await?;
     let reader = Reader { destination, manifest: &manifest };
     let range = Part::keys(options.part.as_ref());
-    let target = Target::new(cluster, Pace::new(options.bytes_per_second)).await?;
+    let target =
+        Target::new(cluster, Pace::new(options.bytes_per_second), options.part.is_some()).await?;
     let replay = match options.until.filter(|_| options.zone != Some(Zone::Raw)) {
         Some(until) => Some(Replay::plan(destination, &manifest, until, &range).await?),
         None => None,
     };
-    let chain = replay.as_ref().map_or(&[][..], |replay| &replay.chain);
-    crate::plain_changes::tell(destination, chain, observer).await;
-    let changed = match &replay {
-        Some(replay) if options.continues => replay.changed().await?,
-        _ => Changed::default(),
+    let (changed, expected) = match &replay {
+        Some(replay) if options.continues || options.part.is_some() => {
+            let changed = replay.changed().await?;
+            let expected = options.part.as_ref().map(|_| RefCell::new(changed.clone()));
+            (if options.continues { changed } else { Changed::default() }, expected)
+        }
+        _ => (Changed::default(), None),
     };
     let has_met_leases = Cell::new(false);
-    let restore = Restore { cluster, reader, target, options, observer, changed, has_met_leases };
+    let restore =
+        Restore { cluster, reader, target, options, observer, changed, expected, has_met_leases };
     let segments = restore.plan(&range).await?;
     let mut leases = Box::pin(Leases::plan(&restore, &range)).await?;
+    Box::pin(leases.check_rights(cluster, replay.as_ref())).await?;
     let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
-    let mut left_out = omissions::find(cluster, reader, options, &record).await?;
-    let has_settings = options.settings && options.part.is_none() && options.zone.is_none();
-    Box::pin(restore.configure(has_settings)).await?;
+    let mut left_out = omissions::find(reader, options).await?;
+    Box::pin(restore.configure()).await?;
     let is_repeated = record.begin(cluster, &earlier).await? || options.continues;
     observer(Event::Planned(catalog::sum(segments.iter().map(|it| it.index.bytes))));
     let mut made = Vec::new();
     for zone in options.zones() {
-        let mut borders = layout::borders(&manifest, zone, &range, has_settings);
+        let mut borders = layout::borders(&manifest, zone, &range, options.has_settings());
         let new = layout::prepare(cluster, zone, &range, &borders, observer).await?;
         // A border that the cluster had before the restore stays as it is.
         borders.retain(|key, _| is_repeated || new.binary_search(key).is_ok());
@@ -225,9 +245,7 @@ async fn restore_boxed(
     }
     let (mut timestamp, mut replayed) = (Timestamp(manifest.start.timestamp), 0);
     if let Some(replay) = replay {
-        let pace = Pace::new(options.bytes_per_second);
-        replayed =
-            replay.apply(cluster, &pace, options.parallel, &restore.target, &mut leases).await?;
+        replayed = replay.apply(&restore, &mut leases).await?;
         timestamp = replay.until;
     }
     cluster.finish_cleanups().await?;
@@ -236,7 +254,7 @@ async fn restore_boxed(
         layout::release(cluster, *zone, borders, observer).await?;
     }
     left_out.extend(Box::pin(leases.restore(&restore, &segments, &record)).await?);
-    left_out.extend(Box::pin(restore.limit(has_settings)).await?);
+    Box::pin(restore.limits().apply(cluster)).await?;
     record.end(cluster).await?;
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));
     let until = options.until;
@@ -251,23 +269,29 @@ struct Restore<'a> {
     observer: Observer<'a>,
     /// The transactional keys that a continued restore leaves to the changes.
     changed: Changed,
+    /// The values that the restore itself gives to the keys of the changes. The changes replace no
+    /// other value. Only the restore of a part has them, because its cluster may be serving.
+    expected: Option<RefCell<Changed>>,
     /// Whether a pair had the form of a lease's record.
     has_met_leases: Cell<bool>,
 }
 
 impl<'a> Restore<'a> {
-    /// Adds the revocations. Sets the rules and settings if `has_settings`, and the users if they
-    /// are asked for.
-    async fn configure(&self, has_settings: bool) -> Result<(), Error> {
+    /// Adds the revocations, and the rules, settings and users that are to be restored. It checks
+    /// for conflicts first.
+    async fn configure(&self) -> Result<(), Error> {
         let (cluster, manifest) = (self.cluster, self.reader.manifest);
-        let saved = manifest.configuration.access.as_ref().ok_or(Error::NoUsers(manifest.id()));
-        let users = self.options.users.then_some(saved).transpose()?;
+        if self.options.users == Some(true) && manifest.configuration.access.is_none() {
+            return Err(Error::NoUsers(manifest.id()));
+        }
+        let users = self.users();
         if let Some(users) = users {
             users.check(cluster).await?;
         }
+        self.limits().check(cluster).await?;
         let revocations = Revocations::plan(cluster, self.reader, self.observer).await?;
         revocations.add(cluster).await?;
-        if has_settings {
+        if self.options.has_settings() {
             manifest.configuration.apply(cluster).await?;
         }
         if let Some(users) = users {
@@ -276,16 +300,28 @@ impl<'a> Restore<'a> {
         revocations.add_floor(cluster).await
     }
 
-    /// Sets the limits with the users, and the quotas with the users or the settings.
-    async fn limit(&self, has_settings: bool) -> Result<Vec<Omission>, Error> {
-        let (saved, mut left_out) = (&self.reader.manifest.configuration, Vec::new());
-        if let Some(users) = saved.access.as_ref().filter(|_| self.options.users) {
-            left_out.extend(limits::restore_limits(self.cluster, &users.limits).await?);
+    /// The users and roles to restore, if there are any.
+    fn users(&self) -> Option<&'a Users> {
+        let saved = self.reader.manifest.configuration.access.as_ref();
+        saved.filter(|users| self.options.has_users() && !users.is_empty())
+    }
+
+    /// Limits come with the users. Quotas come with the settings, or if the users were asked for.
+    fn limits(&self) -> Limits<'a> {
+        let has_quotas = self.options.has_settings() || self.options.users == Some(true);
+        Limits {
+            of_users: self.users().map(|users| &users.limits),
+            quotas: has_quotas.then_some(&self.reader.manifest.configuration.quotas),
         }
-        if has_settings || self.options.users {
-            left_out.extend(limits::restore_quotas(self.cluster, &saved.quotas).await?);
+    }
+
+    /// Notes a pair of the backup that the cluster has or gets, so that a change may replace it.
+    fn note_value(&self, keyspace: Keyspace, key: &[u8], value: &[u8]) {
+        if let Some(expected) = &self.expected
+            && keyspace == Keyspace::Transactional
+        {
+            expected.borrow_mut().add_value(key, value);
         }
-        Ok(left_out)
     }
 
     /// Whether a pair of the backup is left to the changes, or to the step that writes the leases.
@@ -354,6 +390,7 @@ impl<'a> Restore<'a> {
             for pair in window.pairs()?.iter().filter(|pair| segment.range.contains(pair.key)) {
                 match there.take_if(|(key, _)| key.as_slice() <= pair.key) {
                     Some((key, value)) if key == pair.key && value == pair.value => {
+                        self.note_value(keyspace, &key, &value);
                         there = self.next_of(&mut existing).await?;
                     }
                     Some((key, _)) => return Err(differs(key)),

@@ -29,7 +29,6 @@ impl Revocations {
         let mut known = Table::default();
         known.revoked = of_backups(reader, observer).await?;
         match followed(reader).await {
-            Err(error) if error.needs_key() => observer(not_read(&error)),
             Err(error) if error.is_damage() => return Err(Error::RevocationFile(Box::new(error))),
             read => known.revoked.extend(read?),
         }
@@ -126,15 +125,13 @@ async fn of_backups(
             Ok(Some(later)) if later.start.cluster == manifest.start.cluster => add(&later),
             Ok(_) => {}
             // That may be why the caller has chosen an older backup.
-            Err(error) if error.is_damage() || error.needs_key() => observer(not_read(&error)),
+            Err(error) if error.is_damage() => observer(Event::Notice(format!(
+                "warning: revocations after this backup may be missing: {error}"
+            ))),
             Err(error) => return Err(error),
         }
     }
     Ok(all)
-}
-
-fn not_read(error: &Error) -> Event {
-    Event::Notice(format!("warning: revocations after this backup may be missing: {error}"))
 }
 
 async fn change(cluster: &Cluster, change: Change) -> Result<Table, Error> {

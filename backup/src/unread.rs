@@ -1,10 +1,11 @@
 //! Finding what looks like a backup or like changes in a destination, and is not read. It may be
-//! newer than all that is read, so every command that chooses a backup names it.
+//! newer than all that is read, so every command names it, and none takes another backup for the
+//! newest one.
 
 use crate::format::changes::{FOLDER, Span};
 use crate::format::names::{MANIFEST, START, has_backup_name};
 use crate::progress::Observer;
-use crate::{BackupId, Destination, Event};
+use crate::{BackupId, Destination, Error, Event};
 use pinion_types::cold_sort::ColdSort as _;
 
 /// Folders with other names into which a command looks, at most.
@@ -56,6 +57,20 @@ pub async fn unread(destination: &Destination) -> Vec<String> {
 /// Gives those sentences to an observer.
 pub(crate) async fn tell(destination: &Destination, observer: Observer<'_>) {
     unread(destination).await.into_iter().map(Event::Notice).for_each(observer);
+}
+
+/// Fails if something is not read, unless the caller has chosen which files it wants.
+pub(crate) async fn check(
+    destination: &Destination,
+    is_chosen: bool,
+    observer: Observer<'_>,
+) -> Result<(), Error> {
+    let found = unread(destination).await;
+    if !is_chosen && !found.is_empty() {
+        return Err(Error::Unread(found));
+    }
+    found.into_iter().map(Event::Notice).for_each(observer);
+    Ok(())
 }
 
 fn is_archive(file: &str) -> bool {

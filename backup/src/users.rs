@@ -51,7 +51,7 @@ impl Role {
 }
 
 impl Users {
-    pub(crate) async fn read(cluster: &Cluster) -> Result<Self, Error> {
+    async fn read(cluster: &Cluster) -> Result<Self, Error> {
         read_table(cluster).await.map(Self::of)
     }
 
@@ -75,17 +75,9 @@ impl Users {
         self.revoked.iter().map(|key| Digest(key.0))
     }
 
-    /// The numbers of the users and of the roles that `other` does not have like this.
-    pub(crate) fn missing_in(&self, other: &Self) -> [usize; 2] {
-        let lacks_limit =
-            |name: &str| self.limits.contains_key(name) && !other.limits.contains_key(name);
-        let members = self.members.iter();
-        [
-            members
-                .filter(|(name, it)| other.members.get(*name) != Some(it) || lacks_limit(name))
-                .count(),
-            self.roles.iter().filter(|(name, it)| other.roles.get(*name) != Some(it)).count(),
-        ]
+    /// Whether there is neither a user nor a role.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty() && self.roles.is_empty()
     }
 
     /// Fails if the cluster has one of these names with other rights. A restore replaces none: it

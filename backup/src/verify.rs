@@ -32,9 +32,8 @@ async fn verify_boxed(
     backup: Option<BackupId>,
     observer: &dyn Fn(Event),
 ) -> Result<Summary, Error> {
-    crate::unread::tell(destination, observer).await;
+    crate::unread::check(destination, backup.is_some(), observer).await?;
     let manifest = catalog::choose(destination, backup, observer).await?;
-    crate::key_check::tell_if_plain(destination, manifest.id(), observer).await?;
     let (reader, summary) = (Reader { destination, manifest: &manifest }, Summary::of(&manifest));
     let files = reader.check_files().await?;
     observer(Event::Planned(summary.bytes));
@@ -47,13 +46,9 @@ async fn verify_boxed(
     let segments = Keyspace::ALL.into_iter().flat_map(|keyspace| manifest.segments(keyspace));
     let check = |segment| check_segment(reader, segment, observer);
     stream::iter(segments).map(check).cold_buffer_unordered(PARALLEL).try_collect::<()>().await?;
-    match crate::revocations::followed(reader).await {
-        Err(error) if error.needs_key() => observer(Event::Notice(format!("warning: {error}"))),
-        read => drop(read?),
-    }
+    crate::revocations::followed(reader).await?;
     let history = History::of(destination).await?;
     let chain = history.chain(summary.timestamp);
-    crate::plain_changes::tell(destination, &chain, observer).await;
     history.check(&chain, summary.cluster).await?;
     match history.check_has_no_gap(summary.timestamp) {
         // A later backup may stand behind the gap.

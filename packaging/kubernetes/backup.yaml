@@ -17,7 +17,7 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      # A second attempt continues the backup of the first.
+      # A second attempt builds on the files of the first.
       backoffLimit: 3
       # A job that hangs must not prevent the next one.
       activeDeadlineSeconds: 82800

@@ -28,7 +28,7 @@ pub(crate) struct BackupArguments {
 /// What `pinion backup` can be asked to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Adds a backup of the cluster to a destination, or continues one that was interrupted.
+    /// Adds a backup with every write that was acknowledged before the command began.
     Create(CreateArguments),
     /// Keeps all commits of transactional keys until it is stopped, for `pinion restore --until`.
     Follow(FollowArguments),
@@ -61,6 +61,15 @@ pub(crate) struct DestinationArguments {
     pub(crate) key_file: Vec<PathBuf>,
 }
 
+/// Which files a command with a key accepts.
+#[derive(Debug, Args)]
+pub(crate) struct TrustArguments {
+    /// With --key-file, also accepts files that are not encrypted, such as backups from before the
+    /// first key. Anyone with write access to the destination can add such files.
+    #[arg(long)]
+    pub(crate) allow_unencrypted: bool,
+}
+
 /// Options of `pinion backup create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArguments {
@@ -73,7 +82,8 @@ pub(crate) struct CreateArguments {
     /// Stores only what differs from the destination's newest backup. All keys are still read.
     #[arg(long)]
     pub(crate) incremental: bool,
-    /// Begins a new backup even if an interrupted one could be continued.
+    /// Leaves an interrupted backup unfinished. By default the command finishes it, and uses it as
+    /// the base of the new one.
     #[arg(long)]
     pub(crate) fresh: bool,
     /// Bytes of keys and values to read in a second at most; 0 for no limit.
@@ -83,8 +93,9 @@ pub(crate) struct CreateArguments {
     #[arg(long, default_value = "4", value_parser = parallel, value_name = "COUNT")]
     pub(crate) parallel: NonZeroUsize,
     /// How long an interrupted backup can be continued. The stores keep old versions for as long.
-    #[arg(long, default_value = "1h", value_parser = units::duration, value_name = "TIME")]
-    pub(crate) hold: Duration,
+    /// The default is 1h.
+    #[arg(long, value_parser = units::duration, value_name = "TIME")]
+    pub(crate) hold: Option<Duration>,
 }
 
 /// Options of `pinion backup follow`.
@@ -99,7 +110,8 @@ pub(crate) struct FollowArguments {
     /// How often the commits are written.
     #[arg(long, default_value = "10s", value_parser = units::duration, value_name = "TIME")]
     pub(crate) every: Duration,
-    /// How long the command may be stopped without a gap. The stores keep old versions for as long.
+    /// How long the command may be stopped without a gap. The stores keep old versions for as long,
+    /// and at least for three times --every.
     #[arg(long, default_value = "1h", value_parser = units::duration, value_name = "TIME")]
     pub(crate) hold: Duration,
 }
@@ -110,6 +122,9 @@ pub(crate) struct VerifyArguments {
     /// Where the backup is.
     #[command(flatten)]
     pub(crate) destination: DestinationArguments,
+    /// Which files it accepts.
+    #[command(flatten)]
+    pub(crate) trust: TrustArguments,
     /// The backup's name. By default it is the newest complete one.
     #[arg(long, value_parser = backup_id, value_name = "NAME")]
     pub(crate) backup: Option<BackupId>,
@@ -148,7 +163,11 @@ pub(crate) struct RestoreArguments {
     /// Where the backup is.
     #[command(flatten)]
     pub(crate) destination: DestinationArguments,
-    /// The backup's name. By default it is the newest complete one.
+    /// Which files it accepts.
+    #[command(flatten)]
+    pub(crate) trust: TrustArguments,
+    /// The backup's name. By default it is the newest complete one. If `pinion backup follow` has
+    /// kept later commits, this option or --until must say which time is meant.
     #[arg(long, value_parser = backup_id, value_name = "NAME")]
     pub(crate) backup: Option<BackupId>,
     /// Brings the transactional keys to this time, by the commits that `pinion backup follow` has
@@ -170,13 +189,16 @@ pub(crate) struct RestoreArguments {
     /// Restores only one kind of keys, and leaves rules and settings alone.
     #[arg(long, value_enum, value_name = "KIND")]
     pub(crate) only: Option<KeyKind>,
-    /// Leaves the cluster's rules, settings and quotas alone.
+    /// Leaves the cluster's rules and settings alone, and without --users also its quotas.
     #[arg(long)]
     pub(crate) no_settings: bool,
-    /// Also adds the backup's users, roles, limits and quotas. Revocations are always added, and
-    /// tokens are in no backup.
+    /// Adds the backup's users, roles, limits and quotas, also with only a part of the keys. A
+    /// restore of all keys adds them by default. Tokens are in no backup.
     #[arg(long)]
     pub(crate) users: bool,
+    /// Leaves the cluster's users, roles and limits alone. Revocations are always added.
+    #[arg(long, conflicts_with = "users")]
+    pub(crate) no_users: bool,
     /// Finishes the interrupted restore, with its backup, time and keys. The cluster may have keys
     /// that equal the backup's.
     #[arg(long = "continue")]

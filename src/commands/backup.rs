@@ -23,6 +23,10 @@ use progress::Progress;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::process::ExitCode;
+use std::time::Duration;
+
+/// The default of `--hold` for `create`.
+const DEFAULT_HOLD: Duration = Duration::from_hours(1);
 
 /// Runs a command of `pinion backup`.
 pub(crate) fn run(arguments: BackupArguments) -> anyhow::Result<ExitCode> {
@@ -47,6 +51,11 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
         let message = "--incremental needs a directory or S3, where it finds the earlier backups";
         return Err(Failure::new(exit::USAGE, message).into());
     }
+    if is_stream && arguments.hold.is_some() {
+        let message = "--hold needs a directory or S3: a backup to a pipe cannot be continued";
+        return Err(Failure::new(exit::USAGE, message).into());
+    }
+    let hold = arguments.hold.unwrap_or(DEFAULT_HOLD);
     let destination = destination::for_writing(&arguments.destination)?;
     let cluster = connection.open_with(arguments.priority).await?;
     let options = CreateOptions::default()
@@ -54,7 +63,7 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
         .fresh(arguments.fresh)
         .bytes_per_second(arguments.rate)
         .parallel(arguments.parallel)
-        .hold(arguments.hold);
+        .hold(hold);
     let progress = Progress::new("backup {wide_bar} {pos}/{len} regions, {msg}")?;
     let is_continued = Cell::new(false);
     let show = |event| match event {
@@ -69,8 +78,13 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
         Error::Format { .. } | Error::Missing { .. } | Error::MissingBase { .. } => {
             failure(&error, "--fresh without --incremental needs no earlier file")
         }
+        Error::HalfRestored(_) => failure(
+            &error,
+            "wait for it, finish it with `pinion restore DEST --continue`, or give it up with \
+             `pinion backup abandon-restore`",
+        ),
         Error::Storage { .. } | Error::Cluster(_) if has_begun && !is_stream => {
-            let hold = humantime::format_duration(arguments.hold);
+            let hold = humantime::format_duration(hold);
             failure(&error, &format!("the same command continues the backup within {hold}"))
         }
         _ => failure(&error, ""),
@@ -92,7 +106,7 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
 }
 
 async fn verify(arguments: &VerifyArguments, output: Output) -> anyhow::Result<()> {
-    let destination = destination::for_reading(&arguments.destination)?;
+    let destination = destination::for_restoring(&arguments.destination, &arguments.trust)?;
     let progress = Progress::new("verify {wide_bar} {bytes}/{total_bytes}, {eta} left")?;
     let read = pinion_backup::verify(&destination, arguments.backup, &|it| progress.show(it)).await;
     progress.end();
@@ -162,6 +176,11 @@ fn failure(error: &Error, advice: &str) -> anyhow::Error {
         Error::MissingKey { .. } => "pass --key-file",
         Error::WrongKey { .. } => "pass --key-file for each key, the newest first",
         Error::NewKey { .. } => "leave out --incremental",
+        Error::NotEncrypted { .. } => "if you trust it, pass --allow-unencrypted",
+        Error::Unread(_) => {
+            "put these in their places or move them away, or name the backup with --backup, and \
+             for --until a time"
+        }
         _ => advice,
     };
     let separator = if advice.is_empty() { "" } else { "; " };

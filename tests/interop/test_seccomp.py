@@ -201,7 +201,7 @@ def back_up(tour):
     stop(follower)
     for mode in ("raw", "txn"):
         tour.run(f"{mode} delete-range a zz")
-    tour.run_all("restore s3://bucket/shop", "backup abandon-restore")
+    tour.run_all("restore s3://bucket/shop --until latest", "backup abandon-restore")
 
 
 def administer_users(tour):

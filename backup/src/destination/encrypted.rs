@@ -1,7 +1,7 @@
 //! The files of a destination that has keys. Its callers see the offsets and sizes of plain files.
 
 use super::{Destination, failed};
-use crate::encryption::{HEADER_BYTES_MAX, Keys, Layout};
+use crate::encryption::{HEADER_BYTES_MAX, Keys, Layout, OpenError, is_encrypted};
 use crate::format::MAGIC;
 use crate::{EncryptionKey, Error, FormatError};
 use bytes::Bytes;
@@ -15,6 +15,24 @@ impl Destination {
     #[must_use]
     pub fn with_keys(self, keys: impl IntoIterator<Item = EncryptionKey>) -> Self {
         Self { keys: Keys::new(keys), layouts: Rc::default(), ..self }
+    }
+
+    /// Reads only encrypted files, if it has keys. Writing a plain file needs no key, so anyone
+    /// with write access could otherwise choose the data of a restore.
+    #[must_use]
+    pub fn encrypted_only(self) -> Self {
+        Self { refuses_plain: !self.keys.is_empty(), layouts: Rc::default(), ..self }
+    }
+
+    /// Checks the first bytes of a stored file for [`Self::encrypted_only`].
+    fn check_is_admitted(&self, path: &str, start: &[u8]) -> Result<(), Error> {
+        if !self.refuses_plain || is_encrypted(start) {
+            Ok(())
+        } else if start.starts_with(MAGIC) {
+            Err(Error::NotEncrypted { file: self.locate(path) })
+        } else {
+            Err(OpenError::Damaged.of_file(self.locate(path)))
+        }
     }
 
     pub(crate) fn keys(&self) -> &Keys {
@@ -57,6 +75,7 @@ impl Destination {
 
     pub(super) async fn get_whole(&self, path: &str) -> Result<Bytes, Error> {
         let file = self.get_stored(path, None).await?;
+        self.check_is_admitted(path, &file)?;
         self.keys.open(file).map_err(|why| why.of_file(self.locate(path)))
     }
 
@@ -83,6 +102,7 @@ impl Destination {
             return Ok(layout);
         }
         let start = self.get_stored(path, Some(0..file_bytes.min(HEADER_BYTES_MAX))).await?;
+        self.check_is_admitted(path, &start)?;
         let found = self.keys.examine(&start).map_err(|why| why.of_file(self.locate(path)))?;
         let layout = found.map(|(_, header_bytes)| Layout { header_bytes, file_bytes });
         self.layouts.borrow_mut().insert(path.to_owned(), layout);

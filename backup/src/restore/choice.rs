@@ -1,77 +1,83 @@
-//! Choosing the backup from which a restore begins.
+//! Choosing the backup from which a restore begins. A restore that would leave out something later
+//! is refused, unless its caller has named a backup or a time.
 
-use super::Until;
+use super::part::Part;
+use super::{RestoreOptions, Until};
 use crate::format::manifest::Manifest;
 use crate::format::names::MANIFEST;
-use crate::history::History;
+use crate::history::{History, time_of};
 use crate::progress::Observer;
+use crate::range::KeyRange;
 use crate::reader::Reader;
-use crate::{BackupId, Destination, Error, Event, catalog};
+use crate::{BackupId, Destination, Error, catalog};
+use futures_util::StreamExt as _;
+use pinion_client::Zone;
 use pinion_types::Timestamp;
 
 /// The manifest of the named backup, or else of the newest one that is not later than `until`. All
 /// of its files are there.
 pub(super) async fn choose(
     destination: &Destination,
-    mut named: Option<BackupId>,
-    until: Option<Until>,
+    options: &RestoreOptions,
     observer: Observer<'_>,
 ) -> Result<Manifest, Error> {
-    if let (None, Some(until)) = (named, until) {
-        let mut earlier = destination.backups().await?;
-        let time = if let Until::Timestamp(time) = until { Some(BackupId::at(time)) } else { None };
-        let later = earlier.split_off(earlier.partition_point(|id| time.is_none_or(|t| *id <= t)));
-        if let Some(manifest) = newest_whole(destination, earlier, time, observer).await? {
-            return Ok(manifest);
-        }
-        // The oldest backup says how far back the destination reaches.
-        for id in later {
-            if destination.record::<Manifest>(id, MANIFEST).await?.is_some() {
-                named = Some(id);
-                break;
-            }
-        }
-        if named.is_none() {
-            return Err(Error::NoBackup { destination: destination.locate("") });
+    let RestoreOptions { backup, until, zone, .. } = *options;
+    let is_chosen = backup.is_some() && until != Some(Until::Latest);
+    crate::unread::check(destination, is_chosen, observer).await?;
+    let manifest = match (backup, until) {
+        (None, Some(Until::Timestamp(time))) => newest_until(destination, time, observer).await?,
+        _ => catalog::choose(destination, backup, observer).await?,
+    };
+    Reader { destination, manifest: &manifest }.check_files().await?;
+    if backup.is_none() && until.is_none() && zone != Some(Zone::Raw) {
+        let history = History::of(destination).await?;
+        let made = Timestamp(manifest.start.timestamp);
+        if let Some(end) = history.end_of_commits()
+            && has_commit_after(&history, made, &Part::keys(options.part.as_ref())).await?
+        {
+            let [time, end] = [made, end].map(time_of);
+            return Err(Error::LaterCommits { backup: manifest.id(), time, end });
         }
     }
-    let manifest = catalog::choose(destination, named, observer).await?;
-    Reader { destination, manifest: &manifest }.check_files().await?;
     Ok(manifest)
 }
 
-/// The newest of these backups. An older one takes the place of a broken one only if the changes
-/// lead from it to `time`, or without a time past the broken one. Both then give the same
-/// transactional keys.
-async fn newest_whole(
+/// The newest backup that is not later than `time`. If there is none, it is the oldest backup,
+/// which says how far back the destination reaches.
+async fn newest_until(
     destination: &Destination,
-    backups: Vec<BackupId>,
-    time: Option<BackupId>,
+    time: Timestamp,
     observer: Observer<'_>,
-) -> Result<Option<Manifest>, Error> {
-    let mut broken = None;
-    for id in backups.into_iter().rev() {
-        match whole(destination, id).await {
-            Ok(None) => observer(catalog::does_not_count(id)),
-            Ok(Some(manifest)) => {
-                let Some((newer, error)) = broken else { return Ok(Some(manifest)) };
-                let history = History::of(destination).await?;
-                let reach = history.reach(Timestamp(manifest.start.timestamp));
-                if BackupId::at(reach) < time.unwrap_or(newer) {
-                    return Err(error);
-                }
-                observer(Event::Notice(format!("{error}; the older backup {id} takes its place")));
-                return Ok(Some(manifest));
-            }
-            Err(error) if error.is_damage() => broken = broken.or(Some((id, error))),
-            Err(error) => return Err(error),
+) -> Result<Manifest, Error> {
+    let mut earlier = destination.backups().await?;
+    let later = earlier.split_off(earlier.partition_point(|id| *id <= BackupId::at(time)));
+    for id in earlier.into_iter().rev().chain(later) {
+        if let Some(manifest) = destination.record(id, MANIFEST).await? {
+            return Ok(manifest);
         }
+        observer(catalog::does_not_count(id));
     }
-    broken.map_or(Ok(None), |(_, error)| Err(error))
+    Err(Error::NoBackup { destination: destination.locate("") })
 }
 
-async fn whole(destination: &Destination, id: BackupId) -> Result<Option<Manifest>, Error> {
-    let Some(manifest) = destination.record(id, MANIFEST).await? else { return Ok(None) };
-    Reader { destination, manifest: &manifest }.check_files().await?;
-    Ok(Some(manifest))
+/// Whether the change files have a commit in a range after a timestamp, before or after a gap.
+async fn has_commit_after(
+    history: &History<'_>,
+    after: Timestamp,
+    range: &KeyRange,
+) -> Result<bool, Error> {
+    let spans = history.spans().iter().filter(|span| !span.is_empty && span.through > after);
+    let mut files = history.read_ahead(spans.copied());
+    while let Some((span, read)) = files.next().await {
+        let file = match read.and_then(|bytes| history.decode(&bytes, span)) {
+            // It has commits, and nobody can tell which.
+            Err(error) if error.is_damage() => return Ok(true),
+            file => file?,
+        };
+        let changes = file.changes().expect("the file was checked when it was read");
+        if changes.iter().any(|change| change.commit_ts > after && range.contains(change.key)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

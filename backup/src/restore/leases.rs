@@ -8,6 +8,7 @@
 //! found its keys, so that restore looks for them again when it writes the lease.
 
 use super::lookalikes::{Lookalikes, has_leases};
+use super::replay::Replay;
 use super::unfinished::UnfinishedRestore;
 use super::{Omission, Restore, within};
 use crate::format::Keyspace;
@@ -32,7 +33,7 @@ const WRITES_MAX: usize = 32;
 const READS_MAX: usize = 64;
 
 /// The leases of the old cluster at one time.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Leases {
     old_cluster: u64,
     /// The keys that are restored.
@@ -89,6 +90,29 @@ impl Leases {
             leases.lookalikes.check(cluster, range).await?;
         }
         Ok(leases)
+    }
+
+    /// Fails if leases are to be written, and the caller has no right to their records. Their keys
+    /// would never expire.
+    pub(super) async fn check_rights(
+        &self,
+        cluster: &Cluster,
+        replay: Option<&Replay<'_>>,
+    ) -> Result<(), Error> {
+        if self.keys_by_lease().is_empty() && replay.is_none() {
+            return Ok(());
+        }
+        match patiently(async || cluster.identity().await).await.map_err(Error::from) {
+            Ok(identity) if !identity.rights.has_all_keys() => {}
+            // Such a release has no users.
+            Ok(_) | Err(Error::OldStore) => return Ok(()),
+            Err(error) => return Err(error),
+        }
+        let mut last = self.clone();
+        if let Some(replay) = replay {
+            replay.advance(&mut last).await?;
+        }
+        if last.keys_by_lease().is_empty() { Ok(()) } else { Err(Error::LeaseRights) }
     }
 
     /// Reads the backup's keys in the form of a record, unless it has done so.
@@ -170,9 +194,6 @@ impl Leases {
         let has_lookalikes = lookalikes.first_in(&self.range).is_some();
         lookalikes.write(restore.cluster, &restore.target, &self.range).await?;
         let left_out = match self.write_all(restore, written, record).await {
-            Err(Error::Cluster(error)) if matches!(*error, ClientError::Denied(_)) => Some(
-                omission(&format!("an administrator can add them with {}", record.arguments())),
-            ),
             // Release 0.2.0 grants leases beside such keys. A continued restore would write the key
             // again, so renaming it cannot help.
             Err(Error::FirstLease { .. }) if has_lookalikes => {
@@ -184,7 +205,7 @@ impl Leases {
         Ok(left_out.or(is_unusable.then(|| omission("an earlier release has made this backup"))))
     }
 
-    /// Writes the leases, and tells the keeper of them. A part takes only the leases of its keys.
+    /// Writes the leases, and tells the keeper of them.
     async fn write_all(
         &self,
         restore: &Restore<'_>,
@@ -192,13 +213,7 @@ impl Leases {
         record: &UnfinishedRestore,
     ) -> Result<Option<Omission>, Error> {
         let Restore { cluster, observer, options, .. } = *restore;
-        let mut all = BTreeMap::<LeaseId, Vec<&[u8]>>::new();
-        if self.has_all_keys() {
-            all.extend(self.grants.keys().map(|id| (*id, Vec::new())));
-        }
-        for (key, (id, _)) in &self.members {
-            all.entry(*id).or_default().push(key);
-        }
+        let all = self.keys_by_lease();
         if all.is_empty() {
             return Ok(None);
         }
@@ -238,6 +253,18 @@ impl Leases {
             }
         }
         Ok(leave_out(restore, segments, record, &gone))
+    }
+
+    /// The leases to write, with their keys. A part takes only the leases of its keys.
+    fn keys_by_lease(&self) -> BTreeMap<LeaseId, Vec<&[u8]>> {
+        let mut all = BTreeMap::<LeaseId, Vec<&[u8]>>::new();
+        if self.has_all_keys() {
+            all.extend(self.grants.keys().map(|id| (*id, Vec::new())));
+        }
+        for (key, (id, _)) in &self.members {
+            all.entry(*id).or_default().push(key);
+        }
+        all
     }
 
     fn has_all_keys(&self) -> bool {

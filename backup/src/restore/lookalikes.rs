@@ -17,7 +17,7 @@ use pinion_client::{Cluster, Timestamp};
 use std::collections::BTreeMap;
 
 /// Such keys of the old cluster at one time, with their values.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Lookalikes(BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Lookalikes {

@@ -1,36 +1,33 @@
-//! Lists the parts of the old cluster that a restore leaves out. Its caller may count on them.
+//! Lists the parts of the old cluster that a restore leaves out, because no backup has them or
+//! because its caller has chosen an earlier time.
 
 use super::RestoreOptions;
-use super::unfinished::UnfinishedRestore;
 use crate::Error;
 use crate::history::{History, time_of};
 use crate::reader::Reader;
-use crate::users::Users;
-use pinion_client::{Cluster, Timestamp, Zone};
+use pinion_client::{Timestamp, Zone};
 
 /// Something that a restore has left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct Omission {
-    /// `later_commits`, `later_raw_writes`, `users`, `tokens`, `leases`, `ended_leases`, `limits`
-    /// or `quotas`.
+    /// `later_commits`, `later_raw_writes`, `users`, `tokens`, `leases` or `ended_leases`.
     pub kind: &'static str,
     /// A sentence that says how to get it, if there is a way.
     pub text: String,
 }
 
 pub(super) async fn find(
-    cluster: &Cluster,
     Reader { destination, manifest }: Reader<'_>,
     options: &RestoreOptions,
-    record: &UnfinishedRestore,
 ) -> Result<Vec<Omission>, Error> {
     let mut found = Vec::new();
     let mut add = |kind, text| found.push(Omission { kind, text });
     let made = Timestamp(manifest.start.timestamp);
     let (time, has) = (time_of(made), |zone| options.zones().any(|it| it == zone));
-    if options.until.is_none()
+    if options.backup.is_some()
+        && options.until.is_none()
         && has(Zone::Transactional)
         && let Some(end) = History::of(destination).await?.end_of_commits()
         && end > made
@@ -48,7 +45,7 @@ pub(super) async fn find(
         );
         add("later_raw_writes", text);
     }
-    if !options.users && (options.part.is_some() || options.zone.is_some()) {
+    if !options.has_users() {
         return Ok(found);
     }
     let Some(users) = &manifest.configuration.access else {
@@ -57,19 +54,6 @@ pub(super) async fn find(
         add("users", text.to_owned());
         return Ok(found);
     };
-    if !options.users && *users != Users::default() {
-        // A caller who may not see the cluster's users is told of all.
-        let there = Users::read(cluster).await.unwrap_or_default();
-        let [users, roles] = users.missing_in(&there);
-        if users + roles > 0 {
-            let text = format!(
-                "the backup's users ({users}) and roles ({roles}) are not restored; a restore \
-                 with {} --users adds them",
-                record.arguments()
-            );
-            add("users", text);
-        }
-    }
     if users.tokens > 0 {
         let text = format!(
             "the users' tokens ({}) are in no backup; `pinion token create` makes new ones",

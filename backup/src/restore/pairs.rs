@@ -86,6 +86,9 @@ impl Writer<'_> {
     ) -> Result<Vec<Batch>, Error> {
         let (restore, mut pairs) = (self.restore, window.pairs()?);
         pairs.retain(|it| range.contains(it.key) && !restore.is_deferred(index.keyspace, it.key));
+        for pair in &pairs {
+            restore.note_value(index.keyspace, pair.key, pair.value);
+        }
         let mut rest = pairs.as_slice();
         let next = || rest.split_off(..restore.target.batch_len(index.keyspace, rest));
         let mut batches: Vec<_> = std::iter::from_fn(next).map(Batch::of).collect();

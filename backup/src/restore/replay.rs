@@ -6,8 +6,9 @@
 //! All files are checked before the first write. The replay keeps copies of them from that check,
 //! and reads only those again for which it had no room.
 
+use super::Restore;
 use super::leases::Leases;
-use super::target::{PAIR_OVERHEAD_BYTES, Target, refused};
+use super::target::{PAIR_OVERHEAD_BYTES, refused};
 use crate::format::Keyspace;
 use crate::format::changes::{Change, ChangeFile, Span};
 use crate::format::manifest::Manifest;
@@ -20,14 +21,19 @@ use crate::{Destination, Error};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::lease_record::has_form;
-use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
+use pinion_client::{
+    Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal,
+};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_types::map::HashSet;
 use pinion_types::small_map::SmallMap;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// Keys of one transaction at most.
 const BATCH_KEYS_MAX: usize = 256;
+/// Keys that are read in one call.
+const READS_MAX: usize = 64;
 /// Bytes of change files that are kept in memory at most, and that are kept at all.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 const KEPT_BYTES_MAX: usize = 1 << 30;
@@ -48,7 +54,7 @@ type Last<'a> = (&'a [u8], Option<&'a [u8]>);
 /// The changes between a backup and a later time.
 pub(super) struct Replay<'a> {
     history: History<'a>,
-    pub(super) chain: Vec<(Timestamp, Span)>,
+    chain: Vec<(Timestamp, Span)>,
     kept: SmallMap<Span, Kept>,
     range: KeyRange,
     pub(super) until: Timestamp,
@@ -61,7 +67,7 @@ enum Kept {
 }
 
 /// The keys that a replay changes and the pairs that it writes, by their hashes.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Changed(HashSet<[u8; 16]>);
 
 impl Changed {
@@ -80,6 +86,13 @@ impl Changed {
 
     pub(super) fn has_pair(&self, key: &[u8], value: &[u8]) -> bool {
         self.has_key(key) && self.0.contains(&Self::hash(key, Some(value)))
+    }
+
+    /// Adds a value if the key is one of those that are changed.
+    pub(super) fn add_value(&mut self, key: &[u8], value: &[u8]) {
+        if self.has_key(key) {
+            self.0.insert(Self::hash(key, Some(value)));
+        }
     }
 }
 
@@ -164,29 +177,32 @@ impl<'a> Replay<'a> {
         self.each_file(|_| {}, note).await.map(|()| changed)
     }
 
-    /// Writes the changes, with so many transactions at a time. Returns how many it has written.
-    /// It brings `leases` to the same time.
+    /// Brings `leases` to its time, and writes nothing.
+    pub(super) async fn advance(&self, leases: &mut Leases) -> Result<(), Error> {
+        self.each_file(|change| leases.note(change), async |_| Ok(())).await
+    }
+
+    /// Writes the changes, and returns their number. It brings `leases` to the same time.
     pub(super) async fn apply(
         &self,
-        cluster: &Cluster,
-        pace: &Pace,
-        parallel: usize,
-        target: &Target<'_>,
+        restore: &Restore<'_>,
         leases: &mut Leases,
     ) -> Result<u64, Error> {
+        let Restore { target, options, .. } = restore;
+        let pace = Pace::new(options.bytes_per_second);
         let mut count = 0;
         let write = async |changes: Vec<Last<'_>>| {
             count += changes.len() as u64;
             let write = async |batch: &[Last<'_>]| {
                 target.check_fits(Keyspace::Transactional, batch[0].0, bytes_of(&batch[0]))?;
-                let committed = patiently(async || commit(cluster, batch).await).await;
+                let committed = patiently(async || commit(restore, batch).await).await;
                 committed.map_err(|error| refused(batch, error))?;
                 pace.take(batch.iter().map(bytes_of).sum()).await;
                 Ok(())
             };
             stream::iter(batches(&changes, target.batch_bytes_max()))
                 .map(&write)
-                .cold_buffer_unordered(parallel)
+                .cold_buffer_unordered(options.parallel)
                 .try_collect::<()>()
                 .await
         };
@@ -214,8 +230,12 @@ fn batches<'a, 'b>(
 
 /// Commits changes. An earlier try never commits after this has returned: it could replace the
 /// values of a later file.
-async fn commit(cluster: &Cluster, batch: &[Last<'_>]) -> Result<(), ClientError> {
+async fn commit(restore: &Restore<'_>, batch: &[Last<'_>]) -> Result<(), ClientError> {
+    let cluster = restore.cluster;
     let work = async |transaction: &Transaction| {
+        if let Some(expected) = &restore.expected {
+            check_values(transaction, batch, expected).await?;
+        }
         batch.iter().try_for_each(|(key, value)| match value {
             Some(value) => transaction.put(key, value),
             None => transaction.delete(key),
@@ -234,4 +254,22 @@ async fn commit(cluster: &Cluster, batch: &[Last<'_>]) -> Result<(), ClientError
             done => return done,
         }
     }
+}
+
+/// Fails if a key has a value that the restore has not given it.
+async fn check_values(
+    transaction: &Transaction,
+    batch: &[Last<'_>],
+    expected: &RefCell<Changed>,
+) -> Result<(), ClientError> {
+    for changes in batch.chunks(READS_MAX) {
+        let keys: Vec<_> = changes.iter().map(|(key, _)| key.to_vec()).collect();
+        let values = transaction.batch_get(&keys).await?;
+        for (key, value) in keys.into_iter().zip(values) {
+            if value.is_some_and(|value| !expected.borrow().has_pair(&key, &value)) {
+                return Err(ClientError::Txn(TxnRefusal::ConditionFailed(key)));
+            }
+        }
+    }
+    Ok(())
 }

@@ -5,10 +5,12 @@ use crate::format::Keyspace;
 use crate::format::chunk::Pair;
 use crate::pace::Pace;
 use crate::retry::patiently;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{
     Changes, Cluster, ColumnFamily, Condition, Error as ClientError, ErrorCode, ErrorKind,
     Operations, Refusal, Transaction, TxnOptions, TxnRefusal,
 };
+use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::{Instant, now};
 use std::cell::Cell;
 use std::time::Duration;
@@ -22,10 +24,14 @@ const MESSAGE_OVERHEAD_BYTES: usize = 2048;
 /// Pairs of a raw batch at most, and of a transactional one.
 const RAW_PAIRS_MAX: usize = 8192;
 const TXN_PAIRS_MAX: usize = 1024;
+/// Conditional writes of one raw batch that are in flight at most.
+const SWAPS_MAX: usize = 128;
 
 pub(super) struct Target<'a> {
     cluster: &'a Cluster,
     pace: Pace,
+    /// Whether the cluster may be serving. Each raw key then needs a conditional write of its own.
+    is_shared: bool,
     /// The cluster's time in milliseconds since the Unix epoch, and when it was read. The clock of
     /// this machine has no say in which keys have expired.
     clock: (u64, Instant),
@@ -37,7 +43,11 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub(super) async fn new(cluster: &'a Cluster, pace: Pace) -> Result<Self, Error> {
+    pub(super) async fn new(
+        cluster: &'a Cluster,
+        pace: Pace,
+        is_shared: bool,
+    ) -> Result<Self, Error> {
         let timestamp = patiently(async || cluster.timestamp().await).await?;
         let clock = (timestamp.physical_ms(), now());
         // A store closes the connection on a message that is too large.
@@ -46,6 +56,7 @@ impl<'a> Target<'a> {
         Ok(Self {
             cluster,
             pace,
+            is_shared,
             clock,
             batch_bytes_max: Cell::new(BATCH_BYTES_MAX.min(fitting)),
             message_bytes_max: message_bytes_max.unwrap_or(usize::MAX),
@@ -112,6 +123,7 @@ impl<'a> Target<'a> {
             let bytes = batch.iter().map(Pair::size_bytes).sum();
             self.check_fits(keyspace, batch[0].key, bytes)?;
             let written = match keyspace.family() {
+                Some(family) if self.is_shared => self.insert_raw(family, batch).await,
                 Some(family) => patiently(async || self.put_raw(family, batch, bytes).await).await,
                 None => self.insert(batch).await,
             };
@@ -143,11 +155,32 @@ impl<'a> Target<'a> {
     ) -> Result<(), ClientError> {
         let (mut puts, now_ms) = (Operations::with_capacity(batch.len(), bytes), self.now_ms());
         for pair in batch {
-            let ttl = pair.expiry_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms)));
-            puts.put(family, pair.key, pair.value, ttl);
+            puts.put(family, pair.key, pair.value, ttl_until(pair.expiry_ms, now_ms));
         }
         let results = self.cluster.batch(puts).await?;
         ClientError::check_writes(&results)
+    }
+
+    /// Writes raw keys that have no value yet. A key with another value fails the batch.
+    async fn insert_raw(
+        &self,
+        family: ColumnFamily,
+        batch: &[Pair<'_>],
+    ) -> Result<(), ClientError> {
+        let insert = async |&Pair { key, value, expiry_ms }: &Pair<'_>| {
+            let swap = async || {
+                let ttl = ttl_until(expiry_ms, self.now_ms());
+                self.cluster.compare_and_swap(family, key, None, value, ttl).await
+            };
+            match patiently(swap).await? {
+                (false, Some(other)) if other != value => {
+                    Err(ClientError::Txn(TxnRefusal::ConditionFailed(key.into())))
+                }
+                // If the key has this value already, an earlier try has written it.
+                _ => Ok(()),
+            }
+        };
+        stream::iter(batch).map(&insert).cold_buffer_unordered(SWAPS_MAX).try_collect().await
     }
 
     /// Writes transactional keys that have no value yet. A key with another value fails the batch.
@@ -176,8 +209,16 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The error for changes that were not written. If one was too large, it names the key.
+/// The time to live of a pair. One that has expired since its batch began gets the shortest.
+fn ttl_until(expiry_ms: Option<u64>, now_ms: u64) -> Option<Duration> {
+    expiry_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms).max(1)))
+}
+
+/// The error for changes that were not written. It names a key that differs or is too large.
 pub(super) fn refused(changes: &[(&[u8], Option<&[u8]>)], error: ClientError) -> Error {
+    if let ClientError::Txn(TxnRefusal::ConditionFailed(key)) = error {
+        return Error::Differs { keys: Keyspace::Transactional.keys(), key };
+    }
     if error.kind() != ErrorKind::TooLarge {
         return error.into();
     }

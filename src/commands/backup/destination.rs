@@ -1,8 +1,8 @@
 //! Opens the destination that a command line names.
 
 use super::{failure, keys};
-use crate::cli::backup::DestinationArguments;
-use pinion_backup::{Destination, Error, S3Options};
+use crate::cli::backup::{DestinationArguments, TrustArguments};
+use pinion_backup::{Destination, EncryptionKey, Error, S3Options};
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
@@ -11,11 +11,23 @@ impl DestinationArguments {
     pub(super) fn is_standard(&self) -> bool {
         self.place == "-"
     }
+
+    /// Checks the options, and reads the keys.
+    fn keys(&self) -> anyhow::Result<Vec<EncryptionKey>> {
+        // The variable may be meant for other destinations.
+        if self.instance_credentials
+            && std::env::var_os("PINION_INSTANCE_CREDENTIALS").is_none()
+            && !self.place.to_string_lossy().starts_with("s3:")
+        {
+            return Err(failure(&refused("--instance-credentials is for s3://BUCKET/PREFIX"), ""));
+        }
+        Ok(keys::read(&self.key_file)?)
+    }
 }
 
 /// Opens a destination for a new backup.
 pub(super) fn for_writing(arguments: &DestinationArguments) -> anyhow::Result<Destination> {
-    let keys = keys::read(&arguments.key_file)?;
+    let keys = arguments.keys()?;
     let opened = match arguments.is_standard() {
         true if std::io::stdout().is_terminal() => {
             Err(refused("standard output is a terminal: redirect it to a file or a pipe"))
@@ -31,7 +43,7 @@ pub(super) fn for_following(arguments: &DestinationArguments) -> anyhow::Result<
     if arguments.is_standard() {
         return for_writing(arguments);
     }
-    let keys = keys::read(&arguments.key_file)?;
+    let keys = arguments.keys()?;
     let opened = open(arguments, |path| {
         let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Destination::directory(&absolute.components().collect::<PathBuf>())
@@ -41,7 +53,7 @@ pub(super) fn for_following(arguments: &DestinationArguments) -> anyhow::Result<
 
 /// Opens a destination that has backups.
 pub(super) fn for_reading(arguments: &DestinationArguments) -> anyhow::Result<Destination> {
-    let keys = keys::read(&arguments.key_file)?;
+    let keys = arguments.keys()?;
     let opened = match arguments.is_standard() {
         true if std::io::stdin().is_terminal() => {
             Err(refused("standard input is a terminal: redirect a backup to it"))
@@ -50,6 +62,15 @@ pub(super) fn for_reading(arguments: &DestinationArguments) -> anyhow::Result<De
         false => open(arguments, Destination::existing),
     };
     Ok(opened.map_err(|error| failure(&error, ""))?.with_keys(keys))
+}
+
+/// Opens a destination whose data is to be restored or verified.
+pub(super) fn for_restoring(
+    arguments: &DestinationArguments,
+    trust: &TrustArguments,
+) -> anyhow::Result<Destination> {
+    let destination = for_reading(arguments)?;
+    Ok(if trust.allow_unencrypted { destination } else { destination.encrypted_only() })
 }
 
 fn open(

@@ -22,7 +22,10 @@ impl Progress {
 
     pub(super) fn show(&self, event: Event) {
         match event {
-            Event::Planned(steps) => self.bar.set_length(steps),
+            Event::Planned(steps) => {
+                self.bar.set_length(steps);
+                self.bar.set_position(0);
+            }
             Event::Advanced(steps) => self.bar.inc(steps),
             Event::Read(bytes) => {
                 self.read_bytes.update(|before| before + bytes);

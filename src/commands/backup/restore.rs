@@ -19,7 +19,7 @@ use std::process::ExitCode;
 pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
     pinion_store::allocator::begin_streaming();
     let options = options(&arguments)?;
-    let destination = destination::for_reading(&arguments.destination)?;
+    let destination = destination::for_restoring(&arguments.destination, &arguments.trust)?;
     let RestoreArguments { connection, priority, prefix, start, end, continues, .. } = arguments;
     let output = connection.output;
     let restored = block_on(async move {
@@ -29,7 +29,16 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         let restored = pinion_backup::restore(&cluster, &destination, &options, &show).await;
         let has_begun = progress.end();
         check_versions(&cluster, restored.as_ref().err()).await?;
-        restored.map_err(|error| failure(&error, advice(&error, has_begun)))
+        restored.map_err(|error| match &error {
+            Error::LaterCommits { backup, .. } => {
+                let advice = format!(
+                    "nothing was written; pass --until latest for all commits, --until TIME for \
+                     those up to a time, or --backup {backup} for none"
+                );
+                failure(&error, &advice)
+            }
+            _ => failure(&error, advice(&error, has_begun)),
+        })
     })?;
     let Restored { backup, keys, expired, timestamp, changes, until, left_out, .. } = restored;
     for omission in &left_out {
@@ -75,10 +84,12 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
 fn options(arguments: &RestoreArguments) -> Result<RestoreOptions, Failure> {
     let mut options = RestoreOptions::default()
         .settings(!arguments.no_settings)
-        .users(arguments.users)
         .continues(arguments.continues)
         .bytes_per_second(arguments.rate)
         .parallel(arguments.parallel);
+    if arguments.users || arguments.no_users {
+        options = options.users(arguments.users);
+    }
     if let Some(backup) = arguments.backup {
         options = options.backup(backup);
     }
@@ -150,15 +161,27 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
             "no key was written; move the file away to restore without the revocations after the \
              last backup"
         }
-        Error::Differs { .. } => "",
+        Error::LeaseRights => "nothing was written",
+        Error::Differs { .. } if has_begun => {
+            "the restore is unfinished: delete that key and pass --continue, or give up with \
+             `pinion backup abandon-restore`"
+        }
+        Error::OtherLimit { .. } | Error::LimitRefused { .. } if has_begun => {
+            "the keys are restored; mend that and pass --continue, or add --no-users to leave out \
+             the limits, and --no-settings for the quotas"
+        }
+        Error::OtherLimit { .. } => {
+            "nothing was written; remove it from the cluster, or keep it: with --no-users for a \
+             limit, and for a quota with --no-settings and without --users"
+        }
         Error::LeaseRecord { .. } => "restore into a new cluster, or the other keys by --prefix",
-        Error::OtherRights { .. } => "remove it from the cluster, or restore without --users",
+        Error::OtherRights { .. } => "remove it from the cluster, or pass --no-users",
         Error::WhichRestore(_) => "give its --prefix, --start, --end and --only again",
         Error::TooLarge { .. } => {
             "raise limits.value_max or limits.message_max in the stores' configuration, and \
              --continue goes on from there"
         }
-        Error::Missing { .. } | Error::MissingBase { .. } if !has_begun => {
+        Error::Format { .. } | Error::Missing { .. } | Error::MissingBase { .. } if !has_begun => {
             "`pinion backup list` shows the backups that --backup can take in its place"
         }
         Error::OutOfReach { .. } => "`pinion backup list` shows the times that can be restored",

@@ -97,13 +97,31 @@ fn a_destination_that_is_full_or_goes_away_is_named() {
     assert_refused(&slow.wait_with_output().unwrap(), 3, &said);
     fs::rename(home.join("away"), home.join("b")).unwrap();
     assert_refused(&attempt(home, &server, "restore b"), 3, &["unfinished", "no complete backup"]);
+    done(home, &server, "raw put later 1");
     assert_refused(&attempt(home, &server, "backup create b"), 0, &["continuing"]);
     let listed = json(home, &server, "backup list b");
-    assert_eq!((listed.len(), &listed[0]["keys"]), (1, &62.into()));
+    assert_eq!((listed.len(), &listed[1]["keys"]), (2, &63.into()));
+    assert_eq!(listed[1]["base"], listed[0]["name"]);
     done(home, &server, "backup verify b");
 
     let other = Server::start(&home.join("other"), &[]);
     assert_refused(&attempt(home, &other, "backup create b"), 3, &["a destination of its own"]);
+}
+
+#[test]
+fn a_flag_that_does_not_fit_the_destination_is_refused() {
+    let scratch = scratch();
+    let (home, server) = (scratch.path(), Server::start(&scratch.path().join("store"), &[]));
+    for (line, flag) in [
+        ("backup create - --hold 1h", "--hold"),
+        ("backup create b --instance-credentials", "--instance-credentials"),
+        ("restore b --users --no-users", "--no-users"),
+    ] {
+        assert_refused(&attempt(home, &server, line), 2, &[flag]);
+    }
+    assert!(!home.join("b").exists());
+    let mut create = command(home, &server, "backup create b");
+    assert_refused(&create.env("PINION_INSTANCE_CREDENTIALS", "true").output().unwrap(), 0, &[]);
 }
 
 /// Refuses one request, and quotes its headers as S3 does when a signature is wrong.

@@ -66,9 +66,13 @@ fn what_looks_like_a_backup_and_is_not_read_is_named() {
         (format!("mkdir c/changes && touch c/{changes}"), changes.clone()),
     ] {
         shell(home, &format!("rm -rf c && cp -a b c && {make} && tar cf c.tar c"));
-        for line in ["backup list c", "backup prune c --keep 1", "restore c", "backup verify c.tar"]
-        {
+        for line in ["backup list c", "backup prune c --keep 1"] {
             assert_refused(&attempt(home, &server, line), 0, &[&named, "is not read"]);
+        }
+        for line in ["restore c", "backup verify c.tar"] {
+            assert_refused(&attempt(home, &server, line), 3, &[&named, "is not read", "--backup"]);
+            let chosen = attempt(home, &server, &format!("{line} --backup {old}"));
+            assert_refused(&chosen, 0, &[&named, "is not read"]);
         }
     }
 }
@@ -83,14 +87,15 @@ fn archives_of_tar_are_read_under_any_path() {
         "tar cf x.tar b".to_owned(),
         "tar cf x.tar -C b .".to_owned(),
         "tar cPf x.tar --format posix $PWD/./b/".to_owned(),
-        "cp -al b linked && mkdir deep && mv linked deep && tar cf x.tar deep b".to_owned(),
         format!("tar cf - b/{old} > x.tar && tar cf - b/{new} >> x.tar"),
     ] {
         shell(home, &make);
         assert_eq!(json(home, &server, "backup verify x.tar")[0]["name"], *new, "{make}");
     }
+    shell(home, "cp -al b linked && mkdir deep && mv linked deep && tar cf x.tar deep b");
+    done(home, &server, &format!("backup verify x.tar --backup {new}"));
     shell(home, &format!("tar cf x.tar -b 1 b/{old} && truncate -s -1024 x.tar"));
-    assert_refused(&attempt(home, &server, "backup verify x.tar"), 0, &["is cut short"]);
+    assert_refused(&attempt(home, &server, "backup verify x.tar"), 3, &["is cut short"]);
     shell(home, "cp -r b c && tar cf x.tar b c");
     assert_refused(&attempt(home, &server, "restore x.tar"), 3, &["in b/ and in c/"]);
     let whole = attempt(home, &server, "backup create -").stdout;

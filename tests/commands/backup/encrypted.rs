@@ -115,18 +115,14 @@ fn a_missing_or_wrong_key_is_named_and_changes_nothing() {
         assert_eq!(all_files(home), before);
     };
     let all_are_refused = || {
-        for line in ["create b", "follow b", "prune b --keep 1", "verify b"] {
+        for line in ["create b", "follow b", "prune b --keep 1", "verify b --allow-unencrypted"] {
             refused(&source, &format!("backup {line}"));
         }
-        refused(&target, "restore b --until latest");
+        refused(&target, "restore b --until latest --allow-unencrypted");
     };
     follow_a_commit(home, &source, "b --key-file old");
     all_are_refused();
-    assert_refused(
-        &attempt(home, &source, "backup verify b --key-file old"),
-        0,
-        &["not encrypted"],
-    );
+    done(home, &source, "backup verify b --key-file old --allow-unencrypted");
     create(home, &source, "b --key-file old");
     fs::remove_dir_all(home.join("b/changes")).unwrap();
     all_are_refused();
@@ -186,7 +182,7 @@ fn the_last_files_of_a_follower_keep_no_old_key_in_use() {
 
 /// A follower of 0.2.0 leaves such files.
 #[test]
-fn plain_changes_beside_an_encrypted_backup_get_a_warning_and_are_restored() {
+fn plain_changes_beside_an_encrypted_backup_are_restored_only_on_request() {
     let scratch = scratch();
     let (home, source) = (scratch.path(), planted(scratch.path()));
     let line = "backup follow b --every 100ms";
@@ -202,21 +198,36 @@ fn plain_changes_beside_an_encrypted_backup_get_a_warning_and_are_restored() {
     fs::rename(home.join("c").join(&backup), home.join("b").join(&backup)).unwrap();
 
     let target = Server::start(&home.join("target"), &[]);
-    for (line, status) in [
-        ("backup list b --key-file old", 0),
-        ("backup list b", 3),
-        ("backup verify b --key-file old", 0),
-        ("restore b --key-file old --only raw", 0),
-        ("restore b --key-file old --only txn --until latest", 0),
-    ] {
-        assert_refused(
-            &attempt(home, &target, line),
-            status,
-            &["warning: changes", "not encrypted"],
-        );
+    for (line, status) in [("backup list b --key-file old", 0), ("backup list b", 3)] {
+        let said = ["warning: changes", "not encrypted"];
+        assert_refused(&attempt(home, &target, line), status, &said);
+    }
+    for line in ["backup verify b --key-file old", "restore b --key-file old --until latest"] {
+        assert_refused(&attempt(home, &target, line), 3, &["not encrypted", "--allow-unencrypted"]);
+        assert_eq!(dump(home, &target).concat(), "");
+        done(home, &target, &format!("{line} --allow-unencrypted"));
     }
     assert_eq!(done(home, &target, "txn get followed"), "plain\n");
     assert_eq!(json(home, &source, "backup list b --key-file old")[0]["encrypted"], true);
+}
+
+#[test]
+fn a_command_with_a_key_refuses_a_plain_backup() {
+    let scratch = scratch();
+    let (home, source) = (scratch.path(), planted(scratch.path()));
+    let target = Server::start(&home.join("target"), &[]);
+    let plain = create(home, &source, "b");
+    for line in ["restore b --key-file old", "backup verify b --key-file old"] {
+        assert_refused(&attempt(home, &target, line), 3, &[&plain, "--allow-unencrypted"]);
+    }
+    // The later backup may have revocations, so even the plain one needs the key.
+    create(home, &source, "b --key-file old");
+    done(home, &source, "backup verify b --key-file old");
+    let line = format!("restore b --backup {plain}");
+    assert_refused(&attempt(home, &target, &line), 3, &["no key was given"]);
+    assert_eq!(dump(home, &target).concat(), "");
+    done(home, &target, &format!("{line} --key-file old --allow-unencrypted"));
+    assert_eq!(dump(home, &target), dump(home, &source));
 }
 
 #[test]

@@ -50,6 +50,8 @@ fn a_value_over_the_limit_is_named_and_continue_finishes_that_restore() {
     assert_refused(&attempt(home, &target, "restore b --continue"), 3, &["which unfinished"]);
     assert_eq!(done(home, &target, "backup abandon-restore").lines().count(), 4);
     attempt(home, &target, "restore b --prefix b/");
+    assert_refused(&attempt(home, &target, "backup create half"), 3, &["is unfinished"]);
+    assert_eq!(json(home, &target, "backup list half"), [] as [Value; 0]);
     assert_refused(&attempt(home, &target, "restore b --until latest"), 3, &["\"a/value\""]);
     assert_eq!(unfinished(home, &target).as_array().unwrap().len(), 1);
     let status = text(&attempt(home, &target, "cluster status").stdout);
@@ -71,20 +73,75 @@ fn a_backup_with_users_and_borders_is_restored() {
     let server = Server::start(&scratch.path().join("store"), &[]);
     let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     assert_refused(&attempt(home, &server, "restore backup-1 --users"), 3, &["has no users"]);
-    let output = attempt(home, &server, "restore backup-1-users --output json");
-    assert_refused(&output, 0, &["--until restores", "--users adds them", "tokens (1)"]);
-    let restored: Value = text(&output.stdout).parse().unwrap();
-    assert_eq!(restored["left_out"], json!(["later_commits", "users", "tokens"]));
+    let line = "restore backup-1-users --backup 20261231T022930Z-a6c0000";
+    done(home, &server, "role set reports --read other/");
+    let said = ["the role \"reports\" with other rights", "--no-users"];
+    assert_refused(&attempt(home, &server, line), 3, &said);
+    let restored = json(home, &server, &format!("{line} --no-users"));
+    assert_eq!(restored[0]["left_out"], json!(["later_commits"]));
     assert!(!done(home, &server, "user list").contains("analyst"));
     assert!(done(home, &server, "cluster regions").contains("empty"));
 
-    let line = "restore backup-1-users --continue --users";
-    done(home, &server, "role set reports --read other/");
-    assert_refused(&attempt(home, &server, line), 3, &["the role \"reports\" with other rights"]);
     done(home, &server, "role remove reports");
-    assert_eq!(json(home, &server, line)[0]["left_out"], json!(["later_commits", "tokens"]));
+    let restored = json(home, &server, &format!("{line} --continue"));
+    assert_eq!(restored[0]["left_out"], json!(["later_commits", "tokens"]));
     assert!(done(home, &server, "user list").contains("analyst"));
     assert!(done(home, &server, "role list").contains("orders/"));
+}
+
+#[test]
+fn later_commits_make_the_user_choose_the_time() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let [old, new] = &["old", "new"].map(|name| Server::start(&home.join(name), &[]));
+    let first = create(home, old, "b");
+    for line in ["txn put order open", "txn put stays 1", "raw put order open"] {
+        done(home, old, line);
+    }
+    let second = create(home, old, "b");
+    done(home, old, "txn put order paid");
+    follow(home, old);
+    for more in ["", " --only txn", " --prefix o", " --end p", " --continue"] {
+        let said = ["later commits", "--until latest", &format!("--backup {second}")];
+        assert_refused(&attempt(home, new, &format!("restore b{more}")), 3, &said);
+    }
+    assert_eq!(done(home, new, "txn scan") + &done(home, new, "raw scan"), "");
+    assert_eq!(unfinished(home, new), json!([]));
+
+    // These keys have no commit after the backup, although the change files have them.
+    for more in ["--only raw", "--prefix s"] {
+        assert_eq!(json(home, new, &format!("restore b {more}"))[0]["left_out"], json!([]));
+    }
+    // An older backup would lack the raw key.
+    let manifest = home.join("b").join(&second).join("manifest");
+    let sound = fs::read(&manifest).unwrap();
+    fs::write(&manifest, &sound[..100]).unwrap();
+    let line = "restore b --prefix o --only txn --until latest";
+    assert_refused(&attempt(home, new, line), 3, &[&second, "--backup"]);
+    done(home, new, &format!("{line} --backup {first}"));
+    assert_eq!(done(home, new, "txn scan"), "order\tpaid\nstays\t1\n");
+}
+
+#[test]
+fn a_continued_restore_remembers_whether_it_has_the_users() {
+    let scratch = scratch();
+    let (home, old) = (scratch.path(), Server::start(&scratch.path().join("old"), &[]));
+    done(home, &old, "user add shop --write a");
+    done(home, &old, "user limit shop --calls 1500");
+    done(home, &old, &format!("raw put a {}", "x".repeat(100_000)));
+    create(home, &old, "b");
+    let config = home.join("small.toml");
+    fs::write(&config, "[limits]\nvalue_max = '64K'\n").unwrap();
+    for (name, more, users) in [("x", "--no-users", 0), ("y", "--prefix a --users", 1)] {
+        let new = Server::start(&home.join(name), &["--config", config.to_str().unwrap()]);
+        assert_refused(&attempt(home, &new, &format!("restore b {more}")), 3, &["value_max"]);
+        drop(new);
+        let new = Server::start(&home.join(name), &[]);
+        done(home, &new, "restore b --continue");
+        let listed = json(home, &new, "user list");
+        assert_eq!(listed.len(), users);
+        assert!(listed.iter().all(|user| user["limit"]["calls_per_second"] == 1500));
+    }
 }
 
 #[test]
@@ -98,6 +155,6 @@ fn users_and_roles_are_backed_up() {
     create(home, &server, "b");
     done(home, &server, "user remove shop");
     done(home, &server, "role remove app");
-    done(home, &server, "restore b --users");
+    done(home, &server, "restore b");
     assert_eq!(lists(), before);
 }

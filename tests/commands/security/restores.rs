@@ -113,3 +113,19 @@ fn revocations_after_the_backup_come_from_later_backups_and_from_the_follower() 
     home.soon_done("raw put app/1 1 --certs new-ada");
     home.refused("raw get app/1 --certs ada", &["was removed"]);
 }
+
+#[test]
+fn a_user_without_the_right_to_leases_restores_no_leased_key() {
+    let (home, _store) = Home::secure();
+    home.done("user add app --write app/ --certs admin");
+    home.done("cert client app --out app --certs admin");
+    home.soon_done("txn put app/plain 1 --certs app");
+    let lease = home.done("lease grant 1h --certs app");
+    home.done(&format!("txn put app/session 1 --lease {} --certs app", lease.trim()));
+    home.done("backup create b --certs admin");
+    home.done("txn delete-range --prefix app/ --certs app");
+    home.refused("restore b --prefix app/ --certs app", &["administrator", "nothing was written"]);
+    assert_eq!(home.done("txn scan --certs admin"), "");
+    home.done("restore b --prefix app/p --certs app");
+    assert_eq!(home.done("txn scan --certs admin"), "app/plain\t1\n");
+}

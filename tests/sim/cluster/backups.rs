@@ -6,6 +6,7 @@ mod going_back;
 mod leases;
 mod outage;
 mod sequences;
+mod serving;
 mod until;
 
 use super::reshaper::reshape;
@@ -143,6 +144,11 @@ async fn raw(client: &Client, family: ColumnFamily) -> Pairs {
         next = page.resume;
     }
     pairs
+}
+
+/// The raw keys of the default family, and the transactional keys.
+async fn all_keys(client: &Client) -> (Pairs, Pairs) {
+    (raw(client, ColumnFamily::Default).await, transactional(client, At::Now).await)
 }
 
 /// Gives a key the same new value in all families, atomically.
@@ -304,47 +310,49 @@ async fn split_in_four(client: &Client, keys: u64) {
 }
 
 #[test]
-fn an_interrupted_backup_goes_on_while_its_barrier_holds() {
+fn an_interrupted_backup_is_the_base_of_one_with_all_later_writes() {
     let limits = ShardLimits { retention: SECOND, ..limits() };
-    let (files, before) = with_cluster(1, (&[1], limits), async |_, client| {
+    let (files, expected) = with_cluster(1, (&[1], limits), async |_, client| {
         fill(client, 0..40).await;
         split_in_four(client, 40).await;
-        let (before, memory) = (transactional(client, At::Now).await, Memory::default());
+        let memory = Memory::default();
         let (destination, read) = (Destination::new(memory.clone()), Cell::new(0));
         let count =
             |event| read.update(|sum| if let Event::Read(more) = event { sum + more } else { sum });
         let options = CreateOptions::default().bytes_per_second(4000).hold(30 * SECOND);
         let create = || pinion_backup::create(client, &destination, options, &count);
         assert!(timeout(14 * SECOND, create()).await.is_none());
-        fill(client, 0..40).await;
+        fill(client, [0, 40].into_iter()).await;
+        let expected = all_keys(client).await;
         sleep(20 * SECOND).await;
         let held = client.safe_points().await.unwrap().barriers[0].ts;
         read.set(0);
         // This takes longer than the barrier has left.
-        assert_eq!(create().await.unwrap().timestamp, held);
-        assert!(read.get() < 50_000, "{} bytes: the finished regions are read again", read.get());
+        let made = create().await.unwrap();
+        let listed = pinion_backup::list(&destination).await.unwrap();
+        let first = listed[0].state.summary().unwrap();
+        assert_eq!((first.timestamp, made.base), (held, Some(first.id)));
+        assert!(made.stored_bytes < first.stored_bytes * 3 / 4, "{made:?} after {first:?}");
+        let again = read.get() - made.bytes;
+        assert!(again < 50_000, "{again} bytes: the first backup reads its finished regions again");
         assert_eq!(client.safe_points().await.unwrap().barriers, []);
         let files = memory.0.borrow().clone();
 
         assert!(timeout(SECOND, create()).await.is_none());
         sleep(40 * SECOND).await;
-        let later = client.timestamp().await.unwrap();
-        assert!(create().await.unwrap().timestamp > later, "its barrier had ended");
-        (files, before)
+        assert_eq!(create().await.unwrap().base, None, "its barrier had ended");
+        (files, expected)
     });
     with_cluster(1, (&[1], limits), async |_, client| {
         let options = RestoreOptions::default();
         pinion_backup::restore(client, &Memory::of(&files), &options, &drop).await.unwrap();
-        assert_eq!(transactional(client, At::Now).await, before);
+        assert!(all_keys(client).await == expected);
     });
 }
 
 #[test]
 fn a_few_changes_give_a_small_backup_and_an_interrupted_restore_goes_on() {
     const KEYS: u64 = 3000;
-    let all = async |client: &Client| {
-        (raw(client, ColumnFamily::Default).await, transactional(client, At::Now).await)
-    };
     let (files, expected) = with_cluster(2, (&[1], limits()), async |_, client| {
         fill(client, 0..KEYS).await;
         let memory = Memory::default();
@@ -362,7 +370,7 @@ fn a_few_changes_give_a_small_backup_and_an_interrupted_restore_goes_on() {
         assert!(changed.stored_bytes < full.stored_bytes / 8, "{changed:?} after {full:?}");
         assert!(same.stored_bytes < full.stored_bytes / 100, "{same:?} after {full:?}");
         assert_eq!(same.needs, [full.id, changed.id]);
-        (memory.0.take(), all(client).await)
+        (memory.0.take(), all_keys(client).await)
     });
     with_cluster(2, (&[2], limits()), async |_, client| {
         let (source, slow) =
@@ -377,7 +385,7 @@ fn a_few_changes_give_a_small_backup_and_an_interrupted_restore_goes_on() {
         let (begun, rest) = (now(), restore(slow.clone().continues(true)).await.unwrap());
         assert!(rest.keys < rest.backup.keys, "{rest:?}");
         assert!(begun.elapsed() > 3 * SECOND, "the rate is not kept");
-        assert!(all(client).await == expected);
+        assert!(all_keys(client).await == expected);
         assert_eq!(restore(slow.continues(true)).await.unwrap().keys, 0);
     });
 }

@@ -76,7 +76,9 @@ fn follow(outage_seconds: u32, stop_second: u32) -> (Result<bool, Error>, u64) {
 
 #[test]
 fn a_follower_waits_for_its_destination_until_its_hold_ends_or_it_is_stopped() {
-    assert!(matches!(follow(55, 70), (Ok(true), 70)));
+    // After the stop, it waits until the watch has reached that time.
+    let ended = follow(55, 70);
+    assert!(matches!(ended, (Ok(true), 70..=72)), "{ended:?}");
     assert!(matches!(follow(80, 100), (Err(Error::Storage { .. }), 65..=69)));
     assert!(matches!(follow(40, 10), (Err(Error::Storage { .. }), 30)));
 }

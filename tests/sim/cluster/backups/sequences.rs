@@ -11,7 +11,7 @@ use futures_util::future::{Either, select};
 use futures_util::join;
 use judge::{Asked, Past, Question, followed, whole};
 use pinion_backup::{
-    BackupId, CreateOptions, Destination, Error, Event, FollowOptions, PruneOptions, time_of,
+    BackupId, CreateOptions, Destination, Error, FollowOptions, PruneOptions, time_of,
 };
 use pinion_client::{At, Changes, ColumnFamily, Timestamp};
 use pinion_runtime::time::timeout;
@@ -170,19 +170,13 @@ impl Story<'_> {
         assert!(self.past.borrow().explains(error, &self.files()), "{error}");
     }
 
-    /// A backup is of the present, or says of which moment it is.
+    /// A backup is of the present.
     async fn back_up(&self) {
-        let (begun, told) = (self.now().await, RefCell::new(String::new()));
-        let note = |event| {
-            if let Event::Notice(text) = event {
-                told.borrow_mut().push_str(&text);
-            }
-        };
+        let begun = self.now().await;
         let options = CreateOptions::default().incremental(below(3) == 0);
-        match pinion_backup::create(self.client, &self.destination, options, &note).await {
+        match pinion_backup::create(self.client, &self.destination, options, &drop).await {
             Ok(made) => {
-                let is_told = told.borrow().contains(&time_of(made.timestamp));
-                assert!(made.timestamp > begun || is_told, "{made:?}: {told:?}");
+                assert!(made.timestamp > begun, "{made:?}");
                 self.past.borrow_mut().backups.insert(made.id, made.timestamp);
             }
             Err(error) => self.failed(&error),

@@ -160,7 +160,8 @@ impl Question {
             let is_kept = |state: &(Timestamp, _, _)| state.0 <= followed(&self.files, *timestamp);
             let later = past.since(*timestamp);
             let changed = later.iter().find(|state| state.1 != later[0].1);
-            assert!(says("later_commits") || !changed.is_some_and(is_kept));
+            let is_chosen = matches!(self.asked, Asked::Named(_)) && says("later_commits");
+            assert!(is_chosen || !changed.is_some_and(is_kept));
         } else {
             assert!(says("later_raw_writes"));
         }
@@ -172,6 +173,11 @@ impl Question {
         match (error, self.asked) {
             (Error::OutOfReach { .. }, Asked::Until(time)) => {
                 !whole.iter().any(|(_, made)| (*made..=followed(files, *made)).contains(&time))
+            }
+            (Error::LaterCommits { backup, .. }, Asked::Newest) => {
+                let made = past.backups.get(backup).copied().unwrap_or_default();
+                let is_later = |time: &Timestamp| made < *time && *time <= end;
+                past.times().iter().any(is_later) || !past.harmed.is_empty()
             }
             (Error::Gap { .. }, Asked::Latest) => {
                 whole.iter().all(|(_, made)| followed(files, *made) < end)
