@@ -10,6 +10,8 @@ use std::pin::pin;
 /// The watch that [`Client::watch`] returns, for any thread. Dropping it ends the watch.
 pub struct SendWatcher {
     client: Client,
+    /// The id of the cluster in which it has begun.
+    cluster: u64,
     range: WatchRange,
     mark: Timestamp,
     position: Vec<u8>,
@@ -45,7 +47,14 @@ impl Client {
         let (client, range) = (self.clone(), range.clone());
         self.run(move |cluster| async move {
             let watcher = cluster.watch(&range, from).await?;
-            Ok(SendWatcher { client, range, mark: watcher.mark(), position: watcher.position() })
+            let mark = watcher.mark();
+            Ok(SendWatcher {
+                client,
+                cluster: cluster.id(),
+                range,
+                mark,
+                position: watcher.position(),
+            })
         })
         .await
     }
@@ -105,7 +114,11 @@ impl SendWatcher {
         let range: WatchRange = self.range.clone();
         let from: WatchFrom = WatchFrom::Position(self.position.clone());
         let (mut caller, answered) = oneshot::channel();
+        let begun_in = self.cluster;
         let poll = async move |cluster: Cluster| {
+            if cluster.id() != begun_in {
+                return drop(caller.send(Err(Error::WatchLost)));
+            }
             let batch =
                 catch_panic(async { cluster.watch(&range, from).await?.poll(WAIT_MAX).await });
             if let Either::Left((batch, _)) = select(pin!(batch), caller.cancellation()).await {

@@ -8,9 +8,9 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pinion_client::security::Secret;
 use pinion_client::{
-    Client, ColumnFamily, Commits, Condition, Credentials, Error, Event, EventKind, Lease, LeaseId,
-    Lock, LockOptions, OperationResult, Operations, Options, Scan, ScanStream, SendTransaction,
-    SendWatcher, TxnOptions, TxnRange, WatchFrom, WatchRange,
+    Client, ClientBuilder, ColumnFamily, Commits, Condition, Credentials, Error, Event, EventKind,
+    Lease, LeaseId, Lock, LockOptions, OperationResult, Operations, Options, Scan, ScanStream,
+    SendTransaction, SendWatcher, TxnOptions, TxnRange, WatchFrom, WatchRange,
 };
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -51,8 +51,10 @@ impl Adapter {
         {
             let id = options.iter().find_map(|option| option.strip_prefix("cluster="));
             let cluster = id.map(|id| u64::from_str_radix(id, 16)).transpose()?;
+            let follows = options.contains(&"follow");
             let options = Options { call_timeout: time(timeout)?, cluster, ..Options::default() };
-            self.connect(addresses, options, present(certs), present(token)).await?;
+            let builder = Client::builder(addresses.split(',')).follow_replaced_cluster(follows);
+            self.connect(builder, options, present(certs), present(token)).await?;
             return Ok(Vec::new());
         }
         let client = self.client.borrow().clone().context("no client is connected")?;
@@ -107,7 +109,7 @@ impl Adapter {
 
     async fn connect(
         &self,
-        addresses: &str,
+        builder: ClientBuilder,
         options: Options,
         certs: Option<&str>,
         token: Option<&str>,
@@ -123,8 +125,7 @@ impl Adapter {
         if let Some(token) = token {
             credentials = credentials.with_token(Secret::new(token));
         }
-        let builder = Client::builder(addresses.split(',')).options(options);
-        let client = builder.credentials(credentials).connect().await?;
+        let client = builder.options(options).credentials(credentials).connect().await?;
         self.client.replace(Some(client));
         Ok(())
     }
