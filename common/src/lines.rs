@@ -44,11 +44,10 @@ pub struct Lines {
     pub number: u64,
     /// Whether the input so far had only LF, and no byte order mark of UTF-8.
     pub is_plain: bool,
-    /// The first line that ends otherwise than the one before. Ends within quotes do not count.
-    pub odd_end: Option<u64>,
-    /// The end of the line before the last one, and of the latest line that ended a row.
+    /// Whether the input begins with the byte order mark of UTF-8.
+    pub begins_with_mark: bool,
+    /// The end of the line before the last one.
     previous_end: &'static [u8],
-    row_end: &'static [u8],
     /// Bytes in the buffer after the last line end.
     buffered: usize,
     after_cr: bool,
@@ -66,9 +65,8 @@ impl Lines {
             name,
             number: 0,
             is_plain: true,
-            odd_end: None,
+            begins_with_mark: false,
             previous_end: b"",
-            row_end: b"",
             buffered: 0,
             after_cr: false,
             ended,
@@ -85,10 +83,10 @@ impl Lines {
     /// Drops the byte order marks that begin the last line. Files that were joined with `cat` have
     /// them in the middle too.
     pub fn without_marks(&mut self, mut line: Vec<u8>) -> Vec<u8> {
-        while line.starts_with(BYTE_ORDER_MARK) {
-            line.drain(..BYTE_ORDER_MARK.len());
-            self.is_plain = false;
-        }
+        let marks = line.chunks(BYTE_ORDER_MARK.len()).take_while(|it| *it == BYTE_ORDER_MARK);
+        let length = marks.count() * BYTE_ORDER_MARK.len();
+        line.drain(..length);
+        self.is_plain &= length == 0;
         line
     }
 
@@ -109,16 +107,18 @@ impl Lines {
         if self.number == 0 && line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
             self.is_plain = false;
-        }
-        let before = std::mem::replace(&mut self.row_end, self.previous_end);
-        if !(before.is_empty() || self.row_end.is_empty() || before == self.row_end) {
-            self.odd_end.get_or_insert(self.number);
+            self.begins_with_mark = true;
         }
         if self.is_padding(&line) {
             return Ok(None);
         }
         self.number += 1;
         Ok(Some(line))
+    }
+
+    /// The line end before the last line, or before the end of the input if that was read.
+    pub fn previous_end(&self) -> &'static [u8] {
+        self.previous_end
     }
 
     /// Whether a further line with text can be read without waiting for the input.

@@ -4,7 +4,7 @@
 //! lines before the failed batch are written.
 
 use crate::options::file::BatchPutArguments;
-use crate::rows::{BatchOptions, Batches, Rows};
+use crate::rows::{BatchOptions, Batches, Pairs};
 use anyhow::ensure;
 use pinion_capnp::limits::{ENTRY_BYTES_MAX, RequestLimits};
 use pinion_client::{Atomicity, Cluster, Error, Refusal};
@@ -40,7 +40,7 @@ impl Load {
             has_many: arguments.per_region,
         };
         let batches = Batches::open(&arguments.input, options, |input| {
-            Ok(Box::new(Rows::new(input, &arguments.input, notation)?))
+            Ok(Box::new(Pairs::new(input, &arguments.input, notation)?))
         })?;
         Ok(Self { arguments: arguments.clone(), batches })
     }

@@ -348,7 +348,7 @@ fn parse(
     Ok(match (format, &options.key_field) {
         (Format::Jsonl, None) => Box::new(JsonLines::new(input, file, notation)?),
         (Format::Jsonl, Some(field)) => Box::new(Documents::new(input, file, field, notation)?),
-        (_, None) => Box::new(Table::new(input, file, is_csv, notation)?),
+        (_, None) => Table::open(input, file, is_csv, notation)?,
         (_, Some(title)) => Box::new(WideTable::new(input, file, is_csv, title, notation)?),
     })
 }

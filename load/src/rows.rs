@@ -7,17 +7,26 @@ mod batches;
 mod doubts;
 mod escapes;
 mod first_row;
+mod index;
+mod line_ends;
+mod pairs;
 mod quotes;
+mod quoting;
 mod record;
 mod separator_line;
+mod spacing;
 mod table;
 #[cfg(test)]
 mod tests;
 mod warnings;
+mod wide_header;
 mod wide_table;
 
 pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
 pub(super) use escapes::{Mark, unmarked_bytes};
+pub(super) use pairs::Pairs;
+#[cfg(test)]
+pub(super) use quotes::CELLS_MAX;
 pub(super) use quotes::unquote;
 pub(super) use record::{Record, Title};
 pub(super) use table::Table;
@@ -27,24 +36,26 @@ pub(super) use wide_table::WideTable;
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
 use doubts::Doubts;
+use index::Index;
+use line_ends::LineEnds;
 use pinion_capnp::limits::KEY_BYTES_MAX;
 use pinion_common::lines::{BYTE_ORDER_MARK, Lines};
 use pinion_common::text::{Notation, excerpt};
+use quoting::Origin;
+use spacing::Spacing;
 use std::collections::VecDeque;
 use std::io::Read;
 use std::os::fd::AsFd as _;
 
 const QUOTES: &str = "a cell begins with a quote, which is kept; pass --quotes if cells are \
-    quoted and may span lines, or --no-quotes if the quotes are data";
-const ODD_END: &str = "the line ends otherwise than the one before; if a CR or LF there is part \
-    of a cell, put that cell in quotes and pass --quotes";
+    quoted, or --no-quotes if the quotes are data";
+const MARK: &str = "the line begins with U+FEFF; pass --escapes to drop it as the byte order mark \
+    of a joined file, or --no-escapes to keep it in the cell";
 const INDEX: &str = "the first column has no title, like an index of pandas; if it is one, write \
     the file with `index=False`";
-const INDEX_IS_KEY: &str = "the first column has no title, and is taken as the key; if it is an \
-    index of pandas, write the file with `index=False`";
 const SPACES: &str = "a cell begins or ends with a space, which is kept";
-const LOST_QUOTES: &str = "the value's cells are joined without their quotes, so a separator \
-    within a cell looks like one between cells; `import --key-field TITLE` keeps them apart";
+/// Bytes of a row that are copied for a message; more than an excerpt shows.
+const SHOWN_BYTES_MAX: usize = 256;
 const WHOLE_ROWS: &str = "--key-field TITLE stores each row as a JSON object";
 
 /// The cells of a row, without their quotes but still escaped.
@@ -70,50 +81,58 @@ impl FileArguments {
     }
 }
 
+/// The meaning of a file's rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// The pairs of `raw batch-put`, whose values may have tabs.
+    Batch,
+    /// The pairs of `import`. A third cell may be the time to live of a file without its header.
+    Import,
+    Documents,
+    Steps,
+}
+
 /// The rows of a file.
 pub struct Rows {
     lines: Lines,
     /// Up to two lines that are to be read again, with their numbers.
     unread: VecDeque<(u64, Vec<u8>)>,
     format: FileArguments,
+    kind: Kind,
     separator: u8,
     /// The separator that the file's first line has named.
     named_separator: Option<u8>,
+    /// The row that `--header` has skipped.
+    skipped_header: Option<Cells>,
+    has_header: bool,
     /// Whether the first row has titles for all columns but the first.
     has_index: bool,
+    index: Index,
     notation: Notation,
-    /// Whether cells after the value may be part of it without `--extra-cells keep`.
-    may_join_cells: bool,
     /// The index of the key's cell.
     key_column: usize,
     /// The line on which the current row begins.
     pub line: u64,
-    /// How many cells at the end of the current row had no quotes to remove.
-    bare_cells: usize,
+    /// Which cells of the current row were in quotes. It is empty if quotes are data.
+    quoted: Vec<bool>,
+    /// The latest line that begins with a U+FEFF that may be data.
+    marked_line: Option<u64>,
     /// Rows read so far, the header included.
     count: u64,
+    line_ends: LineEnds,
+    spacing: Spacing,
     doubts: Doubts,
     warnings: Warnings,
 }
 
 impl Rows {
-    /// The rows of a file of pairs.
-    pub(super) fn new(
-        input: impl Read + 'static,
-        format: &FileArguments,
-        notation: Notation,
-    ) -> anyhow::Result<Self> {
-        let mut rows = Self::at_start(input, format, notation)?;
-        rows.read_separator_line(format.separator, |_, _| false).map(|()| rows)
-    }
-
     /// The rows of a transaction's file. None of them can begin with `sep=`.
     pub fn of_steps(
         input: impl Read + 'static,
         format: &FileArguments,
         notation: Notation,
     ) -> anyhow::Result<Self> {
-        let mut rows = Self::at_start(input, format, notation)?;
+        let mut rows = Self::at_start(input, format, notation, Kind::Steps)?;
         let is_step = !format.header && format.skip_lines == 0;
         rows.read_separator_line(format.separator, |_, _| is_step).map(|()| rows)
     }
@@ -122,60 +141,30 @@ impl Rows {
         input: impl Read + 'static,
         format: &FileArguments,
         notation: Notation,
+        kind: Kind,
     ) -> anyhow::Result<Self> {
         Ok(Self {
             lines: Lines::new(input, &format.name())?,
             unread: VecDeque::new(),
             format: format.clone(),
+            kind,
             separator: format.separator.unwrap_or(b'\t'),
             named_separator: None,
+            skipped_header: None,
+            has_header: false,
             has_index: false,
+            index: Index::default(),
             notation,
-            may_join_cells: true,
             key_column: 0,
             line: 0,
-            bare_cells: usize::MAX,
+            quoted: Vec::new(),
+            marked_line: None,
             count: 0,
+            line_ends: LineEnds::default(),
+            spacing: Spacing::default(),
             doubts: Doubts::default(),
             warnings: Warnings::default(),
         })
-    }
-
-    /// Reads the next row as a key and its value.
-    pub(super) fn pair(&mut self) -> anyhow::Result<Option<Record>> {
-        let separator = self.separator;
-        let is_comment = |line: &[u8]| is_comment(line, separator);
-        let pair = self.read(is_comment, |rows, cells| {
-            if cells.len() < 2 {
-                let separator = separator_name(separator);
-                bail!("there is no {separator} between key and value{}", rows.advice(cells));
-            }
-            if let Some(record) = escapes::marked_row(cells, rows.notation, &rows.format)? {
-                rows.look_for_quotes(&cells[..2], true);
-                return Ok(record);
-            }
-            let cells = rows.without_index(cells)?;
-            if !(rows.format.header || rows.format.no_header) {
-                rows.doubts.look_for_titles(rows.line, &cells[0], &cells[1], rows.is_plain());
-                if let Some(warning) = rows.doubts.stored_titles(&cells[0], &cells[1]) {
-                    rows.note(&warning);
-                } else if !matches!(rows.notation, Notation::Hex) {
-                    rows.doubts.compare_with_first_row(rows.line, [&cells[0], &cells[1]]);
-                }
-            }
-            rows.look_for_quotes(cells, true);
-            if cells[0] == b"#" || cells[0].starts_with(b"# ") {
-                rows.note("the line has a separator, so it is a pair and no comment");
-            }
-            if cells.len() > 2 && rows.format.extra_cells.is_none() {
-                ensure!(rows.may_join_cells, "{EXTRA_CELLS}; {WHOLE_ROWS}");
-                ensure!(rows.joins(cells), EXTRA_CELLS);
-                rows.note("the value includes further cells; --extra-cells ignore leaves them out");
-            }
-            Ok(Record::new(rows.key(&cells[0])?, rows.value(&cells[1..])?))
-        });
-        // A quoted cell of several lines shows as a malformed row, and is the real cause.
-        pair.or_else(|error| self.refuse_doubt().and(Err(error)))
     }
 
     /// Gives the next row to `parse`, and adds the line to its errors. Skips blank rows, comments
@@ -185,57 +174,24 @@ impl Rows {
         is_comment: impl Fn(&[u8]) -> bool,
         parse: impl FnOnce(&mut Self, &[Vec<u8>]) -> anyhow::Result<T>,
     ) -> anyhow::Result<Option<T>> {
-        while let Some(line) = self.next_line()? {
-            if self.line <= self.format.skip_lines || is_comment(&line) {
-                continue;
-            }
-            let cells: Cells;
-            if self.format.quotes {
-                (cells, self.bare_cells) = quotes::split(line, self.separator, &mut self.lines)
-                    .with_context(|| self.lines.place(self.line))?;
-            } else {
-                cells = line.split(|&byte| byte == self.separator).map(<[u8]>::to_vec).collect();
-            }
-            if self.is_blank(&cells) {
-                continue;
-            }
-            // Also a cell that is left out may go on in the next line, which looks like a row then.
-            let is_decided = self.format.quotes || self.format.no_quotes;
-            if !is_decided && cells.iter().any(|cell| cell.starts_with(b"\"")) {
-                self.note(QUOTES);
-            }
-            self.count += 1;
-            if self.count == 1
-                && let [index, key, value, ..] = cells.as_slice()
-            {
-                self.has_index = index.is_empty() && !(key.is_empty() || value.is_empty());
-            }
-            if !(self.format.header && self.count == 1) {
-                return parse(self, &cells).map(Some).with_context(|| self.lines.place(self.line));
-            }
+        let Some(cells) = self.next_row(is_comment)? else { return Ok(None) };
+        self.look_for_quotes(&cells);
+        if let Some((line, doubt)) = self.spacing.doubt(self.line, &cells, &self.quoted) {
+            bail!("{}: {doubt}", self.lines.place(line));
         }
-        Ok(None)
+        let parsed = parse(self, &cells).and_then(|parsed| self.check_mark().map(|()| parsed));
+        // A quoted cell of several lines shows as a malformed row, and is the real cause.
+        parsed
+            .map(Some)
+            .with_context(|| self.lines.place(self.line))
+            .or_else(|error| self.refuse_doubt().and(Err(error)))
     }
 
     /// Fails if the rows so far can mean two things. Otherwise it prints the new warnings.
     pub fn settled(&mut self) -> anyhow::Result<()> {
         self.refuse_doubt()?;
-        if let Some(line) = self.lines.odd_end {
-            self.warnings.note(ODD_END, line);
-        }
-        if let Some((line, warning)) = self.doubts.unusual_titles() {
-            self.warnings.note(&warning, line);
-        }
         self.warnings.print(&self.lines);
         Ok(())
-    }
-
-    /// Notes cells, the first of which is a key, that a spreadsheet may have quoted.
-    pub fn look_for_quotes(&mut self, cells: &[Vec<u8>], may_be_dump: bool) {
-        if !(self.format.quotes || self.format.no_quotes) {
-            self.doubts.look_for_quotes(self.line, cells, self.is_plain());
-            self.doubts.is_dump &= may_be_dump;
-        }
     }
 
     /// The bytes of a key's cell.
@@ -245,18 +201,19 @@ impl Rows {
 
     /// The bytes of a value's cell, and of those after it unless they are to be ignored.
     pub fn value(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<Vec<u8>> {
-        match self.format.extra_cells {
-            Some(ExtraCells::Ignore) => self.field(&cells[0]),
-            _ => {
-                let joined = self.joined(cells);
-                self.field(&joined)
-            }
+        if cells.len() == 1 || self.format.extra_cells == Some(ExtraCells::Ignore) {
+            return self.field(&cells[0]);
         }
+        let joined = self.joined(cells);
+        self.field(&joined)
     }
 
     /// The end of the message for a row of the wrong shape: the options that may make it readable.
     pub fn advice(&self, cells: &[Vec<u8>]) -> String {
-        let mut advice = vec![format!(": the line is {}", excerpt(&cells.join(&self.separator)))];
+        let separator = [self.separator];
+        let line = cells.iter().flat_map(|cell| separator.iter().chain(cell)).skip(1);
+        let start: Vec<_> = line.take(SHOWN_BYTES_MAX).copied().collect();
+        let mut advice = vec![format!(": the line is {}", excerpt(&start))];
         let other = b"\t;,|= :".iter().find(|&byte| cells.len() == 1 && cells[0].contains(byte));
         if let Some(&other) = other {
             let name = separator_name(other);
@@ -273,42 +230,92 @@ impl Rows {
         advice.join("; ")
     }
 
-    /// Whether further cells are part of the value without an option. Scripts write tabs into
-    /// values, but further cells of a spreadsheet are columns.
-    fn joins(&self, cells: &[Vec<u8>]) -> bool {
-        self.may_join_cells && self.is_plain() && !cells.last().is_some_and(Vec::is_empty)
+    /// The cells of the next row that is no blank row, comment or header.
+    fn next_row(&mut self, is_comment: impl Fn(&[u8]) -> bool) -> anyhow::Result<Option<Cells>> {
+        while let Some(line) = self.next_line()? {
+            if self.line <= self.format.skip_lines {
+                continue;
+            }
+            if is_comment(&line) {
+                if self.doubts.quoting.is_open() {
+                    self.doubts.quoting.look_at(self.line, &[line], Origin::Dump);
+                }
+                continue;
+            }
+            let cells: Cells;
+            if self.format.quotes {
+                (cells, self.quoted) = quotes::split(line, self.separator, &mut self.lines)
+                    .with_context(|| self.lines.place(self.line))?;
+            } else {
+                cells = quotes::split_bare(&line, self.separator).map(<[u8]>::to_vec).collect();
+            }
+            if self.is_blank(&cells)? {
+                self.check_mark().with_context(|| self.lines.place(self.line))?;
+                continue;
+            }
+            self.count += 1;
+            if self.count == 1
+                && let [index, key, value, ..] = cells.as_slice()
+            {
+                self.has_index = index.is_empty() && !(key.is_empty() || value.is_empty());
+            }
+            if !(self.format.header && self.count == 1) {
+                return Ok(Some(cells));
+            }
+            self.has_header = true;
+            self.skipped_header = Some(cells);
+        }
+        Ok(None)
     }
 
-    /// The last cells of the current row as one text.
-    fn joined(&mut self, cells: &[Vec<u8>]) -> Vec<u8> {
-        if cells.len() > self.bare_cells.max(1) {
-            self.note(LOST_QUOTES);
-        }
-        cells.join(&self.separator)
+    /// Takes the current row as the header of the rows below it.
+    fn take_as_header(&mut self, cells: &[Vec<u8>], key_column: usize) {
+        self.spacing = Spacing::new(self.line, cells, &self.quoted);
+        self.has_header = true;
+        self.key_column = key_column;
+        self.marked_line = None;
     }
 
-    /// The cells of a pair. An index is left out only if the row cannot be read with it.
-    fn without_index<'a>(&mut self, cells: &'a [Vec<u8>]) -> anyhow::Result<&'a [Vec<u8>]> {
-        if !self.has_index {
-            return Ok(cells);
+    /// Notes cells that a spreadsheet may have quoted. A cell that is left out counts too: it may
+    /// go on in the next line, which looks like a row then.
+    fn look_for_quotes(&mut self, mut cells: &[Vec<u8>]) {
+        if self.format.escapes && !self.has_header && !self.doubts.has_escape {
+            self.doubts.has_escape =
+                cells.iter().any(|cell| cell.windows(2).any(|pair| pair == b"\\x"));
         }
-        ensure!(self.format.header, "the key is empty; {INDEX}");
-        if cells.len() == 2 || self.format.extra_cells.is_some() || self.joins(cells) {
-            self.note(INDEX_IS_KEY);
-            return Ok(cells);
+        if self.format.quotes || self.format.no_quotes {
+            return;
         }
-        ensure!(!self.may_join_cells && cells.len() == 3, "{INDEX}; otherwise {EXTRA_CELLS}");
-        self.skip_index(&cells[0]).map(|()| &cells[1..])
+        if cells.iter().any(|cell| cell.starts_with(b"\"")) {
+            self.note(QUOTES);
+        }
+        if self.kind == Kind::Steps {
+            let last = cells.iter().rposition(|cell| !cell.trim_ascii().is_empty());
+            cells = cells.get(1..=last.unwrap_or(0)).unwrap_or_default();
+        }
+        let origin = match cells.len() {
+            _ if !self.is_plain() => Origin::Spreadsheet,
+            _ if self.has_header => Origin::PlainTable,
+            // `scan` prints no third cell, so a quote there may enclose a separator.
+            3.. => Origin::Spreadsheet,
+            _ => Origin::Dump,
+        };
+        self.doubts.quoting.look_at(self.line, cells, origin);
     }
 
-    /// Checks the cell of a first column without a title. Only numbers are left out.
-    fn skip_index(&mut self, cell: &[u8]) -> anyhow::Result<()> {
-        ensure!(
-            cell.trim_ascii().iter().all(u8::is_ascii_digit),
-            "{INDEX}; otherwise {EXTRA_CELLS}"
-        );
-        self.note("the first column has numbers and no title; it is left out as an index");
-        Ok(())
+    /// The last cells of the current row as one text. Several cells keep the quotes that they need.
+    fn joined(&self, cells: &[Vec<u8>]) -> Vec<u8> {
+        let quoted = self.quoted.len().checked_sub(cells.len()).map(|first| &self.quoted[first..]);
+        let Some(quoted) = quoted.filter(|_| cells.len() > 1) else {
+            return cells.join(&self.separator);
+        };
+        let mut text = Vec::new();
+        for (cell, &was_quoted) in cells.iter().zip(quoted) {
+            quotes::append(cell, was_quoted, self.separator, &mut text);
+            text.push(self.separator);
+        }
+        text.pop();
+        text
     }
 
     /// Reads a line, and makes it the current one.
@@ -322,37 +329,57 @@ impl Rows {
         Ok(Some(line))
     }
 
-    /// Reads a line. A byte order mark before it is from a joined file, or is part of a key.
+    /// Reads a line. A byte order mark before it is from a joined file, or is part of a cell. It
+    /// is surely the former in a file that begins with one.
     fn read_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        let Some(line) = self.lines.read_with_marks()? else { return Ok(None) };
+        let line = self.lines.read_with_marks()?;
+        let text = line.as_deref().unwrap_or_default();
+        self.line_ends.look_at(self.lines.previous_end(), text, self.lines.number);
+        let Some(line) = line else { return Ok(None) };
         let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK) else { return Ok(Some(line)) };
-        let is_quoted = self.format.quotes && rest.starts_with(b"\"");
-        let may_be_data = !is_quoted && rest.contains(&self.separator);
-        if may_be_data && self.format.no_escapes {
-            self.warnings.note("the line begins with U+FEFF, which is kept", self.lines.number);
-            return Ok(Some(line));
-        }
-        if may_be_data && !self.format.escapes {
-            let warning = "a byte order mark before the line is dropped; --no-escapes keeps it";
-            self.warnings.note(warning, self.lines.number);
+        let is_mark = self.kind == Kind::Steps
+            || self.format.escapes
+            || self.lines.begins_with_mark
+            || (self.format.quotes && rest.starts_with(b"\""))
+            || rest.is_empty();
+        if !is_mark {
+            self.marked_line = Some(self.lines.number);
+            if self.format.no_escapes && !is_comment(rest, self.separator) {
+                return Ok(Some(line));
+            }
         }
         Ok(Some(self.lines.without_marks(line)))
     }
 
+    /// Refuses a row of data that begins with U+FEFF, unless an option says what that is.
+    fn check_mark(&mut self) -> anyhow::Result<()> {
+        if self.marked_line == Some(self.line) {
+            ensure!(self.format.no_escapes, MARK);
+            self.note("the line begins with U+FEFF, which is kept");
+        }
+        Ok(())
+    }
+
     /// Whether a row is skipped. A key may consist of spaces in a dump, and in a file that has no
     /// escapes to write it otherwise.
-    fn is_blank(&mut self, cells: &[Vec<u8>]) -> bool {
+    fn is_blank(&self, cells: &[Vec<u8>]) -> anyhow::Result<bool> {
         if cells.iter().any(|cell| !cell.trim_ascii().is_empty()) {
-            return false;
+            return Ok(false);
         }
         if cells.len() < 2 || cells.get(self.key_column).is_none_or(Vec::is_empty) {
-            return true;
+            return Ok(true);
         }
-        let is_pair = self.format.no_escapes || self.is_plain() && cells.len() == 2;
-        if !is_pair {
-            self.note("a row of spaces is skipped; with --no-escapes they are a key");
+        if matches!(self.kind, Kind::Documents | Kind::Steps) {
+            return Ok(self.kind == Kind::Steps || !self.format.no_escapes);
         }
-        !is_pair
+        let is_dump = self.is_plain() && !self.has_header && cells.len() == 2;
+        ensure!(
+            is_dump || self.format.no_escapes || self.quoted.get(self.key_column) == Some(&true),
+            "{}: the row has only spaces; remove them if it is empty, or pass --no-escapes if \
+             they are a key",
+            self.lines.place(self.line)
+        );
+        Ok(false)
     }
 
     fn field(&mut self, cell: &[u8]) -> anyhow::Result<Vec<u8>> {
@@ -370,7 +397,9 @@ impl Rows {
     }
 
     fn refuse_doubt(&self) -> anyhow::Result<()> {
-        match self.doubts.first(self.is_plain()) {
+        let may_be_dump = self.is_plain() && matches!(self.kind, Kind::Batch | Kind::Import);
+        let doubt = self.doubts.first(may_be_dump, self.has_header);
+        match doubt.or_else(|| self.line_ends.doubt()) {
             Some((line, doubt)) => bail!("{}: {doubt}", self.lines.place(line)),
             None => Ok(()),
         }
@@ -378,16 +407,6 @@ impl Rows {
 
     fn note(&mut self, warning: &str) {
         self.warnings.note(warning, self.line);
-    }
-}
-
-impl Records for Rows {
-    fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
-        Ok(self.pair()?.map(|record| (self.line, record)))
-    }
-
-    fn settle(&mut self) -> anyhow::Result<()> {
-        self.settled()
     }
 }
 

@@ -12,7 +12,7 @@ import pytest
 from cluster import PATIENCE_SECONDS, output
 from launcher import Server
 
-# A file has only a few of these, so that the warning about one does not excuse another.
+# A file has only a few of these, so that the refusal of one does not hide another.
 PIECES = ['"', ",", ";", "\t", "\n", "\r", "\r\n", " ", "\\", "\\\\", "\\x41", "\\n", "#", "'"]
 PIECES += ["\ufeff", "\u2028", "\x0c", "\x1a", "ü", "🦀", "=", "key", '{"a":"C:\\\\b"}']
 SEEDS = range(int(os.environ.get("PINION_FILE_SEEDS", "12")))
@@ -79,7 +79,7 @@ def load(pinion, command, text):
 
 
 @pytest.mark.parametrize("kind", ["csv", "tsv", "jsonl", "batch-put"])
-def test_an_import_is_exact_or_says_why_it_may_not_be(pinion, kind):
+def test_an_import_is_exact_or_writes_nothing(pinion, kind):
     for seed in SEEDS:
         chance = random.Random(f"{kind} {seed}")
         pairs = random_pairs(chance)
@@ -87,8 +87,7 @@ def test_an_import_is_exact_or_says_why_it_may_not_be(pinion, kind):
         text, command, flags = written(kind, chance, pairs)
         done, found = load(pinion, command, text)
         if done.returncode == 0:
-            is_warned = re.search(rb"warning: line \d+ of .*--(no-escapes|quotes)", done.stderr)
-            assert found == expected or is_warned, (seed, text, done)
+            assert found == expected, (seed, text, done)
         else:
             assert (done.returncode, found) == (2, {}) and b"line " in done.stderr, (seed, done)
         flags += ["--separator", ","] if kind == "csv" else []
@@ -103,10 +102,10 @@ def test_an_import_is_exact_or_says_why_it_may_not_be(pinion, kind):
         ("tsv --extra-cells ignore", 'key\tvalue\tnote\na\t1\t"x\nb\ty"\n', 2, "--quotes"),
         ("csv", "key,value\na,1\n , \n", 3, "--no-escapes"),
         ("csv", "key,value\n\ufeffa,1\n", 2, "--no-escapes"),
-        ("csv", "key,value\na,1\nb,2\r\n", 3, "in quotes"),
+        ("csv", "key,value\na,1\rb,2\n", 2, "in quotes"),
     ],
 )
-def test_a_file_with_two_readings_loads_with_a_warning(pinion, options, text, line, advice):
-    done, _ = load(pinion, ["import", "raw", "-", "--format", *options.split()], text)
-    assert done.returncode == 0
-    assert re.search(f"warning: line {line} of .*{advice}", done.stderr.decode()), done
+def test_a_file_with_two_readings_is_refused(pinion, options, text, line, advice):
+    done, found = load(pinion, ["import", "raw", "-", "--format", *options.split()], text)
+    assert (done.returncode, found) == (2, {})
+    assert re.search(f"line {line} of .*{advice}", done.stderr.decode()), done

@@ -2,6 +2,7 @@
 
 mod documents;
 mod exports;
+mod saved_files;
 mod wide_tables;
 
 use super::*;
@@ -189,9 +190,8 @@ fn separator_lines_spaced_titles_and_indexes_are_understood() {
         ("sep=\t\nkey\tvalue\na\t1\n", "f.tsv", "a=1"),
         ("sep=;\nid;name\na;1\n", "f.csv --header", "a=1"),
         ("sep=;\na;\"1\n2\"\n", "f.csv --no-header", "a=1\n2"),
-        ("sep=,\na,1\n", "f.csv --no-header", "sep==&a=1"),
         ("key, value, ttl_ms\na,1,\nb, 2,5\n", "f.csv", "a=1&b= 2@5"),
-        (",key,value\n0,a,1\n7,b,2\n", "f.csv", "a=1&b=2"),
+        (",key,value\n0,a,1\n1,b,2\n", "f.csv", "a=1&b=2"),
         ("\"\",\"key\",\"value\"\n\"1\",\"a\",1\n", "f.csv", "a=1"),
         ("\tid\tname\n0\ta\t1\n", "f.tsv --header", "a=1"),
         (",id,name\n0,a,1\n", "f.csv --header --extra-cells ignore", "0=a"),

@@ -28,7 +28,7 @@ pub struct FileArguments {
     /// Double quotes are ordinary characters.
     #[arg(long, conflicts_with = "quotes", help_heading = HEADING)]
     pub no_quotes: bool,
-    /// The first row has the titles of the columns, and is skipped.
+    /// The first row has the titles of the columns. It is skipped, and so are its repetitions.
     #[arg(long, help_heading = HEADING)]
     pub header: bool,
     /// The first row is data, even if it looks like titles.
@@ -65,7 +65,7 @@ const HEADING: &str = "Format of the file";
 /// The meaning of cells after the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ExtraCells {
-    /// They are part of the value, with their separators.
+    /// They are part of the value, with their separators and the quotes that they need.
     Keep,
     /// They are left out.
     Ignore,

@@ -1,129 +1,115 @@
-//! Finds rows that can mean two things: titles or data, quoted cells or data with quotes.
+//! Finds rows that can mean two things, such as titles or data.
 //!
-//! A doubt only ever refuses a file; it never changes how the file is read. `scan` prints quotes
-//! and words such as `key` as they are, so a plain file needs strong signs to be doubted.
+//! A doubt only ever refuses a file; it never changes how the file is read.
 
-use super::Title;
-use super::first_row::{self, FirstRow};
-use super::quotes::content;
-use pinion_common::text::excerpt;
-
-/// The last words of usual titles of the two columns.
-const KEY_TITLES: &str = "key keys id name user username account code sku item setting column1";
-const VALUE_TITLES: &str = "value values val name amount balance price count quantity score age \
-    city email description column2";
+use super::EXTRA_CELLS;
+use super::first_row::FirstRow;
+use super::quoting::Quoting;
 
 /// The signs that the rows so far have given.
 #[derive(Default)]
 pub(super) struct Doubts {
-    /// The line and the first cell of a row of titles.
-    titles: Option<(u64, Vec<u8>)>,
+    pub(super) quoting: Quoting,
     first_row: Option<FirstRow>,
     /// The line of some words without a value above the table, and whether they are a caption.
     caption: Option<u64>,
     has_caption: bool,
-    /// Rows from the first one with a value on. A caption above the titles has no value.
-    table_rows: u64,
-    /// The first cell that is quoted in a way that data rarely is.
-    quoted: Option<(u64, String)>,
-    /// The first quoted key. It counts only if all keys are quoted.
-    quoted_key: Option<(u64, String)>,
-    has_bare_key: bool,
-    /// A cell has an escape or a quote that no spreadsheet would write.
-    pub(super) is_dump: bool,
+    /// Whether there was a row with a value. A caption above the titles has none.
+    has_table: bool,
+    /// The first line that may be a comment, although it has a separator.
+    comment: Option<u64>,
+    width: Width,
+    /// A cell has an escape, as `scan` prints it.
+    pub(super) has_escape: bool,
+}
+
+/// Whether further cells are columns. They are if all rows have the same number of them.
+#[derive(Default)]
+enum Width {
+    #[default]
+    Unknown,
+    Same {
+        first_line: u64,
+        cells: usize,
+        rows: u64,
+    },
+    Varying,
 }
 
 impl Doubts {
-    pub(super) fn look_for_titles(&mut self, line: u64, key: &[u8], value: &[u8], is_plain: bool) {
-        self.table_rows += u64::from(self.table_rows > 0 || !value.is_empty());
-        match self.table_rows {
-            0 if key.trim_ascii().contains(&b' ') => self.caption = Some(line),
-            1 if key != value && is_title(key, KEY_TITLES) && is_title(value, VALUE_TITLES) => {
-                self.titles = Some((line, key.to_vec()));
+    /// Takes a pair of a file that is not known to have a header or to lack one.
+    pub(super) fn look_for_titles(&mut self, line: u64, pair: [&[u8]; 2], is_plain: bool) {
+        let [key, value] = pair;
+        if key.starts_with(b"# ") && key.len() > 2 {
+            self.comment.get_or_insert(line);
+        }
+        if self.has_table {
+            if let Some(first_row) = &mut self.first_row {
+                first_row.compare(pair);
             }
+        } else if !value.is_empty() {
+            self.has_table = true;
+            self.first_row = FirstRow::new(line, pair);
             // A dump has no blank row between a key without a value and the next key.
-            1 => self.has_caption = self.caption.is_some_and(|above| !is_plain || line > above + 1),
-            // `key`, followed by `key2` with `value2`, is sample data.
-            2 if value.starts_with(b"val") => {
-                self.titles.take_if(|(_, title)| key.starts_with(title));
-            }
-            _ => {}
+            self.has_caption = self.caption.is_some_and(|above| !is_plain || line > above + 1);
+        } else if key.trim_ascii().contains(&b' ') {
+            self.caption = Some(line);
         }
     }
 
-    /// A warning, if the row that was looked at last is the first, and has a title of an export.
-    pub(super) fn stored_titles(&self, key: &[u8], value: &[u8]) -> Option<String> {
-        // `a` or `k1` with `value` is sample data.
-        let is_word =
-            || key.len() > 1 && key.iter().all(|it| it.is_ascii_alphabetic() || b" _".contains(it));
-        let has_title = self.table_rows == 1
-            && (Title::parse(key).is_some() || Title::parse(value).is_some() && is_word());
-        has_title.then(|| first_row::stored_titles(key, value))
+    /// Takes a row that is surely data. If it is the first, the file has no header.
+    pub(super) fn rule_out_titles(&mut self) {
+        self.has_table = true;
     }
 
-    /// Takes the key and the value of the row that was looked at last.
-    pub(super) fn compare_with_first_row(&mut self, line: u64, cells: [&[u8]; 2]) {
-        if self.table_rows == 1 {
-            self.first_row = FirstRow::new(line, cells);
-        } else if let Some(first_row) = &mut self.first_row {
-            first_row.compare(cells);
+    /// Takes the number of cells of a row whose further cells would be part of its value.
+    pub(super) fn count_cells(&mut self, line: u64, count: usize) {
+        match &mut self.width {
+            Width::Unknown => self.width = Width::Same { first_line: line, cells: count, rows: 1 },
+            Width::Same { cells, rows, .. } if *cells == count => *rows += 1,
+            _ => self.width = Width::Varying,
         }
     }
 
-    /// The line of the first row and a warning, if the later rows make it look like a header.
-    pub(super) fn unusual_titles(&self) -> Option<(u64, String)> {
-        self.first_row.as_ref()?.warning()
-    }
-
-    pub(super) fn look_for_quotes(&mut self, line: u64, cells: &[Vec<u8>], is_plain: bool) {
-        let is_quoted = |cell: &Vec<u8>| content(cell).is_some();
-        if is_quoted(&cells[0]) {
-            self.quoted_key.get_or_insert_with(|| (line, excerpt(&cells[0])));
-        } else {
-            self.has_bare_key = true;
-        }
-        // `scan` prints no third cell, so a quote there may enclose a separator.
-        let is_plain = is_plain && cells.len() <= 2;
-        for cell in cells {
-            let content = content(cell);
-            let is_suspect = match &content {
-                _ if !is_plain => cell.starts_with(b"\""),
-                Some(content) => content.contains(&b'"') || cells.iter().all(is_quoted),
-                None => false,
-            };
-            if is_suspect {
-                self.quoted.get_or_insert_with(|| (line, excerpt(cell)));
-            }
-            self.is_dump = self.is_dump
-                || cell.windows(2).any(|pair| pair == b"\\x")
-                || (is_plain && content.is_none() && cell.contains(&b'"'));
-        }
+    /// Whether the next rows may raise a doubt about an earlier one.
+    pub(super) fn is_open(&self) -> bool {
+        self.quoting.is_open()
+            || self.first_row.as_ref().is_some_and(FirstRow::is_open)
+            || (self.caption.is_some() && !self.has_table)
+            || matches!(self.width, Width::Same { cells: 3.., rows: 1, .. })
     }
 
     /// The line of a doubt that remains, and a message with the options that settle it.
-    pub(super) fn first(&self, is_plain: bool) -> Option<(u64, String)> {
-        if is_plain && self.is_dump {
-            return None;
+    /// `may_be_dump` says whether the file has the form of the output of `scan`.
+    pub(super) fn first(&self, may_be_dump: bool, has_header: bool) -> Option<(u64, String)> {
+        let is_dump = may_be_dump && (self.has_escape || self.quoting.has_bare_quote());
+        if let Some(doubt) = self.quoting.doubt().filter(|_| !is_dump) {
+            return Some(doubt);
         }
-        let quoted_key = self.quoted_key.as_ref().filter(|_| !self.has_bare_key);
-        if let Some((line, cell)) = quoted_key.or(self.quoted.as_ref()) {
-            let advice = "pass --quotes to remove the quotes, or --no-quotes if they are data";
-            return Some((*line, format!("{cell} looks like a quoted cell; {advice}")));
+        let titles = self.first_row.as_ref().and_then(|row| Some((row.line, row.doubt()?)));
+        let caption = self.caption.filter(|_| self.has_caption && !is_dump);
+        let caption = caption.map(|line| (line, "this looks like a title row".to_owned()));
+        if let Some((line, doubt)) = titles.or(caption) {
+            let advice = match (line, has_header) {
+                (1, _) => "--header to skip it, or --no-header".to_owned(),
+                (_, false) => format!("--skip-lines {line} to skip it, or --no-header"),
+                (_, true) => format!(
+                    "--skip-lines {} too to skip it, or that with --no-header in place of --header",
+                    line - 1
+                ),
+            };
+            return Some((line, format!("{doubt}; pass {advice} if the row is data")));
         }
-        let titles = self.titles.as_ref().filter(|_| self.table_rows > 1).map(|(line, _)| line);
-        let line = titles.or(self.caption.as_ref().filter(|_| self.has_caption))?;
-        let skip = if *line == 1 { "--header".to_owned() } else { format!("--skip-lines {line}") };
-        let advice = format!("pass {skip} to skip it, or --no-header if it is data");
-        Some((*line, format!("this looks like a title row; {advice}")))
+        if let Some(line) = self.comment.filter(|_| !is_dump && !has_header) {
+            let doubt = "the line looks like a comment, but has a separator; remove it or pass \
+                         --skip-lines if it is one, or pass --no-header if it is a pair";
+            return Some((line, doubt.to_owned()));
+        }
+        match self.width {
+            Width::Same { first_line, cells: 3.., rows: 2.. } => {
+                Some((first_line, EXTRA_CELLS.to_owned()))
+            }
+            _ => None,
+        }
     }
-}
-
-pub(super) fn is_usual_title(cell: &[u8]) -> bool {
-    is_title(cell, KEY_TITLES) || is_title(cell, VALUE_TITLES)
-}
-
-fn is_title(cell: &[u8], titles: &str) -> bool {
-    let cell = String::from_utf8_lossy(cell);
-    let last_word = cell.trim().rsplit([' ', '_', '#']).next().unwrap_or_default();
-    titles.split(' ').any(|title| title.eq_ignore_ascii_case(last_word))
 }

@@ -1,65 +1,104 @@
-//! Finds a first row that looks like a header although its titles are not the usual ones.
+//! Decides whether the first pair of a file looks like a header.
 //!
-//! Its key and value must be short words. Either one of them is a usual title, or all the next
-//! cells of one column have another form, such as numbers. This is a guess, so it only warns.
+//! It does if both cells are usual titles. It also does if both are short words, and either one of
+//! them is a usual title, or all the next cells of one column have another form, such as numbers.
 
-use super::doubts::is_usual_title;
+use super::Title;
 use pinion_common::text::excerpt;
 use std::ops::RangeInclusive;
 
 /// How many further rows the first one is compared with.
-const COMPARED_ROWS: RangeInclusive<u64> = 2..=20;
-const TITLE_BYTES: RangeInclusive<usize> = 2..=40;
+const COMPARED_ROWS_MAX: u64 = 20;
+const WORDS_BYTES: RangeInclusive<usize> = 2..=40;
+const TITLE_BYTES_MAX: usize = 200;
+/// The last words of usual titles of the two columns.
+const KEY_TITLES: &str = "key keys id name user username account code sku item setting column1";
+const VALUE_TITLES: &str = "value values val name amount balance price count quantity score age \
+    city email description column2";
 
 /// The first row, while it may be a header.
 pub(super) struct FirstRow {
-    line: u64,
+    pub(super) line: u64,
     cells: [Vec<u8>; 2],
     /// For the key and the value, whether all further cells had another form.
     stands_out: [bool; 2],
+    /// The next row is the same with suffixes, as `key2` and `value2` are.
+    is_sample: bool,
+    /// A further row has the same value, or a key that is a usual title, as in a list of settings.
+    has_peer: bool,
     compared: u64,
 }
 
 impl FirstRow {
     /// Returns `None` if the cells cannot be titles.
     pub(super) fn new(line: u64, cells: [&[u8]; 2]) -> Option<Self> {
-        let is_title = |cell: &&[u8]| TITLE_BYTES.contains(&cell.len()) && is_words(cell);
-        (cells[0] != cells[1] && cells.iter().all(is_title)).then(|| Self {
+        if cells[0] == cells[1] || cells.iter().any(|cell| cell.len() > TITLE_BYTES_MAX) {
+            return None;
+        }
+        let row = Self {
             line,
-            cells: cells.map(<[u8]>::to_vec),
+            cells: cells.map(|cell| cell.trim_ascii().to_vec()),
             stands_out: [true; 2],
+            is_sample: false,
+            has_peer: false,
             compared: 0,
-        })
+        };
+        (row.has_usual_titles() || row.has_words()).then_some(row)
     }
 
     pub(super) fn compare(&mut self, cells: [&[u8]; 2]) {
-        if self.compared == *COMPARED_ROWS.end() {
+        let [key, value] = cells.map(<[u8]>::trim_ascii);
+        // Joined files repeat their header.
+        if !self.is_open() || self.cells == [key, value] {
             return;
         }
         self.compared += 1;
-        for (column, cell) in cells.into_iter().enumerate() {
-            self.stands_out[column] &= !is_words(cell)
-                || self.cells[column][0].is_ascii_lowercase() && cell[0].is_ascii_uppercase();
+        self.is_sample |=
+            self.compared == 1 && key.starts_with(&self.cells[0]) && value.starts_with(b"val");
+        self.has_peer |= value == self.cells[1] || is_usual_title(key);
+        for (column, cell) in [key, value].into_iter().enumerate() {
+            let is_lowercase = self.cells[column].first().is_some_and(u8::is_ascii_lowercase);
+            let is_capitalized = cell.first().is_some_and(u8::is_ascii_uppercase);
+            self.stands_out[column] &= !is_words(cell) || (is_lowercase && is_capitalized);
         }
     }
 
-    /// The row's line and a warning, if the rows so far make it look like a header.
-    pub(super) fn warning(&self) -> Option<(u64, String)> {
-        let is_header =
-            self.stands_out.contains(&true) || self.cells.iter().any(|cell| is_usual_title(cell));
-        (is_header && COMPARED_ROWS.contains(&self.compared))
-            .then(|| (self.line, stored_titles(&self.cells[0], &self.cells[1])))
+    /// Whether further rows can still change the decision.
+    pub(super) fn is_open(&self) -> bool {
+        self.compared < COMPARED_ROWS_MAX
     }
-}
 
-/// The warning for a pair that looks like a header.
-pub(super) fn stored_titles(key: &[u8], value: &[u8]) -> String {
-    format!(
-        "{} and {} look like titles, but are stored as a pair; pass --header to skip them, or \
-         --no-header if they are data",
-        excerpt(key),
-        excerpt(value)
-    )
+    /// The start of a message, if the rows so far make this one look like a header.
+    pub(super) fn doubt(&self) -> Option<String> {
+        let [key, value] = &self.cells;
+        self.is_header()
+            .then(|| format!("{} and {} look like titles", excerpt(key), excerpt(value)))
+    }
+
+    fn is_header(&self) -> bool {
+        let of_export = self.cells.iter().filter(|cell| Title::parse(cell).is_some()).count();
+        let has_usual = self.cells.iter().any(|cell| is_usual_title(cell));
+        let stands_out = self.stands_out.contains(&true);
+        match self.compared {
+            0 => of_export == 2,
+            _ if self.is_sample => false,
+            _ if self.has_usual_titles() || of_export == 2 => true,
+            _ if self.has_peer => false,
+            1 => of_export == 1 || (has_usual && stands_out),
+            _ => of_export == 1 || has_usual || stands_out,
+        }
+    }
+
+    fn has_usual_titles(&self) -> bool {
+        is_title(&self.cells[0], KEY_TITLES) && is_title(&self.cells[1], VALUE_TITLES)
+    }
+
+    /// Some programs write their header as a comment.
+    fn has_words(&self) -> bool {
+        let [key, value] = &self.cells;
+        let key = key.strip_prefix(b"#").unwrap_or(key);
+        [key, value].iter().all(|cell| WORDS_BYTES.contains(&cell.len()) && is_words(cell))
+    }
 }
 
 /// Whether a cell begins with a letter, and has no digit and no unusual punctuation.
@@ -67,4 +106,13 @@ fn is_words(cell: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphabetic() || !byte.is_ascii();
     cell.first().is_some_and(is_letter)
         && cell.iter().all(|byte| is_letter(byte) || b" _-.()".contains(byte))
+}
+
+fn is_usual_title(cell: &[u8]) -> bool {
+    is_title(cell, KEY_TITLES) || is_title(cell, VALUE_TITLES)
+}
+
+fn is_title(cell: &[u8], titles: &str) -> bool {
+    let last_word = cell.rsplit(|byte| b" _#".contains(byte)).next().unwrap_or_default();
+    titles.split(' ').any(|title| title.as_bytes().eq_ignore_ascii_case(last_word))
 }

@@ -4,7 +4,11 @@
 //! order of the columns. Without it, the rows are read like those of `raw batch-put`.
 
 use super::escapes::is_marked_line;
-use super::{EXTRA_CELLS, Mark, Record, Records, Rows, Title, WHOLE_ROWS, quotes, separator_name};
+use super::quotes::split_bare;
+use super::{
+    EXTRA_CELLS, INDEX, Kind, Mark, Pairs, Record, Records, Rows, Title, WHOLE_ROWS, quotes,
+    separator_name,
+};
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
 use pinion_common::lines::BYTE_ORDER_MARK;
@@ -14,14 +18,12 @@ use std::io::Read;
 /// The separators that a header may have, unless `--separator` names one.
 pub(super) const SEPARATORS: &[u8] = b"\t,;|";
 
-/// The pairs of a CSV or TSV file.
+/// The pairs of a CSV or TSV file with a header.
 pub(crate) struct Table {
     rows: Rows,
-    columns: Option<Columns>,
-    /// There was no header, and no row with a value yet: the rows so far may be a caption.
-    awaits_header: bool,
-    /// The header's line if it is an export's. Exports that were joined repeat it.
-    export_header: Option<Vec<u8>>,
+    columns: Columns,
+    /// Whether the latest key sorts before `key`, so that an export may have that key next.
+    is_before_title: bool,
 }
 
 /// What a header says.
@@ -34,10 +36,6 @@ struct Columns {
     mark: Option<usize>,
     /// The header's cells.
     titles: Vec<Vec<u8>>,
-    /// The header's line.
-    line: u64,
-    /// The columns with a space before their title, until a row has text in them.
-    spaced: Vec<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -47,18 +45,19 @@ struct Column {
 }
 
 impl Table {
-    pub(crate) fn new(
+    /// Reads the file up to its first row, and returns the reader that fits it.
+    pub(crate) fn open(
         input: impl Read + 'static,
         options: &FileArguments,
         is_csv: bool,
         notation: Notation,
-    ) -> anyhow::Result<Self> {
+    ) -> anyhow::Result<Box<dyn Records>> {
         let mut format = options.clone();
         if is_csv {
             format.separator.get_or_insert(b',');
             format.quotes = !format.no_quotes;
         }
-        let mut rows = Rows::at_start(input, &format, notation)?;
+        let mut rows = Rows::at_start(input, &format, notation, Kind::Import)?;
         rows.read_separator_line(options.separator, |next, separator| {
             !options.no_header
                 && options.skip_lines == 0
@@ -66,68 +65,46 @@ impl Table {
         })?;
         let separator = options.separator.or(rows.named_separator);
         let options = &FileArguments { separator, ..options.clone() };
-        // A third cell may be the time to live of a file that has lost its header.
-        rows.may_join_cells = false;
-        let mut columns = None;
-        let mut export_header = None;
         if let Some(line) = rows.first_line()? {
             let place = rows.lines.place(rows.line);
-            if !options.no_header {
-                columns = rows.read_header(&line, options.separator).context(place.clone())?;
+            if !options.no_header
+                && let Some(columns) =
+                    rows.read_header(&line, options.separator).context(place.clone())?
+            {
+                return Ok(Box::new(Self { rows, columns, is_before_title: true }));
             }
-            if columns.is_none() {
-                if is_csv && !is_marked_line(&line, rows.separator) {
-                    check_first_csv_row(&line, rows.line, options).context(place)?;
-                }
-                rows.unread.push_front((rows.line, line));
-            } else if columns.as_ref().is_some_and(|columns| columns.mark.is_some()) {
-                export_header = Some(line);
+            if is_csv && !is_marked_line(&line, rows.separator) {
+                check_first_csv_row(&line, rows.line, options).context(place)?;
             }
+            rows.unread.push_front((rows.line, line));
         }
-        Ok(Self { rows, columns, awaits_header: !options.no_header, export_header })
-    }
-
-    /// Refuses a header below a caption. As data, it would not say how its columns are read.
-    fn record_without_header(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
-        let row = self.rows.record()?;
-        if let Some((line, record)) = row.as_ref().filter(|_| self.awaits_header) {
-            self.awaits_header = record.value.is_empty();
-            let titles = [&record.key, &record.value].map(|cell| unquoted(cell));
-            ensure!(
-                Columns::new(titles.into()).is_none(),
-                "{}: this looks like the header; pass --skip-lines {} to skip the text above it, \
-                 or --no-header if it is data",
-                self.rows.lines.place(*line),
-                line - 1
-            );
-        }
-        Ok(row)
+        Ok(Box::new(Pairs::of_rows(rows)))
     }
 }
 
 impl Records for Table {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
-        let Some(columns) = &mut self.columns else { return self.record_without_header() };
-        let (separator, mut is_spaced) = (self.rows.separator, false);
-        let record = self.rows.read(
-            |line| {
-                super::is_comment(line, separator) || self.export_header.as_deref() == Some(line)
-            },
-            |rows, cells| {
-                is_spaced = columns.is_spaced_too(cells);
-                Ok((rows.line, columns.record(rows, cells)?))
-            },
-        );
-        // `a, b` may or may not have a value that begins with a space.
-        ensure!(
-            !is_spaced,
-            "{}: the header and line {} have spaces after their separators; remove them from the \
-             whole file, or from the header alone if they belong to the values",
-            self.rows.lines.place(columns.line),
-            self.rows.line
-        );
-        // A quoted cell of several lines shows as a malformed row, and is the real cause.
-        record.or_else(|error| self.rows.refuse_doubt().and(Err(error)))
+        let separator = self.rows.separator;
+        loop {
+            let is_comment = |line: &[u8]| super::is_comment(line, separator);
+            let row = self.rows.read(is_comment, |rows, cells| {
+                let Some(next) = self.columns.further_header(rows, cells, self.is_before_title)?
+                else {
+                    return self.columns.record(rows, cells).map(Some);
+                };
+                rows.take_as_header(cells, next.key.index);
+                self.columns = next;
+                Ok(None)
+            })?;
+            match row {
+                None => return Ok(None),
+                Some(None) => {}
+                Some(Some(record)) => {
+                    self.is_before_title = record.key.as_slice() < b"key".as_slice();
+                    return Ok(Some((self.rows.line, record)));
+                }
+            }
+        }
     }
 
     fn settle(&mut self) -> anyhow::Result<()> {
@@ -152,25 +129,30 @@ impl Rows {
     /// Takes the line as the header, if it has the titles of a key and a value.
     fn read_header(&mut self, line: &[u8], given: Option<u8>) -> anyhow::Result<Option<Columns>> {
         for &separator in given.as_ref().map_or(SEPARATORS, std::slice::from_ref) {
-            let cells = || line.split(|byte| *byte == separator);
-            let Some(mut columns) = Columns::of_line(line, separator) else { continue };
+            let Some(columns) = Columns::of_line(line, separator) else { continue };
             if self.format.extra_cells != Some(ExtraCells::Ignore) {
                 columns.refuse_others()?;
             }
-            let spaced = cells().enumerate().skip(1).filter(|(_, cell)| cell.starts_with(b" "));
-            (columns.line, columns.spaced) = (self.line, spaced.map(|(index, _)| index).collect());
-            let is_quoted = cells().any(|cell| cell.starts_with(b"\""));
+            let cells: Vec<_> = split_bare(line, separator).map(<[u8]>::to_vec).collect();
+            let is_quoted = cells.iter().any(|cell| cell.starts_with(b"\""));
             self.format.quotes |= !self.format.no_quotes && (is_quoted || separator != b'\t');
-            (self.separator, self.count, self.key_column) = (separator, 1, columns.key.index);
+            self.separator = separator;
+            self.count = 1;
+            self.take_as_header(&cells, columns.key.index);
             return Ok(Some(columns));
         }
         Ok(None)
     }
 }
 
+/// Whether a row has the titles of a key and a value.
+pub(super) fn is_header(cells: &[Vec<u8>]) -> bool {
+    Columns::of_cells(cells).is_some()
+}
+
 pub(super) fn unquoted(cell: &[u8]) -> Vec<u8> {
     let cell = cell.strip_prefix(BYTE_ORDER_MARK).unwrap_or(cell);
-    quotes::content(cell.trim_ascii()).unwrap_or(cell.into())
+    quotes::content(cell.trim_ascii()).unwrap_or_else(|| cell.into())
 }
 
 /// Refuses a first row that is not the usual header, unless the options say what it is.
@@ -208,21 +190,54 @@ impl Columns {
             expiry: find(Title::Expiry),
             mark: titles.iter().position(|title| Mark::is_title(title)),
             titles,
-            line: 0,
-            spaced: Vec::new(),
         })
     }
 
     fn of_line(line: &[u8], separator: u8) -> Option<Self> {
-        Self::new(line.split(|byte| *byte == separator).map(unquoted).collect())
+        Self::new(split_bare(line, separator).map(unquoted).collect())
     }
 
-    /// Whether this row has a column's first text, and a space before it as the title has.
-    fn is_spaced_too(&mut self, cells: &[Vec<u8>]) -> bool {
-        let first_byte = |index: &usize| cells.get(*index)?.first();
-        let is_spaced = self.spaced.iter().any(|index| first_byte(index) == Some(&b' '));
-        self.spaced.retain(|index| first_byte(index).is_none());
-        is_spaced
+    fn of_cells(cells: &[Vec<u8>]) -> Option<Self> {
+        // This test copies nothing, because it runs for every row.
+        let is_key_title = |cell: &[u8]| {
+            let cell = cell.strip_prefix(BYTE_ORDER_MARK).unwrap_or(cell).trim_ascii();
+            let inner = cell.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
+            matches!(Title::parse(inner.unwrap_or(cell)), Some((Title::Key, _)))
+        };
+        if !cells.iter().any(|cell| is_key_title(cell)) {
+            return None;
+        }
+        Self::new(cells.iter().map(|cell| unquoted(cell)).collect())
+    }
+
+    /// The columns of a joined file, if the row is its header. The row `key,value` may also be a
+    /// pair, which an export has after the keys that sort before it.
+    fn further_header(
+        &self,
+        rows: &Rows,
+        cells: &[Vec<u8>],
+        is_before_title: bool,
+    ) -> anyhow::Result<Option<Self>> {
+        let Some(next) = Self::of_cells(cells) else { return Ok(None) };
+        let has_others = next.others(&next.titles).next().is_some();
+        let has_empty_times =
+            self.has_more_than_pairs() && !next.has_more_than_pairs() && cells.len() > 2;
+        if (has_others && next.titles != self.titles) || has_empty_times {
+            return Ok(None);
+        }
+        if has_others || next.has_more_than_pairs() || self.key.is_hex || rows.format.header {
+            return Ok(Some(next));
+        }
+        ensure!(
+            rows.format.escapes && is_before_title && cells == [&b"key"[..], b"value"],
+            "the row looks like the header of a joined file; pass --header to skip it, or \
+             --no-header with --skip-lines for the first header if it is a pair"
+        );
+        Ok(None)
+    }
+
+    fn has_more_than_pairs(&self) -> bool {
+        self.ttl.is_some() || self.expiry.is_some() || self.mark.is_some()
     }
 
     /// The cells with text that are in none of the known columns.
@@ -247,29 +262,34 @@ impl Columns {
         }
     }
 
+    /// Refuses text in an unknown column, unless it only counts the rows.
+    fn check_others(&self, rows: &mut Rows, cells: &[Vec<u8>]) -> anyhow::Result<()> {
+        let index = cells.first().filter(|_| self.titles[0].is_empty());
+        let index = index.filter(|cell| !cell.trim_ascii().is_empty());
+        ensure!(
+            index.is_none_or(|cell| rows.index.counts(cell)),
+            "{INDEX}, or pass --extra-cells ignore to leave it out"
+        );
+        ensure!(self.others(cells).count() == usize::from(index.is_some()), EXTRA_CELLS);
+        Ok(())
+    }
+
     fn record(&self, rows: &mut Rows, cells: &[Vec<u8>]) -> anyhow::Result<Record> {
         let (Some(key), Some(value)) = (cells.get(self.key.index), cells.get(self.value.index))
         else {
             bail!("the row has fewer cells than the header{}", rows.advice(cells));
         };
         let is_value_last = self.value.index + 1 == self.titles.len();
+        let joined;
         let value = match rows.format.extra_cells {
-            Some(ExtraCells::Ignore) => value.clone(),
-            Some(ExtraCells::Keep) if is_value_last => rows.joined(&cells[self.value.index..]),
-            _ => {
-                let has_index = self.titles[0].is_empty() && !cells[0].trim_ascii().is_empty();
-                if has_index {
-                    rows.skip_index(&cells[0])?;
-                }
-                ensure!(self.others(cells).count() == usize::from(has_index), EXTRA_CELLS);
-                value.clone()
+            Some(ExtraCells::Ignore) => value,
+            Some(ExtraCells::Keep) if is_value_last => {
+                self.check_others(rows, &cells[..self.value.index])?;
+                joined = rows.joined(&cells[self.value.index..]);
+                &joined
             }
+            _ => self.check_others(rows, cells).map(|()| value)?,
         };
-        if cells == self.titles {
-            rows.note("the row is the same as the header, and is taken as a pair");
-        }
-        let pair = [key.clone(), value];
-        rows.look_for_quotes(&pair, true);
         let cell = |index: Option<usize>| {
             index.and_then(|index| cells.get(index)).map(Vec::as_slice).unwrap_or_default()
         };
@@ -279,8 +299,8 @@ impl Columns {
             Some(mark) => mark.bytes(cell, rows.notation, &rows.format),
             None => rows.field(cell),
         };
-        let key = super::checked_key(field(self.key, &pair[0])?)?;
-        let value = field(self.value, &pair[1])?;
+        let key = super::checked_key(field(self.key, key)?)?;
+        let value = field(self.value, value)?;
         let [ttl, expiry] = [self.ttl, self.expiry].map(|column| cell(column.map(|it| it.index)));
         Record::new(key, value).with_times(ttl, expiry)
     }

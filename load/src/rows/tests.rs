@@ -12,9 +12,10 @@ struct Command {
 
 fn pairs(text: &str, options: &str) -> anyhow::Result<Vec<Record>> {
     let format = Command::parse_from(format!("load f {options}").split_whitespace()).format;
-    let mut rows = Rows::new(Cursor::new(text.to_owned()), &format, Notation::Plain)?;
-    let pairs = std::iter::from_fn(|| rows.pair().transpose()).collect::<Result<_, _>>()?;
-    rows.refuse_doubt().map(|()| pairs)
+    let mut pairs = Pairs::new(Cursor::new(text.to_owned()), &format, Notation::Plain)?;
+    let read = std::iter::from_fn(|| pairs.record().transpose());
+    let read = read.map(|found| found.map(|(_, record)| record)).collect::<Result<_, _>>()?;
+    pairs.rows.refuse_doubt().map(|()| read)
 }
 
 fn read(text: &str, options: &str) -> String {
@@ -32,9 +33,11 @@ fn an_ambiguous_file_is_refused_with_the_option_that_settles_it() {
         ("a\t1\nb\t\"5\"\" disk\"\n", 2, "--quotes", "a=1&b=5\" disk"),
         ("a\t\"x\ty\"\n", 1, "--quotes", "a=x\ty"),
         ("a\t\"x\r\n\r\ny\"\r\nb\t\r\n", 1, "--quotes", "a=x\r\n\r\ny&b="),
-        ("a\t\"x\ny\"\n", 2, "--quotes", "a=x\ny"),
+        ("a\t\"x\ny\"\n", 1, "--quotes", "a=x\ny"),
         ("Key\tValue\na\t1\n", 1, "--header", "a=1"),
         ("Key\tValue\na\t1\n", 1, "--no-header", "Key=Value&a=1"),
+        ("key\tvalue\n", 1, "--no-header", "key=value"),
+        ("a\t1\tx\nb\t2\ty\n", 1, "--extra-cells ignore", "a=1&b=2"),
         ("Export\t\n\t\nid\tname\na\t1\n", 3, "--skip-lines 3", "a=1"),
         ("My export\t\n\t\na\t1\n", 1, "--header", "a=1"),
         ("Export\na\t1\n", 1, "--skip-lines 1", "a=1"),
@@ -58,10 +61,10 @@ fn data_that_resembles_quotes_titles_or_comments_is_data() {
         "a\t\"a JSON string\"\nb\t\"\"",
         "\"a\"\t1\nb\t2",
         "\"a\"\t\"1\"\nb\t{\"c\":2}",
-        "key\tvalue",
+        "id\tname",
         "a\\\tD:\\xml\\new",
         "key\tvalue\nkey2\tvalue2",
-        " \t\n# a\t1,2;3",
+        " \t\n#a\t1,2;3",
     ] {
         assert_eq!(read(text, ""), text.replace('\t', "=").replace('\n', "&"));
     }
@@ -79,12 +82,12 @@ fn a_first_row_that_stands_out_looks_like_a_header() {
         ("iata\televation\nAMS\t-3\nLHR\t25\n", "--header", false),
         ("Chad\tNdjamena\nPeru\tLima\nMali\tBamako\n", "", false),
         ("color\tred\nsize\t5\nshape\tround\n", "", false),
+        ("name\tada\nage\t36\nzip\t1010\n", "", false),
         ("user1\tada\nuser2\t5\nuser3\t6\n", "", false),
     ] {
-        let format = Command::parse_from(format!("load f {options}").split_whitespace()).format;
-        let mut rows = Rows::new(Cursor::new(text.to_owned()), &format, Notation::Plain).unwrap();
-        while rows.pair().unwrap().is_some() {}
-        assert_eq!(rows.doubts.unusual_titles().is_some(), is_header, "{text:?} {options}");
+        let refusal = pairs(text, options).err().map(|error| error.to_string());
+        assert_eq!(refusal.is_some(), is_header, "{text:?} {options}");
+        assert!(refusal.is_none_or(|it| it.contains("look like titles")));
     }
 }
 

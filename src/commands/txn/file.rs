@@ -69,7 +69,6 @@ fn read_step(rows: &mut Rows, row: &[Vec<u8>], extra: Option<ExtraCells>) -> any
             &cells[..count]
         }
     };
-    rows.look_for_quotes(cells, false);
     let value = match word.trim_ascii() {
         _ if count == 1 => Vec::new(),
         // A number is decimal with `--hex` too, as it is in `pinion txn add`.

@@ -11,7 +11,7 @@ fn each_command_reads_a_separator_line_and_names_titles_and_an_index() {
     place.write("index.tsv", "\tid\tname\n0\tc\t3\n");
     for command in ["import raw", "import txn", "raw batch-put"] {
         place.told(&format!("{command} separator.tsv"));
-        assert_refused(&place.run(&format!("{command} titles.tsv")), 0, &["line 1", "ttl_ms"]);
+        assert_refused(&place.run(&format!("{command} titles.tsv")), 2, &["line 1", "ttl_ms"]);
         place.told(&format!("{command} titles.tsv --no-header"));
         assert_refused(&place.run(&format!("{command} index.tsv")), 2, &["index=False"]);
     }

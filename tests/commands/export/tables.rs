@@ -1,4 +1,4 @@
-//! Wide tables, compressed files, and the warnings about their rows.
+//! Wide tables, compressed files, and rows that are refused or repeated.
 
 use super::{Place, rows};
 use crate::process::{assert_refused, text};
@@ -77,28 +77,26 @@ fn an_import_from_a_cut_pipe_is_resumed_at_the_line_that_it_names() {
 }
 
 #[test]
-fn joined_cells_that_lose_their_quotes_get_a_warning() {
+fn a_pipe_with_titles_is_refused_before_its_first_batch() {
     let place = Place::new();
-    for (header, option) in [("key,value", ""), ("code,name,city", " --header")] {
-        let command = format!("import raw a.csv --extra-cells keep{option}");
-        place.write("a.csv", &format!("{header}\n\"a\",x,y\nb,\"x,y\"\n"));
-        place.told(&command);
-        place.write("a.csv", &format!("{header}\na,x,y\nb,\"x,y\",z\n"));
-        assert_refused(&place.run(&command), 0, &["warning: line 3 of", "without their quotes"]);
-        assert_eq!(place.told("raw scan"), "a\tx,y\nb\tx,y,z\n");
+    let table = "iata\televation\nAMS\t-3\nLHR\t25\nOSL\t208\n";
+    for command in ["import raw - --format tsv", "raw batch-put - --per-region"] {
+        let done = place.pipe(&format!("{command} --batch-size 1"), table);
+        assert_refused(&done, 2, &["`iata` and `elevation` look like", "--header", "--no-header"]);
+        assert_eq!(place.told("raw scan"), "");
     }
 }
 
 #[test]
-fn repeated_keys_and_unusual_titles_get_one_warning_each() {
+fn repeated_keys_get_one_warning() {
     let place = Place::new();
     place.write("a.tsv", "iata\televation\nAMS\t-3\nLHR\t25\nAMS\t-4\nAMS\t-2\n");
-    let done = place.run("import txn a.tsv --batch-size 1 --output json");
+    let done = place.run("import txn a.tsv --header --batch-size 1 --output json");
     let repeated = "line 4 of a.tsv: the key `AMS` is repeated; the import has read 2 repetitions";
-    assert_refused(&done, 0, &["line 1 of a.tsv: `iata` and `elevation` look like", repeated]);
-    assert_eq!(text(&done.stderr).lines().count(), 2);
+    assert_refused(&done, 0, &[repeated]);
+    assert_eq!(text(&done.stderr).lines().count(), 1);
     assert_eq!(
         text(&done.stdout).parse::<Value>().unwrap(),
-        json!({"imported": 5, "skipped": 0, "expired": 0, "repeated": 2, "repeated_is_exact": true})
+        json!({"imported": 4, "skipped": 0, "expired": 0, "repeated": 2, "repeated_is_exact": true})
     );
 }

@@ -1,0 +1,170 @@
+//! Reads rows whose first cell is a key and whose second is its value: those of `raw batch-put`,
+//! and those of `import` without the header `key,value`.
+
+use super::escapes::marked_row;
+use super::table::{is_header, unquoted};
+use super::{
+    EXTRA_CELLS, INDEX, Kind, Record, Records, Rows, WHOLE_ROWS, is_comment, separator_name,
+};
+use crate::options::file::FileArguments;
+use anyhow::{bail, ensure};
+use pinion_common::text::Notation;
+use std::collections::VecDeque;
+use std::io::Read;
+
+/// Bytes of pairs that are held back at most while later rows may put them in doubt.
+const HELD_BYTES_MAX: usize = 1 << 20;
+const INDEX_IS_KEY: &str = "the first column has no title, and is taken as the key; if it is an \
+    index of pandas, write the file with `index=False`";
+
+/// The pairs of a file.
+pub(crate) struct Pairs {
+    pub(super) rows: Rows,
+    /// Pairs that are read ahead, so that a pipe is refused before its first row is written.
+    held: VecDeque<(u64, Record)>,
+    /// Whether there was a row with a value. The rows before it may be a caption.
+    has_value: bool,
+}
+
+impl Pairs {
+    /// The pairs of `raw batch-put`.
+    pub(crate) fn new(
+        input: impl Read + 'static,
+        format: &FileArguments,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
+        let mut rows = Rows::at_start(input, format, notation, Kind::Batch)?;
+        rows.read_separator_line(format.separator, |_, _| false)?;
+        Ok(Self::of_rows(rows))
+    }
+
+    pub(super) fn of_rows(rows: Rows) -> Self {
+        Self { rows, held: VecDeque::new(), has_value: false }
+    }
+
+    fn next_pair(&mut self) -> anyhow::Result<Option<Record>> {
+        let separator = self.rows.separator;
+        loop {
+            let is_comment = |line: &[u8]| is_comment(line, separator);
+            let row = self.rows.read(is_comment, |rows, cells| {
+                if rows.repeats_header(cells)? {
+                    return Ok(None);
+                }
+                // As data, the header would not say how its columns are read.
+                let awaits_header =
+                    rows.kind == Kind::Import && !rows.format.no_header && !self.has_value;
+                ensure!(
+                    !(awaits_header && is_header(cells)),
+                    "this looks like the header; pass --skip-lines {} to skip the text above it, \
+                     or --no-header if it is data",
+                    rows.line - 1
+                );
+                rows.pair(cells).map(Some)
+            })?;
+            match row {
+                None => return Ok(None),
+                Some(None) => {}
+                Some(Some(pair)) => {
+                    self.has_value |= !pair.value.is_empty();
+                    return Ok(Some(pair));
+                }
+            }
+        }
+    }
+}
+
+impl Records for Pairs {
+    fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
+        if self.held.is_empty() {
+            let mut bytes = 0;
+            while let Some(pair) = self.next_pair()? {
+                bytes += pair.key.len() + pair.value.len() + size_of::<Record>();
+                self.held.push_back((self.rows.line, pair));
+                if bytes > HELD_BYTES_MAX || !self.rows.doubts.is_open() {
+                    break;
+                }
+            }
+        }
+        Ok(self.held.pop_front())
+    }
+
+    fn settle(&mut self) -> anyhow::Result<()> {
+        self.rows.settled()
+    }
+}
+
+impl Rows {
+    fn pair(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<Record> {
+        if cells.len() < 2 {
+            let separator = separator_name(self.separator);
+            bail!("there is no {separator} between key and value{}", self.advice(cells));
+        }
+        if let Some(record) = marked_row(cells, self.notation, &self.format)? {
+            self.doubts.rule_out_titles();
+            return Ok(record);
+        }
+        let cells = self.without_index(cells)?;
+        let is_hex = self.notation == Notation::Hex && cells[0].iter().all(u8::is_ascii_hexdigit);
+        if self.may_have_titles() && !is_hex {
+            self.doubts.look_for_titles(self.line, [&cells[0], &cells[1]], self.is_plain());
+        }
+        if self.format.extra_cells.is_none() {
+            if cells.len() > 2 {
+                ensure!(self.kind == Kind::Batch, "{EXTRA_CELLS}; {WHOLE_ROWS}");
+                ensure!(self.joins(cells), EXTRA_CELLS);
+                self.note("the value includes further cells; --extra-cells ignore leaves them out");
+            }
+            self.doubts.count_cells(self.line, cells.len());
+        }
+        Ok(Record::new(self.key(&cells[0])?, self.value(&cells[1..])?))
+    }
+
+    /// Whether no option has settled the first pair. `--header` may have skipped only a caption.
+    fn may_have_titles(&self) -> bool {
+        let is_caption = |cells: &[Vec<u8>]| cells[1..].iter().all(Vec::is_empty);
+        !self.format.no_header && self.skipped_header.as_deref().is_none_or(is_caption)
+    }
+
+    /// Whether the row is the one that `--header` has skipped, as in joined files.
+    fn repeats_header(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<bool> {
+        let Some(header) = self.skipped_header.as_ref().filter(|it| it.len() == cells.len()) else {
+            return Ok(false);
+        };
+        let is_same = |(title, cell): (&Vec<u8>, &Vec<u8>)| {
+            unquoted(title).trim_ascii().eq_ignore_ascii_case(unquoted(cell).trim_ascii())
+        };
+        if header.iter().zip(cells).all(is_same) {
+            self.marked_line = None;
+            return Ok(true);
+        }
+        ensure!(
+            !header.iter().rev().zip(cells).all(is_same),
+            "the row is the header with its columns in reverse order; load each table from a file \
+             of its own"
+        );
+        Ok(false)
+    }
+
+    /// Whether further cells are part of the value without an option. Scripts write tabs into
+    /// values, but further cells of a spreadsheet are columns.
+    fn joins(&self, cells: &[Vec<u8>]) -> bool {
+        self.kind == Kind::Batch && self.is_plain() && !cells.last().is_some_and(Vec::is_empty)
+    }
+
+    /// The cells of a pair. An index is left out only if the row cannot be read with it.
+    fn without_index<'a>(&mut self, cells: &'a [Vec<u8>]) -> anyhow::Result<&'a [Vec<u8>]> {
+        if !self.has_index {
+            return Ok(cells);
+        }
+        ensure!(self.format.header, "the key is empty; {INDEX}");
+        if cells.len() == 2 || self.format.extra_cells.is_some() || self.joins(cells) {
+            self.note(INDEX_IS_KEY);
+            return Ok(cells);
+        }
+        ensure!(
+            self.kind == Kind::Import && cells.len() == 3 && self.index.counts(&cells[0]),
+            "{INDEX}; otherwise {EXTRA_CELLS}"
+        );
+        Ok(&cells[1..])
+    }
+}
