@@ -14,6 +14,7 @@ pub(crate) mod settings;
 pub(crate) mod shell;
 pub(crate) mod spelling;
 pub(crate) mod txn;
+pub(crate) mod unmet;
 pub(crate) mod usage;
 pub(crate) mod watch;
 
@@ -23,6 +24,7 @@ use cluster::ClusterArguments;
 use pinion_common::connection::ConnectArguments;
 use pinion_load::options::bench::{BenchArguments, ReportArguments};
 use pinion_load::options::export::{ExportArguments, ImportArguments};
+use pinion_load::options::given::Given;
 use raw::{RawArguments, RegionArguments};
 use security::{AccessArguments, CertArguments, RoleCommand, TokenCommand, UserCommand};
 use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, ServerArguments};
@@ -34,6 +36,8 @@ use txn::TxnArguments;
 #[derive(Debug, Parser)]
 #[command(name = "pinion", version, about, propagate_version = true, max_term_width = 110)]
 pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) given: Given,
     /// What to do.
     #[command(subcommand)]
     pub(crate) mode: Mode,
@@ -261,7 +265,9 @@ mod tests {
             let command = typed.unwrap_or(command);
             if command.starts_with("pinion ") {
                 let parsed = Cli::try_parse_from(command.split_whitespace());
-                assert!(parsed.is_ok(), "{command}: {:?}", parsed.err());
+                let cli = parsed.unwrap_or_else(|error| panic!("{command}: {error}"));
+                let checked = unmet::check(&cli);
+                assert!(checked.is_ok(), "{command}: {checked:?}");
                 commands += 1;
             }
         }

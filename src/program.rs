@@ -21,7 +21,9 @@ pub fn run_program() -> ExitCode {
     limit_panic_reports();
     let mut output_max = LAST_OUTPUT_MAX;
     let ended = commands::lock::helper::run_if_asked().unwrap_or_else(|| {
-        let mode = parse().mode;
+        let line = parse();
+        cli::unmet::check(&line)?;
+        let mode = line.mode;
         if !runs_unattended(&mode) {
             output_max = PAGED_OUTPUT_MAX;
         }

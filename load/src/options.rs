@@ -3,4 +3,5 @@
 pub mod bench;
 pub mod export;
 pub mod file;
+pub mod given;
 pub(crate) mod rounds;

@@ -21,6 +21,7 @@ const CHANGES: [&str; 4] = ["operations_per_second", "p50", "p99", "p99.9"];
 
 /// Runs the mode.
 pub fn run(arguments: &ReportArguments) -> anyhow::Result<ExitCode> {
+    arguments.report.check(&arguments.given)?;
     let relative = arguments.fail_if.iter().find(|condition| condition.needs_baseline());
     if relative.is_some() && arguments.sum {
         let message = "a sum has no baseline: write two sums, and compare their folders";
@@ -38,7 +39,8 @@ pub fn run(arguments: &ReportArguments) -> anyhow::Result<ExitCode> {
         return Err(Failure::new(exit::USAGE, message).into());
     }
     if units > without_unit {
-        eprintln!("pinion: --unit is not used: every log tells its unit");
+        let message = "--unit is for logs that do not tell their unit, and all of these do";
+        return Err(Failure::new(exit::USAGE, message).into());
     }
     let name = arguments.report.name.as_deref();
     let create = |parent: &PathBuf| Folder::create(parent, name, "comparison", wall_clock());

@@ -20,7 +20,7 @@ pub(crate) struct SalvageArguments {
     #[arg(long, conflicts_with = "backup")]
     pub(crate) secure: bool,
     /// Encrypts the backup with the first key in this file, as `age-keygen` writes it.
-    #[arg(long, requires = "backup", value_name = "FILE")]
+    #[arg(long, requires = "backup", conflicts_with = "secure", value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
     /// The new store's settings. It needs them if keys or values are above the default limits.
     #[arg(long, env = "PINION_CONFIG", value_name = "FILE")]

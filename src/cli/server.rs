@@ -5,6 +5,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use pinion_common::keys::family;
 use pinion_common::printer::Output;
 use pinion_common::size::Size;
+use pinion_load::options::given::Given;
 use pinion_store::config::{Io, LogFormat};
 use pinion_types::ColumnFamily;
 use std::ffi::OsString;
@@ -14,6 +15,8 @@ use std::path::PathBuf;
 /// the default.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerArguments {
+    #[command(flatten)]
+    pub(crate) given: Given,
     /// Where the store keeps its data.
     #[arg(long, env = "PINION_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
@@ -36,7 +39,7 @@ pub(crate) struct ServerArguments {
     #[arg(long, env = "PINION_ADVERTISE", value_name = "HOST")]
     pub(crate) advertise: Option<String>,
     /// Where the status pages are, `/metrics` among them; by default 127.0.0.1. An IP address alone
-    /// gets port 20180, or 20159 if a core needs that.
+    /// gets port 20180, or 20159 if a core needs that. The start fails if a given address is taken.
     #[arg(long, env = "PINION_STATUS", value_name = "ADDRESS")]
     pub(crate) status: Option<String>,
     /// Shows keys on the page of the status port.
@@ -90,6 +93,8 @@ pub(crate) struct ServerArguments {
 /// Options of `pinion init`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct InitArguments {
+    #[command(flatten)]
+    pub(crate) given: Given,
     /// Where the cluster's first store is to keep its data: an empty directory, or a new one.
     #[arg(long, env = "PINION_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
@@ -180,7 +185,7 @@ pub(crate) enum ConfigCommand {
     Reload(ReloadArguments),
 }
 
-/// Options of `pinion config reload`. The first that is given names the store.
+/// Options of `pinion config reload`. One of the first three names the store.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ReloadArguments {
     /// The store's process.

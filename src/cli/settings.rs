@@ -4,6 +4,7 @@ use super::server::ServerArguments;
 use anyhow::{Context, Result, bail};
 use pinion_common::exit;
 use pinion_store::config::{Config, Cpus, spelling};
+use pinion_store::server::security::passes_over_certs;
 use std::str::FromStr;
 
 impl ServerArguments {
@@ -62,6 +63,17 @@ impl ServerArguments {
         }
         if let Some(format) = self.log_format {
             config.log_format = format;
+        }
+        Ok(config)
+    }
+
+    /// The settings of a start. It refuses a `--certs` that the store would not use.
+    pub(crate) fn settings_for_start(&self) -> Result<Config> {
+        let config = self.settings()?;
+        if passes_over_certs(&config) {
+            let why = "names the folder of a user, and the store needs a certificate of its own: \
+                       leave it out, or name the store's folder";
+            self.given.refuse(&["certs"], why)?;
         }
         Ok(config)
     }

@@ -177,7 +177,7 @@ pub(crate) enum TxnCommand {
         #[arg(long, value_name = "TIMESTAMP", requires = "hold")]
         at: Option<u64>,
         /// Removes the barrier of this name.
-        #[arg(long, value_name = "NAME")]
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["lasts", "at"])]
         release: Option<String>,
     },
     /// Settles a transaction whose outcome is unknown, and says whether it was committed.

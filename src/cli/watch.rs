@@ -22,7 +22,8 @@ pub(crate) struct WatchArguments {
     #[arg(long = "cf", env = "PINION_CF", default_value = "default")]
     #[arg(value_parser = family, value_name = "FAMILY")]
     pub(crate) family: ColumnFamily,
-    /// Begins with the commits after this timestamp, which must be within the retention.
+    /// Begins with the commits after this timestamp, which must be within the retention. With a
+    /// position file that exists, it must be the timestamp with which that watch began.
     #[arg(long, requires = "txn", value_name = "TIMESTAMP")]
     pub(crate) after: Option<u64>,
     /// Also prints marks: all transactions up to a mark's timestamp were printed before it.

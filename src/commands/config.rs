@@ -17,7 +17,10 @@ pub(crate) fn run(arguments: &ConfigArguments) -> anyhow::Result<ExitCode> {
             printer::print(config.documented()?.as_bytes())?;
         }
         ConfigCommand::Check(CheckArguments { server, machine }) => {
-            server.settings().and_then(|config| check(config, *machine)).map_err(usage)?;
+            server
+                .settings_for_start()
+                .and_then(|config| check(config, *machine))
+                .map_err(usage)?;
             printer::line(b"these settings can be used")?;
         }
         ConfigCommand::Reload(arguments) => super::reload::run(arguments)?,

@@ -24,9 +24,15 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let config = settings.settings().and_then(Config::checked);
     let config =
         config.map_err(|error| Failure::new(refusal_status(&error), format!("{error:#}")))?;
+    let problem = server::security::problem_without_certificates(&config);
+    // A store that does not start without certificates may show that it has some.
+    if !arguments.secure && problem.is_none() {
+        let why = "needs --secure: without it, the cluster gets no certificates";
+        arguments.given.refuse(&["certs"], why)?;
+    }
     // This comes first, because `--secure` refuses a directory that is founded already.
     if !will_have_certificates(arguments, &config)
-        && let Some(why) = server::security::problem_without_certificates(&config)
+        && let Some(why) = problem
     {
         return Err(Failure::new(exit::USAGE, why).into());
     }

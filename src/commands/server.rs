@@ -26,7 +26,7 @@ const CHECKED_PER_STEP: usize = 1;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
-    let config = arguments.settings().and_then(Config::checked_for_start);
+    let config = arguments.settings_for_start().and_then(Config::checked_for_start);
     let config =
         config.map_err(|error| Failure::new(refusal_status(&error), format!("{error:#}")))?;
     if config.data_dir.as_os_str().is_empty() {

@@ -21,8 +21,9 @@ use std::time::Duration;
 pub(crate) fn run(arguments: &WatchArguments) -> anyhow::Result<ExitCode> {
     let usage = |error: anyhow::Error| Failure::new(exit::USAGE, format!("{error:#}"));
     let range = range_of(arguments).map_err(usage)?;
-    let file = arguments.position_file.as_deref().map(|path| PositionFile::new(path, &range));
-    let saved = file.as_ref().map(PositionFile::read).transpose().map_err(usage)?.flatten();
+    let new_file = |path| PositionFile::new(path, &range, arguments.after);
+    let mut file = arguments.position_file.as_deref().map(new_file);
+    let saved = file.as_mut().map(PositionFile::read).transpose().map_err(usage)?.flatten();
     let arguments = arguments.clone();
     block_on(async move {
         watch(&arguments, &range, file, saved).await.map_err(|error| explain(error, &arguments))

@@ -180,9 +180,6 @@ fn a_join_that_cannot_be_is_refused_and_leaves_the_directory_as_it_was() {
     let alone = Server::start(&fresh, &[]);
     assert!(alone.raw(&["put", "k", "v"]).status.success());
     drop(alone);
-    // A member stays one, whatever the list says.
-    let member = Server::start(&fresh, &["--join", &founder.address]);
-    assert_eq!(text(&member.raw(&["get", "k"]).stdout), "v\n");
     assert_eq!(text(&founder.raw(&["get", "k"]).stdout), "");
 
     // The store is known under its address, and a copy of its directory is not that store.

@@ -55,6 +55,7 @@ mod sockets;
 mod split_check;
 mod start;
 mod txn;
+mod unmet_flags;
 mod usage;
 mod watch;
 

@@ -53,7 +53,10 @@ fn a_run_removes_the_keys_that_it_wrote() {
         // It inserts records, too.
         bench(&["--workload", "d"]);
         assert_eq!(keys(interface), 0);
-        bench(&["--workload", "load"]);
+        let load = ["--workload", "load", "--records", "300", "--reports", "none"];
+        let loaded =
+            run(&[&["bench", interface, "--connect", &server.address], &load[..]].concat());
+        assert_refused(&loaded, 0, &[]);
         assert_eq!(keys(interface), 300);
         bench(&["--workload", "d", "--no-load"]);
         assert_eq!(keys(interface), 300);
@@ -95,7 +98,7 @@ fn a_counter_ends_with_the_number_of_its_additions() {
 fn operations_are_printed_without_a_cluster() {
     let print = |seed: &str| {
         let line = ["txn", "--workload", "transfer", "--print-operations", "50", "--seed", seed];
-        text(&bench(&line, Path::new("none")).stdout)
+        text(&run(&[&["bench"], &line[..]].concat()).stdout)
     };
     assert_eq!(print("1").lines().filter(|line| line.starts_with("transfer ")).count(), 50);
     assert_eq!(print("1"), print("1"));

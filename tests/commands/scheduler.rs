@@ -143,6 +143,11 @@ fn a_cluster_goes_on_without_stores_that_are_lost() {
         ["4", "5"].map(|name| Server::start(&home.path().join(name), &["--join", &server.address]));
     wait_until(&others[0].address, |status| status["stores"] == 3 && is_well(status));
     assert_eq!(text(&others[1].raw(&["get", "key"]).stdout), "new\n");
+    // The survivor starts with its old list, although that now leads to the other cluster.
+    let address = server.address.clone();
+    servers.clear();
+    let survivor = Server::start_at(&home.path().join("1"), &address, &["--join", &lost_at[0]]);
+    wait_for("the survivor serves", || text(&survivor.raw(&["get", "key"]).stdout) == "new\n");
 }
 
 #[test]

@@ -39,6 +39,27 @@ fn a_raw_watch_goes_on_from_its_position_file() {
 }
 
 #[test]
+fn a_position_file_goes_only_with_the_timestamp_at_which_its_watch_began() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    let file = home.path().join("position");
+    let now = || text(&server.txn(&["timestamp"]).stdout).trim().to_owned();
+    let follow = |after: &str| {
+        let file = file.to_str().unwrap();
+        watch(&server, &["--txn", "--after", after, "--position-file", file, "--limit", "1"])
+    };
+    let [earlier, begun] = [now(), now()];
+    for value in ["one", "two"] {
+        assert!(server.txn(&["put", "k", value]).status.success());
+        assert!(text(&follow(&begun).stdout).ends_with(&format!("\tk\t{value}\n")));
+    }
+    assert!(server.txn(&["put", "k", "three"]).status.success());
+    for other in [earlier, now()] {
+        assert_refused(&follow(&other), 2, &["did not begin with --after", "remove the file"]);
+    }
+}
+
+#[test]
 fn a_transactional_watch_begins_after_a_timestamp() {
     let home = scratch();
     let server = Server::start(&home.path().join("store"), &[]);

@@ -210,7 +210,9 @@ impl Bench<'_> {
         let bench = |program: &Path, flags: String| {
             let mut command = Command::new(program);
             command.args(["bench", "txn", "--seed", &round.to_string()]);
-            command.args(["--value-size", &VALUE_BYTES.to_string()]);
+            if !row.load.contains("--workload add") {
+                command.args(["--value-size", &VALUE_BYTES.to_string()]);
+            }
             command.args(row.load.split(' ')).args(flags.split(' '));
             command
         };

@@ -201,7 +201,9 @@ impl Client {
             command.args(["--distribution", "uniform"]);
         }
         command.args(["--records", &self.keys.to_string()]);
-        command.args(["--value-size", &self.value_bytes.to_string()]);
+        if !words.contains(&"timestamp") {
+            command.args(["--value-size", &self.value_bytes.to_string()]);
+        }
         if let Some((benchmark, label)) = &self.reports {
             reports::record(&mut command, benchmark, &[&words[..], &[label]].concat())?;
         } else {

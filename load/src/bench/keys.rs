@@ -6,6 +6,8 @@
 //! | with ordered keys, or other sizes than 20 bytes | the same after `user^` |
 //! | any other | `user` and 16 hexadecimal digits |
 //!
+//! The bytes of `--key-prefix` stand before each of these keys, and do not count for its size.
+//!
 //! So a workload never removes the records of one that keeps them, and a short key is never one
 //! that an application is likely to have, such as `user1234`. The digits are salted with the sizes
 //! and the order, so two workloads with long keys share all of them or none.
@@ -33,14 +35,68 @@ const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 const GOLDEN_INVERSE: u64 = 0xf1de_83e1_9937_733d;
 
 /// Gives each record one key.
-#[derive(Clone)]
-pub(super) enum Keys {
+#[derive(Clone, Default)]
+pub(super) struct Keys {
+    prefix: Vec<u8>,
+    form: Form,
+}
+
+/// The part of a key after `--key-prefix`.
+#[derive(Clone, Default)]
+enum Form {
+    #[default]
     Usual,
-    Sized { prefix: &'static [u8], digits: u64, sizes: Amounts, is_ordered: bool, salt: u64 },
+    Sized {
+        prefix: &'static [u8],
+        digits: u64,
+        sizes: Amounts,
+        is_ordered: bool,
+        salt: u64,
+    },
 }
 
 impl Keys {
-    pub(super) fn new(shape: &Shape, records: u64) -> anyhow::Result<Self> {
+    pub(super) fn new(shape: &Shape, records: u64, prefix: &[u8]) -> anyhow::Result<Self> {
+        Ok(Self { prefix: prefix.to_vec(), form: Form::new(shape, records)? })
+    }
+
+    pub(super) fn key(&self, record: u64) -> Key {
+        let key = self.form.key(record);
+        if self.prefix.is_empty() { key } else { Key::Other(self.with_prefix(&key)) }
+    }
+
+    /// The record that has this key, if any.
+    pub(super) fn record_of(&self, key: &[u8]) -> Option<u64> {
+        self.form.record_of(key.strip_prefix(self.prefix.as_slice())?)
+    }
+
+    /// The number of records that have different keys, without counters.
+    pub(super) fn capacity(&self) -> u64 {
+        match self.form {
+            Form::Usual => 1 << 63,
+            Form::Sized { digits, .. } => 1 << (6 * digits),
+        }
+    }
+
+    /// The start and the end of the range that has all keys.
+    pub(super) fn range(&self) -> (Vec<u8>, Vec<u8>) {
+        match self.form {
+            Form::Usual => (self.with_prefix(b"user0"), self.with_prefix(b"userg")),
+            Form::Sized { prefix, .. } => {
+                let start = self.with_prefix(prefix);
+                let end = after(&start).unwrap_or_default();
+                (start, end)
+            }
+        }
+    }
+
+    fn with_prefix(&self, key: &[u8]) -> Vec<u8> {
+        [self.prefix.as_slice(), key].concat()
+    }
+}
+
+impl Form {
+    fn new(shape: &Shape, records: u64) -> anyhow::Result<Self> {
         let removes = shape.removes();
         let (sizes, is_ordered) = (shape.key_size.clone(), shape.has_ordered_keys);
         if !removes && !is_ordered && sizes == Shape::default().key_size {
@@ -68,7 +124,7 @@ impl Keys {
         })
     }
 
-    pub(super) fn key(&self, record: u64) -> Key {
+    fn key(&self, record: u64) -> Key {
         let Self::Sized { prefix, digits, sizes, is_ordered, salt } = self else {
             let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
             let digits = mix(record).to_be_bytes().map(|byte| [digit(byte >> 4), digit(byte & 15)]);
@@ -87,8 +143,7 @@ impl Keys {
         Key::Other(key)
     }
 
-    /// The record that has this key, if any.
-    pub(super) fn record_of(&self, key: &[u8]) -> Option<u64> {
+    fn record_of(&self, key: &[u8]) -> Option<u64> {
         let record = match self {
             Self::Usual => {
                 let digits = str::from_utf8(key.strip_prefix(b"user")?).ok()?;
@@ -105,22 +160,6 @@ impl Keys {
         };
         (*self.key(record) == *key).then_some(record)
     }
-
-    /// The number of records that have different keys, without counters.
-    pub(super) fn capacity(&self) -> u64 {
-        match self {
-            Self::Usual => 1 << 63,
-            Self::Sized { digits, .. } => 1 << (6 * digits),
-        }
-    }
-
-    /// The start and the end of the range that has all keys.
-    pub(super) fn range(&self) -> (Vec<u8>, Vec<u8>) {
-        match self {
-            Self::Usual => (b"user0".to_vec(), b"userg".to_vec()),
-            Self::Sized { prefix, .. } => (prefix.to_vec(), after(prefix).unwrap_or_default()),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -134,13 +173,14 @@ mod tests {
         {
             let mut shape = Shape::default();
             (shape.key_size, shape.has_ordered_keys) = (Amounts::uniform(min, max), is_ordered);
-            let keys = Keys::new(&shape, 4096).unwrap();
+            let keys = Keys::new(&shape, 4096, b"app/").unwrap();
             let all: Vec<_> = (0..4096).map(|record| keys.key(record).to_vec()).collect();
             assert!(all.iter().map(|key| keys.record_of(key).unwrap()).eq(0..4096));
-            assert!(all.iter().all(|key| (min..=max).contains(&(key.len() as u64))));
+            let size = |key: &Vec<u8>| key.strip_prefix(b"app/").unwrap().len() as u64;
+            assert!(all.iter().map(size).all(|size| (min..=max).contains(&size)));
             assert!(all.iter().all(|key| (keys.range().0..keys.range().1).contains(key)));
             assert_eq!(all.is_sorted(), is_ordered);
-            assert_eq!(Keys::new(&shape, 4097).is_ok(), min > 7);
+            assert_eq!(Keys::new(&shape, 4097, b"").is_ok(), min > 7);
         }
     }
 
@@ -150,7 +190,7 @@ mod tests {
         for (max, is_ordered) in [(60, false), (61, false), (60, true), (61, true)] {
             let mut shape = Shape::default();
             (shape.key_size, shape.has_ordered_keys) = (Amounts::uniform(18, max), is_ordered);
-            let keys = Keys::new(&shape, 1000).unwrap();
+            let keys = Keys::new(&shape, 1000, b"").unwrap();
             assert!((0..1000).all(|record| all.insert(keys.key(record).to_vec())));
         }
     }

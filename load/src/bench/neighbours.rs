@@ -9,7 +9,8 @@
 //!    such records. Then it leaves a list of its own.
 //!
 //! The keys have random names, and each value repeats its key, so a user's key is never taken for
-//! one of them. They begin with `user`, because a benchmark may have no right to other keys.
+//! one of them. They begin with `--key-prefix` and `user`, because a benchmark may have no right
+//! to other keys. So only runs with the same prefix see each other.
 
 use super::plan::Plan;
 use super::records::Records;
@@ -79,6 +80,8 @@ pub(super) struct Neighbours {
 
 struct Shared {
     cluster: Cluster,
+    /// It stands before every key.
+    prefix: String,
     id: String,
     own: RefCell<Presence>,
     /// The highest `kept` of all runs that were seen.
@@ -102,6 +105,7 @@ impl Neighbours {
         let kept = if keeps { options.records } else { 0 };
         let shared = Rc::new(Shared {
             cluster: cluster.clone(),
+            prefix: options.key_prefix.clone().unwrap_or_default(),
             id: format!("{:016x}{:016x}", random_u64(), random_u64()),
             own: RefCell::new(Presence { phase: Phase::Loading, renewals: 0, key_space, kept }),
             kept: Cell::new(kept),
@@ -201,7 +205,7 @@ impl Neighbours {
 
 impl Shared {
     fn key(&self) -> String {
-        format!("{RUNS}{}", self.id)
+        format!("{}{RUNS}{}", self.prefix, self.id)
     }
 
     async fn begin(&self) -> Result<(), Error> {
@@ -245,7 +249,7 @@ impl Shared {
         for (number, part) in words.chunks(WORDS_IN_VALUE_MAX).chain(only_kept).enumerate() {
             let key_space = self.own.borrow().key_space.clone();
             let left = Left { key_space, kept: self.kept.get(), words: part.to_vec() };
-            self.write(&format!("{LEFT}{}/{number}", self.id), left, None).await?;
+            self.write(&format!("{}{LEFT}{}/{number}", self.prefix, self.id), left, None).await?;
         }
         // A run that lives renews its key, and the key of a killed one expires.
         let (start, needs_heir) = (now(), has_lists || !words.is_empty());
@@ -301,8 +305,9 @@ impl Shared {
         }
     }
 
-    /// The values that benchmarks have written under a prefix, by key.
-    async fn read<T: DeserializeOwned>(&self, prefix: &str) -> Result<SmallMap<String, T>, Error> {
+    /// The values that benchmarks have written under [`RUNS`] or [`LEFT`], by key.
+    async fn read<T: DeserializeOwned>(&self, kind: &str) -> Result<SmallMap<String, T>, Error> {
+        let prefix = format!("{}{kind}", self.prefix);
         let (mut found, mut next) = (SmallMap::new(), Some(prefix.as_bytes().to_vec()));
         while let Some(start) = next {
             let end = format!("{prefix}~").into_bytes();

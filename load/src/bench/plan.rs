@@ -8,7 +8,7 @@ use super::amounts::Amounts;
 use super::keys::Keys;
 use super::shape::{Kind, Shape};
 use super::trace::Trace;
-use super::{Interface, length, say, whole};
+use super::{Interface, length, whole};
 use crate::options::bench::{Arrivals, BenchOptions, Workload};
 use anyhow::{Context as _, bail, ensure};
 use pinion_capnp::limits::KEY_BYTES_MAX;
@@ -109,14 +109,19 @@ impl Plan {
         let (has_file, file) = (file.is_some(), file.unwrap_or_default());
         let is_timed = file.fill_in(&mut options);
         let Described { mut shape, mut largest, .. } = file;
+        let prefix = options.key_prefix.as_deref().unwrap_or_default().as_bytes();
         // The file's own mix chooses the keys, so that `--workload load` loads them.
-        let keys = Keys::new(&shape, options.records).context(largest.key.1.clone())?;
+        let keys = Keys::new(&shape, options.records, prefix).context(largest.key.1.clone())?;
+        if !prefix.is_empty() && options.trace.is_none() {
+            let key_bytes = shape.key_size.max().saturating_add(prefix.len() as u64);
+            largest.note(key_bytes, 0, || "--key-prefix".to_owned()).context("--key-prefix")?;
+        }
         let flag_decides = |field| !has_file || options.given.has(field);
         if flag_decides("workload") {
             shape.set_workload(options.workload);
             if options.workload != Workload::Load {
                 // This mix may need room for inserts.
-                Keys::new(&shape, options.records).context(largest.key.1.clone())?;
+                Keys::new(&shape, options.records, prefix).context(largest.key.1.clone())?;
             }
         }
         if flag_decides("distribution") {
@@ -133,12 +138,13 @@ impl Plan {
         if let Some(wrong) = usage::wrong(&plan) {
             bail!(wrong);
         }
+        usage::check_unused(&plan)?;
         if let Some(path) = &plan.options.trace {
             let (trace, largest) = Trace::check(path, &plan)?;
             plan.shape.name = name_of(path);
             (plan.trace, plan.largest) = (Some(trace), largest);
         }
-        plan.bound_batch();
+        plan.check_batch()?;
         Ok(plan)
     }
 
@@ -153,7 +159,7 @@ impl Plan {
             through_store: false,
             connections: connections.clamp(LOAD_CONNECTIONS, LOAD_CONNECTIONS * threads),
             depth: 1,
-            batch: self.chosen_batch(BATCH_BYTES_MAX).min(LOAD_BATCH_MAX),
+            batch: self.chosen_batch().min(LOAD_BATCH_MAX),
             rate: Vec::new(),
             deadline: None,
             operations: None,
@@ -239,25 +245,26 @@ impl Plan {
         all
     }
 
-    /// Lowers `--batch` if it does not fit one call. A measured transaction keeps its size, because
-    /// the client sends it in several calls.
-    fn bound_batch(&mut self) {
+    /// Refuses a `--batch` that does not fit one call. A measured transaction may have any size,
+    /// because the client sends it in several calls.
+    fn check_batch(&self) -> anyhow::Result<()> {
         let is_bounded =
             self.interface == Interface::Raw || self.options.one_call || self.is_load();
         let asked = self.options.batch;
         let bytes_max =
             if self.shape.has(&[Kind::Read]) { READ_BATCH_BYTES_MAX } else { BATCH_BYTES_MAX };
-        if is_bounded && asked > self.records_in(bytes_max, self.shape.value_size.max()) {
-            let batch = self.chosen_batch(bytes_max);
-            say(format!("pinion: {asked} such values do not fit one call; using --batch {batch}"));
-            self.options.batch = batch;
-        }
+        let fitting = self.records_in(bytes_max, self.shape.value_size.max());
+        ensure!(
+            !is_bounded || asked <= fitting,
+            "{asked} such values do not fit one call: give a --batch of at most {fitting}"
+        );
+        Ok(())
     }
 
-    /// A batch of the usual size, which stays within `bytes_max` even with the largest values.
-    fn chosen_batch(&self, bytes_max: u64) -> usize {
+    /// A batch of the usual size, which fits one call even with the largest values.
+    fn chosen_batch(&self) -> usize {
         let usual = self.records_in(CHOSEN_BATCH_BYTES_MAX, self.options.value_size);
-        usual.min(self.records_in(bytes_max, self.shape.value_size.max()))
+        usual.min(self.records_in(BATCH_BYTES_MAX, self.shape.value_size.max()))
     }
 
     /// How many records fit into so many bytes; at least one.

@@ -292,7 +292,7 @@ mod tests {
     }
 
     fn key(record: u64) -> Vec<u8> {
-        Keys::Usual.key(record).to_vec()
+        Keys::default().key(record).to_vec()
     }
 
     #[test]
@@ -438,10 +438,10 @@ mod tests {
     #[test]
     fn only_the_key_of_a_record_names_a_record() {
         for record in (0..1000).chain((0..1000).map(mix)) {
-            assert_eq!(Keys::Usual.record_of(&key(record)), Some(record));
+            assert_eq!(Keys::default().record_of(&key(record)), Some(record));
         }
         for other in ["user", "user1", "user+000000000000001", "user000000000000000A", "zebra"] {
-            assert_eq!(Keys::Usual.record_of(other.as_bytes()), None, "{other}");
+            assert_eq!(Keys::default().record_of(other.as_bytes()), None, "{other}");
         }
     }
 

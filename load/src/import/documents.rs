@@ -4,7 +4,7 @@
 use super::fields::{Field, Fields, is_document, string};
 use super::json::refuse_table_options;
 use super::objects::{OBJECT_BYTES_MAX, Objects};
-use crate::options::file::FileArguments;
+use crate::options::file::{ExtraCells, FileArguments};
 use crate::rows::{Record, Records, checked_key};
 use anyhow::{Context as _, Error, bail, ensure};
 use pinion_common::lines::{ZERO_BYTE, decoded};
@@ -35,6 +35,10 @@ impl Documents {
         notation: Notation,
     ) -> anyhow::Result<Self> {
         refuse_table_options(options)?;
+        ensure!(
+            options.extra_cells != Some(ExtraCells::Ignore),
+            "--key-field stores each document whole, so --extra-cells ignore leaves nothing out"
+        );
         let mut objects = Objects::new(decoded(input), options.name());
         objects
             .skip_lines(options.skip_lines)

@@ -1,10 +1,11 @@
 //! Options of `pinion bench`.
 
+use super::given::Given;
 use super::rounds::RoundsOptions;
 use crate::reports::{Condition, Limit, Unit};
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use pinion_common::connection::{ClusterId, ConnectArguments, IdentityArguments, Priority};
+use pinion_common::failure::Failure;
 use pinion_common::printer::Output;
 use pinion_common::units::{count, duration, size};
 use std::path::PathBuf;
@@ -31,7 +32,6 @@ pub(crate) enum BenchTarget {
 #[derive(Clone, Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct BenchOptions {
-    // It must come first: each later field takes its option out of the parser's matches.
     #[command(flatten)]
     pub(crate) given: Given,
     /// Addresses of stores of the cluster that is measured, with commas between them. Without it, a
@@ -87,12 +87,13 @@ pub(crate) struct BenchOptions {
         "find_rate", "operations", "print_operations", "one_call", "snapshot",
     ])]
     pub(crate) trace: Option<PathBuf>,
-    /// Replays the trace so many times faster; `max` ignores its times.
-    #[arg(long, value_parser = speed, value_name = "FACTOR|max", requires = "trace")]
+    /// Replays the trace of --trace so many times faster; `max` ignores its times.
+    #[arg(long, value_parser = speed, value_name = "FACTOR|max")]
     pub(crate) speed: Option<f64>,
-    /// Replays the trace on the cluster's own keys with this prefix, which may be empty. It then
-    /// overwrites and deletes them. By default a trace gets a prefix that no key has.
-    #[arg(long, value_name = "PREFIX", requires = "trace")]
+    /// Puts this before every key, so that the run reads and writes only keys with this prefix. A
+    /// trace then overwrites and deletes the cluster's own keys; without it, a trace gets a prefix
+    /// that no key has. It may be empty.
+    #[arg(long, value_name = "PREFIX")]
     pub(crate) key_prefix: Option<String>,
     /// How many records there are, or `load` writes, such as 1M.
     #[arg(long, default_value_t = 100_000, value_parser = count::<u64>, value_name = "N")]
@@ -100,8 +101,8 @@ pub(crate) struct BenchOptions {
     /// Bytes of a value.
     #[arg(long, default_value = "100", value_parser = size, value_name = "BYTES")]
     pub(crate) value_size: u64,
-    /// How long to measure. `load` ends with its last record, and a trace by default with its last
-    /// line. With --find-rate it is the time for each rate, by default 2s.
+    /// How long to measure. A trace ends with its last line by default, and `load` takes no
+    /// duration. With --find-rate it is the time for each rate, by default 2s.
     #[arg(long, default_value = "10s", value_parser = duration, value_name = "TIME")]
     pub(crate) duration: Duration,
     /// Ends after so many operations, or after --duration if that is given and comes first.
@@ -121,7 +122,7 @@ pub(crate) struct BenchOptions {
     /// as many as the rate needs.
     #[arg(long, default_value_t = 1, value_parser = count::<usize>, value_name = "D")]
     pub(crate) depth: usize,
-    /// How many operations go in one call, or in one transaction. It is lowered to fit a call.
+    /// How many operations go in one call, or in one transaction.
     #[arg(long, default_value_t = 1, value_parser = count::<usize>, value_name = "B")]
     pub(crate) batch: usize,
     /// Operations a second to send, whether or not earlier ones were answered; latency then counts
@@ -156,7 +157,8 @@ pub(crate) struct BenchOptions {
     #[arg(long)]
     pub(crate) one_call: bool,
     /// Takes one account of each transfer from the keys before `user8`, and one from the rest.
-    /// After `pinion cluster split --txn user8`, every transfer spans two regions.
+    /// After `pinion cluster split --txn user8`, every transfer spans two regions. A
+    /// --key-prefix stands before `user8`.
     #[arg(long)]
     pub(crate) across: bool,
     /// Reads a snapshot, a new one each second, instead of running transactions. Only for `get` of
@@ -205,39 +207,6 @@ impl BenchOptions {
     }
 }
 
-/// The options that the user gave, as opposed to those that have their defaults.
-#[derive(Clone, Debug)]
-pub(crate) struct Given(Vec<clap::Id>);
-
-impl Given {
-    /// Whether the user gave the option whose field has this name.
-    pub(crate) fn has(&self, field: &str) -> bool {
-        self.0.iter().any(|id| id == field)
-    }
-}
-
-impl FromArgMatches for Given {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let is_given =
-            |id: &&clap::Id| matches.value_source(id.as_str()) != Some(ValueSource::DefaultValue);
-        Ok(Self(matches.ids().filter(is_given).cloned().collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|given| self.0.extend(given.0))
-    }
-}
-
-impl Args for Given {
-    fn augment_args(command: Command) -> Command {
-        command
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        command
-    }
-}
-
 fn speed(text: &str) -> Result<f64, &'static str> {
     if text.eq_ignore_ascii_case("max") {
         return Ok(f64::INFINITY);
@@ -262,11 +231,21 @@ impl ReportFolder {
     pub(crate) fn parent(&self) -> Option<&PathBuf> {
         Some(&self.reports).filter(|reports| reports.as_os_str() != "none")
     }
+
+    /// Refuses a name for a report that is not written.
+    pub(crate) fn check(&self, given: &Given) -> Result<(), Failure> {
+        if self.parent().is_some() {
+            return Ok(());
+        }
+        given.refuse(&["name"], "names a report, but --reports is none")
+    }
 }
 
 /// Options of `pinion report`.
 #[derive(Clone, Debug, Args)]
 pub struct ReportArguments {
+    #[command(flatten)]
+    pub(crate) given: Given,
     /// Folders that `pinion bench` has written, or HdrHistogram logs of other tools. The first run
     /// is the baseline.
     #[arg(required = true, value_name = "RUN")]

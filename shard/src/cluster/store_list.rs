@@ -15,6 +15,9 @@ use std::time::Duration;
 /// How long a start waits for each of the two answers that would show that this store already runs
 /// elsewhere. If stores start at the same time, they wait for each other in vain.
 const CHECK_MAX: Duration = Duration::from_millis(300);
+/// How long a store that knows no other waits for those of `--join`. It may have been founded by
+/// mistake.
+const LONE_CHECK_MAX: Duration = Duration::from_secs(1);
 
 impl Shard {
     /// Applies records of stores from the cluster metadata, on every core.
@@ -42,7 +45,8 @@ impl Shard {
     ///
     /// # Errors
     /// If the other stores say that it was removed, or if the store answers at another address that
-    /// they know. If none of them can be reached, nothing can be checked.
+    /// they know, or if `--join` names another cluster. If no store can be reached, nothing can be
+    /// checked.
     pub fn check_is_the_only_one<'a>(
         &'a self,
         own: &'a [String],
@@ -50,7 +54,12 @@ impl Shard {
         Box::pin(async move {
             // The first calls should not meet a time that is in doubt.
             let settled = timeout(CHECK_MAX, self.0.transport.settle_time());
-            futures_util::future::join(self.look_for_twin(own), settled).await.0
+            let is_alone = self.0.transport.stores().is_alone();
+            let patience = if is_alone { LONE_CHECK_MAX } else { CHECK_MAX };
+            let listed = timeout(patience, Box::pin(self.check_join_list(own)));
+            let (twin, listed, _) =
+                futures_util::future::join3(self.look_for_twin(own), listed, settled).await;
+            twin.and(listed.unwrap_or(Ok(())))
         })
     }
 

@@ -2,7 +2,7 @@
 
 use super::{Command, left, list, list_users, removed};
 use crate::cli::limits::{LimitArguments, QuotaCommand};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use indicatif::HumanBytes;
 use pinion_client::{Cluster, Usage};
 use pinion_common::connection::ConnectArguments;
@@ -11,7 +11,7 @@ use pinion_common::printer::{Output, json_line, line};
 use pinion_common::text::Notation;
 use pinion_common::{exit, text};
 use pinion_runtime::time::timeout;
-use pinion_security::table::Change;
+use pinion_security::table::{ADMIN, Change};
 use pinion_security::{Quota, Table, UserLimit};
 use pinion_types::key::Escaped;
 use serde_json::{Value, json};
@@ -36,6 +36,12 @@ pub(super) async fn limit_user(
             Output::Plain => line(format!("removed the limit of user {name}").as_bytes()),
         };
     }
+    let roles = cluster.change_access(Change::None).await?.users.remove(&name);
+    ensure!(
+        roles.is_none_or(|roles| !roles.contains(ADMIN)),
+        "no limit applies to an administrator: take that role from {} with `pinion user set` first",
+        text::name(&name)
+    );
     let change = Change::SetLimit(name.clone(), UserLimit::new(calls, bytes, low_priority));
     let table = cluster.change_access(change).await?;
     list_users(&table, Some(&name), output)?;

@@ -1,9 +1,9 @@
 //! A command makes these checks before it asks for a change, with or without `--dry-run`.
 
 use super::{Call, warn};
-use crate::cli::cluster::{ClusterCommand, RuleChange};
+use crate::cli::cluster::{BalanceChange, ClusterCommand, RuleChange};
 use anyhow::{bail, ensure};
-use pinion_client::{RegionId, StoreId};
+use pinion_client::{ChangeSetting, RegionId, StoreId};
 use pinion_runtime::time;
 use pinion_types::PeerRole;
 use std::time::Duration;
@@ -41,8 +41,22 @@ impl Call {
             }
             ClusterCommand::TransferLeader { store, .. } => self.check_leader(StoreId(store)).await,
             ClusterCommand::Rules { change: Some(ref change) } => self.check_kinds(change).await,
+            ClusterCommand::Balance { change: Some(BalanceChange::Off { time: Some(_) }) } => {
+                self.check_pause().await
+            }
             _ => Ok(()),
         }
+    }
+
+    /// The end of a pause does not undo a `balance off` without a time.
+    async fn check_pause(&self) -> anyhow::Result<()> {
+        let settings = self.cluster.settings(ChangeSetting::default()).await?;
+        ensure!(
+            settings.iter().all(|setting| setting.name != "balance" || setting.value != 0),
+            "balance is off without an end, and stays off after the time of --for; run `pinion \
+             cluster balance on` first"
+        );
+        Ok(())
     }
 
     /// A move must keep the number of voters. One that is done, or partly done, may be repeated.

@@ -1,6 +1,6 @@
 //! What the scheduler does, and what it is told to do.
 
-use super::{Call, labels, say, warn};
+use super::{Call, labels, say};
 use crate::cli::cluster::{BalanceChange, ClusterOutput, ConfigChange};
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeSetting, OperatorInfo, Placement, RegionId, SettingState, SettingUnit,
@@ -38,9 +38,6 @@ impl Call {
             settings.iter().find(|there| there.name == name).map_or(0, |there| there.value)
         };
         let (is_on, off_for) = (value("balance") == 1, value(BALANCE_OFF_FOR));
-        if !is_on && matches!(change, Some(BalanceChange::Off { time: Some(_) })) {
-            warn("balance was off already, and stays off until `pinion cluster balance on`");
-        }
         if self.output == ClusterOutput::Json {
             return say(&json!({"balance": is_on && off_for == 0, "off_for_s": off_for}));
         }

@@ -20,6 +20,9 @@ pub(super) struct Saved {
     cluster: u64,
     /// The kind of keys, and the bounds of the range in base64.
     keys: [String; 3],
+    /// The `--after` of the watch's first run, or 0. Files of 0.5.0 and raw watches have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    after: Option<u64>,
     #[serde(flatten)]
     place: Place,
 }
@@ -37,21 +40,24 @@ pub(super) struct PositionFile {
     path: PathBuf,
     keys: [String; 3],
     is_txn: bool,
+    /// The `--after` of this run, or that of the first one once the file is read.
+    after: Option<u64>,
     last: Option<Saved>,
 }
 
 impl PositionFile {
-    pub(super) fn new(path: &Path, range: &WatchRange) -> Self {
+    pub(super) fn new(path: &Path, range: &WatchRange, after: Option<u64>) -> Self {
         let kind = match range.keys {
             Keys::Raw(family) => format!("raw {}", family.name()),
             Keys::Transactional => "txn".to_owned(),
         };
         let keys = [kind, STANDARD.encode(&range.start), STANDARD.encode(&range.end)];
-        Self { path: path.to_owned(), keys, is_txn: range.keys == Keys::Transactional, last: None }
+        let is_txn = range.keys == Keys::Transactional;
+        Self { path: path.to_owned(), keys, is_txn, after, last: None }
     }
 
     /// `None` if there is no file yet.
-    pub(super) fn read(&self) -> anyhow::Result<Option<Saved>> {
+    pub(super) fn read(&mut self) -> anyhow::Result<Option<Saved>> {
         let name = self.path.display();
         if !self.path.try_exists().with_context(|| format!("cannot read {name}"))? {
             return Ok(None);
@@ -59,6 +65,15 @@ impl PositionFile {
         let saved: Saved = serde_json::from_str(&pinion_common::lines::read_text(&self.path)?)
             .with_context(|| format!("{name} is no position file of `pinion watch`"))?;
         ensure!(saved.keys == self.keys, "{name} has the position of a watch of other keys");
+        if let (Some(after), Place::Mark(mark)) = (self.after, &saved.place) {
+            let is_same_watch = saved.after.map_or(after <= *mark, |first| first == after);
+            ensure!(
+                is_same_watch || after == *mark,
+                "{name} goes on after {mark}, and its watch did not begin with --after {after}: \
+                 remove the file, or leave out --after"
+            );
+        }
+        self.after = saved.after.or(self.after);
         Ok(Some(saved))
     }
 
@@ -68,7 +83,8 @@ impl PositionFile {
             true => Place::Mark(watcher.mark().0),
             false => Place::Position(STANDARD.encode(watcher.position())),
         };
-        let saved = Saved { cluster, keys: self.keys.clone(), place };
+        let after = self.is_txn.then(|| self.after.unwrap_or(0));
+        let saved = Saved { cluster, keys: self.keys.clone(), after, place };
         if self.last.as_ref() != Some(&saved) {
             self.write(&saved).with_context(|| format!("cannot write {}", self.path.display()))?;
             self.last = Some(saved);

@@ -35,6 +35,8 @@ pub(super) async fn listen(first: SocketAddr, core: CoreId) -> Result<TcpListene
 pub(super) fn check(config: &Config) -> Result<()> {
     let status = config.status_address();
     if let Err(error) = try_bind(status) {
+        let is_final = config.status.is_some() && error.kind() == ErrorKind::AddrNotAvailable;
+        anyhow::ensure!(!is_final, "the status pages cannot listen on {status}: {error}");
         log::warn!("the status pages cannot listen on {status} now: {error}");
     }
     for core in (0..).map(CoreId).take(config.core_count()) {

@@ -138,7 +138,7 @@ pub fn run_with_reloads(
     let places = Places::new(spare_files);
     let cores = config.core_count();
     let source = Source::new(config, gate.clone());
-    let status = StatusPort::open(config.status_address(), cores, spare_files, source.clone());
+    let status = StatusPort::open(config, spare_files, source.clone())?;
     let status_address = status.as_ref().map(|status| status.address);
     let labels = config.labels.clone();
     let announce: OnReady = Box::new(move |shard, addresses| {

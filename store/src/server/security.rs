@@ -57,6 +57,11 @@ fn folder(config: &Config) -> Folder {
     }
 }
 
+/// Whether the store uses its own folder instead of the one that its settings name.
+pub fn passes_over_certs(config: &Config) -> bool {
+    config.certs.as_ref().is_some_and(|given| folder(config).path() != given.as_path())
+}
+
 /// Makes the gate of a store that starts. A new store spends its join token first. It returns the
 /// signal for further use, or `None` if that has come meanwhile.
 pub(super) async fn open_gate(

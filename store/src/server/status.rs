@@ -28,6 +28,7 @@ mod visitor;
 pub(super) use cores::Reporter;
 pub(super) use source::Source;
 
+use crate::config::Config;
 use connection::Connection;
 use cores::Cores;
 use mio::net::TcpListener;
@@ -68,24 +69,25 @@ pub(super) struct StatusPort {
 }
 
 impl StatusPort {
-    /// Begins to serve the pages. A store that can't have the address does without them, and says
-    /// so: its data is worth more than its figures.
+    /// Begins to serve the pages. It fails if the settings name an address that the store cannot
+    /// have. If only the default address is taken, the store does without the pages, and says so.
     pub(super) fn open(
-        address: SocketAddr,
-        cores: usize,
+        config: &Config,
         open_files_max: u64,
         source: Source,
-    ) -> Option<Self> {
+    ) -> anyhow::Result<Option<Self>> {
         let share = usize::try_from(open_files_max / DESCRIPTORS_SHARE).unwrap_or(usize::MAX);
         let connections_max = share.clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
-        let opened = Self::try_open(address, cores, connections_max, source);
-        if let Err(error) = &opened {
-            log::warn!(
-                "there are no status pages: cannot listen on {address}: {error}. Choose another \
-                 address with --status"
-            );
-        }
-        opened.ok()
+        let address = config.status_address();
+        let why = match Self::try_open(address, config.core_count(), connections_max, source) {
+            Ok(port) => return Ok(Some(port)),
+            Err(error) => {
+                format!("cannot listen on {address}: {error}. Choose another address with --status")
+            }
+        };
+        anyhow::ensure!(config.status.is_none(), "the status pages {why}");
+        log::warn!("there are no status pages: {why}");
+        Ok(None)
     }
 
     fn try_open(

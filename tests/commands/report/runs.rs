@@ -82,7 +82,7 @@ fn records_that_existed_before_a_run_stay() {
         let bench = |more: &str| {
             stage.json(&format!("bench {interface} --duration 100ms --connections 4 {more}"))
         };
-        bench("--workload load --records 1100 --batch 100 --seed 7");
+        stage.json(&format!("bench {interface} --workload load --records 1100 --batch 100"));
         let before = stage.pairs(interface);
         for more in ["--workload c --records 1500", "--workload d --records 10"] {
             assert_eq!(bench(more)["not_found"], 0, "{interface} {more}");
@@ -177,7 +177,7 @@ fn values_of_a_mebibyte_are_loaded() {
     let stage = Stage::new();
     let bench = "bench raw --records 33 --value-size 1M --connections 2 --timeout 60s";
     assert_eq!(stage.json(&format!("{bench} --workload c --duration 50ms"))["not_found"], 0);
-    assert_eq!(stage.json(&format!("{bench} --workload load --batch 100"))["operations"], 33);
+    assert_eq!(stage.json(&format!("{bench} --workload load --batch 2"))["operations"], 33);
 }
 
 #[test]

@@ -147,7 +147,7 @@ fn commands_say_when_they_have_no_effect() {
     assert_says(&done(&store, "cancel-drain 1").1, "was not being drained");
     assert_says(&done(&store, "balance off --for 500ms --dry-run").0, "would be 1s");
     done(&store, "balance off");
-    assert_says(&done(&store, "balance off --for 1h").1, "stays off");
+    assert_refused(&cluster(&store, "balance off --for 1h"), 3, &["stays off", "balance on"]);
     assert_refused(&cluster(&store, "scatter --no-wait"), 3, &["`replicas` is 0"]);
 }
 

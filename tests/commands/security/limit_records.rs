@@ -39,6 +39,7 @@ fn a_limit_is_shown_kept_and_restored_with_its_user() {
     }
     let notes = home.notes("user set app --role app --role admin --certs admin");
     assert!(notes.contains("does not apply while app is an administrator"), "{notes}");
+    home.refused("user limit app --calls 5 --certs admin", &["no limit applies"]);
     home.done("backup create b --certs admin");
     home.done("user limit app --remove --certs admin");
     assert_eq!(home.first_object("user list --certs admin")["limit"], Value::Null);

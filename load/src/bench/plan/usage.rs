@@ -3,16 +3,86 @@
 use super::super::Interface;
 use super::super::shape::Kind;
 use super::Plan;
-use crate::options::bench::{Arrivals, BenchOptions, Workload};
+use crate::options::bench::{BenchOptions, Distribution, Workload};
+use pinion_common::failure::Failure;
+use pinion_common::printer::Output;
 
 /// Connections at most.
 const CONNECTIONS_MAX: usize = 4096;
 /// Threads at most.
 const THREADS_MAX: usize = 256;
+/// The options that ask for calls to a cluster, or for their report.
+const OF_A_RUN: [&str; 18] = [
+    "connect",
+    "stores",
+    "cores",
+    "memory",
+    "duration",
+    "operations",
+    "warmup",
+    "connections",
+    "depth",
+    "rate",
+    "deadline",
+    "find_rate",
+    "one_call",
+    "snapshot",
+    "through_store",
+    "serializable",
+    "name",
+    "cpu",
+];
 
 /// The reason why the plan cannot run, if there is one.
 pub(super) fn wrong(plan: &Plan) -> Option<&'static str> {
     wrong_options(&plan.options, plan.interface).or_else(|| wrong_for_workload(plan))
+}
+
+/// Refuses the flags that the run would not use.
+pub(super) fn check_unused(plan: &Plan) -> Result<(), Failure> {
+    let options = &plan.options;
+    let given = &options.given;
+    if options.print_operations.is_some() {
+        given.refuse(&OF_A_RUN, "is for a run, and --print-operations runs nothing")?;
+        if options.output == Output::Json {
+            given.refuse(&["output"], "json does not go with --print-operations")?;
+        }
+        if options.report.parent().is_some() {
+            given.refuse(&["reports"], "is for a run, and --print-operations runs nothing")?;
+        }
+    }
+    options.report.check(given)?;
+    if options.connect.is_none() {
+        let why = "needs --connect: without it, the run starts a cluster of its own";
+        given.refuse(&["cluster_id"], why)?;
+        if options.rounds.against.is_none() {
+            given.refuse(&["certs", "keep"], why)?;
+        }
+    }
+    // clap waives a `requires` if the missing option conflicts with a given one, as --trace may.
+    if options.trace.is_none() {
+        given.refuse(&["speed"], "needs --trace")?;
+    }
+    if options.rate.is_empty() && options.find_rate.is_none() {
+        given.refuse(&["arrivals"], "needs --rate or --find-rate")?;
+    }
+    let is_skewed = options.distribution != Distribution::Uniform;
+    match options.workload {
+        Workload::Load => {
+            let why = "is not for --workload load, which writes every record once; see `put`";
+            given.refuse(&["duration"], why)?;
+            if is_skewed { given.refuse(&["distribution"], why) } else { Ok(()) }
+        }
+        Workload::Timestamp => {
+            let why = "is not for --workload timestamp, which touches no record";
+            given.refuse(&["serializable", "value_size"], why)?;
+            if is_skewed { given.refuse(&["distribution"], why) } else { Ok(()) }
+        }
+        Workload::Add => {
+            given.refuse(&["value_size"], "is not for --workload add, whose values are numbers")
+        }
+        _ => Ok(()),
+    }
 }
 
 fn wrong_options(arguments: &BenchOptions, interface: Interface) -> Option<&'static str> {
@@ -91,12 +161,6 @@ fn wrong_for_workload(plan: &Plan) -> Option<&'static str> {
     }
     if plan.is_load() && (options.find_rate.is_some() || options.operations.is_some()) {
         return Some("`load` writes every record once: it takes no --find-rate or --operations");
-    }
-    if options.arrivals == Arrivals::Random
-        && options.rate.is_empty()
-        && options.find_rate.is_none()
-    {
-        return Some("--arrivals needs --rate or --find-rate");
     }
     if options.deadline.is_some_and(|time| time.is_zero() || options.rate.is_empty()) {
         return Some("--deadline is more than 0, and needs --rate");

@@ -1,7 +1,7 @@
 //! Benchmarks whose workload is a file or a trace.
 
 use super::{Stage, first_line};
-use crate::process::{assert_refused, text};
+use crate::process::{Server, assert_refused, text};
 use std::io::Write as _;
 use std::process::Stdio;
 
@@ -48,6 +48,41 @@ fn deletes_and_times_to_live_leave_other_keys_alone() {
         assert!(stage.json(&words)["latency_us"]["delete"]["calls"].as_u64() > Some(0));
         assert_eq!(stage.json(&format!("bench {interface} --trace trace"))["operations"], 3);
         assert_eq!(stage.pairs(interface), before);
+    }
+}
+
+#[test]
+fn a_user_of_one_prefix_runs_each_kind_of_workload_within_it() {
+    let stage = Stage::new();
+    let folder = stage.directory.path();
+    let pinion = |line: &str| {
+        let done = stage.command(line).output().unwrap();
+        assert!(done.status.success(), "{line}: {}", text(&done.stderr));
+    };
+    pinion("init --secure --data-dir secure --certs admin");
+    let secure = Server::start(&folder.join("secure"), &[]);
+    let admin = format!("--connect {} --certs admin", secure.address);
+    pinion(&format!("user add app --write app/ {admin}"));
+    pinion("cert client app --out app --certs admin");
+    let app = format!("--connect {} --certs app", secure.address);
+    let scan = |kind: &str| stage.command(&format!("{kind} scan --prefix app/ {app}")).output();
+    super::wait(|| scan("raw").unwrap().status.success());
+    stage
+        .write("w.toml", "key_size = 30\nmix = { read = 40, delete = 20, scan = 20, insert = 20 }");
+    for (kind, own) in [("raw", "--workload f"), ("txn", "--workload add")] {
+        let bench = |more: &str| {
+            let words = format!("bench {kind} {app} --key-prefix app/ --connections 2 {more}");
+            let printed = stage.json(&words);
+            // It is null if the store has refused the key by which runs see each other.
+            assert!(printed["errors"] == 0 && printed["neighbours"] == 0, "{words}: {printed}");
+            text(&scan(kind).unwrap().stdout).lines().count()
+        };
+        assert_eq!(bench("--workload load --records 5"), 5);
+        for workload in ["--workload d", "--workload e", "--workload-file w.toml", own] {
+            assert_eq!(bench(&format!("{workload} --records 20 --operations 50")), 5, "{workload}");
+        }
+        stage.write("trace", "0.0 put mine 5\n0.0 scan a 5\n");
+        assert_eq!(bench("--trace trace"), 6);
     }
 }
 

@@ -37,7 +37,8 @@ fn each_record_is_loaded_once_and_existing_ones_stay() {
     let bench = |more: &str| stage.json(&format!("bench raw {THREADS} --duration 100ms {more}"));
     // There are fewer records than threads, and then records that leave a remainder.
     for records in [2, 100] {
-        let printed = bench(&format!("--workload load --batch 7 --records {records}"));
+        let printed = stage
+            .json(&format!("bench raw {THREADS} --workload load --batch 7 --records {records}"));
         assert_eq!(printed["operations"], records);
         assert_eq!(stage.pairs("raw").len(), records);
     }
