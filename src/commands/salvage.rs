@@ -85,7 +85,7 @@ fn advice(outcome: &Outcome) -> Vec<String> {
         advice.push(format!("the store took only TLS{state}: restore into a secure cluster"));
     }
     if outcome.has_users {
-        let how = if is_store { "are kept" } else { "come back with `pinion restore --users`" };
+        let how = if is_store { "are kept" } else { "come back with `pinion restore`" };
         advice.push(format!("the users and roles {how}, but their tokens are gone"));
     }
     advice

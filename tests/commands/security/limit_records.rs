@@ -46,7 +46,7 @@ fn a_limit_is_shown_kept_and_restored_with_its_user() {
 
     let new = Server::start(&home.path().join("new"), &[]);
     home.address.clone_from(&new.address);
-    home.done("restore b --users");
+    home.done("restore b");
     assert_eq!(home.first_object("user list")["limit"]["applies"], false);
     assert_eq!(home.first_object("user set app --role app")["limit"], limit);
 }
@@ -80,7 +80,9 @@ fn an_exceeded_quota_of_a_plain_store_survives_a_restore_and_a_salvage() {
     assert_eq!(home.notes("restore b"), "");
     is_kept(&home);
     home.done("quota set shop --size 1G");
-    assert!(home.notes("restore b --continue").contains("the cluster has another, which stays"));
+    home.refused("restore b --continue", &["the quota \"shop\"", "--no-settings"]);
+    home.done("restore b --continue --no-settings");
+    assert_eq!(home.first_object("quota list")["bytes_max"], 1 << 30);
 
     // Without this file, a salvage takes users as a sign of TLS.
     fs::remove_file(home.path().join("old/PINION")).unwrap();
