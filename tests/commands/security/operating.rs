@@ -56,9 +56,10 @@ fn a_users_token_in_the_environment_is_not_for_new_stores() {
     let _second = crate::process::Server::begin(second);
     assert!(home.read("ada/tls.key").is_empty() && !home.read("s2/certs/tls.key").is_empty());
 
-    let line = "bench raw --workload load --records 10 --reports none --timeout 60s --certs ada";
+    let line = "bench raw --workload load --records 10 --reports none --timeout 60s";
     let mut bench = Command::new(PINION);
     bench.args(line.split(' ')).current_dir(home.path()).env("TMPDIR", home.path());
+    bench.env("PINION_CERTS", "ada");
     assert_refused(&bench.env("PINION_TOKEN", home.read("ada/token")).output().unwrap(), 0, &[]);
 }
 
