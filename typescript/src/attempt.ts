@@ -57,7 +57,7 @@ export class Attempt {
   private readonly scans = new OpenScans();
   private hasWritten = false;
   private state: "open" | "committing" | "ended" = "open";
-  private readonly pendingReads = new Set<Promise<unknown>>();
+  private pendingReadCount = 0;
   private changedKey: Buffer | undefined;
   /** It is 0 if the store is too old to tell. */
   private startTs: bigint | undefined;
@@ -122,6 +122,11 @@ export class Attempt {
 
   async commit(): Promise<bigint | undefined> {
     this.state = "committing";
+    // If the function has forgotten an `await`, more of its writes may follow these reads.
+    if (this.pendingReadCount > 0) {
+      const why = "one of its reads had not ended: await each read";
+      throw new errors.DroppedStepError(`the transaction was rolled back, because ${why}`);
+    }
     if (!this.hasWritten && this.unsent.length === 0) {
       // What was read is from one snapshot, however the transaction has fared since.
       if (this.hosted.lane.failure instanceof errors.AbortError) throw this.hosted.lane.failure;
@@ -130,8 +135,6 @@ export class Attempt {
       this.commitTs = this.readTs;
       return this.commitTs;
     }
-    // If the function has forgotten an `await`, more of its writes may follow these reads.
-    if (this.pendingReads.size > 0) await Promise.all(this.pendingReads);
     if (this.changedKey && this.startTs === undefined) await this.read(GET, { keys: [] });
     if (this.changedKey && !this.startTs) this.hosted.stay();
     try {
@@ -213,15 +216,14 @@ export class Attempt {
     plan: Plan<Params, Results, T>,
     params: NoInfer<Params>,
   ): Promise<T> {
-    const read = this.call(plan, params);
-    this.pendingReads.add(read);
+    this.pendingReadCount++;
     try {
-      const answer = await read;
+      const answer = await this.call(plan, params);
       this.startTs = answer.startTs;
       this.readTs = answer.readTs;
       return answer;
     } finally {
-      this.pendingReads.delete(read);
+      this.pendingReadCount--;
     }
   }
 

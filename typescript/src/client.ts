@@ -12,13 +12,13 @@ import { Election } from "./locks/election";
 import type { Lock, LockOptions } from "./locks/lock";
 import { Locks } from "./locks/locks";
 import type { Notice } from "./notices";
-import { checkOptions } from "./options";
+import { checkOptions, refuseOptions } from "./options";
 import { askOutcome } from "./question";
 import { type Pair, type Range, type ScanOptions, scanPages, toBoundsToDelete } from "./range";
 import { toPair, toVersionedPair, type VersionedPair } from "./range";
 import { deleteTransactional } from "./range-deletion";
 import { checkResults, checkUnconditional, type Operation } from "./raw";
-import { plans as raw, runBatch, valuesOf } from "./raw";
+import { plans as raw, runBatch } from "./raw";
 import { Renewals } from "./renewals";
 import { type SnapshotOptions, toSnapshot, plans as txn, type VersionedValue } from "./snapshots";
 import { transact, type Transaction, type TransactionOptions } from "./transaction";
@@ -69,7 +69,7 @@ export interface PutOptions extends CallOptions {
 }
 
 export interface BatchOptions extends CallOptions {
-  /** The keys may be in any regions, and some regions may be written despite an error. */
+  /** The keys may be in any regions, and a `BatchError` says which were written. */
   readonly perRegion?: boolean | undefined;
 }
 
@@ -223,7 +223,7 @@ export class Client {
   async batchGet(keys: Iterable<Data>, options?: CallOptions): Promise<(Buffer | null)[]> {
     checkOptions("batchGet", options);
     const gets = toKeys(keys).map((key) => ({ type: "get", key }) as const);
-    return valuesOf(await this.#batch(gets, options), false);
+    return checkResults(await this.#batch(gets, options));
   }
 
   /** Writes raw keys of one region atomically, or any keys with `perRegion`. */
@@ -234,12 +234,13 @@ export class Client {
     checkOptions("batchPut", options);
     const context = this.#context;
     const pairs = toArray("entries", entries).map((entry) => {
-      if (!Array.isArray(entry)) throw wrong("an entry", "[key, value]", entry);
+      const isPair = Array.isArray(entry) && (entry as unknown[]).length === 2;
+      if (!isPair) throw wrong("an entry", "[key, value]", entry);
       return { key: checkData("a key", entry[0]), value: checkData("a value", entry[1]) };
     });
     if (options?.perRegion) {
       const puts = pairs.map((pair) => ({ type: "put", ...pair }) as const);
-      valuesOf(await this.#batch(puts, options), true);
+      checkResults(await this.#batch(puts, options));
     } else if (pairs.length > 0) {
       const request = { pairs, family: context.family, ttlMs: toTtl(options?.ttlMs) };
       await context.call(raw.batchPut, request, context.deadline(options));
@@ -253,7 +254,7 @@ export class Client {
     const request = { keys: toKeys(keys), family: context.family };
     if (options?.perRegion) {
       const deletes = request.keys.map((key) => ({ type: "delete", key }) as const);
-      valuesOf(await this.#batch(deletes, options), true);
+      checkResults(await this.#batch(deletes, options));
     } else if (request.keys.length > 0) {
       await context.call(raw.batchDelete, request, context.deadline(options));
     }
@@ -423,7 +424,9 @@ export class Client {
   }
 
   /** Returns the election whose leader holds the lock of this name. */
-  election(name: Data): Election {
+  election(name: Data): Election;
+  election(name: Data, misplaced?: unknown): Election {
+    refuseOptions("election", misplaced);
     return new Election(this.#locks, name);
   }
 
@@ -453,11 +456,9 @@ export class Client {
 
 function toRouting(options: ClientOptions): Routing {
   const { discover = false, clusterId, followReplacedCluster: follows = false, onNotice } = options;
-  if (typeof follows !== "boolean") throw wrong("followReplacedCluster", "a boolean", follows);
   if (follows && clusterId !== undefined) {
     throw new InvalidArgumentError("followReplacedCluster excludes clusterId");
   }
-  if (typeof discover !== "boolean") throw wrong("discover", "a boolean", discover);
   if (onNotice !== undefined && typeof onNotice !== "function") {
     throw wrong("onNotice", "a function", onNotice);
   }

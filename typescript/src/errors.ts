@@ -56,6 +56,11 @@ export class AbortError extends PinionError {
   override code = "ABORT_ERR";
 }
 
+/** A transaction was to commit while one of its reads was pending, and was rolled back. */
+export class DroppedStepError extends PinionError {
+  override name = "DroppedStepError";
+}
+
 /** Another transaction was in the way. */
 export class ConflictError extends PinionError {
   override name = "ConflictError";

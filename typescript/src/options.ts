@@ -1,5 +1,6 @@
 /** Refuses the options that a call does not know. */
 
+import { wrong } from "./arguments";
 import { InvalidArgumentError } from "./errors";
 
 const CONNECTION = ["failoverAfterMs", "certs", "token", "name", "lowPriority"];
@@ -11,6 +12,10 @@ const SNAPSHOT = [...CALL, "at", "ageMaxMs", "fromReplicas"];
 const TRANSACTION = [...CALL, "serializable", "pessimistic", "strict", "fromReplicas"];
 const LOCK = ["ttlMs", "waitMs", "signal"];
 const CHANGE = ["type", "key", "if"];
+const SWITCHES = new Set([
+  ...["discover", "followReplacedCluster", "lowPriority", "perRegion", "returnErrors", "reverse"],
+  ...["keysOnly", "serializable", "pessimistic", "strict", "fromReplicas"],
+]);
 
 type Known = Record<string, readonly string[]>;
 
@@ -46,6 +51,7 @@ const METHODS = {
   describeLease: CALL,
   revokeLease: CALL,
   lock: LOCK,
+  election: [],
   "Election.campaign": LOCK,
   "Election.leader": CALL,
   "Election.observe": CALL,
@@ -111,8 +117,11 @@ export function checkChange(change: { readonly type: string }): void {
 
 function check(kind: string, taker: string, known: readonly string[], options: object): void {
   for (const name in options) {
+    const value = (options as Record<string, unknown>)[name];
+    if (value === undefined) continue;
+    // The text "false" would count as true.
+    if (typeof value !== "boolean" && SWITCHES.has(name)) throw wrong(name, "a boolean", value);
     if (known.includes(name) || !Object.hasOwn(options, name)) continue;
-    if ((options as Record<string, unknown>)[name] === undefined) continue;
     const shown = JSON.stringify(name.slice(0, SHOWN_CHARACTERS_MAX));
     const advice = known.length > 0 ? `it takes ${known.join(", ")}` : "it takes none";
     throw new InvalidArgumentError(`${kind}${taker} has no option ${shown}: ${advice}`);

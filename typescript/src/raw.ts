@@ -89,19 +89,10 @@ export function checkResults(results: OperationResult[]): (Buffer | null)[] {
   const cause = doubt ?? errors[0];
   const message = `${errors.length} of ${results.length} operations have failed: ${cause.message}`;
   const error = new (doubt ? UndeterminedBatchError : BatchError)(message, { cause });
-  const { kind, code, quota } = cause;
+  const { kind, code, quota } = errors[0];
   // A log that prints the error must not show the values.
   Object.defineProperty(error, "results", { value: results });
   throw Object.assign(error, { kind, code, quota });
-}
-
-/** @internal Returns a batch's values, or throws one of its errors: an unknown outcome first. */
-export function valuesOf(results: OperationResult[], isWrite: boolean): (Buffer | null)[] {
-  const errors = results.filter(isError);
-  const error = errors.find((it) => it instanceof UndeterminedError) ?? errors.at(0);
-  if (!error) return results as (Buffer | null)[];
-  if (isWrite && errors.length < results.length) error.retryable = false;
-  throw error;
 }
 
 /** @internal Takes an operation, or the options of a write. */

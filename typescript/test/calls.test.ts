@@ -94,6 +94,8 @@ test("a batch with a refused operation throws, unless errors are to be results",
     assert.doesNotMatch(inspect(error), /Buffer/);
     return error.results.slice(2).every(isRefused);
   });
+  const entries = new Map(Object.entries({ "a/free": "v", "z/full": "v" }));
+  await assert.rejects(client.batchPut(entries, { perRegion: true }), kv.BatchError);
   await store.command("quota remove full");
 });
 
@@ -143,6 +145,8 @@ test("bad arguments reject with InvalidArgumentError, and delete nothing", async
     client.compareAndSwap("kept", bad, "w"),
     client.batchGet("kept"),
     client.batchPut(["kw"] as never),
+    client.batchPut([["kept", "w", { ttlMs: 600 }]] as never),
+    client.batch([{ type: "delete", key: "kept" }], { returnErrors: "false" as never }),
     client.batch([{ type: "delete", key: "kept", if: "absent" } as never]),
     ...[{}, { prefix: bad }, { prefx: "x" }, "x", Buffer.of(), { start: "z", end: "a" }].map(
       (range) => client.deleteRange(range as never),
@@ -264,17 +268,20 @@ test("a function that forgets an await commits no part of its writes", async () 
     const late = transaction.get("forgot/credit").then(() => transaction.put("forgot/credit", "1"));
     credit = assert.rejects(late, kv.ClosedError);
   });
-  await assert.rejects(forgetful, kv.InvalidArgumentError);
+  await assert.rejects(forgetful, kv.DroppedStepError);
   await credit;
   assert.deepEqual(await client.txnGet(["forgot/debit", "forgot/credit"]), [null, null]);
 });
 
-test("a read whose result is not needed does not prevent the commit", async () => {
-  await client.transact((transaction) => {
-    void transaction.get("unneeded");
-    transaction.put("unneeded", "v");
-  });
-  assert.deepEqual(texts(await client.txnGet(["unneeded"])), ["v"]);
+test("a pending read fails its transaction, also one that has not written yet", async () => {
+  for (const keys of [[], ["pending"]]) {
+    const run = client.transact((transaction) => {
+      void transaction.get("pending");
+      for (const key of keys) transaction.put(key, "v");
+    });
+    await assert.rejects(run, kv.DroppedStepError);
+  }
+  assert.deepEqual(await client.txnGet(["pending"]), [null]);
 });
 
 test("a turn does not visit the transactions that wait for their own", async () => {

@@ -28,10 +28,11 @@ test("a process ends with an open client, a held lease and a watch that nobody r
 
 test("reads that fail together, or outlive their function, do not end the process", async () => {
   const output = await runScript(`${connect()}
-    await client.transact(async (transaction) => {
+    const forget = async (transaction) => {
       await transaction.get("needed");
       transaction.get("unneeded");
-    });
+    };
+    console.log(await client.transact(forget).catch((it) => it.name));
     const controller = new AbortController();
     const read = async (transaction) => {
       const reads = [transaction.get("a"), transaction.batchGet(["b"]), transaction.lock(["c"])];
@@ -40,7 +41,7 @@ test("reads that fail together, or outlive their function, do not end the proces
     };
     console.log(await client.transact(read, { signal: controller.signal }).catch((it) => it.name));
   `);
-  assert.equal(output, "AbortError\n");
+  assert.equal(output, "DroppedStepError\nAbortError\n");
 });
 
 test("a blocked loop delays an answer, but does not lose it", async () => {

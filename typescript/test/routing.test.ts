@@ -11,7 +11,7 @@ import { Discovery } from "#internal/transport/discovery";
 import { type Address, parseAddresses, Ranking } from "#internal/transport/endpoints";
 import { Stores } from "#internal/transport/stores";
 
-import { keysOf, PATIENT, runScript, Store, texts, until } from "./support";
+import { keysOf, PATIENCE_MS, PATIENT, runScript, Store, texts, until } from "./support";
 
 const own = new Store();
 const other = new Store();
@@ -145,6 +145,26 @@ test("a client keeps its first cluster, and serves again when that is back", asy
   assert.equal(await open(t, other.address)[0].get("first"), null);
   balancer.switchTo(own);
   await until(async () => String(await alone.get("first").catch(kindOf)) === "v");
+});
+
+test("a lock's waiter outlasts an outage in which only another cluster answers", async (t) => {
+  const balancer = await Balancer.start(t, undefined);
+  const [holder] = open(t, own.address);
+  const held = await holder.lock("outlasted", { ttlMs: 600_000 });
+  const stranger = await Balancer.start(t, undefined);
+  const [client] = open(t, `${balancer.address},${stranger.address}`, { timeoutMs: 1000 });
+  balancer.switchTo(own);
+  await client.get("absent", PATIENT);
+  balancer.switchTo(undefined);
+  stranger.switchTo(other);
+  const waiting = client.lock("outlasted", { ttlMs: 600_000, waitMs: PATIENCE_MS });
+  const kindOf = (error: kv.PinionError): unknown => error.kind;
+  await until(async () => (await client.get("absent").catch(kindOf)) === "clusterNotMatch");
+  await held.release();
+  balancer.switchTo(own);
+  const lock = await waiting;
+  assert.ok(lock.fence > held.fence);
+  await lock.release(PATIENT);
 });
 
 test("nothing crosses into a cluster that has replaced the own", async (t) => {

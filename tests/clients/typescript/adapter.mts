@@ -8,7 +8,7 @@ import * as kv from "pinion-kv";
 import { recode, structNames } from "./codec.mjs";
 
 type Word = Buffer | string | number | boolean | null;
-type Request = (words: string[], own: AbortController) => Promise<Word[] | void> | Word[] | void;
+type Request = (words: string[], signal: AbortSignal) => Promise<Word[] | void> | Word[] | void;
 
 class Abandoned extends Error {}
 
@@ -16,6 +16,7 @@ class Abandoned extends Error {}
 const CLASSES: [new () => Error, string][] = [
   [kv.UndeterminedError, "undetermined"],
   [kv.AbortError, "cancelled"],
+  [kv.DroppedStepError, "cancelled"],
   [Abandoned, "abandoned"],
   [kv.PermissionDeniedError, "denied"],
   [kv.TlsError, "tls"],
@@ -71,8 +72,8 @@ const requests: Record<string, Request> = {
     ["failover", "leaseLost", "undetermined"].map(
       (kind) => notices.filter((it) => it === kind).length,
     ),
-  get: async ([key], { signal }) => [await client.get(bytes(key), { signal })],
-  put: ([key, value, ttl], { signal }) =>
+  get: async ([key], signal) => [await client.get(bytes(key), { signal })],
+  put: ([key, value, ttl], signal) =>
     client.put(bytes(key), bytes(value), { ttlMs: Number(ttl) || undefined, signal }),
   "put-ttl": ([key, value, microseconds]) =>
     client.put(bytes(key), bytes(value), { ttlMs: Number(microseconds) / 1000 }),
@@ -92,10 +93,8 @@ const requests: Record<string, Request> = {
     client.batchPut(groups(words, 2).map(([key, value]) => [bytes(key), bytes(value)])),
   scan: ([start, end]) => scan(start, end),
   "scan-limit": ([start, end, limit]) => scan(start, end, Number(limit)),
-  transact(words, controller) {
-    const run = (it: kv.Transaction): Promise<Word[]> => runSteps(it, groups(words, 3), controller);
-    return client.transact(run, { signal: controller.signal });
-  },
+  transact: (words, signal) =>
+    client.transact((transaction) => runSteps(transaction, groups(words, 3)), { signal }),
   async watch([keys, start, end]) {
     watch?.close();
     const range = { start: bytes(start), end: bytes(end) };
@@ -183,11 +182,7 @@ async function take(scans: AsyncGenerator<kv.Pair, void>[], count: number): Prom
   return [Buffer.from(String(taken)), last?.key ?? null, last?.value ?? null];
 }
 
-async function runSteps(
-  transaction: kv.Transaction,
-  steps: string[][],
-  controller: AbortController,
-): Promise<Word[]> {
+async function runSteps(transaction: kv.Transaction, steps: string[][]): Promise<Word[]> {
   const values: Word[] = [];
   const scans: AsyncGenerator<kv.Pair, void>[] = [];
   for (const [step, word, argument] of steps) {
@@ -215,10 +210,8 @@ async function runSteps(
     } else if (step === "attach") {
       transaction.put(key, bytes(argument), { lease });
     } else if (step === "drop") {
-      // Only the transaction's signal cancels a read.
-      const read = transaction.get(key);
-      controller.abort();
-      await read.catch(() => undefined);
+      // Nothing cancels a promise, so the read is still pending if no later step waits.
+      await Promise.race([transaction.get(key), Promise.resolve()]);
     } else if (step === "sleep") {
       await sleep(Number(argument));
     } else {
@@ -276,7 +269,7 @@ async function answer(line: string): Promise<void> {
   const controller = new AbortController();
   running.set(id, controller);
   try {
-    const results = (await requests[name](words, controller)) ?? [];
+    const results = (await requests[name](words, controller.signal)) ?? [];
     console.log([id, "ok", ...results.map(print)].join(" "));
   } catch (error) {
     const kind = CLASSES.find(([type]) => error instanceof type)?.[1] ?? "untyped";

@@ -1,6 +1,6 @@
 /** How waiters and observers outlast times in which the cluster is away. */
 
-import { ConflictError, TimedOutError, UnavailableError } from "../errors";
+import { ConflictError, StoreError, TimedOutError, UnavailableError } from "../errors";
 import { Deadline } from "../transport/deadline";
 import type { Dispatcher } from "../transport/dispatcher";
 
@@ -8,6 +8,7 @@ const PAUSE_MS = 200;
 
 /** Returns whether the call has changed nothing, and may succeed later. */
 export function isTransient(error: unknown): boolean {
+  if (error instanceof StoreError) return error.kind === "clusterNotMatch" && error.retryable;
   return [UnavailableError, TimedOutError, ConflictError].some((type) => error instanceof type);
 }
 

@@ -5,6 +5,7 @@ import type { Address } from "./endpoints";
 
 /** The client remembers so many ended leases and named transactions. */
 const REMEMBERED_MAX = 8192;
+const MISMATCH = "clusterNotMatch";
 
 export class Cluster {
   /** Whether the client has gone on to another cluster. */
@@ -58,7 +59,7 @@ export function nameCluster(id: bigint | undefined): string {
 }
 
 export function mismatchError(message: string): StoreError {
-  return Object.assign(new StoreError(message), { kind: "clusterNotMatch" });
+  return Object.assign(new StoreError(message), { kind: MISMATCH, code: MISMATCH });
 }
 
 /** The error of work that has begun in a cluster which the client has left. */

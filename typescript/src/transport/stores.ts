@@ -95,7 +95,9 @@ export class Stores implements SearchOwner {
     const errors = [...this.errors, ...(this.connecting?.errors() ?? [])];
     const message = `cannot reach a store: ${describe(errors) || "no answer in time"}`;
     const isMismatch = !this.follows && errors.some((error) => error.kind === "clusterNotMatch");
-    return isMismatch ? mismatchError(message) : new UnavailableError(message);
+    if (!isMismatch) return new UnavailableError(message);
+    // The own cluster may return at the addresses that have not answered.
+    return Object.assign(mismatchError(message), { retryable: true });
   }
 
   /** Retires a connection after an answer that speaks against it. */
