@@ -14,6 +14,8 @@ use std::io::Read;
 
 /// Bytes of pairs that are held back at most while later rows may put them in doubt.
 const HELD_BYTES_MAX: usize = 1 << 20;
+/// The last row that may be a header below a caption.
+const HEADER_ROW_MAX: u64 = 20;
 const INDEX_IS_KEY: &str = "the first column has no title, and is taken as the key; if it is an \
     index of pandas, write the file with `index=False`";
 
@@ -22,8 +24,6 @@ pub(crate) struct Pairs {
     pub(super) rows: Rows,
     /// Pairs that are read ahead, so that a pipe is refused before its first row is written.
     held: VecDeque<(u64, Record)>,
-    /// Whether there was a row with a value. The rows before it may be a caption.
-    has_value: bool,
 }
 
 impl Pairs {
@@ -39,7 +39,7 @@ impl Pairs {
     }
 
     pub(super) fn of_rows(rows: Rows) -> Self {
-        Self { rows, held: VecDeque::new(), has_value: false }
+        Self { rows, held: VecDeque::new() }
     }
 
     fn next_pair(&mut self) -> anyhow::Result<Option<Record>> {
@@ -50,24 +50,12 @@ impl Pairs {
                 if rows.repeats_header(cells)? {
                     return Ok(None);
                 }
-                // As data, the header would not say how its columns are read.
-                let awaits_header =
-                    rows.kind == Kind::Import && !rows.format.no_header && !self.has_value;
-                ensure!(
-                    !(awaits_header && is_header(cells)),
-                    "this looks like the header; pass --skip-lines {} to skip the text above it, \
-                     or --no-header if it is data",
-                    rows.line - 1
-                );
                 rows.pair(cells).map(Some)
             })?;
             match row {
                 None => return Ok(None),
                 Some(None) => {}
-                Some(Some(pair)) => {
-                    self.has_value |= !pair.value.is_empty();
-                    return Ok(Some(pair));
-                }
+                Some(pair) => return Ok(pair),
             }
         }
     }
@@ -103,6 +91,7 @@ impl Rows {
             self.doubts.rule_out_titles();
             return Ok(record);
         }
+        self.refuse_late_header(cells)?;
         let cells = self.without_index(cells)?;
         let is_hex = self.notation == Notation::Hex && cells[0].iter().all(u8::is_ascii_hexdigit);
         if self.may_have_titles() && !is_hex {
@@ -117,6 +106,20 @@ impl Rows {
             self.doubts.count_cells(self.line, cells.len());
         }
         Ok(Record::new(self.key(&cells[0])?, self.value(&cells[1..])?))
+    }
+
+    /// Refuses the header `key,value` below other text. `import` reads its columns, so only the
+    /// lines above it are to be skipped there.
+    fn refuse_late_header(&self, cells: &[Vec<u8>]) -> anyhow::Result<()> {
+        let is_import = self.kind == Kind::Import;
+        let is_late = (is_import || self.count > 1) && self.count <= HEADER_ROW_MAX;
+        ensure!(
+            self.format.no_header || !(is_late && is_header(cells)),
+            "this looks like the header; pass --skip-lines {} to skip the text above the pairs, or \
+             --no-header if it is data",
+            self.line - u64::from(is_import)
+        );
+        Ok(())
     }
 
     /// Whether no option has settled the first pair. `--header` may have skipped only a caption.

@@ -20,6 +20,7 @@ fn a_row_with_two_meanings_is_refused_and_each_has_an_option() {
         ),
         ("#chrom\tstart\n1\t5\n2\t5\" disk\n", "f.tsv", 1, &[("--header", "1=5&2=5\" disk")]),
         ("Report,\nid,name\na,1\n", "f.csv --header", 2, &[("--skip-lines 1", "a=1")]),
+        ("Date\t2024-02-01\nkey\tvalue\na\t1\n", "f.tsv", 2, &[("--skip-lines 1", "a=1")]),
         ("a\t1\n# b\t2\n", "f.tsv", 2, &[("--no-header", "a=1&# b=2")]),
         (
             "key\tvalue\na\t\"x\ny\tz\"\n",
