@@ -87,8 +87,8 @@ impl Import {
         };
         let is_per_region = matches!(command, ImportCommand::Txn { per_region: true, .. });
         ensure!(
-            ttl != Some(Duration::ZERO),
-            "with --ttl 0 the keys would expire at once; without --ttl they live for ever"
+            ttl.is_none_or(|ttl| ttl >= Duration::from_millis(1)),
+            "--ttl takes 1ms at least; without --ttl a key lives for ever"
         );
         let format = options.chosen_format()?;
         let is_raw = family.is_some();

@@ -80,9 +80,9 @@ pub(crate) enum ClusterCommand {
     /// Prints the busiest regions: their load as a share of one core, keys read and written in a
     /// second, and a key that gets a fifth of their calls or more.
     Hot {
-        /// How many to print at most.
-        #[arg(long, default_value = "20", value_name = "N")]
-        limit: std::num::NonZeroUsize,
+        /// How many to print at most. The default is all, or 20 on a terminal.
+        #[arg(long, value_name = "N")]
+        limit: Option<std::num::NonZeroUsize>,
     },
     /// Prints the connections of clients to all stores, the busiest first: who they are, and their
     /// calls and bytes a second over the last few seconds. `close` closes some.

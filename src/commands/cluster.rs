@@ -187,7 +187,7 @@ impl Call {
             ClusterCommand::Status { wait, stores } => return self.status(wait, stores).await,
             ClusterCommand::Stores => self.stores().await?,
             ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
-            ClusterCommand::Hot { limit } => self.hot(limit.get()).await?,
+            ClusterCommand::Hot { limit } => self.hot(limit).await?,
             ClusterCommand::Clients(ref arguments) => self.clients(arguments).await?,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
             ClusterCommand::Usage(ref usage) => return self.usage(usage, &keys).await,

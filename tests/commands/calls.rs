@@ -75,6 +75,9 @@ fn a_ttl_below_a_millisecond_is_refused_and_keeps_the_value() {
         }
         let load = server.raw_with_input(&["batch-put", "-", "--ttl", ttl], b"");
         assert_refused(&load, 2, &["1ms"]);
+        std::fs::write(&script, "k\tv\n").unwrap();
+        let import = ["import", "--connect", &server.address, "raw", "--ttl", ttl];
+        assert_refused(&run(&[&import[..], &[script.to_str().unwrap()]].concat()), 2, &["1ms"]);
         std::fs::write(&script, format!("raw delete k\nraw put k v --ttl {ttl}\n")).unwrap();
         let shell = run(&["shell", "--connect", &server.address, script.to_str().unwrap()]);
         assert_refused(&shell, 2, &["1ms"]);

@@ -6,16 +6,21 @@ use crate::commands::region::bound_for;
 use anyhow::ensure;
 use futures_util::future::join_all;
 use pinion_client::{ReplicaLoad, StoreId};
-use pinion_common::printer::Output;
+use pinion_common::printer::{Output, row_limit};
 use pinion_common::table::Table;
 use pinion_common::text::bound;
 use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+
+/// Rows that a terminal gets without `--limit`.
+const TERMINAL_ROWS: usize = 20;
 
 impl Call {
     /// Prints the `limit` busiest replicas that answer calls.
-    pub(super) async fn hot(&self, limit: usize) -> anyhow::Result<()> {
+    pub(super) async fn hot(&self, limit: Option<NonZeroUsize>) -> anyhow::Result<()> {
+        let limit = row_limit(limit.map(NonZeroUsize::get), TERMINAL_ROWS);
         let regions = self.cluster.regions().await?;
         let regions: BTreeMap<_, _> = regions.iter().map(|it| (it.region.id, &it.region)).collect();
         let mut replicas = self.serving_replicas().await?;
