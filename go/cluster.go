@@ -70,6 +70,8 @@ type membership struct {
 	patience time.Duration
 	// Why a store of another cluster was passed over in the latest attempt, or nil.
 	foreign *Error
+	// A store of the client's cluster has refused a call, and no attempt has failed since.
+	hasOwnAnswered bool
 }
 
 // noteFailure hears of each failure of an attempt to connect.
@@ -82,7 +84,7 @@ func (m *membership) noteFailure(each failure) {
 // atDeadline returns the error of a call whose time has ended after the failure of an attempt.
 func (m *membership) atDeadline(failure *Error) *Error {
 	err := newError(ErrUnavailable, "cannot reach a store: %s", failure.message)
-	if m.foreign != nil {
+	if m.foreign != nil && !m.hasOwnAnswered {
 		if !strings.Contains(err.message, m.foreign.message) {
 			err.message += "; " + m.foreign.message
 		}
@@ -94,6 +96,7 @@ func (m *membership) atDeadline(failure *Error) *Error {
 // explain returns the error of a failed attempt to connect.
 func (m *membership) explain(failures []failure) *Error {
 	m.foreign = nil
+	m.hasOwnAnswered = false
 	for _, each := range failures {
 		m.noteFailure(each)
 	}

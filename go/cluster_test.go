@@ -50,6 +50,29 @@ func TestAClientKeepsItsFirstCluster(t *testing.T) {
 	f.equal(must(both.Get(background, f.key("a"))), []byte("own"))
 }
 
+func TestARefusalOfTheOwnClusterIsNoMismatch(t *testing.T) {
+	f := newFixture(t)
+	own, other := newProxy(t), newProxy(t)
+	other.leadTo(newCluster(t, "1"))
+	client := connectTo(t, own.address()+","+other.address(),
+		WithClusterID(clusterIDOf(f.Client)), WithFailoverAfter(time.Hour))
+	must(client.Get(background, f.key("a")))
+	// The client's store refuses a call, and is slow to answer the next connection.
+	own.answers.Lock()
+	client.stores.current.Load().fail(ofKind(kind{"notLeader", ErrUnavailable}, ""))
+	f.eventually(func() bool {
+		_, err := client.Get(within(t, 100*time.Millisecond), f.key("a"))
+		return strings.Contains(f.fails(err, ErrUnavailable).message, "the store is of cluster")
+	})
+
+	own.leadTo("")
+	own.answers.Unlock()
+	f.eventually(func() bool {
+		_, err := client.Get(within(t, 100*time.Millisecond), f.key("a"))
+		return f.fails(err, context.DeadlineExceeded).Code == clusterNotMatch
+	})
+}
+
 func TestNothingCrossesIntoAnotherCluster(t *testing.T) {
 	var notices journal
 	f := newFixture(t)

@@ -115,6 +115,7 @@ func (s *stores) join(left time.Duration) *attempt {
 	if old != nil && !old.hasServed.Load() {
 		pause = longer(pause, old.openedAt+s.rest-rpc.Now())
 	}
+	s.membership.hasOwnAnswered = old != nil && s.failure == nil && isNotLeader(old.fault.Load())
 	r := s.raceAfter(old, left)
 	r.onFailure = s.noteFailure
 	r.repeatsGiven = true
