@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 
 from ._attempt import Attempt
-from ._cluster import not_match
+from ._cluster import ClusterAwayError
 from ._connection import Connection
 from ._deadline import Deadline
 from ._errors import ClosedError, PinionError, UnavailableError
@@ -153,7 +153,7 @@ class Choice:
         searches = [each for each in (self._search, self._earlier_search) if each]
         foreign = next(filter(Search.has_met_only_others, searches), None)
         if foreign and not (searches[0].has_met_own or self._connector.cluster.may_follow):
-            return not_match(f"only stores of another cluster answer: {foreign.failures()}")
+            return ClusterAwayError(f"only stores of another cluster answer: {foreign.failures()}")
         failures = next(filter(None, map(Search.failures, searches)), "no answer in time")
         return UnavailableError(f"cannot reach a store: {failures}")
 

@@ -23,6 +23,12 @@ NOT_MATCH = "clusterNotMatch"
 _ISSUED_MAX = 8192
 
 
+class ClusterAwayError(StoreError):
+    """Only other clusters have answered in time, but the client's own one may return."""
+
+    kind = code = NOT_MATCH
+
+
 class Cluster:
     """An `id` of 0 is unknown. Any thread may use the methods."""
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ._answers import Effect, Struct
-from ._cluster import cluster_of
+from ._cluster import ClusterAwayError, cluster_of
 from ._errors import (
     ConflictError,
     LeaseEndedError,
@@ -28,6 +28,15 @@ if TYPE_CHECKING:
 # A fence record has this before the lock's name. Its value is the format 1 and the number.
 _FENCES = RECORDS + b"k" + bytes(8)
 _FENCE_BYTES = 9
+# An observer reads the leader anew after these errors.
+_TRANSIENT = (
+    ClusterAwayError,
+    ConflictError,
+    TimedOutError,
+    TooOldError,
+    UnavailableError,
+    WatchLostError,
+)
 
 
 @dataclass(frozen=True)
@@ -89,7 +98,7 @@ class AsyncElection:
                             leader, _ = await self._read(None, event.commit_ts)
                         if leader != known:
                             yield (known := leader)
-            except (ConflictError, TimedOutError, TooOldError, UnavailableError, WatchLostError):
+            except _TRANSIENT:
                 read_ts = 0
                 await pause(self._client)
 

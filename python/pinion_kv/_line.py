@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from ._answers import Struct
+from ._cluster import ClusterAwayError
 from ._deadline import Deadline
 from ._errors import ConflictError, LeaseError, PinionError, TimedOutError, UnavailableError
 from ._lease_calls import _state
@@ -23,7 +24,7 @@ from ._stores import Stores
 from ._thread import call_soon, spawn
 
 # After these errors nothing was put, and a later try with the same lease may succeed.
-KEEPS_LEASE = (ConflictError, TimedOutError, UnavailableError)
+KEEPS_LEASE = (ClusterAwayError, ConflictError, TimedOutError, UnavailableError)
 
 # The store's limits.
 _NAMED_MAX = 16

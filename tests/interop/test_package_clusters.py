@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import Cluster, wait_until
-from pinion_kv import _scan
+from pinion_kv import _line, _scan
 from test_package import PATIENT
 from test_package_callers import warm
 from test_package_moves import Balancer, listen
@@ -87,6 +87,48 @@ def test_another_cluster_is_only_asked_who_it_is(
                 call()
     for secret in keys[0], b"a client's name", lease.id.to_bytes(8, "little"):
         assert secret not in proxy.requests
+
+
+@pytest.fixture
+def beside_another(proxy: Balancer, address: str) -> Iterator[kv.Client]:
+    """A client with a short timeout, whose second address leads to another cluster."""
+    own = id_at(proxy.address)
+    with kv.Client([proxy.address, address], cluster_id=own, timeout=1) as client:
+        client.get("k", timeout=PATIENT["timeout"])
+        yield client
+
+
+def interrupt(proxy: Balancer, client: kv.Client) -> None:
+    """Keeps the client from its cluster for longer than any call of a waiter or observer takes."""
+    proxy.is_down = True
+    proxy.cut()
+    with raises_not_match():
+        client.get("k", timeout=_line._WAITING_CALL_SECONDS + 2)
+    proxy.is_down = False
+
+
+def test_waiters_and_observers_outlast_an_outage_beside_another_cluster(
+    beside_another: kv.Client, proxy: Balancer, cluster: Cluster, keys: list[bytes]
+) -> None:
+    client = beside_another
+    patience = PATIENT["timeout"]
+    with kv.Client(cluster.addresses, **PATIENT) as other, ThreadPoolExecutor() as pool:
+        held = other.lock(keys[0], ttl=600)
+        leaders = client.election(keys[1]).observe()
+        assert next(leaders) is None
+        observing = pool.submit(next, leaders)
+        waiting = pool.submit(client.lock, keys[0], ttl=600, wait=patience)
+        try:
+            wait_until(lambda: client._inner._lines._lines)
+            interrupt(proxy, client)
+            held.release()
+            won = other.election(keys[1]).campaign("leader", ttl=600)
+            errors = [each.exception(patience) for each in (waiting, observing)]
+            assert errors == [None, None]
+            assert waiting.result().fence > held.fence
+            assert observing.result() == kv.Leader(b"leader", won.fence)
+        finally:
+            client.close()
 
 
 @pytest.mark.parametrize("certs", ["app", "app-token"])
