@@ -279,14 +279,15 @@ class AsyncClient:
     ) -> None:
         """Writes raw keys of one region atomically.
 
-        With `per_region` the keys may be in any regions, and some may be written despite an error.
+        With `per_region` the keys may be in any regions. If some of the writes fail, this raises a
+        `BatchError` with a result for each pair, as `batch` does.
         """
         ttl_ms = to_ttl_ms(ttl)
         items = pairs.items() if isinstance(pairs, Mapping) else pairs
         encoded = list(map(to_pair, items))
         if per_region:
             puts = [Put(pair["key"], pair["value"]) for pair in encoded]
-            _check_writes(await self.batch(puts, ttl=ttl, return_errors=True, timeout=timeout))
+            await self.batch(puts, ttl=ttl, timeout=timeout)
         elif encoded:
             request = {"pairs": encoded, "ttlMs": ttl_ms}
             await self._raw("batchPut", request, Effect.RAW_WRITE, timeout)
@@ -296,8 +297,7 @@ class AsyncClient:
     ) -> None:
         """Removes raw keys of one region atomically. `per_region` is as in `batch_put`."""
         if per_region:
-            deletes = map(Delete, to_keys(keys))
-            _check_writes(await self.batch(deletes, return_errors=True, timeout=timeout))
+            await self.batch(map(Delete, to_keys(keys)), timeout=timeout)
         elif encoded := to_keys(keys):
             await self._raw("batchDelete", {"keys": encoded}, Effect.RAW_WRITE, timeout)
 
@@ -750,17 +750,8 @@ def _begin_options(strict: bool, serializable: bool, pessimistic: bool, replicas
     }
 
 
-def _check_writes(results: list[bytes | PinionError | None]) -> None:
-    """Raises one of the errors of a batch of writes. It is not retryable if a part was written."""
-    try:
-        _values(results)
-    except PinionError as error:
-        error.retryable &= None not in results
-        raise
-
-
 def _values(results: list[bytes | PinionError | None]) -> list[bytes | None]:
-    """Returns a batch's values, or raises one of its errors: an unknown outcome first."""
+    """Returns the values of a batch of reads, or raises its first error."""
     if errors := [result for result in results if isinstance(result, PinionError)]:
-        raise max(errors, key=lambda error: isinstance(error, UndeterminedError))
+        raise errors[0]
     return [result for result in results if not isinstance(result, PinionError)]

@@ -43,8 +43,40 @@ def test_a_batch_raises_for_a_refused_write(store, client):
     assert not isinstance(error, kv.UndeterminedError)
     done, refused, refused_get, value = error.results
     assert (done, refused.quota, refused_get.quota, value) == (None, "full", "full", b"new")
-    with pytest.raises(kv.StoreError, match="quota"):
+    with pytest.raises(kv.BatchError, match="quota") as raised:
         client.batch_put({"a": "v", "full/a": "v"}, per_region=True)
+    done, refused = raised.value.results
+    assert (done, refused.quota, raised.value.retryable) == (None, "full", False)
+    assert client.batch_get(["a", "full/a"]) == [b"v", None]
+
+
+def test_a_deletion_per_region_says_which_keys_are_deleted(tmp_path):
+    with Cluster(tmp_path, stores=2, flags_of=lambda n: ["--labels", f"rack={n}"]) as cluster:
+        # The second store gets the only replica of one region, and dies.
+        cluster.command("balance", "off")
+        keys = ["--raw", "--prefix", "z"]
+        cluster.command("rules", "set", "lost", *keys, "--replicas", 1, "--on", "rack=2")
+
+        def has_moved():
+            return any([peer["store"] for peer in it["peers"]] == [2] for it in cluster.regions())
+
+        wait_until(has_moved)
+        with kv.Client(cluster.addresses[0], **PATIENT) as client:
+
+            def is_partly_deleted():
+                client.batch_put({"a": "v", "z": "v"}, per_region=True)
+                cluster.servers[1].kill()
+                cluster.servers[1].wait()
+                # The call fails as a whole if it is slow, or the store has no route to a region.
+                with pytest.raises(kv.PinionError) as raised:
+                    client.batch_delete(["a", "z"], per_region=True, timeout=2)
+                if isinstance(raised.value, kv.BatchError) and raised.value.results[0] is None:
+                    return True
+                cluster.restart(2)
+                return False
+
+            wait_until(is_partly_deleted)
+            assert client.get("a") is None
 
 
 def test_a_batch_error_says_whether_a_write_may_be_done():
