@@ -44,7 +44,8 @@ def _plain(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any
 def _blocking(
     method: Callable[Concatenate[Any, P], Awaitable[T]],
 ) -> Callable[Concatenate[Any, P], T]:
-    @functools.wraps(method)
+    # The method's attributes may mark it as a coroutine function, so they are not copied.
+    @functools.wraps(method, updated=())
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return _finish(method(self._inner, *args, **kwargs))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import TypeVar
 
 from ._answers import Struct
@@ -29,7 +29,7 @@ async def scan_pages(
     reverse: bool,
     keys_only: bool,
     convert: Callable[[Struct], list[T]],
-) -> AsyncIterator[T]:
+) -> AsyncGenerator[T, None]:
     """Yields the pairs within `bounds`, and reads a page only when it is needed."""
     left = sys.maxsize if limit is None else to_whole(limit)
     if not left >= 0:

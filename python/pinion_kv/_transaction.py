@@ -35,6 +35,7 @@ from ._operations import (
 )
 from ._scan import scan_pages, to_bounds, to_pairs
 from ._session import Session
+from ._steps import ScanSteps, opens_step
 from ._thread import Runner, call_soon
 from ._versions import Versioned, to_versioned, to_versioned_pairs
 
@@ -52,8 +53,8 @@ class AsyncTransaction:
     Its first read takes the snapshot. Reads see the transaction's own writes. As a context manager
     it commits at the end of the block, or rolls back after an exception.
 
-    If a read or a lock was cancelled or interrupted, or is still running, the commit rolls back and
-    raises `DroppedStepError`.
+    A read or a lock begins with its call. If one was cancelled, interrupted or never awaited, or is
+    still running, the commit rolls back and raises `DroppedStepError`.
     """
 
     def __init__(
@@ -98,22 +99,27 @@ class AsyncTransaction:
         else:
             self.rollback()
 
+    @opens_step
     async def get(self, key: Data) -> bytes | None:
         """Returns a key's value, or None."""
         return (await self._find([key]))[0].get("value")
 
+    @opens_step
     async def batch_get(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Returns the values in the order of the keys, with one round trip for 256 keys."""
         return [found.get("value") for found in await self._find(keys)]
 
+    @opens_step
     async def get_versioned(self, keys: Iterable[Data]) -> list[Versioned]:
         """Like `batch_get`, and also returns the version of each key."""
         return list(map(to_versioned, await self._find(keys)))
 
+    @opens_step
     async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Waits in line for keys, and returns their newest values. An error ends the try."""
         return await self._wait_for_locks(self._hosted().lock(to_keys(keys)))
 
+    @opens_step
     async def lock_free(
         self, start: Data = b"", end: Data = b"", *, prefix: Data = b"", limit: int = 1
     ) -> list[tuple[bytes, bytes]]:
@@ -145,7 +151,8 @@ class AsyncTransaction:
         It shows the transaction's writes as they are at this call, so a loop may change the range.
         """
         bounds = to_bounds(start, end, prefix)
-        return scan_pages(_Pages(self), bounds, limit, reverse, keys_only, to_pairs)
+        pairs = scan_pages(_Pages(self), bounds, limit, reverse, keys_only, to_pairs)
+        return ScanSteps(self._open_steps, pairs)
 
     def scan_versioned(
         self,
@@ -159,7 +166,8 @@ class AsyncTransaction:
     ) -> AsyncIterator[tuple[bytes, bytes, int]]:
         """Like `scan`, and yields each key with its value and its version, as in `Versioned`."""
         bounds = to_bounds(start, end, prefix)
-        return scan_pages(_Pages(self), bounds, limit, reverse, keys_only, to_versioned_pairs)
+        pairs = scan_pages(_Pages(self), bounds, limit, reverse, keys_only, to_versioned_pairs)
+        return ScanSteps(self._open_steps, pairs)
 
     def put(
         self,

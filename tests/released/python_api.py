@@ -44,7 +44,9 @@ def of_class(name: str, item: type) -> Iterator[str]:
 def of_function(name: str, function: Callable[..., object]) -> Iterator[str]:
     parameters = [it for it in inspect.signature(function).parameters.values() if it.name != "self"]
     required = ", ".join(it.name for it in parameters if it.default is it.empty)
-    yield f"{name}({required}){' is awaited' * inspect.iscoroutinefunction(function)}"
+    # A plain wrapper in an asyncio class returns the coroutine of the method that it wraps.
+    inner = inspect.unwrap(function) if name.startswith("Async") else function
+    yield f"{name}({required}){' is awaited' * inspect.iscoroutinefunction(inner)}"
     for place, parameter in enumerate(parameters, start=1):
         if parameter.kind != parameter.KEYWORD_ONLY:
             yield f"{name} argument {place} is {parameter.name}"

@@ -214,7 +214,6 @@ class Adapter:
             transaction.put(key, data(argument), lease=self._lease)
         elif verb == "drop":
             read = asyncio.create_task(transaction.get(key))
-            await asyncio.sleep(0)
             read.cancel()
             await asyncio.wait([read])
         elif verb == "sleep":
