@@ -225,8 +225,8 @@ fn owned(keys: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
 }
 
 /// Gives both handles a call of [`Cluster`]. Each argument has its type, how it is owned on its way
-/// to the client's thread, and how the call takes it there. A large call names its bytes, and a call
-/// may name a check of its arguments.
+/// to the client's thread, and how the call takes it there. A large call names its bytes, and a
+/// call may name a check of its arguments.
 macro_rules! handles {
     ($(#![$heading:meta])* $(
         $(#[$doc:meta])*
