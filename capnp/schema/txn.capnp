@@ -931,6 +931,11 @@ interface Txn {
   # the `timeoutMs` of `begin`, and the `observedTs` of `Transaction.commit`.
   #
   # Do not send it again: that is `rolledBack` even if the first has committed. Ask `outcome`.
+
+  leasedKeys @10 ScanRequest -> ScanAnswer;
+  # Like `scan`, for the keys of the range that have been put with a lease, whoever owns it. Values
+  # are empty, and `commitTs` is that of the last such put: a key with a later version has left its
+  # lease. Each call reads the keys of all leases, so ask for full pages. `reverse` is refused.
 }
 
 struct ReservedCommitRequest {

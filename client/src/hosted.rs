@@ -100,7 +100,11 @@ impl Cluster {
     #[compiled_once(?Send)]
     pub(crate) async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
         let is_write = match &call {
-            Single::Get(..) | Single::Scan(..) | Single::Outcome(..) | Single::Line(_) => false,
+            Single::Get(..)
+            | Single::Scan(..)
+            | Single::Outcome(..)
+            | Single::Line(_)
+            | Single::LeasedKeys(_) => false,
             Single::Lease(call) => matches!(call.action, LeaseAction::Revoke(_)),
             _ => true,
         };
@@ -138,6 +142,10 @@ impl Cluster {
         retry: &mut Retry,
     ) -> Result<TxnPage, Error> {
         self.single(Single::Scan(scan, Source::default()), retry).await.map(page)
+    }
+
+    pub(crate) async fn hosted_leased_keys(&self, scan: ScanKeys) -> Result<TxnPage, Error> {
+        self.single(Single::LeasedKeys(scan), &mut self.retry()).await.map(page)
     }
 
     pub(crate) async fn hosted_write(

@@ -42,6 +42,7 @@ mod draft;
 mod free;
 mod held;
 mod leased;
+mod leased_keys;
 mod limits;
 mod lineage;
 mod lines;

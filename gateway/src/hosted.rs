@@ -69,6 +69,8 @@ use std::time::Duration;
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 /// Bytes that the deletion of a page of keys is admitted with.
 const PAGE_BYTES_EXPECTED: usize = 64 << 10;
+/// Bytes of a page of leased keys at most. The records that are read for it take as many.
+const LEASED_KEYS_BYTES_MAX: usize = 1 << 20;
 /// Bytes that a call about leases or about a name is admitted with.
 const QUESTION_BYTES: usize = 1 << 10;
 
@@ -160,6 +162,9 @@ impl Session {
                 let start = Key::new(&scan.start);
                 session.read(responder, shape_of_scan(&start, &scan), limit, page).await;
             })),
+            Single::LeasedKeys(scan) => {
+                drop(spawn(session.list_leased_keys(scan, has_all_keys, responder, limit)));
+            }
             Single::AtomicWrite(mutations) => {
                 session.write(edits_of(mutations), String::new(), responder, deadline);
             }
@@ -298,6 +303,33 @@ impl Shared {
         });
         let answer = self.while_wanted(&mut responder, deadline, ask).await;
         responder.send(answer);
+    }
+
+    /// Answers with a page of leased keys. It is made before it asks for room: a try of a read
+    /// must have room for all that leaders send, and they send the keys of all leases.
+    async fn list_leased_keys(
+        self: Rc<Self>,
+        mut scan: ScanKeys,
+        has_all_keys: bool,
+        mut responder: Responder,
+        limit: Limit,
+    ) {
+        scan.bytes_max = scan.bytes_max.min(LEASED_KEYS_BYTES_MAX);
+        let list = Box::pin(async {
+            let _permit = forwarding::admit(&self.shard, 2 * LEASED_KEYS_BYTES_MAX)?;
+            let source = Source::default();
+            let snapshot =
+                self.snapshot(scan.read_ts, source, has_all_keys, limit.deadline).await?;
+            let page = snapshot.leased_keys(&range_of(&scan)).await?;
+            Ok(Reply::Page(page, snapshot.read_ts()))
+        });
+        let reply = match self.while_wanted(&mut responder, limit.deadline, list).await {
+            Ok(reply) => reply,
+            Err(failure) => return responder.send(Err(failure)),
+        };
+        // The page counts as the call's bytes while it waits.
+        let shape = Shape::of_scan(&[], scan.bytes_max, reply.size_bytes());
+        self.read(responder, shape, limit, async |_| Ok(reply.clone())).await;
     }
 
     async fn delete_page(

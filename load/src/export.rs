@@ -122,7 +122,7 @@ impl Plan {
             }
             Source::Txn(snapshot) => {
                 let barrier = Barrier::new(client, snapshot.read_ts());
-                let copy = self.copy_txn(client, snapshot, &mut writer);
+                let copy = self.copy_txn(snapshot, &mut writer);
                 let ended = signals.cancel(barrier.hold(Box::pin(copy))).await;
                 barrier.release().await;
                 ended
@@ -154,8 +154,9 @@ impl Plan {
         let read = async || -> anyhow::Result<_> {
             let Some(start) = rest.take() else { return Ok(None) };
             let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
-            let mut page =
-                client.scan(Scan { family, start, end, limit, ..Scan::default() }).await?;
+            let mut page = client
+                .scan(Scan { family, start, end, limit, ..Scan::default() })
+                .await?;
             rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
             // A page may wait long for the writer, and its keys may get other values meanwhile.
             Ok(Some(lifetimes::read(client, family, &page, self.encoder.lifetime).await?))
@@ -165,13 +166,8 @@ impl Plan {
     }
 
     /// Returns how many keys were left out because they belong to leases.
-    async fn copy_txn(
-        &self,
-        client: &Cluster,
-        snapshot: &Snapshot,
-        writer: &mut Writer,
-    ) -> anyhow::Result<u64> {
-        let leased = LeasedKeys::read(client, snapshot, &self.start, &self.end).await?;
+    async fn copy_txn(&self, snapshot: &Snapshot, writer: &mut Writer) -> anyhow::Result<u64> {
+        let leased = LeasedKeys::read(snapshot, &self.start, &self.end).await?;
         let mut left_out = 0;
         let mut rest = Some(TxnRange::new(&self.start, &self.end));
         let read = async || -> anyhow::Result<_> {

@@ -22239,6 +22239,8 @@ pub mod txn {
     pub type LeaseResults<> = ::capnp::capability::Results<crate::generated::txn_capnp::lease_answer::Owned>;
     pub type CommitParams<> = ::capnp::capability::Params<crate::generated::txn_capnp::reserved_commit_request::Owned>;
     pub type CommitResults<> = ::capnp::capability::Results<crate::generated::txn_capnp::commit_answer::Owned>;
+    pub type LeasedKeysParams<> = ::capnp::capability::Params<crate::generated::txn_capnp::scan_request::Owned>;
+    pub type LeasedKeysResults<> = ::capnp::capability::Results<crate::generated::txn_capnp::scan_answer::Owned>;
 
     pub struct Client {
         pub client: ::capnp::capability::Client,
@@ -22318,6 +22320,9 @@ pub mod txn {
         pub fn commit_request(&self) -> ::capnp::capability::Request<crate::generated::txn_capnp::reserved_commit_request::Owned,crate::generated::txn_capnp::commit_answer::Owned> {
             self.client.new_call(_private::TYPE_ID, 9, ::core::option::Option::None)
         }
+        pub fn leased_keys_request(&self) -> ::capnp::capability::Request<crate::generated::txn_capnp::scan_request::Owned,crate::generated::txn_capnp::scan_answer::Owned> {
+            self.client.new_call(_private::TYPE_ID, 10, ::core::option::Option::None)
+        }
     }
     pub trait Server<> : 'static  {
         fn begin(self: ::capnp::capability::Rc<Self>, _: BeginParams<>, _: BeginResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method txn::Server::begin not implemented".to_string()))) }
@@ -22330,6 +22335,7 @@ pub mod txn {
         fn reserve(self: ::capnp::capability::Rc<Self>, _: ReserveParams<>, _: ReserveResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method txn::Server::reserve not implemented".to_string()))) }
         fn lease(self: ::capnp::capability::Rc<Self>, _: LeaseParams<>, _: LeaseResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method txn::Server::lease not implemented".to_string()))) }
         fn commit(self: ::capnp::capability::Rc<Self>, _: CommitParams<>, _: CommitResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method txn::Server::commit not implemented".to_string()))) }
+        fn leased_keys(self: ::capnp::capability::Rc<Self>, _: LeasedKeysParams<>, _: LeasedKeysResults<>) -> impl ::core::future::Future<Output = Result<(), ::capnp::Error>> + 'static { ::core::future::ready(Err(::capnp::Error::unimplemented("method txn::Server::leased_keys not implemented".to_string()))) }
     }
     pub struct ServerDispatch<_T,> {
         pub server: ::capnp::capability::Rc<_T>,
@@ -22369,6 +22375,7 @@ pub mod txn {
                 7 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::reserve(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
                 8 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::lease(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
                 9 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::commit(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
+                10 => ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::from_future(<_T as Server>::leased_keys(this, ::capnp::private::capability::internal_get_typed_params(params), ::capnp::private::capability::internal_get_typed_results(results))), false),
                 _ => { ::capnp::capability::DispatchCallResult::new(::capnp::capability::Promise::err(::capnp::Error::unimplemented("Method not implemented.".to_string())), false) }
             }
         }

@@ -17,7 +17,9 @@ impl Shared {
     pub(super) fn time_single(&self, call: &Single) -> Option<ForwardTimer> {
         let (is_write, region) = match call {
             Single::Line(_) => return None,
-            Single::Scan(scan, _) => (false, self.region_of(Some(&Key::new(&scan.start)))),
+            Single::Scan(scan, _) | Single::LeasedKeys(scan) => {
+                (false, self.region_of(Some(&Key::new(&scan.start))))
+            }
             Single::Outcome(_, key) => (false, self.region_of(Some(key))),
             Single::AtomicWrite(changes) => {
                 (true, self.region_of(changes.first().map(|it| &it.key)))

@@ -41,3 +41,25 @@ fn a_user_with_a_prefix_has_locks_and_leases_that_a_backup_keeps() {
     home.done("restore b --certs admin");
     assert!(home.done(&format!("lease show {own} --certs app")).ends_with("\tapp\napp/a\n"));
 }
+
+#[test]
+fn the_export_of_a_user_with_a_prefix_leaves_out_the_leased_keys_of_others() {
+    let (home, _store) = Home::secure();
+    home.done("user add reader --read app/ --certs admin");
+    home.done("cert client reader --out reader --certs admin");
+    let lease = home.done("lease grant 1h --certs admin").trim().to_owned();
+    for key in ["app/detached", "app/lock", "other/lock"] {
+        home.done(&format!("txn put {key} 1 --lease {lease} --certs admin"));
+    }
+    home.done("txn put app/detached 2 --certs admin");
+    home.soon_done("txn get app/lock --certs reader");
+    let export = "export txn t.tsv --no-header --force --prefix app/ --output json --certs reader";
+    let said: serde_json::Value = home.done(export).parse().unwrap();
+    assert_eq!(home.read("t.tsv"), "app/detached\t2\n");
+    assert_eq!(said["leased"], 1);
+    // The snapshot decides, also when the lease has ended since.
+    home.done(&format!("lease revoke {lease} --certs admin"));
+    let past = home.done(&format!("{export} --at {}", said["timestamp"]));
+    assert_eq!(past.parse::<serde_json::Value>().unwrap(), said);
+    home.refused("export txn - --prefix other/ --certs reader", &["may not read"]);
+}

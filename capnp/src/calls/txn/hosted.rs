@@ -158,6 +158,9 @@ pub enum Single {
     /// Commits such a transaction.
     #[doc(hidden)]
     Commit(Box<ReservedCommit>),
+    /// Reads a page of the keys that have been put with a lease.
+    #[doc(hidden)]
+    LeasedKeys(ScanKeys),
 }
 
 /// The result of a call that has succeeded.

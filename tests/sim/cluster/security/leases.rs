@@ -157,3 +157,39 @@ fn a_users_transactions_commit_once_while_their_stores_die() {
         assert_eq!(read(admin, b"m/sum").await.unwrap(), paid.get().to_string().as_bytes());
     });
 }
+
+#[test]
+fn a_reader_learns_the_leased_keys_of_its_prefix_and_no_others() {
+    with_secure(1, async |cluster, admin| {
+        add_user(admin, "all", &[""], &[]).await;
+        let user = async |name| connect(cluster, of(Kind::Client, name)).await.unwrap();
+        let reserved = [PREFIX, b"secret"].concat();
+        // The order of the leases is not that of their keys.
+        let first = admin.grant_lease(600 * SECOND).await.unwrap();
+        put_leased(admin, &["m/d", "m/b", "a", "z"], first).await.unwrap();
+        let second = admin.grant_lease(600 * SECOND).await.unwrap();
+        put_leased(admin, &[&b"m/c"[..], b"m/a", b"m/b", b"m0", &reserved], second).await.unwrap();
+        let snapshot = user("reader").await.snapshot(At::Now).await.unwrap();
+        let all = user("all").await.snapshot(At::Now).await.unwrap();
+        admin.revoke_lease(first).await.unwrap();
+
+        let range = TxnRange::new(b"m/", b"m0");
+        let expected = snapshot.scan_page(&range.clone().keys_only(true)).await.unwrap().pairs;
+        assert_eq!(expected.len(), 4);
+        for (bytes_max, page_count) in [(1, 4), (6, 2), (0, 1)] {
+            let mut pages = Vec::new();
+            let mut rest = Some(range.clone().bytes_max(bytes_max));
+            while let Some(range) = rest {
+                let page = snapshot.leased_keys(&range).await.unwrap();
+                assert!(page.resume.as_ref().is_none_or(|key| key.starts_with(b"m/")));
+                rest = range.after(&page);
+                pages.push(page.pairs);
+            }
+            assert_eq!((pages.len(), &pages.concat()), (page_count, &expected));
+        }
+        assert_denied(snapshot.leased_keys(&TxnRange::new(b"m/", b"")).await, "one prefix");
+        assert!(snapshot.leased_keys(&range.reverse(true)).await.is_err());
+        let last = all.leased_keys(&TxnRange::new(b"z", b"")).await.unwrap();
+        assert!(last.pairs.iter().map(|pair| &pair.key).eq([b"z"]), "{last:?}");
+    });
+}

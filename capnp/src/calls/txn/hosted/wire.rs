@@ -47,6 +47,7 @@ pub(crate) const OUTCOME: u16 = 6;
 pub(crate) const RESERVE: u16 = 7;
 pub(crate) const LEASE: u16 = 8;
 pub(crate) const TXN_COMMIT: u16 = 9;
+pub(crate) const LEASED_KEYS: u16 = 10;
 
 pub(crate) const TRANSACTION: u64 = transaction::Client::TYPE_ID;
 pub(crate) const GET: u16 = 0;
@@ -277,6 +278,10 @@ impl Single {
                 (Self::Outcome(read_start_ts(name.get_start_ts())?, key), timeout)
             }
             TXN_COMMIT => ReservedCommit::read(params.get_as()?, limits)?,
+            LEASED_KEYS => {
+                let InRegion { header, command } = read_scan(params, limits)?;
+                (Self::LeasedKeys(command), header.timeout)
+            }
             RESERVE => {
                 let params: txn::reserve_params::Reader<'_> = params.get_as()?;
                 (Self::Reserve, Header::read(params.get_header()?)?.timeout)
@@ -308,6 +313,7 @@ impl Single {
             Self::Get(keys, ..) | Self::FirstGet(keys, _) => (TXN_GET, key_words(keys)),
             Self::Commit(it) => (TXN_COMMIT, key_words(&it.read_keys) + it.write.method().1),
             Self::Scan(..) => (TXN_SCAN, 0),
+            Self::LeasedKeys(_) => (LEASED_KEYS, 0),
             Self::AtomicWrite(mutations) => (ATOMIC_WRITE, mutation_words(mutations)),
             Self::AtomicEdit(edits) => (ATOMIC_WRITE, edit_words(edits)),
             Self::DeleteRange(..) => (DELETE_RANGE, 0),
@@ -341,6 +347,7 @@ impl Single {
                 params.set_age_max_ms(millis32(source.age_max));
                 scan.write(&header, params);
             }
+            Self::LeasedKeys(scan) => scan.write(&header, params.init_as()),
             Self::AtomicWrite(mutations) => {
                 let write = AtomicWrite { observed_ts: Timestamp::ZERO, mutations };
                 write.write(&header, params.init_as());
@@ -477,7 +484,7 @@ mod tests {
             let place = random.usize(8..bytes.len());
             bytes[place] = random.u8(..);
             let damaged = capnp::serialize::read_message(&bytes[..], ReaderOptions::new()).unwrap();
-            for method in 0..=LEASE {
+            for method in 0..=LEASED_KEYS {
                 drop(Step::read(method, damaged.get_root().unwrap(), &limits));
                 drop(Single::read(method, damaged.get_root().unwrap(), &limits));
             }

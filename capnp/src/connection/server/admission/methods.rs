@@ -196,6 +196,7 @@ const TXN_METHODS: &[Row] = &[
     ("reserve", rule(READ, Free, Hold::Never, Cancel::Never)),
     ("lease", rule(WRITE, Lease, Hold::Never, Cancel::Never)),
     ("commit", rule(READ, TxnCommit, Hold::Never, Cancel::Never)),
+    ("leasedKeys", rule(READ, TxnScan, Hold::Never, Cancel::Never)),
 ];
 
 const TRANSACTION_METHODS: &[Row] = &[

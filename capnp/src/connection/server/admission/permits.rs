@@ -132,7 +132,9 @@ pub(in crate::connection::server) fn raw(keys: &Prefixes, call: &RawCall) -> Per
         | RawCall::CompareAndSwap { key: it, .. } => key(keys, Write, it),
         RawCall::Batch { operations: list, .. } => operations(keys, list),
         RawCall::DeleteRange { start, end, .. } => check_range(keys, Write, start, end),
-        RawCall::Scan(scan) => check_range(keys, Read, &scan.start, &scan.end),
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
+            check_range(keys, Read, &scan.start, &scan.end)
+        }
     }
 }
 
@@ -178,7 +180,9 @@ pub(in crate::connection::server) fn single(keys: &Prefixes, call: &Single) -> P
         Single::Get(list, ..) => list.iter().try_for_each(|it| key_or_fence(keys, it)),
         Single::FirstGet(list, _) => txn_keys(keys, Read, list),
         Single::Commit(it) => txn_keys(keys, Read, &it.read_keys).and(step(keys, &it.write)),
-        Single::Scan(scan, _) => check_range(keys, Read, &scan.start, &scan.end),
+        Single::Scan(scan, _) | Single::LeasedKeys(scan) => {
+            check_range(keys, Read, &scan.start, &scan.end)
+        }
         Single::AtomicWrite(list) => list.iter().try_for_each(|it| mutation(keys, it)),
         Single::AtomicEdit(list) => edits(keys, list),
         Single::AtomicLeased(list, _) => leased_edits(keys, list),

@@ -1,8 +1,9 @@
 //! The answers of `Txn` and `Transaction` as messages.
 
 use super::{
-    ATOMIC_WRITE, BEGIN_SCAN, COMMIT, DELETE_RANGE, END_SCAN, GET, LEASE, LOCK, LOCK_FREE, OUTCOME,
-    RESERVE, RESTART, ROLLBACK, SCAN, TRANSACTION, TXN, TXN_COMMIT, TXN_GET, TXN_SCAN, WRITE,
+    ATOMIC_WRITE, BEGIN_SCAN, COMMIT, DELETE_RANGE, END_SCAN, GET, LEASE, LEASED_KEYS, LOCK,
+    LOCK_FREE, OUTCOME, RESERVE, RESTART, ROLLBACK, SCAN, TRANSACTION, TXN, TXN_COMMIT, TXN_GET,
+    TXN_SCAN, WRITE,
 };
 use crate::calls::txn::answer::Payload;
 use crate::calls::txn::error::{read_failure, write_failure};
@@ -39,7 +40,7 @@ impl Results {
     pub(crate) fn of(method: (u64, u16)) -> Option<Self> {
         match method {
             (TXN, TXN_GET) | (TRANSACTION, GET | LOCK) => Some(Self::Get),
-            (TXN, TXN_SCAN) | (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
+            (TXN, TXN_SCAN | LEASED_KEYS) | (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
             (TRANSACTION, WRITE | ROLLBACK | RESTART | BEGIN_SCAN | END_SCAN) => Some(Self::Done),
             (TXN, DELETE_RANGE) => Some(Self::DeleteRange),
             (TXN, ATOMIC_WRITE | TXN_COMMIT) | (TRANSACTION, COMMIT) => Some(Self::Commit),
