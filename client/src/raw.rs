@@ -83,6 +83,7 @@ impl Cluster {
                 self.run_batch(operations, atomicity).await.map(RawReply::Results)
             }
             RawCall::Scan(scan) => self.scan(scan).await.map(RawReply::Page),
+            RawCall::ScanWithTtls(scan) => self.scan_with_ttls(scan).await.map(RawReply::Page),
             RawCall::DeleteRange { family, start, end } => {
                 self.delete_range(family, &start, &end).await.map(|()| RawReply::Done)
             }

@@ -106,7 +106,9 @@ impl Call {
         let is_write = self.write.is_some();
         let bytes = request_bytes(&request.call);
         let (shape, batch) = match &request.call {
-            RawCall::Scan(scan) => (Shape::of_scan(stored_key, scan.bytes_max, bytes), None),
+            RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
+                (Shape::of_scan(stored_key, scan.bytes_max, bytes), None)
+            }
             RawCall::Batch { operations, atomicity } => (
                 Shape::of_keys(stored_key, operations.len(), bytes),
                 Some(BatchTries::new(operations, *atomicity, is_write, room)),
@@ -147,7 +149,10 @@ impl Call {
 
 fn has_values(call: &RawCall) -> bool {
     match call {
-        RawCall::Get { .. } | RawCall::Scan(_) | RawCall::CompareAndSwap { .. } => true,
+        RawCall::Get { .. }
+        | RawCall::Scan(_)
+        | RawCall::ScanWithTtls(_)
+        | RawCall::CompareAndSwap { .. } => true,
         RawCall::Batch { operations, .. } => {
             operations.iter().any(|it| it.kind == OperationKind::Get)
         }

@@ -155,10 +155,10 @@ impl Plan {
             let Some(start) = rest.take() else { return Ok(None) };
             let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
             let mut page = client
-                .scan(Scan { family, start, end, limit, ..Scan::default() })
+                .scan_with_ttls(Scan { family, start, end, limit, ..Scan::default() })
                 .await?;
             rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
-            // A page may wait long for the writer, and its keys may get other values meanwhile.
+            // A page may wait long for the writer, and its times to live count from now.
             Ok(Some(lifetimes::read(client, family, &page, self.encoder.lifetime).await?))
         };
         pipeline(read, async |records| writer.write(records).await).await?;

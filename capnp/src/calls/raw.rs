@@ -131,6 +131,9 @@ pub enum RawCall {
     },
     /// Keys and values of a range. Answer: `Page`.
     Scan(Scan),
+    /// The same with the pairs' times to live; see [`Pairs::ttls_ms`].
+    #[doc(hidden)]
+    ScanWithTtls(Scan),
     /// Writes a key if its value is the expected one. Answer: `Swap`.
     CompareAndSwap {
         /// The namespace.
@@ -154,10 +157,24 @@ pub enum RawCall {
 }
 
 impl RawCall {
+    /// The call for a scan, with or without times to live.
+    #[doc(hidden)]
+    pub fn of_scan(scan: Scan, with_ttls: bool) -> Self {
+        if with_ttls { Self::ScanWithTtls(scan) } else { Self::Scan(scan) }
+    }
+
+    /// Whether it is a scan that asks for times to live.
+    #[doc(hidden)]
+    pub fn wants_ttls(&self) -> bool {
+        matches!(self, Self::ScanWithTtls(_))
+    }
+
     /// Whether the call may write.
     pub fn is_write(&self) -> bool {
         match self {
-            Self::Get { .. } | Self::Scan(_) | Self::TimeToLive { .. } => false,
+            Self::Get { .. } | Self::Scan(_) | Self::ScanWithTtls(_) | Self::TimeToLive { .. } => {
+                false
+            }
             Self::Put { .. }
             | Self::Delete { .. }
             | Self::DeleteRange { .. }

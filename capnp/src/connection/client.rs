@@ -296,7 +296,9 @@ impl Client {
     /// and one time to live. An answer to one that writes carries no results: all of it was done.
     pub async fn call(&self, request: &RawRequest) -> Result<RawReply, ClientError> {
         // On the wire, a limit of 0 asks for a full page.
-        if matches!(&request.call, RawCall::Scan(scan) if scan.limit == 0) {
+        if let RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) = &request.call
+            && scan.limit == 0
+        {
             return Ok(RawReply::Page(crate::Page::default()));
         }
         let method = method_of(&request.call)?;
@@ -363,7 +365,9 @@ fn check_results(call: &RawCall, reply: &RawReply) -> Result<(), ClientError> {
 /// `None` if the answer to a call has no values.
 fn read_kind(call: &RawCall) -> Option<ReadKind> {
     match call {
-        RawCall::Get { .. } | RawCall::Scan(_) => Some(ReadKind::Repeatable),
+        RawCall::Get { .. } | RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
+            Some(ReadKind::Repeatable)
+        }
         RawCall::CompareAndSwap { expected, .. } => {
             Some(ReadKind::Swap(expected.as_ref().map_or(0, Vec::len)))
         }

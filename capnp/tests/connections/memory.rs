@@ -194,7 +194,9 @@ impl Memory {
                     .retain(|key, _| *key < start || (!end.is_empty() && *key >= end));
                 Ok(RawReply::Done)
             }
-            RawCall::Scan(scan) => Ok(RawReply::Page(self.scan(&scan))),
+            RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
+                Ok(RawReply::Page(self.scan(&scan)))
+            }
             RawCall::CompareAndSwap { family, key, expected, value, ttl } => {
                 let previous = self.read(family, &key);
                 let swapped = previous.as_deref() == expected.as_deref();
@@ -224,7 +226,9 @@ impl Memory {
             RawCall::DeleteRange { start, .. } => {
                 self.check(context, &mut std::iter::once(start.as_slice()))
             }
-            RawCall::Scan(_) => self.check(context, &mut std::iter::empty()),
+            RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
+                self.check(context, &mut std::iter::empty())
+            }
         }
     }
 

@@ -25,7 +25,17 @@ impl Cluster {
     /// Part of a range, across regions; each region's part is as it was at one moment. `bytes_max`
     /// 0 leaves the bound to the stores. A page may be short, or empty, where many keys were
     /// deleted: the range has no more only if `resume` is `None`.
-    pub async fn scan(&self, mut scan: Scan) -> Result<Page, Error> {
+    pub async fn scan(&self, scan: Scan) -> Result<Page, Error> {
+        self.scan_regions(scan, false).await
+    }
+
+    /// Like [`Self::scan`], and asks for the pairs' times to live.
+    #[doc(hidden)]
+    pub async fn scan_with_ttls(&self, scan: Scan) -> Result<Page, Error> {
+        self.scan_regions(scan, true).await
+    }
+
+    async fn scan_regions(&self, mut scan: Scan, with_ttls: bool) -> Result<Page, Error> {
         check_range(&scan.start, &scan.end)?;
         self.check_permitted(Access::Read, &scan.start, &scan.end).await?;
         let mut retry = self.retry();
@@ -34,9 +44,11 @@ impl Cluster {
         while scan.limit > 0 {
             let got =
                 match self.next_region(page.pairs.size_bytes(), || Some(place_of(&scan)), &retry) {
-                    NextRegion::AsUsual => Some(self.scan_region_within(&scan, &mut retry).await?),
+                    NextRegion::AsUsual => {
+                        Some(self.scan_region_within(&scan, with_ttls, &mut retry).await?)
+                    }
                     NextRegion::Briefly(mut retry) => match self
-                        .scan_region_within(&scan, &mut retry)
+                        .scan_region_within(&scan, with_ttls, &mut retry)
                         .await
                     {
                         Err(error @ Error::Failed(ClientError::NoRoom(_))) => return Err(error),
@@ -74,10 +86,11 @@ impl Cluster {
     async fn scan_region_within(
         &self,
         scan: &Scan,
+        with_ttls: bool,
         retry: &mut crate::retry::Retry,
     ) -> Result<(Region, Page), Error> {
         loop {
-            match self.scan_region(scan, retry).await {
+            match self.scan_region(scan, with_ttls, retry).await {
                 Ok(got) => return Ok(got),
                 Err(failure) => retry.after(failure).await?,
             }
@@ -89,6 +102,7 @@ impl Cluster {
     async fn scan_region(
         &self,
         scan: &Scan,
+        with_ttls: bool,
         retry: &crate::retry::Retry,
     ) -> Result<(Region, Page), Failure> {
         let entry = match scan.reverse {
@@ -100,7 +114,7 @@ impl Cluster {
             end: clip_end(&scan.end, &entry.region),
             ..scan.clone()
         };
-        let mut request = RawRequest::new(RawCall::Scan(part));
+        let mut request = RawRequest::new(RawCall::of_scan(part, with_ttls));
         let admitted: Admitted =
             self.admit_raw(&entry, Beginning::Scan, retry).await.map_err(Failure::Final)?;
         let reply: RawReply = self.try_raw(&entry, &mut request, retry).await?;

@@ -1579,6 +1579,7 @@ type RawScanRequest struct {
 	Family    CommonFamily
 	TimeoutMs uint32
 	Context   *CommonContext
+	WithTtls  bool
 }
 
 func (x *RawScanRequest) Encode(b *wire.Builder, pointer int) {
@@ -1597,6 +1598,7 @@ func (x *RawScanRequest) fill(b *wire.Builder, at int) {
 	if x.Context != nil {
 		x.Context.Encode(b, at+32)
 	}
+	b.Bool(at, 66, x.WithTtls)
 }
 
 func (x *RawScanRequest) Decode(s wire.Struct) {
@@ -1613,6 +1615,7 @@ func (x *RawScanRequest) Decode(s wire.Struct) {
 		x.Context = new(CommonContext)
 		x.Context.Decode(s.Struct(2))
 	}
+	x.WithTtls = s.Bool(66)
 }
 
 type RawScanAnswer struct {
@@ -1629,10 +1632,11 @@ const (
 type RawScanAnswerPageGroup struct {
 	Pairs     []RawKeyValue
 	ResumeKey string
+	TtlsMs    []uint64
 }
 
 func (x *RawScanAnswer) Encode(b *wire.Builder, pointer int) {
-	x.fill(b, b.Struct(pointer, 1, 2))
+	x.fill(b, b.Struct(pointer, 1, 3))
 }
 
 func (x *RawScanAnswer) fill(b *wire.Builder, at int) {
@@ -1643,6 +1647,7 @@ func (x *RawScanAnswer) fill(b *wire.Builder, at int) {
 			x.Page.Pairs[i].fill(b, first+16*i)
 		}
 		b.Key(at+16, x.Page.ResumeKey)
+		b.Uint64s(at+24, x.Page.TtlsMs)
 	case RawScanAnswerIsError:
 		if x.Error != nil {
 			x.Error.Encode(b, at+8)
@@ -1662,6 +1667,7 @@ func (x *RawScanAnswer) Decode(s wire.Struct) {
 			}
 		}
 		x.Page.ResumeKey = s.Key(1)
+		x.Page.TtlsMs = s.Uint64s(2)
 	case RawScanAnswerIsError:
 		x.Error = new(CommonError)
 		x.Error.Decode(s.Struct(0))

@@ -2148,6 +2148,7 @@ def read_raw_scan_request(reader: Reader, at: int, sizes: int) -> Struct:
     value["timeoutMs"] = d1 >> 32
     if p2:
         value["context"] = reader.struct(p2, at + 24, COMMON_CONTEXT)
+    value["withTtls"] = bool(d1 >> 2 & 0x1)
     return value
 
 
@@ -2190,6 +2191,8 @@ def write_raw_scan_request(values: Sequence[Struct]) -> bytes:
             p2, item = wire.one_struct(free - 5, item, COMMON_CONTEXT)
             tails.append(item)
             free += len(item) >> 3
+        if item := value.get("withTtls"):
+            d1 |= bool(item) << 2
         heads.append(_pack_5(d0, d1, p0, p1, p2))
         free -= 5
     heads += tails
@@ -2204,10 +2207,10 @@ RAW_SCAN_REQUEST = Layout(
 
 
 def read_raw_scan_answer(reader: Reader, at: int, sizes: int) -> Struct:
-    if sizes == 0x20001:
-        d0, p0, p1 = _unpack_3(reader.buffer, at)
+    if sizes == 0x30001:
+        d0, p0, p1, p2 = _unpack_4(reader.buffer, at)
     else:
-        d0, p0, p1 = reader.resized(at, sizes, 0x20001)
+        d0, p0, p1, p2 = reader.resized(at, sizes, 0x30001)
     at += (sizes & 0xFFFF) << 3
     value: Struct = {}
     tag = d0 & 0xFFFF
@@ -2217,6 +2220,8 @@ def read_raw_scan_answer(reader: Reader, at: int, sizes: int) -> Struct:
             value_page["pairs"] = reader.struct_list(p0, at + 8, RAW_KEY_VALUE)
         if p1:
             value_page["resumeKey"] = reader.data(p1, at + 16)
+        if p2:
+            value_page["ttlsMs"] = reader.number_list(p2, at + 24)
         value["page"] = value_page
     elif tag == 1:
         value["error"] = reader.struct(p0, at + 8, COMMON_ERROR)
@@ -2230,9 +2235,9 @@ def write_raw_scan_answer(values: Sequence[Struct]) -> bytes:
     item: Any
     heads: list[bytes] = []
     tails: list[bytes] = []
-    free = 3 * len(values)
+    free = 4 * len(values)
     for value in values:
-        d0 = p0 = p1 = 0
+        d0 = p0 = p1 = p2 = 0
         if "page" in value:
             item = value["page"]
             value_page = item
@@ -2245,20 +2250,24 @@ def write_raw_scan_answer(values: Sequence[Struct]) -> bytes:
                 p1 = (free - 3) << 2 | 0x200000001 | size << 35
                 tails += item, PADDING[size & 7]
                 free += (size + 7) >> 3
+            if (item := value_page.get("ttlsMs")) is not None:
+                p2, item = wire.number_list(free - 4, item)
+                tails.append(item)
+                free += len(item) >> 3
         elif "error" in value:
             d0 |= 0x1
             item = value["error"]
             p0, item = wire.one_struct(free - 2, item, COMMON_ERROR)
             tails.append(item)
             free += len(item) >> 3
-        heads.append(_pack_3(d0, p0, p1))
-        free -= 3
+        heads.append(_pack_4(d0, p0, p1, p2))
+        free -= 4
     heads += tails
     return b"".join(heads)
 
 
 RAW_SCAN_ANSWER = Layout(
-    0x20001,
+    0x30001,
     read_raw_scan_answer,
     write_raw_scan_answer,
 )

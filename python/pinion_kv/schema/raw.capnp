@@ -240,6 +240,8 @@ struct ScanRequest {
   family @6 :Common.Family;
   timeoutMs @7 :UInt32;
   context @8 :Common.Context;
+  withTtls @9 :Bool;
+  # Asks for the answer's `ttlsMs`.
 }
 
 struct ScanAnswer {
@@ -252,6 +254,10 @@ struct ScanAnswer {
       # Null: the range was read to its end. Else ask again with this as `start` (as `end` for
       # `reverse`). With a context a scan ends at the region's end, and the key is where the next
       # region's part begins.
+
+      ttlsMs @3 :List(UInt64);
+      # For `withTtls`: how long each pair had still to live when it was read; 0 is for ever. The
+      # list is empty if a store of 0.5.0 or earlier has read or forwarded a part of the page.
     }
     error @2 :Common.Error;
   }

@@ -125,7 +125,7 @@ impl CallKind {
             RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::CompareAndSwap { .. } => {
                 Self::RawWrite
             }
-            RawCall::Scan(_) => Self::RawScan,
+            RawCall::Scan(_) | RawCall::ScanWithTtls(_) => Self::RawScan,
             RawCall::DeleteRange { .. } => Self::RawDeleteRange,
             RawCall::Batch { .. } => Self::RawBatch,
         }

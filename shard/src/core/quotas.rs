@@ -36,6 +36,7 @@ impl<'a> QuotaCheck<'a> {
             RawCall::Get { .. }
             | RawCall::TimeToLive { .. }
             | RawCall::Scan(_)
+            | RawCall::ScanWithTtls(_)
             | RawCall::Delete { .. }
             | RawCall::DeleteRange { .. } => Ok(()),
         }

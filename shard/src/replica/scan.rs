@@ -20,6 +20,8 @@ pub(crate) struct ScanLimits {
     pub(crate) entries: Option<u64>,
     /// Whether to return the keys without their values.
     pub(crate) keys_only: bool,
+    /// Whether to return how long each pair has still to live.
+    pub(crate) with_ttls: bool,
     /// Whether to scan from the end of the range to its start.
     pub(crate) reverse: bool,
     /// Bytes at the start of a stored key that the page leaves out.
@@ -84,7 +86,7 @@ enum Stop {
 impl Scanner {
     /// Takes pairs as long as nothing must be waited for.
     fn take_ready(&mut self, iterator: &mut TreeIterator) -> Result<Stop, ShardError> {
-        let ScanLimits { keys_only, prefix_len, .. } = self.limits;
+        let ScanLimits { keys_only, with_ttls, prefix_len, .. } = self.limits;
         let bounds = PageBounds { pairs: self.limits.pairs, bytes: self.limits.bytes };
         while iterator.is_valid() {
             let (key, stored) = iterator.pair();
@@ -101,6 +103,9 @@ impl Scanner {
                     return Ok(Stop::Value);
                 }
                 self.pairs.push_within(bounds, &key[prefix_len..], value);
+                if with_ttls {
+                    self.pairs.push_ttl(opened.expiry_ms.map_or(0, |at| at - self.stamp_ms));
+                }
                 iterator.count_pair(bytes);
             }
             let stepped =

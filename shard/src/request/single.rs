@@ -43,11 +43,15 @@ pub(crate) async fn serve(shard: &Shard, request: RawRequest, mut room: AnswerRo
     }
     let _admitted = shard.admit(request_bytes(&request.call))?;
     match request.call {
-        RawCall::Scan(_) if has_context && room.answer_limit().is_some() => {
+        RawCall::Scan(_) | RawCall::ScanWithTtls(_)
+            if has_context && room.answer_limit().is_some() =>
+        {
             Box::pin(ranges::scan_within_limit(shard, request, &room)).await
         }
         _ if has_context => in_region(shard, &request, &room, Answer::Sent).await,
-        RawCall::Scan(scan) => Box::pin(ranges::scan(shard, scan, request.deadline, &room)).await,
+        RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
+            Box::pin(ranges::scan(shard, request, &room)).await
+        }
         RawCall::DeleteRange { family, start, end } => {
             Box::pin(ranges::delete(shard, family, start, end, &room)).await
         }
@@ -82,7 +86,7 @@ async fn serve_anywhere(
 }
 
 fn is_led_here(shard: &Shard, call: &RawCall) -> bool {
-    if matches!(call, RawCall::Scan(_) | RawCall::DeleteRange { .. }) {
+    if matches!(call, RawCall::Scan(_) | RawCall::ScanWithTtls(_) | RawCall::DeleteRange { .. }) {
         return false;
     }
     let Some(peer) = serving_peer_of(shard, &Zone::Raw.stored(first_key(call))) else {
@@ -153,7 +157,10 @@ fn locate(shard: &Shard, request: &RawRequest) -> Result<(RegionId, CoreId), Ref
 fn finds_new_region(request: &RawRequest, refusal: &Refusal) -> bool {
     let has_many_keys = matches!(
         request.call,
-        RawCall::Batch { .. } | RawCall::DeleteRange { .. } | RawCall::Scan(_)
+        RawCall::Batch { .. }
+            | RawCall::DeleteRange { .. }
+            | RawCall::Scan(_)
+            | RawCall::ScanWithTtls(_)
     );
     request.context.is_none()
         && Reroute::of(refusal) == Some(Reroute::Range)
@@ -192,7 +199,7 @@ pub fn first_key(call: &RawCall) -> &[u8] {
         | RawCall::CompareAndSwap { key, .. }
         | RawCall::TimeToLive { key, .. } => key,
         RawCall::DeleteRange { start, .. } => start,
-        RawCall::Scan(scan) => &scan.start,
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => &scan.start,
         RawCall::Batch { operations, .. } => {
             operations.iter().next().map_or(&[], |first| first.key)
         }
@@ -210,7 +217,7 @@ pub fn request_bytes(call: &RawCall) -> usize {
             key.len() + value.len() + expected.as_ref().map_or(0, Vec::len)
         }
         RawCall::DeleteRange { start, end, .. } => start.len() + end.len(),
-        RawCall::Scan(scan) => scan.start.len() + scan.end.len(),
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => scan.start.len() + scan.end.len(),
         RawCall::Batch { operations, .. } => operations.size_bytes(),
     }
 }

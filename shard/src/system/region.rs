@@ -82,6 +82,7 @@ impl SystemRegion for LedRegion {
             bytes,
             entries: None,
             keys_only: false,
+            with_ttls: false,
             reverse: false,
             prefix_len: 0,
         };

@@ -1287,6 +1287,7 @@ export interface RawScanRequest {
   family: number;
   timeoutMs: number;
   context: CommonContext;
+  withTtls: boolean;
 }
 
 function readRawScanRequest(r: StructReader): RawScanRequest {
@@ -1300,6 +1301,7 @@ function readRawScanRequest(r: StructReader): RawScanRequest {
     family: r.uint16(10),
     timeoutMs: r.uint32(12),
     context: CommonContext.read(r.struct(2)),
+    withTtls: r.bool(66),
   };
 }
 
@@ -1313,6 +1315,7 @@ function writeRawScanRequest(w: Writer, at: number, v: Init<RawScanRequest>): vo
   w.uint16(at + 10, v.family);
   w.uint32(at + 12, v.timeoutMs);
   w.struct(at + 32, CommonContext, v.context);
+  w.bool(at + 8, 2, v.withTtls);
 }
 
 export const RawScanRequest: Codec<RawScanRequest> = {
@@ -1322,15 +1325,20 @@ export const RawScanRequest: Codec<RawScanRequest> = {
   write: writeRawScanRequest,
 };
 
-export interface RawScanAnswer_page { pairs: RawKeyValue[]; resumeKey: Buffer }
+export interface RawScanAnswer_page { pairs: RawKeyValue[]; resumeKey: Buffer; ttlsMs: bigint[] }
 
 function readRawScanAnswer_page(r: StructReader): RawScanAnswer_page {
-  return { pairs: r.structList(0, readRawKeyValue), resumeKey: r.data(1) };
+  return {
+    pairs: r.structList(0, readRawKeyValue),
+    resumeKey: r.data(1),
+    ttlsMs: r.uint64List(2),
+  };
 }
 
 function writeRawScanAnswer_page(w: Writer, at: number, v: Init<RawScanAnswer_page>): void {
   w.structList(at + 8, RawKeyValue, v.pairs);
   w.data(at + 16, v.resumeKey);
+  w.uint64List(at + 24, v.ttlsMs);
 }
 
 export type RawScanAnswer =
@@ -1366,7 +1374,7 @@ function writeRawScanAnswer(w: Writer, at: number, v: Init<RawScanAnswer>): void
 
 export const RawScanAnswer: Codec<RawScanAnswer> = {
   dataWords: 1,
-  pointers: 2,
+  pointers: 3,
   read: readRawScanAnswer,
   write: writeRawScanAnswer,
 };

@@ -22,7 +22,7 @@ fn answer_words(answer: &RawAnswer) -> usize {
         }
         Ok(RawReply::Done | RawReply::TimeToLive(_)) => 0,
         Ok(RawReply::Results(results)) => results.size_bytes() + results.len() * 24,
-        Ok(RawReply::Page(page)) => page.pairs.size_bytes() + page.pairs.len() * 32,
+        Ok(RawReply::Page(page)) => page.pairs.size_bytes() + page.pairs.len() * 40,
         Err(_) => 1024,
     };
     FRAME + bytes / 8
@@ -200,6 +200,10 @@ fn write_page(mut builder: schema::scan_answer::page::Builder<'_>, page: &Page) 
     if let Some(resume) = &page.resume {
         builder.set_resume_key(resume);
     }
+    if let Some(ttls) = page.pairs.ttls_ms() {
+        let mut list = builder.reborrow().init_ttls_ms(list_length(ttls.len()));
+        (0..).zip(ttls).for_each(|(index, ttl)| list.set(index, *ttl));
+    }
     let mut list = builder.init_pairs(list_length(page.pairs.len()));
     for (index, (key, value)) in (0..).zip(page.pairs.iter()) {
         let mut pair = list.reborrow().get(index);
@@ -320,6 +324,10 @@ fn read_page(reader: schema::scan_answer::page::Reader<'_>) -> Result<Page, Deco
     let bounds = PageBounds::of_count(list.len() as usize);
     for pair in list {
         pairs.push_within(bounds, pair.get_key()?, pair.get_value()?);
+    }
+    let ttls = reader.get_ttls_ms()?;
+    if ttls.len() == list.len() {
+        ttls.iter().for_each(|ttl| pairs.push_ttl(ttl));
     }
     let resume = reader.has_resume_key().then(|| reader.get_resume_key()).transpose()?;
     Ok(Page { pairs, resume: resume.map(<[u8]>::to_vec) })

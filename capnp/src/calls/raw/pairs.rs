@@ -17,7 +17,13 @@ pub struct Pairs {
     /// The lengths of each pair's key and value.
     lengths: Vec<(u32, u32)>,
     size_bytes: usize,
+    /// Few lists have them, and each answer to a raw call is as large as this struct.
+    ttls: Option<Box<Ttls>>,
 }
+
+/// The times to live of a list's pairs, in milliseconds.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Ttls(Vec<u64>);
 
 /// How many pairs, and bytes of keys and values, a list is expected to get at most.
 #[doc(hidden)]
@@ -38,7 +44,7 @@ impl Pairs {
     /// An empty list with room for `count` pairs of `bytes` bytes.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {
         let bytes = Vec::with_capacity(bytes + count * 2 * WORD_BYTES);
-        Self { bytes, lengths: Vec::with_capacity(count), size_bytes: 0 }
+        Self { bytes, lengths: Vec::with_capacity(count), size_bytes: 0, ttls: None }
     }
 
     /// Appends a pair. Copies both.
@@ -95,6 +101,22 @@ impl Pairs {
         self.bytes.extend_from_slice(&other.bytes);
         self.lengths.extend_from_slice(&other.lengths);
         self.size_bytes += other.size_bytes;
+        if let (Some(own), Some(more)) = (&mut self.ttls, other.ttls) {
+            own.0.extend(more.0);
+        }
+    }
+
+    /// Appends the time to live of the first pair that has none yet; 0 is for ever.
+    #[doc(hidden)]
+    pub fn push_ttl(&mut self, ttl_ms: u64) {
+        self.ttls.get_or_insert_default().0.push(ttl_ms);
+    }
+
+    /// How long each pair had still to live when it was read; 0 is for ever. `None` unless that is
+    /// known of all pairs: stores up to 0.5.0 do not tell it.
+    #[doc(hidden)]
+    pub fn ttls_ms(&self) -> Option<&[u64]> {
+        self.ttls.as_ref().map(|ttls| ttls.0.as_slice()).filter(|ttls| ttls.len() == self.len())
     }
 
     /// How many pairs there are.
@@ -176,6 +198,26 @@ mod tests {
         assert_eq!(pairs.iter().collect::<Vec<_>>(), [(&b"a"[..], &b"1"[..]), (b"bb", b"")]);
         assert_eq!(pairs.size_bytes(), 4);
         assert_eq!(pairs.outer_keys(), Some((&b"a"[..], &b"bb"[..])));
+    }
+
+    #[test]
+    fn joined_lists_have_times_to_live_only_if_all_parts_have_them() {
+        let joined = |ttls: [Option<u64>; 3]| {
+            let mut all = Pairs::default();
+            for ttl in ttls {
+                let mut part = Pairs::default();
+                part.push(b"key", b"value");
+                if let Some(ttl) = ttl {
+                    part.push_ttl(ttl);
+                }
+                all.append(part);
+                all.append(Pairs::default());
+            }
+            all.ttls_ms().map(<[u64]>::to_vec)
+        };
+        assert_eq!(joined([Some(1), Some(0), Some(3)]), Some(vec![1, 0, 3]));
+        assert_eq!(joined([Some(1), None, Some(3)]), None);
+        assert_eq!(joined([None, Some(2), Some(3)]), None);
     }
 
     #[test]

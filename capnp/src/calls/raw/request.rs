@@ -238,7 +238,7 @@ impl Check<'_> {
             reverse: reader.get_reverse(),
             keys_only: reader.get_keys_only(),
         };
-        Ok((RawCall::Scan(scan), envelope!(reader)))
+        Ok((RawCall::of_scan(scan, reader.get_with_ttls()), envelope!(reader)))
     }
 
     fn compare_and_swap(&self, reader: schema::compare_and_swap_request::Reader<'_>) -> Read {
@@ -350,7 +350,7 @@ pub(crate) fn method_of(call: &RawCall) -> Result<RawMethod, Refusal> {
         RawCall::Put { .. } => RawMethod::Put,
         RawCall::Delete { .. } => RawMethod::Delete,
         RawCall::DeleteRange { .. } => RawMethod::DeleteRange,
-        RawCall::Scan(_) => RawMethod::Scan,
+        RawCall::Scan(_) | RawCall::ScanWithTtls(_) => RawMethod::Scan,
         RawCall::CompareAndSwap { .. } => RawMethod::CompareAndSwap,
         RawCall::TimeToLive { .. } => RawMethod::GetTtl,
         RawCall::Batch { atomicity: Atomicity::PerRegion, .. } => RawMethod::Batch,
@@ -407,7 +407,7 @@ pub(crate) fn request_words(request: &RawRequest) -> usize {
         RawCall::Put { key, value, .. } => key.len() + value.len(),
         RawCall::Batch { operations, .. } => operations.size_bytes() + operations.len() * 56,
         RawCall::DeleteRange { start, end, .. } => start.len() + end.len(),
-        RawCall::Scan(scan) => scan.start.len() + scan.end.len(),
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => scan.start.len() + scan.end.len(),
         RawCall::CompareAndSwap { key, expected, value, .. } => {
             key.len() + value.len() + expected.as_ref().map_or(0, Vec::len)
         }
@@ -453,7 +453,9 @@ pub(crate) fn write_request(
             builder.set_family(write_family(*family));
             write_envelope!(builder, request, timeout);
         }
-        RawCall::Scan(scan) => write_scan(scan, request, timeout, params),
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
+            write_scan(scan, request, timeout, params)
+        }
         RawCall::CompareAndSwap { family, key, expected, value, ttl } => {
             let mut builder = params.init_as::<schema::compare_and_swap_request::Builder<'_>>();
             builder.set_key(key);
@@ -482,6 +484,7 @@ fn write_scan(
     builder.set_bytes_max(u32::try_from(scan.bytes_max).unwrap_or(u32::MAX));
     builder.set_reverse(scan.reverse);
     builder.set_keys_only(scan.keys_only);
+    builder.set_with_ttls(request.call.wants_ttls());
     builder.set_family(write_family(scan.family));
     write_envelope!(builder, request, timeout);
 }

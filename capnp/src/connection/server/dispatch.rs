@@ -406,8 +406,12 @@ where
         self.admission.guard().check_keys(id, |keys| permits::raw(keys, &request.call))?;
         // A forwarded scan takes room when its page is ready, and holds none while it waits.
         let answer_bytes = match &request.call {
-            RawCall::Scan(_) if request.context.is_none() && self.plain.service_forwards() => 0,
-            RawCall::Scan(scan) => self
+            RawCall::Scan(_) | RawCall::ScanWithTtls(_)
+                if request.context.is_none() && self.plain.service_forwards() =>
+            {
+                0
+            }
+            RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => self
                 .room
                 .for_new_call()
                 .answer_limit()

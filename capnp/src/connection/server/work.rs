@@ -251,7 +251,10 @@ where
                 Ok(RawReply::Value(Some(value))) if method == RawMethod::Get => {
                     return Answered::Value(value);
                 }
-                Ok(RawReply::Page(page)) if method == RawMethod::Scan => {
+                // The fixed layout has no times to live.
+                Ok(RawReply::Page(page))
+                    if method == RawMethod::Scan && page.pairs.ttls_ms().is_none() =>
+                {
                     return Answered::Page(Box::new(PageAnswer::Raw(page)));
                 }
                 answer => raw_answer(question, method, &answer),

@@ -83,9 +83,10 @@ impl Shard {
         let basis = peer.basis();
         let has_context = request.context.is_some();
         match &request.call {
-            RawCall::Get { .. } | RawCall::TimeToLive { .. } | RawCall::Scan(_) => {
-                self.read(peer, request, has_context, execution).await
-            }
+            RawCall::Get { .. }
+            | RawCall::TimeToLive { .. }
+            | RawCall::Scan(_)
+            | RawCall::ScanWithTtls(_) => self.read(peer, request, has_context, execution).await,
             RawCall::Put { family, key, value, ttl } => {
                 let key = written_key(peer, key)?;
                 let mut batch = command_for(1, key.len() + value.len());
@@ -148,8 +149,9 @@ impl Shard {
                     )),
                 }))
             }
-            RawCall::Scan(scan) => {
-                Box::pin(self.scan_region(peer, scan, has_context, execution)).await
+            RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
+                let with_ttls = request.call.wants_ttls();
+                Box::pin(self.scan_region(peer, scan, with_ttls, has_context, execution)).await
             }
             RawCall::Batch { operations, .. } => {
                 let basis = peer.basis();
@@ -209,6 +211,7 @@ impl Shard {
         &self,
         peer: &Rc<Peer>,
         scan: &Scan,
+        with_ttls: bool,
         has_context: bool,
         execution: &Execution,
     ) -> RawAnswer {
@@ -223,6 +226,7 @@ impl Shard {
             bytes: scan.bytes_max.min(self.0.live.scan_bytes_max()),
             entries: Some(self.0.limits.scan_entries_max),
             keys_only: scan.keys_only,
+            with_ttls,
             reverse: scan.reverse,
             prefix_len: size_of_val(&Zone::Raw.prefix()),
         };
@@ -324,7 +328,10 @@ fn replica_read(request: &RawRequest) -> Option<Duration> {
 /// Whether the call only reads the tree.
 fn reads(call: &RawCall) -> bool {
     match call {
-        RawCall::Get { .. } | RawCall::TimeToLive { .. } | RawCall::Scan(_) => true,
+        RawCall::Get { .. }
+        | RawCall::TimeToLive { .. }
+        | RawCall::Scan(_)
+        | RawCall::ScanWithTtls(_) => true,
         RawCall::Batch { operations, .. } => {
             operations.iter().any(|operation| matches!(operation.kind, OperationKind::Get))
         }

@@ -8,7 +8,7 @@ use crate::core::disk_reads::Answer;
 use crate::request::route::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
-use pinion_runtime::{Instant, now, sleep};
+use pinion_runtime::{now, sleep};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Refusal, RegionId};
 use std::time::Duration;
@@ -23,7 +23,9 @@ pub(super) async fn scan_within_limit(
     mut request: RawRequest,
     room: &AnswerRoom,
 ) -> RawAnswer {
-    let RawCall::Scan(scan) = &mut request.call else { unreachable!("the call is a scan") };
+    let (RawCall::Scan(scan) | RawCall::ScanWithTtls(scan)) = &mut request.call else {
+        unreachable!("the call is a scan")
+    };
     let Scan { limit: pairs_max, bytes_max, .. } = *scan;
     scan.bytes_max = bytes_max.min(room.answer_limit().unwrap_or(usize::MAX));
     let reply = in_region(shard, &request, room, Answer::Sent).await?;
@@ -34,12 +36,12 @@ pub(super) async fn scan_within_limit(
 }
 
 /// Scans one region after the other until a limit or the end of the range is reached.
-pub(super) async fn scan(
-    shard: &Shard,
-    mut scan: Scan,
-    deadline: Option<Instant>,
-    room: &AnswerRoom,
-) -> RawAnswer {
+pub(super) async fn scan(shard: &Shard, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
+    let RawRequest { call, deadline, .. } = request;
+    let with_ttls = call.wants_ttls();
+    let (RawCall::Scan(mut scan) | RawCall::ScanWithTtls(mut scan)) = call else {
+        unreachable!("the call is a scan")
+    };
     let mut page = Page::default();
     let mut attempts = 0;
     let begun = now();
@@ -55,7 +57,8 @@ pub(super) async fn scan(
         } else if !ends_at(&scan, &border) {
             part.end.clone_from(&border);
         }
-        let request = RawRequest { context: None, deadline, call: RawCall::Scan(part) };
+        let request =
+            RawRequest { context: None, deadline, call: RawCall::of_scan(part, with_ttls) };
         let got = match in_region(shard, &request, room, Answer::Sent).await {
             Ok(RawReply::Page(got)) => got,
             Ok(_) => {

@@ -32,7 +32,7 @@ pub(super) async fn execute(
     let is_write = request.call.is_write();
     let (mut taken, charged) = match &request.call {
         // The connection was charged when the scan came. Its one last pair may be larger.
-        RawCall::Scan(scan) => (None, scan.bytes_max),
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => (None, scan.bytes_max),
         RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::DeleteRange { .. } => (None, 0),
         _ => (room.try_take_spare(ROOM_AT_FIRST), 0),
     };

@@ -3,6 +3,7 @@
 use super::{FAMILY, SECOND, add_user, connect, of, set_mode, subject, with_plain, with_secure};
 use futures_util::future::join_all;
 use futures_util::join;
+use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
 use pinion_client::{
     At, Changes, Error, EventKind, Operation, Scan, Transaction, TxnOptions, TxnScan, WatchFrom,
     WatchRange, Zone,
@@ -202,4 +203,29 @@ fn a_user_that_has_connected_without_tls_goes_on_when_the_cluster_changes() {
             assert!(counts.into_iter().eq(1..=done.get()));
         });
     }
+}
+
+#[test]
+fn a_scan_has_the_times_to_live_on_request_whichever_store_is_asked() {
+    with_secure(1, async |cluster, admin| {
+        for (key, seconds) in [(b"m/a", Some(100)), (b"m/b", None), (b"m/c", Some(200))] {
+            admin.put(FAMILY, key, b"v", seconds.map(|it| it * SECOND)).await.unwrap();
+        }
+        admin.split_in(Zone::Raw, &[b"m/b".into()]).await.unwrap();
+        let credentials = of(Kind::Client, "app");
+        let scan = Scan { start: b"m/".into(), end: b"m0".into(), ..Scan::default() };
+        let app = connect(cluster, credentials.clone()).await.unwrap();
+        assert_eq!(app.scan(scan.clone()).await.unwrap().pairs.ttls_ms(), None);
+        let mut pages = vec![app.scan_with_ttls(scan.clone()).await.unwrap()];
+        let request = RawRequest::new(RawCall::ScanWithTtls(scan));
+        for store in &cluster.stores[..3] {
+            let store = Connection::connect_with(store.address(), &credentials).await.unwrap();
+            let Ok(RawReply::Page(page)) = store.call(&request).await else { panic!("no page") };
+            pages.push(page);
+        }
+        for page in pages {
+            let hundreds = page.pairs.ttls_ms().unwrap().iter().map(|ms| (ms + 50_000) / 100_000);
+            assert_eq!(hundreds.collect::<Vec<_>>(), [1, 0, 2]);
+        }
+    });
 }

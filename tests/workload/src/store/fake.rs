@@ -121,7 +121,9 @@ impl Fake {
                 self.write(&changes);
                 Ok(RawReply::Results(Results::done(changes.len())))
             }
-            RawCall::Scan(scan) => Ok(RawReply::Page(self.scan(&scan))),
+            RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
+                Ok(RawReply::Page(self.scan(&scan)))
+            }
             RawCall::CompareAndSwap { .. } | RawCall::TimeToLive { .. } => {
                 Err(Refusal::invalid("not here"))
             }

@@ -107,7 +107,7 @@ impl Claim {
 }
 
 fn raw_hold(request: &mut RawRequest, longest: Duration) -> Duration {
-    if let RawCall::Scan(scan) = &mut request.call {
+    if let RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) = &mut request.call {
         scan.bytes_max = scan.bytes_max.min(PAGE_BYTES_MAX);
     }
     within(longest, request.deadline.map(|deadline| deadline.since(now())))
