@@ -136,11 +136,18 @@ async fn create_boxed(
         Reader { destination, manifest }.check_files().await?;
     }
     check_is_whole(cluster).await?;
-    let base_id = base.as_ref().map(Manifest::id);
-    if let Some(start) = unfinished.filter(|start| !options.fresh && start.base == base_id)
-        && let Some(barrier) = backup.take_over(&start).await?
-    {
-        base = Some(backup.fill(start, barrier, base.as_ref()).await?);
+    if let Some(start) = unfinished.filter(|_| !options.fresh) {
+        // A full backup that is interrupted twice may be in its incremental stage.
+        let own_base = match start.base {
+            Some(id) if base.is_none() => Box::pin(backup.usable_base(id)).await?,
+            _ => None,
+        };
+        let its_base = base.as_ref().or(own_base.as_ref());
+        if start.base == its_base.map(Manifest::id)
+            && let Some(barrier) = backup.take_over(&start).await?
+        {
+            base = Some(backup.fill(start, barrier, its_base).await?);
+        }
     }
     let (start, barrier) = backup.begin(base.as_ref().map(Manifest::id)).await?;
     Ok(Summary::of(&backup.fill(start, barrier, base.as_ref()).await?))
@@ -188,6 +195,21 @@ impl<'a> Backup<'a> {
         match clusters.into_iter().find(|theirs| *theirs != ours) {
             Some(theirs) => Err(Error::OtherCluster { destination, theirs, ours }),
             None => Ok(unfinished),
+        }
+    }
+
+    /// The manifest of a backup, if that is complete, and has all its files and the first key.
+    async fn usable_base(&self, id: BackupId) -> Result<Option<Manifest>, Error> {
+        let destination = self.destination;
+        let read = async {
+            let Some(manifest) = destination.record(id, MANIFEST).await? else { return Ok(None) };
+            Reader { destination, manifest: &manifest }.check_files().await?;
+            let has_key = destination.has_current_key(&id.path(MANIFEST)).await?;
+            Ok::<_, Error>(has_key.then_some(manifest))
+        };
+        match read.await {
+            Err(error) if error.is_damage() || error.needs_key() => Ok(None),
+            read => read,
         }
     }
 

@@ -78,6 +78,10 @@ pub enum Error {
     LimitRefused { kind: &'static str, name: String, why: String },
     #[error("some keys belong to leases, which only an administrator may restore")]
     LeaseRights,
+    #[error("cannot restore the users, limits or quotas: {0}")]
+    UserRights(Box<pinion_client::Error>),
+    #[error("the unfinished restore has left out users, roles or limits of the backup")]
+    WhetherUsers,
     #[error("backup {0} has no users and roles: an earlier release has made it")]
     NoUsers(BackupId),
     #[error("it is not clear which unfinished restore to continue: {}", .0.join(", "))]
@@ -102,6 +106,8 @@ pub enum Error {
     Revocations(Box<pinion_client::Error>),
     #[error("cannot read the revocations that `follow` has saved: {0}")]
     RevocationFile(Box<Self>),
+    #[error("cannot read the revocations of the later backup {backup}: {error}")]
+    LaterRevocations { backup: BackupId, error: Box<Self> },
     #[error("the old cluster has revoked this command's certificate, and so would the restore")]
     CallerRevoked,
     #[error(transparent)]

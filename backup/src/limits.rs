@@ -1,7 +1,7 @@
 //! The limits of users and the quotas, as a backup keeps them.
 //!
-//! A restore sets them after the keys, because the keys may exceed their own quota. It replaces
-//! none that the cluster has, and looks for conflicts before the first key.
+//! A restore sets the quotas after the keys, because the keys may exceed their own quota. It
+//! replaces none that the cluster has, and looks for conflicts before the first key.
 
 use crate::format::base64_bytes;
 use crate::retry::patiently;
@@ -56,8 +56,9 @@ struct Missing {
 
 impl Limits<'_> {
     /// Fails if the cluster has another limit for a user, or another quota of a name or prefix.
-    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<(), Error> {
-        self.missing(cluster).await.map(drop)
+    /// Returns whether it has them all.
+    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<bool, Error> {
+        Ok(self.missing(cluster).await?.is_empty())
     }
 
     /// Adds those that the cluster lacks.

@@ -5,12 +5,12 @@
 //! 2. Check that the cluster has no keys in the range. A restore that is continued accepts keys
 //!    that equal the backup's, and so learns where to go on. Check that the caller may write
 //!    the leases, and that no user, limit or quota conflicts with the backup's.
-//! 3. Add the revocations. Set rules, settings and users. Record in the cluster which restore this
-//!    is. Split at the borders of the backup's regions, and scatter.
+//! 3. Add the revocations. Set rules, settings, users and limits. Record in the cluster which
+//!    restore this is. Split at the borders of the backup's regions, and scatter.
 //! 4. Write the pairs, several regions at a time, and those of a region in their order.
 //! 5. For a later time, write the changes since the backup.
 //! 6. Let the borders go that could go in the old cluster.
-//! 7. Write the leases, set the limits and quotas, and remove the record.
+//! 7. Write the leases, set the quotas, and remove the record.
 
 mod choice;
 mod existing;
@@ -56,6 +56,8 @@ use unfinished::UnfinishedRestore;
 #[must_use]
 pub struct RestoreOptions {
     backup: Option<BackupId>,
+    /// The backup of the unfinished restore that is continued. Nobody may have chosen it.
+    recorded_backup: Option<BackupId>,
     until: Option<Until>,
     part: Option<Part>,
     zone: Option<Zone>,
@@ -71,6 +73,7 @@ impl Default for RestoreOptions {
     fn default() -> Self {
         Self {
             backup: None,
+            recorded_backup: None,
             until: None,
             part: None,
             zone: None,
@@ -181,8 +184,8 @@ pub struct Restored {
     pub left_out: Vec<Omission>,
 }
 
-/// Writes a backup into a cluster that has no keys in the restored range. The restore of a
-/// prefix or range fails at a key that somebody writes meanwhile; during any other, nobody may
+/// Writes a backup into a cluster that has no keys in the restored range. The restore of a part
+/// of the keys fails at a key that somebody writes meanwhile; during one of all keys, nobody may
 /// write. Transactional keys get new commit timestamps, and leases their whole time to live. Before
 /// the first key it adds all revocations that the destination knows, which needs an administrator.
 pub async fn restore(
@@ -206,16 +209,16 @@ async fn restore_boxed(
     let manifest = Box::pin(choice::choose(destination, options, observer)).await?;
     let reader = Reader { destination, manifest: &manifest };
     let range = Part::keys(options.part.as_ref());
-    let target =
-        Target::new(cluster, Pace::new(options.bytes_per_second), options.part.is_some()).await?;
+    let is_shared = !options.has_all_keys();
+    let target = Target::new(cluster, Pace::new(options.bytes_per_second), is_shared).await?;
     let replay = match options.until.filter(|_| options.zone != Some(Zone::Raw)) {
         Some(until) => Some(Replay::plan(destination, &manifest, until, &range).await?),
         None => None,
     };
     let (changed, expected) = match &replay {
-        Some(replay) if options.continues || options.part.is_some() => {
+        Some(replay) if options.continues || is_shared => {
             let changed = replay.changed().await?;
-            let expected = options.part.as_ref().map(|_| RefCell::new(changed.clone()));
+            let expected = is_shared.then(|| RefCell::new(changed.clone()));
             (if options.continues { changed } else { Changed::default() }, expected)
         }
         _ => (Changed::default(), None),
@@ -226,7 +229,7 @@ async fn restore_boxed(
     let segments = restore.plan(&range).await?;
     let mut leases = Box::pin(Leases::plan(&restore, &range)).await?;
     Box::pin(leases.check_rights(cluster, replay.as_ref())).await?;
-    let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
+    let record = restore.record(replay.as_ref());
     let mut left_out = omissions::find(reader, options).await?;
     Box::pin(restore.configure()).await?;
     let is_repeated = record.begin(cluster, &earlier).await? || options.continues;
@@ -254,7 +257,7 @@ async fn restore_boxed(
         layout::release(cluster, *zone, borders, observer).await?;
     }
     left_out.extend(Box::pin(leases.restore(&restore, &segments, &record)).await?);
-    Box::pin(restore.limits().apply(cluster)).await?;
+    Box::pin(restore.quotas().apply(cluster)).await.map_err(name_rights)?;
     record.end(cluster).await?;
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));
     let until = options.until;
@@ -285,19 +288,46 @@ impl<'a> Restore<'a> {
             return Err(Error::NoUsers(manifest.id()));
         }
         let users = self.users();
-        if let Some(users) = users {
-            users.check(cluster).await?;
-        }
-        self.limits().check(cluster).await?;
+        self.check_access().await.map_err(name_rights)?;
         let revocations = Revocations::plan(cluster, self.reader, self.observer).await?;
         revocations.add(cluster).await?;
         if self.options.has_settings() {
             manifest.configuration.apply(cluster).await?;
         }
         if let Some(users) = users {
-            users.apply(cluster).await?;
+            users.apply(cluster).await.map_err(name_rights)?;
         }
-        revocations.add_floor(cluster).await
+        revocations.add_floor(cluster).await?;
+        self.limits().apply(cluster).await.map_err(name_rights)
+    }
+
+    /// Fails if the users, limits or quotas conflict with those of the cluster.
+    ///
+    /// The record of a restore does not say whether it has the users. But they are set before the
+    /// record, so if any are missing, the first run has left them out, and the caller must choose.
+    async fn check_access(&self) -> Result<(), Error> {
+        let Self { cluster, options, .. } = *self;
+        let is_open = options.recorded_backup.is_some() && options.users.is_none();
+        if let Some(users) = self.users() {
+            let has_users = users.check(cluster).await?;
+            let has_limits = self.limits().check(cluster).await?;
+            if is_open && !(has_users && has_limits) {
+                return Err(Error::WhetherUsers);
+            }
+        }
+        let has_quotas = !self.reader.manifest.configuration.quotas.is_empty();
+        if is_open && has_quotas && !options.has_settings() {
+            let text = "the backup's quotas are left out; --continue --users adds them";
+            (self.observer)(Event::Notice(text.to_owned()));
+        }
+        self.quotas().check(cluster).await.map(drop)
+    }
+
+    fn record(&self, replay: Option<&Replay<'_>>) -> UnfinishedRestore {
+        let Self { reader: Reader { manifest, .. }, options, .. } = *self;
+        let is_named = options.backup.is_some() && options.zone != Some(Zone::Raw);
+        let named = is_named.then_some(Timestamp(manifest.start.timestamp));
+        UnfinishedRestore::new(manifest.id(), replay.map(|it| it.until).or(named), options)
     }
 
     /// The users and roles to restore, if there are any.
@@ -306,11 +336,16 @@ impl<'a> Restore<'a> {
         saved.filter(|users| self.options.has_users() && !users.is_empty())
     }
 
-    /// Limits come with the users. Quotas come with the settings, or if the users were asked for.
+    /// Limits come with the users.
     fn limits(&self) -> Limits<'a> {
+        Limits { of_users: self.users().map(|users| &users.limits), quotas: None }
+    }
+
+    /// Quotas come with the settings, or if the users were asked for.
+    fn quotas(&self) -> Limits<'a> {
         let has_quotas = self.options.has_settings() || self.options.users == Some(true);
         Limits {
-            of_users: self.users().map(|users| &users.limits),
+            of_users: None,
             quotas: has_quotas.then_some(&self.reader.manifest.configuration.quotas),
         }
     }
@@ -406,6 +441,16 @@ impl<'a> Restore<'a> {
         let Some(first) = missing else { return Ok(None) };
         segment.range.start = first;
         Ok(Some(segment))
+    }
+}
+
+/// Says that a denied call was one for users, limits or quotas.
+fn name_rights(error: Error) -> Error {
+    match error {
+        Error::Cluster(cause) if matches!(*cause, pinion_client::Error::Denied(_)) => {
+            Error::UserRights(cause)
+        }
+        other => other,
     }
 }
 

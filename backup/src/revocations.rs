@@ -29,7 +29,9 @@ impl Revocations {
         let mut known = Table::default();
         known.revoked = of_backups(reader, observer).await?;
         match followed(reader).await {
-            Err(error) if error.is_damage() => return Err(Error::RevocationFile(Box::new(error))),
+            Err(error) if error.is_damage() || error.needs_key() => {
+                return Err(Error::RevocationFile(Box::new(error)));
+            }
             read => known.revoked.extend(read?),
         }
         if known.revoked.is_empty() {
@@ -128,6 +130,9 @@ async fn of_backups(
             Err(error) if error.is_damage() => observer(Event::Notice(format!(
                 "warning: revocations after this backup may be missing: {error}"
             ))),
+            Err(error) if error.needs_key() => {
+                return Err(Error::LaterRevocations { backup: id, error: Box::new(error) });
+            }
             Err(error) => return Err(error),
         }
     }

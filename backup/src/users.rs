@@ -81,13 +81,15 @@ impl Users {
     }
 
     /// Fails if the cluster has one of these names with other rights. A restore replaces none: it
-    /// could shut its own caller out, or give the cluster's users other keys.
-    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<(), Error> {
+    /// could shut its own caller out, or give the cluster's users other keys. Returns
+    /// whether the cluster has them all.
+    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<bool, Error> {
         let there = Self::read(cluster).await?;
         let role = differing("role", &self.roles, &there.roles);
         match role.or_else(|| differing("user", &self.members, &there.members)) {
             Some(what) => Err(Error::OtherRights { what }),
-            None => Ok(()),
+            None => Ok(self.roles.keys().all(|name| there.roles.contains_key(name))
+                && self.members.keys().all(|name| there.members.contains_key(name))),
         }
     }
 

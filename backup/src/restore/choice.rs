@@ -21,15 +21,19 @@ pub(super) async fn choose(
     options: &RestoreOptions,
     observer: Observer<'_>,
 ) -> Result<Manifest, Error> {
-    let RestoreOptions { backup, until, zone, .. } = *options;
-    let is_chosen = backup.is_some() && until != Some(Until::Latest);
+    let RestoreOptions { backup: named, recorded_backup, until, zone, .. } = *options;
+    let backup = named.or(recorded_backup);
+    let is_chosen = match until {
+        None => named.is_some(),
+        Some(until) => backup.is_some() && until != Until::Latest,
+    };
     crate::unread::check(destination, is_chosen, observer).await?;
     let manifest = match (backup, until) {
         (None, Some(Until::Timestamp(time))) => newest_until(destination, time, observer).await?,
         _ => catalog::choose(destination, backup, observer).await?,
     };
     Reader { destination, manifest: &manifest }.check_files().await?;
-    if backup.is_none() && until.is_none() && zone != Some(Zone::Raw) {
+    if named.is_none() && until.is_none() && zone != Some(Zone::Raw) {
         let history = History::of(destination).await?;
         let made = Timestamp(manifest.start.timestamp);
         if let Some(end) = history.end_of_commits()

@@ -1,7 +1,7 @@
 //! Lists the parts of the old cluster that a restore leaves out, because no backup has them or
 //! because its caller has chosen an earlier time.
 
-use super::RestoreOptions;
+use super::{RestoreOptions, Until};
 use crate::Error;
 use crate::history::{History, time_of};
 use crate::reader::Reader;
@@ -26,8 +26,12 @@ pub(super) async fn find(
     let mut add = |kind, text| found.push(Omission { kind, text });
     let made = Timestamp(manifest.start.timestamp);
     let (time, has) = (time_of(made), |zone| options.zones().any(|it| it == zone));
-    if options.backup.is_some()
-        && options.until.is_none()
+    // A restore that was begun with only a backup's name is continued until that backup's time.
+    let is_time_of_backup = match options.until {
+        None => options.backup.is_some(),
+        Some(until) => options.recorded_backup.is_some() && until == Until::Timestamp(made),
+    };
+    if is_time_of_backup
         && has(Zone::Transactional)
         && let Some(end) = History::of(destination).await?.end_of_commits()
         && end > made

@@ -1,8 +1,8 @@
 //! The record that a cluster has of a restore, from before its first key until after its last one.
 //!
-//! It says what is restored: `BACKUP[.until-TIMESTAMP][.raw|.txn][.no-settings][.USERS][.PART]`.
-//! The part is `prefix-HEX` or `range-HEX-HEX`. The word `users` or `no-users` is there only if
-//! that is not the default.
+//! It says what is restored: `BACKUP[.until-TIMESTAMP][.raw|.txn][.no-settings][.PART]`. The part
+//! is `prefix-HEX` or `range-HEX-HEX`. The timestamp is there if the caller has chosen a time. A
+//! caller who names only a backup chooses the time of that backup.
 
 use super::part::Part;
 use super::{RestoreOptions, Until};
@@ -22,16 +22,12 @@ pub(crate) struct UnfinishedRestore {
     zone: Option<Zone>,
     part: Option<Part>,
     settings: bool,
-    users: Option<bool>,
 }
 
 impl UnfinishedRestore {
     pub(super) fn new(backup: BackupId, until: Option<Timestamp>, asked: &RestoreOptions) -> Self {
         let part = asked.part.clone();
-        // Users that were asked for also bring the quotas.
-        let is_default = |users| if users { asked.has_settings() } else { !asked.has_all_keys() };
-        let users = asked.users.filter(|users| !is_default(*users));
-        Self { backup, until, zone: asked.zone, part, settings: asked.settings, users }
+        Self { backup, until, zone: asked.zone, part, settings: asked.settings }
     }
 
     fn name(&self) -> String {
@@ -39,8 +35,7 @@ impl UnfinishedRestore {
         let zone = self.zone.map_or("", |zone| if zone == Zone::Raw { ".raw" } else { ".txn" });
         let settings = if self.settings { "" } else { ".no-settings" };
         let part = self.part.as_ref().map(|part| format!(".{part}")).unwrap_or_default();
-        let users = self.users.map_or("", |users| if users { ".users" } else { ".no-users" });
-        format!("{}{until}{zone}{settings}{users}{part}", self.backup)
+        format!("{}{until}{zone}{settings}{part}", self.backup)
     }
 
     /// The options of `pinion restore` that repeat it when its record is gone.
@@ -50,7 +45,8 @@ impl UnfinishedRestore {
         let kind = |zone| if zone == Zone::Raw { "raw" } else { "txn" };
         words.extend(self.zone.map(|zone| format!("--only {}", kind(zone))));
         words.extend((!self.settings).then(|| "--no-settings".to_owned()));
-        words.extend(self.users.map(|it| if it { "--users" } else { "--no-users" }.to_owned()));
+        let has_all_keys = self.zone.is_none() && self.part.is_none();
+        words.extend(has_all_keys.then(|| "--no-users".to_owned()));
         words.extend(self.part.as_ref().map(Part::arguments));
         words.join(" ")
     }
@@ -64,8 +60,6 @@ impl UnfinishedRestore {
                 ("raw", "") => found.zone = Some(Zone::Raw),
                 ("txn", "") => found.zone = Some(Zone::Transactional),
                 ("no", "settings") => found.settings = false,
-                ("users", "") => found.users = Some(true),
-                ("no", "users") => found.users = Some(false),
                 _ => found.part = Some(Part::of_word(word)?),
             }
         }
@@ -151,11 +145,10 @@ pub(super) fn complete(
     };
     observer(Event::Notice(format!("continuing {found}")));
     options.part.clone_from(&found.part);
-    options.backup = Some(found.backup);
+    options.recorded_backup = Some(found.backup);
     options.until = asked.until.or(found.until.map(Until::Timestamp));
     options.zone = found.zone;
     options.settings &= found.settings;
-    options.users = asked.users.or(found.users);
     Ok(options)
 }
 
@@ -165,12 +158,12 @@ mod tests {
 
     #[test]
     fn a_record_reads_back() {
-        let name = "20261229T014506Z-0a40001.until-9.txn.no-settings.users.prefix-612f";
+        let name = "20261229T014506Z-0a40001.until-9.txn.no-settings.prefix-612f";
         let backup = "20261229T014506Z-0a40001".parse().unwrap();
         let options =
             RestoreOptions::default().only(Zone::Transactional).settings(false).users(true);
         let record = UnfinishedRestore::new(backup, Some(Timestamp(9)), &options.prefix(b"a/"));
-        let rest = "--until 9 --only txn --no-settings --users --hex --prefix=612f";
+        let rest = "--until 9 --only txn --no-settings --hex --prefix=612f";
         assert_eq!(record.arguments(), format!("--continue --backup {backup} {rest}"));
         assert_eq!(UnfinishedRestore::of_name(name), Some(record));
         for foreign in ["drill", &format!("{name}0"), &format!("{name}é")] {

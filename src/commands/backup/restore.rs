@@ -31,8 +31,9 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         check_versions(&cluster, restored.as_ref().err()).await?;
         restored.map_err(|error| match &error {
             Error::LaterCommits { backup, .. } => {
+                let verb = if continues { "keep --continue, and add" } else { "pass" };
                 let advice = format!(
-                    "nothing was written; pass --until latest for all commits, --until TIME for \
+                    "nothing was written; {verb} --until latest for all commits, --until TIME for \
                      those up to a time, or --backup {backup} for none"
                 );
                 failure(&error, &advice)
@@ -157,19 +158,34 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
             "no key was written; restore as another administrator, or renew the certificate with \
              --new-key"
         }
+        Error::LaterRevocations { .. } => {
+            "no key was written; pass --key-file with its key, or move that backup's folder away \
+             to restore without its revocations"
+        }
+        Error::RevocationFile(cause)
+            if matches!(**cause, Error::MissingKey { .. } | Error::WrongKey { .. }) =>
+        {
+            "no key was written; pass --key-file with its key, or move the file away to restore \
+             without the revocations after the last backup"
+        }
         Error::RevocationFile(_) => {
             "no key was written; move the file away to restore without the revocations after the \
              last backup"
         }
         Error::LeaseRights => "nothing was written",
+        Error::UserRights(_) => {
+            "restore as an administrator, or pass --no-users, and --no-settings for the quotas"
+        }
+        Error::WhetherUsers => "keep --continue, and add --users or --no-users",
         Error::Differs { .. } if has_begun => {
             "the restore is unfinished: delete that key and pass --continue, or give up with \
              `pinion backup abandon-restore`"
         }
         Error::OtherLimit { .. } | Error::LimitRefused { .. } if has_begun => {
-            "the keys are restored; mend that and pass --continue, or add --no-users to leave out \
-             the limits, and --no-settings for the quotas"
+            "the keys are restored; mend that and pass --continue, or leave out the quotas with \
+             --no-settings and without --users"
         }
+        Error::LimitRefused { .. } => "no key was written; mend that, or pass --no-users",
         Error::OtherLimit { .. } => {
             "nothing was written; remove it from the cluster, or keep it: with --no-users for a \
              limit, and for a quota with --no-settings and without --users"

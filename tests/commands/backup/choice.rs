@@ -50,6 +50,27 @@ fn a_backup_beside_a_running_one_is_its_own() {
 }
 
 #[test]
+fn a_backup_that_is_killed_in_its_incremental_stage_is_continued() {
+    let scratch = scratch();
+    let (home, server) = (scratch.path(), Server::start(&scratch.path().join("store"), &[]));
+    done(home, &server, &format!("txn put a {}", "x".repeat(2000)));
+    let first = create(home, &server, "b");
+    // This leaves the same files as a repeated command that is killed in its second stage.
+    let line = "backup create b --incremental --rate 10";
+    let mut slow = command(home, &server, line).spawn().unwrap();
+    let folders = || files_of(&home.join("b"), "");
+    wait_for(|| folders().iter().filter(|folder| folder.join("start").exists()).count() == 2);
+    slow.kill().unwrap();
+    slow.wait().unwrap();
+    done(home, &server, "txn put b 2");
+    let made = &json(home, &server, "backup create b")[0];
+    assert_eq!((&made["keys"], &made["continued"]), (&2.into(), &true.into()));
+    let listed = json(home, &server, "backup list b");
+    assert_eq!((&listed[1]["base"], &listed[1]["name"]), (&first.into(), &made["base"]));
+    done(home, &server, "backup verify b");
+}
+
+#[test]
 fn what_looks_like_a_backup_and_is_not_read_is_named() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), Server::start(&scratch.path().join("store"), &[]));

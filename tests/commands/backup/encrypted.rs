@@ -221,13 +221,15 @@ fn a_command_with_a_key_refuses_a_plain_backup() {
         assert_refused(&attempt(home, &target, line), 3, &[&plain, "--allow-unencrypted"]);
     }
     // The later backup may have revocations, so even the plain one needs the key.
-    create(home, &source, "b --key-file old");
+    let later = create(home, &source, "b --key-file old");
     done(home, &source, "backup verify b --key-file old");
     let line = format!("restore b --backup {plain}");
-    assert_refused(&attempt(home, &target, &line), 3, &["no key was given"]);
+    assert_refused(&attempt(home, &target, &line), 3, &["no key was given", "folder away"]);
     assert_eq!(dump(home, &target).concat(), "");
     done(home, &target, &format!("{line} --key-file old --allow-unencrypted"));
     assert_eq!(dump(home, &target), dump(home, &source));
+    fs::rename(home.join("b").join(later), home.join("away")).unwrap();
+    done(home, &target, &format!("{line} --continue"));
 }
 
 #[test]

@@ -123,24 +123,67 @@ fn later_commits_make_the_user_choose_the_time() {
 }
 
 #[test]
-fn a_continued_restore_remembers_whether_it_has_the_users() {
+fn a_continued_restore_neither_adds_nor_drops_the_users_unasked() {
     let scratch = scratch();
     let (home, old) = (scratch.path(), Server::start(&scratch.path().join("old"), &[]));
     done(home, &old, "user add shop --write a");
     done(home, &old, "user limit shop --calls 1500");
     done(home, &old, &format!("raw put a {}", "x".repeat(100_000)));
-    create(home, &old, "b");
+    let backup = create(home, &old, "b");
     let config = home.join("small.toml");
     fs::write(&config, "[limits]\nvalue_max = '64K'\n").unwrap();
-    for (name, more, users) in [("x", "--no-users", 0), ("y", "--prefix a --users", 1)] {
+    for (name, more, part, users) in
+        [("x", "--no-users", "", 0), ("y", "--prefix a --users", ".prefix-61", 1)]
+    {
         let new = Server::start(&home.join(name), &["--config", config.to_str().unwrap()]);
         assert_refused(&attempt(home, &new, &format!("restore b {more}")), 3, &["value_max"]);
+        // This is the form that 0.5.0 reads.
+        assert_eq!(unfinished(home, &new)[0]["record"], format!("{backup}{part}"));
         drop(new);
         let new = Server::start(&home.join(name), &[]);
-        done(home, &new, "restore b --continue");
+        if users == 0 {
+            let asked = attempt(home, &new, "restore b --continue");
+            assert_refused(&asked, 3, &["--users or --no-users"]);
+            done(home, &new, "restore b --continue --no-users");
+        } else {
+            done(home, &new, "restore b --continue");
+        }
         let listed = json(home, &new, "user list");
         assert_eq!(listed.len(), users);
         assert!(listed.iter().all(|user| user["limit"]["calls_per_second"] == 1500));
+    }
+}
+
+#[test]
+fn a_continued_restore_drops_later_commits_only_if_that_was_chosen() {
+    let scratch = scratch();
+    let (home, old) = (scratch.path(), Server::start(&scratch.path().join("old"), &[]));
+    done(home, &old, "txn put order open");
+    done(home, &old, &format!("txn put wide {}", "x".repeat(100_000)));
+    let backup = create(home, &old, "b");
+    let config = home.join("small.toml");
+    fs::write(&config, "[limits]\nvalue_max = '64K'\n").unwrap();
+    let named = format!("restore b --backup {backup}");
+    for (name, line) in [("x", "restore b"), ("y", "restore b"), ("z", &named)] {
+        let new = Server::start(&home.join(name), &["--config", config.to_str().unwrap()]);
+        assert_refused(&attempt(home, &new, line), 3, &["value_max"]);
+    }
+    done(home, &old, "txn put order paid");
+    follow(home, &old);
+    for (name, line, order) in [
+        ("x", "restore b --until latest", "paid\n"),
+        ("y", &named, "open\n"),
+        ("z", "restore b", "open\n"),
+    ] {
+        let new = Server::start(&home.join(name), &[]);
+        if name != "z" {
+            let said = ["later commits", "keep --continue", "--until latest"];
+            assert_refused(&attempt(home, &new, "restore b --continue"), 3, &said);
+        }
+        let restored = json(home, &new, &format!("{line} --continue"));
+        assert_eq!(restored[0]["left_out"][0] == "later_commits", name != "x");
+        assert_eq!(done(home, &new, "txn get order"), order);
+        assert_eq!(unfinished(home, &new), json!([]));
     }
 }
 

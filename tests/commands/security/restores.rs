@@ -62,6 +62,19 @@ fn a_caller_who_cannot_add_the_revocations_restores_no_key() {
 }
 
 #[test]
+fn a_caller_who_cannot_add_the_users_is_told_how_to_go_on() {
+    let (home, _store) = Home::secure();
+    home.done("user add app --write= --certs admin");
+    home.done("cert client app --out app --certs admin");
+    home.soon_done("raw put a 1 --certs app");
+    home.done("backup create b --certs admin");
+    home.done("raw delete a --certs app");
+    home.refused("restore b --certs app", &["permission denied", "--no-users", "--no-settings"]);
+    home.done("restore b --no-users --no-settings --certs app");
+    assert_eq!(home.done("raw get a --certs app"), "1\n");
+}
+
+#[test]
 fn a_cluster_without_tls_keeps_the_revocations_for_later() {
     let (mut home, _old) = Home::secure();
     home.revoke_new_admin("eve");

@@ -15,7 +15,16 @@ use std::num::NonZeroUsize;
 
 #[test]
 fn the_restore_of_a_range_overwrites_no_key_that_is_written_meanwhile() {
-    with_cluster(1, (&[1], limits()), async |_, client| {
+    overwrites_no_key(|options| options.prefix(b"key"));
+}
+
+#[test]
+fn the_restore_of_one_kind_overwrites_no_key_that_is_written_meanwhile() {
+    overwrites_no_key(|options| options);
+}
+
+fn overwrites_no_key(narrow: fn(RestoreOptions) -> RestoreOptions) {
+    with_cluster(1, (&[1], limits()), async move |_, client| {
         let destination = Destination::new(Memory::default());
         fill(client, 0..20).await;
         split_in_four(client, 20).await;
@@ -27,7 +36,7 @@ fn the_restore_of_a_range_overwrites_no_key_that_is_written_meanwhile() {
         client.delete_txn_range(b"", b"").await.unwrap();
 
         let slow = RestoreOptions::default().bytes_per_second(2000).parallel(NonZeroUsize::MIN);
-        let slow = slow.prefix(b"key").until(Until::Latest);
+        let slow = narrow(slow).until(Until::Latest);
         for (zone, live) in [(Zone::Raw, key(19)), (Zone::Transactional, key(20))] {
             let (options, has_begun) = (slow.clone().only(zone), Cell::new(false));
             let note = |event| has_begun.update(|it| it || matches!(event, Event::Planned(_)));
