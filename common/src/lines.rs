@@ -50,7 +50,8 @@ pub struct Lines {
     previous_end: &'static [u8],
     /// Bytes in the buffer after the last line end.
     buffered: usize,
-    after_cr: bool,
+    /// The CR or LF that has ended the last line, until the next byte is seen.
+    last_end: Option<u8>,
     ended: bool,
 }
 
@@ -68,7 +69,7 @@ impl Lines {
             begins_with_mark: false,
             previous_end: b"",
             buffered: 0,
-            after_cr: false,
+            last_end: None,
             ended,
         })
     }
@@ -138,16 +139,16 @@ impl Lines {
     }
 
     fn read_to_line_end(&mut self) -> anyhow::Result<Vec<u8>> {
-        self.previous_end = match self.after_cr {
+        self.previous_end = match self.last_end {
             _ if self.number == 0 || self.ended => b"",
-            true => b"\r",
-            false => b"\n",
+            Some(b'\r') => b"\r",
+            _ => b"\n",
         };
         let mut line = Vec::new();
         while !self.ended {
             let buffer = self.input.fill_buf()?;
             self.ended = buffer.is_empty();
-            if std::mem::take(&mut self.after_cr) && buffer.starts_with(b"\n") {
+            if self.last_end.take() == Some(b'\r') && buffer.starts_with(b"\n") {
                 self.previous_end = b"\r\n";
                 self.input.consume(1);
                 continue;
@@ -161,8 +162,8 @@ impl Lines {
             ensure!(!buffer[..length].contains(&0), ZERO_BYTE);
             line.extend_from_slice(&buffer[..length]);
             if let Some(end) = end {
-                self.after_cr = buffer[end] == b'\r';
-                self.is_plain &= !self.after_cr;
+                self.last_end = Some(buffer[end]);
+                self.is_plain &= buffer[end] == b'\n';
                 self.buffered = buffer.len() - end - 1;
                 self.input.consume(end + 1);
                 break;

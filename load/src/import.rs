@@ -4,6 +4,7 @@ mod by_region;
 mod documents;
 mod fields;
 mod json;
+mod limits;
 mod objects;
 mod repeats;
 #[cfg(test)]
@@ -131,6 +132,7 @@ impl Import {
         limited::wait_for_limits(client);
         self.batches.progress.tick();
         self.message_bytes_max = client.message_bytes_max().await.ok().flatten();
+        limits::check(self, client).await?;
         let mut has_batch = !self.batches.batch.is_empty();
         while has_batch {
             let sent = self.send_fitting(client).await;
@@ -349,7 +351,9 @@ fn parse(
         (Format::Jsonl, None) => Box::new(JsonLines::new(input, file, notation)?),
         (Format::Jsonl, Some(field)) => Box::new(Documents::new(input, file, field, notation)?),
         (_, None) => Table::open(input, file, is_csv, notation)?,
-        (_, Some(title)) => Box::new(WideTable::new(input, file, is_csv, title, notation)?),
+        (_, Some(title)) => {
+            Box::new(WideTable::new(input, file, is_csv, title, options.single_header, notation)?)
+        }
     })
 }
 

@@ -10,6 +10,7 @@ mod first_row;
 mod index;
 mod line_ends;
 mod pairs;
+mod preamble;
 mod quotes;
 mod quoting;
 mod record;
@@ -23,7 +24,7 @@ mod wide_header;
 mod wide_table;
 
 pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
-pub(super) use escapes::{Mark, unmarked_bytes};
+pub(super) use escapes::{Mark, needs_mark, unmarked_bytes};
 pub(super) use pairs::Pairs;
 #[cfg(test)]
 pub(super) use quotes::CELLS_MAX;
@@ -36,11 +37,11 @@ pub(super) use wide_table::WideTable;
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
 use doubts::Doubts;
-use index::Index;
 use line_ends::LineEnds;
 use pinion_capnp::limits::KEY_BYTES_MAX;
 use pinion_common::lines::{BYTE_ORDER_MARK, Lines};
 use pinion_common::text::{Notation, excerpt};
+use preamble::Preamble;
 use quoting::Origin;
 use spacing::Spacing;
 use std::collections::VecDeque;
@@ -107,7 +108,9 @@ pub struct Rows {
     has_header: bool,
     /// Whether the first row has titles for all columns but the first.
     has_index: bool,
-    index: Index,
+    /// Whether that column is left out of the pairs. The first pair decides.
+    drops_index: Option<bool>,
+    preamble: Preamble,
     notation: Notation,
     /// The index of the key's cell.
     key_column: usize,
@@ -153,7 +156,8 @@ impl Rows {
             skipped_header: None,
             has_header: false,
             has_index: false,
-            index: Index::default(),
+            drops_index: None,
+            preamble: Preamble::default(),
             notation,
             key_column: 0,
             line: 0,
@@ -180,6 +184,9 @@ impl Rows {
             bail!("{}: {doubt}", self.lines.place(line));
         }
         let parsed = parse(self, &cells).and_then(|parsed| self.check_mark().map(|()| parsed));
+        if let Some((line, doubt)) = self.preamble.doubt() {
+            bail!("{}: {doubt}", self.lines.place(line));
+        }
         // A quoted cell of several lines shows as a malformed row, and is the real cause.
         parsed
             .map(Some)
@@ -236,6 +243,9 @@ impl Rows {
             if self.line <= self.format.skip_lines {
                 continue;
             }
+            if !is_comment(&line) && self.preamble.repeats(self.line, &line, self.has_header) {
+                continue;
+            }
             if is_comment(&line) {
                 if self.doubts.quoting.is_open() {
                     self.doubts.quoting.look_at(self.line, &[line], Origin::Dump);
@@ -273,6 +283,7 @@ impl Rows {
         self.spacing = Spacing::new(self.line, cells, &self.quoted);
         self.has_header = true;
         self.key_column = key_column;
+        self.preamble.end();
         self.marked_line = None;
     }
 
@@ -326,6 +337,9 @@ impl Rows {
         };
         let Some((number, line)) = next else { return Ok(None) };
         self.line = number;
+        if number <= self.format.skip_lines {
+            self.preamble.add(&line);
+        }
         Ok(Some(line))
     }
 

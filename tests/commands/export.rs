@@ -218,8 +218,10 @@ fn a_failed_import_says_what_is_written_and_can_be_continued() {
         assert_eq!(all(), rows(4, "v"));
         assert!(place.told(&import("good.tsv --from-line 6")).starts_with("imported 1 pair,"));
         assert_eq!(all(), rows(5, "v"));
-        let said = ["line 7 of long.tsv", "5000", "5 pairs written", "--from-line 7"];
+        let said = ["line 7 of long.tsv", "5000", "nothing was written"];
         assert_refused(&place.run(&import("long.tsv")), 3, &said);
+        let piped = place.pipe(&import("- --format tsv"), &place.read("long.tsv"));
+        assert_refused(&piped, 3, &["line 7", "5000", "5 pairs written", "--from-line 7"]);
     }
     assert_eq!(place.told("txn locks"), "");
 }

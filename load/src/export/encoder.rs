@@ -8,7 +8,7 @@
 //! Below a header, all rows have all columns. Elsewhere a row has only the fields that it needs.
 
 use crate::options::export::Format;
-use crate::rows::{Mark, Record, Title};
+use crate::rows::{Mark, Record, Title, needs_mark};
 use pinion_common::text::{Notation, readable};
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -49,7 +49,7 @@ impl Encoder {
         head
     }
 
-    /// Appends a pair's line to `text`.
+    /// Appends a pair's line to `text`, which may be the start of a file.
     pub(crate) fn row(self, record: &Record, text: &mut String) {
         let key = self.field(&record.key);
         let value = self.field(&record.value);
@@ -72,7 +72,12 @@ impl Encoder {
                 text.extend(["\"", name, "\":", &json]);
             }
             text.push_str("}\n");
-        } else if self.has_header || has_escapes || !(ttl.is_empty() && expiry.is_empty()) {
+        } else if self.has_header
+            || self.is_hex
+            || has_escapes
+            || !(ttl.is_empty() && expiry.is_empty())
+            || needs_mark([key.as_bytes(), value.as_bytes()], !text.ends_with('\n'))
+        {
             self.cells([&key, &value, &ttl, mark, &expiry], text);
         } else {
             text.extend([&key, self.separator(), &value, "\n"]);

@@ -194,7 +194,11 @@ fn separator_lines_spaced_titles_and_indexes_are_understood() {
         (",key,value\n0,a,1\n1,b,2\n", "f.csv", "a=1&b=2"),
         ("\"\",\"key\",\"value\"\n\"1\",\"a\",1\n", "f.csv", "a=1"),
         ("\tid\tname\n0\ta\t1\n", "f.tsv --header", "a=1"),
-        (",id,name\n0,a,1\n", "f.csv --header --extra-cells ignore", "0=a"),
+        (",id,name\n0,a,1\n", "f.csv --header --extra-cells ignore", "a=1"),
+        (",id,n,m\n7,a,1,x\n", "f.csv --header --extra-cells ignore", "a=1"),
+        (",n,m\na,1,x\n7,2,y\n", "f.csv --header --extra-cells ignore", "a=1&7=2"),
+        (",sku,price\n5,a,1\n2,b,2\n", "f.csv --header", "a=1&b=2"),
+        (",key,value\n0,a,1\n7,b,2\n", "f.csv", "a=1&b=2"),
     ] {
         assert_eq!(read(text, file), expected);
     }

@@ -127,6 +127,9 @@ pub(crate) struct ImportOptions {
     /// TSV, this column is the key, and the value is the row as a JSON object.
     #[arg(long, value_name = "NAME")]
     pub(crate) key_field: Option<String>,
+    /// All rows below a table's first one are data, even if they look like a further header.
+    #[arg(long, requires = "key_field")]
+    pub(crate) single_header: bool,
     /// Which of several different rows or documents with one key is stored. Without it, they are
     /// refused.
     #[arg(long, value_enum, requires = "key_field", value_name = "WINNER")]

@@ -11,6 +11,8 @@ use super::quoting::Quoting;
 pub(super) struct Doubts {
     pub(super) quoting: Quoting,
     first_row: Option<FirstRow>,
+    /// The second row, if it has usual titles. The first one may be a caption with a value.
+    second_row: Option<FirstRow>,
     /// The line of some words without a value above the table, and whether they are a caption.
     caption: Option<u64>,
     has_caption: bool,
@@ -57,6 +59,15 @@ impl Doubts {
         }
     }
 
+    /// Takes a pair of a file that is not known to lack a header.
+    pub(super) fn look_below_caption(&mut self, line: u64, pair: [&[u8]; 2], is_second: bool) {
+        if let Some(second_row) = &mut self.second_row {
+            second_row.compare(pair);
+        } else if is_second && !self.first_row.as_ref().is_some_and(FirstRow::has_usual_titles) {
+            self.second_row = FirstRow::new(line, pair).filter(FirstRow::has_usual_titles);
+        }
+    }
+
     /// Takes a row that is surely data. If it is the first, the file has no header.
     pub(super) fn rule_out_titles(&mut self) {
         self.has_table = true;
@@ -74,7 +85,7 @@ impl Doubts {
     /// Whether the next rows may raise a doubt about an earlier one.
     pub(super) fn is_open(&self) -> bool {
         self.quoting.is_open()
-            || self.first_row.as_ref().is_some_and(FirstRow::is_open)
+            || self.first_row.iter().chain(&self.second_row).any(FirstRow::is_open)
             || (self.caption.is_some() && !self.has_table)
             || matches!(self.width, Width::Same { cells: 3.., rows: 1, .. })
     }
@@ -86,7 +97,9 @@ impl Doubts {
         if let Some(doubt) = self.quoting.doubt().filter(|_| !is_dump) {
             return Some(doubt);
         }
-        let titles = self.first_row.as_ref().and_then(|row| Some((row.line, row.doubt()?)));
+        let second_row = self.second_row.iter().filter(|row| row.is_above_numbers());
+        let titles =
+            second_row.chain(&self.first_row).find_map(|row| Some((row.line, row.doubt()?)));
         let caption = self.caption.filter(|_| self.has_caption && !is_dump);
         let caption = caption.map(|line| (line, "this looks like a title row".to_owned()));
         if let Some((line, doubt)) = titles.or(caption) {

@@ -4,7 +4,8 @@
 //! data. So an export marks its rows with their notation. Text without a mark is stored as it is,
 //! and is refused if it has `\\` or `\xNN` and no option says what they mean.
 
-use super::Record;
+use super::first_row::FirstRow;
+use super::{Record, Title};
 use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{anyhow, bail, ensure};
 use pinion_common::text::{Notation, excerpt};
@@ -35,7 +36,7 @@ impl Mark {
         Ok(mark)
     }
 
-    fn parse(text: &[u8]) -> Option<Self> {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
         [Self::Escaped, Self::Hex].into_iter().find(|mark| mark.name().as_bytes() == text)
     }
 
@@ -100,6 +101,15 @@ pub(super) fn marked_row(
     let Some(mark) = Mark::parse(mark) else { return Ok(None) };
     let key = super::checked_key(mark.bytes(key, notation, options)?)?;
     Record::new(key, mark.bytes(value, notation, options)?).with_times(ttl, expiry).map(Some)
+}
+
+/// Whether an import could take a pair without a mark for titles, a caption or a comment.
+pub(crate) fn needs_mark(pair: [&[u8]; 2], is_first: bool) -> bool {
+    let [key, value] = pair;
+    key.starts_with(b"# ")
+        || pair.iter().all(|cell| Title::parse(cell).is_some())
+        || FirstRow::are_usual_titles(pair)
+        || is_first && (value.is_empty() || FirstRow::new(1, pair).is_some())
 }
 
 /// Whether a line has a mark among its last two cells.

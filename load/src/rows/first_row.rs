@@ -2,6 +2,7 @@
 //!
 //! It does if both cells are usual titles. It also does if both are short words, and either one of
 //! them is a usual title, or all the next cells of one column have another form, such as numbers.
+//! Beside a usual title, any text that begins with a letter is a title if numbers follow it.
 
 use super::Title;
 use pinion_common::text::excerpt;
@@ -22,6 +23,8 @@ pub(super) struct FirstRow {
     cells: [Vec<u8>; 2],
     /// For the key and the value, whether all further cells had another form.
     stands_out: [bool; 2],
+    /// For the key and the value, whether all further cells were numbers.
+    has_numbers: [bool; 2],
     /// The next row is the same with suffixes, as `key2` and `value2` are.
     is_sample: bool,
     /// A further row has the same value, or a key that is a usual title, as in a list of settings.
@@ -39,11 +42,20 @@ impl FirstRow {
             line,
             cells: cells.map(|cell| cell.trim_ascii().to_vec()),
             stands_out: [true; 2],
+            has_numbers: [true; 2],
             is_sample: false,
             has_peer: false,
             compared: 0,
         };
-        (row.has_usual_titles() || row.has_words()).then_some(row)
+        (row.has_usual_titles() || row.has_words() || row.free_title().is_some()).then_some(row)
+    }
+
+    pub(super) fn are_usual_titles([key, value]: [&[u8]; 2]) -> bool {
+        is_title(key.trim_ascii(), KEY_TITLES) && is_title(value.trim_ascii(), VALUE_TITLES)
+    }
+
+    pub(super) fn is_above_numbers(&self) -> bool {
+        self.compared > 0 && self.has_numbers.contains(&true)
     }
 
     pub(super) fn compare(&mut self, cells: [&[u8]; 2]) {
@@ -59,6 +71,7 @@ impl FirstRow {
         for (column, cell) in [key, value].into_iter().enumerate() {
             let is_lowercase = self.cells[column].first().is_some_and(u8::is_ascii_lowercase);
             let is_capitalized = cell.first().is_some_and(u8::is_ascii_uppercase);
+            self.has_numbers[column] &= is_number(cell) || cell.is_empty();
             self.stands_out[column] &= !is_words(cell) || (is_lowercase && is_capitalized);
         }
     }
@@ -84,13 +97,24 @@ impl FirstRow {
             _ if self.is_sample => false,
             _ if self.has_usual_titles() || of_export == 2 => true,
             _ if self.has_peer => false,
+            _ if !self.has_words() => self.free_title().is_some_and(|it| self.has_numbers[it]),
             1 => of_export == 1 || (has_usual && stands_out),
             _ => of_export == 1 || has_usual || stands_out,
         }
     }
 
-    fn has_usual_titles(&self) -> bool {
-        is_title(&self.cells[0], KEY_TITLES) && is_title(&self.cells[1], VALUE_TITLES)
+    pub(super) fn has_usual_titles(&self) -> bool {
+        Self::are_usual_titles([&self.cells[0], &self.cells[1]])
+    }
+
+    /// The column of a text such as `price ($)` beside a usual title.
+    fn free_title(&self) -> Option<usize> {
+        (0..2).find(|&column| {
+            let cell = &self.cells[column];
+            WORDS_BYTES.contains(&cell.len())
+                && is_words(&cell[..1])
+                && is_usual_title(&self.cells[1 - column])
+        })
     }
 
     /// Some programs write their header as a comment.
@@ -106,6 +130,12 @@ fn is_words(cell: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphabetic() || !byte.is_ascii();
     cell.first().is_some_and(is_letter)
         && cell.iter().all(|byte| is_letter(byte) || b" _-.()".contains(byte))
+}
+
+/// Whether a cell is a number, possibly with a sign or separators.
+pub(super) fn is_number(cell: &[u8]) -> bool {
+    cell.iter().all(|byte| byte.is_ascii_digit() || b" +-.,$%".contains(byte))
+        && cell.iter().any(u8::is_ascii_digit)
 }
 
 fn is_usual_title(cell: &[u8]) -> bool {

@@ -2,11 +2,12 @@
 //! and those of `import` without the header `key,value`.
 
 use super::escapes::marked_row;
+use super::index::is_index;
 use super::table::{is_header, unquoted};
 use super::{
     EXTRA_CELLS, INDEX, Kind, Record, Records, Rows, WHOLE_ROWS, is_comment, separator_name,
 };
-use crate::options::file::FileArguments;
+use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{bail, ensure};
 use pinion_common::text::Notation;
 use std::collections::VecDeque;
@@ -94,8 +95,12 @@ impl Rows {
         self.refuse_late_header(cells)?;
         let cells = self.without_index(cells)?;
         let is_hex = self.notation == Notation::Hex && cells[0].iter().all(u8::is_ascii_hexdigit);
-        if self.may_have_titles() && !is_hex {
-            self.doubts.look_for_titles(self.line, [&cells[0], &cells[1]], self.is_plain());
+        if !(self.format.no_header || is_hex) {
+            let pair = [cells[0].as_slice(), &cells[1]];
+            self.doubts.look_below_caption(self.line, pair, self.count == 2);
+            if self.may_have_titles() {
+                self.doubts.look_for_titles(self.line, pair, self.is_plain());
+            }
         }
         if self.format.extra_cells.is_none() {
             if cells.len() > 2 {
@@ -122,10 +127,10 @@ impl Rows {
         Ok(())
     }
 
-    /// Whether no option has settled the first pair. `--header` may have skipped only a caption.
+    /// Whether the first pair may be titles. `--header` may have skipped only a caption.
     fn may_have_titles(&self) -> bool {
         let is_caption = |cells: &[Vec<u8>]| cells[1..].iter().all(Vec::is_empty);
-        !self.format.no_header && self.skipped_header.as_deref().is_none_or(is_caption)
+        self.skipped_header.as_deref().is_none_or(is_caption)
     }
 
     /// Whether the row is the one that `--header` has skipped, as in joined files.
@@ -138,6 +143,7 @@ impl Rows {
         };
         if header.iter().zip(cells).all(is_same) {
             self.marked_line = None;
+            self.preamble.end();
             return Ok(true);
         }
         ensure!(
@@ -154,18 +160,25 @@ impl Rows {
         self.kind == Kind::Batch && self.is_plain() && !cells.last().is_some_and(Vec::is_empty)
     }
 
-    /// The cells of a pair. An index is left out only if the row cannot be read with it.
+    /// The cells of a pair. An index is left out if a key and a value follow it.
     fn without_index<'a>(&mut self, cells: &'a [Vec<u8>]) -> anyhow::Result<&'a [Vec<u8>]> {
         if !self.has_index {
             return Ok(cells);
         }
         ensure!(self.format.header, "the key is empty; {INDEX}");
-        if cells.len() == 2 || self.format.extra_cells.is_some() || self.joins(cells) {
+        let ignores = self.format.extra_cells == Some(ExtraCells::Ignore);
+        let has_index = cells.len() > 2 && is_index(&cells[0]);
+        let is_key = match self.format.extra_cells {
+            _ if ignores => !*self.drops_index.get_or_insert(has_index),
+            Some(_) => true,
+            None => cells.len() == 2 || self.joins(cells),
+        };
+        if is_key {
             self.note(INDEX_IS_KEY);
             return Ok(cells);
         }
         ensure!(
-            self.kind == Kind::Import && cells.len() == 3 && self.index.counts(&cells[0]),
+            has_index && (ignores || self.kind == Kind::Import && cells.len() == 3),
             "{INDEX}; otherwise {EXTRA_CELLS}"
         );
         Ok(&cells[1..])

@@ -31,7 +31,9 @@ impl Rows {
         let is_skipped = self.format.header || self.format.skip_lines > 0;
         let has_only_named = next.contains(&named) && !next.contains(&self.separator);
         if is_sure(next, named) || named != self.separator && (!is_skipped || has_only_named) {
-            self.unread.pop_front();
+            if let Some((_, line)) = self.unread.pop_front() {
+                self.preamble.add(&line);
+            }
             (self.separator, self.named_separator) = (named, Some(named));
             return Ok(());
         }
@@ -47,7 +49,7 @@ impl Rows {
     }
 }
 
-fn separator_in(line: &[u8]) -> Option<u8> {
+pub(super) fn separator_in(line: &[u8]) -> Option<u8> {
     if line.len() > LINE_BYTES_MAX {
         return None;
     }

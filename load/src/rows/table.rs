@@ -4,6 +4,7 @@
 //! order of the columns. Without it, the rows are read like those of `raw batch-put`.
 
 use super::escapes::is_marked_line;
+use super::index::is_index;
 use super::quotes::split_bare;
 use super::{
     EXTRA_CELLS, INDEX, Kind, Mark, Pairs, Record, Records, Rows, Title, WHOLE_ROWS, quotes,
@@ -13,6 +14,7 @@ use crate::options::file::{ExtraCells, FileArguments};
 use anyhow::{Context as _, bail, ensure};
 use pinion_common::lines::BYTE_ORDER_MARK;
 use pinion_common::text::{Notation, excerpt};
+use std::collections::BTreeSet;
 use std::io::Read;
 
 /// The separators that a header may have, unless `--separator` names one.
@@ -67,13 +69,14 @@ impl Table {
         let options = &FileArguments { separator, ..options.clone() };
         if let Some(line) = rows.first_line()? {
             let place = rows.lines.place(rows.line);
-            if !options.no_header
+            let is_marked = is_marked_line(&line, rows.separator);
+            if !(options.no_header || is_marked)
                 && let Some(columns) =
                     rows.read_header(&line, options.separator).context(place.clone())?
             {
                 return Ok(Box::new(Self { rows, columns, is_before_title: true }));
             }
-            if is_csv && !is_marked_line(&line, rows.separator) {
+            if is_csv && !is_marked {
                 check_first_csv_row(&line, rows.line, options).context(place)?;
             }
             rows.unread.push_front((rows.line, line));
@@ -220,12 +223,18 @@ impl Columns {
     ) -> anyhow::Result<Option<Self>> {
         let Some(next) = Self::of_cells(cells) else { return Ok(None) };
         let has_others = next.others(&next.titles).next().is_some();
-        let has_empty_times =
-            self.has_more_than_pairs() && !next.has_more_than_pairs() && cells.len() > 2;
-        if (has_others && next.titles != self.titles) || has_empty_times {
+        let is_same = has_others && next.folded_titles() == self.folded_titles();
+        let has_empty_times = self.has_more_than_pairs()
+            && !next.has_more_than_pairs()
+            && cells.len() > 2
+            && (!has_others || cells.len() == self.titles.len());
+        let is_data = |cell: &Vec<u8>| cell[0].is_ascii_digit() || Mark::parse(cell).is_some();
+        let may_be_titles = rows.format.extra_cells == Some(ExtraCells::Ignore)
+            && !next.others(&next.titles).any(is_data);
+        if (has_others && !is_same && !may_be_titles) || has_empty_times {
             return Ok(None);
         }
-        if has_others || next.has_more_than_pairs() || self.key.is_hex || rows.format.header {
+        if is_same || next.has_more_than_pairs() || self.key.is_hex || rows.format.header {
             return Ok(Some(next));
         }
         ensure!(
@@ -234,6 +243,10 @@ impl Columns {
              --no-header with --skip-lines for the first header if it is a pair"
         );
         Ok(None)
+    }
+
+    fn folded_titles(&self) -> BTreeSet<Vec<u8>> {
+        self.titles.iter().map(|title| title.trim_ascii().to_ascii_lowercase()).collect()
     }
 
     fn has_more_than_pairs(&self) -> bool {
@@ -262,12 +275,12 @@ impl Columns {
         }
     }
 
-    /// Refuses text in an unknown column, unless it only counts the rows.
-    fn check_others(&self, rows: &mut Rows, cells: &[Vec<u8>]) -> anyhow::Result<()> {
+    /// Refuses text in an unknown column, unless it is an index.
+    fn check_others(&self, cells: &[Vec<u8>]) -> anyhow::Result<()> {
         let index = cells.first().filter(|_| self.titles[0].is_empty());
         let index = index.filter(|cell| !cell.trim_ascii().is_empty());
         ensure!(
-            index.is_none_or(|cell| rows.index.counts(cell)),
+            index.is_none_or(|cell| is_index(cell)),
             "{INDEX}, or pass --extra-cells ignore to leave it out"
         );
         ensure!(self.others(cells).count() == usize::from(index.is_some()), EXTRA_CELLS);
@@ -284,11 +297,11 @@ impl Columns {
         let value = match rows.format.extra_cells {
             Some(ExtraCells::Ignore) => value,
             Some(ExtraCells::Keep) if is_value_last => {
-                self.check_others(rows, &cells[..self.value.index])?;
+                self.check_others(&cells[..self.value.index])?;
                 joined = rows.joined(&cells[self.value.index..]);
                 &joined
             }
-            _ => self.check_others(rows, cells).map(|()| value)?,
+            _ => self.check_others(cells).map(|()| value)?,
         };
         let cell = |index: Option<usize>| {
             index.and_then(|index| cells.get(index)).map(Vec::as_slice).unwrap_or_default()

@@ -3,6 +3,7 @@
 //! Joined files repeat their header, possibly in another order, letter case or quoting. The first
 //! header decides the names and the order of the fields, so that equal rows give equal documents.
 
+use super::first_row::is_number;
 use super::table::unquoted;
 use anyhow::{Context as _, bail, ensure};
 use pinion_capnp::limits::ENTRY_BYTES_MAX;
@@ -21,9 +22,11 @@ pub(super) struct Header {
     /// The columns of the current part that have no field.
     pub(super) left_out: Vec<usize>,
     key_field: usize,
-    /// The field of each title, as it is written and in lower case.
+    /// The field of each title, as it is written and folded.
     by_title: HashMap<String, usize>,
     ignores_extra_cells: bool,
+    /// Whether the key of the latest row is a number.
+    is_below_number: bool,
 }
 
 impl Header {
@@ -62,10 +65,20 @@ impl Header {
             }
         }
         for (field, (title, _)) in fields.iter().enumerate() {
-            by_title.entry(title.to_lowercase()).or_insert(field);
+            let title: String = folded(title).collect();
+            if !title.is_empty() {
+                by_title.entry(title).or_insert(field);
+            }
         }
         let key_field = fields.partition_point(|(_, column)| *column < key_column);
-        Ok(Self { fields, left_out, key_field, by_title, ignores_extra_cells })
+        Ok(Self {
+            fields,
+            left_out,
+            key_field,
+            by_title,
+            ignores_extra_cells,
+            is_below_number: false,
+        })
     }
 
     pub(super) fn key_column(&self) -> usize {
@@ -80,7 +93,11 @@ impl Header {
     /// Returns whether the row is a further header, and then takes its order of columns. A header
     /// with other columns is an error.
     pub(super) fn follow(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<bool> {
-        if !cells.iter().any(|cell| self.may_be_key_title(cell)) {
+        let key = cells.get(self.key_column()).map_or(&[][..], Vec::as_slice);
+        let was_number = std::mem::replace(&mut self.is_below_number, is_number(key));
+        let other_field = usize::from(self.key_field == 0);
+        let has_title = |field: usize| cells.iter().any(|cell| self.may_be_title(field, cell));
+        if !(has_title(self.key_field) || has_title(other_field)) {
             return Ok(false);
         }
         let mut columns = vec![None; self.fields.len()];
@@ -99,11 +116,21 @@ impl Header {
         }
         let found = columns.iter().flatten().count();
         if found < columns.len() || has_other_title {
-            // A single title may be a word of the data.
+            let is_header = match self.field_of(&unquoted(key)) {
+                None if self.is_below_number => false,
+                _ if was_number && 2 * found >= columns.len() => true,
+                Some(field) if field == self.key_field && !self.has_new_number(cells) => true,
+                // A single title may be a word of the data.
+                _ if columns[self.key_field].is_some() => {
+                    found > 2 || (found == 2 && columns.len() <= 4)
+                }
+                field => found + 1 == columns.len() && found > usize::from(field.is_some()),
+            };
             ensure!(
-                found < 2 || (found == 2 && columns.len() > 4),
+                !is_header,
                 "the row looks like a header, but its columns are not those of the first one; \
-                 import each table from a file of its own"
+                 import each table from a file of its own, or pass --single-header if the row \
+                 is data"
             );
             return Ok(false);
         }
@@ -114,22 +141,35 @@ impl Header {
         Ok(true)
     }
 
+    /// Whether a row has a number below a title that is none.
+    fn has_new_number(&self, cells: &[Vec<u8>]) -> bool {
+        self.fields.iter().any(|(title, column)| {
+            !is_number(title.as_bytes()) && cells.get(*column).is_some_and(|cell| is_number(cell))
+        })
+    }
+
     /// A test that allocates nothing, because it runs for every cell of the file.
-    fn may_be_key_title(&self, cell: &[u8]) -> bool {
+    fn may_be_title(&self, field: usize, cell: &[u8]) -> bool {
         let cell = cell.strip_prefix(BYTE_ORDER_MARK).unwrap_or(cell);
-        let title = &self.fields[self.key_field].0;
+        let Some((title, _)) = self.fields.get(field) else { return false };
         str::from_utf8(cell).is_ok_and(|cell| folded(cell).eq(folded(title)))
     }
 
     fn field_of(&self, title: &[u8]) -> Option<usize> {
         let title = str::from_utf8(title).ok()?.trim();
-        self.by_title.get(title).or_else(|| self.by_title.get(&title.to_lowercase())).copied()
+        self.by_title
+            .get(title)
+            .or_else(|| self.by_title.get(&folded(title).collect::<String>()))
+            .copied()
     }
 }
 
-/// A title's characters in lower case, without spaces and quotes.
+/// A title's characters in lower case, without spaces, underscores and quotes.
 fn folded(title: &str) -> impl Iterator<Item = char> {
-    title.chars().filter(|it| *it != '"' && !it.is_whitespace()).flat_map(char::to_lowercase)
+    title
+        .chars()
+        .filter(|it| !matches!(it, '"' | '_') && !it.is_whitespace())
+        .flat_map(char::to_lowercase)
 }
 
 /// The message for a header without the key's title.

@@ -4,6 +4,7 @@
 //! The first row has the names of the fields. Every cell becomes a string, so `007` and long
 //! numbers stay as they are. As in a JSON document, a backslash is an ordinary character.
 
+use super::index::is_index;
 use super::quotes::{CELLS_MAX, split_bare};
 use super::table::{SEPARATORS, unquoted};
 use super::wide_header::{Header, IGNORE, text};
@@ -21,6 +22,8 @@ pub(crate) struct WideTable {
     header: Option<Header>,
     /// Whether `--header` is given.
     is_header_known: bool,
+    /// Whether all rows below the first are data.
+    has_single_header: bool,
 }
 
 impl WideTable {
@@ -29,6 +32,7 @@ impl WideTable {
         options: &FileArguments,
         is_csv: bool,
         key_title: &str,
+        has_single_header: bool,
         notation: Notation,
     ) -> anyhow::Result<Self> {
         ensure!(!options.no_header, "--key-field needs a header with the titles of the columns");
@@ -40,7 +44,7 @@ impl WideTable {
         rows.read_separator_line(options.separator, |_, _| true)?;
         let is_header_known = options.header;
         let Some(line) = rows.first_line()? else {
-            return Ok(Self { rows, header: None, is_header_known });
+            return Ok(Self { rows, header: None, is_header_known, has_single_header });
         };
         if options.separator.or(rows.named_separator).is_none() {
             rows.separator = separator_of(&line, key_title, rows.separator);
@@ -58,7 +62,7 @@ impl WideTable {
                 Ok(header)
             },
         )?;
-        Ok(Self { rows, header, is_header_known })
+        Ok(Self { rows, header, is_header_known, has_single_header })
     }
 }
 
@@ -71,13 +75,13 @@ impl Records for WideTable {
             let has_comments = header.width() > 1;
             let is_comment = |line: &[u8]| has_comments && is_comment(line, separator);
             let row = self.rows.read(is_comment, |rows, cells| {
-                if !header.follow(cells)? {
+                if self.has_single_header || !header.follow(cells)? {
                     return record(header, rows, cells).map(Some);
                 }
                 ensure!(
                     header.fields.len() > 1 || self.is_header_known,
-                    "the row repeats the only title; pass --header to skip it, or give the column \
-                     another title if the row is data"
+                    "the row repeats the only title; pass --header to skip it, or --single-header \
+                     if the row is data"
                 );
                 rows.take_as_header(cells, header.key_column());
                 Ok(None)
@@ -169,10 +173,10 @@ fn separator_of(line: &[u8], key_title: &str, usual: u8) -> u8 {
 }
 
 /// Checks the cell of a column that has no field.
-fn leave_out(rows: &mut Rows, column: usize, cell: &[u8]) -> anyhow::Result<()> {
+fn leave_out(rows: &Rows, column: usize, cell: &[u8]) -> anyhow::Result<()> {
     let cell = cell.trim_ascii();
     ensure!(
-        cell.is_empty() || ignores_extra_cells(rows) || (column == 0 && rows.index.counts(cell)),
+        cell.is_empty() || ignores_extra_cells(rows) || (column == 0 && is_index(cell)),
         "column {} has {}, but no title; give it one, or {IGNORE} it out",
         column + 1,
         excerpt(cell)

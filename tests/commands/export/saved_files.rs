@@ -23,3 +23,28 @@ fn each_command_reads_a_separator_line_and_names_titles_and_an_index() {
     }
     assert_eq!(place.told("txn get a"), "123\n");
 }
+
+#[test]
+fn a_last_line_that_has_expired_wins() {
+    let place = Place::new();
+    place.write("a.csv", "key,value,expires_unix_ms\na,old,\nb,old,5\na,new,5\nb,new,5\n");
+    place.told("raw put b kept");
+    for batch_size in ["1M", "100"] {
+        let done = place.run(&format!("import raw a.csv --batch-size {batch_size}"));
+        assert_refused(&done, 0, &["is repeated"]);
+        assert_eq!(place.told("raw scan"), "b\tkept\n");
+    }
+}
+
+#[test]
+fn a_file_with_a_pair_over_the_limits_writes_nothing() {
+    let place = Place::new();
+    for (key, value) in [("k".repeat(5000), String::new()), ("k".into(), "v".repeat(9 << 20))] {
+        place.write("a.tsv", &format!("a\t1\n{key}\t{value}\n"));
+        for kind in ["raw", "txn"] {
+            let done = place.run(&format!("import {kind} a.tsv --batch-size 100"));
+            assert_refused(&done, 3, &["line 2", "nothing was written"]);
+            assert_eq!(place.told(&format!("{kind} scan")), "");
+        }
+    }
+}

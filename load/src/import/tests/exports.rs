@@ -48,6 +48,9 @@ fn any_export_is_read_back_byte_for_byte() {
             check(&text, options, &written);
             check(&text.replace('\n', "\r\n"), options, &written);
             check(&text, &format!("{options} --escapes"), &written);
+            if has_header || encoder.is_hex || format == Format::Tsv {
+                check(&text, "", &written);
+            }
             if has_header {
                 check(&rows, "", &written);
                 let joined = [text.as_str(), &encoder.head(false), &rows].concat();
@@ -55,6 +58,30 @@ fn any_export_is_read_back_byte_for_byte() {
             }
             let is_control = |it: char| it.is_control() && !"\t\n".contains(it);
             assert!(!text.contains(is_control), "seed {seed}: {text:?}");
+        }
+    }
+}
+
+#[test]
+fn pairs_that_resemble_titles_are_read_back_without_a_header() {
+    for pairs in [
+        "key=value&z=1",
+        "value=key&z=1",
+        "a=1&key=value&z=1",
+        "a=1&sku=price&z=1",
+        "host=localhost&port=80&timeout=5",
+        "a=&host=localhost&port=80&timeout=5",
+        "!=1&# a=1",
+        "sep==&z=1",
+    ] {
+        for (format, file) in [(Format::Csv, "f.csv --no-header"), (Format::Tsv, "f.tsv")] {
+            let lifetime = Lifetime::Expiry;
+            let encoder = Encoder { format, is_hex: false, has_header: false, lifetime };
+            let mut text = String::new();
+            for (key, value) in pairs.split('&').filter_map(|pair| pair.rsplit_once('=')) {
+                encoder.row(&Record::new(key.into(), value.into()), &mut text);
+            }
+            assert_eq!(read(&text, file), pairs);
         }
     }
 }

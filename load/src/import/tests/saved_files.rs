@@ -52,12 +52,17 @@ fn a_row_with_two_meanings_is_refused_and_each_has_an_option() {
         ),
         ("sep=,\nid,name\na,1\n", "f.csv --header", 1, &[("--skip-lines 1", "a=1")]),
         ("key,value\na,1\nValue,Key\n2,b\n", "f.csv", 3, &[("--header", "a=1&b=2")]),
-        (",key,value\n0,a,1\n7,b,2\n", "f.csv", 3, &[("--extra-cells ignore", "a=1&b=2")]),
+        (",key,value\n0,a,1\nx,b,2\n", "f.csv", 3, &[("--extra-cells ignore", "a=1&b=2")]),
+        (",id\nx,a\n", "f.csv --key-field id", 2, &[("--extra-cells ignore", r#"a={"id":"a"}"#)]),
+        ("sku\tprice ($)\na\t1.50\n", "f.tsv", 1, &[("--header", "a=1.50")]),
+        ("id\tsales_2024\n1\t5\n2\t6\n", "f.tsv", 1, &[("--header", "1=5&2=6")]),
+        ("Stock\t2024\nsku\tprice\na\t1\n", "f.tsv", 2, &[("--skip-lines 2", "a=1")]),
+        ("Stock,2024\nsku,price\na,1\n", "f.csv --header", 2, &[("--skip-lines 1", "a=1")]),
         (
-            ",id\n1001,a\n",
-            "f.csv --key-field id",
-            2,
-            &[("--extra-cells ignore", r#"a={"id":"a"}"#)],
+            "key,value,note\na,1,x\nremark,key,value\ny,b,2\n",
+            "f.csv --extra-cells ignore",
+            3,
+            &[("--header", "a=1&b=2")],
         ),
         ("id\na\nID\n", "f.csv --key-field id", 3, &[("--header", r#"a={"id":"a"}"#)]),
     ];
@@ -83,6 +88,16 @@ fn a_file_with_one_meaning_needs_no_option() {
         ("key,value\na,1\nkey,value\n", "f.csv --escapes", "a=1&key=value"),
         ("id,name\na,1\n\u{feff}ID, Name\nb,2\n", "f.csv --header", "a=1&b=2"),
         ("cafe\tbeef\n61\t62\n63\t64\n", "f.tsv --hex --skip-lines 1", "a=b&c=d"),
+        ("key,value,note\na,1,x\nNote,KEY,value\ny,b,2\n", "f.csv --extra-cells ignore", "a=1&b=2"),
+        ("key,value,note\nkey,value,5\n", "f.csv --extra-cells ignore", "key=value"),
+        ("sep=;\nkey;value\na;1\nsep=;\nkey;value\nb;2\n", "f.csv --header", "a=1&b=2"),
+        ("sep=,\nid\na\nsep=,\nid\n", "f.csv --key-field id --header", r#"a={"id":"a"}"#),
+        ("Report,\nid,n\na,1\nReport,\nid,n\nb,2\n", "f.csv --header --skip-lines 1", "a=1&b=2"),
+        ("Report,\nid,n\nReport,\nn,id\n", "f.csv --key-field id --skip-lines 1", ""),
+        ("a\t1\na\t2\na\t1\n", "f.tsv --skip-lines 1", "a=2&a=1"),
+        ("id\tabc1\nx\tabc2\ny\t3\n", "f.tsv", "id=abc1&x=abc2&y=3"),
+        ("id,a,b\n3,id,b\n", "f.csv --key-field id", r#"3={"id":"3","a":"id","b":"b"}"#),
+        ("id,a b\na_b,id\nB,2\n", "f.csv --key-field id", r#"2={"id":"2","a b":"B"}"#),
         ("id,n\n , \n", "f.csv --key-field id", ""),
     ] {
         assert_eq!(read(text, file), expected, "{text:?}");
@@ -98,6 +113,22 @@ fn a_row_that_no_option_settles_is_refused_with_its_cause() {
     for header in ["n,id", "id,n,other", "m,id,n,other"] {
         assert_refused(&format!("id,n,m\n{header}\n"), "f.csv --key-field id", 2, "like a header");
     }
+}
+
+#[test]
+fn a_header_with_other_columns_is_data_only_with_an_option() {
+    for text in [
+        "id,name\nx,A\nid,city\n",
+        "id,name\n1,A\ncity,id\n",
+        "id,2023\nx,5\nid,2024\n",
+        "id,name,a,b,c\nx,A,1,2,3\nid,name,d,e,f\n",
+        "id,name,city\nx,A,Ely\nsku,name,city\n",
+        "id,name,city\nx,A,Ely\ncity,sku,name\n",
+    ] {
+        assert_refused(text, "f.csv --key-field id", 3, "--single-header");
+        assert_eq!(records(text, "f.csv --key-field id --single-header").unwrap().len(), 2);
+    }
+    assert_refused("Log,\nkey,value\nLog,\na,1\n", "f.csv --skip-lines 1", 3, "no header follows");
 }
 
 #[test]
