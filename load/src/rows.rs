@@ -402,7 +402,8 @@ impl Rows {
             Ok(_) => self.note(SPACES),
             Err(_) => self.note("the text is not UTF-8; its bytes are kept as they are"),
         }
-        unmarked_bytes(cell, self.notation, &self.format)
+        let read = if self.kind == Kind::Steps { escapes::step_bytes } else { unmarked_bytes };
+        read(cell, self.notation, &self.format)
     }
 
     /// Whether the file has the line ends, the encoding and the separator that `scan` prints.

@@ -86,6 +86,23 @@ pub(crate) fn unmarked_bytes(
     }
 }
 
+/// The same for a transaction's step. Steps are written for Pinion, so `\xNN` is an escape. A
+/// double backslash stays in doubt, because a value in JSON has it too.
+pub(super) fn step_bytes(
+    text: &[u8],
+    notation: Notation,
+    options: &FileArguments,
+) -> anyhow::Result<Vec<u8>> {
+    let has_double = text.windows(2).any(|pair| pair == br"\\");
+    if !has_double
+        && !options.no_escapes
+        && let Ok(bytes) = notation.field(text)
+    {
+        return Ok(bytes);
+    }
+    unmarked_bytes(text, notation, options)
+}
+
 /// Reads a row of an export that has no header. Returns `None` for any other row.
 pub(super) fn marked_row(
     cells: &[Vec<u8>],

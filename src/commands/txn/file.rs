@@ -28,7 +28,7 @@ pub(super) fn read(input: &FileArguments, notation: Notation) -> anyhow::Result<
     if let Some((line, key)) = padded.iter().find(|(_, key)| keys.contains(key.trim_ascii_end())) {
         bail!(
             "line {line} of {}: the key {} ends with a space, and another line has it without; \
-             remove the space, or write it as `\\x20` and pass --escapes",
+             remove the space, or write it as `\\x20`",
             input.name(),
             excerpt(key)
         );

@@ -39,11 +39,7 @@ fn a_file_means_the_same_however_it_was_saved() {
     }
     for (condition, advice) in [("absent\tk ", "\\x20"), ("absent\t\"k\"", "--quotes")] {
         let steps = format!("{condition}\nput\tk\tnew\nput\tl\t\\x00\n");
-        assert_refused(
-            &server.txn(&["run", "--escapes", write(steps.as_bytes())]),
-            2,
-            &["line 1", advice],
-        );
+        assert_refused(&server.txn(&["run", write(steps.as_bytes())]), 2, &["line 1", advice]);
     }
     assert_eq!(text(&server.txn(&["scan"]).stdout), "k\told\n");
     for bytes in saved("# Größe\nmemory = '1.5Gi'\n") {

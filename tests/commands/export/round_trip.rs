@@ -191,12 +191,10 @@ fn backslashes_with_two_meanings_are_refused_until_an_option_names_one() {
     );
     place.write("old.csv", "key,value\na,1\nb,\\x41\n");
     place.write("scan.tsv", "a\t1\nb\t\\x41\n");
-    place.write("steps", "put\ta\t1\nput\tb\t\\x41\n");
     for (kind, command) in [
         ("raw", "import raw old.jsonl --batch-size 1"),
         ("txn", "import txn old.csv --batch-size 1"),
         ("raw", "raw batch-put scan.tsv"),
-        ("txn", "txn run steps"),
     ] {
         assert_refused(&place.run(command), 2, &["line ", "--escapes", "--no-escapes"]);
         assert_eq!(place.told(&format!("{kind} scan")), "");
@@ -205,6 +203,24 @@ fn backslashes_with_two_meanings_are_refused_until_an_option_names_one() {
             assert_eq!(place.told(&format!("{kind} get b --exact")), value);
         }
         place.told(&format!("{kind} delete-range a z"));
+    }
+}
+
+#[test]
+fn a_step_has_escapes_of_bytes_and_needs_an_option_for_a_double_backslash() {
+    let place = Place::new();
+    place.write("byte", "put\tb\t\\x41\n");
+    place.write("double", "put\tb\tC:\\\\temp\n");
+    assert_refused(&place.run("txn run double"), 2, &["line 1", "--escapes", "--no-escapes"]);
+    assert_eq!(place.told("txn scan"), "");
+    for (arguments, value) in [
+        ("byte", "A"),
+        ("byte --no-escapes", r"\x41"),
+        ("double --escapes", r"C:\temp"),
+        ("double --no-escapes", r"C:\\temp"),
+    ] {
+        place.told(&format!("txn run {arguments}"));
+        assert_eq!(place.told("txn get b --exact"), value);
     }
 }
 
