@@ -190,7 +190,9 @@ fn an_import_replaces_or_keeps_the_keys_that_exist() {
         assert_refused(&kept, 0, &["`b` is repeated", "its first value"]);
         assert_eq!(
             text(&kept.stdout).parse::<Value>().unwrap(),
-            json!({"imported": 1, "skipped": 2, "expired": 0, "repeated": 1, "repeated_is_exact": true})
+            json!({
+                "imported": 1, "skipped": 2, "expired": 0, "repeated": 1, "repeated_is_exact": true
+            })
         );
         assert_eq!(place.told(&format!("{kind} scan")), "a\told\nb\tfirst\n");
         let replaced = place.run(&format!("import {kind} in.csv"));
