@@ -193,7 +193,8 @@ func TestASleepingTransactionKeepsItsLocks(t *testing.T) {
 }
 
 func TestMoreTransactionsThanAConnectionTakes(t *testing.T) {
-	f := alone(t)
+	// The last transaction waits for all others.
+	f := alone(t, WithTimeout(5*patience))
 	const keys, each = 50, 24
 	f.crowd(keys*each, func(i int) error {
 		return errorOf(f.Transact(background, func(tx *Txn) error {

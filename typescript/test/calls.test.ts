@@ -13,7 +13,7 @@ import { transact } from "#internal/transaction";
 import { Credentials } from "#internal/transport/credentials";
 import { Dispatcher } from "#internal/transport/dispatcher";
 
-import { keysOf, PATIENCE_MS, PATIENT, Store, texts, until } from "./support";
+import { CROWDED, keysOf, PATIENCE_MS, PATIENT, Store, texts, until } from "./support";
 
 /** It outlasts the stalls of a loaded machine, and is renewed within a few seconds. */
 const LEASE_MS = 12_000;
@@ -302,7 +302,7 @@ test("more transactions than a connection may hold each count once", async () =>
     client.transact(async (transaction) => {
       const key = `count/${index % 40}`;
       transaction.put(key, String(Number(await transaction.get(key)) + 1));
-    });
+    }, CROWDED);
   await Promise.all(Array.from({ length: 1200 }, (_, index) => increase(index)));
   for await (const { value } of client.txnScan({ prefix: "count/" })) {
     assert.equal(String(value), "30");

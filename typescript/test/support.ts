@@ -14,6 +14,8 @@ export const PACKAGE = dirname(require.resolve("pinion-kv/package.json"));
 /** Only a test that fails waits so long. */
 export const PATIENCE_MS = 60_000;
 export const PATIENT = { timeoutMs: PATIENCE_MS };
+/** For a crowd of calls, of which the last waits for all others. */
+export const CROWDED = { timeoutMs: 5 * PATIENCE_MS };
 
 // These would make every client use TLS.
 delete process.env.PINION_CERTS;

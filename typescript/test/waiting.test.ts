@@ -10,7 +10,7 @@ import { Credentials } from "#internal/transport/credentials";
 import { Dispatcher } from "#internal/transport/dispatcher";
 import { Watches } from "#internal/watch";
 
-import { PATIENCE_MS, PATIENT, Store, texts, until } from "./support";
+import { CROWDED, PATIENCE_MS, Store, texts, until } from "./support";
 
 const store = new Store();
 const lostStore = new Store(store);
@@ -34,7 +34,7 @@ before(async () => {
 after(() => store.kill());
 
 function connect(t: TestContext): kv.Client {
-  const client = new kv.Client(store.address, { ...PATIENT, failoverAfterMs: PATIENCE_MS });
+  const client = new kv.Client(store.address, { ...CROWDED, failoverAfterMs: PATIENCE_MS });
   t.after(() => client.close());
   return client;
 }
