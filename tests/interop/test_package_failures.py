@@ -9,7 +9,7 @@ import pinion_kv as kv
 import pytest
 from cluster import wait_until
 from pinion_kv._answers import Effect, from_error, from_exception
-from pinion_kv._client import _check_writes
+from pinion_kv._batch import raise_failures
 from pinion_kv._deadline import Deadline
 from proxy import Proxy
 from test_package import PATIENT, committed
@@ -235,8 +235,9 @@ def test_a_users_limit_has_changed_nothing_and_its_pause_is_kept():
 
 @pytest.mark.parametrize("written", [0, 1])
 def test_a_partly_written_batch_is_not_retryable(written):
-    with pytest.raises(kv.UnavailableError) as raised:
-        _check_writes([None] * written + [kv.UnavailableError()])
+    results = [None] * written + [kv.UnavailableError()]
+    with pytest.raises(kv.BatchError) as raised:
+        raise_failures([{"put": b""}] * len(results), results)
     assert raised.value.retryable == (not written)
 
 

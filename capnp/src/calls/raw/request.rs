@@ -454,7 +454,7 @@ pub(crate) fn write_request(
             write_envelope!(builder, request, timeout);
         }
         RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
-            write_scan(scan, request, timeout, params)
+            write_scan(scan, request, timeout, params);
         }
         RawCall::CompareAndSwap { family, key, expected, value, ttl } => {
             let mut builder = params.init_as::<schema::compare_and_swap_request::Builder<'_>>();
