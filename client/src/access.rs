@@ -87,8 +87,7 @@ impl Cluster {
     }
 
     /// Whether the client has the right to only some prefixes, or is a user without TLS so far.
-    #[doc(hidden)]
-    pub fn is_confined(&self) -> bool {
+    pub(crate) fn is_confined(&self) -> bool {
         self.known.dialer.is_confined.get()
     }
 

@@ -397,7 +397,8 @@ impl SendTransaction {
         lease: LeaseId,
     ) -> impl Future<Output = Result<(), Error>> {
         self.open_steps.track(async move {
-            let (key, value) = (key.to_vec(), value.to_vec());
+            let key = key.to_vec();
+            let value = value.to_vec();
             self.read(async move |transaction| transaction.put_leased(&key, &value, lease)).await
         })
     }

@@ -111,7 +111,8 @@ fn a_destination_that_is_full_or_goes_away_is_named() {
 #[test]
 fn a_flag_that_does_not_fit_the_destination_is_refused() {
     let scratch = scratch();
-    let (home, server) = (scratch.path(), Server::start(&scratch.path().join("store"), &[]));
+    let home = scratch.path();
+    let server = Server::start(&scratch.path().join("store"), &[]);
     for (line, flag) in [
         ("backup create - --hold 1h", "--hold"),
         ("backup create b --instance-credentials", "--instance-credentials"),

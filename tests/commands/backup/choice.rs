@@ -52,7 +52,8 @@ fn a_backup_beside_a_running_one_is_its_own() {
 #[test]
 fn a_backup_that_is_killed_in_its_incremental_stage_is_continued() {
     let scratch = scratch();
-    let (home, server) = (scratch.path(), Server::start(&scratch.path().join("store"), &[]));
+    let home = scratch.path();
+    let server = Server::start(&scratch.path().join("store"), &[]);
     done(home, &server, &format!("txn put a {}", "x".repeat(2000)));
     let first = create(home, &server, "b");
     // This leaves the same files as a repeated command that is killed in its second stage.

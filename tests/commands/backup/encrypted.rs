@@ -214,7 +214,8 @@ fn plain_changes_beside_an_encrypted_backup_are_restored_only_on_request() {
 #[test]
 fn a_command_with_a_key_refuses_a_plain_backup() {
     let scratch = scratch();
-    let (home, source) = (scratch.path(), planted(scratch.path()));
+    let home = scratch.path();
+    let source = planted(scratch.path());
     let target = Server::start(&home.join("target"), &[]);
     let plain = create(home, &source, "b");
     for line in ["restore b --key-file old", "backup verify b --key-file old"] {

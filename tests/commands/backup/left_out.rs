@@ -125,7 +125,8 @@ fn later_commits_make_the_user_choose_the_time() {
 #[test]
 fn a_continued_restore_neither_adds_nor_drops_the_users_unasked() {
     let scratch = scratch();
-    let (home, old) = (scratch.path(), Server::start(&scratch.path().join("old"), &[]));
+    let home = scratch.path();
+    let old = Server::start(&scratch.path().join("old"), &[]);
     done(home, &old, "user add shop --write a");
     done(home, &old, "user limit shop --calls 1500");
     done(home, &old, &format!("raw put a {}", "x".repeat(100_000)));
@@ -157,7 +158,8 @@ fn a_continued_restore_neither_adds_nor_drops_the_users_unasked() {
 #[test]
 fn a_continued_restore_drops_later_commits_only_if_that_was_chosen() {
     let scratch = scratch();
-    let (home, old) = (scratch.path(), Server::start(&scratch.path().join("old"), &[]));
+    let home = scratch.path();
+    let old = Server::start(&scratch.path().join("old"), &[]);
     done(home, &old, "txn put order open");
     done(home, &old, &format!("txn put wide {}", "x".repeat(100_000)));
     let backup = create(home, &old, "b");

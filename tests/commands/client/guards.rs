@@ -45,7 +45,8 @@ fn a_batch_fails_with_all_results_and_its_gets_see_its_writes() {
     // The last region refuses a key of this length.
     operations.put(FAMILY, &[b'z'; 5000], b"", None);
     let Err(Error::Batch(error)) = client.batch(operations.clone()) else { panic!("no error") };
-    let (absent, new) = (OperationResult::NotFound, OperationResult::Value(b"new"));
+    let absent = OperationResult::NotFound;
+    let new = OperationResult::Value(b"new");
     assert!(error.results.iter().take(4).eq([absent, OperationResult::Done, new, absent]));
     assert_eq!(error.cause.kind(), ErrorKind::TooLarge);
     let results = client.batch_returning_errors(operations).unwrap();

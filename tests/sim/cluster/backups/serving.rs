@@ -38,7 +38,8 @@ fn overwrites_no_key(narrow: fn(RestoreOptions) -> RestoreOptions) {
         let slow = RestoreOptions::default().bytes_per_second(2000).parallel(NonZeroUsize::MIN);
         let slow = narrow(slow).until(Until::Latest);
         for (zone, live) in [(Zone::Raw, key(19)), (Zone::Transactional, key(20))] {
-            let (options, has_begun) = (slow.clone().only(zone), Cell::new(false));
+            let options = slow.clone().only(zone);
+            let has_begun = Cell::new(false);
             let note = |event| has_begun.update(|it| it || matches!(event, Event::Planned(_)));
             let write = async {
                 while !has_begun.get() {
@@ -87,7 +88,8 @@ fn a_restore_that_begins_during_a_backup_fails_the_backup() {
 #[test]
 fn a_follower_that_is_stopped_saves_the_commits_before_the_stop() {
     with_cluster(1, (&[1], limits()), async |_, client| {
-        let (destination, last) = (Destination::new(Memory::default()), Cell::new(Timestamp::MAX));
+        let destination = Destination::new(Memory::default());
+        let last = Cell::new(Timestamp::MAX);
         let stop = async {
             sleep(3 * SECOND).await;
             put(client, b"last", b"1").await;
