@@ -240,7 +240,7 @@ fn pruning_keeps_the_bases_of_what_it_keeps() {
 fn a_backup_of_format_1_is_restored() {
     let scratch = scratch();
     let server = Server::start(&scratch.path().join("store"), &[]);
-    let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures");
     let listed = json(home, &server, "backup list backup-1");
     assert_eq!(listed[1]["needs"][0], listed[0]["name"]);
     done(home, &server, "backup verify backup-1");
@@ -294,7 +294,7 @@ fn a_follower_lets_a_restore_stop_before_a_deletion() {
 fn the_changes_of_the_first_format_are_restored() {
     let scratch = scratch();
     let server = Server::start(&scratch.path().join("store"), &[]);
-    let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures");
     done(home, &server, "restore backup-1-changes --until latest");
     let pairs = format!("empty\t\nlast\t1\nlong\t{}\nstays\t0\n", "x".repeat(200));
     assert_eq!(done(home, &server, "txn scan"), pairs);

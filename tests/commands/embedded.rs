@@ -1,5 +1,6 @@
 //! Stores within this process. Like a user's tests, it has the system's allocator.
 
+#[path = "../../pinion/doc/embedded.rs"]
 mod example;
 
 use crate::process::{scratch, text};

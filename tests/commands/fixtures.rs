@@ -28,7 +28,7 @@ const OF_RELEASES: [&str; 7] =
 const BEFORE_MERGES: [&str; 4] = ["format-1", "before-scheduler", "dee9144e", "uptime"];
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures")
 }
 
 /// Starts one of the two stores on what was unpacked, where the other one expects it.

@@ -12,7 +12,7 @@ use std::process::{Command, Output, Stdio};
 pub(crate) const PINION: &str = env!("CARGO_BIN_EXE_pinion");
 /// The settings of a store whose test gives no `--config`.
 pub(crate) const SETTINGS: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/commands/process/settings.toml");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/commands/process/settings.toml");
 
 /// A server of one core on a free port, killed when it is dropped.
 pub(crate) struct Server {

@@ -22,7 +22,7 @@ use std::time::SystemTime;
 const SMALL: &str = "[log]\nsegment_size = '1M'\nreplay_max = '2M'\n[limits]\nvalue_max = '256K'\n\
                      [tree]\nmemtable_size = '64K'\ncompress = false\n";
 /// The settings of a result.
-const RESULT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/config.toml");
+const RESULT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/config.toml");
 /// This key protects nothing.
 const KEY: &str = "AGE-SECRET-KEY-1FAZJCSERW7TLN9RLD4SCRSTU9U0TGCPVATL083J96L5CYEQ4QWTQ0JAQUW";
 
@@ -257,7 +257,7 @@ fn a_result_can_be_encrypted_or_made_to_need_certificates() {
 fn timestamps_go_on_above_those_of_a_store_whose_clock_was_ahead() {
     let scratch = scratch();
     let (home, library) = (scratch.path(), scratch.path().join("tomorrow.so"));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/commands/txn/tomorrow.c");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/commands/txn/tomorrow.c");
     let built = Command::new("gcc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
     assert!(built.unwrap().success());
     pinion_harness::server::found_with(PINION.as_ref(), &home.join("store"), RESULT.as_ref())

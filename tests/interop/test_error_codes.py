@@ -100,7 +100,7 @@ def test_the_reasons_of_exceptions_have_codes() -> None:
 
 
 def test_the_package_knows_the_same_words_as_the_store() -> None:
-    source = (ROOT / "types/src/error_code.rs").read_text()
+    source = (ROOT / "base/types/src/error_code.rs").read_text()
     words = dict(re.findall(r'pub const (\w+): &str = "(.*)";', source))
     names = dict(re.findall(r'Self::(\w+) => "(\w+)",', source))
     cases = re.findall(r"\(ErrorCode::(\w+), words::(\w+)\)", source)

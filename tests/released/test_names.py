@@ -46,7 +46,7 @@ def metrics(page):
 
 
 PAGES = {"docs/commands.md": commands, "docs/settings.md": settings, "docs/metrics.md": metrics}
-TEMPLATE = "store/src/config/template.toml"
+TEMPLATE = "pinion/store/src/config/template.toml"
 FILES = [*PAGES, PYTHON_PACKAGE, TEMPLATE]
 
 

@@ -27,13 +27,13 @@ fn a_release_optimises_all_of_our_crates_but_the_command_line_and_dist_that_too(
 #[test]
 fn the_store_and_the_load_generator_need_neither_each_other_nor_the_command_line() {
     for (package, unused) in [
-        ("pinion-store", ["pinion", "pinion-load", "pinion-backup"]),
-        ("pinion-load", ["pinion", "pinion-store", "pinion-shard"]),
+        ("pinion-store", ["pinion", "pinion-bulk", "pinion-backup"]),
+        ("pinion-bulk", ["pinion", "pinion-store", "pinion-shard"]),
     ] {
         let tree = ["tree", "--package", package, "--prefix", "none", "--edges", "normal"];
         let listed = shell::output(&mut shell::cargo(tree)).unwrap();
         let names: Vec<_> = listed.lines().filter_map(|line| line.split(' ').next()).collect();
-        assert!(names.contains(&"pinion-common"));
+        assert!(names.contains(&"pinion-console"));
         assert!(!unused.iter().any(|name| names.contains(name)), "{package}: {names:?}");
     }
 }

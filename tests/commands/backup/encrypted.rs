@@ -263,7 +263,7 @@ fn a_damaged_or_cut_file_is_damage() {
 fn the_fixture_is_restored() {
     let scratch = scratch();
     let server = Server::start(&scratch.path().join("store"), &[]);
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures");
     let line = "restore backup-1-encrypted --key-file backup-1-encrypted.key --until latest";
     done(&fixtures, &server, line);
     let expected = ["a\tfull\n", "", "", "b\tfull\nc\tincremental\nd\tfollowed\n"];

@@ -71,7 +71,7 @@ fn a_value_over_the_limit_is_named_and_continue_finishes_that_restore() {
 fn a_backup_with_users_and_borders_is_restored() {
     let scratch = scratch();
     let server = Server::start(&scratch.path().join("store"), &[]);
-    let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures");
     assert_refused(&attempt(home, &server, "restore backup-1 --users"), 3, &["has no users"]);
     let line = "restore backup-1-users --backup 20261231T022930Z-a6c0000";
     done(home, &server, "role set reports --read other/");

@@ -227,7 +227,7 @@ fn a_step_has_escapes_of_bytes_and_needs_an_option_for_a_double_backslash() {
 #[test]
 fn the_exports_of_the_fixtures_are_imported_without_options() {
     let place = Place::new();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/exports");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/exports");
     let expected = std::fs::read_to_string(folder.join("marks-1.txt")).unwrap();
     for name in ["jsonl", "csv.gz", "tsv.zst", "hex.csv", "ttl.tsv"] {
         let name = format!("marks-1.{name}");

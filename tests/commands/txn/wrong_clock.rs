@@ -9,7 +9,7 @@ use std::process::Command;
 /// Builds a library with which a process's clock is a day ahead.
 fn tomorrow(home: &Path) -> PathBuf {
     let library = home.join("tomorrow.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/commands/txn/tomorrow.c");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/commands/txn/tomorrow.c");
     let built = Command::new("gcc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
     assert!(built.unwrap().success());
     library

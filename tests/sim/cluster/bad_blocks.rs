@@ -1,6 +1,6 @@
 //! `pinion cluster recover --damaged` replaces damaged tables, and gives up only what no store has.
 
-#[path = "../../../src/commands/cluster/recover/tables.rs"]
+#[path = "../../../pinion/src/commands/cluster/recover/tables.rs"]
 mod tables;
 
 use self::tables::{Findings, Outcome};

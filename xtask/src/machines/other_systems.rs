@@ -7,7 +7,7 @@ use std::process::Command;
 fn the_build_script_refuses_other_systems_and_names_a_section_of_the_manual() {
     let folder = tempfile::tempdir().unwrap();
     let script = folder.path().join("script");
-    let mut rustc = shell::command("rustc", ["--edition=2024", "runtime/build.rs", "-o"]);
+    let mut rustc = shell::command("rustc", ["--edition=2024", "base/runtime/build.rs", "-o"]);
     shell::quietly(rustc.arg(&script).current_dir(workspace::root())).unwrap();
     let build = |system, feature| {
         shell::output(Command::new(&script).env("CARGO_CFG_TARGET_OS", system).env(feature, "1"))

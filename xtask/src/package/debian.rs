@@ -115,7 +115,8 @@ fn copyright() -> Result<String> {
     list.args(["--edges", "normal,no-proc-macro", "--format", "  {p}: {l}"]);
     let list = shell::output(&mut list)?.replace(" (*)", "");
     let crates: BTreeSet<_> = list.lines().filter(|line| !line.starts_with("  pinion")).collect();
-    let uplot = fs::read_to_string(workspace::root().join("common/src/assets/uplot/LICENSE"))?;
+    let uplot =
+        fs::read_to_string(workspace::root().join("pinion/console/src/assets/uplot/LICENSE"))?;
     let text = source("copyright")?.replace("@CRATES@", &Vec::from_iter(crates).join("\n"));
     Ok(text.replace("@UPLOT@", uplot.trim()))
 }

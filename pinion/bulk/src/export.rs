@@ -1,0 +1,279 @@
+//! `pinion export`: writes a range of keys to a file.
+//!
+//! The client reads page after page, and a thread of its own encodes and writes them. So a slow
+//! reader of a pipe does not stop the renewal of the GC barrier. The client asks for the next page
+//! before it hands one to that thread. Four pages are in memory at most.
+
+mod barrier;
+mod compressor;
+mod destination;
+mod encoder;
+mod families;
+mod leased;
+mod lifetimes;
+
+use crate::options::export::{ExportArguments, ExportCommand, ExportOptions, Format};
+use crate::rows::{Record, counted, progress_bar};
+use anyhow::{Context as _, ensure};
+use barrier::Barrier;
+use compressor::{Compression, Compressor};
+use destination::Destination;
+pub(super) use encoder::{Encoder, Lifetime};
+use indicatif::ProgressBar;
+use leased::LeasedKeys;
+use pinion_client::{Cluster, Scan, Snapshot, TxnPage, TxnRange};
+use pinion_console::connection::{ConnectArguments, block_on};
+use pinion_console::deadline::{Deadline, Ending, LAST_OUTPUT_MAX};
+use pinion_console::exit;
+use pinion_console::failure::{Failure, warn};
+use pinion_console::printer::{Output, json_line, line};
+use pinion_console::signals::{Signals, die_of};
+use pinion_console::text::Notation;
+use pinion_runtime::pipeline;
+use pinion_types::ColumnFamily;
+use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Pairs of a raw page at most.
+const PAGE_PAIRS_MAX: usize = 4096;
+/// How long it may take after a signal to release the GC barrier and remove the partial file.
+const STOP_MAX: Duration = Duration::from_secs(20);
+
+/// Gives the error of a transaction its exit status, and its advice.
+pub type Explain = fn(anyhow::Error, &ConnectArguments, Notation) -> anyhow::Error;
+
+/// Runs the mode.
+pub fn run(arguments: &ExportArguments, explain: Explain) -> anyhow::Result<ExitCode> {
+    let arguments = arguments.clone();
+    let plan = Plan::new(&arguments.command)
+        .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
+    block_on(async move {
+        let client = arguments.connection.open_with(arguments.priority).await?;
+        let (ExportCommand::Raw { options, .. } | ExportCommand::Txn { options, .. }) =
+            &arguments.command;
+        let source = match arguments.command {
+            ExportCommand::Raw { cf, .. } => Source::Raw(cf),
+            ExportCommand::Txn { at, .. } => Source::Txn(at.snapshot(&client).await?),
+        };
+        crate::limited::wait_for_limits(&client);
+        let ended =
+            Box::pin(plan.run(&client, &source, options, arguments.connection.output)).await;
+        ended.map_err(|error| explain(error, &arguments.connection, Notation::Plain))
+    })
+}
+
+/// The range of an export, and its format.
+struct Plan {
+    start: Vec<u8>,
+    end: Vec<u8>,
+    encoder: Encoder,
+    compression: Option<Compression>,
+}
+
+enum Source {
+    /// The family, if the user has named one.
+    Raw(Option<ColumnFamily>),
+    Txn(Snapshot),
+}
+
+impl Plan {
+    fn new(command: &ExportCommand) -> anyhow::Result<Self> {
+        let (ExportCommand::Raw { options, .. } | ExportCommand::Txn { options, .. }) = command;
+        let (compression, name) = Compression::of_name(&options.file)?;
+        let format = Format::choose(options.format, &name)?;
+        ensure!(
+            format != Format::Jsonl || !(options.bom || options.no_header),
+            "--bom and --no-header are for CSV and TSV"
+        );
+        let (start, end) = Notation::new(options.hex).range(&options.range)?;
+        ensure!(end.is_empty() || start <= end, "the range's start is after its end");
+        let lifetime = match command {
+            ExportCommand::Raw { with_ttl: true, .. } => Lifetime::Ttl,
+            ExportCommand::Raw { with_ttl: false, .. } => Lifetime::Expiry,
+            ExportCommand::Txn { .. } => Lifetime::Endless,
+        };
+        let has_header = !options.no_header;
+        let encoder = Encoder { format, is_hex: options.hex, has_header, lifetime };
+        Ok(Self { start, end, encoder, compression })
+    }
+
+    async fn run(
+        &self,
+        client: &Cluster,
+        source: &Source,
+        options: &ExportOptions,
+        output: Output,
+    ) -> anyhow::Result<ExitCode> {
+        let (destination, file) = Destination::open(&options.file, options.force)?;
+        let signals = Signals::catch_for(&[SIGINT, SIGTERM], STOP_MAX)?;
+        let head = self.encoder.head(options.bom);
+        let file = Compressor::new(file, self.compression)?;
+        let mut writer = Writer::start(file, &destination, head, self.encoder)?;
+        let ended = match source {
+            Source::Raw(family) => {
+                let copy = async {
+                    let family = families::choose(client, *family, &self.start, &self.end).await?;
+                    self.copy_raw(client, family, &mut writer).await.map(|()| 0)
+                };
+                signals.cancel(copy).await
+            }
+            Source::Txn(snapshot) => {
+                let barrier = Barrier::new(client, snapshot.read_ts());
+                let copy = self.copy_txn(snapshot, &mut writer);
+                let ended = signals.cancel(barrier.hold(Box::pin(copy))).await;
+                barrier.release().await;
+                ended
+            }
+        };
+        let (count, remains) = (writer.progress.position(), destination.remains());
+        drop(writer);
+        let leased = match ended {
+            Ok(copied) => copied.with_context(|| remains)?,
+            Err(signal) => {
+                drop(destination);
+                let _deadline = Deadline::after(LAST_OUTPUT_MAX, Ending::Signal(signal));
+                warn(format_args!("interrupted; {remains}"));
+                die_of(signal);
+            }
+        };
+        let name = destination.is_file().then(|| destination.name.clone());
+        destination.finish()?;
+        report(output, name.as_deref(), count, leased, source).map(|()| ExitCode::SUCCESS)
+    }
+
+    async fn copy_raw(
+        &self,
+        client: &Cluster,
+        family: ColumnFamily,
+        writer: &mut Writer,
+    ) -> anyhow::Result<()> {
+        let mut rest = Some(self.start.clone());
+        let read = async || -> anyhow::Result<_> {
+            let Some(start) = rest.take() else { return Ok(None) };
+            let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
+            let mut page = client
+                .scan_with_ttls(Scan { family, start, end, limit, ..Scan::default() })
+                .await?;
+            rest = page.resume.take().filter(|resume| self.end.is_empty() || *resume < self.end);
+            // A page may wait long for the writer, and its times to live count from now.
+            Ok(Some(lifetimes::read(client, family, &page, self.encoder.lifetime).await?))
+        };
+        pipeline(read, async |records| writer.write(records).await).await?;
+        writer.finish().await
+    }
+
+    /// Returns how many keys were left out because they belong to leases.
+    async fn copy_txn(&self, snapshot: &Snapshot, writer: &mut Writer) -> anyhow::Result<u64> {
+        let leased = LeasedKeys::read(snapshot, &self.start, &self.end).await?;
+        let mut left_out = 0;
+        let mut rest = Some(TxnRange::new(&self.start, &self.end));
+        let read = async || -> anyhow::Result<_> {
+            let Some(range) = rest.take() else { return Ok(None) };
+            let page = snapshot.scan_page(&range).await?;
+            rest = range.after(&page);
+            Ok(Some(page))
+        };
+        let write = async |mut page: TxnPage| {
+            let found = page.pairs.len();
+            page.pairs.retain(|pair| !leased.contains(pair));
+            left_out += (found - page.pairs.len()) as u64;
+            let pairs = page.pairs.into_iter().map(|pair| Record::new(pair.key, pair.value.into()));
+            writer.write(pairs.collect()).await
+        };
+        pipeline(read, write).await?;
+        writer.finish().await.map(|()| left_out)
+    }
+}
+
+/// Prints the counts. `file` is `None` for a stream, whose counts go to standard error.
+fn report(
+    output: Output,
+    file: Option<&str>,
+    count: u64,
+    leased: u64,
+    source: &Source,
+) -> anyhow::Result<()> {
+    let mut json = json!({ "exported": count });
+    let mut parts = vec![format!("exported {}", counted(count, "pair"))];
+    parts.extend(file.map(|name| format!(" to {name}")));
+    if let Source::Txn(snapshot) = source {
+        let read_ts = snapshot.read_ts();
+        json["leased"] = leased.into();
+        json["timestamp"] = read_ts.0.into();
+        json["timestamp_string"] = read_ts.0.to_string().into();
+        parts.push(format!(", as of timestamp {read_ts}"));
+    }
+    parts.extend((leased > 0).then(|| format!("; left out {}", counted(leased, "leased key"))));
+    match (output, file) {
+        (Output::Json, Some(_)) => return json_line(&json),
+        (Output::Plain, Some(_)) => return line(parts.concat().as_bytes()),
+        (Output::Json, None) => writeln!(io::stderr(), "{json}")?,
+        (Output::Plain, None) if leased > 0 => warn(parts.concat()),
+        (Output::Plain, None) => {}
+    }
+    Ok(())
+}
+
+/// The client's end of the thread that writes.
+struct Writer {
+    /// `None` after the last page. The message `None` says that the export is complete.
+    pages: Option<flume::Sender<Option<Vec<Record>>>>,
+    ended: flume::Receiver<io::Result<()>>,
+    name: String,
+    /// Its position is the number of pairs.
+    progress: ProgressBar,
+}
+
+impl Writer {
+    fn start(
+        mut file: Compressor<impl Write + Send + 'static>,
+        destination: &Destination,
+        mut text: String,
+        encoder: Encoder,
+    ) -> anyhow::Result<Self> {
+        let ((pages, queue), (end, ended)) = (flume::bounded(1), flume::bounded(1));
+        let write = move || {
+            // The head waits for the first page, so a refused export writes nothing.
+            let written = queue.into_iter().try_for_each(|page: Option<Vec<Record>>| {
+                for record in page.iter().flatten() {
+                    encoder.row(record, &mut text);
+                }
+                file.write_all(text.as_bytes())?;
+                text.clear();
+                if page.is_some() { Ok(()) } else { file.finish() }
+            });
+            // The export may have been given up; ignore the error.
+            let _ = end.send(written);
+        };
+        let thread = std::thread::Builder::new().name("writer".to_owned());
+        thread.spawn(write).context("cannot start a thread")?;
+        let progress = match destination.is_terminal {
+            true => ProgressBar::hidden(),
+            false => progress_bar(None, "exporting {spinner} {human_pos} pairs in {elapsed}")?,
+        };
+        progress.tick();
+        Ok(Self { pages: Some(pages), ended, name: destination.name.clone(), progress })
+    }
+
+    async fn write(&mut self, page: Vec<Record>) -> anyhow::Result<()> {
+        self.progress.inc(page.len() as u64);
+        match &self.pages {
+            Some(pages) if pages.send_async(Some(page)).await.is_ok() => Ok(()),
+            // The thread ends early only with an error.
+            _ => self.finish().await,
+        }
+    }
+
+    /// Waits until all pages are written.
+    async fn finish(&mut self) -> anyhow::Result<()> {
+        if let Some(pages) = self.pages.take() {
+            // A thread that has ended reports its error below.
+            let _ = pages.send_async(None).await;
+        }
+        let written = self.ended.recv_async().await.context("the writing thread has failed")?;
+        written.with_context(|| format!("cannot write to {}", self.name))
+    }
+}

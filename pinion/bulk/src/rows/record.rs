@@ -1,0 +1,82 @@
+//! A pair of a file with its lifetime, and the titles of its columns or JSON fields.
+
+use anyhow::{Context as _, ensure};
+use pinion_console::text::excerpt;
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+/// A key with all that a file says about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+    /// The time to live, which counts from the import.
+    pub(crate) ttl: Option<Duration>,
+    /// The time of expiry, in milliseconds since the Unix epoch.
+    pub(crate) expires_ms: Option<u64>,
+}
+
+impl Record {
+    /// A pair that does not expire.
+    pub(crate) fn new(key: Vec<u8>, value: Vec<u8>) -> Self {
+        Self { key, value, ttl: None, expires_ms: None }
+    }
+
+    /// Adds the texts of `ttl_ms` and `expires_unix_ms`. Without either, the key does not expire.
+    pub(crate) fn with_times(self, ttl: &[u8], expiry: &[u8]) -> anyhow::Result<Self> {
+        let ttl = milliseconds(Title::Ttl, ttl)?.map(Duration::from_millis);
+        let expires_ms = milliseconds(Title::Expiry, expiry)?;
+        ensure!(
+            ttl.is_none() || expires_ms.is_none(),
+            "the key has both ttl_ms and expires_unix_ms; remove one of them"
+        );
+        Ok(Self { ttl, expires_ms, ..self })
+    }
+}
+
+fn milliseconds(title: Title, text: &[u8]) -> anyhow::Result<Option<u64>> {
+    if text.trim_ascii().is_empty() {
+        return Ok(None);
+    }
+    // pandas writes a column with empty cells as fractions.
+    let digits = text.trim_ascii().strip_suffix(b".0").unwrap_or(text.trim_ascii());
+    let number = str::from_utf8(digits).ok().and_then(|text| text.parse().ok());
+    let millis: NonZeroU64 = number.with_context(|| {
+        format!(
+            "{} is {}; write a whole number above 0, or nothing if the key does not expire",
+            title.name(false),
+            excerpt(text)
+        )
+    })?;
+    Ok(Some(millis.get()))
+}
+
+/// The title of a column, or the name of a JSON field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Title {
+    Key,
+    Value,
+    Ttl,
+    Expiry,
+}
+
+impl Title {
+    pub(crate) fn name(self, is_hex: bool) -> &'static str {
+        match (self, is_hex) {
+            (Self::Key, false) => "key",
+            (Self::Key, true) => "key_hex",
+            (Self::Value, false) => "value",
+            (Self::Value, true) => "value_hex",
+            (Self::Ttl, _) => "ttl_ms",
+            (Self::Expiry, _) => "expires_unix_ms",
+        }
+    }
+
+    /// The title with this name in any letter case, and whether its text is hexadecimal.
+    pub(crate) fn parse(name: &[u8]) -> Option<(Self, bool)> {
+        let all = [Self::Key, Self::Value, Self::Ttl, Self::Expiry].into_iter();
+        all.flat_map(|title| [(title, false), (title, true)]).find(|(title, is_hex)| {
+            name.trim_ascii().eq_ignore_ascii_case(title.name(*is_hex).as_bytes())
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! `pinion cluster status`: prints the health of a cluster.
+
+use super::{Call, say};
+use crate::cli::cluster::ClusterOutput;
+use crate::commands::region;
+use pinion_console::exit;
+use pinion_store::health::{Health, clocks, restores};
+use serde_json::{Value, json};
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// How often to look again while somebody waits.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+impl Call {
+    /// Says how the cluster is, and waits until it is well if that is asked for.
+    pub(super) async fn status(
+        &self,
+        wait: bool,
+        stores: Option<NonZeroUsize>,
+    ) -> anyhow::Result<ExitCode> {
+        self.cluster.check_is_monitor()?;
+        let stores_min = stores.map_or(0, NonZeroUsize::get);
+        let is_well = |health: &Health| health.is_well() && health.stores >= stores_min;
+        let begun = pinion_runtime::now();
+        let mut health = Health::of(&self.cluster, self.timeout).await?;
+        while wait && !is_well(&health) && begun.elapsed() < self.timeout {
+            pinion_runtime::sleep(LOOK_EVERY).await;
+            health =
+                Health::of(&self.cluster, self.timeout.saturating_sub(begun.elapsed())).await?;
+        }
+        match self.output {
+            ClusterOutput::Json => say(&json(&health, is_well(&health)))?,
+            ClusterOutput::Table => say(&lines(&health, stores_min).join("\n"))?,
+        }
+        let code = if is_well(&health) { 0 } else { exit::NOT_FOUND };
+        Ok(ExitCode::from(code))
+    }
+}
+
+fn lines(health: &Health, stores_min: usize) -> Vec<String> {
+    let mut lines = health.lines();
+    if health.stores < stores_min {
+        lines.push(format!("the cluster has only {} of {stores_min} stores", health.stores));
+    }
+    lines
+}
+
+fn json(health: &Health, is_well: bool) -> Value {
+    let Health { regions, down, leaderless, waiting, damaged, few, .. } = health;
+    let faults = health.verdict.faults.iter().map(
+        |fault| json!({ "store": fault.store.0, "cause": fault.cause.name(), "what": fault.what }),
+    );
+    json!({
+        "cluster": format!("{:016x}", health.cluster),
+        "well": is_well,
+        "stores": health.stores,
+        "stores_down": down,
+        "stores_that_may_be_lost": health.verdict.stores_that_may_be_lost,
+        "faults": faults.collect::<Value>(),
+        "replicas": health.replicas,
+        "regions": regions.len(),
+        "regions_without_leader": leaderless,
+        "regions_that_wait_for_all_voters": waiting,
+        "regions_with_damaged_files": damaged,
+        "regions_with_few_voters": few,
+        "regions_with_defects": health.defects(),
+        "unmet_rules": super::rules::unmet_json(&health.unmet_rules),
+        "regions_against_their_rule": health.adapting,
+        "missing_ranges": health.missing,
+        "clocks": clocks::json(&health.clocks),
+        "security": health.security.json(),
+        "formats": health.maintenance.formats().json(),
+        "quotas_exceeded": health.security.exceeded_quotas(),
+        "scrub": health.maintenance.scrub_json(),
+        "slow_stores": health.slow_stores(),
+        "writers_slowed": health.maintenance.slowed_json(),
+        "set_aside": health.maintenance.set_aside_json(),
+        "files_lost": health.maintenance.lost_json(),
+        "unfinished_restores": restores::json(&health.restores),
+        "operators": health.scheduler.as_ref().map_or(0, |state| state.operators.len()),
+        "shortages": health
+            .shortages()
+            .map(|(store, what)| json!({ "store": store, "what": what }))
+            .collect::<Vec<_>>(),
+        "largest_region": health.largest_region().map(region::json),
+    })
+}

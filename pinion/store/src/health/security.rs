@@ -1,0 +1,146 @@
+//! How the stores are secured, and what to warn of. None of it makes a cluster unwell.
+
+use super::Seen;
+use pinion_client::{ClientError, Cluster, Error, SecurityState};
+use pinion_console::text;
+use pinion_runtime::cold::join_all;
+use pinion_runtime::wall_clock;
+use pinion_security::{Mode, utc};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// From how long before its expiry a certificate is warned of.
+const WARN_WITHIN: Duration = Duration::from_hours(30 * 24);
+
+pub struct Security {
+    /// The stores that have answered, by their ids.
+    stores: Vec<(u64, SecurityState)>,
+    /// When the first certificate of the caller's chain expires.
+    own_expires: Option<Duration>,
+}
+
+impl Security {
+    pub(super) async fn of(cluster: &Cluster, stores: &[Seen]) -> Self {
+        let ask = async |Seen { record, .. }: &Seen| {
+            let state = match cluster.security(record.id).await {
+                // A store of an earlier release has no TLS.
+                Err(Error::Failed(ClientError::Unimplemented(_))) => {
+                    let mut state = SecurityState::default();
+                    state.is_exposed = !record.addresses.iter().all(|it| is_loopback(it));
+                    state
+                }
+                answer => answer.ok()?,
+            };
+            Some((record.id.0, state))
+        };
+        let answers = join_all(stores.iter().filter(|seen| seen.info.is_some()).map(ask)).await;
+        let own_expires = cluster.certificate().map(|certificate| certificate.chain_expires());
+        Self { stores: answers.into_iter().flatten().collect(), own_expires }
+    }
+
+    fn has_any_tls(&self) -> bool {
+        self.stores.iter().any(|(_, state)| state.mode != Mode::Plain)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let is_soon = |time: &Duration| *time < wall_clock() + WARN_WITHIN;
+        let mut warnings = Vec::new();
+        if let Some(expires) = self.own_expires.filter(is_soon).map(utc) {
+            warnings.push(format!("your certificate expires at {expires}: see pinion cert"));
+        }
+        for (id, state) in &self.stores {
+            let mut warn = |what: String| warnings.push(format!("store {id} {what}"));
+            match state.mode {
+                Mode::Plain if state.is_exposed => warn(
+                    "listens beyond loopback without TLS: whoever reaches it has all the data"
+                        .to_owned(),
+                ),
+                Mode::Plain if self.has_any_tls() => warn("has no certificate yet".to_owned()),
+                Mode::Both => warn(format!(
+                    "also takes plain connections, and has {}: remove its file allow-plain when \
+                     all stores and clients have certificates",
+                    state.plain_connections
+                )),
+                Mode::Plain | Mode::Tls => {}
+            }
+            let times = [
+                ("a certificate", state.certificate_expires),
+                ("an authority", state.authority_expires),
+            ];
+            for (what, expires) in times {
+                if let Some(expires) = expires.filter(is_soon) {
+                    warn(format!("has {what} that expires at {}: see pinion cert", utc(expires)));
+                }
+            }
+        }
+        warnings
+    }
+
+    /// The names of the quotas under which any store refuses writes.
+    pub fn exceeded_quotas(&self) -> Vec<&str> {
+        let mut names = Vec::new();
+        for name in self.stores.iter().flat_map(|(_, state)| &state.exceeded_quotas) {
+            if !names.contains(&name.as_str()) {
+                names.push(name.as_str());
+            }
+        }
+        names
+    }
+
+    /// The lines for people.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if self.has_any_tls() && self.stores.iter().all(|(_, state)| state.mode == Mode::Tls) {
+            lines.push("security only TLS".to_owned());
+        }
+        for (id, state) in self.stores.iter().filter(|(_, state)| state.authorities > 1) {
+            let (count, issuer) = (state.authorities, text::name(&state.issuer));
+            lines.push(format!("store {id} trusts {count} authorities, and is signed by {issuer}"));
+        }
+        lines.extend(self.warnings().iter().map(|warning| format!("warning: {warning}")));
+        for name in self.exceeded_quotas().into_iter().map(text::name) {
+            lines.push(format!("warning: the quota {name} is exceeded: see pinion quota list"));
+        }
+        lines
+    }
+
+    pub fn json(&self) -> Value {
+        let store = |(id, state): &(u64, SecurityState)| {
+            json!({
+                "store": id,
+                "takes_tls": state.mode != Mode::Plain,
+                "takes_plain": state.mode != Mode::Tls,
+                "plain_connections": state.plain_connections,
+                "certificate_expires": state.certificate_expires.map(utc),
+                "authority_expires": state.authority_expires.map(utc),
+                "issuer": state.issuer,
+                "authorities": state.authorities,
+            })
+        };
+        let stores: Vec<_> = self.stores.iter().map(store).collect();
+        json!({ "stores": stores, "warnings": self.warnings() })
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_beyond_loopback_is_named_unless_it_has_tls() {
+        for (is_exposed, mode, is_named) in
+            [(true, Mode::Plain, true), (false, Mode::Plain, false), (true, Mode::Tls, false)]
+        {
+            let mut state = SecurityState::default();
+            (state.is_exposed, state.mode) = (is_exposed, mode);
+            let said = Security { stores: vec![(7, state)], own_expires: None }.lines().concat();
+            assert_eq!(said.contains("warning: store 7 listens beyond loopback"), is_named);
+        }
+    }
+}
