@@ -29,6 +29,7 @@ mod coordinator;
 pub mod core;
 mod driver;
 pub mod error;
+mod gateway;
 pub mod lifecycle;
 pub mod options;
 mod places;
@@ -50,6 +51,7 @@ pub use core::mailbox::{CorePort, mailbox_bytes, ports};
 pub use core::memory::MemoryLimit;
 pub use core::transfer_limits::{NetworkMemory, SharedRate, TransferLimits};
 pub use error::ShardError;
+pub use gateway::Gateway;
 pub use lifecycle::found::found;
 #[doc(hidden)]
 pub use lifecycle::found::found_after;

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-const LAYERS: [&str; 15] = [
+const LAYERS: [&str; 16] = [
     "records",
     "replica",
     "transport",
@@ -18,6 +18,7 @@ const LAYERS: [&str; 15] = [
     "system",
     "repair",
     "request",
+    "gateway",
     "services",
     "probes",
     "lifecycle",

@@ -230,7 +230,7 @@ impl Life {
                             testing::go_without_formats(&shard);
                         }
                         if WITH_GATEWAYS.get() {
-                            pinion_gateway::Gateway::attach(&shard, &accept_limits().connection);
+                            pinion_shard::Gateway::attach(&shard, &accept_limits().connection);
                         }
                         if let Some(scrub) = SCRUB.get() {
                             scrub.start(&shard);

@@ -2,9 +2,9 @@
 
 use super::Shared;
 use super::beginning::Beginning;
+use crate::core::forwarding;
 use pinion_client::{Caller, Timestamp};
 use pinion_runtime::Instant;
-use pinion_shard::core::forwarding;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! The gateway's client. It connects when the first call needs it.
 
+use crate::Shard;
+use crate::cluster::own_client;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::Context;
 use pinion_client::{Cluster, Refusal, StoreId};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, spawn};
-use pinion_shard::Shard;
-use pinion_shard::cluster::own_client;
 
 use std::cell::RefCell;
 use std::rc::Rc;

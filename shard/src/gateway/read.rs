@@ -2,7 +2,7 @@
 //!
 //! 1. The call asks its leaders, and holds no room while it waits for them. It accepts small
 //!    answers. If the connection's last answer was large and room is free, it accepts large ones.
-//! 2. When an answer begins to arrive, it takes [room](crate::room) without waiting.
+//! 2. When an answer begins to arrive, it takes [room](crate::gateway::room) without waiting.
 //! 3. If there is none, or a leader has said "too large: N", the call waits for room, and asks
 //!    again. The leaders have just answered, so it holds that room only briefly.
 //! 4. If they fall silent after all, the call gives the room back after [`PATIENCE`], and begins
@@ -17,17 +17,17 @@ pub(crate) use self::shape::{KEY_OVERHEAD_BYTES, Shape};
 
 use self::budget::Budget;
 use self::shape::RESERVED_BYTES_MAX;
-use crate::Gateway;
-use crate::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
-use crate::room::{FREE_BYTES_MAX, Kept, Reservation};
+use crate::Shard;
+use crate::core::forwarding::{self, Permit, WaitsFor};
+use crate::gateway::Gateway;
+use crate::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
+use crate::gateway::room::{FREE_BYTES_MAX, Kept, Reservation};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp::server::AnswerRoom;
 use pinion_client::{ClientError, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, boxed, now};
-use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Permit, WaitsFor};
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::{Rc, Weak};

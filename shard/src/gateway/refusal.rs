@@ -1,9 +1,9 @@
 //! The client's errors in the words of the wire.
 
-use crate::client::NO_WAY;
+use crate::gateway::client::NO_WAY;
+use crate::request::route::Reroute;
 use pinion_capnp::txn::Failure;
 use pinion_client::{ClientError, Error, Refusal, TxnRefusal};
-use pinion_shard::request::route::Reroute;
 
 /// The refusal of a forwarded call. For a write, it [says](Refusal::may_be_done) whether that may
 /// be done.

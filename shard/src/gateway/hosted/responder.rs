@@ -1,10 +1,10 @@
 //! The way back to a call's connection. Both ends are on one core, so it needs no atomics.
 
-use crate::room::Kept;
+use crate::core::slow_calls::ForwardTimer;
+use crate::gateway::room::Kept;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::hosted::{Answer, Promise, Reply};
 use pinion_client::Refusal;
-use pinion_shard::core::slow_calls::ForwardTimer;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;

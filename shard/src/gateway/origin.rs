@@ -3,7 +3,7 @@
 //! The core has a connection to each leader for each [`Lane`], so a small message never waits
 //! behind large ones. The leader sees the lanes as connections, and lets the light one go first.
 
-use crate::room::ConnectionRoom;
+use crate::gateway::room::ConnectionRoom;
 use pinion_capnp::client::scope::Lane;
 use pinion_capnp::server::{AnswerRoom, Weight};
 use std::cell::{Cell, RefCell};

@@ -3,11 +3,14 @@
 mod batch;
 
 use self::batch::BatchTries;
-use crate::client::{NO_WAY, TIMEOUT, extension_of};
-use crate::origin::{Origin, SMALL_BYTES_MAX, WriteLane};
-use crate::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
-use crate::room::Kept;
-use crate::{Gateway, refusal};
+use crate::Shard;
+use crate::core::forwarding::{self, Permit, WaitsFor, spawn_in_order};
+use crate::gateway::client::{NO_WAY, TIMEOUT, extension_of};
+use crate::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteLane};
+use crate::gateway::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
+use crate::gateway::room::Kept;
+use crate::gateway::{Gateway, refusal};
+use crate::request::single::{first_key, request_bytes};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::raw::RegionOperations;
@@ -17,9 +20,6 @@ use pinion_capnp::{
 };
 use pinion_client::{Cluster, Error};
 use pinion_runtime::{Instant, boxed, now};
-use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Permit, WaitsFor, spawn_in_order};
-use pinion_shard::request::single::{first_key, request_bytes};
 use pinion_types::key::Zone;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
@@ -93,7 +93,7 @@ impl Call {
         let _permit = Permit::new(&self.shard, bytes, WaitsFor::Leader(leader))?;
         forwarding::count(&self.shard);
         let lane = self.write.as_ref().map(|write| write.lane);
-        let lane = lane.unwrap_or_else(|| crate::origin::read_lane(&self.room, bytes));
+        let lane = lane.unwrap_or_else(|| crate::gateway::origin::read_lane(&self.room, bytes));
         Ok((send(&self.gateway, &self.shard, request, lane).await?, None))
     }
 

@@ -1,13 +1,13 @@
 //! Gets of a few keys as rows of lists, and the room for their answers.
 
 use super::{Responder, Shared, holding};
-use crate::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
-use crate::room::{FREE_BYTES_MAX, Kept};
+use crate::core::forwarding::{self, Permit, WaitsFor};
+use crate::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
+use crate::gateway::room::{FREE_BYTES_MAX, Kept};
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::txn::Found;
 use pinion_capnp::txn::hosted::Reply;
 use pinion_client::{Cluster, Read, Timestamp};
-use pinion_shard::core::forwarding::{self, Permit, WaitsFor};
 use std::rc::Rc;
 
 impl Shared {

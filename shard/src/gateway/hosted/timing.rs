@@ -1,8 +1,8 @@
 //! Times hosted calls for the log of slow calls. A call's region is that of its first key.
 
 use super::{Shared, first_key};
+use crate::core::slow_calls::ForwardTimer;
 use pinion_capnp::txn::hosted::{Single, Step};
-use pinion_shard::core::slow_calls::ForwardTimer;
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use pinion_types::RegionId;

@@ -4,11 +4,11 @@
 //! may be waiting for this one, in a caller that nests them.
 
 use super::holding::{BUSY, Holding};
+use crate::core::forwarding::{self, Permit};
 use futures_channel::oneshot;
 use pinion_client::{Refusal, TxnRefusal};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep};
-use pinion_shard::core::forwarding::{self, Permit};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;

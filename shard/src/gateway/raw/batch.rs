@@ -4,7 +4,7 @@
 //! nothing: those that had no room, and the others too if the batch only reads. It does not wait
 //! again for a region that has failed.
 
-use crate::read::{Attempt, too_many_bytes};
+use crate::gateway::read::{Attempt, too_many_bytes};
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::{Atomicity, OperationResult, Operations, Refusal, Results};
 use pinion_client::{ClientError, Cluster, Error};

@@ -1,6 +1,6 @@
 //! The description of a forwarded read, and the room that its answer may need.
 
-use crate::origin::{Kind, SMALL_BYTES_MAX};
+use crate::gateway::origin::{Kind, SMALL_BYTES_MAX};
 use pinion_capnp::ENTRY_BYTES_MAX;
 use pinion_capnp::client::scope::Lane;
 use pinion_capnp::raw::VALUES_BYTES_MAX;

@@ -1,10 +1,13 @@
 //! Forwarding a call of `TxnKv`.
 
-use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
-use crate::origin::commit_lane;
-use crate::read::{Attempt, Read, Shape};
-use crate::room::Kept;
-use crate::{Gateway, refusal};
+use crate::Shard;
+use crate::core::forwarding::{self, Forward, Permit, WaitsFor};
+use crate::core::slow_calls::ForwardTimer;
+use crate::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::gateway::origin::commit_lane;
+use crate::gateway::read::{Attempt, Read, Shape};
+use crate::gateway::room::Kept;
+use crate::gateway::{Gateway, refusal};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Answer, Call, Method};
@@ -16,9 +19,6 @@ use pinion_capnp::txn::{
 use pinion_capnp::{Refusal, TxnAnswer};
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
-use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Forward, Permit, WaitsFor};
-use pinion_shard::core::slow_calls::ForwardTimer;
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
     Heartbeat, LockKeys, Prewrite,

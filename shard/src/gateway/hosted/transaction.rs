@@ -15,9 +15,10 @@ use super::{
     Limit, Responder, Shared, edits_of, for_caller, range_of, shape_of_keys, shape_of_scan,
     unknown_call, without_leases,
 };
-use crate::origin::commit_lane;
-use crate::read::Shape;
-use crate::refusal;
+use crate::core::forwarding::{self, Permit};
+use crate::gateway::origin::commit_lane;
+use crate::gateway::read::Shape;
+use crate::gateway::refusal;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -27,7 +28,6 @@ use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_client::security::Rights;
 use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
-use pinion_shard::core::forwarding::{self, Permit};
 use pinion_txn::Key;
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,15 +1,15 @@
 //! `Txn.get`. The small gets of one turn for one store are one read, of one snapshot that is taken
 //! after all of them have arrived. A get that it does not answer takes the way of all
-//! [reads](crate::read).
+//! [reads](crate::gateway::read).
 
 use super::{Limit, Responder, Shared, holding, shape_of_keys};
-use crate::origin::read_lane;
+use crate::core::forwarding::{Permit, WaitsFor};
+use crate::gateway::origin::read_lane;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::txn::hosted::{Promise, Reply, Source};
 use pinion_capnp::txn::{Found, KeysAt};
 use pinion_client::{Cluster, Error, Read, Snapshot, StoreId, Timestamp};
 use pinion_runtime::{Instant, spawn};
-use pinion_shard::core::forwarding::{Permit, WaitsFor};
 use pinion_txn::Key;
 use std::cell::RefCell;
 use std::rc::Rc;

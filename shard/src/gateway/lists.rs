@@ -7,9 +7,12 @@
 //! list of their own. A get that is still open then falls back to the single route. A write that
 //! has surely changed nothing is sent again at once, ahead of later writes.
 
-use crate::client::TIMEOUT;
-use crate::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};
-use crate::{Gateway, raw, refusal};
+use crate::Shard;
+use crate::core::forwarding::{self, Permit, WaitsFor, spawn_in_order};
+use crate::gateway::client::TIMEOUT;
+use crate::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};
+use crate::gateway::{Gateway, raw, refusal};
+use crate::request::remote::{Unfinished, deliver_plain, take_skipped_gets};
 use futures_util::future::join_all;
 use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
@@ -17,9 +20,6 @@ use pinion_capnp::server::{AnswerRoom, Detour, PlainCalls};
 use pinion_capnp::{Client as Connection, Operation, OperationKind, RawRequest};
 use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, now, spawn};
-use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Permit, WaitsFor, spawn_in_order};
-use pinion_shard::request::remote::{Unfinished, deliver_plain, take_skipped_gets};
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::{Rc, Weak};

@@ -1,6 +1,6 @@
 //! The memory of one try of a forwarded read, as the leaders' connections see it.
 
-use crate::room::{Expectation, Reservation};
+use crate::gateway::room::{Expectation, Reservation};
 use pinion_capnp::client::scope::AnswerBudget;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};

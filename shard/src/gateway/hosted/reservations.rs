@@ -4,10 +4,10 @@
 //! rest, with a keyed hash that only this process can make. Any core takes it, and only once.
 
 use super::Shared;
+use crate::Shard;
 use pinion_capnp::txn::hosted::{Begin, Reservation};
 use pinion_client::Timestamp;
 use pinion_runtime::Instant;
-use pinion_shard::Shard;
 use std::cell::Cell;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;

@@ -27,6 +27,8 @@ mod room;
 mod txn_kv;
 mod watch;
 
+use crate::Shard;
+use crate::core::forwarding::{self, Forward as _, Forwarder};
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::client::scope::Lane;
@@ -38,8 +40,6 @@ use pinion_capnp::txn::{FlatPage, FlatScan, InRegion};
 use pinion_capnp::watch::Next;
 use pinion_capnp::{Limits, RawAnswer, RawRequest, TxnAnswer};
 use pinion_runtime::Watch;
-use pinion_shard::Shard;
-use pinion_shard::core::forwarding::{self, Forward as _, Forwarder};
 use pinion_types::RegionId;
 use read::Leaders;
 use room::CoreRoom;

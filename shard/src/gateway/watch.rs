@@ -1,18 +1,18 @@
 //! The call `next` of a watch: the gateway's client goes on from the caller's position, once.
 
-use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
-use crate::hosted::for_caller;
-use crate::origin::Kind;
-use crate::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
-use crate::room::Kept;
-use crate::{Gateway, refusal};
+use crate::Shard;
+use crate::core::forwarding;
+use crate::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::gateway::hosted::for_caller;
+use crate::gateway::origin::Kind;
+use crate::gateway::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
+use crate::gateway::room::Kept;
+use crate::gateway::{Gateway, refusal};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
 use pinion_client::{Error, Refusal, Watcher};
 use pinion_runtime::{Instant, now, spawn, time};
-use pinion_shard::Shard;
-use pinion_shard::core::forwarding;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
