@@ -84,18 +84,6 @@ var txnKinds = map[uint16]kind{
 	generated.TxnErrorIsLeaseForeign:    {"leaseForeign", ErrLeaseForeign},
 }
 
-// Stores of 0.3.0 and earlier send no code. Their messages begin with these words.
-var oldCodes = map[string]string{
-	"the first lease needs all stores":                 "leasesNotReady",
-	"a key's bytes":                                    "keyTooLarge",
-	"the bytes of a key with a lease":                  "keyTooLarge",
-	"a value's bytes":                                  "valueTooLarge",
-	"the bytes of a transactional value":               "valueTooLarge",
-	"a transactional value's bytes":                    "valueTooLarge",
-	"the bytes of a computed value":                    "valueTooLarge",
-	"the bytes of the present values of a call's keys": "presentValuesTooLarge",
-}
-
 // fromRefusal converts what the Refusal method of an answer has returned.
 func fromRefusal(refusal any, effect effect) *Error {
 	var err *Error
@@ -128,8 +116,8 @@ func ofKind(kind kind, message string) *Error {
 }
 
 func fromStoreError(refusal *generated.CommonError) *Error {
+	message := string(refusal.Message)
 	// A store does not know whether the call writes. The client adds the doubt where it is true.
-	message := strings.TrimSuffix(string(refusal.Message), "; a write may still be done")
 	if refusal.Which == generated.CommonErrorIsUndetermined {
 		message = "the peer lost its region or stopped"
 	}
@@ -138,7 +126,7 @@ func fromStoreError(refusal *generated.CommonError) *Error {
 	if refusal.Which == generated.CommonErrorIsTooLarge {
 		err.addSizes(refusal.TooLarge.Got, refusal.TooLarge.Limit)
 	}
-	err.Code = codeOf(refusal.Code, refusal.Message)
+	err.Code = string(refusal.Code)
 	err.Quota = string(refusal.Quota)
 	return err
 }
@@ -151,7 +139,7 @@ func fromTxnError(refusal *generated.TxnError) *Error {
 	}
 	err := ofKind(txnKinds[refusal.Which], string(refusal.Message))
 	err.Retryable = refusal.Retryable
-	err.Code = codeOf(refusal.Code, refusal.TooLarge.What)
+	err.Code = string(refusal.Code)
 	// All members but one are zero.
 	err.Lease = LeaseID(refusal.LeaseEnded | refusal.LeaseForeign)
 	err.Key = refusal.Conflict.Key + refusal.ConditionFailed + refusal.RefreshFailed +
@@ -178,15 +166,6 @@ func (e *Error) addSizes(got, limit uint64) {
 		size = fmt.Sprintf("the size of %s is %d bytes", owner, got)
 	}
 	e.message = fmt.Sprintf("%s; the limit is %d%s", size, limit, e.message[len(subject):])
-}
-
-func codeOf(code, message wire.Text) string {
-	for words, old := range oldCodes {
-		if code == "" && strings.HasPrefix(string(message), words) {
-			return old
-		}
-	}
-	return string(code)
 }
 
 func mayBeDone(kind string, effect effect) bool {

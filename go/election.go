@@ -131,8 +131,8 @@ func (e *Election) read(b *budget, at Timestamp) (*Leader, Timestamp, *Error) {
 	keys := []string{e.name, fenceRecords + e.name}
 	params := &generated.TxnGetRequest{Keys: keys, ReadTs: uint64(at)}
 	results, err := c.readVersions(b, c.admission.plain, params)
-	if err.isAny(ErrPermissionDenied, ErrTooLarge) {
-		// A store of release 0.2.0 shows a user no record, and a long name can have none.
+	if err.isAny(ErrTooLarge) {
+		// A long name has no fence record.
 		params.Keys = keys[:1]
 		results, err = c.readVersions(b, c.admission.plain, params)
 	}

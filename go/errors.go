@@ -79,7 +79,7 @@ type Error struct {
 	// Lease is the lease that has ended or is another user's.
 	Lease LeaseID
 	// Txn names the transaction of an undetermined commit, for [Client.Outcome]. It is zero for an
-	// atomic write, if no key was changed, or if the store is too old.
+	// atomic write, and if no key was changed.
 	Txn TxnName
 	// Retryable says that nothing was changed, and that a new call or transaction may succeed.
 	Retryable bool

@@ -4,7 +4,6 @@ package pinion
 
 import (
 	"context"
-	"encoding/binary"
 	"time"
 
 	"pinion.invalid/pinion/internal/generated"
@@ -123,10 +122,9 @@ func (c *Client) revoke(b *budget, g gate, id LeaseID, isRepeated bool) (*LeaseI
 		if !refusal.isAny(ErrLeaseEnded) || !isRepeated && tries == 1 {
 			return &info, refusal
 		}
-		if err = c.awaitDeletion(b, g, id); err == nil {
-			return nil, nil
-		}
-	} else if err.isAny(ErrPermissionDenied, ErrInvalidArgument) {
+		return nil, nil
+	}
+	if err.isAny(ErrPermissionDenied, ErrInvalidArgument) {
 		// The last try has done nothing.
 		tries--
 	}
@@ -136,25 +134,6 @@ func (c *Client) revoke(b *budget, g gate, id LeaseID, isRepeated bool) (*LeaseI
 	doubt := newError(ErrUndetermined, "lease %d may or may not be revoked, and its keys may "+
 		"still be there: %s", id, err.message)
 	return nil, doubt.because(err.cause)
-}
-
-// awaitDeletion waits for the keys of an ended lease, because a store of release 0.2.0 says "ended"
-// while some are left. Only administrators can tell.
-func (c *Client) awaitDeletion(b *budget, g gate, id LeaseID) *Error {
-	count := binary.BigEndian.AppendUint64([]byte(leaseRecords+"n"), uint64(id))
-	params := &generated.TxnGetRequest{Keys: []string{string(count)}}
-	for {
-		results, err := c.readVersions(b, g, params)
-		if err.isAny(ErrPermissionDenied) || err == nil && valueOf(&results.Results[0]) == nil {
-			return nil
-		}
-		if err == nil {
-			err = b.backOff(newError(ErrTimedOut, "a key may be locked, or its region unavailable"))
-		}
-		if err != nil {
-			return err
-		}
-	}
 }
 
 // askLease returns the one lease of an answer, or why the caller cannot use it.

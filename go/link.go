@@ -58,8 +58,6 @@ type link struct {
 	failover           time.Duration
 	pinion             rpc.Target
 	services           [len(serviceMethods)]rpc.Target
-	// Why the store has not granted a service.
-	refusals [len(serviceMethods)]*Error
 	// What the open transactions of the connection may hold together.
 	heldBytesMax int
 
@@ -114,21 +112,14 @@ func (l *link) greet(
 	}
 	if description != (generated.PinionDescribeParams{}) {
 		failure = call(rpc.Call{Method: generated.MethodPinionDescribe, Params: &description})
-		// Stores up to 0.3.0 refuse this call, and serve the others.
-		var refusal *rpc.Exception
-		if failure != nil && !errors.As(failure, &refusal) {
+		if failure != nil {
 			return failure
 		}
-		failure = nil
 	}
 	failures := make(chan *rpc.Failure, len(serviceMethods))
 	for i := range serviceMethods {
 		go func(i int) {
-			failure := call(rpc.Call{Method: serviceMethods[i], Import: &l.services[i]})
-			if isMissingService(failure) {
-				l.refusals[i], failure = fromFailure(failure, l.address, reads), nil
-			}
-			failures <- failure
+			failures <- call(rpc.Call{Method: serviceMethods[i], Import: &l.services[i]})
 		}(i)
 	}
 	for i := 0; i < cap(failures); i++ {
@@ -148,7 +139,7 @@ func (l *link) greet(
 func (l *link) identify(ctx context.Context) *rpc.Failure {
 	var info generated.AdminStoreInfo
 	failure := l.askAdmin(ctx, generated.MethodAdminInfo, &info)
-	if isDeclined(failure) {
+	if isDenied(failure) {
 		return nil
 	}
 	l.storeID = info.StoreId
@@ -169,19 +160,13 @@ func (l *link) askAdmin(ctx context.Context, method wire.Method, results wire.Va
 	return l.conn.Do(ctx, &call)
 }
 
-// isDeclined reports whether a store is too old for a call, or denies it to this user.
-func isDeclined(failure *rpc.Failure) bool {
+// isDenied reports whether a store denies a call to this user.
+func isDenied(failure *rpc.Failure) bool {
 	var exception *rpc.Exception
 	if failure == nil || !errors.As(failure, &exception) || exception.IsAbort {
 		return false
 	}
-	return exception.Type == rpc.Unimplemented || strings.HasPrefix(exception.Reason, deniedWords)
-}
-
-// isMissingService reports whether a store is too old for a service. It may have the others.
-func isMissingService(failure *rpc.Failure) bool {
-	var exception *rpc.Exception
-	return failure != nil && errors.As(failure, &exception) && exception.Type == rpc.Unimplemented
+	return strings.HasPrefix(exception.Reason, deniedWords)
 }
 
 func (l *link) isUsable() bool {
@@ -224,9 +209,6 @@ func raise(flag *atomic.Bool) {
 func (l *link) callService(b *budget, r *request) *Error {
 	if r.service == adminService {
 		return l.callAdmin(b, r)
-	}
-	if refusal := l.refusals[r.service]; refusal != nil {
-		return refusal
 	}
 	return l.call(b, l.services[r.service], r)
 }

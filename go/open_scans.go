@@ -97,7 +97,7 @@ func (o *openScans) noteSent(mutations []generated.TxnMutation) {
 	}
 }
 
-// checkPage fails if the store lacks beginScan, and so may have shown a later write.
+// checkPage fails if the page may show a later write, because a store of 0.5.0 lacks beginScan.
 func (o *openScans) checkPage(scan *openScan) *Error {
 	if !scan.isRefused.Load() {
 		return nil

@@ -62,8 +62,7 @@ func (s *stores) hasRead(l *link, limit *recentLimit) bool {
 		Deadline: rpc.Now() + l.failover,
 	})
 	limit.isSet.Store(identity.CallsPerSecond > 0 || identity.BytesPerSecond > 0)
-	// An old store refuses the call.
-	return failure == nil || isMissingService(failure)
+	return failure == nil
 }
 
 // A commitOrder orders the commits of a client's links to one cluster. A store orders only those of

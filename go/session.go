@@ -83,9 +83,6 @@ func (s *session) beginOn(l *link) *Error {
 	if err := l.admit(&s.budget, nil); err != nil {
 		return err
 	}
-	if err := l.refusals[txnService]; err != nil {
-		return err
-	}
 	s.begin.TimeoutMs = uint32(clamp(int64(s.budget.timeoutMs(rpc.Now())), 1, txnTimeoutMsMax))
 	target, failure := l.conn.Open(s.budget.ctx, &rpc.Call{
 		Target: l.services[txnService], Method: generated.MethodTxnBegin, Params: &s.begin,
@@ -183,7 +180,7 @@ func (s *session) prepareRetry(after *Error) *Error {
 		}
 		s.retrying = b.place
 	}
-	// The store may be too old for a restart, or the wait for the keys may fail.
+	// The wait for the keys may fail.
 	if s.link != nil && after.Is(ErrConflict) && !s.budget.isNear() && s.restart() == nil {
 		return nil
 	}

@@ -164,26 +164,20 @@ func (l *link) evacuate() {
 	l.conn.Recall(newError(ErrUnavailable, "%s: no answer for %v", l.address, l.failover))
 }
 
-// probe returns nil if the store reaches its cluster, or if it is too old or too strict to tell.
+// probe returns nil if the store reaches its cluster, or if it denies the probe to this user.
 func (l *link) probe(ctx context.Context, timeout time.Duration) *Error {
 	b := budgetWithin(ctx, timeout)
 	var results generated.TxnReserveAnswer
-	call := rpc.Call{
-		Target: l.pinion, Method: generated.MethodPinionLimits, Deadline: b.deadline,
-		IsUrgent: true, IsProbe: true,
-	}
-	if l.refusals[txnService] == nil {
-		header := &generated.TxnHeader{TimeoutMs: b.timeoutMs(rpc.Now())}
-		call.Target = l.services[txnService]
-		call.Method = generated.MethodTxnReserve
-		call.Params = &generated.TxnReserveParams{Header: header}
-		call.Results = &results
-	}
-	failure := l.conn.Do(ctx, &call)
+	header := &generated.TxnHeader{TimeoutMs: b.timeoutMs(rpc.Now())}
+	failure := l.conn.Do(ctx, &rpc.Call{
+		Target: l.services[txnService], Method: generated.MethodTxnReserve,
+		Params: &generated.TxnReserveParams{Header: header}, Results: &results,
+		Deadline: b.deadline, IsUrgent: true, IsProbe: true,
+	})
 	switch {
 	case failure == nil:
 		return fromRefusal(results.Refusal(), reads)
-	case isDeclined(failure):
+	case isDenied(failure):
 		return nil
 	}
 	return fromFailure(failure, l.address, reads)

@@ -185,7 +185,8 @@ func (tx *Txn) Name() (name TxnName, err error) {
 		return err
 	}).public()
 	if err == nil && !name.isKnown() {
-		return TxnName{}, newError(ErrStore, "the store is too old to name a transaction")
+		err = newError(ErrStore, "the store is too old for this call: it names no transaction")
+		return TxnName{}, err
 	}
 	return name, err
 }

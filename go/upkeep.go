@@ -85,7 +85,7 @@ func (s *stores) tend(l *link) {
 func (s *stores) discover(l *link) {
 	var results generated.AdminStoresAnswer
 	failure := l.askAdmin(s.ctx, generated.MethodAdminStores, &results)
-	if failure != nil && !isDeclined(failure) {
+	if failure != nil && !isDenied(failure) {
 		// An idle client has no other call that would take it away from a store that is cut off.
 		if err := l.probe(s.ctx, l.failover); isNotLeader(err) {
 			l.fail(err)

@@ -30,8 +30,6 @@ _WITHOUT_DOUBT = {
     "undetermined": "the peer lost its region or stopped",
     "stoppedDuringCall": "the store stopped during this call",
 }
-# Older stores end the message of `timedOut` with these words.
-_OLD_DOUBT = "; a write may still be done"
 # The fields of an `Error` beside its union.
 _FIELDS = ("message", "retryable", "code", "quota")
 
@@ -78,15 +76,13 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     message = error.get("message") or cause.get("message") or f"{kind}: {detail}"
     if kind == "tooLarge" and str(detail["limit"]) not in message:
         message = _size_message(message, detail["got"], detail["limit"])
-    message = _WITHOUT_DOUBT.get(kind, message).removesuffix(_OLD_DOUBT)
+    message = _WITHOUT_DOUBT.get(kind, message)
     exception = _CLASSES.get(kind, errors.StoreError)(message)
     exception.retryable |= error.get("retryable", False)
     if _may_be_done(kind, effect) and cause.get("code") not in (codes.RATE_LIMITED, codes.CUT_OFF):
         exception = unanswered(exception, effect)
     exception.kind = kind
-    # The `tooLarge` of txn.capnp has its text in `what`.
-    text = cause[kind].get("what") if kind == "tooLarge" else None
-    exception.code = cause.get("code") or codes.of_text(kind, text or cause.get("message", ""))
+    exception.code = cause.get("code") or None
     exception.quota = cause.get("quota") or None
     if isinstance(exception, errors.LeaseError):
         exception.lease = detail
@@ -124,13 +120,16 @@ def _classify(kind: str, reason: str, message: str, effect: Effect) -> errors.Pi
     if kind == "DISCONNECTED" and reason.startswith(codes.REMOTE):
         message += f": {reason.removeprefix(codes.REMOTE)}"
     if kind == "UNIMPLEMENTED":
-        too_old = errors.StoreError(f"the store is too old for this call: {message}")
-        too_old._is_unimplemented = True
-        return too_old
+        return store_too_old(message)
     if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(codes.REMOTE)):
         return errors.UnavailableError(message)
     cause = errors.StoreError if kind == "FAILED" else errors.UnavailableError
     return unanswered(cause(message), effect)
+
+
+def store_too_old(why: str) -> errors.StoreError:
+    """Returns the exception for a call that the store does not know, or knows only in part."""
+    return errors.StoreError(f"the store is too old for this call: {why}")
 
 
 def unanswered(cause: errors.PinionError, effect: Effect) -> errors.PinionError:

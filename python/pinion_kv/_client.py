@@ -603,7 +603,7 @@ class AsyncClient:
         generation = gate.enter(0)
         try:
             first_try = None
-            if not pessimistic and self._stores.may_reserve():
+            if not pessimistic:
                 first_try = FirstTry(session, self._stores, self._drivers, self._run)
             while True:
                 try:

@@ -54,8 +54,6 @@ class Connection:
         self.cluster_id = 0
         self.spares = Spares(self._reserve)
         self.room = Room()
-        # False once the store is known to be too old for `Txn.reserve` and `Txn.outcome`.
-        self.has_outcomes = True
         self.another = functools.partial(Connection, endpoint, failover_after, credentials, cluster)
         self._cluster = cluster
         self._credentials = credentials
@@ -97,13 +95,12 @@ class Connection:
         self.channel.questions.message_bytes_max = limits["messageBytesMax"]
         self.room.lower_bound(limits["messageBytesMax"])
         if login:
-            self._check_login(await login)
+            self._check_accepted(await login)
         self._check_cluster(await (info or self._ask_info()))
         name, low_priority = self._credentials.name, self._credentials.low_priority
         if name or low_priority:
-            # Stores up to 0.3.0 refuse this call, and serve the others.
             description = {"name": name, "lowPriority": low_priority}
-            await self.send("pinion", "describe", description, Effect.READ)
+            self._check_accepted(await self.send("pinion", "describe", description, Effect.READ))
         self.channel.doubt.may_probe = True
 
     async def serves(self) -> bool:
@@ -122,7 +119,7 @@ class Connection:
             answer = error.with_traceback(None)
         except asyncio.TimeoutError:
             return UnavailableError(f"{self._name} did not answer in time")
-        return None if isinstance(answer, dict) or _is_declined(answer) else answer
+        return None if isinstance(answer, dict | PermissionDeniedError) else answer
 
     def detach(self) -> Channel:
         """Returns the channel, for another thread to drive."""
@@ -262,14 +259,14 @@ class Connection:
         if isinstance(info, dict):
             self.store_id = info["storeId"]
             self.cluster_id = info["clusterId"]
-        elif not _is_declined(info):
+        elif not isinstance(info, PermissionDeniedError):
             self.close()
             raise UnavailableError(str(info))
         if not self._cluster.admits(self.cluster_id):
             self.close()
             raise self._cluster.mismatch(self._name, self.cluster_id)
 
-    def _check_login(self, answer: Struct | PinionError) -> None:
+    def _check_accepted(self, answer: Struct | PinionError) -> None:
         if isinstance(answer, PinionError):
             self.close()
             if isinstance(answer, PermissionDeniedError):
@@ -278,17 +275,14 @@ class Connection:
 
     async def _reserve(self) -> int:
         """Returns a start timestamp, or 0."""
-        if not (self.has_outcomes and self.is_usable()):
+        if not self.is_usable():
             return 0
         request = {"header": {"timeoutMs": _RESERVE_TIMEOUT_MS}}
         try:
             answer = await self.send("txn", "reserve", request, Effect.READ)
         except PinionError:
             return 0
-        if isinstance(answer, PinionError):
-            self.has_outcomes &= not answer._is_unimplemented
-            return 0
-        return int(answer["startTs"])
+        return 0 if isinstance(answer, PinionError) else int(answer["startTs"])
 
     async def _show_life(self) -> None:
         """Pings the store while transactions are open, so that they keep their locks."""
@@ -298,8 +292,3 @@ class Connection:
             self._pump.flush_soon()
             await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
         self._shows_life = False
-
-
-def _is_declined(error: PinionError) -> bool:
-    """Returns whether the store is too old for a call, or the user lacks the right to it."""
-    return error._is_unimplemented or isinstance(error, PermissionDeniedError)

@@ -23,7 +23,7 @@ TICK_SHARE = 1 / 4
 # Ticks are counted, so that a pause of this process is not blamed on the store.
 _TICKS_BEFORE_PLEA = 2
 _TICKS_BEFORE_CLOSE = 3
-# Older stores that are cut off answer a probe at its timeout, which must not end the doubt early.
+# A store that is cut off may answer a probe at its timeout, which must not end the doubt early.
 _PROBE_TIMEOUT_SHARE = 4
 _PROBE_TIMEOUT_SECONDS_MIN = 10.0
 _REFUSING_KINDS = ("notLeader", "shuttingDown")

@@ -11,7 +11,6 @@ from ._cluster import ClusterAwayError, cluster_of
 from ._errors import (
     ConflictError,
     LeaseEndedError,
-    PermissionDeniedError,
     TimedOutError,
     TooLargeError,
     TooOldError,
@@ -110,8 +109,8 @@ class AsyncElection:
 
         try:
             answer = await get(self._name, _FENCES + self._name)
-        except (PermissionDeniedError, TooLargeError):
-            # A store of release 0.2.0 shows a user no record, and a long name can have none.
+        except TooLargeError:
+            # A long name has no fence record.
             answer = await get(self._name)
         found, *records = answer["results"]
         fence = found["commitTs"]

@@ -26,7 +26,6 @@ class PinionError(Exception):
     retryable: bool = False
     """Nothing was changed, and the same call or a new transaction may succeed."""
 
-    _is_unimplemented = False
     _is_disconnected = False
     _leader_address = ""
     # The id that a store of another cluster has named.

@@ -12,10 +12,10 @@ from __future__ import annotations
 import asyncio
 import os
 
-from ._answers import GET_SECONDS_MAX, Effect, Struct
+from ._answers import GET_SECONDS_MAX, Effect, Struct, store_too_old
 from ._cluster import cluster_of
 from ._drivers import Driver, Drivers, LoopDriver
-from ._errors import PinionError, TimedOutError, UnavailableError, UndeterminedError
+from ._errors import PinionError, TimedOutError, UndeterminedError
 from ._name import TransactionName
 from ._places import Welcome
 from ._reservation import Reservation
@@ -138,10 +138,6 @@ class FirstTry:
             if not commit_ts:
                 raise session.not_committed(doubt) from None
             return commit_ts
-        except PinionError as error:
-            if not error._is_unimplemented:
-                raise
-            raise UnavailableError(f"the client has changed to another store: {error}") from None
 
     async def _send_commit(self, request: Struct, size: int) -> Struct:
         session = self._session
@@ -206,7 +202,6 @@ class FirstTry:
                     turn.set_result(None)
 
     async def _send_first_read(self, driver: Driver, request: Struct) -> Struct | None:
-        standing = self._stores.standing()
         request["reserve"] = True
         try:
             answer = await self._send_read(driver, request)
@@ -216,13 +211,11 @@ class FirstTry:
                 return None
             self._note_welcome(request, error)
             raise
-        if answer.get("reservation"):
-            self._session.origin = self._session.origin or cluster_of(answer).id
-            self._note_welcome(request, None)
-            return answer
-        if standing := standing or self._stores.standing():
-            standing.has_reservations = False
-        return None
+        if not answer.get("reservation"):
+            raise store_too_old("it reserves no timestamp for a read")
+        self._session.origin = self._session.origin or cluster_of(answer).id
+        self._note_welcome(request, None)
+        return answer
 
     async def _send_read(self, driver: Driver, request: Struct) -> Struct:
         deadline = self._session.deadline

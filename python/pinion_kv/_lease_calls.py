@@ -16,7 +16,6 @@ from ._errors import (
     PermissionDeniedError,
     PinionError,
     StoreError,
-    TimedOutError,
     UndeterminedError,
 )
 from ._operations import to_ttl_ms
@@ -90,7 +89,6 @@ async def revoke(
     try:
         states = _states(await question.ask(deadline))
         if (is_repeated or question.tries > 1) and isinstance(_one(states), LeaseEndedError):
-            await _wait_until_deleted(stores, lease, deadline)
             return None
         return only(states)
     except LeaseError:
@@ -101,15 +99,6 @@ async def revoke(
             raise
         doubt = f"lease {lease} may or may not be revoked, and its keys may still be there"
         raise UndeterminedError(f"{doubt}: {error}") from None
-
-
-async def _wait_until_deleted(stores: Stores, lease: int, deadline: Deadline) -> None:
-    """A store of release 0.2.0 says `ended` while keys are left. Only administrators can tell."""
-    count = Question(stores, "get", {"keys": [RECORDS + b"n" + lease.to_bytes(8, "big")]})
-    with contextlib.suppress(PermissionDeniedError):
-        while "value" in (await count.ask(deadline))["results"][0]:
-            if not await deadline.back_off():
-                raise TimedOutError("a key may be locked, or its region unavailable")
 
 
 async def describe(stores: Stores, lease: int, deadline: Deadline) -> LeaseInfo:

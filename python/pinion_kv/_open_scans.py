@@ -84,7 +84,7 @@ class OpenScans:
             self._later_keys += (change["key"] for change in changes)
 
     async def check_page(self, scan: OpenScan) -> None:
-        """Fails if the store lacks `beginScan`, and so may have shown a later write."""
+        """Fails if the page may show a later write, because a store of 0.5.0 lacks `beginScan`."""
         assert scan.begun
         answer = await asyncio.shield(scan.begun)
         if not isinstance(answer, PinionError):

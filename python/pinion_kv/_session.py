@@ -12,7 +12,7 @@ import copy
 from collections import deque
 from collections.abc import Collection
 
-from ._answers import Effect, Struct
+from ._answers import Effect, Struct, store_too_old
 from ._cluster import cluster_of
 from ._connection import Connection, Reply
 from ._deadline import Deadline, set_timeout
@@ -22,7 +22,6 @@ from ._errors import (
     InvalidArgumentError,
     PermissionDeniedError,
     PinionError,
-    StoreError,
     TimedOutError,
     UnavailableError,
     UndeterminedError,
@@ -105,7 +104,7 @@ class Session:
         await self._learn_start()
         self._stay_in_cluster()
         if not (name := self.known_name()):
-            raise StoreError("the store is too old to name a transaction")
+            raise store_too_old("it names no transaction")
         return name
 
     async def read(self, method: str, request: Struct, scan: OpenScan | None = None) -> Struct:
@@ -220,7 +219,7 @@ class Session:
         session.origin = self.origin
         has_keys = self._connection or (self.reservation and self.reservation.start_ts())
         if has_keys and isinstance(after, ConflictError) and not self.deadline.is_near():
-            # The store may be too old for this, or the wait for the keys may fail.
+            # The wait for the keys may fail.
             with contextlib.suppress(PinionError):
                 await self._admit_retry(session, after)
                 await self._restart(self._connection or await self._begin_with_keys())
@@ -295,8 +294,8 @@ class Session:
 
     async def _learn_start(self) -> None:
         """Takes a round trip if no read has brought the start, and there is no spare one."""
-        connection = await self._begin(with_spare=True)
-        if self.start_ts is None and connection.has_outcomes:
+        await self._begin(with_spare=True)
+        if self.start_ts is None:
             await self.read("get", {"keys": []})
 
     async def _begin(self, with_spare: bool = False) -> Connection:
@@ -336,9 +335,8 @@ class Session:
                 answer = await connection.call(
                     self._target, "get", request, Effect.READ, self.deadline
                 )
-                # An older store ignores the reservation.
                 if answer["readTs"] != reservation.start_ts():
-                    return UnavailableError("the client has changed to another store")
+                    return store_too_old("it ignores the reservation")
         except PinionError as error:
             return error
         return None

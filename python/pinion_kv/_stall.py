@@ -26,10 +26,8 @@ Probe = Callable[[Callable[[Struct | None], None]], None]
 
 
 def to_identity(answer: Struct | PinionError) -> Struct | None:
-    """Converts the result of a probe's call. An old store refuses it."""
-    if isinstance(answer, PinionError):
-        return {} if answer._is_unimplemented else None
-    return answer
+    """Converts the result of a probe's call."""
+    return None if isinstance(answer, PinionError) else answer
 
 
 class Stall:

@@ -21,8 +21,6 @@ class Standing:
     failure = ""
     # Set while the client has left a healthy store, where earlier work may go on.
     former: Former | None = None
-    # False once the store is known to be too old to reserve the timestamp of a read.
-    has_reservations = True
     # The deadline of the latest call. It changes only while the client is in use.
     last_deadline = 0.0
     # Until this time `notLeader` does not retire the store, because the others have said it too.

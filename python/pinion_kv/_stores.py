@@ -127,11 +127,6 @@ class Stores:
                 raise UnavailableError(f"{channel.name}: {channel.end_reason}")
         return await self.connection(deadline)
 
-    def may_reserve(self) -> bool:
-        """Returns False if the present store is too old for a `FirstTry`. Any thread may ask."""
-        standing = self.standing()
-        return not standing or standing.has_reservations
-
     async def turn(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
         """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
         keys = (mutation["key"] for mutation in mutations if "key" in mutation)

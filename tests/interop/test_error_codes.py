@@ -1,4 +1,4 @@
-"""The codes of errors: on the wire, in the package's exceptions, and from older stores."""
+"""The codes of errors: on the wire, in the package's exceptions, and in the manual."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ import pytest
 from cluster import PATIENCE_SECONDS, Cluster, output
 from conftest import PINION, ROOT
 from launcher import Server
-from pinion_kv import _codes
 from pinion_kv._answers import Effect, from_error, from_exception
 
 import capnp
@@ -67,15 +66,10 @@ def test_a_waiter_tries_again_while_leases_are_not_ready(tmp_path: Path) -> None
             assert time.monotonic() - begun >= (wait or 0)
 
 
-def test_the_field_decides_and_the_text_of_an_older_store_stands_in() -> None:
-    def code(error: dict) -> str | None:
-        return from_error(error, Effect.READ).code
-
-    starting = "the first lease needs all stores, and store 2 does not answer"
-    assert code({"store": {"invalidArgument": None, "message": starting}}) == "leasesNotReady"
-    assert code({"invalidArgument": None, "message": f"the key {starting!r} is twice"}) is None
-    assert code({"tooLarge": {"what": "a key's bytes", "limit": 1, "got": 2}}) == "keyTooLarge"
-    later = from_error({"code": "later", "invalidArgument": None, "message": starting}, Effect.READ)
+def test_only_the_field_gives_an_error_its_code() -> None:
+    error = {"invalidArgument": None, "message": "the first lease needs all stores"}
+    assert from_error(error, Effect.READ).code is None
+    later = from_error({"code": "later", **error}, Effect.READ)
     assert (later.kind, later.code) == ("invalidArgument", "later")
 
 
@@ -99,12 +93,9 @@ def test_the_reasons_of_exceptions_have_codes() -> None:
             assert from_exception(kind, f"remote exception: {reason}", "", effect).code == code
 
 
-def test_the_package_knows_the_same_words_as_the_store() -> None:
+def test_the_manual_names_every_code() -> None:
     source = (ROOT / "base/types/src/error_code.rs").read_text()
-    words = dict(re.findall(r'pub const (\w+): &str = "(.*)";', source))
-    names = dict(re.findall(r'Self::(\w+) => "(\w+)",', source))
-    cases = re.findall(r"\(ErrorCode::(\w+), words::(\w+)\)", source)
-    known = {text: code for kind in _codes._WORDS.values() for text, code in kind.items()}
-    assert known == {words[constant]: names[variant] for variant, constant in cases}
+    names = re.findall(r'Self::\w+ => "(\w+)",', source)
+    assert "keyTooLarge" in names
     manual = (ROOT / "docs/clients/your-own.md").read_text()
-    assert [name for name in names.values() if f"`{name}`" not in manual] == []
+    assert [name for name in names if f"`{name}`" not in manual] == []

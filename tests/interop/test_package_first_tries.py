@@ -12,7 +12,6 @@ from cluster import wait_until
 from pinion_kv import _drivers, _pool, _thread
 from pinion_kv._channel import Channel
 from pinion_kv._questions import Questions
-from pinion_kv.generated.codec import METHODS
 from proxy import Proxy
 from test_package import PATIENT
 from test_package_callers import warm, warm_async
@@ -510,28 +509,19 @@ def test_a_refused_first_read_lowers_the_bound_and_keeps_the_store(address, keys
     asyncio.run(test())
 
 
-def test_an_older_store_is_asked_for_one_reservation(client, witness, seen, keys, monkeypatch):
+def test_a_store_that_reserves_no_timestamp_is_too_old(client, keys, monkeypatch):
     ask = Questions.ask
-    values = []
 
     def ignore_reserve(questions, call, target, name, request):
         return ask(questions, call, target, name, {**request, "reserve": False})
 
-    def function(transaction):
-        values.append(transaction.get(keys[0]))
-        witness.atomic_write([kv.Add(keys[0], 1)])
-        assert transaction.get(keys[0]) == values[-1]
-        transaction.put(keys[1], "v")
-
     monkeypatch.setattr(Questions, "ask", ignore_reserve)
-    for _ in range(3):
-        client.transact(function)
-    assert values == [None, b"1", b"2"]
-    assert [seen.calls[name] for name in ("txn.get", "txn.commit", "txn.begin")] == [1, 0, 3]
+    with pytest.raises(kv.StoreError, match="the store is too old for this call"):
+        client.transact(lambda transaction: transaction.get(keys[0]))
 
 
-@pytest.mark.parametrize("end", ["commit", "older_commit", "scan"])
-def test_a_try_runs_again_if_the_client_has_changed_its_store(client, keys, end, monkeypatch):
+@pytest.mark.parametrize("end", ["commit", "scan"])
+def test_a_try_runs_again_if_the_client_has_changed_its_store(client, keys, end):
     runs = []
 
     def function(transaction):
@@ -541,7 +531,5 @@ def test_a_try_runs_again_if_the_client_has_changed_its_store(client, keys, end,
         if end == "scan":
             list(transaction.scan(prefix=keys[1]))
 
-    if end == "older_commit":
-        monkeypatch.setattr(METHODS["Txn.commit"], "number", 999)
     client.transact(function)
     assert (len(runs), client.txn_get(keys[:1])) == (2, [b"1"])

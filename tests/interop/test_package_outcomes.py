@@ -39,7 +39,7 @@ def test_a_write_is_undetermined_where_the_table_says_so(effect):
 
 def test_a_read_never_says_that_it_may_be_done():
     for kind, message in [
-        ("timedOut", "the call's time was over; a write may still be done"),
+        ("timedOut", "the call's time was over"),
         ("undetermined", "stopped while the write was under way: it may or may not be done"),
     ]:
         assert " may " not in str(from_error({kind: None, "message": message}, Effect.READ))

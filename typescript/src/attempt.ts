@@ -59,7 +59,6 @@ export class Attempt {
   private state: "open" | "committing" | "ended" = "open";
   private pendingReadCount = 0;
   private changedKey: Buffer | undefined;
-  /** It is 0 if the store is too old to tell. */
   private startTs: bigint | undefined;
   private readTs: bigint | undefined;
   private denial: PinionError | undefined;
@@ -115,7 +114,9 @@ export class Attempt {
     }
     if (this.startTs === undefined) await this.read(GET, { keys: [] });
     const name = this.knownName();
-    if (!name) throw new errors.StoreError("the store is too old to name a transaction");
+    if (!name) {
+      throw new errors.StoreError("the store is too old for this call: it names no transaction");
+    }
     this.hosted.deadline.cluster?.remember(this.startTs ?? 0n);
     return name;
   }
@@ -136,7 +137,6 @@ export class Attempt {
       return this.commitTs;
     }
     if (this.changedKey && this.startTs === undefined) await this.read(GET, { keys: [] });
-    if (this.changedKey && !this.startTs) this.hosted.stay();
     try {
       this.commitTs = await this.call(COMMIT, {});
     } catch (error) {

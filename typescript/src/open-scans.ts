@@ -72,7 +72,7 @@ export class OpenScans {
     this.unannounced.delete(count);
   }
 
-  /** Fails if the store lacks `beginScan`, and so may have shown a later write. */
+  /** Fails if the page may show a later write, because a store of 0.5.0 lacks `beginScan`. */
   checkPage(scan: OpenScan): void {
     if (!scan.refusal) return;
     const { start, end } = scan.rest;

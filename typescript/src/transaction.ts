@@ -204,7 +204,7 @@ export function toBeginRequest(options: TransactionOptions): Init<TxnBeginReques
 /** Returns false if the next try needs a new transaction. */
 async function restart(attempt: Attempt, hosted: Hosted): Promise<boolean> {
   if (!attempt.hasConflict || !hosted.isOpen || hosted.deadline.isNear()) return false;
-  // The store may be too old for this, or the wait for the keys may fail.
+  // The wait for the keys may fail.
   return attempt.restart().then(
     () => true,
     () => false,

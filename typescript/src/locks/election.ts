@@ -1,7 +1,7 @@
 /** Elections: a lock whose value names the leader. */
 
 import { type CallOptions, checkObject, type Data } from "../arguments";
-import { PermissionDeniedError, PinionError, TooLargeError, WatchLostError } from "../errors";
+import { PinionError, TooLargeError, WatchLostError } from "../errors";
 import { checkOptions } from "../options";
 import { plans as txn } from "../snapshots";
 import { type Cluster, leftError } from "../transport/cluster";
@@ -112,9 +112,8 @@ export class Election {
     const { found, readTs } = await context
       .call(txn.getVersioned, request, deadline)
       .catch((error: unknown) => {
-        // A store of release 0.2.0 shows a user no record, and a long name can have none.
-        const isRefused = error instanceof PermissionDeniedError || error instanceof TooLargeError;
-        if (!isRefused) throw error;
+        // A long name has no fence record.
+        if (!(error instanceof TooLargeError)) throw error;
         return context.call(txn.getVersioned, { keys: [name], readTs: at }, deadline);
       });
     const [{ value, version }] = found;

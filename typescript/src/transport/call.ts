@@ -174,7 +174,7 @@ export class Call<Params extends object, Results extends Answer, Value>
     const { connection, lane } = this;
     if (!connection) return;
     if (lane.pin) {
-      if (!lane.pin.mustStay) this.stop(error);
+      this.stop(error);
     } else if (this.plan.effect === "read") {
       this.abandon(connection);
       this.retryOrFail(error);

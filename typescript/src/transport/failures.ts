@@ -26,18 +26,6 @@ export const RATE_LIMITED = "rateLimited";
 /** A store that finds no way to a leader names a shorter pause. */
 const SHED_MS_MIN = 150;
 
-/** Stores of 0.3.0 and earlier send no code. Their messages begin with these words. */
-const OLD_CODES = [
-  ["the first lease needs all stores", "leasesNotReady"],
-  ["a key's bytes", "keyTooLarge"],
-  ["the bytes of a key with a lease", "keyTooLarge"],
-  ["a value's bytes", "valueTooLarge"],
-  ["the bytes of a transactional value", "valueTooLarge"],
-  ["a transactional value's bytes", "valueTooLarge"],
-  ["the bytes of a computed value", "valueTooLarge"],
-  ["the bytes of the present values of a call's keys", "presentValuesTooLarge"],
-];
-
 type Cause = CommonError | TxnError;
 
 const CLASSES: Partial<Record<Cause["which"], typeof PinionError>> = {
@@ -83,8 +71,7 @@ export function fromError(sent: Cause, effect: Effect): PinionError {
   const isLimited = cause.code === RATE_LIMITED;
   if (mayBeDone(cause.which, effect) && !isLimited) error = unanswered(error, effect);
   error.kind = cause.which;
-  const code = cause.code || oldCode(cause);
-  if (code) error.code = code;
+  if (cause.code) error.code = cause.code;
   if (cause.which === "diskFull" && cause.quota) error.quota = cause.quota;
   const key = keyOf(cause);
   if (key?.length) error.key = key;
@@ -157,14 +144,6 @@ function mayBeDone(kind: Cause["which"], effect: Effect): boolean {
   if (kind === "timedOut") return effect !== "commit";
   if (kind === "regionNotFound") return effect === "batch";
   return ["undetermined", "corruption", "internal", "unknown"].includes(kind);
-}
-
-function oldCode(cause: Cause): string | undefined {
-  if (cause.which !== "tooLarge" && cause.which !== "invalidArgument") return undefined;
-  // The `tooLarge` of txn.capnp has its text in `what`.
-  const isOfTxn = "retryable" in cause && cause.which === "tooLarge";
-  const text = isOfTxn ? cause.tooLarge.what : cause.message;
-  return OLD_CODES.find(([words]) => text.startsWith(words))?.[1];
 }
 
 function keyOf(cause: Cause): Buffer | undefined {

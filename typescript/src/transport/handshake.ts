@@ -59,8 +59,8 @@ async function greet(
     if (refusal) return refusal;
   }
   if (description.name || description.lowPriority) {
-    // Stores up to 0.3.0 refuse this call, and serve the others.
-    await ask(connection, codec.pinionDescribe, description, () => undefined);
+    const refusal = await ask(connection, codec.pinionDescribe, description, () => undefined);
+    if (refusal) return refusal;
   }
   const grants = Object.entries(GRANTS).map(async ([name, method]) => {
     const granted = await ask(connection, method, {}, readExport, true);
@@ -70,13 +70,13 @@ async function greet(
   return failure;
 }
 
-/** Asks for the ids of the store and its cluster. They stay unknown if the store refuses. */
+/** Asks for the ids of the store and its cluster. They stay unknown if the call is denied. */
 async function identify(connection: Connection): Promise<Exception | undefined> {
   const info = await connection.request(codec.adminInfo, {});
   if ("reason" in info) {
     const error = fromException(connection.name, info, "read");
     if (error instanceof PermissionDeniedError) connection.denial = error;
-    return connection.denial || info.type === "unimplemented" ? undefined : info;
+    return connection.denial ? undefined : info;
   }
   connection.clusterId = info.clusterId || undefined;
   connection.storeId = info.storeId || undefined;

@@ -71,11 +71,6 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
     }
   }
 
-  /** Keeps the transaction on its connection, even if another store serves better. */
-  stay(): void {
-    this.pin.mustStay = true;
-  }
-
   /** Holds back the lane's calls until the connection has room for so many more bytes. */
   reserve(bytes: number): void {
     this.writtenBytes += bytes;
@@ -152,7 +147,7 @@ export class Hosted implements Waiter, Queued, Asker, Occupant {
   }
 
   evacuate(error: PinionError): void {
-    if (!this.pin.mustStay) this.stop(error);
+    this.stop(error);
   }
 
   onResults(): void {

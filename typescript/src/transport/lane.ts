@@ -26,8 +26,6 @@ export interface Queued {
 export interface Pin {
   connection?: Connection;
   target?: Target;
-  /** Its commit is under way, and no other store could tell the outcome. */
-  mustStay?: boolean;
 }
 
 /**

@@ -20,8 +20,7 @@ export async function probe(
   const answer = await connection.request(txnReserve, { header });
   if ("reason" in answer) {
     const error = fromException(connection.name, answer, "read");
-    const isRefused = answer.type === "unimplemented" || error instanceof PermissionDeniedError;
-    return isRefused && !connection.end ? undefined : error;
+    return error instanceof PermissionDeniedError && !connection.end ? undefined : error;
   }
   return answer.which === "error" ? fromError(answer.error, "read") : undefined;
 }

@@ -138,8 +138,7 @@ export class Relief {
     if (connection.unansweredCount >= CONNECTION_CALLS_MAX) return true;
     const asked = connection.request(pinionIdentity, {});
     const identity = await within(this.stores.failoverAfterMs, asked);
-    // An old store refuses the call.
-    if (!identity || "reason" in identity) return identity?.type === "unimplemented";
+    if (!identity || "reason" in identity) return false;
     this.hasUserLimit = identity.callsPerSecond > 0n || identity.bytesPerSecond > 0n;
     return true;
   }

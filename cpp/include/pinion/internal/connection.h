@@ -70,7 +70,7 @@ class Connection {
     });
   }
 
-  // Learns the ids of the store and its cluster. They stay unknown if the store refuses the call.
+  // Learns the ids of the store and its cluster. They stay unknown if the store denies the call.
   kj::Promise<void> askInfo() {
     return admin().infoRequest().send().then(
         [this](auto info) {
@@ -78,7 +78,7 @@ class Connection {
           knownClusterId = info.getClusterId();
         },
         [](kj::Exception&& exception) {
-          if (!isDeclined(exception)) kj::throwFatalException(kj::mv(exception));
+          if (!isDenial(exception)) kj::throwFatalException(kj::mv(exception));
         });
   }
 
@@ -95,17 +95,12 @@ class Connection {
     return login.send().ignoreResult();
   }
 
-  // Stores up to 0.3.0 refuse this call, and serve the others.
   kj::Promise<void> describe(const std::string& clientName, bool isLowPriority) {
     if (clientName.empty() && !isLowPriority) return kj::READY_NOW;
     auto request = rpc->pinion.describeRequest();
     request.setName(clientName.substr(0, NAME_BYTES_MAX).c_str());
     request.setLowPriority(isLowPriority);
-    return request.send().ignoreResult().catch_([](kj::Exception&& exception) {
-      if (exception.getType() == kj::Exception::Type::DISCONNECTED) {
-        kj::throwFatalException(kj::mv(exception));
-      }
-    });
+    return request.send().ignoreResult();
   }
 
   // Makes this a connection of the client's cluster, before it takes calls.
@@ -132,7 +127,7 @@ class Connection {
           return isRefusal ? Verdict::REFUSES : Verdict::ANSWERS;
         },
         [](kj::Exception&& exception) {
-          if (isDeclined(exception)) return Verdict::SERVES;
+          if (isDenial(exception)) return Verdict::SERVES;
           bool hasEnded = exception.getType() == kj::Exception::Type::DISCONNECTED;
           return hasEnded ? Verdict::REFUSES : Verdict::ANSWERS;
         });
@@ -154,12 +149,7 @@ class Connection {
 
   kj::Promise<bool> hasLimit() {
     return rpc->pinion.identityRequest().send().then(
-        [](auto user) { return user.getCallsPerSecond() > 0 || user.getBytesPerSecond() > 0; },
-        [](kj::Exception&& exception) {
-          // An old store refuses the call.
-          if (exception.getType() == kj::Exception::Type::UNIMPLEMENTED) return false;
-          kj::throwFatalException(kj::mv(exception));
-        });
+        [](auto user) { return user.getCallsPerSecond() > 0 || user.getBytesPerSecond() > 0; });
   }
 
   Raw::Client& raw() {
@@ -274,11 +264,6 @@ class Connection {
     kj::Own<pinion_watch::Watch::Client> watch;
     kj::Promise<void> probe = nullptr;
   };
-
-  // Whether the store is too old for a call, or the user may not make it.
-  static bool isDeclined(const kj::Exception& exception) {
-    return exception.getType() == kj::Exception::Type::UNIMPLEMENTED || isDenial(exception);
-  }
 
   Endpoint remote;
   kj::Own<Rpc> rpc;

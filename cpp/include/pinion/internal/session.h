@@ -113,7 +113,7 @@ class Session : public std::enable_shared_from_this<Session> {
 
   const Opened& connection() const { return permit.connection; }
 
-  // Of the present try. It is 0 before the first read, and from a store that lacks `Txn.outcome`.
+  // Of the present try. It is 0 before the first read.
   uint64_t startTs() const { return knownStartTs; }
 
   template <typename Item>

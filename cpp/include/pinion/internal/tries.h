@@ -107,7 +107,7 @@ class Tries {
     if (!allowsRetry(cause)) return cause;
     bool isConflict = is(cause, ErrorKind::CONFLICT);
     if (!isConflict || !session || !session->isUsable()) return beginLater(kj::mv(cause));
-    // The store may be too old for a restart, or the wait for the keys may fail.
+    // The wait for the keys may fail.
     return session->restart().then(
         [this, session] { return tryAt(session); },
         [this, cause = kj::mv(cause)](kj::Exception&& /*failure*/) { return beginLater(cause); });
