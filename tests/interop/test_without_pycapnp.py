@@ -10,19 +10,23 @@ from hatchling.builders.wheel import WheelBuilder
 from packaging.requirements import Requirement
 
 
+def test_the_package_installs_pycapnp_only_as_an_extra() -> None:
+    package = WheelBuilder(str(ROOT / "python")).metadata.core
+    assert package.dependencies == []
+    [extra] = map(Requirement, package.optional_dependencies["capnp"])
+    assert (extra.name, extra.marker) == ("pycapnp", None)
+
+
 @pytest.mark.parametrize(
     ("version", "has_wheel"), [("3.10", True), ("3.14", True), ("3.15", False)]
 )
-def test_pycapnp_is_installed_only_where_it_has_a_wheel(version: str, has_wheel: bool) -> None:
-    def installs(lines: list[str]) -> bool:
-        [marker] = [it.marker for it in map(Requirement, lines) if it.name == "pycapnp"]
-        return marker is None or marker.evaluate({"python_version": version})
-
-    package = WheelBuilder(str(ROOT / "python")).metadata.core
-    assert installs(package.dependencies) == has_wheel
-    assert installs(package.optional_dependencies["capnp"])
+def test_the_suite_installs_pycapnp_only_where_it_has_a_wheel(
+    version: str, has_wheel: bool
+) -> None:
     lines = (ROOT / "tests/clients/requirements.txt").read_text().splitlines()
-    assert installs([it for it in lines if not it.startswith("#")]) == has_wheel
+    requirements = [Requirement(it) for it in lines if not it.startswith("#")]
+    [marker] = [it.marker for it in requirements if it.name == "pycapnp"]
+    assert marker.evaluate({"python_version": version}) == has_wheel
 
 
 def test_the_suite_keeps_every_language_and_names_what_it_leaves_out(tmp_path: Path) -> None:
