@@ -5,8 +5,6 @@
 
 from ._blocking import Client, Election, Lease, Lock, Transaction, Watch
 from ._client import AsyncClient
-from ._connection import SCHEMA_DIR
-from ._election import AsyncElection, Leader
 from ._errors import (
     BatchError,
     BatchSpansRegionsError,
@@ -33,11 +31,7 @@ from ._errors import (
     UndeterminedError,
     WatchLostError,
 )
-from ._lease import AsyncLease
-from ._lease_calls import LeaseInfo
-from ._lock import AsyncLock
-from ._name import TransactionName
-from ._operations import (
+from ._kv.operations import (
     Absent,
     Add,
     Append,
@@ -53,10 +47,16 @@ from ._operations import (
     Put,
     UnchangedSince,
 )
-from ._transaction import AsyncTransaction
-from ._usage import Usage
-from ._versions import Versioned
-from ._watch import AsyncWatch, Batch, Event
+from ._kv.usage import Usage
+from ._kv.watch import AsyncWatch, Batch, Event
+from ._leases.election import AsyncElection, Leader
+from ._leases.lease import AsyncLease
+from ._leases.lease_calls import LeaseInfo
+from ._leases.lock import AsyncLock
+from ._transport.connection import SCHEMA_DIR
+from ._txn.name import TransactionName
+from ._txn.transaction import AsyncTransaction
+from ._txn.versions import Versioned
 
 __version__ = "0.6.0"
 

@@ -7,15 +7,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient, Key
-from ._credentials import Folder
-from ._election import AsyncElection
-from ._functions import call_blocking
-from ._lease import AsyncLease
-from ._lock import TTL_SECONDS, AsyncLock
-from ._operations import Data, Family
-from ._thread import run_blocking
-from ._transaction import AsyncTransaction
-from ._watch import AsyncWatch, Batch
+from ._kv.operations import Data, Family
+from ._kv.watch import AsyncWatch, Batch
+from ._leases.election import AsyncElection
+from ._leases.lease import AsyncLease
+from ._leases.lock import TTL_SECONDS, AsyncLock
+from ._runtime.thread import run_blocking
+from ._transport.credentials import Folder
+from ._txn.functions import call_blocking
+from ._txn.transaction import AsyncTransaction
 
 if TYPE_CHECKING:
     from typing_extensions import Self

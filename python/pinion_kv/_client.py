@@ -10,14 +10,14 @@ import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
-from . import _lease_calls as lease_calls
-from ._answers import Effect, Struct
-from ._batch import raise_failures, run_batch
-from ._cluster import Cluster, cluster_of
-from ._credentials import Credentials, Folder
-from ._deadline import Deadline, positive_seconds
-from ._drivers import Drivers
-from ._election import AsyncElection
+from ._calls.deadline import Deadline, positive_seconds
+from ._calls.drivers import Drivers
+from ._calls.idempotent import ask_outcome
+from ._calls.retry import Effect
+from ._calls.stores import Stores
+from ._cluster.endpoints import Routes
+from ._cluster.identity import Cluster, cluster_of
+from ._cluster.search import Connector
 from ._errors import (
     InvalidArgumentError,
     LeaseError,
@@ -25,16 +25,9 @@ from ._errors import (
     UndeterminedError,
     WatchLostError,
 )
-from ._first_try import FirstTry
-from ._functions import call_async
-from ._lease import AsyncLease, hold
-from ._lease_calls import LeaseInfo
-from ._line import Lines
-from ._load import bulk_load
-from ._lock import TTL_SECONDS, AsyncLock
-from ._name import TransactionName
-from ._notices import notify_if_undetermined
-from ._operations import (
+from ._kv.batch import raise_failures, run_batch
+from ._kv.bulk_load import bulk_load
+from ._kv.operations import (
     Change,
     Data,
     Delete,
@@ -53,20 +46,28 @@ from ._operations import (
     to_whole,
     written_bytes,
 )
-from ._past import timestamp_ago, to_snapshot
-from ._question import ask_outcome
-from ._renewals import Renewals
-from ._routes import Routes
-from ._scan import prefix_to_delete, range_to_delete, scan_pages, to_bounds, to_pairs
-from ._search import Connector
-from ._session import Session
-from ._stores import Stores
-from ._thread import Runner, call_soon, run_async
-from ._transaction import AsyncTransaction
-from ._usage import Usage, to_usage
-from ._versions import Versioned, to_versioned, to_versioned_pairs
-from ._waiter import Waiter
-from ._watch import AsyncWatch, Polls
+from ._kv.scan import prefix_to_delete, range_to_delete, scan_pages, to_bounds, to_pairs
+from ._kv.usage import Usage, to_usage
+from ._kv.watch import AsyncWatch, Polls
+from ._leases import lease_calls
+from ._leases.election import AsyncElection
+from ._leases.lease import AsyncLease, hold
+from ._leases.lease_calls import LeaseInfo
+from ._leases.lock import TTL_SECONDS, AsyncLock
+from ._leases.renewals import Renewals
+from ._leases.wait_queue import Lines
+from ._leases.waiter import Waiter
+from ._rpc.wire import Struct
+from ._runtime.notices import notify_if_undetermined
+from ._runtime.thread import Runner, call_soon, run_async
+from ._transport.credentials import Credentials, Folder
+from ._txn.first_try import FirstTry
+from ._txn.functions import call_async
+from ._txn.name import TransactionName
+from ._txn.session import Session
+from ._txn.snapshots import timestamp_ago, to_snapshot
+from ._txn.transaction import AsyncTransaction
+from ._txn.versions import Versioned, to_versioned, to_versioned_pairs
 
 if TYPE_CHECKING:
     from typing_extensions import Self

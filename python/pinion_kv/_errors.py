@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ._name import TransactionName
+    from ._txn.name import TransactionName
 
 
 class PinionError(Exception):

@@ -13,7 +13,7 @@ import pytest
 from cluster import PATIENCE_SECONDS, Cluster, output
 from conftest import PINION, ROOT
 from launcher import Server
-from pinion_kv._answers import Effect, from_error, from_exception
+from pinion_kv._calls.retry import Effect, from_error, from_exception
 
 import capnp
 

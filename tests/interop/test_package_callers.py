@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv import _drivers, _thread
+from pinion_kv._calls import drivers
+from pinion_kv._runtime import thread as thread_module
 from proxy import Proxy
 from test_package import PATIENT
 
@@ -47,8 +48,8 @@ async def warm_async(client):
 @pytest.fixture
 def jobs(monkeypatch):
     """Gets an element for each coroutine that the I/O thread runs for a caller."""
-    started, start = [], _thread._Job.start
-    monkeypatch.setattr(_thread._Job, "start", lambda job: (started.append(1), start(job)))
+    started, start = [], thread_module._Job.start
+    monkeypatch.setattr(thread_module._Job, "start", lambda job: (started.append(1), start(job)))
     return started
 
 
@@ -259,7 +260,7 @@ def drain(loop):
 
 
 def test_waiting_puts_are_not_encoded_and_time_out_unsent(proxy, keys, monkeypatch):
-    monkeypatch.setattr(_drivers, "_CALLS_MAX", 8)
+    monkeypatch.setattr(drivers, "_CALLS_MAX", 8)
     value = "v" * 100_000
 
     async def test():

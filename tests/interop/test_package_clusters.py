@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import Cluster, wait_until
-from pinion_kv import _line, _scan
+from pinion_kv._kv import scan as scan_module
+from pinion_kv._leases import wait_queue
 from test_package import PATIENT
 from test_package_callers import warm
 from test_package_moves import Balancer, listen
@@ -103,7 +104,7 @@ def interrupt(proxy: Balancer, client: kv.Client) -> None:
     proxy.is_down = True
     proxy.cut()
     with raises_not_match():
-        client.get("k", timeout=_line._WAITING_CALL_SECONDS + 2)
+        client.get("k", timeout=wait_queue._WAITING_CALL_SECONDS + 2)
     proxy.is_down = False
 
 
@@ -148,7 +149,7 @@ def test_a_scan_ends(
     monkeypatch: pytest.MonkeyPatch,
     scan: str,
 ) -> None:
-    monkeypatch.setattr(_scan, "_FIRST_PAGE_PAIRS", 1)
+    monkeypatch.setattr(scan_module, "_FIRST_PAGE_PAIRS", 1)
     for key in keys[0] + b"1", keys[0] + b"2":
         client.put(key, "v")
         client.atomic_write([kv.Put(key, "v")])

@@ -6,8 +6,8 @@ import functools
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv import _drivers
-from pinion_kv._connection import Connection
+from pinion_kv._calls import drivers
+from pinion_kv._transport.connection import Connection
 from test_package import PATIENT
 
 # A store takes 1,024 open transactions and as many calls from a connection.
@@ -39,7 +39,7 @@ async def run_nested(client: kv.AsyncClient, prefix: bytes, count: int, pessimis
 def test_outer_transactions_at_ten_times_the_bound_of_a_loop(
     address: str, keys: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_drivers, "_TRANSACTIONS_MAX", 16)
+    monkeypatch.setattr(drivers, "_TRANSACTIONS_MAX", 16)
 
     async def test() -> None:
         async with kv.AsyncClient(address, **PATIENT) as client:
@@ -53,7 +53,7 @@ def test_outer_transactions_at_ten_times_the_bound_of_a_loop(
 def test_outer_transactions_that_have_made_no_call(
     address: str, keys: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_drivers, "_TRANSACTIONS_MAX", 1)
+    monkeypatch.setattr(drivers, "_TRANSACTIONS_MAX", 1)
 
     async def test() -> None:
         async with kv.AsyncClient(address, **PATIENT) as client:

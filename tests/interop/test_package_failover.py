@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import Cluster, wait_until
-from pinion_kv import _cluster
+from pinion_kv._cluster import identity
 from proxy import Proxy
 from test_package import PATIENT
 from test_package_moves import Balancer
@@ -20,7 +20,7 @@ from test_package_moves import Balancer
 
 @pytest.fixture(autouse=True)
 def one_cluster(monkeypatch):
-    monkeypatch.setattr(_cluster.Cluster, "admits", lambda *_: True)
+    monkeypatch.setattr(identity.Cluster, "admits", lambda *_: True)
 
 
 @pytest.fixture(scope="module")

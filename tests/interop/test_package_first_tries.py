@@ -9,9 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv import _drivers, _pool, _thread
-from pinion_kv._channel import Channel
-from pinion_kv._questions import Questions
+from pinion_kv._calls import drivers
+from pinion_kv._rpc.questions import Questions
+from pinion_kv._runtime import thread
+from pinion_kv._transport import pool as pool_module
+from pinion_kv._transport.channel import Channel
 from proxy import Proxy
 from test_package import PATIENT
 from test_package_callers import warm, warm_async
@@ -24,7 +26,7 @@ class Seen:
         self.calls = Counter()
         self.hops = 0
         ask = Questions.ask
-        start = _thread._Job.start
+        start = thread._Job.start
 
         def count_call(questions, call, target, name, request):
             if target.lower().startswith(("txn", "transaction")) and name != "reserve":
@@ -36,7 +38,7 @@ class Seen:
             start(job)
 
         monkeypatch.setattr(Questions, "ask", count_call)
-        monkeypatch.setattr(_thread._Job, "start", count_hop)
+        monkeypatch.setattr(thread._Job, "start", count_hop)
 
     def clear(self):
         self.calls.clear()
@@ -81,7 +83,7 @@ async def increment_async(transaction, keys):
 
 @pytest.mark.parametrize("option", [None, "strict", "serializable", "from_replicas"])
 def test_a_blocking_transfer_takes_two_calls_and_no_hop(client, seen, keys, option, monkeypatch):
-    loop = _thread._threads[-1].loop()
+    loop = thread._threads[-1].loop()
     woken = []
     wake = loop.call_soon_threadsafe
     monkeypatch.setattr(loop, "call_soon_threadsafe", lambda *it: (woken.append(it), wake(*it)))
@@ -133,7 +135,7 @@ def test_transactions_alone_get_a_connection_for_their_caller(cluster, seen, key
 
 
 def test_a_caller_without_a_connection_makes_the_same_calls(cluster, seen, keys, monkeypatch):
-    monkeypatch.setattr(_pool, "_CHANNELS_MAX", 0)
+    monkeypatch.setattr(pool_module, "_CHANNELS_MAX", 0)
     with kv.Client(cluster.addresses, **PATIENT) as client:
         client.transact(lambda each: increment(each, keys))
         assert (seen.calls, seen.hops) == ({"txn.get": 1, "txn.commit": 1}, 2)
@@ -285,7 +287,7 @@ def test_a_handover_finds_its_store_after_an_idle_connection_has_ended(client, k
     def function(transaction):
         runs.append(transaction.get(keys[0]))
         connection = client._inner._stores._current
-        _thread.call_soon(connection.close)
+        thread.call_soon(connection.close)
         wait_until(lambda: not connection.is_usable())
         transaction.lock(keys[1:2])
 
@@ -414,7 +416,7 @@ def test_no_commit_is_sent_after_the_deadline(client, seen, keys):
 
 
 def test_as_many_as_a_loop_allows_commit_in_their_first_tries(address, seen, keys):
-    count = _drivers._TRANSACTIONS_MAX
+    count = drivers._TRANSACTIONS_MAX
     has_read = itertools.count(1)
 
     async def test():
@@ -436,7 +438,7 @@ def test_as_many_as_a_loop_allows_commit_in_their_first_tries(address, seen, key
 
 
 def test_commits_that_wait_for_a_key_leave_room_for_other_calls(address, seen, keys):
-    count = _drivers._CALLS_MAX + 100
+    count = drivers._CALLS_MAX + 100
 
     async def add(transaction):
         await transaction.get(keys[1])
@@ -450,7 +452,7 @@ def test_commits_that_wait_for_a_key_leave_room_for_other_calls(address, seen, k
             burst = asyncio.gather(*(client.transact(add) for _ in range(count)))
             await asyncio.to_thread(wait_until, lambda: len(runs) >= count)
             await client.transact(lambda each: increment_async(each, keys[2:3]))
-            assert seen.calls["txn.commit"] < _drivers._CALLS_MAX
+            assert seen.calls["txn.commit"] < drivers._CALLS_MAX
         await burst
         assert await client.txn_get(keys[:1]) == [b"%d" % count]
 
@@ -503,7 +505,7 @@ def test_a_refused_first_read_lowers_the_bound_and_keeps_the_store(address, keys
         monkeypatch.setattr(Channel, "_complete", refuse)
         with pytest.raises(kv.UnavailableError):
             await client.transact(lambda each: each.get(keys[0]), timeout=1)
-        assert client._drivers.current().transactions.calls_max < _drivers._TRANSACTIONS_MAX
+        assert client._drivers.current().transactions.calls_max < drivers._TRANSACTIONS_MAX
         assert not client._stores.standing().is_retired
 
     asyncio.run(test())

@@ -6,7 +6,7 @@ import time
 import pinion_kv as kv
 import pytest
 from cluster import PATIENCE_SECONDS, wait_until
-from pinion_kv import _renewals
+from pinion_kv._leases import renewals
 from test_package import PATIENT
 
 LONG = 6000
@@ -98,8 +98,8 @@ def test_a_wait_for_the_loss_ends_after_a_suspension(client, monkeypatch):
 
 
 def test_the_locks_of_a_client_share_one_read(client, keys, monkeypatch):
-    reads, read = [], _renewals.read
-    monkeypatch.setattr(_renewals, "read", lambda *call: reads.append(call[1]) or read(*call))
+    reads, read = [], renewals.read
+    monkeypatch.setattr(renewals, "read", lambda *call: reads.append(call[1]) or read(*call))
     locks = [client.lock(key, ttl=LONG) for key in keys]
     wait_until(lambda: sorted(keys) in reads)
     for lock in locks:

@@ -6,7 +6,7 @@ import contextlib
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv import _room
+from pinion_kv._backpressure import memory_budget
 from proxy import Proxy
 from test_package import PATIENT
 
@@ -16,7 +16,7 @@ MIB = bytes(1 << 20)
 @pytest.fixture
 def no_stall(monkeypatch):
     """No waiter goes on because the machine is slow."""
-    monkeypatch.setattr(_room, "_STALL_SECONDS", 600)
+    monkeypatch.setattr(memory_budget, "_STALL_SECONDS", 600)
 
 
 def put_mibs(transaction, prefix, count):

@@ -8,7 +8,7 @@ import threading
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv import _admission
+from pinion_kv._backpressure import admission as admission_module
 from proxy import Proxy
 from test_package import PATIENT
 
@@ -126,7 +126,7 @@ def test_lock_free_skips_the_keys_of_others(address, keys):
 
 @pytest.mark.parametrize("way", ["atomic_write", "lock", "get"])
 def test_a_burst_waits_in_the_client_and_delays_no_owner(address, keys, monkeypatch, way):
-    monkeypatch.setattr(_admission, "_IN_FLIGHT_MAX", 4)
+    monkeypatch.setattr(admission_module, "_IN_FLIGHT_MAX", 4)
     client = kv.AsyncClient(address, **PATIENT)
 
     async def increment(transaction):

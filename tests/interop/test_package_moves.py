@@ -16,9 +16,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import Cluster, wait_until
-from pinion_kv import _homing, _thread
-from pinion_kv._network import Endpoint
-from pinion_kv._routes import Leg, Routes
+from pinion_kv._cluster import failback
+from pinion_kv._cluster.endpoints import Leg, Routes
+from pinion_kv._runtime import thread
+from pinion_kv._transport.network import Endpoint
 from proxy import Proxy, _copy
 from test_package import PATIENT
 from test_package_callers import warm, warm_async
@@ -95,8 +96,8 @@ def notices() -> Iterator[Notices]:
 
 @pytest.fixture(autouse=True)
 def short_periods(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_homing, "_RETURN_SECONDS_MIN", PERIOD_SECONDS)
-    monkeypatch.setattr(_homing, "_DISCOVER_SECONDS", PERIOD_SECONDS)
+    monkeypatch.setattr(failback, "_RETURN_SECONDS_MIN", PERIOD_SECONDS)
+    monkeypatch.setattr(failback, "_DISCOVER_SECONDS", PERIOD_SECONDS)
 
 
 @pytest.fixture
@@ -168,7 +169,7 @@ def test_no_put_of_a_loop_overtakes_another_at_a_move(
             puts = [asyncio.create_task(client.put(keys[0], "0"))]
             await asyncio.sleep(0)
             # The I/O thread takes its work in order, so it has sent the put after this.
-            await _thread.run_async(asyncio.sleep(0))
+            await thread.run_async(asyncio.sleep(0))
             first.is_down = False
             tried = first.accepted
             while store_of(client) != 1 and first.accepted < tried + 3:
@@ -197,7 +198,7 @@ def test_a_client_that_is_idle_or_closed_does_nothing(first: Balancer, second: B
     wait_until(is_quiet)
     tasks = client._inner._stores.choice._homing._tasks
     client.close()
-    wait_until(lambda: not _thread._threads[-1].tasks.intersection(tasks))
+    wait_until(lambda: not thread._threads[-1].tasks.intersection(tasks))
     wait_until(lambda: not second.open_count())
 
 
@@ -232,7 +233,7 @@ def learn(client: kv.Client, store: int, address: str) -> None:
 def test_a_silent_learned_address_does_not_hold_up_a_given_store_that_restarts(
     first: Balancer, second: Balancer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_homing, "_RETURN_SECONDS_MIN", 600)
+    monkeypatch.setattr(failback, "_RETURN_SECONDS_MIN", 600)
     first.is_down = False
     first.calling.clear()
     with (
@@ -282,7 +283,7 @@ def test_an_idle_client_learns_the_stores_also_after_its_connection_has_ended(
             wait_until(lambda: routes.count() == 4)
             if is_cut:
                 second.cut()
-            asyncio.run(_thread.run_async(forget_stores(routes)))
+            asyncio.run(thread.run_async(forget_stores(routes)))
 
 
 async def forget_stores(routes: Routes) -> None:

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv import _session, _spares
+from pinion_kv._txn import session, spare_timestamps
 from proxy import Proxy
 from secure import Home
 from test_package import PATIENT
@@ -35,7 +35,7 @@ def witness(cluster):
 
 
 def wait_for_spare(client, monkeypatch):
-    monkeypatch.setattr(_spares, "_AGE_SECONDS_MAX", 600)
+    monkeypatch.setattr(spare_timestamps, "_AGE_SECONDS_MAX", 600)
     client.txn_get(["k"])
     wait_until(lambda: client._inner._stores._current.spares._ready)
 
@@ -73,7 +73,7 @@ def test_any_store_tells_the_outcome_and_none_is_final(client, witness, keys, ch
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("age_max", [0, 600])
 def test_a_name_is_not_a_read(client, witness, keys, monkeypatch, age_max, pessimistic):
-    monkeypatch.setattr(_spares, "_AGE_SECONDS_MAX", age_max)
+    monkeypatch.setattr(spare_timestamps, "_AGE_SECONDS_MAX", age_max)
     connected = witness.begin().commit()
     transaction = client.begin(pessimistic=pessimistic)
     transaction.put(keys[0], "last")
@@ -121,7 +121,7 @@ def test_transact_commits_once_after_a_loss(proxy, client, witness, keys, lost, 
 
 
 def test_transact_asks_others_if_a_store_has_used_all_the_time(proxy, client, keys, monkeypatch):
-    monkeypatch.setattr(_session, "_ASK_SECONDS_MIN", 4)
+    monkeypatch.setattr(session, "_ASK_SECONDS_MIN", 4)
     proxy.calling.clear()
     with pytest.raises(kv.TimedOutError, match="changed nothing"):
         client.transact(lambda each: each.put(keys[0], "v"), timeout=0.5)

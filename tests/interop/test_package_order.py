@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import pinion_kv as kv
 import pytest
-from pinion_kv import _drivers, _relay
-from pinion_kv._deadline import Deadline
-from pinion_kv._thread import run_async
+from pinion_kv._calls import drivers, relay
+from pinion_kv._calls.deadline import Deadline
+from pinion_kv._runtime.thread import run_async
 from proxy import Proxy, _copy
 from test_package import PATIENT
 from test_package_callers import warm_async
@@ -101,7 +101,7 @@ def test_a_call_that_hangs_does_not_keep_later_ones_unsent(
     pause: float,
     timeout: float,
 ) -> None:
-    monkeypatch.setattr(_relay, "_PAUSE_SECONDS_MAX", pause)
+    monkeypatch.setattr(relay, "_PAUSE_SECONDS_MAX", pause)
 
     async def test() -> None:
         client = kv.AsyncClient(proxy.address, **PATIENT)
@@ -149,7 +149,7 @@ def test_a_put_does_not_overtake_when_the_io_thread_connects_again(
 def test_a_new_put_does_not_overtake_one_that_has_waited(
     address: str, keys: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_drivers, "_CALLS_MAX", 4)
+    monkeypatch.setattr(drivers, "_CALLS_MAX", 4)
 
     async def test(iterations: int) -> None:
         client = await warm_async(kv.AsyncClient(address, **PATIENT))

@@ -4,12 +4,12 @@ import asyncio
 import time
 
 import pytest
-from pinion_kv._deadline import Deadline
+from pinion_kv._backpressure.concurrency_limit import Places, Welcome
+from pinion_kv._backpressure.gate import Gate
+from pinion_kv._backpressure.pace import Pace
+from pinion_kv._backpressure.rate_limit import RecentLimit
+from pinion_kv._calls.deadline import Deadline
 from pinion_kv._errors import UnavailableError
-from pinion_kv._gate import Gate
-from pinion_kv._limit import RecentLimit
-from pinion_kv._pace import Pace
-from pinion_kv._places import Places, Welcome
 
 
 @pytest.mark.parametrize(

@@ -69,7 +69,7 @@ def test_a_finalizer_on_the_io_thread_gets_an_error_and_can_close(play):
     program = """
         gc.disable()
         Owner()
-        kv._thread.call_soon(gc.collect)
+        kv._runtime.thread.call_soon(gc.collect)
         print(connect().get(KEY))
     """
     assert play(OWNER + program) == ["PinionError", "closed", "None"]
@@ -85,9 +85,9 @@ def test_another_thread_can_free_the_errors_of_finalizers_on_the_io_thread(play)
                     client.get(KEY)
                 except kv.PinionError as error:
                     errors.append(error)
-        kv._thread.call_soon(lambda: sys.setprofile(finalizer))
+        kv._runtime.thread.call_soon(lambda: sys.setprofile(finalizer))
         client.transact(lambda each: each.get(KEY))
-        kv._thread.call_soon(lambda: sys.setprofile(None))
+        kv._runtime.thread.call_soon(lambda: sys.setprofile(None))
         client.get(KEY)
         print(bool(errors))
         errors.clear()
@@ -104,9 +104,9 @@ def test_calls_end_while_a_finalizer_blocks_the_io_thread(play):
     program = """
         client, lock = connect(), threading.Lock()
         client.get(KEY)
-        kv._thread._BLOCKED_SECONDS_MAX = 0.1
+        kv._runtime.thread._BLOCKED_SECONDS_MAX = 0.1
         with lock:
-            kv._thread.call_soon(lock.acquire)
+            kv._runtime.thread.call_soon(lock.acquire)
             for call in (
                 lambda: client.put(KEY, "v", timeout=0.1),
                 lambda: asyncio.run(connect(kv.AsyncClient).get(KEY, timeout=0.1)),
@@ -307,7 +307,7 @@ def test_a_child_of_a_fork_in_c_does_not_share_its_parents_connection(play, kind
         while not getattr(client, "_inner", client)._stores.pool._channels:
             get()
         get()
-        kv._thread._BLOCKED_SECONDS_MAX = 0.1
+        kv._runtime.thread._BLOCKED_SECONDS_MAX = 0.1
         # The child would wait for ever to hand the GIL to a thread that has asked for it.
         sys.setswitchinterval(600)
         time.sleep(0.05)

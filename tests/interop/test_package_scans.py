@@ -8,16 +8,16 @@ from collections.abc import Iterator
 import pinion_kv as kv
 import pytest
 from cluster import Cluster
-from pinion_kv import _scan
-from pinion_kv._questions import Questions
+from pinion_kv._kv import scan as scan_module
+from pinion_kv._rpc.questions import Questions
 from test_package import PATIENT
 
 
 @pytest.fixture
 def client(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[kv.Client]:
     """A client whose pages have two pairs."""
-    monkeypatch.setattr(_scan, "_FIRST_PAGE_PAIRS", 2)
-    monkeypatch.setattr(_scan, "_PAGE_PAIRS_MAX", 2)
+    monkeypatch.setattr(scan_module, "_FIRST_PAGE_PAIRS", 2)
+    monkeypatch.setattr(scan_module, "_PAGE_PAIRS_MAX", 2)
     with kv.Client(cluster.addresses, **PATIENT) as client:
         yield client
 

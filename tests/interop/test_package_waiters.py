@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import PATIENCE_SECONDS, wait_until
+from pinion_kv._runtime.thread import run_async
 from proxy import Proxy
 from test_package import PATIENT
 
@@ -47,7 +48,7 @@ def test_nobody_passes_the_waiter_of_another_client(address):
         early.hold_lease(LONG) as lease,
     ):
         with early._inner._lines.enter(b"line/free", lease.id) as ticket:
-            assert asyncio.run(kv._thread.run_async(ticket.is_first(0)))
+            assert asyncio.run(run_async(ticket.is_first(0)))
             waiter = threads.submit(late.lock, "line/free", ttl=LONG)
             for wait in 0, 0.1:
                 with pytest.raises(kv.LockHeldError, match="is free, but others wait for it"):
@@ -62,7 +63,7 @@ def test_a_try_passes_silent_waiters_which_keep_their_positions(address):
         with client.lock(key, ttl=LONG):
             silent = [client.grant_lease(LONG) for _ in range(3)]
             for lease in silent:
-                asyncio.run(kv._thread.run_async(client._inner._lines.is_first_for_try(key, lease)))
+                asyncio.run(run_async(client._inner._lines.is_first_for_try(key, lease)))
             with pytest.raises(kv.LockHeldError, match="has another holder"):
                 client.lock(key, wait=0)
         # This lease ends when the keeper has counted two seconds.
@@ -71,7 +72,7 @@ def test_a_try_passes_silent_waiters_which_keep_their_positions(address):
         for wait in 0, 0.1:
             client.lock(key, wait=wait).release()
         with client._inner._lines.enter(key, silent[0]) as ticket:
-            assert asyncio.run(kv._thread.run_async(ticket.is_first(0)))
+            assert asyncio.run(run_async(ticket.is_first(0)))
             later = threads.submit(client.lock, key)
             wait_for_waiters(client._inner, 2)
             assert not later.done()

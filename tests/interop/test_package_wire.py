@@ -6,9 +6,9 @@ import struct
 import pinion_kv as kv
 import pytest
 from conftest import SCHEMAS
-from pinion_kv import _rpc, _wire
-from pinion_kv._answers import Effect
-from pinion_kv._questions import Call, Questions
+from pinion_kv._calls.retry import Effect
+from pinion_kv._rpc import messages, wire
+from pinion_kv._rpc.questions import Call, Questions
 from pinion_kv.generated.codec import RAW_GET_ANSWER
 
 NO_FINISH_NEEDED = 1 << 33
@@ -17,7 +17,7 @@ NO_FINISH_NEEDED = 1 << 33
 def returned(question, answer, needs_finish):
     """A `Return` of a get, in the store's usual layout."""
     flags = 0 if needs_finish else NO_FINISH_NEEDED
-    pointer, results = _wire.one_struct(1, answer, RAW_GET_ANSWER)
+    pointer, results = wire.one_struct(1, answer, RAW_GET_ANSWER)
     head = [1 << 32 | 1 << 48, 3, 2 << 32 | 1 << 48, question | flags, 0, 2 << 48, pointer, 0]
     return struct.pack("<II8Q", 0, len(head) + len(results) // 8, *head) + results
 
@@ -58,14 +58,14 @@ def test_damaged_answers_raise_only_the_errors_of_the_wire():
             damaged[place] = draw.choice([0, 1, 2, 3, 6, 0xFC, 0xFF, draw.randrange(256)])
         try:
             in_pieces(draw, questions, bytes(damaged))
-        except (_wire.MalformedError, _rpc.AbortedError):
+        except (wire.MalformedError, messages.AbortedError):
             refused += 1
     assert refused > 500
 
 
 @pytest.mark.parametrize("header", [(0, 2**32 - 1), (2**32 - 1, 0), (600, 0)])
 def test_an_oversized_message_is_refused_by_its_header(header):
-    with pytest.raises(_wire.MalformedError):
+    with pytest.raises(wire.MalformedError):
         list(Questions().answers(struct.pack("<II", *header)))
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import pinion_kv as kv
 from cluster import PATIENCE_SECONDS, Cluster, wait_until
 from launcher import read_address
-from pinion_kv import _session
+from pinion_kv._txn import session
 from test_package import PATIENT
 
 PAYMENTS = int(os.environ.get("PINION_TEST_PAYMENTS", "100"))
@@ -38,7 +38,7 @@ def kill_and_restart(cluster, index, log):
 
 
 def test_each_payment_is_made_once_while_stores_are_killed(tmp_path, monkeypatch):
-    made, outcomes, ask = [], [], _session.ask_outcome
+    made, outcomes, ask = [], [], session.ask_outcome
 
     async def ask_and_count(*arguments):
         outcomes.append(outcome := await ask(*arguments))
@@ -57,7 +57,7 @@ def test_each_payment_is_made_once_while_stores_are_killed(tmp_path, monkeypatch
         clients[number % 3].transact(move, timeout=30)
         made.append(number)
 
-    monkeypatch.setattr(_session, "ask_outcome", ask_and_count)
+    monkeypatch.setattr(session, "ask_outcome", ask_and_count)
     with Cluster(tmp_path) as cluster, ThreadPoolExecutor(12) as pool:
         clients = [kv.Client(cluster.addresses[n:] + cluster.addresses[:n]) for n in range(3)]
         payments, kills = pool.map(pay, range(PAYMENTS)), max(PAYMENTS // 1000, 1)

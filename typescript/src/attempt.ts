@@ -17,8 +17,8 @@ import { type Answer, Call, call, type Plan, plan, type Success } from "./transp
 import { leftError } from "./transport/cluster";
 import { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
-import { MUTATION_OVERHEAD_BYTES } from "./transport/holding";
-import type { Hosted } from "./transport/hosted";
+import { MUTATION_OVERHEAD_BYTES } from "./transport/memory-budget";
+import type { Hosted } from "./transport/server-txn";
 
 /** The store's limit for one `get` or `lock`. */
 const GET_KEYS_MAX = 256;

@@ -6,7 +6,7 @@ import { ClosedError } from "./errors";
 import type { Notices } from "./notices";
 import { refuseOptions } from "./options";
 import { toBeginRequest, Transaction, type TransactionOptions } from "./transaction";
-import { Hosted } from "./transport/hosted";
+import { Hosted } from "./transport/server-txn";
 
 /**
  * A transaction from `Client.begin`. End it with `commit` or `rollback`, also after an error. Its

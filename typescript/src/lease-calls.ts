@@ -8,7 +8,7 @@ import { Question } from "./question";
 import { type Plan, plan, type Success } from "./transport/call";
 import type { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
-import type { Lane } from "./transport/lane";
+import type { Lane } from "./transport/call-queue";
 import type { Init } from "./wire/writer";
 
 /** The store's limits. */

@@ -7,7 +7,7 @@ import { type Answer, Call, type Plan, plan } from "./transport/call";
 import { mismatchError } from "./transport/cluster";
 import type { Deadline } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
-import type { Lane } from "./transport/lane";
+import type { Lane } from "./transport/call-queue";
 import type { Init } from "./wire/writer";
 
 /** A try gets only a part of the time, because a store that hangs uses all that it gets. */

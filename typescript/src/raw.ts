@@ -8,7 +8,7 @@ import * as codec from "./generated/codec";
 import { checkOperation } from "./options";
 import { type Origin, plan, type Success } from "./transport/call";
 import type { Deadline } from "./transport/deadline";
-import { fromError, fromUnknown } from "./transport/failures";
+import { fromError, fromUnknown } from "./transport/retry";
 import type { Init } from "./wire/writer";
 
 /** An operation of `Client.batch`. */

@@ -8,7 +8,7 @@ import type { Renewal } from "./lease-calls";
 import type { Cluster } from "./transport/cluster";
 import { Deadline, now } from "./transport/deadline";
 import type { Dispatcher } from "./transport/dispatcher";
-import type { Lane } from "./transport/lane";
+import type { Lane } from "./transport/call-queue";
 import { clearTimeout, setTimeout, type Timer } from "./transport/timers";
 
 /** A lease is due after a third of its time to live. After a sixth it joins the call of others. */

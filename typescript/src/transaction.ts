@@ -12,7 +12,7 @@ import { type Page, type PageRequest, type Pair, type Range, type ScanOptions } 
 import { scanPages, toPair, toVersionedPair, type VersionedPair } from "./range";
 import { toValue, toVersionedValue, type VersionedValue } from "./snapshots";
 import type { Deadline } from "./transport/deadline";
-import { Hosted } from "./transport/hosted";
+import { Hosted } from "./transport/server-txn";
 import { abortError } from "./transport/schedule";
 import type { Init } from "./wire/writer";
 

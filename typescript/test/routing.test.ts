@@ -9,7 +9,7 @@ import * as kv from "pinion-kv";
 
 import { Discovery } from "#internal/transport/discovery";
 import { type Address, parseAddresses, Ranking } from "#internal/transport/endpoints";
-import { Stores } from "#internal/transport/stores";
+import { Stores } from "#internal/transport/failover";
 
 import { keysOf, PATIENCE_MS, PATIENT, runScript, Store, texts, until } from "./support";
 

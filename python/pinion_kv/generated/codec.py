@@ -6,9 +6,8 @@ import struct
 from collections.abc import Sequence
 from typing import Any
 
-from .. import _wire as wire
-from .._answers import Struct
-from .._wire import PADDING, Layout, Method, Reader
+from .._rpc import wire
+from .._rpc.wire import PADDING, Layout, Method, Reader, Struct
 
 _pack_1 = struct.Struct("<1Q").pack
 _unpack_1 = struct.Struct("<1Q").unpack_from

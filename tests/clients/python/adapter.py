@@ -8,7 +8,7 @@ import sys
 from collections import Counter
 
 import pinion_kv as kv
-from pinion_kv import _wire as wire
+from pinion_kv._rpc import wire
 from pinion_kv.generated.codec import LAYOUTS
 
 LINE_BYTES_MAX = 40 << 20

@@ -116,7 +116,7 @@ struct Line<const PLACES: usize> {
 }
 
 impl<const PLACES: usize> Line<PLACES> {
-    /// Lowers the bound after a refusal, as a simpler form of go/places.go.
+    /// Lowers the bound after a refusal, as a simpler form of go/concurrency_limit.go.
     fn leave(&self, place: SemaphorePermit, outcome: Outcome) {
         let mut withheld = self.withheld.borrow_mut();
         if outcome == Outcome::Shed {

@@ -4,7 +4,7 @@ import { InvalidArgumentError } from "../errors";
 import type { Renewals } from "../renewals";
 import type { Watches } from "../watch";
 import { Claims } from "./claims";
-import { Lines } from "./lines";
+import { Lines } from "./wait-queue";
 import { Lock, type LockOptions } from "./lock";
 import { Waiter } from "./waiter";
 

@@ -13,7 +13,7 @@ import { type Transaction, transact } from "../transaction";
 import type { Cluster } from "../transport/cluster";
 import { Deadline, now } from "../transport/deadline";
 import { Claim } from "./claims";
-import type { Ticket } from "./lines";
+import type { Ticket } from "./wait-queue";
 import type { LockOptions } from "./lock";
 import type { Locks } from "./locks";
 import { isTransient, pause } from "./patience";

@@ -14,10 +14,10 @@ import { leftError } from "./cluster";
 import type { Asker, Connection, Occupant } from "./connection";
 import { type Deadline, now } from "./deadline";
 import type { Dispatcher } from "./dispatcher";
-import * as failures from "./failures";
-import type { Effect } from "./failures";
-import type { Lane, Queued } from "./lane";
-import { UNSENT } from "./limit";
+import * as failures from "./retry";
+import type { Effect } from "./retry";
+import type { Lane, Queued } from "./call-queue";
+import { UNSENT } from "./rate-limit";
 import type { Waiter } from "./schedule";
 
 /** The store answers at the deadline, and its answer may say that a write was not done. */

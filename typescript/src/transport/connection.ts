@@ -16,10 +16,10 @@ import * as rpc from "../wire/rpc";
 import type { Exception, Target } from "../wire/rpc";
 import { Writer } from "../wire/writer";
 import type { Identity } from "./credentials";
-import { Doubt, TICKS } from "./doubt";
+import { Doubt, TICKS } from "./health-check";
 import { type Endpoint, nameOf } from "./endpoints";
-import { Holdings } from "./holding";
-import type { Lane } from "./lane";
+import { Holdings } from "./memory-budget";
+import type { Lane } from "./call-queue";
 import { openSocket } from "./socket";
 import { clearInterval, setImmediate, setInterval, setTimeout, type Timer } from "./timers";
 

@@ -4,7 +4,7 @@ import { type AdminStoreRecord, adminStores } from "../generated/codec";
 import type { Connection } from "./connection";
 import type { Address } from "./endpoints";
 import { Search } from "./search";
-import type { Stores } from "./stores";
+import type { Stores } from "./failover";
 import { clearTimeout, setTimeout, type Timer } from "./timers";
 import { jittered, within } from "./waiting";
 

@@ -9,15 +9,15 @@ import type { Connection } from "./connection";
 import type { Credentials } from "./credentials";
 import { type Deadline, now } from "./deadline";
 import { Discovery } from "./discovery";
-import { Lane, type Queued } from "./lane";
-import { RecentLimit, UNSENT } from "./limit";
+import { Lane, type Queued } from "./call-queue";
+import { RecentLimit, UNSENT } from "./rate-limit";
 import { Pace } from "./pace";
-import { Places } from "./places";
+import { Places } from "./concurrency-limit";
 import { Relief } from "./relief";
 import { Schedule, type Waiter } from "./schedule";
 import { Spare } from "./spare";
-import { Spreading } from "./spreading";
-import { Stores, type StoresOwner } from "./stores";
+import { Spreading } from "./failback";
+import { Stores, type StoresOwner } from "./failover";
 import { setImmediate } from "./timers";
 
 // A store stops reading from a connection that has 1,024 calls in flight.

@@ -7,7 +7,7 @@ import type { StructReader } from "../wire/reader";
 import { type Exception, readContent, readExport } from "../wire/rpc";
 import type { Asker, Connection } from "./connection";
 import type { Description, Identity } from "./credentials";
-import { fromException } from "./failures";
+import { fromException } from "./retry";
 import { explainAlert, explainHandshake } from "./socket";
 import { clearTimeout, setTimeout } from "./timers";
 

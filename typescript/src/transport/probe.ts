@@ -3,7 +3,7 @@
 import { type PinionError, PermissionDeniedError } from "../errors";
 import { txnReserve } from "../generated/codec";
 import type { Connection } from "./connection";
-import { fromError, fromException } from "./failures";
+import { fromError, fromException } from "./retry";
 
 /** In units of `failoverAfterMs`. An answer at the store's timeout would hide a silence. */
 const TIMEOUT_FACTOR = 4;

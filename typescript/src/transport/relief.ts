@@ -10,10 +10,10 @@
 
 import { pinionIdentity } from "../generated/codec";
 import type { Connection } from "./connection";
-import type { Lane } from "./lane";
-import { RECENT_MS, type RecentLimit } from "./limit";
+import type { Lane } from "./call-queue";
+import { RECENT_MS, type RecentLimit } from "./rate-limit";
 import { Search } from "./search";
-import type { Stores } from "./stores";
+import type { Stores } from "./failover";
 import { clearInterval, setInterval, type Timer } from "./timers";
 import { sleep, within } from "./waiting";
 

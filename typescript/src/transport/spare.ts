@@ -6,7 +6,7 @@
 import type { Connection } from "./connection";
 import { now } from "./deadline";
 import { Search } from "./search";
-import type { Stores } from "./stores";
+import type { Stores } from "./failover";
 import { sleep } from "./waiting";
 
 const PAUSE_MS = 500;

@@ -1,4 +1,4 @@
-//! The back end for Python. A struct is a dict, and `pinion_kv/_wire.py` follows the pointers.
+//! The back end for Python. A struct is a dict, and `_rpc/wire.py` follows the pointers.
 //!
 //! The output passes ruff and mypy as it is.
 
@@ -68,9 +68,8 @@ import struct
 from collections.abc import Sequence
 from typing import Any
 
-from .. import _wire as wire
-from .._answers import Struct
-from .._wire import PADDING, Layout, Method, Reader
+from .._rpc import wire
+from .._rpc.wire import PADDING, Layout, Method, Reader, Struct
 "#;
 
 fn module(model: &Model) -> String {

@@ -8,7 +8,7 @@
 #include "../types.h"
 #include "connection.h"
 #include "deadline.h"
-#include "rules.h"
+#include "retry.h"
 
 #include <map>
 #include <type_traits>

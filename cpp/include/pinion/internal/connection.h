@@ -3,11 +3,11 @@
 
 #include "../error.h"
 #include "deadline.h"
-#include "doubt.h"
 #include "endpoints.h"
 #include "frames.h"
+#include "health_check.h"
 #include "pinion.capnp.h"
-#include "rules.h"
+#include "retry.h"
 
 #include <capnp/rpc-twoparty.h>
 

@@ -5,10 +5,10 @@
 // timer for all calls. A call is sent only on a connection that has already answered.
 #pragma once
 
+#include "failover.h"
 #include "gets.h"
 #include "pace.h"
 #include "relief.h"
-#include "stores.h"
 
 #include <list>
 

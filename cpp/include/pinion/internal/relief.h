@@ -1,8 +1,8 @@
 // Gives the calls behind a stalled lane a new connection to the same store.
 #pragma once
 
+#include "failover.h"
 #include "stall.h"
-#include "stores.h"
 
 namespace pinion::internal {
 

@@ -1,0 +1,237 @@
+// Chooses the connection for new calls, by the rules of "Choosing a store" in
+// docs/clients/your-own.md.
+#pragma once
+
+#include "failback.h"
+#include "notices.h"
+#include "race.h"
+
+#include <list>
+
+namespace pinion::internal {
+
+class Stores {
+ public:
+  Stores(kj::AsyncIoProvider& io, const std::vector<std::string>& addresses, const Options& options,
+         const Notices& notices)
+      : timeout(options.timeout),
+        failoverAfter(options.failoverAfter),
+        discovers(options.discover),
+        notices(notices),
+        order(addresses),
+        cluster(options),
+        dialer(io, options) {}
+
+  // The connection for new calls, or null.
+  Opened current() const { return latest && latest->isUsable() ? latest : nullptr; }
+
+  // The current connection, and earlier ones that are still in use.
+  const std::list<Opened>& connections() const { return all; }
+
+  void dropClosed() {
+    all.remove_if([](const Opened& connection) { return connection->whyClosed(); });
+  }
+
+  // Tells the clusters apart that the client has belonged to.
+  uint64_t generation() const { return cluster.generation(); }
+
+  // Tries each endpoint once, to get a current connection. Returns an error if another try would
+  // not help. If the client follows another cluster, all earlier connections are abandoned.
+  kj::Promise<std::optional<Error>> connect() {
+    auto findings = std::make_shared<Findings>();
+    if (!failure) failure = findings;
+    return failOver(false, findings).then([this, findings, began = now()] {
+      return current() ? std::nullopt : conclude(findings, began);
+    });
+  }
+
+  bool hasFailing() const {
+    return std::any_of(all.begin(), all.end(), [](const Opened& one) { return one->isFailing(); });
+  }
+
+  // Abandons the failing connections, if a store passes a probe before they answer theirs.
+  kj::Promise<void> search() {
+    auto used = current();
+    if (!used || used->isFailing()) return searchAnew();
+    return dialer.probe(used).then(
+        [this]() -> kj::Promise<void> {
+          abandonFailing();
+          return kj::READY_NOW;
+        },
+        [this](kj::Exception&& /*failure*/) { return searchAnew(); });
+  }
+
+  // Opens another connection to the endpoint of `old`, and makes it the current one. The result is
+  // null if `old` is not current by then.
+  kj::Promise<Opened> replace(const Opened& old) {
+    return dialer.open(old->endpoint(), cluster).then([this, old](const Opened& fresh) {
+      if (current() != old || !fits(*fresh)) return Opened();
+      use(fresh);
+      return fresh;
+    });
+  }
+
+  // Leaves a store that finds no leader. If all stores say so, the client changes stores ever more
+  // slowly, and its calls get their refusals on the connection that it has.
+  void leaveLeaderless(Connection& connection) {
+    if (&connection == current().get()) {
+      kj::TimePoint time = now();
+      if (time < nextLeave) return;
+      if (time - nextLeave > 2 * LEAVE_PAUSE_MAX) leaves = {};
+      nextLeave = time + leaves.next(LEAVE_PAUSE_MAX);
+    }
+    connection.retire("the store finds no leader");
+  }
+
+  bool isReturnDue(kj::TimePoint time) const {
+    return returns.isDue(time) && !isReturning && current();
+  }
+
+  // Moves to the first preferred endpoint that serves. Needs a current connection.
+  kj::Promise<void> tryReturn() {
+    isReturning = true;
+    auto findings = std::make_shared<Findings>();
+    auto ended = Race::run(dialer, cluster, {order.before(*latest)}, {true}, findings);
+    return ended.then([this, findings] {
+      isReturning = false;
+      returns.noteLook(now());
+      const Opened& fresh = findings->winner;
+      if (!fresh || !fits(*fresh) || fresh->hasStoreOf(*latest)) return;
+      moveTo(fresh);
+      returns.noteReturn(now());
+    });
+  }
+
+  bool isDiscoveryDue(kj::TimePoint time) const {
+    return discovers && time >= nextDiscovery && current();
+  }
+
+  // Asks for the cluster's stores. After a failure, the earlier ones stay. Needs a current
+  // connection.
+  kj::Promise<void> discover() {
+    nextDiscovery = now() + about(DISCOVERY_PERIOD);
+    auto answered = dialer.within(DISCOVERY_PERIOD / 2, latest->askStores());
+    return answered.then(
+        [this, asked = latest](std::vector<Address> stores) {
+          if (asked->generation() == generation()) order.learn(std::move(stores));
+        },
+        [this](kj::Exception&& exception) {
+          if (!isDenial(exception)) nextDiscovery = now() + about(DISCOVERY_PERIOD / 4);
+        });
+  }
+
+  // Nothing if no attempt to connect has failed since the last connection was made.
+  std::optional<Error> whyUnreachable() const {
+    if (!failure || failure->losses.empty()) return std::nullopt;
+    std::string message = "cannot reach a store: " + failure->describe();
+    if (cluster.isFixed() && failure->hasMetOnlyForeign()) {
+      return Error{ErrorKind::FAILED, message, CLUSTER_NOT_MATCH};
+    }
+    return Error{ErrorKind::UNAVAILABLE, message};
+  }
+
+ private:
+  static constexpr kj::Duration DISCOVERY_PERIOD = 20 * kj::SECONDS;
+  static constexpr kj::Duration LEAVE_PAUSE_MAX = 1 * kj::SECONDS;
+  static constexpr const char* UNSERVED = "a call is late, and the store has failed a probe";
+
+  kj::Promise<void> failOver(bool needsProbe, std::shared_ptr<Findings> findings) {
+    Race::Rules rules{needsProbe, latest ? latest->storeId() : 0};
+    return Race::run(dialer, cluster, order.after(latest.get()), rules, kj::mv(findings));
+  }
+
+  kj::Promise<void> searchAnew() {
+    auto findings = std::make_shared<Findings>();
+    return failOver(true, findings).then([this, findings, suspect = latest] {
+      const Opened& fresh = findings->winner;
+      // If all addresses lead to another cluster, `connect` decides what follows.
+      if (!hasFailing() || !(fresh || findings->isAllForeign())) return;
+      abandonFailing();
+      suspect->retire(UNSERVED);
+      if (fresh && !current() && fits(*fresh)) moveTo(fresh);
+    });
+  }
+
+  void abandonFailing() {
+    for (const Opened& connection : all) {
+      if (connection->isFailing()) connection->abandon(UNSERVED);
+    }
+  }
+
+  std::optional<Error> conclude(const std::shared_ptr<Findings>& findings, kj::TimePoint began) {
+    if (findings->winner) {
+      if (cluster.accepts(*findings->winner)) moveTo(findings->winner);
+      return std::nullopt;
+    }
+    failure = findings;
+    Opened foreign = std::exchange(findings->foreign, nullptr);
+    bool isReplaced = findings->isAllForeign() && !findings->isMixed;
+    // A race that has taken longer may have stood still with the event loop.
+    bool isAway = cluster.noteOutage(std::max(began, now() - failoverAfter)) >= timeout;
+    if (!foreign || cluster.isFixed() || !(isReplaced || isAway)) return refusalIn(*findings);
+    follow(foreign);
+    return std::nullopt;
+  }
+
+  std::optional<Error> refusalIn(const Findings& findings) const {
+    for (const auto& [error, isGiven] : findings.losses) {
+      if (isGiven && error.kind == ErrorKind::PERMISSION_DENIED) return error;
+    }
+    auto isTls = [](const Error& error) { return error.kind == ErrorKind::TLS; };
+    if (findings.haveAllGivenFailed(isTls)) return Error{ErrorKind::TLS, findings.describe()};
+    if (!cluster.isFixed() || !findings.isAllForeign()) return std::nullopt;
+    return Error{ErrorKind::FAILED, findings.describe(), CLUSTER_NOT_MATCH};
+  }
+
+  // The cluster may have changed since a race has checked the connection.
+  bool fits(const Connection& fresh) const { return fresh.isOpen() && cluster.accepts(fresh); }
+
+  void follow(const Opened& fresh) {
+    std::string old = cluster.name();
+    for (const Opened& connection : all) connection->abandon("the cluster was replaced");
+    cluster.forget();
+    order.learn({});
+    nextDiscovery = now();
+    use(fresh);
+    const std::string& to = fresh->endpoint().text;
+    std::string message = "left " + old + " for " + cluster.name() + " at " + to;
+    notices.post({Notice::Kind::CLUSTER_CHANGED, message, to});
+  }
+
+  void moveTo(const Opened& fresh) {
+    Opened old = latest;
+    use(fresh);
+    if (!old) return;
+    const std::string& to = fresh->endpoint().text;
+    std::string way = " from " + old->endpoint().text + " to " + to;
+    if (old->isUsable()) return notices.post({Notice::Kind::MOVED, "moved" + way, to});
+    returns.noteFailover(now());
+    notices.post({Notice::Kind::FAILOVER, "failed over" + way + ": " + old->whyLeft(), to});
+  }
+
+  void use(const Opened& fresh) {
+    cluster.admit(*fresh);
+    failure = nullptr;
+    latest = fresh;
+    all.push_back(fresh);
+  }
+
+  kj::Duration timeout;
+  kj::Duration failoverAfter;
+  bool discovers;
+  const Notices& notices;
+  Order order;
+  Cluster cluster;
+  Dialer dialer;
+  Opened latest;
+  std::list<Opened> all;
+  // Of the latest `connect` that has failed since the last connection, or else the one under way.
+  std::shared_ptr<Findings> failure;
+  Returns returns;
+  bool isReturning = false;
+  kj::TimePoint nextDiscovery = now();
+  Backoff leaves;
+  kj::TimePoint nextLeave = now();
+};
+
+}  // namespace pinion::internal

@@ -1,0 +1,1 @@
+"""Bounds on the calls, transactions and bytes that a client has in flight."""

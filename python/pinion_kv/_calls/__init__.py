@@ -1,0 +1,1 @@
+"""The path of a call: its first try, its deadline and its retries."""

@@ -1,0 +1,385 @@
+"""Runs the calls that hold nothing in the store on the caller's own loop or thread.
+
+A driver makes the first try of a call, on a channel from the client's pool. If it has no channel,
+or the call must be sent again, the I/O thread takes over. So the rules for retries stand once.
+
+A loop's raw calls reach the store in the order of their starts, because their first tries are on
+one connection at a time. Only a failure or a stall moves them to another connection while some are
+in flight.
+
+`try_call` is for the first try of a transaction. It never sends a call again, because a failure
+ends the whole try. A commit names the `home` of its reservation. If the client has moved from
+there, only the I/O thread has a way back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import time
+import weakref
+from collections.abc import Callable
+
+from .._backpressure.concurrency_limit import Places, Welcome
+from .._backpressure.gate import Gate
+from .._backpressure.stall import to_identity
+from .._cluster.store_state import Standing
+from .._errors import PinionError, TimedOutError, UnavailableError
+from .._rpc.questions import NEVER, Call, Waiter
+from .._rpc.wire import Struct
+from .._runtime.notices import notify_if_undetermined
+from .._runtime.thread import call_soon, check_caller, run_async, run_blocking, spawn
+from .._transport.channel import Answer, Channel
+from .._transport.network import reserve_in_children
+from .._transport.pump import Pump
+from .deadline import Deadline, set_timeout
+from .relay import Relay
+from .retry import GET_SECONDS_MAX, Effect, unanswered
+from .stores import Stores
+
+# A store stops reading a connection at 1,024 calls, and would then not answer a ping.
+_CALLS_MAX = 1000
+# These may wait for each other's locks, so their bound only guards the memory.
+_TRANSACTIONS_MAX = 16_384
+# Transactions that have begun wait behind at most so many that begin.
+_FIRST_READS_MAX = 500
+# With so many calls in flight, those that may wait for a lock should leave room for others.
+_BUSY_CALLS = 256
+_READ = Effect.READ
+
+
+class LoopDriver:
+    """The driver of one event loop. It keeps its channel until the loop is closed or freed."""
+
+    def __init__(self, stores: Stores, loop: asyncio.AbstractEventLoop) -> None:
+        self.gate = Gate(loop, _CALLS_MAX, stores.limit, self._probe)
+        self.transactions = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
+        self.atomic_writes = Gate(loop, _TRANSACTIONS_MAX, stores.limit, self._probe)
+        self.first_reads = Gate(loop, _FIRST_READS_MAX, stores.limit, self._probe)
+        self.places = Places(loop, self.transactions)
+        self._stores = stores
+        self.loop = loop
+        self._pump: Pump | None = None
+        self._relay = Relay(loop, self.gate)
+        self._process = os.getpid()
+        self._can_drive = True
+
+    async def call(
+        self, target: str, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+    ) -> Struct:
+        """Makes a call of about `size` bytes, for which the caller has waited at the gate."""
+        generation = self.gate.enter(size)
+        answer: Struct | PinionError | None = None
+        try:
+            if pump := self._ready_pump(effect):
+                reply = self.loop.create_future()
+                call = self._timed_call(reply, target, request, effect, end)
+                answer = pump.send(call, target, method, request) or await reply
+                if isinstance(answer, dict):
+                    return answer
+                # The error's traceback will have this frame, which must not refer to the error.
+                del reply, call
+            deadline = Deadline.until(end)
+            if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
+                raise answer
+            assert not isinstance(answer, dict)
+            if answer is None and target == "raw" and not self.gate.stall.aside_count:
+                first_try = functools.partial(
+                    self._stores.take_over, target, method, request, effect, deadline, None, True
+                )
+                return await self._relay.run(first_try, deadline, effect)
+            work = self._stores.take_over(target, method, request, effect, deadline, answer)
+            return await run_async(work, deadline, effect)
+        except PinionError as error:
+            notify_if_undetermined(error, f"the call {target}.{method}")
+            raise
+        finally:
+            answer = None
+            self.gate.leave(size, generation, end)
+
+    async def try_call(
+        self,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        end: float,
+        size: int = 0,
+        home: Standing | None = None,
+    ) -> Struct | None:
+        """Waits at the gate, and sends a call of `Txn`. Returns None if there is no channel."""
+        gate = self.gate
+        if gate.is_full:
+            await gate.wait(size, end)
+        generation = gate.enter(size)
+        answer: Struct | PinionError | None = None
+        try:
+            if not (pump := self._ready_pump(effect)) or (home and home.former):
+                return None
+            reply: asyncio.Future[Struct | PinionError] = self.loop.create_future()
+            call = self._timed_call(reply, "txn", request, effect, end)
+            answer = pump.send(call, "txn", method, request) or await reply
+            if isinstance(answer, PinionError):
+                # The error's traceback will have this frame, which must not refer to the error.
+                del reply, call
+                raise answer
+            return answer
+        finally:
+            answer = None
+            gate.leave(size, generation, end)
+
+    def is_busy(self) -> bool:
+        return self.gate.calls_max - self.gate.room() >= _BUSY_CALLS
+
+    def give_back(self) -> None:
+        """Returns the channel of a closed loop to the pool."""
+        pump, self._pump = self._pump, None
+        if pump and pump.channel.is_open:
+            channel = pump.channel
+            pump.detach()
+            # The futures of its calls cannot be completed any more.
+            for call in channel.questions.calls.values():
+                call.waiter = None
+            if channel.questions.unsent:
+                channel.close()
+            self._stores.pool.put_back(channel)
+
+    def _ready_pump(self, effect: Effect) -> Pump | None:
+        pump = self._pump
+        if not (pump and pump.channel.is_usable()):
+            pump = self._replace_pump()
+        if pump and not pump.channel.questions.calls and not _survived_pause(pump, effect):
+            return None
+        # The calls that were set aside may fill the channel. The I/O thread has more connections.
+        if self.gate.stall.aside_count and pump and len(pump.channel.questions.calls) >= _CALLS_MAX:
+            return None
+        return pump
+
+    def _probe(self, tell: Callable[[Struct | None], None]) -> None:
+        """Finds out whether the store has read the calls in flight."""
+
+        async def ask_on_io_thread() -> None:
+            identity = await self._stores.probe()
+            # The loop may be closed by now.
+            with contextlib.suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(tell, identity)
+
+        pump = self._pump
+        if not (pump and pump.channel.is_usable()):
+            call_soon(lambda: spawn(ask_on_io_thread()))
+            return
+        reply: asyncio.Future[Struct | PinionError] = self.loop.create_future()
+        reply.add_done_callback(lambda _: tell(to_identity(reply.result())))
+        if refusal := pump.send(Call(reply, _READ, 0, NEVER), "pinion", "identity", {}):
+            reply.set_result(refusal)
+
+    def _timed_call(
+        self, waiter: Waiter, target: str, request: Struct, effect: Effect, end: float
+    ) -> Call:
+        try:
+            return _timed_call(waiter, target, request, effect, end)
+        except TimedOutError as late:
+            raise self._stores.limit.late_in_line(str(late)) from None
+
+    def _replace_pump(self) -> Pump | None:
+        # After a move from a healthy store, the calls keep their order.
+        old = self._pump.channel if self._pump else None
+        if old and old.standing.former and old.has_raw_calls() and not self.gate.stall.aside_count:
+            self._relay.drain_channel(old)
+            return self._pump
+        # A retired channel closes itself after its last answer.
+        self._pump = None
+        # A forked child shares its parent's loop with it.
+        if not self._can_drive or self._process != os.getpid():
+            return None
+        if self._relay.is_busy() and not self.gate.stall.aside_count:
+            if self._stores.pool.has_idle():
+                self._relay.drain()
+        elif channel := self._stores.pool.take():
+            try:
+                self._pump = Pump(self.loop, channel, owner=self)
+                reserve_in_children(channel.stream.socket)
+            except NotImplementedError:
+                self._can_drive = False
+                self._stores.pool.put_back(channel)
+        return self._pump
+
+
+class _OpenGate:
+    is_full = False
+
+    def wait(self, size: int, end: float) -> asyncio.Future[None]:
+        raise AssertionError("the blocking client has no queue")
+
+    def enter(self, size: int) -> int:
+        return 0
+
+    def leave(self, size: int, generation: int, end: float) -> None:
+        pass
+
+    def note(self, welcome: Welcome | None) -> None:
+        pass
+
+
+class ThreadDriver:
+    """The driver of all blocking callers. Its coroutines never suspend."""
+
+    gate = transactions = atomic_writes = first_reads = places = _OpenGate()
+
+    def __init__(self, stores: Stores) -> None:
+        self._stores = stores
+
+    async def call(
+        self, target: str, method: str, request: Struct, effect: Effect, end: float, size: int = 0
+    ) -> Struct:
+        check_caller()
+        answer: Struct | PinionError | None = None
+        try:
+            if channel := self._stores.pool.take():
+                answer = self._exchange(channel, target, method, request, effect, end)
+                if isinstance(answer, dict):
+                    return answer
+            deadline = Deadline.until(end)
+            if isinstance(answer, PinionError) and not _may_retry(answer, deadline):
+                raise answer
+            assert not isinstance(answer, dict)
+            work = self._stores.take_over(target, method, request, effect, deadline, answer)
+            return await run_blocking(work, deadline, effect)
+        except PinionError as error:
+            notify_if_undetermined(error, f"the call {target}.{method}")
+            raise
+        finally:
+            answer = None
+
+    async def try_call(
+        self,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        end: float,
+        size: int = 0,
+        home: Standing | None = None,
+    ) -> Struct | None:
+        check_caller()
+        answer: Struct | PinionError | None = None
+        try:
+            channel = self._stores.pool.take()
+            if channel and home and home.former:
+                self._stores.pool.put_back(channel)
+            elif channel:
+                answer = self._exchange(channel, "txn", method, request, effect, end)
+            if isinstance(answer, PinionError):
+                raise answer
+            return answer
+        finally:
+            answer = None
+
+    def is_busy(self) -> bool:
+        return False
+
+    def _exchange(
+        self,
+        channel: Channel,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        end: float,
+    ) -> Struct | PinionError | None:
+        """Sends a call and waits for its answer. Returns None if the channel had ended."""
+        stream = channel.stream
+        answer = Answer()
+        call = _timed_call(answer, target, request, effect, end)
+        # An exception of a signal handler can leave the channel in any state, except in a wait.
+        is_sound = False
+        try:
+            if effect is not _READ and stream.wait(0):
+                channel.catch_up()
+                if not channel.is_usable():
+                    return None
+            channel.resume(call.began)
+            answer.result = channel.start(call, target, method, request)
+            while answer.result is None:
+                channel.flush()
+                if not channel.is_open:
+                    # Unless the channel has ended the call, a signal handler has forked.
+                    forked = UnavailableError("the process has forked")
+                    return answer.result or unanswered(forked, effect)
+                is_sound = True
+                stream.wait(channel.wake_at - time.monotonic(), bool(stream.unsent))
+                is_sound = False
+                if (now := time.monotonic()) >= channel.wake_at:
+                    channel.tick(now)
+                else:
+                    channel.receive()
+            is_sound = True
+            return answer.result
+        finally:
+            call.waiter = None
+            if is_sound:
+                self._stores.pool.put_back(channel)
+            else:
+                channel.close()
+
+
+def _survived_pause(pump: Pump, effect: Effect) -> bool:
+    """Returns whether an idle channel can take a call. Its loop may have been stopped."""
+    # C code can fork without Python's handlers, as uWSGI does.
+    if pump.channel.process != os.getpid():
+        pump.channel.disown()
+    elif effect is not _READ:
+        pump.catch_up()
+    return pump.channel.is_usable()
+
+
+def _may_retry(error: PinionError, deadline: Deadline) -> bool:
+    return error.retryable and deadline.allows_retry()
+
+
+def _timed_call(waiter: Waiter, target: str, request: Struct, effect: Effect, end: float) -> Call:
+    now = time.monotonic()
+    if end <= now:
+        raise TimedOutError("the deadline has passed")
+    set_timeout(target, request, end - now)
+    call = Call(waiter, effect, now, end)
+    if "reserve" in request:
+        call.shed_seconds = min(end - now, GET_SECONDS_MAX)
+    return call
+
+
+Driver = LoopDriver | ThreadDriver
+
+
+class Drivers:
+    """The drivers of one client."""
+
+    def __init__(self, stores: Stores) -> None:
+        self._stores = stores
+        # By the id of their loops, which keep them alive. A program may drop a loop unclosed.
+        self._of_loops: weakref.WeakValueDictionary[int, LoopDriver] = weakref.WeakValueDictionary()
+        self._of_recent_loops: dict[asyncio.AbstractEventLoop, LoopDriver] = {}
+        self._of_threads: ThreadDriver | None = None
+
+    def block(self) -> None:
+        """Makes this the blocking client's."""
+        self._of_threads = ThreadDriver(self._stores)
+
+    def current(self) -> Driver:
+        if self._of_threads:
+            return self._of_threads
+        loop = asyncio.get_running_loop()
+        return self._of_recent_loops.get(loop) or self._add(loop)
+
+    def _add(self, loop: asyncio.AbstractEventLoop) -> LoopDriver:
+        # Other threads may do the same, so each step is one operation on a dict.
+        for reference in self._of_loops.valuerefs():
+            old = reference()
+            if old and old.loop.is_closed() and self._of_loops.pop(id(old.loop), None):
+                old.give_back()
+        for other in list(self._of_recent_loops):
+            if not other.is_running():
+                self._of_recent_loops.pop(other, None)
+        driver = self._of_loops.get(id(loop)) or LoopDriver(self._stores, loop)
+        self._of_loops[id(loop)] = self._of_recent_loops[loop] = driver
+        return driver

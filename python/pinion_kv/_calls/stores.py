@@ -1,0 +1,153 @@
+"""A client's calls to its stores, with their retries. The methods run on the I/O thread."""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from collections.abc import Collection
+from contextlib import ExitStack
+
+from .._backpressure.admission import Admission
+from .._backpressure.rate_limit import RecentLimit
+from .._backpressure.stall import to_identity
+from .._cluster.failover import Choice
+from .._cluster.identity import cluster_of
+from .._cluster.search import Connector
+from .._cluster.spare import Standby
+from .._cluster.store_state import Standing
+from .._errors import PinionError, TimedOutError, UnavailableError
+from .._kv.operations import size_of
+from .._rpc.wire import Struct
+from .._transport.connection import Connection
+from .._transport.pool import Pool
+from .deadline import Deadline, set_timeout
+from .retry import Effect
+
+# A store reads no further call of a connection that has so many in flight.
+_CONNECTION_CALLS_MAX = 1024
+
+
+class Stores:
+    """Sends calls to the store of its `Choice`."""
+
+    def __init__(self, connector: Connector, timeout: float, discovers: bool) -> None:
+        self.connector = connector
+        self.pool = Pool()
+        self.limit = RecentLimit()
+        self.choice = Choice(connector, self.pool, self.limit, timeout, discovers)
+        self.standby = Standby(self.choice, connector, self.limit)
+        self.connection = self.choice.connection
+        self.standing = self.choice.standing
+        self.close = self.choice.close
+        # By process: a forked child must not wait behind its parent's calls.
+        self._admissions: defaultdict[int, Admission] = defaultdict(Admission)
+
+    @property
+    def _current(self) -> Connection | None:
+        return self.choice.current
+
+    async def call(
+        self,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        deadline: Deadline,
+        in_order: bool = False,
+    ) -> Struct:
+        """Makes a call, and repeats it only after errors that say that nothing was changed."""
+        while True:
+            connection = await self.connection(deadline, in_order)
+            in_order = False
+            timed = request.copy()
+            set_timeout(target, timed, deadline.seconds_left())
+            if effect is Effect.COMMIT:
+                timed["header"]["observedTs"] = connection.channel.standing.cluster.latest_commit_ts
+            try:
+                return await connection.call(target, method, timed, effect, deadline)
+            except PinionError as error:
+                self.limit.note(error)
+                if not (error.retryable and await deadline.back_off(error)):
+                    raise
+
+    async def take_over(
+        self,
+        target: str,
+        method: str,
+        request: Struct,
+        effect: Effect,
+        deadline: Deadline,
+        refusal: PinionError | None,
+        in_order: bool = False,
+    ) -> Struct:
+        """Makes a call for a driver that has no channel, or whose try has changed nothing."""
+        if refusal:
+            self.limit.note(refusal)
+            await deadline.back_off(refusal)
+        # A client that makes only one call needs only one connection.
+        elif self._current and self._current.is_usable():
+            self.pool.grow(self._current)
+        return await self.call(target, method, request, effect, deadline, in_order)
+
+    async def probe(self) -> Struct | None:
+        """Returns the result of a `Probe` of the main connection."""
+        try:
+            # The callers in flight may be transactions that have made no call yet.
+            main = await self.choice.main(Deadline(self.connector.failover_after))
+        except PinionError:
+            return None
+        if len(main.channel.questions.calls) >= _CONNECTION_CALLS_MAX:
+            return {}
+        return to_identity(await main.send("pinion", "identity", {}, Effect.READ))
+
+    async def try_call(
+        self, method: str, request: Struct, effect: Effect, deadline: Deadline
+    ) -> Struct:
+        """Sends a call of a first try once, for a driver that has no channel."""
+        connection = await self.connection_for(request, deadline)
+        set_timeout("txn", request, deadline.seconds_left())
+        return await connection.call("txn", method, request, effect, deadline)
+
+    async def connection_at(self, home: Standing | None, deadline: Deadline) -> Connection:
+        """Returns a connection to the store of a reservation, unless that has failed."""
+        former = home.former if home else None
+        return (former and await former.connection(deadline)) or await self.connection(deadline)
+
+    async def connection_for(
+        self, request: Struct, deadline: Deadline, home: Standing | None = None
+    ) -> Connection:
+        """Returns the connection for a call of a first try. Its commit needs its `home`."""
+        if home and home.former:
+            return await self.connection_at(home, deadline)
+        if current := self._current:
+            channel = current.channel
+            if current.is_usable():
+                self.pool.grow(current)
+            # The next connection may lead to a store that does not know the reservation.
+            elif not ("reserve" in request or channel.standing.is_retired):
+                raise UnavailableError(f"{channel.name}: {channel.end_reason}")
+        return await self.connection(deadline)
+
+    async def turn(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
+        """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
+        keys = (mutation["key"] for mutation in mutations if "key" in mutation)
+        size = sum(map(size_of, mutations))
+        try:
+            return await self._admissions[os.getpid()].turn(keys, size, deadline)
+        except TimedOutError:
+            raise self.limit.late_in_line() from None
+
+    def may_have_limit(self) -> bool:
+        """Only users have limits. Any thread may call this."""
+        return self.connector.credentials.has_identity()
+
+    async def has_limit(self, deadline: Deadline) -> bool:
+        """Asks whether the client's user has a limit on its calls or bytes a second."""
+        identity = await self.call("pinion", "identity", {}, Effect.READ, deadline)
+        return bool(identity["callsPerSecond"] or identity["bytesPerSecond"])
+
+    async def atomic_write(self, mutations: list[Struct], deadline: Deadline) -> int:
+        request = {"mutations": mutations}
+        with await self.turn(mutations, deadline):
+            answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
+        return cluster_of(answer).note_commit(answer["committedTs"])

@@ -1,0 +1,108 @@
+"""Returns to the endpoints that a client prefers, and learns the stores. Runs on the I/O thread.
+
+A client looks for a return only after a period in which it has made a call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import time
+from typing import TYPE_CHECKING
+
+from .._calls.deadline import Deadline
+from .._calls.retry import Effect
+from .._errors import PinionError
+from .._runtime.thread import is_running, spawn
+from .._transport.network import Endpoint
+from .search import Connector, Search
+
+if TYPE_CHECKING:
+    from .failover import Choice
+
+_RETURN_SECONDS_MIN = 5.0
+_RETURN_SECONDS_MAX = 60.0
+# A store that fails so soon after a return is probed less often.
+_TRIAL_SECONDS = 60.0
+_DISCOVER_SECONDS = 20.0
+# Clients that have failed over together should not return together.
+_JITTER_SHARE = 0.2
+
+
+class Homing:
+    def __init__(self, choice: Choice, connector: Connector, discovers: bool) -> None:
+        self._choice = choice
+        self._connector = connector
+        self._discovers = discovers
+        self._return_seconds = _RETURN_SECONDS_MIN
+        # When the client has moved to its present store, if it did that without a failure.
+        self._returned_at: float | None = None
+        # A preferred endpoint that leads to the present store, and so takes its rank.
+        self._alias: Endpoint | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def start(self) -> None:
+        """Starts the tasks unless they run."""
+        if not any(map(is_running, self._tasks)):
+            self._tasks = [spawn(self._return_while_used())]
+            if self._discovers:
+                self._tasks.append(spawn(self._discover_often()))
+
+    def stop(self) -> None:
+        for task in filter(is_running, self._tasks):
+            task.cancel()
+        self._tasks = []
+
+    def note_failover(self) -> None:
+        self._alias = None
+        if self._returned_at is None:
+            return
+        if time.monotonic() - self._returned_at < _TRIAL_SECONDS:
+            self._return_seconds = min(2 * self._return_seconds, _RETURN_SECONDS_MAX)
+        else:
+            self._return_seconds = _RETURN_SECONDS_MIN
+        self._returned_at = None
+
+    async def _discover_often(self) -> None:
+        while True:
+            await self._discover()
+            await _sleep_about(_DISCOVER_SECONDS)
+
+    async def _return_while_used(self) -> None:
+        seen = 0.0
+        while True:
+            await _sleep_about(self._return_seconds)
+            standing = self._choice.standing()
+            if standing and not standing.is_retired and standing.last_deadline not in (0, seen):
+                seen = standing.last_deadline
+                await self._return()
+
+    async def _discover(self) -> None:
+        with contextlib.suppress(PinionError):
+            connection = await self._choice.main(Deadline(self._connector.failover_after))
+            # A call without a deadline is no use of the client, and retires no store.
+            answer = await connection.send("admin", "stores", {}, Effect.READ)
+            is_own = connection.channel.standing.cluster is self._connector.cluster
+            if is_own and isinstance(answer, dict) and answer.get("stores"):
+                self._connector.routes.learn(answer["stores"])
+
+    async def _return(self) -> None:
+        current = self._choice.current
+        assert current
+        legs = self._connector.routes.before(self._alias or current.endpoint, current.store_id)
+        if not (found := await Search(self._connector, needs_probe=True).among(legs)):
+            return
+        try:
+            if found.store_id and found.store_id == current.store_id:
+                self._alias = found.endpoint
+            elif await self._choice.move(current, found):
+                self._returned_at = time.monotonic()
+                self._alias = None
+        finally:
+            if self._choice.current is not found:
+                found.close()
+
+
+async def _sleep_about(seconds: float) -> None:
+    await asyncio.sleep(seconds * random.uniform(1 - _JITTER_SHARE, 1 + _JITTER_SHARE))

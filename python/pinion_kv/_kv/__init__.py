@@ -1,0 +1,1 @@
+"""Operations on keys and ranges: batches, scans, bulk loads, watches and estimates."""

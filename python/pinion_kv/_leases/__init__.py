@@ -1,0 +1,1 @@
+"""Leases, and the locks and elections that use them."""

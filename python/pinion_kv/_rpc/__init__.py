@@ -1,0 +1,1 @@
+"""Cap'n Proto's encoding and RPC protocol, without I/O."""

@@ -1,0 +1,1 @@
+"""The package's own threads, for I/O and for notices."""

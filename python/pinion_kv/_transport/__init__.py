@@ -1,0 +1,1 @@
+"""Connections to a store: sockets, TLS, channels and their pool."""

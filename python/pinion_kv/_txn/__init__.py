@@ -1,0 +1,1 @@
+"""Transactions, snapshots and the versions of keys."""

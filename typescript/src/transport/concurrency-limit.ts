@@ -1,0 +1,58 @@
+/**
+ * An overloaded store refuses transactions, and each refusal costs it a part of a commit. So the
+ * client then lets fewer transactions begin, and the excess fails in its own line.
+ */
+
+import { now } from "./deadline";
+import type { Lane } from "./call-queue";
+import { clearTimeout, setTimeout, type Timer } from "./timers";
+
+const PLACES_MIN = 16;
+/** A refusal takes its own place, and this share of the free ones. */
+const FREE_SHARE = 1 / 8;
+/** The places that a prompt transaction gives back. */
+const PLACES_FOR_END = 1 / 2;
+/** All places come back after this time without a refusal or a late answer. */
+const WITHHELD_MS = 2000;
+/** Late answers have other causes too, such as locks. They count only so long after a refusal. */
+const REFUSAL_HOLDS_MS = 60_000;
+
+/** How the store has answered the first call of a transaction. */
+export type Welcome = "prompt" | "late" | "refused";
+
+/** Sets the bound of the lane of a client's transactions. */
+export class Places {
+  private readonly boundMax: number;
+  private refusedAt = -Infinity;
+  private timer: Timer | undefined;
+
+  constructor(
+    private readonly lane: Lane,
+    private readonly onRoom: () => void,
+  ) {
+    this.boundMax = lane.callsInFlightMax;
+  }
+
+  /** Notes the end of a transaction, before it leaves the lane. */
+  note(welcome: Welcome): void {
+    const { lane } = this;
+    const bound = lane.callsInFlightMax;
+    if (bound === this.boundMax && welcome !== "refused") return;
+    if (welcome === "prompt") {
+      lane.callsInFlightMax = Math.min(bound + PLACES_FOR_END, this.boundMax);
+      return;
+    }
+    const free = Math.max(bound - lane.callsInFlight, 0);
+    lane.callsInFlightMax = Math.max(bound - 1 - free * FREE_SHARE, PLACES_MIN);
+    const time = now();
+    if (welcome === "refused") this.refusedAt = time;
+    if (time - this.refusedAt >= REFUSAL_HOLDS_MS) return;
+    clearTimeout(this.timer);
+    this.timer = setTimeout(this.giveAllBack, WITHHELD_MS).unref();
+  }
+
+  private readonly giveAllBack = (): void => {
+    this.lane.callsInFlightMax = this.boundMax;
+    this.onRoom();
+  };
+}

@@ -1,0 +1,196 @@
+/**
+ * The capability of a transaction that a store runs, from the wait for its turn until its release.
+ *
+ * Its calls are pipelined on `begin`, whose question stays in use until the release. The release
+ * also comes with the transaction's deadline or signal, so a function that hangs keeps no locks.
+ */
+
+import { ClosedError, PinionError, TimedOutError } from "../errors";
+import { transactionRollback, txnBegin, type TxnBeginRequest } from "../generated/codec";
+import type { Init } from "../wire/writer";
+import { GRACE_MS, refusedCapability, unsentError } from "./call";
+import { leftError } from "./cluster";
+import type { Asker, Connection, Occupant } from "./connection";
+import type { Deadline } from "./deadline";
+import type { Dispatcher } from "./dispatcher";
+import { isShed } from "./retry";
+import { SMALL_BYTES_MAX } from "./memory-budget";
+import { Lane, type Pin, type Queued } from "./call-queue";
+import type { Welcome } from "./concurrency-limit";
+import type { Waiter } from "./schedule";
+
+const CALLS_MAX = 64;
+/** The store's limit for a transaction's life. */
+const TIMEOUT_MS_MAX = 600_000;
+/** A first answer is late after this share of the transaction's time. */
+const LATE_SHARE = 1 / 4;
+
+const IGNORE: Asker = {
+  keepsQuestion: false,
+  onResults: () => undefined,
+  onException: () => undefined,
+};
+
+export class Hosted implements Waiter, Queued, Asker, Occupant {
+  readonly keepsQuestion = true;
+  dueAt = 0;
+  heapIndex = -1;
+  previous: Queued | undefined = undefined;
+  next: Queued | undefined = undefined;
+  private readonly pin: Pin = {};
+  /** The lane of all the transaction's calls. */
+  readonly lane = new Lane(CALLS_MAX, this.pin);
+  private mayHoldLocks = false;
+  /** What the store counts for the writes of the present try. */
+  private writtenBytes = 0;
+  private state: "new" | "begun" | "released" = "new";
+  private isAnswered = false;
+  private isAside = false;
+  private timeoutMs = 0;
+  private welcome: Welcome | undefined = undefined;
+
+  constructor(
+    private readonly dispatcher: Dispatcher,
+    private readonly request: Init<TxnBeginRequest>,
+    readonly deadline: Deadline,
+  ) {}
+
+  /** Whether the store has the transaction. */
+  get isOpen(): boolean {
+    return this.state === "begun" && this.pin.connection?.end === undefined && !this.lane.failure;
+  }
+
+  /** Begins the transaction unless that was done. */
+  begin(): void {
+    if (this.state !== "new") return;
+    this.state = "begun";
+    const { dispatcher } = this;
+    // The transaction's calls get their own grace first.
+    if (dispatcher.schedule.add(this, this.deadline.end + 2 * GRACE_MS)) {
+      dispatcher.enqueue(dispatcher.lanes.transactions, this);
+    }
+  }
+
+  /** Holds back the lane's calls until the connection has room for so many more bytes. */
+  reserve(bytes: number): void {
+    this.writtenBytes += bytes;
+    if (this.writtenBytes <= SMALL_BYTES_MAX || this.state === "released") return;
+    const { lane, writtenBytes, mayHoldLocks, deadline } = this;
+    this.pin.connection?.holdings.reserve(lane, writtenBytes, mayHoldLocks, deadline.isFirstTry);
+  }
+
+  noteWrite(): void {
+    this.pin.connection?.holdings.noteWrite(this.lane);
+  }
+
+  /** Notes that a call has succeeded. In a pessimistic transaction each read may have locked. */
+  noteAnswer(hasLocked: boolean): void {
+    if (hasLocked || this.request.pessimistic) this.mayHoldLocks = true;
+  }
+
+  /** Gives back the room of a try that the store has ended. */
+  endTry(): void {
+    this.writtenBytes = 0;
+    this.pin.connection?.holdings.leave(this.lane);
+  }
+
+  /** Notes that one of its calls has ended. The first shows whether the store is overloaded. */
+  noteEnd(isPlainRead: boolean, error?: unknown): void {
+    if (this.welcome) return;
+    const { deadline, timeoutMs } = this;
+    if (error instanceof PinionError && deadline.isFirstTry && isShed(error, timeoutMs)) {
+      this.welcome = "refused";
+    } else if (!isPlainRead || this.request.pessimistic) {
+      // It may have waited for keys.
+      this.welcome = "prompt";
+    } else {
+      this.welcome = deadline.leftMs() < timeoutMs * (1 - LATE_SHARE) ? "late" : "prompt";
+    }
+  }
+
+  /** Makes the store drop the transaction and free its locks. A commit runs to its end. */
+  release(): void {
+    this.stop(ENDED);
+  }
+
+  send(connection: Connection, time: number): void {
+    const txn = connection.capabilities.get("Txn");
+    if (time >= this.deadline.end || !txn) {
+      this.stop(unsentError(this.dispatcher, this.lane));
+      return;
+    }
+    if (this.deadline.cluster?.isLeft) {
+      this.stop(leftError(this.deadline.cluster));
+      return;
+    }
+    if ("reason" in txn) {
+      this.stop(refusedCapability(connection, txn));
+      return;
+    }
+    const timeoutMs = Math.min(Math.ceil(this.deadline.end - time), TIMEOUT_MS_MAX);
+    this.timeoutMs = timeoutMs;
+    this.pin.connection = connection;
+    this.pin.target = { kind: "result", id: connection.nextQuestion };
+    connection.ask(this, txn, txnBegin, { ...this.request, timeoutMs, signsOfLife: true });
+    connection.addTransaction(this);
+    this.dispatcher.lanes.transactions.occupy(0);
+    // The connection was not known when the first writes were queued.
+    this.reserve(0);
+    this.dispatcher.activate(this.lane);
+  }
+
+  setAside(lane?: Lane): void {
+    const { transactions } = this.dispatcher.lanes;
+    if (this.isAside || (lane && lane !== transactions)) return;
+    this.isAside = true;
+    transactions.setAside(0);
+  }
+
+  evacuate(error: PinionError): void {
+    this.stop(error);
+  }
+
+  onResults(): void {
+    this.isAnswered = true;
+    if (this.state === "released") this.finish();
+  }
+
+  /** The store gives the exception to the pipelined calls too. */
+  onException(): void {
+    this.onResults();
+  }
+
+  onDue(): void {
+    this.stop(new TimedOutError("the transaction's deadline has passed"));
+  }
+
+  stop(error: PinionError): void {
+    if (this.state === "released") return;
+    this.state = "released";
+    const { dispatcher } = this;
+    dispatcher.schedule.remove(this);
+    dispatcher.lanes.transactions.remove(this);
+    this.lane.close(error);
+    const { connection, target } = this.pin;
+    if (!connection || !target) return;
+    // Unanswered calls keep the transaction alive, and one may be waiting for a lock.
+    if (this.lane.callsInFlight > 0 && !connection.end) {
+      connection.ask(IGNORE, target, transactionRollback, {});
+      dispatcher.wake();
+    }
+    if (this.isAnswered) this.finish();
+    this.endTry();
+    connection.removeTransaction(this);
+    dispatcher.places.note(this.welcome ?? "late");
+    if (this.isAside) dispatcher.lanes.transactions.endAside(this.deadline);
+    else dispatcher.vacate(dispatcher.lanes.transactions, 0);
+  }
+
+  private finish(): void {
+    const { connection, target } = this.pin;
+    if (target) connection?.finish(target.id);
+  }
+}
+
+/** It never reaches a caller who awaits all calls, so one object serves all transactions. */
+const ENDED = new ClosedError("the transaction has ended");
