@@ -31,12 +31,13 @@ fn a_killed_store_shows_its_keys_and_a_flipped_byte_is_named() {
     assert!(run(&["inspect", shown, "verify"]).status.success());
     assert!(text(&run(&["inspect", shown, "log"]).stdout).contains(", writes, "));
 
-    // Within the first group, which later ones say was durable.
-    let file = directory.join("cores/0/log/0000000000000001.log");
+    // Within the server's first group, which later ones say was durable. The segment before it is
+    // that of `init`, and is soon freed.
+    let file = directory.join("cores/0/log/0000000000000002.log");
     let log = std::fs::OpenOptions::new().read(true).write(true).open(&file).unwrap();
     let mut byte = [0];
-    log.read_exact_at(&mut byte, 4096 + 100).unwrap();
-    log.write_all_at(&[byte[0] ^ 1], 4096 + 100).unwrap();
+    log.read_exact_at(&mut byte, 4096 + 20).unwrap();
+    log.write_all_at(&[byte[0] ^ 1], 4096 + 20).unwrap();
     let damaged = run(&["inspect", shown, "verify"]);
     assert_eq!(damaged.status.code(), Some(3));
     let said = text(&damaged.stdout);
