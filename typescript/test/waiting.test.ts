@@ -76,10 +76,11 @@ test("an outer transaction may read again while its inner one waits", async (t) 
 
 test("calls of all kinds pass those for a lost range", async (t) => {
   const client = connect(t);
-  // A store that a loaded machine has paused may give up a commit for the lost range.
+  // A store gives up an atomic write after a minute, whatever its caller's timeout is. It may do
+  // so sooner if a loaded machine has paused it.
   const write = (key: string): Promise<unknown> =>
     client.atomicWrite([{ type: "put", key: `${key}/atomic`, value: "v" }]).catch((error) => {
-      const isGivenUp = (error as kv.PinionError).kind === "undetermined";
+      const isGivenUp = error instanceof kv.TimedOutError || error instanceof kv.UndeterminedError;
       if (isGivenUp && key.startsWith("key/0")) return write(key);
       throw error;
     });
