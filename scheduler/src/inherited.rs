@@ -1,5 +1,5 @@
 //! Tests that the TinyKV course has inherited from PD, by their names there. Those that need a
-//! whole cluster are in `tests/sim/cluster/scheduler_rows.rs`. PD's tests of etcd, of its own
+//! whole cluster are in `tests/sim/scheduler/course.rs`. PD's tests of etcd, of its own
 //! members and of schedulers that can be plugged in have nothing to test here.
 
 use crate::model::{GIB, Model};

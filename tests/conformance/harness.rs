@@ -30,7 +30,7 @@ pub(crate) fn options(core: CoreId) -> EngineOptions {
 
 /// What the store accepts.
 pub(crate) fn limits() -> ShardLimits {
-    ShardLimits { log_entries_max: 50, log_bytes_max: 64 << 10, ..crate::store::limits() }
+    ShardLimits { log_entries_max: 50, log_bytes_max: 64 << 10, ..crate::support::store::limits() }
 }
 
 /// A store and what a test does with it.

@@ -77,7 +77,7 @@ async fn raw_cores(store: &Store) -> Vec<u16> {
 
 #[test]
 fn what_was_acknowledged_is_read_right_after_the_start() {
-    for seed in crate::seeds::fixed(0..20) {
+    for seed in crate::support::seeds::fixed(0..20) {
         sim::run(sim::Config::new(seed), |simulation| {
             let host = simulation.add_host("store");
             let mut count = 0;
@@ -100,7 +100,7 @@ fn what_was_acknowledged_is_read_right_after_the_start() {
 
 #[test]
 fn a_store_comes_back_with_another_number_of_cores() {
-    for seed in crate::seeds::fixed(0..10) {
+    for seed in crate::support::seeds::fixed(0..10) {
         sim::run(sim::Config::new(seed), |simulation| {
             let host = simulation.add_host("store");
             session(simulation, &host, 1, |store| async move { put(&store, 0..300).await });

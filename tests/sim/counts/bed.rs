@@ -1,7 +1,7 @@
 //! Stores of their real size on a fast network, and the sums of their work.
 
-use crate::cluster::stores::{Cluster as Stores, Store};
-use crate::store::{FULL_SIZE, PORT, QUORUM_READS, WITH_GATEWAYS, limits};
+use crate::support::cluster::{Cluster as Stores, Store};
+use crate::support::store::{FULL_SIZE, PORT, QUORUM_READS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use pinion_capnp::client::Client;
 use pinion_client::{Cluster, Options, Zone};
@@ -215,7 +215,9 @@ impl Bed {
     ) -> Counts {
         self.load(count / 2, callers, &operation).await;
         let (before, begun) = (self.sums(), now());
-        allocator::begin_sampling(crate::seeds::from_environment("PINION_SIM_SITES").unwrap_or(0));
+        allocator::begin_sampling(
+            crate::support::seeds::from_environment("PINION_SIM_SITES").unwrap_or(0),
+        );
         self.load(count, callers, &operation).await;
         let (after, each) = (self.sums(), |sum: u64| sum as f64 / count as f64);
         let [allocations, tasks, entries, syncs, frames, inserts, packets] =

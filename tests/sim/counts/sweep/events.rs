@@ -1,10 +1,10 @@
 //! The planned events. The first store serves the clients that do not route, so the events that
 //! concern one store befall the second, which also leads the system region.
 
+use super::super::bed::key_at;
 use super::workload::Clients;
-use crate::cluster::backups::Memory;
-use crate::cluster::stores::{Cluster, Store};
-use crate::counts::bed::key_at;
+use crate::support::cluster::{Cluster, Store};
+use crate::support::destination::Memory;
 use futures_util::future::{join, join_all};
 use pinion_backup::{CreateOptions, Destination};
 use pinion_client::{MergeRegions, MoveToCore, RegionInfo, Zone};

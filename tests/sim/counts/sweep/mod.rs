@@ -17,7 +17,7 @@ mod marks;
 mod point;
 mod workload;
 
-use crate::seeds::from_environment;
+use crate::support::seeds::from_environment;
 use axes::Step;
 use events::Event;
 use marks::Measure;

@@ -1,11 +1,11 @@
 //! One point of the sweep: a new cluster, a load on it, and the figures of that load.
 
+use super::super::bed::Bed;
+use super::super::offered::{self, Ended, Outcome};
 use super::events::{Event, Stage};
 use super::workload::{Besides, Clients, Operation, Route, TIMEOUT, Workload};
-use crate::cluster::stores::Cluster;
-use crate::counts::bed::Bed;
-use crate::counts::offered::{self, Ended, Outcome};
-use crate::store::MEMORY_BYTES;
+use crate::support::cluster::Cluster;
+use crate::support::store::MEMORY_BYTES;
 use futures_util::future::{join, join_all};
 use pinion_client::Options;
 use pinion_runtime::sim::meter;

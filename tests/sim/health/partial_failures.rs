@@ -1,0 +1,279 @@
+//! Faults that last. While one link is cut or one disk hangs, all calls work again within half a
+//! minute. And whatever the fault: if the judgement then says that a store may be lost, it may.
+
+mod calls;
+mod scenarios;
+
+use crate::support::cluster::{Cluster, Store};
+use crate::support::coverage::Coverage;
+use crate::support::metrics::{gauge, health};
+use crate::support::security::{add_user, connect, of, set_mode};
+use crate::support::seeds;
+use crate::support::store::{GATES, REPLICAS, WITH_GATEWAYS};
+use calls::{Calls, KEYS};
+use futures_util::future::join_all;
+use pinion_client::{Cluster as Client, Verdict, Zone};
+use pinion_runtime::sim::{Config, DiskError, Failing, Simulation, run};
+use pinion_runtime::{now, sleep};
+use pinion_security::{Credentials, Kind, Mode};
+use pinion_shard::testing;
+use pinion_workload::Random;
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// How long after a fault has begun calls must work, and the judgement must be right.
+const WITHIN: Duration = Duration::from_secs(30);
+/// An operation of a disk that hangs takes longer than any test.
+const FOR_GOOD: Duration = Duration::from_hours(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Cut,
+    OneWayCut,
+    DiskHangs,
+    TwoCuts,
+    CutAndDiskHangs,
+    Isolated,
+    Down,
+    Paused,
+    CorePaused,
+    RefusesConnections,
+    DiskFull,
+    DiskFails,
+    SlowDisk,
+    SlowLink,
+    WrongCertificate,
+}
+
+/// The faults under which all calls must work.
+const BEARABLE: [Fault; 3] = [Fault::Cut, Fault::OneWayCut, Fault::DiskHangs];
+const OTHERS: [Fault; 12] = {
+    use Fault::*;
+    [
+        TwoCuts,
+        CutAndDiskHangs,
+        Isolated,
+        Down,
+        Paused,
+        CorePaused,
+        RefusesConnections,
+        DiskFull,
+        DiskFails,
+        SlowDisk,
+        SlowLink,
+        WrongCertificate,
+    ]
+};
+
+/// A cluster with gateways and users, whose leaders are on stores that chance has chosen.
+struct Stage<'a> {
+    cluster: Cluster<'a>,
+    /// A client that reaches all stores, and its credentials.
+    admin: Client,
+    credentials: Credentials,
+    is_secure: bool,
+}
+
+impl<'a> Stage<'a> {
+    fn new(simulation: &'a Simulation, cores: &[u16], is_secure: bool) -> Self {
+        WITH_GATEWAYS.set(true);
+        GATES.set(Some(Vec::new()));
+        let cluster = Cluster::start(simulation, cores);
+        cluster.wait_for_voters(REPLICAS);
+        let credentials = if is_secure { of(Kind::Admin, "admin") } else { Credentials::default() };
+        let admin = simulation.block_on(async {
+            if is_secure {
+                for mode in [Mode::Both, Mode::Tls] {
+                    (0..cores.len()).for_each(|place| set_mode(place, mode));
+                }
+                sleep(3 * SECOND).await;
+            }
+            let admin = connect(&cluster, credentials.clone()).await.unwrap();
+            add_user(&admin, "app", &[], &["a"]).await;
+            for zone in [Zone::Raw, Zone::Transactional] {
+                admin.split_in(zone, &[KEYS[1].into()]).await.unwrap();
+            }
+            sleep(SECOND).await;
+            admin
+        });
+        Self { cluster, admin, credentials, is_secure }
+    }
+
+    /// Gives each region, in the order of their keys, the leader that `choose` names of its voters.
+    async fn lead(&self, mut choose: impl FnMut(usize, &[pinion_types::Peer]) -> usize) {
+        for (place, info) in self.admin.regions().await.unwrap().into_iter().enumerate() {
+            let to = info.region.peers[choose(place, &info.region.peers)].store;
+            // The scheduler may be moving that replica.
+            drop(self.admin.transfer_leader(info.region.id, to).await);
+        }
+    }
+
+    /// Lets a fault begin at the first of these stores, or between it and the next ones.
+    fn begin(&self, fault: Fault, places: [usize; 3]) {
+        let (cluster, simulation) = (&self.cluster, self.cluster.simulation);
+        let [one, other, third] = places.map(|place| &cluster.stores[place]);
+        one.is_sick.set(matches!(fault, Fault::DiskFull | Fault::DiskFails));
+        match fault {
+            Fault::Cut => simulation.partition(&one.host, &other.host),
+            Fault::OneWayCut => simulation.block(&one.host, &other.host),
+            Fault::DiskHangs => one.host.set_io_latency(FOR_GOOD..FOR_GOOD + SECOND),
+            Fault::TwoCuts => {
+                simulation.partition(&one.host, &other.host);
+                simulation.block(&third.host, &other.host);
+            }
+            Fault::CutAndDiskHangs => {
+                simulation.partition(&third.host, &other.host);
+                self.begin(Fault::DiskHangs, places);
+            }
+            Fault::Isolated => {
+                let others = cluster.stores.iter().filter(|it| it.host.ip() != one.host.ip());
+                others.for_each(|other| simulation.partition(&one.host, &other.host));
+            }
+            Fault::Down => cluster.cut_power(places[0]),
+            Fault::Paused => one.host.pause(),
+            Fault::CorePaused => one.host.pause_core(pinion_types::CoreId(one.cores.get() - 1)),
+            Fault::RefusesConnections => {
+                one.host.refuse_connections(true);
+                simulation.cut_connections(&one.host, &other.host);
+            }
+            Fault::DiskFull => one.host.set_disk_size(Some(one.host.disk_used())),
+            Fault::DiskFails => one.host.fail_io(Failing::From(one.host.io_count()), DiskError::Io),
+            Fault::SlowDisk => one.host.set_io_latency(SECOND / 20..SECOND / 10),
+            Fault::SlowLink => {
+                simulation.set_network_delay(&one.host, &other.host, slow());
+                simulation.set_network_delay(&other.host, &one.host, slow());
+            }
+            Fault::WrongCertificate => {
+                let wrong = crate::support::security::subject(Kind::Store(Store::id(77)), "");
+                crate::support::security::gates()[places[0]]
+                    .credentials()
+                    .simulate(Some(wrong), Mode::Tls);
+                for store in &cluster.stores {
+                    simulation.cut_connections(&one.host, &store.host);
+                }
+            }
+        }
+    }
+
+    /// The judgement as `pinion cluster status` reaches it.
+    async fn verdict(&self) -> Verdict {
+        let answers =
+            async |place| self.admin.store(Store::id(place)).await.ok().map(|it| it.store);
+        let present = join_all((0..self.cluster.stores.len()).map(answers)).await;
+        let present: Vec<_> = present.into_iter().flatten().collect();
+        self.admin.judge_health(&present, &self.admin.regions().await.unwrap()).await
+    }
+
+    /// The same as the metrics of the stores that run have it.
+    fn gauge_of_spare_stores(&self, silent: Option<usize>) -> f64 {
+        let stores = self.cluster.stores.iter().enumerate();
+        let running = stores.filter(|(place, it)| Some(*place) != silent && !it.has_failed());
+        let spare = running.map(|(_, store)| gauge(&health(store), "stores_that_may_be_lost"));
+        spare.fold(f64::INFINITY, f64::min)
+    }
+
+    /// Stops a store if either form of the judgement allows it. All regions must take writes then.
+    async fn lose_if_allowed(&self, lost: usize, silent: Option<usize>) -> bool {
+        let verdict = self.verdict().await;
+        if verdict.stores_that_may_be_lost == 0 && self.gauge_of_spare_stores(silent) < 1.0 {
+            return false;
+        }
+        self.cluster.cut_power(lost);
+        if let Err(error) = calls::write_everywhere(&self.admin, now() + WITHIN).await {
+            panic!("without store {}: {error}, after {verdict:?}", Store::id(lost));
+        }
+        true
+    }
+}
+
+fn slow() -> std::ops::Range<Duration> {
+    SECOND / 4..SECOND / 3
+}
+
+/// Plays one fault. The error names a call that does not work in time.
+fn play(seed: u64, fault: Fault, has_tunnels: bool) -> Result<Coverage, String> {
+    run(Config::new(seed), |simulation| {
+        let mut random = Random::new(seed);
+        let stores = [3, 3, 4, 5][random.index(4)];
+        let cores: Vec<u16> = (0..stores).map(|_| [1, 1, 2][random.index(3)]).collect();
+        let is_secure = random.below(2) == 0 || fault == Fault::WrongCertificate;
+        let stage = Stage::new(simulation, &cores, is_secure);
+        if !has_tunnels {
+            let shards = stage.cluster.stores.iter().flat_map(Store::shards);
+            shards.for_each(|shard| testing::go_without_tunnels(&shard));
+        }
+        let mut order: Vec<usize> = (0..stores).collect();
+        let places = [(); 3].map(|()| order.remove(random.index(order.len())));
+        simulation.block_on(async {
+            stage.lead(|_, voters| random.index(voters.len())).await;
+            let calls = Calls { stage: &stage };
+            calls.all(now() + WITHIN).await.expect("all calls work before the fault");
+            sleep(Duration::from_millis(random.below(3000))).await;
+            stage.begin(fault, places);
+            let (deadline, is_idle) = (now() + WITHIN, random.below(2) == 0);
+            if BEARABLE.contains(&fault) {
+                // The regions of an idle cluster are quiet, and nothing tries its disks.
+                sleep(if is_idle { 25 * SECOND } else { Duration::ZERO }).await;
+                calls
+                    .all(deadline)
+                    .await
+                    .map_err(|error| format!("{fault:?} {places:?}: {error}"))?;
+            } else if !is_idle {
+                drop(calls::write_everywhere(&stage.admin, deadline).await);
+            }
+            sleep(deadline.since(now())).await;
+            let mut reached = Coverage::default();
+            if BEARABLE.contains(&fault) {
+                // A call that has worked once may have come before the fault was felt.
+                calls.all(now() + 5 * SECOND).await?;
+                let faults = stage.verdict().await.faults;
+                let is_named = |place| faults.iter().any(|fault| fault.store == Store::id(place));
+                assert!(is_named(places[0]), "{fault:?} {places:?} is not in {faults:?}");
+            }
+            let is_silent = matches!(fault, Fault::Down | Fault::Paused | Fault::CorePaused);
+            let lost = (places[0] + 1 + random.index(stores - 1)) % stores;
+            let is_lost = stage.lose_if_allowed(lost, is_silent.then_some(places[0])).await;
+            reached.add(format!("{fault:?}"), 1);
+            reached.add("stores that might be lost, and were", is_lost.into());
+            reached.add("clusters that could lose no store", (!is_lost).into());
+            Ok(reached)
+        })
+    })
+}
+
+fn campaign(name: &str, few: u64, faults: &[Fault]) {
+    let reached = seeds::play(name, few, u64::MAX, |seed| {
+        let fault = faults[usize::try_from(seed).unwrap() % faults.len()];
+        let mut reached = play(seed, fault, true).unwrap_or_else(|error| panic!("{error}"));
+        reached.add("seeds", 1);
+        reached
+    });
+    println!("{reached}");
+    if reached.get("seeds") >= few {
+        reached.demand_all();
+    }
+}
+
+#[test]
+fn calls_work_while_a_link_is_cut_or_a_disk_hangs() {
+    campaign("calls_work_while_a_link_is_cut_or_a_disk_hangs", 12, &BEARABLE);
+}
+
+#[test]
+fn a_store_that_may_be_lost_is_not_needed() {
+    campaign("a_store_that_may_be_lost_is_not_needed", 24, &OTHERS);
+}
+
+/// With this seed a replica is removed from the store while its disk hangs.
+#[test]
+fn a_removal_that_hangs_sends_callers_elsewhere() {
+    play(770, Fault::DiskHangs, true).map(drop).unwrap();
+}
+
+#[test]
+fn without_tunnels_a_cut_link_fails_the_check() {
+    for (seed, fault) in [(1, Fault::Cut), (2, Fault::OneWayCut)] {
+        let error = play(seed, fault, false).map(drop).expect_err("some call needs a tunnel");
+        println!("{error}");
+    }
+}

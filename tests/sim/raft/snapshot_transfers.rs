@@ -1,0 +1,144 @@
+//! How fast followers get their data: over a distance, and within the bounds of a store. All times
+//! are virtual.
+
+use crate::support::cluster::Cluster;
+use crate::support::data::noise;
+use crate::support::scenario::{Story, region_of};
+use crate::support::store::{limits, live_limits};
+use pinion_capnp::{PeerChangeKind, admin};
+use pinion_runtime::sim::{Config, run};
+use pinion_runtime::{now, sleep};
+use pinion_shard::core::live::LiveLimits;
+use pinion_shard::{NetworkMemory, ShardLimits, SharedRate, TransferLimits, testing};
+use std::time::Duration;
+
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+const VALUE_BYTES: usize = 32 << 10;
+
+/// Tells of two stores. The first has all regions, and the network holds megabytes.
+fn tell(cores: u16, story: impl AsyncFn(Story<'_>) + Send + Sync) {
+    let limits = ShardLimits {
+        replicas: 0,
+        snapshot_bytes_per_second: 25 << 20,
+        log_entries_max: 10_000,
+        log_bytes_max: 16 << 20,
+        ..limits()
+    };
+    run(Config { socket_buffer_bytes: 8 << 20, ..Config::new(1) }, |simulation| {
+        let cluster = Cluster::start_with(simulation, &[cores; 2], limits);
+        cluster.wait_for_voters(1);
+        simulation.block_on(async {
+            sleep(Duration::from_secs(2)).await;
+            story(Story { cluster: &cluster, region: region_of(&cluster, b"k").unwrap() }).await;
+        });
+    });
+}
+
+async fn write(story: &Story<'_>, prefix: &str, bytes: usize) {
+    for number in 0..bytes / VALUE_BYTES {
+        story.put(format!("{prefix}{number:04}").as_bytes(), &noise(VALUE_BYTES)).await;
+    }
+}
+
+fn move_apart(story: &Story<'_>) {
+    let [a, b] = [0, 1].map(|place| &story.cluster.stores[place].host);
+    for (from, to) in [(a, b), (b, a)] {
+        story.cluster.simulation.set_network_delay(from, to, ROUND_TRIP / 2..ROUND_TRIP * 21 / 40);
+    }
+}
+
+/// Gives the second store these regions. Returns the time, and the most bytes in flight on a core.
+async fn copy(stories: &[&Story<'_>], limits: &TransferLimits) -> (Duration, usize) {
+    let cluster = stories[0].cluster;
+    let senders = cluster.stores[0].shards();
+    for shard in &senders {
+        limits.clone().attach(shard);
+    }
+    let (begun, wanted) = (now(), cluster.snapshots_installed() + stories.len() as u64);
+    for story in stories {
+        story.change(1, PeerChangeKind::AddLearner).await;
+    }
+    let in_flight = || senders.iter().map(|it| NetworkMemory::of(it).snapshots).max().unwrap();
+    let mut most = 0;
+    while cluster.snapshots_installed() < wanted {
+        assert!(begun.elapsed() < Duration::from_secs(20), "the snapshots in time");
+        most = most.max(in_flight());
+        sleep(Duration::from_millis(2)).await;
+    }
+    assert_eq!(in_flight(), 0);
+    (begun.elapsed(), most)
+}
+
+#[test]
+fn a_distant_store_gets_as_many_chunks_at_a_time_as_the_memory_allows() {
+    tell(2, async |story| {
+        write(&story, "k", 4 << 20).await;
+        move_apart(&story);
+        let limits = TransferLimits { snapshots_bytes_max: 600 << 10, ..TransferLimits::default() };
+        let (took, most) = copy(&[&story], &limits).await;
+        assert!((400 << 10..=600 << 10).contains(&most), "{most} bytes");
+        // There are more than 40 tables.
+        assert!(took < 30 * ROUND_TRIP, "{took:?}");
+    });
+}
+
+#[test]
+fn a_store_of_an_earlier_release_gets_one_chunk_at_a_time() {
+    tell(1, async |story| {
+        write(&story, "k", 1 << 20).await;
+        move_apart(&story);
+        testing::go_without_frames(&story.cluster.stores[1].shards()[0]);
+        // A link finds out when it connects whether the other store takes frames.
+        let stores = &story.cluster.stores;
+        story.cluster.simulation.cut_connections(&stores[0].host, &stores[1].host);
+        let (_, most) = copy(&[&story], &TransferLimits::default()).await;
+        assert!((1..4 * VALUE_BYTES).contains(&most), "{most} bytes are more than a table");
+    });
+}
+
+#[test]
+fn the_snapshots_of_all_cores_share_a_rate_that_one_alone_may_use_up() {
+    tell(4, async |story| {
+        let split = admin::Split::raw(vec!["b".into(), "c".into(), "d".into()]);
+        story.ask("a split", async |client| client.ask(&split).await).await;
+        sleep(Duration::from_secs(2)).await;
+        let mut parts = Vec::new();
+        for prefix in ["a", "b", "c", "d"] {
+            let part = story.half_with(prefix.as_bytes()).await;
+            write(&part, prefix, 1 << 20).await;
+            parts.push(part);
+        }
+        let limits =
+            TransferLimits { snapshot_rate: SharedRate::new(1 << 20), ..TransferLimits::default() };
+        let (alone, _) = copy(&[&parts[0]], &limits).await;
+        assert!((900..1300).contains(&alone.as_millis()), "{alone:?}");
+        let sends =
+            |it: &testing::PeerState| parts[1..].iter().any(|part| part.region == it.region.id);
+        let cores = story.cluster.stores[0].shards();
+        assert!(cores.iter().filter(|core| testing::peers(core).iter().any(sends)).count() > 1);
+        let (three, _) = copy(&[&parts[1], &parts[2], &parts[3]], &limits).await;
+        assert!((2900..4000).contains(&three.as_millis()), "{three:?}");
+    });
+}
+
+#[test]
+fn a_reload_changes_the_rate_of_a_snapshot_that_is_under_way() {
+    const SLOW: u64 = 256 << 10;
+    for slow in [
+        LiveLimits { snapshot_bytes_per_second: SLOW, ..live_limits() },
+        LiveLimits { store_snapshot_bytes_per_second: SLOW, ..live_limits() },
+    ] {
+        tell(1, async |story| {
+            write(&story, "k", 1 << 20).await;
+            let (cluster, sender) = (story.cluster, &story.cluster.stores[0].shards()[0]);
+            let installed = cluster.snapshots_installed();
+            slow.clone().apply(sender);
+            story.change(1, PeerChangeKind::AddLearner).await;
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(cluster.snapshots_installed(), installed);
+            live_limits().apply(sender);
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(cluster.snapshots_installed(), installed + 1);
+        });
+    }
+}

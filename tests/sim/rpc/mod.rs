@@ -1,0 +1,8 @@
+//! The way of a call to its region: the client, batches, cores and the gateway.
+
+mod batches;
+mod client;
+mod gateway;
+mod many_cores;
+mod pipelining;
+mod routes;

@@ -1,0 +1,409 @@
+//! The stores of a cluster and the hosts that they run on.
+
+use super::reshaper::{Counter, RESHAPINGS};
+use super::store::{Life, PORT, addresses_from, join, limits};
+use pinion_capnp::admin;
+use pinion_capnp::client::Client;
+use pinion_engine::Statistics;
+use pinion_runtime::fs;
+use pinion_runtime::sim::DiskCopy;
+use pinion_runtime::sim::{Host, Simulation};
+use pinion_runtime::sleep;
+use pinion_shard::core::metrics::Measured;
+use pinion_shard::{Join, Shard, ShardLimits, testing};
+use pinion_types::health::Cause;
+use pinion_types::{CoreId, PeerRole, StoreId};
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// How long a store may take to start again.
+const START_MAX: Duration = Duration::from_secs(20);
+/// How long it may take to stop: what `Shard::stop` says, and a log to close on a disk that may be
+/// slow.
+const STOP_MAX: Duration = Duration::from_secs(10);
+/// The first of the cores from which a store's cores are told to stop, each from one, beside its
+/// own.
+const STOPPERS: u16 = 101;
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// How often a store tries to join, and what it rests in between.
+const JOIN_TRIES_MAX: usize = 300;
+const JOIN_RESTS: Duration = Duration::from_millis(200);
+
+/// What a core counts of the entries that it keeps for others.
+pub(crate) const RETAINED: [(&str, Counter); 3] = [
+    ("log: files archived", |shard| shard.engine().log().archive_counts().0),
+    ("log: archived runs read", |shard| shard.engine().log().archive_counts().1),
+    ("log: retained entries sent", testing::retained_entries_sent),
+];
+
+/// A core's counters of large transactional values.
+pub(crate) const VALUE_RECORDS: [(&str, Counter); 2] = [
+    ("value records written", |shard| testing::value_records(shard)[0]),
+    ("value records collected", |shard| testing::value_records(shard)[1]),
+];
+
+/// Stores of a cluster with what they run on.
+pub(crate) struct Cluster<'a> {
+    pub(crate) simulation: &'a Simulation,
+    pub(crate) stores: Vec<Store>,
+    /// What the storage of lives that have ended has done.
+    pub(crate) done: RefCell<Vec<Statistics>>,
+    /// What the stores accept.
+    limits: ShardLimits,
+    /// What the stores that start again are told to join, each as `HOST:PORT`.
+    pub(crate) join_list: Vec<String>,
+    /// Regions that lives that have ended split because they were too large.
+    pub(crate) regions_split: Cell<u64>,
+    /// How often peers went quiet in those lives.
+    pub(crate) gone_quiet: Cell<u64>,
+    /// How often they found files gone.
+    pub(crate) file_losses: Cell<u64>,
+    /// Calls that they have forwarded.
+    pub(crate) forwarded: Cell<u64>,
+    /// How often they have done each of [`RESHAPINGS`].
+    pub(crate) reshaped: [Cell<u64>; RESHAPINGS.len()],
+    /// The same of [`RETAINED`].
+    pub(crate) retained: [Cell<u64>; RETAINED.len()],
+    /// The same of [`VALUE_RECORDS`].
+    pub(crate) value_records: [Cell<u64>; VALUE_RECORDS.len()],
+}
+
+pub(crate) struct Store {
+    pub(crate) host: Host,
+    pub(crate) cores: Cell<u16>,
+    life: RefCell<Option<Life>>,
+    /// How often it has started.
+    lives: Cell<u64>,
+    /// Whether its disk fails: a core of it may stop, or not start.
+    pub(crate) is_sick: Cell<bool>,
+    /// Where its core 0 listens.
+    pub(crate) port: Cell<u16>,
+}
+
+impl Store {
+    /// The id that the cluster gives to the store that joins at this place.
+    pub(crate) fn id(place: usize) -> StoreId {
+        StoreId(place as u64 + 1)
+    }
+
+    /// The cores that serve; none while the store is down or starting.
+    pub(crate) fn shards(&self) -> Vec<Shard> {
+        match &*self.life.borrow() {
+            Some(life) if self.host.is_up() && life.is_begun() => life.shards(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether its metrics say that its clock is far from the cluster's time.
+    pub(crate) fn has_wrong_clock(&self) -> bool {
+        super::metrics::health(self).samples().iter().any(|sample| {
+            sample.label == Some(("cause", Cause::Clock.name()))
+                && sample.value == Measured::Level(1.0)
+        })
+    }
+
+    /// Where its core 0 listens.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.host.address(self.port.get())
+    }
+
+    /// How often it has started.
+    pub(crate) fn lives(&self) -> u64 {
+        self.lives.get()
+    }
+
+    /// Why a core of it stopped, or did not start, if one did though no disk failed.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.trouble().filter(|_| !self.is_sick.get())
+    }
+
+    /// Whether a core of it stopped, or did not start.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.trouble().is_some()
+    }
+
+    fn trouble(&self) -> Option<String> {
+        let life = self.life.borrow();
+        let life = life.as_ref()?;
+        life.refused().or_else(|| life.failures().pop())
+    }
+}
+
+impl<'a> Cluster<'a> {
+    /// A cluster of so many stores: the first makes it, the others join.
+    pub(crate) fn start(simulation: &'a Simulation, cores: &[u16]) -> Self {
+        Self::start_with(simulation, cores, limits())
+    }
+
+    /// The same of stores that accept something else.
+    pub(crate) fn start_with(
+        simulation: &'a Simulation,
+        cores: &[u16],
+        limits: ShardLimits,
+    ) -> Self {
+        super::seeds::log_if_asked();
+        let mut cluster = Self {
+            simulation,
+            stores: Vec::new(),
+            done: RefCell::default(),
+            limits,
+            join_list: Vec::new(),
+            regions_split: Cell::default(),
+            forwarded: Cell::new(0),
+            reshaped: Default::default(),
+            retained: Default::default(),
+            value_records: Default::default(),
+            gone_quiet: Cell::default(),
+            file_losses: Cell::default(),
+        };
+        for cores in cores {
+            cluster.add_store(*cores);
+        }
+        cluster
+    }
+
+    /// One more store, on a host of its own.
+    pub(crate) fn add_store(&mut self, cores: u16) {
+        let number = self.stores.len() + 1;
+        let host = self.simulation.add_host(&format!("store-{number}"));
+        let first = self.stores.first();
+        let join = first.map(|first| join(&first.host, &host, cores)).unwrap_or_default();
+        let life = Life::begin_with(&host, cores, &join, self.limits);
+        assert!(life.wait(self.simulation, &host), "nothing cuts the power");
+        self.stores.push(Store {
+            host,
+            cores: Cell::new(cores),
+            life: RefCell::new(Some(life)),
+            lives: Cell::new(1),
+            is_sick: Cell::new(false),
+            port: Cell::new(PORT),
+        });
+    }
+
+    /// A host for one more store, which is to [join](Self::join) later. It is the last.
+    pub(crate) fn expect_store(&mut self) {
+        let host = self.simulation.add_host(&format!("store-{}", self.stores.len() + 1));
+        let (cores, lives) = (Cell::new(1), Cell::new(0));
+        self.stores.push(Store {
+            host,
+            cores,
+            life: RefCell::default(),
+            lives,
+            is_sick: Cell::new(false),
+            port: Cell::new(PORT),
+        });
+    }
+
+    /// How many stores have joined; the one that has not is the last.
+    pub(crate) fn present(&self) -> usize {
+        self.stores.iter().filter(|store| store.lives() > 0).count()
+    }
+
+    /// Lets the store join that is expected, by whichever store answers, however often that takes.
+    pub(crate) async fn join(&self, place: usize, cores: u16) {
+        let store = &self.stores[place];
+        store.cores.set(cores);
+        for member in (0..place).cycle().take(JOIN_TRIES_MAX) {
+            let join = join(&self.stores[member].host, &store.host, cores);
+            let life = Life::begin_with(&store.host, cores, &join, self.limits);
+            while !life.is_begun() && life.refused().is_none() {
+                pinion_runtime::sleep(LOOK_EVERY).await;
+            }
+            let Some(refused) = life.refused() else {
+                *store.life.borrow_mut() = Some(life);
+                return store.lives.set(1);
+            };
+            log::debug!("-- store {} does not join yet: {refused}", Store::id(place));
+            store.host.kill();
+            store.host.start();
+            pinion_runtime::sleep(JOIN_RESTS).await;
+        }
+        panic!("store {} does not join", Store::id(place));
+    }
+
+    /// Notes what a store's life has done, which has ended or is about to. A life in which a core
+    /// failed, though no disk did, is a defect.
+    pub(crate) fn end_life(&self, place: usize) {
+        let store = &self.stores[place];
+        assert_eq!(
+            store.failure(),
+            None,
+            "a core of store {} failed though its disk did not",
+            Store::id(place)
+        );
+        if let Some(life) = store.life.take() {
+            self.done.borrow_mut().extend(life.statistics());
+            let split = life.shards().iter().map(testing::regions_split).sum::<u64>();
+            self.regions_split.update(|before| before + split);
+            let quiet = life.shards().iter().map(testing::times_gone_quiet).sum::<u64>();
+            self.gone_quiet.update(|before| before + quiet);
+            let losses = life.shards().iter().map(testing::file_losses).sum::<u64>();
+            self.file_losses.update(|before| before + losses);
+            let forwarded = life.shards().iter().map(testing::calls_forwarded).sum::<u64>();
+            self.forwarded.update(|before| before + forwarded);
+            for (sum, (_, count)) in self
+                .reshaped
+                .iter()
+                .zip(RESHAPINGS)
+                .chain(self.retained.iter().zip(RETAINED))
+                .chain(self.value_records.iter().zip(VALUE_RECORDS))
+            {
+                sum.update(|before| before + life.shards().iter().map(count).sum::<u64>());
+            }
+        }
+    }
+
+    /// Cuts the power of a store.
+    pub(crate) fn cut_power(&self, place: usize) {
+        self.end_life(place);
+        self.stores[place].host.crash();
+    }
+
+    /// Stops a store as its operator does: every core hands over what it leads and answers what is
+    /// under way, and then the process ends.
+    pub(crate) async fn stop(&self, place: usize) {
+        let store = &self.stores[place];
+        let stopping: Vec<_> = store
+            .shards()
+            .into_iter()
+            .map(|shard| {
+                let stopper = CoreId(STOPPERS + shard.core().0);
+                store.host.spawn_core(stopper, async move { shard.stop().await })
+            })
+            .collect();
+        let begun = pinion_runtime::now();
+        for stopped in futures_util::future::join_all(stopping).await {
+            stopped.expect("nothing ends the process meanwhile").expect("a store stops");
+        }
+        assert!(
+            begun.elapsed() < STOP_MAX,
+            "store {} took {:?} to stop",
+            Store::id(place),
+            begun.elapsed()
+        );
+        self.end_life(place);
+        store.host.kill();
+    }
+
+    /// Starts a store that is down, on so many cores; waits until it serves, or goes down again.
+    pub(crate) async fn restart(&self, place: usize, cores: u16) {
+        let store = &self.stores[place];
+        store.host.start();
+        self.begin(place, cores).await;
+    }
+
+    /// Removes all that a store has on its disk. It is down before and after.
+    pub(crate) async fn lose_disk(&self, place: usize) {
+        let host = &self.stores[place].host;
+        host.start();
+        let removed = host.spawn_core(CoreId(0), async {
+            fs::remove_dir_all("/store").await.unwrap();
+            fs::sync_dir("/").await.unwrap();
+        });
+        removed.await.expect("nothing ends the process meanwhile");
+        host.kill();
+    }
+
+    /// Starts the cores of a store whose host is up.
+    pub(crate) async fn begin(&self, place: usize, cores: u16) {
+        let store = &self.stores[place];
+        store.cores.set(cores);
+        store.lives.set(store.lives.get() + 1);
+        let addresses = addresses_from(&store.host, store.port.get(), cores);
+        let join = Join { stores: self.join_list.clone(), addresses };
+        let life = Life::begin_at(&store.host, store.port.get(), cores, &join, self.limits);
+        *store.life.borrow_mut() = Some(life.clone());
+        let begun = pinion_runtime::now();
+        while store.host.is_up() && !life.is_begun() {
+            if store.is_sick.get() && life.refused().is_some() {
+                return;
+            }
+            assert_eq!(life.refused(), None, "a core of store {} does not start", Store::id(place));
+            assert!(
+                begun.elapsed() < START_MAX,
+                "store {} does not start in time",
+                Store::id(place)
+            );
+            pinion_runtime::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// How many snapshots peers went on from, in this life of their stores and before.
+    pub(crate) fn snapshots_installed(&self) -> u64 {
+        let there = self.stores.iter().flat_map(Store::shards);
+        let there: u64 = there.map(|shard| shard.engine().statistics().snapshots_installed).sum();
+        there + self.done.borrow().iter().map(|done| done.snapshots_installed).sum::<u64>()
+    }
+
+    /// A client of one store.
+    pub(crate) async fn client(&self, place: usize) -> Client {
+        Client::connect(self.stores[place].address())
+            .await
+            .unwrap()
+            .with_timeout(Duration::from_secs(2))
+    }
+
+    /// Waits until every region has so many voters.
+    pub(crate) fn wait_for_voters(&self, voters: usize) {
+        self.simulation.block_on(async {
+            let client = self.client(0).await;
+            for _ in 0..600 {
+                let page =
+                    client.ask(&admin::Regions { start: Vec::new(), limit: 0 }).await.unwrap();
+                let is_full = |info: &pinion_capnp::RegionInfo| {
+                    info.region.peers.len() == voters
+                        && info.region.peers.iter().all(|peer| peer.role == PeerRole::Voter)
+                };
+                if page.regions.iter().all(is_full) {
+                    return;
+                }
+                pinion_runtime::sleep(Duration::from_millis(100)).await;
+            }
+            panic!(
+                "regions do not get their peers: {:?}",
+                client.ask(&admin::Regions { start: Vec::new(), limit: 0 }).await
+            );
+        });
+    }
+
+    /// Calls stores in turn until one does it.
+    pub(crate) async fn until_done<T>(
+        &self,
+        what: &str,
+        call: impl AsyncFn(&Client) -> Option<T>,
+    ) -> T {
+        const WITHIN: Duration = Duration::from_secs(30);
+        let begun = pinion_runtime::now();
+        for place in (0..self.stores.len()).cycle() {
+            if self.stores[place].host.is_up()
+                && let Some(done) = call(&self.client(place).await).await
+            {
+                return done;
+            }
+            assert!(begun.elapsed() < WITHIN, "{what}");
+            pinion_runtime::sleep(Duration::from_millis(20)).await;
+        }
+        unreachable!("the places go round")
+    }
+}
+
+/// Cuts the power of all stores, and starts them after a pause, from `copies` if there are some.
+/// Returns copies of the disks as they were.
+pub(crate) async fn restart_all(
+    cluster: &Cluster<'_>,
+    pause: Duration,
+    copies: &[DiskCopy],
+) -> Vec<DiskCopy> {
+    (0..cluster.stores.len()).for_each(|place| cluster.cut_power(place));
+    let made = cluster.stores.iter().map(|store| store.host.copy_disk()).collect();
+    if !copies.is_empty() {
+        super::observer::allow_forks();
+    }
+    cluster.stores.iter().zip(copies).for_each(|(store, copy)| store.host.restore_disk(copy));
+    sleep(pause).await;
+    for (place, store) in cluster.stores.iter().enumerate() {
+        cluster.restart(place, store.cores.get()).await;
+    }
+    made
+}

@@ -1,0 +1,19 @@
+//! Transactions: commits, locks, isolation, timestamps and garbage collection.
+
+mod abandoned_locks;
+mod batched_gets;
+mod computed_changes;
+mod contention;
+mod follower_reads;
+mod gc;
+mod hot_keys;
+mod interleavings;
+mod isolation;
+mod large_values;
+mod lock_owners;
+mod min_commit_ts;
+mod serializable;
+mod shared_keys;
+mod timestamps;
+mod transactions;
+mod waits;
