@@ -2,9 +2,7 @@
 //! groups.
 
 use crate::places::Places;
-use crate::records::formats::FormatSet;
 use pinion_capnp::Limits;
-use pinion_engine::formats::Format;
 use std::time::Duration;
 
 /// The limits of a core.
@@ -85,29 +83,6 @@ pub struct Retention {
     pub region_bytes_max: Option<u64>,
     /// Whether a core keeps only what its own log leaves of the bound on a replay.
     pub is_within_replay: bool,
-}
-
-/// The new formats that a store's settings permit.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FormatChoice {
-    /// The formats that the store lets its cluster adopt, and writes from then on.
-    pub accepted: FormatSet,
-    /// Whether it also writes zstd in a cluster that an earlier release has founded.
-    pub prefers_zstd: bool,
-}
-
-impl FormatChoice {
-    /// The choice of the default settings.
-    pub const USUAL: Self = Self { accepted: FormatSet::ALL, prefers_zstd: false };
-
-    /// The formats that the store would write. `cluster` says whether the cluster is new.
-    pub(crate) fn written(self, cluster: FormatSet) -> FormatSet {
-        match self.prefers_zstd || cluster.contains(FormatSet::NEW_CLUSTER) {
-            true => self.accepted,
-            false => self.accepted - Format::Zstd.into(),
-        }
-    }
 }
 
 /// What a core accepts connections with.

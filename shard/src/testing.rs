@@ -6,7 +6,7 @@ use crate::core::mailbox::CorePort;
 use crate::error::ShardError;
 use crate::lifecycle::found::found;
 use crate::lifecycle::join::Join;
-use crate::options::{FormatChoice, ShardLimits};
+use crate::options::ShardLimits;
 use crate::records::garbage::GarbageFilter;
 use crate::replica::Proposal;
 use futures_util::future::LocalBoxFuture;
@@ -60,8 +60,7 @@ async fn found_and_start(
             fs::write_atomically(&done, b"").await.map_err(failed)?;
         }
     }
-    let formats = port.formats.unwrap_or(FormatChoice::USUAL);
-    Shard::start(options, limits, port.with_formats(formats), join).await
+    Shard::start(options, limits, port, join).await
 }
 
 /// The state of a peer.
@@ -198,19 +197,9 @@ pub fn messages_sent(shard: &Shard) -> (u64, u64) {
     shard.0.transport.links().messages_sent()
 }
 
-/// Makes a core that has just started speak as a store of a release without frames.
-pub fn go_without_frames(shard: &Shard) {
-    shard.0.transport.links().disable_frames();
-}
-
-/// Makes a core that accepts no format answer as one of release 0.2.0, which cannot record any.
-pub fn go_without_formats(shard: &Shard) {
-    shard.0.formats.are_unknown.set(true);
-}
-
-/// Makes a store use no tunnels, as one of an earlier release.
-pub fn go_without_tunnels(shard: &Shard) {
-    shard.0.transport.disable_tunnels();
+/// Makes a core answer probes without its clock, as a store of 0.5.0 does.
+pub fn hide_clock(shard: &Shard) {
+    shard.0.transport.hide_clock();
 }
 
 /// Doubts the core's peer of a region, as damage does. The peer stops without a message.

@@ -3,14 +3,9 @@
 
 use super::cluster::cluster;
 use super::process::{Server, scratch};
-use futures_util::future::join;
 use pinion_capnp::{Client as Connection, ClientError, OperationResult, Operations};
-use pinion_client::{
-    Changes, Cluster, ColumnFamily, Error, ErrorCode, ErrorKind, LockOptions, Options, Refusal,
-    ThinClient,
-};
+use pinion_client::{Changes, ColumnFamily, Error, ErrorCode, ErrorKind, Refusal, ThinClient};
 use pinion_harness::server::PATIENCE;
-use std::time::Duration;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 
@@ -56,39 +51,6 @@ fn the_code_of_a_leader_comes_through_another_store() {
         assert!(matches!(results.at(1), OperationResult::Done), "{results:?}");
         let OperationResult::Error(refusal) = results.at(0) else { panic!("{results:?}") };
         assert_too_large(&refusal.clone().into(), ErrorCode::ValueTooLarge, "a value's bytes");
-    })
-    .unwrap();
-}
-
-#[test]
-fn a_waiter_for_a_lock_outlasts_the_time_in_which_leases_are_not_ready() {
-    let home = scratch();
-    let directories = ["1", "2"].map(|name| home.path().join(name));
-    let first = Server::start(&directories[0], &[]);
-    let second = Server::start(&directories[1], &["--join", &first.address]);
-    let addresses = [first.address.clone(), second.address.clone()];
-    drop((first, second));
-    // After its restart, the first store does not know the release of the second.
-    let _first = Server::start_at(&directories[0], &addresses[0], &[]);
-    pinion_runtime::machine::block_on(async move {
-        let options = Options { call_timeout: PATIENCE, ..Options::default() };
-        let cluster = Cluster::connect(&[addresses[0].parse().unwrap()], options).await.unwrap();
-        let grant = async || cluster.grant_lease(Duration::from_mins(1)).await.unwrap_err();
-        let error = grant().await;
-        assert_eq!(error.code(), Some(ErrorCode::LeasesNotReady), "{error}");
-        assert_eq!((error.kind(), error.is_retryable()), (ErrorKind::Unavailable, false));
-        let Error::Refused(Refusal::InvalidArgument(why)) = error else { panic!("{error}") };
-        assert!(why.starts_with("the first lease needs all stores"), "{why}");
-
-        let start_second = async {
-            // The waiter's first grant is refused meanwhile.
-            grant().await;
-            grant().await;
-            Server::start_at(&directories[1], &addresses[1], &[])
-        };
-        let lock = cluster.lock(b"lock", LockOptions::default().wait(PATIENCE));
-        let (lock, _second) = Box::pin(join(lock, start_second)).await;
-        drop(lock.unwrap());
     })
     .unwrap();
 }

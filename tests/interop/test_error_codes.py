@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
-import time
-from pathlib import Path
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS, Cluster, output
+from cluster import Cluster
 from conftest import PINION, ROOT
-from launcher import Server
 from pinion_kv._calls.retry import Effect, from_error, from_exception
 
 import capnp
@@ -44,26 +40,6 @@ def test_an_exception_of_the_package_has_the_code(address: str) -> None:
             with pytest.raises(kv.TooLargeError) as raised:
                 client.put(key, value)
             assert (raised.value.kind, raised.value.code) == ("tooLarge", code)
-
-
-def test_a_waiter_tries_again_while_leases_are_not_ready(tmp_path: Path) -> None:
-    program, data, log = os.environ["PINION_SERVER"], tmp_path / "1", tmp_path / "1.log"
-    output(program, "init", "--data-dir", data)
-    with Server(program, data, log) as first:
-        join = ["--join", first.address]
-        with Server(program, tmp_path / "2", tmp_path / "2.log", *join):
-            pass
-    # After its restart, the first store does not know the release of the second.
-    with (
-        Server(program, data, log) as first,
-        kv.Client(first.address, timeout=PATIENCE_SECONDS) as client,
-    ):
-        for wait in None, 3:
-            begun = time.monotonic()
-            with pytest.raises(kv.InvalidArgumentError) as raised:
-                client.lock("lock", wait=wait)
-            assert raised.value.code == "leasesNotReady"
-            assert time.monotonic() - begun >= (wait or 0)
 
 
 def test_only_the_field_gives_an_error_its_code() -> None:

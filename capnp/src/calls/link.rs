@@ -162,6 +162,8 @@ pub struct LinkHello {
     pub to: StoreId,
     /// Where each core of the sender listens, in the order of the cores.
     pub addresses: Vec<String>,
+    /// The formats that the sender reads: [`KNOWN_FORMATS`] in this release.
+    pub known_formats: u64,
 }
 
 impl LinkHello {
@@ -189,7 +191,7 @@ pub(crate) fn write_hello(mut builder: schema::link_hello::Builder<'_>, hello: &
     builder.set_from_store_id(hello.from.0);
     builder.set_from_core(hello.from_core.0);
     builder.set_to_store_id(hello.to.0);
-    builder.set_known_formats(KNOWN_FORMATS);
+    builder.set_known_formats(hello.known_formats);
     write_addresses(builder.init_addresses(list_length(hello.addresses.len())), &hello.addresses);
 }
 
@@ -200,6 +202,7 @@ pub(crate) fn read_hello(reader: schema::link_hello::Reader<'_>) -> Result<LinkH
         from_core: CoreId(reader.get_from_core()),
         to: StoreId(reader.get_to_store_id()),
         addresses: read_addresses(reader.get_addresses()?)?,
+        known_formats: reader.get_known_formats(),
     })
 }
 

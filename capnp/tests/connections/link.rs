@@ -43,6 +43,7 @@ fn hello() -> LinkHello {
         from_core: CoreId(3),
         to: RECEIVER,
         addresses: vec!["10.0.0.1:20160".into()],
+        known_formats: link::KNOWN_FORMATS,
     }
 }
 

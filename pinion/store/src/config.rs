@@ -1,7 +1,7 @@
 //! Every setting of a store. A flag wins over the environment, the environment over the file, the
 //! file over the default.
 
-mod formats;
+mod compression;
 pub(crate) mod labels;
 mod live;
 pub mod ports;
@@ -12,7 +12,7 @@ mod sources;
 pub mod spelling;
 mod store_list;
 
-pub(crate) use formats::LastLevelCompression;
+pub(crate) use compression::LastLevelCompression;
 use labels::Labels;
 pub use live::LIVE;
 use pinion_console::size::Size;
@@ -162,10 +162,6 @@ pub struct LogSection {
     /// too. Too small: a store that restarts is sent its regions again. Too large: disk, but at
     /// most half of what is free. Counterpart: PostgreSQL's `max_slot_wal_keep_size`.
     pub(crate) retain_max: Size,
-    /// Whether files of the archive have a checksum for each entry. Default true. Release 0.2.0
-    /// does not read them.
-    #[serde(deserialize_with = "spelling::quoted")]
-    pub(crate) archive_checksums: bool,
 }
 
 /// Settings of the trees.
@@ -183,14 +179,10 @@ pub struct TreeSection {
     /// disk.
     #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) compress: bool,
-    /// How the last level is compressed. Default `auto`. Release 0.2.0 does not read zstd.
+    /// How the last level is compressed. Default `auto`, which is zstd.
     /// Counterpart: RocksDB's `bottommost_compression`.
     #[serde(deserialize_with = "spelling::choice")]
     pub(crate) last_level_compression: LastLevelCompression,
-    /// Whether tables keep large values apart from their keys. Default true. Release 0.2.0 does not
-    /// read such tables.
-    #[serde(deserialize_with = "spelling::quoted")]
-    pub(crate) value_frames: bool,
 }
 
 /// Settings of the regions' Raft groups.
@@ -260,10 +252,6 @@ pub struct TxnSection {
     /// TiDB's `tidb_gc_life_time`.
     #[serde(deserialize_with = "spelling::quoted")]
     pub retention_seconds: u64,
-    /// Whether a large value is written once, in a record of its own. Default true. Release 0.2.0
-    /// does not read such records.
-    #[serde(deserialize_with = "spelling::quoted")]
-    pub(crate) value_records: bool,
 }
 
 /// What callers may ask for.
@@ -354,7 +342,6 @@ impl Default for LogSection {
             groups_in_flight: 2,
             replay_max: Size(256 << 20),
             retain_max: Size(8 << 30),
-            archive_checksums: true,
         }
     }
 }
@@ -366,7 +353,6 @@ impl Default for TreeSection {
             block_size: Size(4 << 10),
             compress: true,
             last_level_compression: LastLevelCompression::Auto,
-            value_frames: true,
         }
     }
 }
@@ -391,7 +377,7 @@ impl Default for RegionSection {
 
 impl Default for TxnSection {
     fn default() -> Self {
-        Self { retention_seconds: 600, value_records: true }
+        Self { retention_seconds: 600 }
     }
 }
 

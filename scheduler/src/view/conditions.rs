@@ -66,19 +66,6 @@ impl ClusterView {
         self.stores_changed();
     }
 
-    /// A store lives that is too old to send heartbeats. It is not taken for dead, but gets
-    /// nothing.
-    pub fn note_sign_of_life(&mut self, id: StoreId) {
-        let store = self.stores.get_mut(&id);
-        if let Some(store) = store.filter(|store| store.status.cores == 0) {
-            store.silence = Duration::ZERO;
-            if std::mem::replace(&mut store.condition, Condition::Unheard) == Condition::Down {
-                self.examine_store(id);
-                self.stores_changed();
-            }
-        }
-    }
-
     /// Whether the view has a store.
     pub fn has_store(&self, id: StoreId) -> bool {
         self.stores.contains_key(&id)

@@ -1,7 +1,7 @@
 //! Keeps data in a new format away from stores that could misread it.
 //!
-//! The [coordinator](crate::coordinator) adopts formats for good. A store that
-//! hears of that takes three steps:
+//! Every store has the engine's formats from its start. The [coordinator](crate::coordinator)
+//! adopts further ones for good. A store that hears of that takes three steps:
 //!
 //! 1. It records the formats durably. Earlier releases then refuse its directory.
 //! 2. All its cores require them: a link's connection is used only after the store at its other end
@@ -15,9 +15,9 @@ use crate::core::Shard;
 use crate::core::formats::FormatState;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
-use crate::options::FormatChoice;
 use crate::records::formats::FormatSet;
 use pinion_capnp::link::KNOWN_FORMATS;
+use pinion_engine::formats::Format;
 use pinion_types::{CoreId, Refusal};
 
 const _: () = assert!(FormatSet::KNOWN.0 == KNOWN_FORMATS);
@@ -27,28 +27,16 @@ const _: () = assert!(FormatSet::KNOWN.0 == KNOWN_FORMATS);
 pub(crate) struct StoreFormats<'a>(pub(crate) &'a Shard);
 
 impl<'a> StoreFormats<'a> {
-    /// Takes the settings, and the formats that the start has found.
-    pub(crate) fn start(self, choice: FormatChoice, recorded: FormatSet) {
-        self.state().choice.set(choice);
+    /// Takes the formats that the start has found. Core 0 records those of the engine, if the
+    /// directory is new or an earlier release has not used them.
+    pub(crate) async fn start(self, recorded: FormatSet, has_zstd: bool) -> Result<(), ShardError> {
+        self.state().has_zstd.set(has_zstd);
         self.allow(recorded);
-    }
-
-    /// Adopts the engine's accepted formats at a cluster's first start, when there is no link yet.
-    pub(crate) async fn found(self) -> Result<(), ShardError> {
-        let formats = (self.accepted() & FormatSet::ALL) | FormatSet::NEW_CLUSTER;
-        if !formats.is_empty() {
-            self.0.engine().write_structure(&formats.to_record()).await?;
-            self.allow_on_all_cores(formats);
+        if self.0.core() == CoreId(0) && !recorded.contains(FormatSet::AT_START) {
+            self.0.engine().write_structure(&FormatSet::AT_START.to_record()).await?;
+            self.allow_on_all_cores(FormatSet::AT_START);
         }
         Ok(())
-    }
-
-    /// The formats that the store lets its cluster adopt.
-    pub(crate) fn accepted(self) -> FormatSet {
-        // No setting turns limits off: only an administrator's command brings them.
-        let limits =
-            if self.state().are_unknown.get() { FormatSet::NONE } else { FormatSet::LIMITS };
-        self.state().choice.get().accepted | limits
     }
 
     /// The formats that the store may hold.
@@ -61,7 +49,7 @@ impl<'a> StoreFormats<'a> {
         if formats.is_empty() || self.adopted().contains(formats) {
             return Ok(());
         }
-        if !FormatSet::KNOWN.contains(formats) || self.state().are_unknown.get() {
+        if !FormatSet::KNOWN.contains(formats) {
             return Err(Refusal::invalid("this store does not know the cluster's formats"));
         }
         let record = async move |shard: Shard| StoreFormats(&shard).record_here(formats).await;
@@ -95,25 +83,14 @@ impl<'a> StoreFormats<'a> {
     }
 
     fn allow(self, formats: FormatSet) {
-        let (state, adopted) = (self.state(), self.adopted() | formats);
+        let adopted = self.adopted() | formats;
         let transport = &self.0.0.transport;
         transport.require_formats(adopted - transport.required_formats());
-        state.adopted.set(adopted);
-        for format in (adopted & state.choice.get().written(adopted)).formats() {
-            self.0.engine().formats().allow(format);
-        }
-        let Some(release) = adopted.refused_by().filter(|_| self.0.core() == CoreId(0)) else {
-            return;
-        };
-        log::info!(
-            "the cluster uses the formats {adopted}, and cannot go back to release {release}"
-        );
-        let unwanted = adopted - self.accepted();
-        if !unwanted.is_empty() {
-            log::warn!(
-                "the settings turn {unwanted} off, but the cluster has adopted that already: this \
-                 store may still hold such data, and cannot go back to release 0.2.0"
-            );
+        self.state().adopted.set(adopted);
+        for format in adopted.formats() {
+            if format != Format::Zstd || self.state().has_zstd.get() {
+                self.0.engine().formats().allow(format);
+            }
         }
     }
 }

@@ -3,17 +3,13 @@
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::Shard;
 use crate::records::formats::FormatSet;
-use crate::records::metadata;
 use crate::transport::ASK_TIMEOUT;
+use pinion_capnp::ClientError;
 use pinion_capnp::link::{
-    AdoptFormats, AllocateIds, AskSpans, FirstId, HoldRegion, LinkTimestamps, SpansRecord,
+    AdoptFormats, AllocateIds, AskSpans, FirstId, HoldRegion, LinkTimestamps,
 };
-use pinion_capnp::system_records::{SystemRecord as _, TimestampBound};
-use pinion_capnp::txn::GetTimestamps;
-use pinion_capnp::{ClientError, LinkSender};
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
-use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::{Refusal, StoreId};
 use std::time::Duration;
 
@@ -45,37 +41,20 @@ impl Shard {
                 link.ask(barrier).await.map(ClusterReply::SafePoints)
             }
             ClusterCall::Heartbeat(report) => {
-                let reply = timeout(ASK_TIMEOUT, Box::pin(send_report(&link, report))).await;
+                let reply = timeout(ASK_TIMEOUT, Box::pin(link.ask(&**report))).await;
                 let late = || Err(ClientError::TimedOut(ASK_TIMEOUT));
                 reply.unwrap_or_else(late).map(ClusterReply::Heartbeat)
             }
             ClusterCall::HoldRegion(region) => {
                 link.ask(&HoldRegion(*region)).await.map(|()| ClusterReply::Held)
             }
-            ClusterCall::Spans => match link.ask(&AskSpans).await {
-                // An oracle of an earlier version keeps no spans, so all time counts.
-                Err(ClientError::Unimplemented(_)) => {
-                    let issued = link.ask(&LinkTimestamps(GetTimestamps { count: 1 })).await;
-                    issued.map(|issued| {
-                        let bound = TimestampBound { bound_ms: issued.first.physical_ms() + 1 };
-                        ClusterReply::Spans(SpansRecord(bound.encode_over(None).ok()))
-                    })
-                }
-                record => record.map(ClusterReply::Spans),
-            },
+            ClusterCall::Spans => link.ask(&AskSpans).await.map(ClusterReply::Spans),
             ClusterCall::AdoptFormats(wanted) => {
                 let adopted = link.ask(&AdoptFormats(wanted.0)).await;
                 adopted.map(|adopted| ClusterReply::Formats(FormatSet(adopted.0)))
             }
             ClusterCall::Access(request) => link.ask(request).await.map(ClusterReply::Access),
-            ClusterCall::MarkBorders(marks) => match link.ask(marks).await {
-                // A scheduler of an earlier version keeps all borders.
-                Err(ClientError::Unimplemented(_)) => match (marks.cause, marks.regions.first()) {
-                    (None, Some(region)) => return Err(metadata::begins_there_already(*region)),
-                    _ => Ok(ClusterReply::Marked),
-                },
-                answer => answer.map(|()| ClusterReply::Marked),
-            },
+            ClusterCall::MarkBorders(marks) => link.ask(marks).await.map(|()| ClusterReply::Marked),
             _ => return Err(Refusal::Internal("a call that links do not have".to_owned())),
         };
         reply.map_err(|error| match error {
@@ -85,14 +64,6 @@ impl Shard {
             }
             error => asked(store, error),
         })
-    }
-}
-
-/// Sends a store's report, or only its heartbeat to a scheduler of an earlier version.
-async fn send_report(link: &LinkSender, report: &StoreReport) -> Result<Directions, ClientError> {
-    match link.ask(report).await {
-        Err(ClientError::Unimplemented(_)) => link.ask(&report.heartbeat).await.map(Into::into),
-        answer => answer,
     }
 }
 

@@ -2,15 +2,16 @@
 //! coordinator tells all stores to update their copies.
 
 use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion, TRIES_MAX, damaged};
+use crate::records::formats::FormatSet;
 use crate::records::metadata;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use pinion_capnp::link::{AccessReply, AccessRequest, Features};
+use pinion_capnp::link::{AccessReply, AccessRequest};
 use pinion_capnp::system_records::{decode_table, encode_table};
 use pinion_runtime::time::timeout;
 use pinion_runtime::wall_clock;
+use pinion_security::Table;
 use pinion_security::table::Change;
-use pinion_security::{Mode, Table};
 use pinion_types::Refusal;
 use std::time::Duration;
 
@@ -79,22 +80,6 @@ impl<R: SystemRegion> Coordinator<R> {
         Ok((there, table))
     }
 
-    /// Fails if a store of an earlier release could lead the system region. It would not tell the
-    /// others who the users are.
-    async fn check_all_know_users(&self) -> Result<(), Refusal> {
-        if self.transport().credentials().mode() == Mode::Tls {
-            return Ok(());
-        }
-        self.refresh_stores().await?;
-        self.transport().require_feature(Features::USERS).await.map_err(|store| {
-            let store = self.transport().with_version(store);
-            Refusal::invalid(format!(
-                "{store} is of a release without users, or does not answer: upgrade or start it \
-                 first"
-            ))
-        })
-    }
-
     pub(super) async fn update_access<T>(
         &self,
         change: impl Fn(&mut Table) -> Result<T, pinion_security::Error>,
@@ -107,9 +92,7 @@ impl<R: SystemRegion> Coordinator<R> {
                 return Ok(result);
             }
             if table.has_limits() {
-                Box::pin(self.adopt_limits()).await?;
-            } else if there.is_none() {
-                self.check_all_know_users().await?;
+                Box::pin(self.adopt_formats(FormatSet::LIMITS)).await?;
             }
             let new = encode_table(&table, there.as_deref()).map_err(damaged)?;
             if self.region.swap(metadata::access_key(), there, Some(new)).await? {

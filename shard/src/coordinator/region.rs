@@ -49,12 +49,8 @@ pub(crate) trait SystemRegion: 'static {
     fn has_had_timestamp(&self) -> bool;
     /// Whether the disk has room beyond its reserve.
     fn accepts_writes(&self) -> bool;
-    /// The formats that this store lets the cluster adopt.
-    fn accepted_formats(&self) -> FormatSet;
     /// Records on this store that the cluster has adopted formats.
     async fn record_formats(&self, formats: FormatSet) -> Result<(), Refusal>;
-    /// False in tests that play a release without formats.
-    fn knows_formats(&self) -> bool;
     /// Updates this store's list of stores.
     fn learn_stores(&self, records: &[StoreRecord]);
     /// Updates this store's copy of the users.

@@ -110,12 +110,6 @@ impl<R: SystemRegion> Coordinator<R> {
         })?
     }
 
-    /// Notes that a store is up. Its release may be too old to send heartbeats.
-    pub(super) fn note_sign_of_life(&self, store: StoreId) {
-        // Without a scheduler there is nobody who waits for the store.
-        let _ = self.with_scheduler(|loaded| loaded.view.note_sign_of_life(store));
-    }
-
     /// Leaves a region alone that an administrator is about to change.
     pub(crate) async fn hold_region(&self, region: RegionId) -> Result<(), Refusal> {
         self.load_scheduler(self.store()).await?;

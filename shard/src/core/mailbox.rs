@@ -8,7 +8,7 @@
 //! it has taken in its regions; before that it would say of each that it is not there.
 
 use crate::core::Shard;
-use crate::options::{FormatChoice, Retention};
+use crate::options::Retention;
 use crate::records::formats::FormatSet;
 use crate::records::log_positions::Doubts;
 use crate::records::structures::Tombstone;
@@ -98,7 +98,7 @@ pub struct CorePort {
     pub(crate) retention: Option<Retention>,
     pub(crate) waits: bool,
     pub(crate) has_quorum_reads: bool,
-    pub(crate) formats: Option<FormatChoice>,
+    pub(crate) has_zstd: bool,
 }
 
 impl CorePort {
@@ -116,11 +116,10 @@ impl CorePort {
         Self { retention, ..self }
     }
 
-    /// Lets the core write formats that release 0.2.0 does not read.
-    #[doc(hidden)]
+    /// Says whether the core may compress with zstd, as it does by default. Otherwise it uses LZ4.
     #[must_use]
-    pub fn with_formats(self, choice: FormatChoice) -> Self {
-        Self { formats: Some(choice), ..self }
+    pub fn with_zstd(self, has_zstd: bool) -> Self {
+        Self { has_zstd, ..self }
     }
 
     /// Lets a new store wait for its cluster however long that takes. Otherwise its start fails
@@ -154,7 +153,7 @@ pub fn ports(cores: usize) -> Vec<CorePort> {
         retention: None,
         waits: false,
         has_quorum_reads: true,
-        formats: None,
+        has_zstd: true,
     })
     .collect()
 }

@@ -1,7 +1,7 @@
 //! How a damaged peer asks the other members for sound copies (decision 0069).
 //!
 //! This needs no leader and no quorum. The messages are addressed to peer 0, so Raft never sees
-//! them. An earlier release takes them for a member's inquiry, and does not answer.
+//! them.
 //!
 //! | kind | meaning |
 //! | --- | --- |

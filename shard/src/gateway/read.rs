@@ -44,10 +44,6 @@ const PATIENCE_TIMES_MAX: u32 = 4;
 /// try may have waited for a stuck region until the end.
 const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
 
-/// A leader has ignored a limit if its answer is so many times larger. Smaller ones may be small
-/// values with their keys, or come from a shared call.
-const UNWANTED_FACTOR: usize = 8;
-
 /// A call, before its first try.
 pub(crate) struct Read<'a> {
     pub(crate) gateway: &'a Gateway,
@@ -137,14 +133,9 @@ impl Read<'_> {
             let outcome = self.drive(&current, (tries.start)(attempt), patience).await;
             let budget = &current.budget;
             let mut reservation = budget.take_reservation();
-            if !current.is_reserved
-                && budget.largest_sent() > UNWANTED_FACTOR * current.limit.max(SMALL_BYTES_MAX)
-            {
-                self.gateway.leaders.note_unlimited(current.leader, budget.largest_sent());
-            }
             let needed = match outcome {
                 None => {
-                    plan = self.plan_after_silence(&current, &reservation);
+                    plan = Plan::Small;
                     patience *= 2;
                     continue;
                 }
@@ -189,13 +180,6 @@ impl Read<'_> {
         Plan::Reserve { bytes, is_last }
     }
 
-    fn plan_after_silence(&self, current: &Try, reservation: &Reservation) -> Plan {
-        match self.gateway.leaders.unlimited_bytes(current.leader) {
-            Some(bytes) if !reservation.has_core_room() => self.plan_to_reserve(bytes, bytes),
-            _ => Plan::Small,
-        }
-    }
-
     fn leader(&self) -> Option<StoreId> {
         self.gateway.client.known_leader(self.shape.stored_key)
     }
@@ -205,8 +189,7 @@ impl Read<'_> {
         Permit::new(self.shard, self.shape.request_bytes, waits_for)
     }
 
-    /// Admits a try, and gives it its room. A first try waits for nothing, unless that saves an
-    /// old leader from sending a large answer twice.
+    /// Admits a try, and gives it its room. A first try waits for nothing.
     async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<Try, Error> {
         let core = self.gateway.core_room(self.shard);
         let mut reservation = core.reserve(&origin.room, self.room);
@@ -214,11 +197,6 @@ impl Read<'_> {
         let mut expectation = None;
         if plan == Plan::First && self.shape.write_lane.is_none() && expected > SMALL_BYTES_MAX {
             expectation = core.expect(&origin.room, &reservation, expected);
-            if expectation.is_none()
-                && self.gateway.leaders.unlimited_bytes(self.leader()).is_some()
-            {
-                plan = self.plan_to_reserve(expected, expected);
-            }
         }
         let mut accepted = expectation.as_ref().map(|_| expected);
         if let Plan::Reserve { bytes, .. } = plan {
@@ -316,9 +294,7 @@ impl Read<'_> {
                 continue;
             }
             budget.stop_expecting();
-            let is_in_flood = *limit == SMALL_BYTES_MAX
-                && self.gateway.leaders.unlimited_bytes(current.leader).is_some();
-            if current.is_reserved || budget.has_core_room() || is_in_flood {
+            if current.is_reserved || budget.has_core_room() {
                 return None;
             }
         }

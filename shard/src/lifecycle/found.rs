@@ -13,7 +13,7 @@ use crate::records::{metadata, value};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::system_records::{SystemRecord as _, TimestampBound};
 use pinion_engine::batch::WriteBatch;
-use pinion_engine::{EngineOptions, NewTree, Opening, RecoveredRegion};
+use pinion_engine::{EngineOptions, NewTree, Opening};
 use pinion_runtime::fs;
 use pinion_types::key::Zone;
 use pinion_types::region::INITIAL_POSITION;
@@ -63,12 +63,6 @@ async fn found_in(options: EngineOptions, bound_ms: Option<u64>) -> Result<u64, 
     }
     engine.close().await?;
     Ok(cluster)
-}
-
-/// Whether a start has found the system region as [`found`] has left it: it never had a leader.
-pub(super) fn is_first_start(regions: &[RecoveredRegion]) -> bool {
-    let (index, term) = INITIAL_POSITION;
-    regions.iter().any(|it| it.id == RegionId::SYSTEM && it.hard_state == (term, 0, index))
 }
 
 fn refuse_used(structures: &Structures) -> Result<(), ShardError> {

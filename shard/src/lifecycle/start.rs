@@ -11,7 +11,6 @@ use crate::core::regions::Regions;
 use crate::core::security::Security;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
-use crate::lifecycle::found;
 use crate::lifecycle::join::Join;
 use crate::lifecycle::orphans;
 use crate::lifecycle::survey::{AllLogs, Logs};
@@ -65,7 +64,7 @@ impl Shard {
         join: &Join,
     ) -> Result<Self, ShardError> {
         let CorePort {
-            sender, receiver, gate, retention, waits, has_quorum_reads, formats, ..
+            sender, receiver, gate, retention, waits, has_quorum_reads, has_zstd, ..
         } = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
@@ -100,12 +99,9 @@ impl Shard {
             repair: Repair::new(early.doubts, early.positions),
             security: Security::new(gate),
         });
-        StoreFormats(&shard).start(formats.unwrap_or_default(), recorded);
         shard.0.ids.skip_to(first_unused_id);
         shard.0.connections.activity.replace(port.activity);
-        if early.stores.is_empty() && core == CoreId(0) && found::is_first_start(&recovered) {
-            StoreFormats(&shard).found().await?;
-        }
+        StoreFormats(&shard).start(recorded, has_zstd).await?;
         shard.0.catch_up.limits.set(retention);
         shard.0.regions.roster().set_quorum_reads(has_quorum_reads);
         if core == CoreId(0) {

@@ -14,7 +14,7 @@ use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::files;
 use crate::repair::scrub::{Scrub, ScrubOptions};
-use crate::system::{access, formats, quotas, region};
+use crate::system::{access, quotas, region};
 use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;
@@ -71,7 +71,6 @@ impl Tasks<'_> {
         if self.0.0.regions.roster().has_quorum_reads() {
             self.start("read rounds", Phase::Stopped, read_rounds::send(shard()));
         }
-        self.start("formats", Phase::Ending, formats::pass_requests_on(shard()));
         self.start("coordinator", Phase::Ending, region::coordinate(shard()));
         self.repeat("doubted peers", Shard::remove_doubted_peers);
         self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);

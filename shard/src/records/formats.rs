@@ -14,7 +14,7 @@ use pinion_engine::formats::Format;
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
-/// The formats and their names, from bit 1 on. Bit 0 is [`FormatSet::NEW_CLUSTER`], and bit 5 is
+/// The formats and their names, from bit 1 on. Bit 0 is no format, and bit 5 is
 /// [`FormatSet::LIMITS`].
 pub const NAMES: [(Format, &str); Format::ALL.len()] = [
     (Format::ValueFrames, "value_frames"),
@@ -32,12 +32,16 @@ impl FormatSet {
     pub const NONE: Self = Self(0);
     /// The formats of the engine.
     pub const ALL: Self = Self(((1 << NAMES.len()) - 1) << 1);
-    /// This bit is no format. It says that a release with zstd has founded the cluster.
-    pub const NEW_CLUSTER: Self = Self(1);
+    /// This bit is no format. With it, stores of 0.5.0 use zstd by default, as later ones do.
+    const ZSTD_BY_DEFAULT: Self = Self(1);
+    /// Every store records these at its start.
+    pub(crate) const AT_START: Self = Self(Self::ALL.0 | Self::ZSTD_BY_DEFAULT.0);
+    /// A store that lacks one of these gets no link and cannot join. Release 0.4.0 has them all.
+    pub(crate) const OLDEST_PEER: Self = Self(0b11_1111);
     /// Limits and quotas in the record of users. A cluster adopts it only with the first of them.
     #[doc(hidden)]
     pub const LIMITS: Self = Self(1 << 5);
-    pub(crate) const KNOWN: Self = Self(Self::ALL.0 | Self::NEW_CLUSTER.0 | Self::LIMITS.0);
+    pub(crate) const KNOWN: Self = Self(Self::AT_START.0 | Self::LIMITS.0);
     /// The kind of the record.
     pub(crate) const KIND: u32 = 3;
 
@@ -58,14 +62,7 @@ impl FormatSet {
 
     /// Whether the set has no format.
     pub fn is_empty(self) -> bool {
-        self - Self::NEW_CLUSTER == Self::NONE
-    }
-
-    /// The newest release that cannot run in a cluster with these formats.
-    #[doc(hidden)]
-    pub fn refused_by(self) -> Option<&'static str> {
-        let release = if self.contains(Self::LIMITS) { "0.3.0" } else { "0.2.0" };
-        (!self.is_empty()).then_some(release)
+        self - Self::ZSTD_BY_DEFAULT == Self::NONE
     }
 
     pub(crate) fn contains(self, other: Self) -> bool {
@@ -144,7 +141,7 @@ mod tests {
         let later = FormatSet::from(Format::ValueFrames).to_record().into();
         let set = FormatSet::recorded(&[RECORD.clone(), later]).unwrap();
         assert_eq!(set.to_string(), "value_frames,zstd,value_records");
-        assert!(set.contains(FormatSet::NEW_CLUSTER));
+        assert!(set.contains(FormatSet::ZSTD_BY_DEFAULT));
     }
 
     #[test]

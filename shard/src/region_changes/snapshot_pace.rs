@@ -31,19 +31,11 @@ const CALLERS_FOR: Duration = Duration::from_millis(50);
 /// A low rate of the store is cut into so many chunks a second, so that all its streams keep going.
 const STORE_CHUNKS_PER_SECOND_MIN: u64 = 64;
 
-/// The way to a receiver.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Route {
-    pub(super) round_trip: Duration,
-    /// A store of an earlier release refuses a chunk while it writes another one.
-    pub(super) takes_several: bool,
-}
-
 /// The pace of one stream.
 pub(super) struct Pace {
     bytes_per_second: u64,
     chunk_bytes_max: usize,
-    route: Route,
+    round_trip: Duration,
     /// Chunks that fill the way to the receiver and back.
     window: usize,
     callers_until: Instant,
@@ -57,11 +49,15 @@ pub(super) struct Pace {
 
 impl Pace {
     /// With a rate of 0 the stream goes as fast as it can, beside callers too.
-    pub(super) fn new(bytes_per_second: u64, store_rate: Option<u64>, route: Route) -> Self {
+    pub(super) fn new(
+        bytes_per_second: u64,
+        store_rate: Option<u64>,
+        round_trip: Duration,
+    ) -> Self {
         Self {
             bytes_per_second,
             chunk_bytes_max: chunk_bytes_max(store_rate),
-            route,
+            round_trip,
             window: 1,
             callers_until: Instant::default(),
             fastest: Duration::MAX,
@@ -84,13 +80,12 @@ impl Pace {
         }
     }
 
-    /// Bytes of the next chunk. A receiver that takes only one gets the window in one piece.
+    /// Bytes of the next chunk.
     pub(super) fn chunk_bytes(&self, now: Instant) -> usize {
         let bytes = match now < self.callers_until && self.fastest < NEAR {
             true => SMALL_CHUNK_BYTES,
             false if self.bytes_per_second == 0 => LARGE_CHUNK_BYTES,
-            false if self.route.takes_several => CHUNK_BYTES,
-            false => CHUNK_BYTES * self.window,
+            false => CHUNK_BYTES,
         };
         bytes.min(self.chunk_bytes_max)
     }
@@ -98,7 +93,7 @@ impl Pace {
     /// Chunks that may be in flight: the window, and one that the receiver writes.
     pub(super) fn chunks_max(&self, now: Instant) -> usize {
         let spares_callers = now < self.callers_until && self.travel_time().is_zero();
-        if self.route.takes_several && !spares_callers { self.window + 1 } else { 1 }
+        if spares_callers { 1 } else { self.window + 1 }
     }
 
     /// When the next chunk may leave.
@@ -132,7 +127,7 @@ impl Pace {
 
     /// The round trip to a receiver that is far away. That to a near one is work of the two cores.
     fn travel_time(&self) -> Duration {
-        let round_trip = self.route.round_trip.min(self.fastest);
+        let round_trip = self.round_trip.min(self.fastest);
         if round_trip < NEAR { Duration::ZERO } else { round_trip }
     }
 }
@@ -147,7 +142,7 @@ fn chunk_bytes_max(store_rate: Option<u64>) -> usize {
 mod tests {
     use super::*;
 
-    const FAR: Route = Route { round_trip: Duration::from_millis(30), takes_several: true };
+    const FAR: Duration = Duration::from_millis(30);
 
     /// Sends 1,000 bytes that take `ms`. Returns the pause after them in milliseconds.
     fn send(pace: &mut Pace, has_callers: bool, ms: u64, streams: usize) -> u128 {
@@ -162,7 +157,7 @@ mod tests {
 
     /// That pause for a receiver that is near, and the size of the next chunk.
     fn after(rate: u64, has_callers: bool, ms: u64, streams: usize) -> (u128, usize) {
-        let mut pace = Pace::new(rate, None, Route::default());
+        let mut pace = Pace::new(rate, None, Duration::ZERO);
         (send(&mut pace, has_callers, ms, streams), pace.chunk_bytes(pace.last_answer))
     }
 

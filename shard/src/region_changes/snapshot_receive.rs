@@ -110,9 +110,7 @@ impl Shard {
     }
 
     async fn chunk_came(&self, chunk: SnapshotChunk) -> Result<(), Refusal> {
-        if !self.0.transport.links().lacks_frames() {
-            self.0.snapshots.wait_for_turn(&chunk).await?;
-        }
+        self.0.snapshots.wait_for_turn(&chunk).await?;
         let SnapshotChunk { key, file, offset, crc32, data } = chunk;
         let mut files = self.0.snapshots.take_files(key)?;
         let written = files.write(file, offset, data, crc32).await;

@@ -1,12 +1,12 @@
 //! Sending the files of a snapshot, with several chunks in flight. `snapshot_pace` decides how
 //! many, how large they are, and when they leave.
 
-use super::snapshot_pace::{NEAR, Pace, Route, SMALL_CHUNK_BYTES};
+use super::snapshot_pace::{NEAR, Pace, SMALL_CHUNK_BYTES};
 use crate::core::Shard;
 use crate::core::transfers::{SnapshotTransfers, WINDOW_BYTES_MAX};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use pinion_capnp::link::{AskFeatures, Features, SnapshotChunk, SnapshotKey};
+use pinion_capnp::link::{AskFeatures, SnapshotChunk, SnapshotKey};
 use pinion_capnp::{ClientError, LinkSender};
 use pinion_engine::{RegionSnapshot, SnapshotFile};
 use pinion_runtime::{Instant, now, sleep};
@@ -32,11 +32,12 @@ pub(super) async fn send_files(
         there.iter().find(|(number, _)| *number == file.number).map_or(0, |(_, bytes)| *bytes)
     };
     let rest: u64 = files.files.iter().map(|file| file.bytes.saturating_sub(received(file))).sum();
-    let route = if rest > SMALL_CHUNK_BYTES as u64 { probe(link).await? } else { Route::default() };
+    let round_trip =
+        if rest > SMALL_CHUNK_BYTES as u64 { probe(link).await? } else { Duration::ZERO };
     // A reload may change both rates between two chunks.
     let rate = || shard.0.live.snapshot_bytes_per_second();
     let store_rate = || shard.0.snapshots.limits.borrow().snapshot_rate.clone();
-    let pace = Pace::new(rate(), store_rate().bytes_per_second(), route);
+    let pace = Pace::new(rate(), store_rate().bytes_per_second(), round_trip);
     let mut window =
         Window { transfers: &shard.0.snapshots, pace, chunks: FuturesUnordered::new(), bytes: 0 };
     let mut admitted = shard.0.admission.admitted();
@@ -65,21 +66,18 @@ pub(super) async fn send_files(
     window.until(|window| window.chunks.is_empty()).await
 }
 
-/// Asks the receiver what it takes, and measures how far away it is.
-async fn probe(link: &LinkSender) -> Result<Route, ClientError> {
-    let mut route = Route { round_trip: Duration::MAX, takes_several: false };
+/// Measures the round trip to the receiver, with a call that it answers at once.
+async fn probe(link: &LinkSender) -> Result<Duration, ClientError> {
+    let mut round_trip = Duration::MAX;
     for _ in 0..PROBES_MAX {
         let begun = now();
-        route.takes_several = match link.ask(&AskFeatures { agreed: 0 }).await {
-            Err(ClientError::Unimplemented(_)) => false,
-            answer => answer?.known & Features::SNAPSHOT_WINDOW != 0,
-        };
-        route.round_trip = route.round_trip.min(begun.elapsed());
-        if route.round_trip < NEAR {
+        link.ask(&AskFeatures).await?;
+        round_trip = round_trip.min(begun.elapsed());
+        if round_trip < NEAR {
             break;
         }
     }
-    Ok(route)
+    Ok(round_trip)
 }
 
 /// A chunk in flight. It yields its size, and when it was sent.

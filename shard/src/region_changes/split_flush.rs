@@ -2,7 +2,7 @@
 //!
 //! Each replica flushes when it applies a split, and the new regions have no leader until a quorum
 //! has done so. These flushes leave little for that one. They only save time, so a follower that is
-//! dead, slow or of an earlier release prevents no split.
+//! dead or slow prevents no split.
 
 use crate::core::Shard;
 use crate::error::ShardError;

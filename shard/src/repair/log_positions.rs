@@ -19,7 +19,6 @@ use crate::error::ShardError;
 use crate::records::log_positions::{Doubts, LogPositions};
 use crate::repair::state::PEERS_UNKNOWN;
 use crate::transport::Dialer;
-use pinion_capnp::ClientError;
 use pinion_capnp::admin::{Introduce, Introduced};
 use pinion_runtime::fs;
 use pinion_types::lives::{Lives, Told};
@@ -212,12 +211,6 @@ impl Shard {
                 Ok(Introduced::WentBack(remembered)) => {
                     self.doubt_own_logs(store, &remembered).await;
                     pinion_runtime::sleep(TRY_AFTER).await;
-                }
-                // A store of an older version does not know this call, and trusts this store as
-                // before.
-                Err(ClientError::Unimplemented(_)) => {
-                    told = Some(present);
-                    self.0.transport.set_introduced(store);
                 }
                 Err(_) => {
                     client = None;

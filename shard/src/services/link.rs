@@ -12,12 +12,12 @@ use pinion_capnp::admin::{Measure, UsageReport};
 use pinion_capnp::link::{
     AccessReply, AccessRequest, AdoptFormats, AllocateIds, AskFeatures, AskSpans, CleanReport,
     ClusterFormats, ConfirmTerms, Confirmed, Features, FirstId, FlushRegion, Frame, HoldRegion,
-    LinkHello, LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, Messages, ReadIndex,
+    LinkHello, LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, ReadIndex,
     ReadIndexAt, RecordFormats, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer,
     SpansRecord, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
-use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
+use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::{Issued, Refusal, StoreId};
 
 impl LinkService for Shard {
@@ -32,7 +32,7 @@ impl LinkService for Shard {
             return Err(Refusal::invalid(text));
         }
         self.0.transport.hear_store(hello.from, &hello.addresses);
-        self.0.transport.exchange_features(hello.from, hello.from_core);
+        self.0.transport.refresh_features(hello.from, hello.from_core);
         Ok(())
     }
 
@@ -51,15 +51,7 @@ impl LinkService for Shard {
         Ok(ClusterFormats(reply.formats()?.0))
     }
 
-    async fn messages(&self, Messages(messages): Messages) -> Result<Taken, Refusal> {
-        self.receive_messages(messages);
-        Ok(Taken)
-    }
-
     async fn frame(&self, frame: Frame) -> Result<Taken, Refusal> {
-        if self.0.transport.links().lacks_frames() {
-            return Err(Refusal::invalid("this store takes no frames"));
-        }
         if let Some(liveness) = frame.liveness {
             self.0.transport.receive_heartbeat(liveness);
         }
@@ -101,10 +93,6 @@ impl LinkService for Shard {
         self.cluster_call(ClusterCall::SetBarrier(barrier)).await?.safe_points()
     }
 
-    async fn store_heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply, Refusal> {
-        Ok(self.store_report(heartbeat.into()).await?.reply)
-    }
-
     async fn store_report(&self, report: StoreReport) -> Result<Directions, Refusal> {
         self.cluster_call(ClusterCall::Heartbeat(Box::new(report))).await?.heartbeat()
     }
@@ -121,8 +109,8 @@ impl LinkService for Shard {
         self.cluster_call(ClusterCall::MarkBorders(marks)).await.map(drop)
     }
 
-    async fn features(&self, question: AskFeatures) -> Result<Features, Refusal> {
-        Ok(self.0.transport.answer_features(question, StoreFormats(self).accepted()))
+    async fn features(&self, _: AskFeatures) -> Result<Features, Refusal> {
+        Ok(Features { formats: FormatSet::KNOWN.0 })
     }
 
     async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {

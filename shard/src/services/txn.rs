@@ -138,7 +138,6 @@ impl TxnService for Shard {
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
         let bytes = prewrite_bytes(&call.command)?;
-        pieces::check_values(self, &call.command.mutations).await?;
         let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_prewrite);
         anywhere(self, call, None, here).await
     }
@@ -150,7 +149,6 @@ impl TxnService for Shard {
         let prewrite = call.command.prewrite();
         let bytes = change_bytes(&prewrite.mutations) + call.command.operand_bytes();
         let bytes = bytes.max(primary_copies_bytes(prewrite)?);
-        pieces::check_values(self, &prewrite.mutations).await?;
         let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_computed);
         anywhere(self, call, None, here).await
     }
@@ -240,7 +238,6 @@ impl TxnService for Shard {
 
     async fn atomic_write(&self, call: AtomicWrite) -> TxnAnswer<Timestamp> {
         let bytes = change_bytes(&call.command.mutations);
-        pieces::check_values(self, &call.command.mutations).await?;
         let here = |call| self.at_region(call, bytes, Effect::Writes, atomic_write::start);
         anywhere(self, call, None, here).await
     }

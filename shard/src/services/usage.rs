@@ -40,7 +40,6 @@ enum State {
     Answered,
     Asked,
     Failed,
-    Old,
 }
 
 /// Serves `Admin.usage`.
@@ -63,7 +62,6 @@ pub(super) async fn estimate(
         match state {
             State::Answered => {}
             State::Asked | State::Failed => report.silent_stores.push(store),
-            State::Old => report.old_stores.push(store),
         }
     }
     Ok(report)
@@ -103,7 +101,6 @@ async fn gather(shard: &Shard, tally: &mut Tally, asked_for: &AskUsage) -> Vec<(
                     has_grown |= tally.add(report);
                     State::Answered
                 }
-                Err(ClientError::Unimplemented(_)) => State::Old,
                 Err(_) => State::Failed,
             };
             if should_yield() {

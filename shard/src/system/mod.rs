@@ -10,7 +10,6 @@
 pub(crate) mod access;
 mod addresses;
 mod dry_run;
-pub(crate) mod formats;
 mod garbage;
 mod heartbeat;
 pub(crate) mod quotas;

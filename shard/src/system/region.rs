@@ -131,16 +131,8 @@ impl SystemRegion for LedRegion {
         self.shard.engine().check_writes().is_ok()
     }
 
-    fn accepted_formats(&self) -> FormatSet {
-        StoreFormats(&self.shard).accepted()
-    }
-
     async fn record_formats(&self, formats: FormatSet) -> Result<(), Refusal> {
         StoreFormats(&self.shard).record(formats).await
-    }
-
-    fn knows_formats(&self) -> bool {
-        !self.shard.0.formats.are_unknown.get()
     }
 
     fn learn_stores(&self, records: &[StoreRecord]) {

@@ -28,12 +28,19 @@ pub(super) struct Clocks {
     /// The stores that answer probes without their clocks.
     untold: RefCell<SmallSet<StoreId>>,
     next_question: Cell<Duration>,
+    /// Set by tests: the store answers probes like one of 0.5.0.
+    is_hidden: Cell<bool>,
 }
 
 impl Clocks {
     pub(super) fn new(clock: Rc<Clock>) -> Self {
-        let (time, untold, next_question) = Default::default();
-        Self { clock, time, untold, next_question }
+        Self {
+            clock,
+            time: RefCell::default(),
+            untold: RefCell::default(),
+            next_question: Cell::default(),
+            is_hidden: Cell::default(),
+        }
     }
 }
 
@@ -43,9 +50,14 @@ impl Transport {
         &self.clocks.clock
     }
 
+    /// For tests: the core leaves its clock out of its answers to probes.
+    pub(crate) fn hide_clock(&self) {
+        self.clocks.is_hidden.set(true);
+    }
+
     /// Adds this store's clock and time to its answer to a probe.
     pub(crate) fn tell_clock(&self, report: &mut HealthReport) {
-        if !self.links.lacks_frames() {
+        if !self.clocks.is_hidden.get() {
             report.clock_ms = Some(wall_ms());
             report.time_ms = self.clock().settled_ms();
         }

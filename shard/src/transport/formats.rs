@@ -43,39 +43,33 @@ impl Transport {
         // The set may grow during a call, but only once for each format.
         while !recorded.contains(self.formats.required.get()) {
             let required = self.formats.required.get();
-            match link.ask(&RecordFormats(required.0)).await {
-                Err(ClientError::Unimplemented(_)) => {
-                    return Err(self.refuse_outdated(store, required).into());
-                }
-                answer => answer?,
-            };
+            link.ask(&RecordFormats(required.0)).await?;
             recorded = recorded | required;
         }
         self.formats.of_others.borrow_mut().insert(store, recorded);
-        self.formats.outdated.borrow_mut().remove(&store);
         Ok(())
     }
 
-    /// Refuses the link of a store that lacks a format. The scheduler then finds that store down.
+    /// Refuses the link of a store that is too old. The scheduler then finds that store down.
     pub(crate) fn check_formats(&self, store: StoreId, known: FormatSet) -> Result<(), Refusal> {
-        let lacking = self.formats.required.get() - known;
-        if lacking.is_empty() { Ok(()) } else { Err(self.refuse_outdated(store, lacking)) }
-    }
-
-    fn refuse_outdated(&self, store: StoreId, lacking: FormatSet) -> Refusal {
+        let lacking = (FormatSet::OLDEST_PEER | self.formats.required.get()) - known;
+        if lacking == FormatSet::NONE {
+            self.formats.outdated.borrow_mut().remove(&store);
+            return Ok(());
+        }
         let text = too_old(&format!("store {store}"), lacking);
         if self.core == CoreId(0) && self.formats.outdated.borrow_mut().insert(store) {
-            log::warn!("{text}. It is sent nothing until then");
+            log::warn!("{text}");
         }
-        Refusal::invalid(text)
+        Err(Refusal::invalid(text))
     }
 }
 
 /// Why a store is refused.
 pub(crate) fn too_old(store: &str, lacking: FormatSet) -> String {
     format!(
-        "{store} is of an earlier release, which does not read the formats that the cluster uses \
-         ({lacking}): upgrade it to version {}",
+        "{store} is too old to run beside version {}, because it lacks formats ({lacking}): \
+         upgrade it",
         env!("CARGO_PKG_VERSION")
     )
 }

@@ -2,6 +2,7 @@
 
 use super::{Dialer, Event, Transport};
 use futures_util::FutureExt as _;
+use pinion_capnp::link::KNOWN_FORMATS;
 use pinion_capnp::{LinkBudget, LinkHello, LinkLimits, LinkSender};
 use pinion_types::small_map::{SmallMap, SmallSet};
 use pinion_types::{Refusal, StoreId};
@@ -14,7 +15,6 @@ pub(crate) struct Links {
     introduced: RefCell<SmallSet<StoreId>>,
     budget: LinkBudget,
     invalid_messages: Cell<u64>,
-    lacks_frames: Cell<bool>,
 }
 
 impl Transport {
@@ -28,8 +28,14 @@ impl Transport {
         if addresses.is_empty() || !self.stores.is_listed(store) || !links.is_introduced(store) {
             return None;
         }
-        let hello =
-            LinkHello { cluster, from: self.store, from_core: self.core, to: store, addresses };
+        let hello = LinkHello {
+            cluster,
+            from: self.store,
+            from_core: self.core,
+            to: store,
+            addresses,
+            known_formats: KNOWN_FORMATS,
+        };
         let this = self.this.clone();
         let dial = move |hello: LinkHello| {
             let this = this.upgrade().ok_or(Refusal::ShuttingDown);
@@ -42,8 +48,7 @@ impl Transport {
             }
         };
         let link = LinkSender::new(hello, || None, LinkLimits::default(), lost);
-        let link = link.with_dialer(dial).with_budget(&links.budget);
-        let link = if links.lacks_frames() { link } else { link.with_frames() };
+        let link = link.with_dialer(dial).with_budget(&links.budget).with_frames();
         links.senders.borrow_mut().insert(store, link.clone());
         Some(link)
     }
@@ -84,15 +89,6 @@ impl Links {
     pub(crate) fn count_invalid(&self) -> u64 {
         self.invalid_messages.update(|count| count + 1);
         self.invalid_messages.get()
-    }
-
-    /// For tests: the core neither sends nor accepts frames, like one of an earlier release.
-    pub(crate) fn disable_frames(&self) {
-        self.lacks_frames.set(true);
-    }
-
-    pub(crate) fn lacks_frames(&self) -> bool {
-        self.lacks_frames.get()
     }
 
     /// Lets the link to a store connect without waiting for the end of its pause.

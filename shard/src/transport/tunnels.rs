@@ -24,7 +24,6 @@ pub(super) struct Tunnel {
 pub(super) struct Tunnels {
     /// The ticket that this store has issued, and when it expires.
     ticket: Cell<Option<(u128, Instant)>>,
-    pub(super) are_disabled: Cell<bool>,
 }
 
 impl Transport {
@@ -39,10 +38,5 @@ impl Transport {
         let ticket = self.ticket().unwrap_or_else(random);
         self.on_all_cores(move |it| it.tunnels.ticket.set(Some((ticket, now() + TICKET_LASTS))));
         ticket
-    }
-
-    /// For tests: the store uses no tunnel, like one of an earlier release.
-    pub(crate) fn disable_tunnels(&self) {
-        self.tunnels.are_disabled.set(true);
     }
 }

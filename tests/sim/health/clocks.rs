@@ -3,7 +3,7 @@
 use crate::support::client::{Client, begin, connect, with_client_of};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::hosts::RAW_REGION;
-use crate::support::store::{WITHOUT_FRAMES, limits};
+use crate::support::store::{WITHOUT_CLOCK, limits};
 use futures_util::future::join_all;
 use pinion_capnp::{Context, RawCall, RawReply, RawRequest, ReadFrom};
 use pinion_client::{At, MoveToCore, Remaining};
@@ -108,7 +108,7 @@ fn a_store_with_a_wrong_clock_is_unhealthy_and_leads_nothing_until_it_is_right()
             let store = &cluster.stores[WRONG];
             if is_old {
                 // It tells its clock only to the oracle.
-                WITHOUT_FRAMES.set(Some(Store::id(WRONG)));
+                WITHOUT_CLOCK.set(Some(Store::id(WRONG)));
                 cluster.stop(WRONG).await;
                 cluster.restart(WRONG, 2).await;
             }

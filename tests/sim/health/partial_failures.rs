@@ -16,7 +16,6 @@ use pinion_client::{Cluster as Client, Verdict, Zone};
 use pinion_runtime::sim::{Config, DiskError, Failing, Simulation, run};
 use pinion_runtime::{now, sleep};
 use pinion_security::{Credentials, Kind, Mode};
-use pinion_shard::testing;
 use pinion_workload::Random;
 use std::time::Duration;
 
@@ -191,17 +190,13 @@ fn slow() -> std::ops::Range<Duration> {
 }
 
 /// Plays one fault. The error names a call that does not work in time.
-fn play(seed: u64, fault: Fault, has_tunnels: bool) -> Result<Coverage, String> {
+fn play(seed: u64, fault: Fault) -> Result<Coverage, String> {
     run(Config::new(seed), |simulation| {
         let mut random = Random::new(seed);
         let stores = [3, 3, 4, 5][random.index(4)];
         let cores: Vec<u16> = (0..stores).map(|_| [1, 1, 2][random.index(3)]).collect();
         let is_secure = random.below(2) == 0 || fault == Fault::WrongCertificate;
         let stage = Stage::new(simulation, &cores, is_secure);
-        if !has_tunnels {
-            let shards = stage.cluster.stores.iter().flat_map(Store::shards);
-            shards.for_each(|shard| testing::go_without_tunnels(&shard));
-        }
         let mut order: Vec<usize> = (0..stores).collect();
         let places = [(); 3].map(|()| order.remove(random.index(order.len())));
         simulation.block_on(async {
@@ -244,7 +239,7 @@ fn play(seed: u64, fault: Fault, has_tunnels: bool) -> Result<Coverage, String> 
 fn campaign(name: &str, few: u64, faults: &[Fault]) {
     let reached = seeds::play(name, few, u64::MAX, |seed| {
         let fault = faults[usize::try_from(seed).unwrap() % faults.len()];
-        let mut reached = play(seed, fault, true).unwrap_or_else(|error| panic!("{error}"));
+        let mut reached = play(seed, fault).unwrap_or_else(|error| panic!("{error}"));
         reached.add("seeds", 1);
         reached
     });
@@ -267,13 +262,5 @@ fn a_store_that_may_be_lost_is_not_needed() {
 /// With this seed a replica is removed from the store while its disk hangs.
 #[test]
 fn a_removal_that_hangs_sends_callers_elsewhere() {
-    play(770, Fault::DiskHangs, true).map(drop).unwrap();
-}
-
-#[test]
-fn without_tunnels_a_cut_link_fails_the_check() {
-    for (seed, fault) in [(1, Fault::Cut), (2, Fault::OneWayCut)] {
-        let error = play(seed, fault, false).map(drop).expect_err("some call needs a tunnel");
-        println!("{error}");
-    }
+    play(770, Fault::DiskHangs).map(drop).unwrap();
 }

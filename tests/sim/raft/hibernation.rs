@@ -3,7 +3,7 @@
 use crate::support::client::{Client, begin, connect, with_client_of};
 use crate::support::cluster::{Cluster, Store};
 use crate::support::scenario::{FAMILY, STORES, Story, WITHIN, tell_of};
-use crate::support::store::{WITHOUT_FRAMES, limits};
+use crate::support::store::limits;
 use futures_util::future::join_all;
 use pinion_capnp::PeerChangeKind;
 use pinion_runtime::sim::{Config, run};
@@ -230,22 +230,6 @@ fn a_quiet_region_wakes_for_a_learner_that_comes_back_behind() {
         story.cluster.stores[4].host.resume();
         let has_all = || (story.applied_on(4) == story.applied_on(1)).then_some(());
         story.wait_for("the learner's entries", has_all).await;
-    });
-}
-
-#[test]
-fn a_region_stays_awake_until_all_its_stores_are_upgraded() {
-    tell(async |story| {
-        for (without_frames, quiet) in [(Some(Store::id(4)), 0), (None, STORES)] {
-            WITHOUT_FRAMES.set(without_frames);
-            story.cluster.stop(4).await;
-            story.cluster.restart(4, 1).await;
-            let value = quiet.to_le_bytes();
-            story.put(b"k1", &value).await;
-            sleep(2 * WITHIN).await;
-            assert_eq!(story.quiet_peers(), quiet);
-            assert_eq!(story.get_on(4, b"k1").await.as_deref(), Some(&value[..]));
-        }
     });
 }
 

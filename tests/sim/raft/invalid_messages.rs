@@ -4,7 +4,7 @@
 use crate::support::cluster::{Cluster, Store};
 use crate::support::scenario::{Story, region_of};
 use pinion_capnp::client::{Client, ClientError, LinkClient};
-use pinion_capnp::link::Messages;
+use pinion_capnp::link::Frame;
 use pinion_capnp::{LinkHello, Refusal, RegionMessage, admin};
 use pinion_raft::{Entry, Message, MessageKind};
 use pinion_runtime::sim::{Config, run};
@@ -28,6 +28,7 @@ struct Liar<'a> {
 impl Liar<'_> {
     async fn hello(&self, from: StoreId) -> LinkHello {
         LinkHello {
+            known_formats: pinion_capnp::link::KNOWN_FORMATS,
             cluster: self.client.ask(&admin::Info).await.unwrap().cluster,
             from,
             from_core: CoreId(0),
@@ -130,7 +131,7 @@ fn the_only_voter_is_neither_removed_nor_led_by_others() {
             assert!(refused.to_string().contains("the number of new ids"), "{refused}");
             let term = liar.victim().term;
             for (what, lie) in liar.lies() {
-                link.ask(&Messages(vec![lie])).await.unwrap();
+                link.ask(&Frame { messages: vec![lie], liveness: None }).await.unwrap();
                 pinion_runtime::sleep(EFFECT).await;
                 liar.check(what).await;
                 assert_eq!(liar.victim().term, term, "{what} changes no term");
@@ -195,7 +196,8 @@ fn a_region_with_a_leader_hears_no_stranger() {
                 let before = liar.victim();
                 for (what, lie) in liar.lies() {
                     let garbled = std::iter::repeat_n(lie.clone(), 500).map(garbled);
-                    link.ask(&Messages(garbled.chain([lie]).collect())).await.unwrap();
+                    let messages = garbled.chain([lie]).collect();
+                    link.ask(&Frame { messages, liveness: None }).await.unwrap();
                     pinion_runtime::sleep(EFFECT).await;
                     let after = liar.victim();
                     assert_eq!((after.own, after.term), (before.own, before.term), "{what}");

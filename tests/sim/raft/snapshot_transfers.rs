@@ -83,20 +83,6 @@ fn a_distant_store_gets_as_many_chunks_at_a_time_as_the_memory_allows() {
 }
 
 #[test]
-fn a_store_of_an_earlier_release_gets_one_chunk_at_a_time() {
-    tell(1, async |story| {
-        write(&story, "k", 1 << 20).await;
-        move_apart(&story);
-        testing::go_without_frames(&story.cluster.stores[1].shards()[0]);
-        // A link finds out when it connects whether the other store takes frames.
-        let stores = &story.cluster.stores;
-        story.cluster.simulation.cut_connections(&stores[0].host, &stores[1].host);
-        let (_, most) = copy(&[&story], &TransferLimits::default()).await;
-        assert!((1..4 * VALUE_BYTES).contains(&most), "{most} bytes are more than a table");
-    });
-}
-
-#[test]
 fn the_snapshots_of_all_cores_share_a_rate_that_one_alone_may_use_up() {
     tell(4, async |story| {
         let split = admin::Split::raw(vec!["b".into(), "c".into(), "d".into()]);

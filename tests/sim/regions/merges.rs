@@ -10,7 +10,7 @@ use crate::support::observer::Seen;
 use crate::support::regions::{merge, split, until};
 use crate::support::scenario::FAMILY;
 use crate::support::single_store::alone;
-use crate::support::store::{WITHOUT_FRAMES, limits};
+use crate::support::store::limits;
 use pinion_capnp::RawCall;
 use pinion_capnp::txn::GetKeys;
 use pinion_client::{Changes, MergeRegions, TxnRefusal, Zone};
@@ -137,22 +137,6 @@ fn a_key_that_has_expired_in_the_source_stays_expired() {
         sleep(8 * SECOND).await;
         merge(client, both).await.unwrap();
         assert_eq!(client.get(FAMILY, b"x").await.unwrap(), None);
-    });
-}
-
-#[test]
-fn nothing_merges_while_a_store_of_an_earlier_release_runs() {
-    with_client_of(limits(), async |cluster, client| {
-        let both = split(client, Zone::Raw, b"m").await;
-        for is_old in [true, false] {
-            WITHOUT_FRAMES.set(is_old.then_some(StoreId(3)));
-            cluster.stop(2).await;
-            cluster.restart(2, 2).await;
-            sleep(3 * SECOND).await;
-            let merged = merge(client, both).await;
-            assert_eq!(merged.is_err_and(|it| it.to_string().contains("upgrade all")), is_old);
-            assert_eq!(borders(client).await.len(), 1 + usize::from(is_old));
-        }
     });
 }
 

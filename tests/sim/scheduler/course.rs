@@ -52,6 +52,7 @@ fn test_concurrent_handle_region_3c() {
                 let join = JoinRequest { token, addresses: addresses.clone() };
                 let from = admin.ask(&join).await.unwrap().store;
                 let hello = LinkHello {
+                    known_formats: pinion_capnp::link::KNOWN_FORMATS,
                     cluster: client.id(),
                     from,
                     from_core: CoreId(0),

@@ -17,6 +17,7 @@ async fn wake_replaced_scheduler(cluster: &Cluster<'_>) {
     let place = next_oracle(cluster, None).await;
     let (connection, sender) = (cluster.client(place).await, (place + 1) % 3);
     let hello = LinkHello {
+        known_formats: pinion_capnp::link::KNOWN_FORMATS,
         cluster: connection.ask(&admin::Info).await.unwrap().cluster,
         from: Store::id(sender),
         from_core: CoreId(0),

@@ -3,7 +3,7 @@
 use super::{FAMILY, SECOND, audited, with_plain, with_secure};
 use crate::support::cluster::Cluster;
 use crate::support::security::{connect, gates, of};
-use crate::support::store::{FORMATS, GATES, REPLICAS};
+use crate::support::store::{GATES, REPLICAS};
 use futures_util::join;
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::Info;
@@ -14,7 +14,6 @@ use pinion_runtime::sleep;
 use pinion_security::audit::Event;
 use pinion_security::table::Change;
 use pinion_security::{Credentials, Gate, Kind, Quota, Table, UserLimit};
-use pinion_shard::options::FormatChoice;
 use std::cell::Cell;
 
 async fn set_quota(client: &Client, bytes: u64) -> Result<Table, Error> {
@@ -69,54 +68,34 @@ async fn connect_first(cluster: &Cluster<'_>) -> Client {
 }
 
 #[test]
-fn a_quota_is_refused_while_an_older_store_is_present_or_absent() {
+fn the_first_quota_is_refused_while_a_store_has_not_said_that_it_knows_the_format() {
     run(Config::new(1), |simulation| {
         GATES.set(Some(Vec::new()));
-        FORMATS.set(None);
         let cluster = Cluster::start(simulation, &[1, 1, 1]);
         cluster.wait_for_voters(REPLICAS);
         simulation.block_on(async {
-            let restart = async |place, formats| {
-                FORMATS.set(formats);
-                cluster.restart(place, 1).await;
-                sleep(3 * SECOND).await;
-            };
+            (0..3).for_each(|place| cluster.cut_power(place));
             for place in 0..2 {
-                cluster.cut_power(place);
-                restart(place, Some(FormatChoice::USUAL)).await;
+                cluster.restart(place, 1).await;
             }
-            let client = connect_first(&cluster).await;
-            let is_refused = async || {
-                // A change that is sent to a leader without power has an unknown outcome.
-                client.change_access(Change::None).await.unwrap();
-                let error = set_quota(&client, 100).await.unwrap_err();
-                let said = error.to_string();
-                assert!(matches!(error, Error::Refused(Refusal::InvalidArgument(_))), "{said}");
-                assert!(said.contains("store 3") && said.contains("upgrade"), "{said}");
-                assert_eq!(client.change_access(Change::None).await.unwrap(), Table::default());
-            };
-            is_refused().await;
-            cluster.cut_power(2);
             sleep(3 * SECOND).await;
-            is_refused().await;
+            let client = connect_first(&cluster).await;
+            // A change that is sent before there is a leader may have an unknown outcome.
+            client.change_access(Change::None).await.unwrap();
+            let error = set_quota(&client, 100).await.unwrap_err();
+            let said = error.to_string();
+            assert!(matches!(error, Error::Refused(Refusal::InvalidArgument(_))), "{said}");
+            assert!(said.contains("store 3") && said.contains("upgrade"), "{said}");
+            assert_eq!(client.change_access(Change::None).await.unwrap(), Table::default());
 
-            // The store is upgraded, and goes back while the quota is set. It must not serve
-            // without the quota then.
-            restart(2, Some(FormatChoice::USUAL)).await;
+            // The store's last answer counts while it is down.
+            cluster.restart(2, 1).await;
+            sleep(3 * SECOND).await;
             cluster.cut_power(2);
             sleep(3 * SECOND).await;
             set_quota(&client, 100).await.unwrap();
-            restart(2, None).await;
-            let applied = || -> u64 {
-                let shards = cluster.stores[2].shards();
-                shards.iter().flat_map(pinion_shard::testing::peers).map(|it| it.applied.0).sum()
-            };
-            let before = applied();
-            client.put(FAMILY, b"shop/1", b"", None).await.unwrap();
+            cluster.restart(2, 1).await;
             sleep(3 * SECOND).await;
-            assert_eq!(applied(), before);
-            cluster.cut_power(2);
-            restart(2, Some(FormatChoice::USUAL)).await;
             assert_eq!(sizes(), [Some(100); 3]);
         });
     });

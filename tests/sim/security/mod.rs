@@ -208,6 +208,7 @@ fn a_store_speaks_only_for_itself_and_not_after_its_removal() {
         let (address, third) = (cluster.stores[0].address(), of(Kind::Store(StoreId(3)), ""));
         let addresses = vec![cluster.stores[2].address().to_string()];
         let hello = |from| LinkHello {
+            known_formats: pinion_capnp::link::KNOWN_FORMATS,
             cluster: admin.id(),
             from: StoreId(from),
             to: StoreId(1),
@@ -296,7 +297,8 @@ fn nothing_is_sent_to_a_store_whose_key_is_revoked() {
         let (cluster_id, own) = (admin.id(), gates()[0].credentials().clone());
         let addresses = vec![cluster.stores[0].address().to_string()];
         let (from, to, rest) = (StoreId(1), StoreId(2), LinkHello::default());
-        let hello = LinkHello { cluster: cluster_id, from, to, addresses, ..rest };
+        let known_formats = pinion_capnp::link::KNOWN_FORMATS;
+        let hello = LinkHello { cluster: cluster_id, from, to, addresses, known_formats, ..rest };
         let open =
             async || LinkClient::connect_with(cluster.stores[1].address(), &hello, &own).await;
         let link = open().await.unwrap();
@@ -308,17 +310,6 @@ fn nothing_is_sent_to_a_store_whose_key_is_revoked() {
         // A write to a leader that is cut off has no certain outcome.
         sleep(3 * SECOND).await;
         admin.put(FAMILY, b"k", b"", None).await.unwrap();
-    });
-}
-
-#[test]
-fn there_are_no_users_while_a_store_is_of_an_earlier_release() {
-    with_plain(1, 3, async |cluster| {
-        let client = connect(cluster, Credentials::default()).await.unwrap();
-        let old = (crate::support::regions::next_oracle(cluster, None).await + 1) % 3;
-        cluster.stores[old].shards().iter().for_each(pinion_shard::testing::go_without_frames);
-        let refusal = client.change_access(Change::SetUser("app".into(), [].into())).await;
-        assert!(refusal.unwrap_err().to_string().contains("version test is of a release without"));
     });
 }
 

@@ -11,7 +11,7 @@ use super::nemesis::{CORES_MAX, Counts, Fault, Nemesis, RESTS_MAX_US};
 use super::observer::{self, Seen};
 use super::reshaper::reshape;
 use super::routing::Routes;
-use super::store::{PORT, SEGMENT_BYTES, WITH_GATEWAYS, WITHOUT_FRAMES, choose_retention, limits};
+use super::store::{PORT, SEGMENT_BYTES, WITH_GATEWAYS, WITHOUT_CLOCK, choose_retention, limits};
 use pinion_linearizability::{Limits, Verdict, check};
 use pinion_runtime::sim::{Config, Host, Simulation, run};
 use pinion_shard::{ShardLimits, testing};
@@ -213,7 +213,7 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     let mut limits =
         ShardLimits { region_split_bytes, log_entries_max: setting.log_entries_max, ..limits() };
     let is_mixed = seed.is_multiple_of(5);
-    WITHOUT_FRAMES.set(is_mixed.then(|| Store::id(random.index(cores.len()))));
+    WITHOUT_CLOCK.set(is_mixed.then(|| Store::id(random.index(cores.len()))));
     WITH_GATEWAYS.set(true);
     if setting.snapshots_min == 0 {
         choose_retention(seed);
@@ -250,7 +250,7 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     reached.add("seeds", 1);
     reached.add("calls forwarded", cluster.forwarded.get());
     reached.add("peers that went quiet", cluster.gone_quiet.get());
-    reached.add("seeds with a store without frames", WITHOUT_FRAMES.take().is_some().into());
+    reached.add("seeds with a store that hides its clock", WITHOUT_CLOCK.take().is_some().into());
     if setting.joins {
         reached.add("stores that joined meanwhile", u64::from(joins));
     }

@@ -10,7 +10,7 @@ use pinion_runtime::fs;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Host, Simulation};
 use pinion_security::Gate;
-use pinion_shard::options::{FormatChoice, Retention};
+use pinion_shard::options::Retention;
 use pinion_shard::{
     AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, ScrubOptions, Shard,
     ShardLimits, ports, testing,
@@ -124,11 +124,8 @@ thread_local! {
     pub(crate) static MEMORY_BYTES: Cell<usize> = const { Cell::new(192 << 20) };
     /// What stores keep for those that are behind, from their next start on.
     pub(crate) static RETENTION: Cell<Option<Retention>> = const { Cell::new(None) };
-    /// The store that speaks like one of a release without frames, from its next start on.
-    pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
-    /// The formats that stores accept, from their next start on. `None` stands for release 0.2.0.
-    pub(crate) static FORMATS: Cell<Option<FormatChoice>> =
-        const { Cell::new(Some(FormatChoice::USUAL)) };
+    /// The store that answers probes without its clock, like one of 0.5.0, from its next start on.
+    pub(crate) static WITHOUT_CLOCK: Cell<Option<StoreId>> = const { Cell::new(None) };
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
     /// Whether stores have quorum reads, from their next start on. `PINION_SIM_QUORUM_READS=0`
@@ -212,8 +209,6 @@ impl Life {
         for (core, port) in (0..cores).zip(ports(usize::from(cores))) {
             let port = gate.iter().cloned().fold(port, CorePort::with_gate);
             let port = port.with_retention(RETENTION.get()).with_quorum_reads(QUORUM_READS.get());
-            let formats = FORMATS.get();
-            let port = port.with_formats(formats.unwrap_or_default());
             let (started, address) = (started.clone(), host.address(first_port + core));
             let (join, mut listen) = (join.clone(), addresses_from(host, first_port, cores));
             if join.addresses.iter().any(|name| name.parse::<SocketAddr>().is_err()) {
@@ -223,11 +218,8 @@ impl Life {
             drop(host.spawn_core(CoreId(core), async move {
                 match start(CoreId(core), port, &join, limits).await {
                     Ok(shard) => {
-                        if WITHOUT_FRAMES.get() == Some(shard.store()) {
-                            pinion_shard::testing::go_without_frames(&shard);
-                        }
-                        if formats.is_none() {
-                            testing::go_without_formats(&shard);
+                        if WITHOUT_CLOCK.get() == Some(shard.store()) {
+                            testing::hide_clock(&shard);
                         }
                         if WITH_GATEWAYS.get() {
                             pinion_shard::Gateway::attach(&shard, &accept_limits().connection);

@@ -1,14 +1,12 @@
 //! Transactional values of more than 64 KiB, in a log whose segments are smaller than they are.
 
 use crate::support::client::{Client, begin, read, with_client_of};
-use crate::support::cluster::Store;
 use crate::support::prewrites::blind_prewrite;
 use crate::support::single_store::alone;
 use crate::support::store::limits;
 use bytes::Bytes;
-use pinion_client::{At, Changes, Error, Refusal, TxnRange};
-use pinion_runtime::{now, sleep};
-use pinion_shard::testing;
+use pinion_client::{At, Error, TxnRange};
+use pinion_runtime::sleep;
 use pinion_txn::command::{CommitPath, Prewrite};
 use pinion_txn::{Change, Key, Mutation};
 use std::time::Duration;
@@ -59,39 +57,6 @@ fn the_first_large_value_is_written_while_a_store_is_down() {
             write(client, b"a", &vec![9; LARGE]).await.unwrap();
         });
     }
-}
-
-#[test]
-fn large_values_are_refused_until_all_stores_know_them() {
-    with_client_of(limits(), async |cluster, client| {
-        let olds = || cluster.stores[1..].iter().flat_map(Store::shards);
-        olds().for_each(|shard| testing::go_without_frames(&shard));
-        // A link finds out only when it connects whether the other store takes frames.
-        for (one, other) in [(0, 1), (0, 2), (1, 2)] {
-            let (one, other) = (&cluster.stores[one].host, &cluster.stores[other].host);
-            cluster.simulation.cut_connections(one, other);
-        }
-        sleep(Duration::from_secs(5)).await;
-        let large = vec![1; (64 << 10) + 1];
-        let alone = client.atomic_write(Changes::default().put(b"a", &large)).await.map(drop);
-        for refused in [alone, write(client, b"a", &large).await] {
-            let error = refused.unwrap_err();
-            assert!(matches!(error, Error::Refused(Refusal::TooLarge { .. })), "{error}");
-            assert!(error.to_string().contains("of an earlier release"), "{error}");
-        }
-        assert_eq!(read(client, b"a").await, None);
-        write(client, b"a", &large[1..]).await.unwrap();
-        for place in 1..3 {
-            cluster.cut_power(place);
-            cluster.restart(place, 2).await;
-        }
-        let deadline = now() + Duration::from_secs(30);
-        while let Err(error) = write(client, b"a", &large).await {
-            assert!(now() < deadline, "{error}");
-            sleep(Duration::from_millis(100)).await;
-        }
-        assert!(read(client, b"a").await == Some(large));
-    });
 }
 
 #[test]

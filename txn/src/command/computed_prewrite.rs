@@ -74,12 +74,6 @@ impl ComputedPrewrite {
         Self { value_bytes_max, ..self }
     }
 
-    /// Whether it may compute a value of more than `bytes`.
-    pub fn may_compute_more_than(&self, bytes: usize) -> bool {
-        let is_append = |operation: &Operation| matches!(operation, Operation::Append(_));
-        self.value_bytes_max > bytes && self.operations.iter().flatten().any(is_append)
-    }
-
     /// The prewrite, with empty values for the computed keys.
     pub fn prewrite(&self) -> &Prewrite {
         &self.prewrite

@@ -1,4 +1,4 @@
-//! The question which features a store knows. A store of an earlier release lacks the call.
+//! The question which formats a store lets its cluster adopt.
 
 use crate::Refusal;
 use crate::convert::DecodeError;
@@ -6,36 +6,21 @@ use crate::generated::link_capnp::link::{features_params, features_results};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 
-/// Asks which features a store knows, one bit each.
+/// The five features that every supported release has. A store of 0.5.0 refuses leases, users and
+/// large values until it hears that all stores know them.
+const COMMON_FEATURES: u64 = 0b1_1111;
+/// From this bit on, a store's features are the formats that it accepts.
+const FORMATS_SHIFT: u32 = 32;
+
+/// Asks which formats a store accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AskFeatures {
-    /// The features that all stores know, as far as the sender has found out.
-    pub agreed: u64,
-}
+pub struct AskFeatures;
 
 /// The answer to [`AskFeatures`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Features {
-    /// The features that the store knows.
-    pub known: u64,
-    /// The features that all stores know, as far as the store has found out.
-    pub agreed: u64,
-}
-
-impl Features {
-    /// Transactional values of more than 64 KiB.
-    pub const LARGE_TXN_VALUES: u64 = 1;
-    /// The record of users, roles and tokens.
-    pub const USERS: u64 = 2;
-    /// Several chunks of a snapshot in flight. Only the receiver needs to know this.
-    #[doc(hidden)]
-    pub const SNAPSHOT_WINDOW: u64 = 8;
-    /// The archive of a core's log.
-    #[doc(hidden)]
-    pub const LOG_ARCHIVE: u64 = 4;
-    /// The records of leases.
-    #[doc(hidden)]
-    pub const LEASES: u64 = 16;
+    /// The formats that the store lets its cluster adopt, one bit each.
+    pub formats: u64,
 }
 
 impl Call for AskFeatures {
@@ -43,11 +28,11 @@ impl Call for AskFeatures {
     type Answer = Features;
 
     fn write(&self, mut params: features_params::Builder<'_>) {
-        params.set_agreed(self.agreed);
+        params.set_agreed(COMMON_FEATURES);
     }
 
-    fn read(params: features_params::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
-        Ok(Self { agreed: params.get_agreed() })
+    fn read(_: features_params::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+        Ok(Self)
     }
 }
 
@@ -55,11 +40,11 @@ impl Answer for Features {
     type Results = features_results::Owned;
 
     fn write(&self, mut results: features_results::Builder<'_>) {
-        results.set_known(self.known);
-        results.set_agreed(self.agreed);
+        results.set_known(COMMON_FEATURES | (self.formats << FORMATS_SHIFT));
+        results.set_agreed(COMMON_FEATURES);
     }
 
     fn read(results: features_results::Reader<'_>) -> Result<Result<Self, Refusal>, DecodeError> {
-        Ok(Ok(Self { known: results.get_known(), agreed: results.get_agreed() }))
+        Ok(Ok(Self { formats: results.get_known() >> FORMATS_SHIFT }))
     }
 }

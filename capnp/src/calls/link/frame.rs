@@ -42,7 +42,6 @@ const ENTRY_BYTES: usize = 8;
 
 /// Delivers messages, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Frame {
     /// The messages. None is a proposal or a snapshot.
     pub messages: Vec<RegionMessage>,

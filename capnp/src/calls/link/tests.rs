@@ -281,6 +281,7 @@ fn a_hello_survives_the_wire() {
         from_core: CoreId(3),
         to: StoreId(2),
         addresses: vec!["10.0.0.1:20160".into(), "[::1]:20161".into()],
+        known_formats: KNOWN_FORMATS,
     };
     let bytes = encoded(|root| write_hello(root.init_as(), &hello));
     assert_eq!(decoded(&bytes, |root| read_hello(root.get_as()?)).unwrap().unwrap(), hello);

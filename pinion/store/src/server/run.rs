@@ -440,7 +440,7 @@ async fn start_core(
     addresses: &[SocketAddr],
 ) -> Result<Shard> {
     let join = Join { stores: config.join.0.clone(), addresses: advertised(config, addresses) };
-    let port = port.with_retention(config.retention()).with_formats(config.formats());
+    let port = port.with_retention(config.retention()).with_zstd(config.has_zstd());
     let port = port.with_quorum_reads(config.raft.reads == Reads::Quorum);
     Ok(Shard::start(plan::engine(config, core), plan::shard(config), port, &join).await?)
 }

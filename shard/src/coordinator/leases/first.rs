@@ -9,14 +9,12 @@
 use super::{BUSY, FirstLease, WRITE_MAX};
 use crate::coordinator::{Coordinator, SystemRegion};
 use crate::records::metadata;
-use pinion_capnp::link::Features;
 use pinion_client::{At, Cluster, Error, TxnRange};
 use pinion_runtime::mailbox::oneshot;
 use pinion_txn::lease::record::{self, Record, Since};
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::Refusal;
-use pinion_types::error_code::words;
 use pinion_types::key::Escaped;
 
 /// Since when the cluster keeps leases, for a client.
@@ -33,12 +31,6 @@ pub(super) async fn begin(
     coordinator: &Coordinator<impl SystemRegion>,
     call: LeaseCall,
 ) -> Result<(), Refusal> {
-    coordinator.refresh_stores().await?;
-    coordinator.transport().require_feature(Features::LEASES).await.map_err(|store| {
-        let store = coordinator.transport().with_version(store);
-        let why = "is of an earlier release, or does not answer";
-        Refusal::invalid(format!("{}, and {store} {why}", words::FIRST_LEASE))
-    })?;
     if coordinator.leases.first.get() != FirstLease::Idle {
         return Err(BUSY);
     }

@@ -63,12 +63,11 @@ impl<R: SystemRegion> Coordinator<R> {
         &self,
         report: CleanReport,
     ) -> Result<SafePointsReport, Refusal> {
-        if let Some((store, clock_ms)) = report.clock {
-            if store == self.store() || self.transport().stores().is_listed(store) {
-                self.carryover.clocks.borrow_mut().hear(store, clock_ms, monotonic());
-                self.transport().hear_reported_clock(store, clock_ms);
-            }
-            self.note_sign_of_life(store);
+        if let Some((store, clock_ms)) = report.clock
+            && (store == self.store() || self.transport().stores().is_listed(store))
+        {
+            self.carryover.clocks.borrow_mut().hear(store, clock_ms, monotonic());
+            self.transport().hear_reported_clock(store, clock_ms);
         }
         self.load_safe_points().await?;
         self.with_safe_points(|loaded| {

@@ -5,13 +5,10 @@ use crate::coordinator::{Coordinator, SystemRegion, monotonic};
 use futures_util::future::select;
 use pinion_capnp::admin::MergeRegions;
 use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
-use pinion_runtime::cold::join_all;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{pause, sleep};
 use pinion_scheduler::merge::{MergeError, MergePlanner, ReadyMerge};
-use pinion_scheduler::view::StoreState;
-use pinion_types::small_map::SmallSet;
-use pinion_types::{Refusal, StoreId};
+use pinion_types::Refusal;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -30,8 +27,6 @@ pub(crate) const MERGE_BUSY: Refusal =
 pub(super) struct ScheduledMerges {
     pub(super) planner: MergePlanner,
     has_read_borders: bool,
-    /// The stores that have shown that they know merges.
-    known_by: SmallSet<StoreId>,
 }
 
 impl<R: SystemRegion> Coordinator<R> {
@@ -53,7 +48,6 @@ impl<R: SystemRegion> Coordinator<R> {
             self.with_scheduler(|it| it.merges.has_read_borders = true)?;
         }
         while self.with_scheduler(|it| it.merges.planner.has_borders())? && self.region.serves() {
-            self.check_versions().await?;
             let keys = self.region.limits().region_split_keys;
             let plan =
                 self.with_scheduler(|it| it.merges.planner.plan(&mut it.view, keys, monotonic()))?;
@@ -94,7 +88,6 @@ impl<R: SystemRegion> Coordinator<R> {
             Err(MergeError::StoreAway(_)) if !it.view.is_complete(monotonic()) => Err(MERGE_BUSY),
             ready => ready.map_err(refusal),
         })??;
-        self.check_versions().await?;
         let ready = match ready {
             _ if dry_run => return Ok(()),
             Some(ready) => ready,
@@ -125,27 +118,6 @@ impl<R: SystemRegion> Coordinator<R> {
     async fn begin_merge(&self, ready: ReadyMerge) -> Result<MergeFate, Refusal> {
         let merge = Merge::new(ready.source, ready.target.id, ready.target.epoch);
         self.region.ask_merge(ready.leader, MergeStepKind::Begin, &merge).await
-    }
-
-    /// Fails unless every store has shown to this scheduler that it knows merges. Any store may get
-    /// a replica of the merged region, whose metadata have a newer format.
-    async fn check_versions(&self) -> Result<(), Refusal> {
-        let unknown: Vec<StoreId> = self.with_scheduler(|it| {
-            let stores = it.view.stores().filter(|store| store.config.state != StoreState::Removed);
-            stores.map(|store| store.store).filter(|id| !it.merges.known_by.contains(id)).collect()
-        })?;
-        let none = Merge::default();
-        let probe =
-            async |store| match self.region.ask_merge(store, MergeStepKind::Probe, &none).await {
-                Ok(_) => self.with_scheduler(|it| it.merges.known_by.extend([store])),
-                Err(known @ (Refusal::InvalidArgument(_) | Refusal::ServerBusy { .. })) => {
-                    Err(known)
-                }
-                Err(_) => Err(Refusal::invalid(format!(
-                    "all stores must know merges, and store {store} does not answer"
-                ))),
-            };
-        join_all(unknown.into_iter().map(probe)).await.into_iter().collect()
     }
 }
 

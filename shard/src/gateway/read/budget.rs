@@ -63,10 +63,6 @@ impl Budget {
         self.largest_missed.get()
     }
 
-    pub(super) fn largest_sent(&self) -> usize {
-        self.largest_sent.get()
-    }
-
     pub(super) fn has_core_room(&self) -> bool {
         self.reservation.borrow().as_ref().is_some_and(Reservation::has_core_room)
     }
@@ -77,7 +73,7 @@ impl Budget {
 
     /// The answer of a batch drops the values beyond its bound.
     fn held(&self) -> usize {
-        self.used().min(VALUES_BYTES_MAX.max(self.largest_sent()))
+        self.used().min(VALUES_BYTES_MAX.max(self.largest_sent.get()))
     }
 
     /// Gives back the room, and charges the connection for the answers that have begun.

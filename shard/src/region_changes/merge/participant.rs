@@ -2,13 +2,11 @@
 
 use super::{BUSY, Merger, can_merge, staged};
 use crate::cluster::link_calls::asked;
-use crate::core::Shard;
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
 use crate::replica::feed::Tail;
 use crate::replica::{Peer, Proposal};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::ClientError;
 use pinion_capnp::link::{Merge, MergeFate, MergeStep, MergeStepKind};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
@@ -36,10 +34,7 @@ impl Merger {
                 return self.take(step).await;
             }
             let link = self.0.0.transport.link(store).ok_or(BUSY)?;
-            link.ask(&step).await.map_err(|error| match error {
-                ClientError::Unimplemented(_) => too_old(&self.0, store),
-                error => asked(store, error),
-            })
+            link.ask(&step).await.map_err(|error| asked(store, error))
         };
         timeout(STEP_WITHIN, asking).await.unwrap_or(Err(Refusal::TimedOut))
     }
@@ -47,12 +42,10 @@ impl Merger {
     /// Does a step on this store.
     pub(crate) fn take(&self, step: MergeStep) -> LocalBoxFuture<'_, Result<MergeFate, Refusal>> {
         Box::pin(async move {
-            if self.0.0.transport.links().lacks_frames() {
-                return Err(too_old(&self.0, self.0.store()));
-            }
             let MergeStep { kind, merge, .. } = step;
             let (source, target) = (merge.source.id, merge.target);
             match kind {
+                // A scheduler of 0.5.0 asks every store before its first merge.
                 MergeStepKind::Probe => {}
                 MergeStepKind::Begin => {
                     return self.at(source, &merge, async |it, merge| it.begin(&merge).await).await;
@@ -188,9 +181,4 @@ fn fate_by(left: &Peer, merge: &Merge) -> MergeFate {
     } else {
         MergeFate::Refused
     }
-}
-
-fn too_old(shard: &Shard, store: StoreId) -> Refusal {
-    let store = shard.0.transport.with_version(store);
-    Refusal::invalid(format!("{store} does not know merges: upgrade all stores"))
 }

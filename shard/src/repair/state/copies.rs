@@ -9,8 +9,8 @@ use std::cell::RefCell;
 const READS_MAX: usize = 16;
 /// Regions whose tables a core checks at the same time.
 const CHECKS_MAX: usize = 4;
-/// For how many rounds a voter's check counts. Voters that do not answer in as many are of an
-/// earlier release, and count as sound.
+/// For how many rounds a voter's check counts. Voters that do not answer in as many count as
+/// sound.
 const ANSWER_ROUNDS_MAX: u32 = 30;
 
 #[derive(Default)]

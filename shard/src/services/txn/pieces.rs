@@ -1,4 +1,4 @@
-//! Calls with large values: whether they may be written, and commands that would read too much.
+//! Commands that would read too many bytes of large values.
 //!
 //! A client cannot know how large the values are that it replaces or deletes. So the store locks
 //! such keys in several commands, as if the client had sent several prewrites. If one of them is
@@ -7,33 +7,13 @@
 use super::facts::has_read_too_much;
 use super::run::Started;
 use crate::core::Shard;
-use pinion_capnp::SMALL_TXN_VALUE_BYTES_MAX;
-use pinion_capnp::link::Features;
 use pinion_capnp::txn::Header;
-use pinion_txn::Mutation;
 use pinion_txn::command::{
     CheckSecondaryLocks, Command, CommitPath, ComputedPrewrite, Prewrite, Prewritten,
     SecondaryLocks,
 };
-use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use pinion_types::{Timestamp, TxnRefusal};
 use std::collections::BTreeMap;
-
-/// Refuses values of more than 64 KiB until all stores know them. A store of an earlier release
-/// would not bound the memory of the calls that read them.
-pub(super) async fn check_values(shard: &Shard, mutations: &[Mutation]) -> Result<(), Refusal> {
-    let values = mutations.iter().filter_map(|mutation| mutation.change.value());
-    let Some(got) = values.map(<[u8]>::len).find(|bytes| *bytes > SMALL_TXN_VALUE_BYTES_MAX) else {
-        return Ok(());
-    };
-    Box::pin(shard.0.transport.require_feature(Features::LARGE_TXN_VALUES)).await.map_err(|store| {
-        let store = shard.0.transport.with_version(store);
-        let what = format!(
-            "the bytes of a transactional value (while {store} is of an earlier release, or \
-             does not answer)"
-        );
-        Refusal::TooLarge { what, limit: SMALL_TXN_VALUE_BYTES_MAX as u64, got: got as u64 }
-    })
-}
 
 /// Starts a prewrite, or runs it in pieces if it needs that.
 pub(super) async fn start_prewrite(
@@ -52,23 +32,12 @@ pub(super) async fn start_prewrite(
     }
 }
 
-/// Starts a prewrite with computed changes. A value that it computes counts like a given one.
+/// Starts a prewrite with computed changes, or runs it in pieces if it needs that.
 pub(super) async fn start_computed(
     shard: &Shard,
     header: &Header,
     prewrite: &ComputedPrewrite,
 ) -> Result<Started<<ComputedPrewrite as Command>::Answer>, TxnRefusal> {
-    if prewrite.may_compute_more_than(SMALL_TXN_VALUE_BYTES_MAX) {
-        let small = prewrite.clone().with_value_bytes_max(SMALL_TXN_VALUE_BYTES_MAX);
-        let started = Box::pin(shard.start_command(header, &small)).await;
-        if !matches!(started, Err(TxnRefusal::Store(Refusal::TooLarge { .. })))
-            || Box::pin(shard.0.transport.require_feature(Features::LARGE_TXN_VALUES))
-                .await
-                .is_err()
-        {
-            return started;
-        }
-    }
     let is_divisible = !prewrite.computes() && prewrite.prewrite().path != CommitPath::OnePhase;
     match shard.start_command(header, prewrite).await {
         Err(TxnRefusal::Store(refusal)) if is_divisible && has_read_too_much(&refusal) => {

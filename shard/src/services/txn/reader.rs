@@ -223,6 +223,6 @@ impl WriteSink for Batch<'_> {
     }
 
     fn takes_value_records(&self) -> bool {
-        self.1.request(Format::ValueRecords)
+        self.has_value_records()
     }
 }

@@ -7,7 +7,7 @@ use super::{PROBE_EVERY, Probes};
 use crate::transport::tunnels::Tunnel;
 use crate::transport::{ASK_TIMEOUT, Dialer, Transport};
 use futures_util::future::{Either, select};
-use pinion_capnp::admin::{AskHealth, HealthReport, Info};
+use pinion_capnp::admin::AskHealth;
 use pinion_capnp::{Client, ClientError, StoreInfo};
 use pinion_runtime::{Instant, now, pause};
 use pinion_types::cold_sort::ColdSort as _;
@@ -52,8 +52,6 @@ pub(super) struct Route {
 struct Probe {
     client: Client,
     opened: Instant,
-    /// False for a store of an earlier release.
-    reports_faults: bool,
 }
 
 impl Route {
@@ -193,7 +191,7 @@ impl Route {
             let (client, info) = dialer.client(CoreId(0)).await?;
             self.info.replace(Some(info));
             let client = client.with_timeout(ASK_TIMEOUT);
-            self.ask(transport, Probe { client, opened: now(), reports_faults: true }, kept).await
+            self.ask(transport, Probe { client, opened: now() }, kept).await
         };
         probed.await.inspect_err(|_| drop(kept.take()))
     }
@@ -202,11 +200,11 @@ impl Route {
     async fn ask(
         &self,
         transport: &Transport,
-        mut probe: Probe,
+        probe: Probe,
         kept: &RefCell<Option<Probe>>,
     ) -> Result<(), ClientError> {
         let asked = now();
-        let report = probe.ask().await?;
+        let report = probe.client.ask(&AskHealth::default()).await?;
         transport.hear_clock(self.store, &report, Duration::from_nanos(asked.as_nanos()));
         self.report.replace(report.faults);
         self.round_trip.update(|[_, second, third]| [second, third, asked.elapsed()]);
@@ -217,9 +215,6 @@ impl Route {
     /// The stores that report that they reach this one, beginning with the current proxy. The order
     /// differs between pairs of stores, which spreads the load.
     fn proxies(&self, transport: &Transport, probes: &Probes) -> Vec<Rc<Self>> {
-        if transport.tunnels.are_disabled.get() {
-            return Vec::new();
-        }
         let routes = probes.routes.borrow();
         let others = routes.values().filter(|other| other.store != self.store);
         let mut proxies: Vec<_> =
@@ -239,8 +234,7 @@ impl Route {
             Cause::Stopping | Cause::Core => true,
             _ => false,
         };
-        self.direct.borrow().as_ref().is_some_and(|probe| probe.reports_faults)
-            && !self.report.borrow().iter().any(objects)
+        self.direct.borrow().is_some() && !self.report.borrow().iter().any(objects)
     }
 
     /// A tunnel through which the store answers. The ticket of the present one is renewed.
@@ -294,20 +288,5 @@ impl Route {
             it.reachability.set_tunnel(store, tunnel);
             it.links.reconnect(store);
         });
-    }
-}
-
-impl Probe {
-    async fn ask(&mut self) -> Result<HealthReport, ClientError> {
-        if self.reports_faults {
-            match self.client.ask(&AskHealth::default()).await {
-                // A secure store denies the calls that it does not know.
-                Err(ClientError::Unimplemented(_) | ClientError::Denied(_)) => {
-                    self.reports_faults = false;
-                }
-                answer => return answer,
-            }
-        }
-        self.client.ask(&Info).await.map(|_| HealthReport::default())
     }
 }

@@ -53,7 +53,6 @@ fn with_bed(test: impl AsyncFnOnce(&Bed<'_>) + Send) {
         let cluster = Cluster::start_with(simulation, &[2, 1], limits);
         simulation.block_on(async {
             let client = connect(&cluster).await;
-            // The first lease needs both stores.
             let lease = loop {
                 sleep(500 * MS).await;
                 match client.grant_lease(600_000 * MS).await {
