@@ -135,7 +135,7 @@ impl Merge {
         let value_len = framed.as_ref().map_or(entry.value.len(), FramedValue::len);
         self.read_bytes += (entry.key.len() + value_len) as u64;
         let whole = match &framed {
-            Some(framed) if self.output.needs_whole_values() || !self.output.request_frames() => {
+            Some(framed) if self.output.needs_whole_values() || !self.output.may_frame() => {
                 Some(framed.read(&Demand::default()).await?)
             }
             _ => None,
@@ -148,7 +148,7 @@ impl Merge {
         let begins_key = self.survivors.begins_key();
         self.output.prepare(entry.key, begins_key).await?;
         let source = framed.filter(|_| whole.is_none());
-        if verdict == Verdict::Keep && (source.is_some() || self.output.request_frames()) {
+        if verdict == Verdict::Keep && (source.is_some() || self.output.may_frame()) {
             return self.output.add_framed(entry, source.as_ref()).await;
         }
         self.output.push(survivor(entry, verdict), begins_key).expect("a table was begun");

@@ -111,8 +111,8 @@ impl Output {
     }
 
     /// Whether the large value at hand may be framed.
-    pub(super) fn request_frames(&self) -> bool {
-        self.tree.0.env.formats.request(Format::ValueFrames)
+    pub(super) fn may_frame(&self) -> bool {
+        self.tree.0.env.formats.is_allowed(Format::ValueFrames)
     }
 
     /// Adds a put as a framed value, after [`prepare`](Self::prepare).

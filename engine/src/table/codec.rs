@@ -158,14 +158,14 @@ impl Compressor {
 
     /// Whether a part is already compressed as this compressor would do it.
     pub(super) fn keeps(&self, part: Stored<'_>) -> bool {
-        part.codec != Codec::None && part.codec == self.request_codec()
+        part.codec != Codec::None && part.codec == self.best_codec()
     }
 
     /// The codec for a part that is known to shrink.
-    fn request_codec(&self) -> Codec {
+    fn best_codec(&self) -> Codec {
         match (self.compression, &self.formats) {
             (Compression::None, _) => Codec::None,
-            (Compression::Lz4, Some(formats)) if formats.request(Format::Zstd) => Codec::Zstd,
+            (Compression::Lz4, Some(formats)) if formats.is_allowed(Format::Zstd) => Codec::Zstd,
             (Compression::Lz4, _) => Codec::Lz4,
         }
     }
@@ -194,7 +194,7 @@ impl Compressor {
             let Some(len) = self.encode(Codec::Lz4, part) else {
                 return self.shrink_without_repetitions(part);
             };
-            if is_long || self.prefers_lz4 || self.request_codec() != Codec::Zstd {
+            if is_long || self.prefers_lz4 || self.best_codec() != Codec::Zstd {
                 return Some((Codec::Lz4, len));
             }
         }
@@ -216,7 +216,7 @@ impl Compressor {
         self.formats.is_some()
             && part.len() <= ZSTD_LEN_MAX
             && has_few_bytes(part)
-            && self.request_codec() == Codec::Zstd
+            && self.best_codec() == Codec::Zstd
     }
 
     /// Compresses into the buffer. Returns the length, if that saves enough.
@@ -283,15 +283,13 @@ mod tests {
     }
 
     #[test]
-    fn zstd_is_requested_only_for_data_that_shrinks_and_used_only_if_allowed() {
+    fn zstd_is_used_only_if_allowed_and_only_for_data_that_shrinks() {
         let formats = Rc::new(Formats::default());
         let [mut off, mut on] = [Compression::None, Compression::Lz4]
             .map(|compression| Compressor::new(compression, Some(formats.clone())));
         assert_eq!(codec_of(&mut on, b"incompressible"), Codec::None);
         assert_eq!(codec_of(&mut off, &text()), Codec::None);
-        assert!(!formats.is_wanted(Format::Zstd));
         assert_eq!(codec_of(&mut on, &text()), Codec::Lz4);
-        assert!(formats.is_wanted(Format::Zstd));
         formats.allow(Format::Zstd);
         assert_eq!(codec_of(&mut on, b"incompressible"), Codec::None);
         assert!(on.context.is_none());
@@ -318,16 +316,14 @@ mod tests {
 
     #[test]
     fn random_values_never_reach_zstd_whatever_their_length() {
-        let formats = Rc::new(Formats::default());
-        let mut compressor = Compressor::new(Compression::Lz4, Some(formats.clone()));
+        let mut compressor = with_zstd(ZstdUse::Always);
         for len in 120..1120 {
             let record = |seed| [random_text(seed, 24, 16), noise(!seed, len - 24)].concat();
             let block: Vec<u8> = (len as u64 * 100..).flat_map(record).take(4096).collect();
             assert_eq!(codec_of(&mut compressor, &block), Codec::None);
         }
-        assert!(!formats.is_wanted(Format::Zstd));
-        assert_eq!(codec_of(&mut compressor, &random_text(0, 4096, 16)), Codec::None);
-        assert!(formats.is_wanted(Format::Zstd));
+        assert!(compressor.context.is_none());
+        assert_eq!(codec_of(&mut compressor, &random_text(0, 4096, 16)), Codec::Zstd);
     }
 
     #[test]

@@ -127,7 +127,6 @@ impl Log {
         if plan.rows.is_empty() || !self.may_archive() {
             return;
         }
-        self.formats().request(Format::ArchiveChecksums);
         self.0.archive.borrow_mut().job = Some(job);
         self.0.reclaiming.set(true);
         let log = self.clone();

@@ -4,18 +4,22 @@
 //! caller, the command line, which is not optimised.
 
 use super::Config;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use std::path::Path;
 
 /// All settings with their documentation and their defaults.
 const TEMPLATE: &str = include_str!("template.toml");
+/// Settings that `config print` of 0.5.0 has written into users' files, and that no longer exist.
+const REMOVED: [&str; 3] = ["archive_checksums", "value_frames", "value_records"];
 
 impl Config {
     /// Reads a configuration file.
     #[inline]
     pub fn from_file(path: &Path) -> Result<Self> {
         let text = pinion_console::lines::read_text(path)?;
-        Self::from_toml(&text).with_context(|| format!("{}", path.display()))
+        Self::from_toml(&text)
+            .map_err(|error| explain(error, path))
+            .with_context(|| format!("{}", path.display()))
     }
 
     /// Demands that the settings are good; the error names all that are not.
@@ -72,6 +76,18 @@ fn value_of<'a>(all: &'a toml::Table, section: Option<&str>, key: &str) -> Optio
         Some(name) => all.get(name)?.get(key),
         None => all.get(key),
     }
+}
+
+/// Replaces the error for a removed setting with the command that deletes all of them.
+fn explain(error: toml::de::Error, path: &Path) -> anyhow::Error {
+    let is_named = |name: &&str| error.message().starts_with(&format!("unknown field `{name}`"));
+    let Some(name) = REMOVED.into_iter().find(is_named) else { return error.into() };
+    anyhow!(
+        "the setting {name} no longer exists, because stores always use that format. Delete it \
+         with: sed -i --follow-symlinks -E '/^[^#]*({}) *=/d' {}",
+        REMOVED.join("|"),
+        path.display()
+    )
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 use pinion_console::text;
 use serde_json::{Value, json};
 
-/// Earlier releases, the oldest first, each with all formats that it reads.
-const RELEASES: [(&str, &[&str]); 2] =
-    [("0.2.0", &[]), ("0.3.0", &["value_frames", "zstd", "value_records", "archive_checksums"])];
+/// The last release, and the formats that it reads.
+const LAST_RELEASE: &str = "0.5.0";
+const READ_BY_LAST_RELEASE: [&str; 5] =
+    ["value_frames", "zstd", "value_records", "archive_checksums", "limits"];
 
-/// The names of the formats. `None` if no store says them, as before version 0.4.0.
+/// The names of the formats. `None` if no store has answered.
 pub struct Formats(Option<Vec<String>>);
 
 impl Formats {
@@ -25,16 +26,16 @@ impl Formats {
         Self(adopted)
     }
 
-    /// The oldest of [`RELEASES`] that reads all formats.
+    /// The last release, unless a later one has adopted a format that it lacks.
     fn can_go_back_to(&self) -> Option<&'static str> {
         let adopted = self.0.as_ref()?;
-        let reads_all = |known: &[&str]| adopted.iter().all(|name| known.contains(&name.as_str()));
-        RELEASES.iter().find(|(_, known)| reads_all(known)).map(|(release, _)| *release)
+        let is_read = |name: &String| READ_BY_LAST_RELEASE.contains(&name.as_str());
+        adopted.iter().all(is_read).then_some(LAST_RELEASE)
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
         let Some(adopted) = &self.0 else {
-            return vec!["formats  unknown: stores before release 0.4.0 do not say".to_owned()];
+            return vec!["formats  unknown: no store has answered".to_owned()];
         };
         let names = if adopted.is_empty() { "none adopted" } else { &adopted.join(", ") };
         let way_back = match self.can_go_back_to() {
@@ -57,8 +58,8 @@ mod tests {
     fn the_newest_format_of_any_store_decides_the_way_back() {
         let of = |lists: &[&str]| Formats::of(lists.iter().copied());
         assert_eq!(of(&[]).json(), json!({ "adopted": null, "can_go_back_to": null }));
-        assert_eq!(of(&[""]).json(), json!({ "adopted": [], "can_go_back_to": "0.2.0" }));
-        let one = json!({ "adopted": ["zstd"], "can_go_back_to": "0.3.0" });
+        assert_eq!(of(&[""]).json(), json!({ "adopted": [], "can_go_back_to": "0.5.0" }));
+        let one = json!({ "adopted": ["zstd"], "can_go_back_to": "0.5.0" });
         assert_eq!(of(&["", "zstd", "zstd"]).json(), one);
         let later = of(&["zstd", "zstd,later"]).lines();
         assert!(later[0].ends_with("zstd, later") && later[1].contains("cannot go back"));
