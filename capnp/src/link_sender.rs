@@ -20,7 +20,7 @@ mod stream;
 pub use budget::LinkBudget;
 pub use limits::LinkLimits;
 
-use crate::calls::link::{Frame, Link, Liveness};
+use crate::calls::link::{Link, Liveness};
 use crate::dial::Connecting;
 use crate::interface::Method;
 use crate::{ClientError, LinkClient, LinkHello, RegionMessage};
@@ -83,8 +83,6 @@ struct Shared {
     address: Box<dyn Fn() -> Option<SocketAddr>>,
     limits: LinkLimits,
     tell_lost: Box<dyn Fn(RegionId, PeerId)>,
-    /// Whether each connection tries frames first.
-    prefers_frames: Cell<bool>,
     credentials: RefCell<Credentials>,
     state: RefCell<State>,
     /// The connection for everything but messages.
@@ -150,7 +148,6 @@ impl LinkSender {
             address: Box::new(address),
             limits,
             tell_lost: Box::new(lost),
-            prefers_frames: Cell::new(false),
             credentials: RefCell::default(),
             state: RefCell::default(),
             second: RefCell::new(None),
@@ -160,13 +157,6 @@ impl LinkSender {
         });
         spawn(run(shared.clone()));
         Self(Rc::new(Handle(shared)))
-    }
-
-    /// Sends [`Frame`]s if the other store takes them. Each connection finds that out anew.
-    #[must_use]
-    pub fn with_frames(self) -> Self {
-        self.0.0.prefers_frames.set(true);
-        self
     }
 
     /// Connects with these credentials.
@@ -210,7 +200,7 @@ impl LinkSender {
         self.0.0.state.borrow_mut().queue.regions = regions;
     }
 
-    /// Sends a sign of life. It is dropped if the link is down or carries no frames.
+    /// Sends a sign of life. It is dropped if the link is down.
     pub fn send_liveness(&self, liveness: Liveness) {
         let mut state = self.0.0.state.borrow_mut();
         if !state.is_down {
@@ -283,7 +273,7 @@ async fn run(shared: Rc<Shared>) {
         }
         let route = shared.route.get();
         let is_rerouted = || shared.route.get() != route;
-        let mut opening = pin!(shared.open_for_messages());
+        let mut opening = pin!(shared.open());
         let opened = shared.attend(|context| match is_rerouted() {
             true => Poll::Ready(Err(rerouted())),
             false => opening.as_mut().poll(context),
@@ -291,9 +281,9 @@ async fn run(shared: Rc<Shared>) {
         let Some(opened) = opened.await else { return };
         let end = match opened {
             Err(error) => End::Failed { was_useful: false, error },
-            Ok((client, has_frames)) => {
+            Ok(client) => {
                 shared.state.borrow_mut().statistics.connections += 1;
-                let mut stream = Stream::new(&shared, client, has_frames);
+                let mut stream = Stream::new(&shared, client);
                 let end = shared.attend(|context| match is_rerouted() {
                     true => Poll::Ready(stream.end(rerouted())),
                     false => stream.poll(context),
@@ -357,20 +347,6 @@ impl Shared {
     fn has_messages(&self) -> bool {
         let state = self.state.borrow();
         !state.queue.is_empty() || state.liveness.is_some()
-    }
-
-    /// Opens a connection, and returns whether it carries frames.
-    async fn open_for_messages(&self) -> Result<(LinkClient, bool), ClientError> {
-        let client = self.open().await?;
-        if !self.prefers_frames.get() {
-            return Ok((client, false));
-        }
-        match within(self.limits.connect_timeout, client.ask(&Frame::default())).await {
-            Err(error) if client.is_closed() || matches!(error, ClientError::TimedOut(_)) => {
-                Err(error)
-            }
-            taken => Ok((client, taken.is_ok())),
-        }
     }
 
     async fn open(&self) -> Result<LinkClient, ClientError> {

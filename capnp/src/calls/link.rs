@@ -8,15 +8,15 @@
 use crate::Refusal;
 use crate::calls::admin::Measure;
 use crate::calls::txn::{GcBarrier, GetTimestamps, Issued, SafePointsReport};
-use crate::convert::consensus::{ENTRIES_MAX, message_words, read_message, write_message};
+use crate::convert::consensus::{message_words, read_message, write_message};
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::region::{read_epoch, read_peer, write_epoch, write_peer};
 use crate::convert::{DecodeError, check_length, list_length, read_addresses, write_addresses};
 use crate::generated::link_capnp as schema;
 use crate::interface::{Answer, Call, interface};
 use crate::limits::RequestLimits;
-use pinion_raft::{Message, MessageKind};
-use pinion_scheduler::{Heartbeat, StoreReport};
+use pinion_raft::Message;
+use pinion_scheduler::StoreReport;
 use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
 
 mod access;
@@ -53,9 +53,6 @@ interface! {
     /// The calls that a store makes to another one. The core of the connection serves them.
     /// Dropping a future never undoes what it began.
     pub trait LinkService serves Link(schema::link::Client) by pub(crate) enum LinkCall {
-        /// Takes messages, in their order. Never waits: a service drops the messages that it has no
-        /// room for.
-        @0 messages(Messages);
         /// Begins to receive a snapshot. The files that are there from an earlier try: the number
         /// of each, and how many bytes from its start.
         @1 snapshot_offer(SnapshotOffer);
@@ -73,21 +70,20 @@ interface! {
         @7 report_clean(CleanReport);
         /// Sets or removes a GC barrier.
         @8 set_gc_barrier(GcBarrier);
-        /// Takes a store's heartbeat, and says what the store is to do.
-        @9 store_heartbeat(Heartbeat);
         /// Leaves a region alone that an administrator is about to change.
         @10 hold_region(HoldRegion);
-        /// Takes messages as `messages` does, and their store's sign of life.
+        /// Takes messages, in their order, and their store's sign of life. Never waits: a service
+        /// drops the messages that it has no room for.
         @11 frame(Frame);
         /// Says which peers are still in their terms.
         @12 confirm_terms(ConfirmTerms);
-        /// Does what `store_heartbeat` does, with what later versions have added.
+        /// Takes a store's heartbeat, and says what the store is to do.
         @13 store_report(StoreReport);
         /// Does a step of a merge.
         @14 merge_step(MergeStep);
         /// Notes whether borders between regions may go.
         @15 mark_borders(MarkBorders);
-        /// Says which features the store knows.
+        /// Says which formats the store accepts.
         @16 features(AskFeatures);
         /// Says what a replica must apply before it reads at a timestamp.
         @17 read_index_at(ReadIndexAt);
@@ -120,7 +116,6 @@ interface! {
 /// Names the interface `Link`. The variants are its first 11 calls, and get no more.
 #[expect(missing_docs, reason = "each variant is documented at its type")]
 pub enum Link {
-    Messages(Messages),
     SnapshotOffer(SnapshotOffer),
     SnapshotChunk(SnapshotChunk),
     SnapshotDone(SnapshotDone),
@@ -129,7 +124,6 @@ pub enum Link {
     LinkTimestamps(LinkTimestamps),
     CleanReport(CleanReport),
     GcBarrier(GcBarrier),
-    Heartbeat(Heartbeat),
     HoldRegion(HoldRegion),
 }
 
@@ -282,60 +276,17 @@ impl Call for CleanReport {
     }
 }
 
-/// Delivers messages, in their order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Messages(pub Vec<RegionMessage>);
-
-impl Call for Messages {
-    type Params = schema::link::messages_params::Owned;
-    type Answer = Taken;
-
-    fn write(&self, params: schema::link::messages_params::Builder<'_>) {
-        let mut list = params.init_messages(list_length(self.0.len()));
-        for (index, message) in (0..).zip(&self.0) {
-            write_region_message(list.reborrow().get(index), message);
-        }
-    }
-
-    /// Reads a batch. One message that makes no sense refuses all of it: its sender has a defect.
-    fn read(
-        params: schema::link::messages_params::Reader<'_>,
-        _: &RequestLimits,
-    ) -> Result<Self, DecodeError> {
-        let list = params.get_messages()?;
-        check_length("the number of a batch's messages", list.len(), MESSAGES_MAX)?;
-        let mut entries_left = ENTRIES_MAX;
-        let read = |message| {
-            let message = read_region_message(message, &mut entries_left)?;
-            // A snapshot comes with its files, by an offer; and callers' proposals come to the
-            // leader as calls, which are checked.
-            match message.message.kind {
-                kind @ (MessageKind::Snapshot | MessageKind::Propose) if !message.gone => {
-                    let text = format!("a batch has no messages of kind {kind:?}");
-                    Err(DecodeError::from(Refusal::invalid(text)))
-                }
-                _ => Ok(message),
-            }
-        };
-        Ok(Self(list.iter().map(read).collect::<Result<_, _>>()?))
-    }
-
-    fn words(&self) -> usize {
-        self.0.iter().map(region_message_words).sum()
-    }
-}
-
 /// The answer to a call that has nothing to return. A refusal is an exception.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Taken;
 
 impl Answer for Taken {
-    type Results = schema::link::messages_results::Owned;
+    type Results = schema::link::frame_results::Owned;
 
-    fn write(&self, _: schema::link::messages_results::Builder<'_>) {}
+    fn write(&self, _: schema::link::frame_results::Builder<'_>) {}
 
     fn read(
-        _: schema::link::messages_results::Reader<'_>,
+        _: schema::link::frame_results::Reader<'_>,
     ) -> Result<Result<Self, Refusal>, DecodeError> {
         Ok(Ok(Self))
     }

@@ -3,7 +3,7 @@
 
 use super::Shared;
 use super::queue::{Receiver, receiver};
-use crate::calls::link::{Frame, Messages};
+use crate::calls::link::Frame;
 use crate::connection::client::Pending;
 use crate::{ClientError, LinkClient};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
@@ -31,7 +31,6 @@ pub(super) enum End {
 pub(super) struct Stream<'s> {
     shared: &'s Shared,
     client: LinkClient,
-    has_frames: bool,
     /// Batches that are not answered yet, the oldest first. The other end answers in order.
     flights: VecDeque<Flight>,
     /// Bytes of the urgent messages under way, and of the large ones.
@@ -80,16 +79,14 @@ struct Flight {
 }
 
 impl<'s> Stream<'s> {
-    pub(super) fn new(shared: &'s Shared, client: LinkClient, has_frames: bool) -> Self {
+    pub(super) fn new(shared: &'s Shared, client: LinkClient) -> Self {
         Self {
             shared,
             client,
-            has_frames,
             flights: VecDeque::new(),
             urgent_bytes: 0,
             large_bytes: 0,
-            // The other end has answered the first frame, and delays its next answers.
-            was_useful: has_frames,
+            was_useful: false,
             failure: None,
             heard: now(),
             waits_until: None,
@@ -171,17 +168,13 @@ impl<'s> Stream<'s> {
         let may_send_urgent = self.urgent_bytes < limits.urgent_bytes_max;
         let may_send_large = self.large_bytes < limits.bytes_in_flight_max;
         let batch = self.shared.take(may_send_urgent, may_send_large);
-        let liveness = self.shared.state.borrow_mut().liveness.take().filter(|_| self.has_frames);
+        let liveness = self.shared.state.borrow_mut().liveness.take();
         if batch.messages.is_empty() && liveness.is_none() {
             return false;
         }
         let messages = batch.messages.len();
         let receivers: Vec<_> = batch.messages.iter().map(receiver).collect();
-        let begun = match self.has_frames {
-            true => self.client.begin(&Frame { messages: batch.messages, liveness }),
-            false => self.client.begin(&Messages(batch.messages)),
-        };
-        match begun {
+        match self.client.begin(&Frame { messages: batch.messages, liveness }) {
             Ok(pending) => {
                 let (urgent_bytes, large_bytes) = (batch.urgent_bytes, batch.large_bytes);
                 self.urgent_bytes += urgent_bytes;

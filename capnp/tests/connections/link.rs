@@ -84,7 +84,7 @@ fn calls_between_stores_do_what_they_say() {
         assert_eq!(receiver.hellos(), [hello()]);
         let batch =
             vec![append(1, b"one"), append(2, b""), RegionMessage { gone: true, ..append(3, b"") }];
-        link.ask(&link::Messages(batch.clone())).await.unwrap();
+        link.ask(&link::Frame { messages: batch.clone(), liveness: None }).await.unwrap();
         let gone = RegionMessage { message: Message::default(), ..batch[2].clone() };
         assert_eq!(receiver.take_messages(), [batch[0].clone(), batch[1].clone(), gone]);
 

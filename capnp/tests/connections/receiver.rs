@@ -1,7 +1,7 @@
 //! A store that takes links and keeps what it hears: for tests of the link.
 
 use pinion_capnp::link::{
-    AllocateIds, FirstId, LinkHello, LinkService, Messages, RegionMessage, SnapshotAbort,
+    AllocateIds, FirstId, Frame, LinkHello, LinkService, RegionMessage, SnapshotAbort,
     SnapshotChunk, SnapshotDone, SnapshotKey, SnapshotOffer, Taken,
 };
 use pinion_capnp::server::Services;
@@ -82,8 +82,8 @@ impl LinkService for Receiver {
         hello.check(CLUSTER, RECEIVER)
     }
 
-    async fn messages(&self, Messages(messages): Messages) -> Result<Taken, Refusal> {
-        self.0.batches.borrow_mut().push(messages);
+    async fn frame(&self, frame: Frame) -> Result<Taken, Refusal> {
+        self.0.batches.borrow_mut().push(frame.messages);
         Ok(Taken)
     }
 

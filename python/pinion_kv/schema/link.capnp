@@ -29,7 +29,8 @@ struct LinkHello {
   # Where each core of the sender listens, in the order of the cores.
 
   knownFormats @5 :UInt64;
-  # The formats that the sender reads, as in `FormatSet`. It must know those of the cluster.
+  # The formats that the sender reads, as in `FormatSet`. It must know those of the cluster, and
+  # those of release 0.4.0.
 }
 
 struct LinkAnswer {
@@ -48,8 +49,7 @@ interface Link {
   # One core of a store speaks to one core of another.
 
   messages @0 (messages :List(RegionMessage)) -> ();
-  # Delivers messages, in their order. The answer says that they were taken, not that they were
-  # acted on: it is the sender's flow control. Any message may be lost.
+  # Retired: stores answer `unimplemented`. See `frame`.
 
   snapshotOffer @1 SnapshotOffer -> OfferAnswer;
   # Announces the files of a snapshot. Answers how much of them is there already, from an earlier
@@ -78,23 +78,24 @@ interface Link {
   # Passes a caller's barrier on.
 
   storeHeartbeat @9 StoreHeartbeat -> HeartbeatAnswer;
-  # Tells the scheduler how a store stands, and what has changed in the regions that it leads. The
-  # answer says what to do with them.
+  # Retired: stores answer `unimplemented`. See `storeReport`.
 
   holdRegion @10 (regionId :UInt64) -> Raw.DoneAnswer;
   # An administrator is about to change a region. The scheduler leaves it alone for an hour, except
   # that lost replicas are replaced.
 
   frame @11 Frame -> ();
-  # Does what `messages` does, with a few integers for each message. A sender begins each connection
-  # with an empty frame, and uses `messages` if that fails.
+  # Delivers messages, in their order. The answer says that they were taken, not that they were
+  # acted on: it is the sender's flow control. Any message may be lost. An empty frame succeeds: a
+  # store of 0.5.0 begins each connection with one.
 
   confirmTerms @12 (peers :List(PeerTerm)) -> (confirmed :List(Bool));
   # Says for each peer whether it is on this store, remembers its votes, and is still in that term.
   # The question wakes no region. At most 16,384 peers.
 
   storeReport @13 StoreReport -> Directions;
-  # Does what `storeHeartbeat` does, and more. A store uses that call if the scheduler lacks this.
+  # Tells the scheduler how a store stands, and what has changed in the regions that it leads. The
+  # answer says what to do with them.
 
   mergeStep @14 MergeStep -> MergeFate;
   # Does a step of a merge. Each step may be asked for again.
@@ -103,10 +104,9 @@ interface Link {
   # Tells the scheduler whether it may merge regions into their left neighbours by itself.
 
   features @16 (agreed :UInt64) -> (known :UInt64, agreed :UInt64);
-  # Asks which features a store knows, one bit each. `agreed` has those that all stores were found
-  # to know, by the sender or by the receiver. Bit 0: transactional values of more than 64 KiB.
-  # Bit 1: the record of users. From bit 32 on, `known` has the `FormatSet` that the store's
-  # settings let the cluster adopt.
+  # From bit 32 on, `known` has the `FormatSet` that the store lets its cluster adopt. Bits 0 to 4
+  # of `known` and `agreed` are always set: without them, a store of 0.5.0 refuses leases, users and
+  # large values.
 
   readIndexAt @17 ReadIndexAt -> ReadIndexAnswer;
   # Asks a region's leader on this store what a replica must apply before it answers reads of
@@ -123,7 +123,7 @@ interface Link {
   # durably. No data in a format is sent to a store before that.
 
   adoptFormats @21 FormatSet -> FormatsAnswer;
-  # Asks the leader of the system region to adopt those of the formats that all stores accept.
+  # Asks the leader of the system region to adopt formats, which all stores must accept.
 
   measure @22 MeasureRequest -> Admin.UsageAnswer;
   # The store's share of `Admin.usage`. The answer has a range for each part of the request's ranges
@@ -194,7 +194,7 @@ struct MergeStep {
 
   enum Kind {
     probe @0;
-    # Nothing. An answer shows that the store knows merges.
+    # Nothing. A scheduler of 0.5.0 sends it to every store before its first merge.
     begin @1;
     # Coordinate the merge, as the source's leader.
     check @2;

@@ -52,7 +52,7 @@ pub(crate) enum ClusterCall {
     Access(AccessRequest),
     /// Reads the oracle's record, for its spans of time.
     Spans,
-    /// Adopts those of the formats that all stores accept.
+    /// Adopts formats, which all stores must accept.
     AdoptFormats(FormatSet),
 }
 

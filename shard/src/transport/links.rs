@@ -48,7 +48,7 @@ impl Transport {
             }
         };
         let link = LinkSender::new(hello, || None, LinkLimits::default(), lost);
-        let link = link.with_dialer(dial).with_budget(&links.budget).with_frames();
+        let link = link.with_dialer(dial).with_budget(&links.budget);
         links.senders.borrow_mut().insert(store, link.clone());
         Some(link)
     }

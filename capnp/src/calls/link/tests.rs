@@ -2,13 +2,11 @@
 
 use super::*;
 use crate::connection::frame::ReceiveBuffer;
+use crate::convert::consensus::ENTRIES_MAX;
 use bytes::Bytes;
 use capnp::any_pointer;
-use pinion_raft::{ConfState, Entry, EntryKind, Snapshot, SnapshotMetadata};
+use pinion_raft::{ConfState, Entry, EntryKind, MessageKind, Snapshot, SnapshotMetadata};
 use pinion_types::{Epoch, LogIndex, Peer, PeerId, PeerRole, Term};
-
-/// What a batch has none of: those come otherwise.
-const KINDS_OF_NO_BATCH: [MessageKind; 2] = [MessageKind::Snapshot, MessageKind::Propose];
 
 const KINDS: [MessageKind; 14] = [
     MessageKind::Propose,
@@ -159,15 +157,6 @@ impl Random {
         }
     }
 
-    fn message_of_batch(&mut self) -> RegionMessage {
-        loop {
-            let message = self.region_message();
-            if !KINDS_OF_NO_BATCH.contains(&message.message.kind) {
-                return message;
-            }
-        }
-    }
-
     fn chunk(&mut self) -> SnapshotChunk {
         SnapshotChunk {
             key: self.key(),
@@ -230,28 +219,23 @@ fn refusal<T: std::fmt::Debug>(outcome: Option<Result<T, DecodeError>>) -> Refus
     }
 }
 
-#[test]
-fn every_message_survives_the_wire() {
-    for seed in 0..200 {
-        let mut random = Random(seed);
-        let messages = Messages(random.list(20, Random::message_of_batch));
-        let bytes = encoded_call(&messages);
-        assert_eq!(decoded_call::<Messages>(&bytes).unwrap().unwrap(), messages, "seed {seed}");
-        assert!(
-            messages.words() + 8 >= bytes.len() / 8 || messages.0.is_empty(),
-            "seed {seed}: the estimate is too small"
-        );
-    }
+fn encoded_message(message: &RegionMessage) -> Vec<u8> {
+    encoded(|root| write_region_message(root.init_as(), message))
+}
+
+fn decoded_message(bytes: &[u8]) -> Option<Result<RegionMessage, DecodeError>> {
+    let mut entries_left = ENTRIES_MAX;
+    decoded(bytes, |root| read_region_message(root.get_as()?, &mut entries_left))
 }
 
 #[test]
-fn a_batch_with_what_comes_otherwise_is_refused() {
-    for kind in KINDS_OF_NO_BATCH {
-        let mut messages = vec![Random(1).message_of_batch(), Random(2).message_of_batch()];
-        messages[1] = RegionMessage { gone: false, ..messages[1].clone() };
-        messages[1].message.kind = kind;
-        let refused = refusal(decoded_call::<Messages>(&encoded_call(&Messages(messages))));
-        assert!(refused.to_string().contains(&format!("{kind:?}")), "{refused}");
+fn every_message_survives_the_wire() {
+    for seed in 0..2000 {
+        let message = Random(seed).region_message();
+        let bytes = encoded_message(&message);
+        assert_eq!(decoded_message(&bytes).unwrap().unwrap(), message, "seed {seed}");
+        let estimate = region_message_words(&message) + 8;
+        assert!(estimate >= bytes.len() / 8, "seed {seed}: the estimate is too small");
     }
 }
 
@@ -292,8 +276,7 @@ fn damaged_messages_are_refused_or_read_as_others() {
     let (mut refused, mut read) = (0, 0);
     for seed in 0..5000 {
         let mut random = Random(seed);
-        let messages = Messages(random.list(8, Random::message_of_batch));
-        let mut bytes = encoded_call(&messages);
+        let mut bytes = encoded_message(&random.region_message());
         for _ in 0..=random.below(6) {
             let place = random.below(bytes.len());
             bytes[place] = match random.below(3) {
@@ -307,7 +290,7 @@ fn damaged_messages_are_refused_or_read_as_others() {
         }
         let offer = decoded_call::<SnapshotOffer>(&bytes);
         let chunk = decoded_call::<SnapshotChunk>(&bytes);
-        match (decoded_call::<Messages>(&bytes), offer, chunk) {
+        match (decoded_message(&bytes), offer, chunk) {
             (Some(Ok(_)), ..) => read += 1,
             _ => refused += 1,
         }
@@ -319,23 +302,23 @@ fn damaged_messages_are_refused_or_read_as_others() {
 fn what_a_peer_says_to_itself_is_refused() {
     let message = Message { to: PeerId(4), from: PeerId(4), ..Random(1).consensus() };
     let message = RegionMessage { gone: false, message, ..Random(2).region_message() };
-    let error = refusal(decoded_call::<Messages>(&encoded_call(&Messages(vec![message]))));
+    let error = refusal(decoded_message(&encoded_message(&message)));
     assert!(matches!(error, Refusal::InvalidArgument(_)), "{error}");
 }
 
 #[test]
 fn a_kind_that_the_schema_does_not_have_is_malformed() {
-    let message = RegionMessage { gone: false, ..Random(2).message_of_batch() };
+    let message = RegionMessage { gone: false, ..Random(2).region_message() };
     // The kind is the first field of its struct, two bytes wide; 14 is the first number without a
     // meaning.
-    let mut bytes = encoded_call(&Messages(vec![message]));
-    let good = decoded_call::<Messages>(&bytes).unwrap().unwrap();
+    let mut bytes = encoded_message(&message);
+    let good = decoded_message(&bytes).unwrap().unwrap();
     let places: Vec<usize> = (0..bytes.len())
         .step_by(8)
         .filter(|&place| {
             let before = bytes[place];
             bytes[place] = 14;
-            let outcome = decoded_call::<Messages>(&bytes);
+            let outcome = decoded_message(&bytes);
             bytes[place] = before;
             matches!(outcome, Some(Err(DecodeError::Malformed(_))))
         })
@@ -345,22 +328,13 @@ fn a_kind_that_the_schema_does_not_have_is_malformed() {
 
 #[test]
 fn lists_over_their_bounds_are_refused() {
-    let many =
-        vec![RegionMessage { gone: true, ..RegionMessage::default() }; MESSAGES_MAX as usize + 1];
-    let mut builder = capnp::message::Builder::new_default();
-    let params: schema::link::messages_params::Builder<'_> = builder.init_root();
-    Messages(many).write(params);
-    let params = builder.get_root_as_reader::<schema::link::messages_params::Reader<'_>>().unwrap();
-    let error = refusal(Some(Messages::read(params, &RequestLimits::default())));
-    assert!(matches!(error, Refusal::TooLarge { got: 16_385, .. }), "{error}");
-
     let peers = vec![PeerId(1); 65];
     let conf_state = ConfState { learners: peers, ..ConfState::default() };
     let metadata = SnapshotMetadata { conf_state, ..SnapshotMetadata::default() };
     let snapshot = Some(Box::new(Snapshot { metadata, data: Bytes::new() }));
     let message = Message { snapshot, ..Random(1).consensus() };
     let message = RegionMessage { gone: false, message, ..Random(2).region_message() };
-    let error = refusal(decoded_call::<Messages>(&encoded_call(&Messages(vec![message]))));
+    let error = refusal(decoded_message(&encoded_message(&message)));
     assert!(matches!(error, Refusal::InvalidArgument(_)), "{error}");
 }
 

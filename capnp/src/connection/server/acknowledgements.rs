@@ -34,7 +34,6 @@ impl Acknowledgements {
     pub(super) fn note(&mut self, task: &Task, bytes: usize) {
         let call = if let Task::Link(call) = task { Some(&**call) } else { None };
         match call {
-            Some(LinkCall::Messages(_)) => self.bytes += bytes,
             // The sender's windows count what the messages would take without a frame.
             Some(LinkCall::Frame(frame)) => {
                 let words: usize = frame.messages.iter().map(region_message_words).sum();
@@ -65,7 +64,7 @@ impl Acknowledgements {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::calls::link::{AllocateIds, Frame, Messages, RegionMessage};
+    use crate::calls::link::{AllocateIds, Frame, RegionMessage};
     use pinion_runtime::{now, sim};
     use std::task::Poll;
 
@@ -84,7 +83,7 @@ mod tests {
                     due.await;
                     begun.elapsed() > SEND_EVERY / 2
                 };
-                let messages = || LinkCall::Messages(Messages(Vec::new()));
+                let messages = || LinkCall::Frame(Frame::default());
                 assert!(!waits(messages(), 100).await, "the first after a silence");
                 assert!(waits(messages(), 100).await);
                 assert!(!waits(messages(), BYTES_MAX).await);

@@ -236,17 +236,12 @@ pub(super) fn admin(rights: &Rights, call: &AdminCall) -> Permit {
 
 /// Checks that a call on the link of a store speaks for no other one.
 pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
-    let senders = |messages: &[crate::RegionMessage]| {
-        messages.iter().try_for_each(|message| own_name(own, message.from.store))
-    };
     match call {
-        LinkCall::Messages(call) => senders(&call.0),
         LinkCall::Frame(frame) => {
             frame.liveness.iter().try_for_each(|liveness| own_name(own, liveness.store))?;
-            senders(&frame.messages)
+            frame.messages.iter().try_for_each(|message| own_name(own, message.from.store))
         }
         LinkCall::SnapshotOffer(offer) => own_name(own, offer.message.from.store),
-        LinkCall::Heartbeat(heartbeat) => own_name(own, heartbeat.store),
         LinkCall::StoreReport(report) => own_name(own, report.heartbeat.store),
         LinkCall::CleanReport(report) => report.clock.map_or(Ok(()), |it| own_name(own, it.0)),
         // These name no sender.
