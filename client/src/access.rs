@@ -24,14 +24,9 @@ handles! {
 impl Cluster {
     /// Changes users, roles, tokens, limits or quotas, and returns all of them. The change then
     /// holds on every store that the leader of the system region reaches.
-    ///
-    /// A limit or quota is refused while a store runs release 0.3.0 or an earlier one. After the
-    /// first one, no store of the cluster can go back to such a release.
     pub async fn change_access(&self, change: Change) -> Result<Table, Error> {
         let (is_change, call) = (!matches!(change, Change::None), ChangeAccess(change));
-        let ask = async |connection: &Connection| {
-            connection.ask(&call).await.map_err(ChangeAccess::explain)
-        };
+        let ask = async |connection: &Connection| connection.ask(&call).await;
         self.change_at_system_region(is_change, ask).await
     }
 

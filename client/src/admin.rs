@@ -303,8 +303,7 @@ impl Cluster {
                     let asked = entry.target(retry.tries);
                     match self.at_leader(&entry, true, &retry, call).await {
                         Ok(()) if asked == Some(to) => return Ok(()),
-                        // The new leader has to confirm: an older store answers before the
-                        // election.
+                        // Only the new leader can confirm that it serves.
                         Ok(()) => {
                             entry.set_leader(to);
                             let refusal = Refusal::NotLeader { region, leader: None };

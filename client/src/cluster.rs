@@ -252,11 +252,11 @@ impl Cluster {
         self.known.waits_for_limit.get()
     }
 
-    /// The largest message that all reachable stores take, in bytes, if any of them tells it.
+    /// The largest message that all reachable stores take, in bytes.
     pub async fn message_bytes_max(&self) -> Result<Option<usize>, Error> {
         let ask = async |connection: &Connection| connection.message_bytes_max().await;
         let answers = self.ask_all(ask).await.map_err(Error::Failed)?;
-        Ok(answers.into_iter().filter_map(|(_, bytes)| bytes).min())
+        Ok(answers.into_iter().map(|(_, bytes)| bytes).min())
     }
 
     /// The same client with another limit on the time of each call.

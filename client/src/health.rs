@@ -29,8 +29,8 @@ impl Cluster {
         let ask = async |store: &StoreId| {
             let faults = match self.ask_store(*store, &AskHealth::default()).await {
                 Ok(report) => report.faults,
-                // A store of an earlier release reports nothing.
-                Err(Error::Failed(ClientError::Unimplemented(_) | ClientError::Denied(_))) => {
+                // The caller may not read the reports.
+                Err(Error::Failed(ClientError::Denied(_))) => {
                     vec![]
                 }
                 Err(why) => {

@@ -132,12 +132,9 @@ impl Cluster {
     /// has the new id.
     pub async fn recover(&self, lost: &[StoreId]) -> Result<Self, Error> {
         let Recovery { cluster, ids_from, stores } = self.plan_recovery(lost).await?;
-        // First for nothing: an older store does not know the call.
-        for (new, ids_from) in [(None, 0), (Some(cluster), ids_from)] {
-            for (store, now) in &stores {
-                let step = RecoverStep::NewCluster { id: new.unwrap_or(*now), ids_from };
-                self.ask_directly(Recover { cluster: *now, to: *store, step }).await?;
-            }
+        for (store, now) in &stores {
+            let step = RecoverStep::NewCluster { id: cluster, ids_from };
+            self.ask_directly(Recover { cluster: *now, to: *store, step }).await?;
         }
         let stores: Vec<StoreId> = stores.into_iter().map(|(store, _)| store).collect();
         let addresses: Vec<_> = {

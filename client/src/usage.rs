@@ -124,11 +124,6 @@ fn failure_of(error: ClientError) -> Failure {
         | ClientError::TimedOut(_)
         | ClientError::Overloaded(_)
         | ClientError::TooManyCalls(_) => Failure::Again(error, Pause::Growing),
-        // A store of 0.3.0 refuses a user the calls that it does not know.
-        ClientError::Denied(why) if why.ends_with("Admin.?") => {
-            let why = "the stores cannot estimate sizes, and need an upgrade".to_owned();
-            Failure::Final(Error::Failed(ClientError::Unimplemented(why)))
-        }
         other => Failure::Final(Error::from_sent(other, false)),
     }
 }

@@ -130,7 +130,6 @@ impl Credentials {
     }
 
     /// The same for a client whose calls wait for those of others, or do not. It needs no TLS.
-    /// Stores up to 0.3.0 ignore it.
     #[must_use]
     pub fn with_low_priority(self, is_low_priority: bool) -> Self {
         Self { is_low_priority, ..self }

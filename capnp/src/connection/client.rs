@@ -158,7 +158,7 @@ pub struct Client {
     pinion: u32,
     raw: u32,
     admin: u32,
-    /// Asked for with the first call of a transaction: an older store does not know it.
+    /// Asked for with the first call of a transaction.
     txn: Rc<Cell<Option<u32>>>,
     /// The same for the first call of a watch.
     watch: Rc<Cell<Option<u32>>>,
@@ -214,16 +214,12 @@ impl Client {
         let raw = interface(PINION_RAW, rights.has_any(Access::Read))?;
         let admin = interface(PINION_ADMIN, rights != Rights::Anonymous)?;
         let limits = shared.call(self.pinion, sharing::LIMITS, MESSAGE_WORDS, |_| {})?;
+        shared.share_up_to(sharing::check_limits(limits.await.and_then(answer))?);
+        shared.allow_bounds(self.pinion);
         for (place, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
             if let Some(pending) = pending {
                 *place = capability(pending.await?)?;
             }
-        }
-        // An older store knows neither this call nor shared ones.
-        let limits: sharing::StoreLimits = limits.await.and_then(answer).unwrap_or_default();
-        shared.share_up_to(limits.shared_bytes_max);
-        if limits.bounds_answers {
-            shared.allow_bounds(self.pinion);
         }
         Ok(self)
     }

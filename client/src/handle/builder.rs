@@ -80,7 +80,7 @@ impl ClientBuilder {
         Self { credentials: self.credentials.with_name(name), ..self }
     }
 
-    /// Lets the client's calls wait while a store has other callers. Stores up to 0.3.0 ignore it.
+    /// Lets the client's calls wait while a store has other callers.
     pub fn low_priority(self, is_low_priority: bool) -> Self {
         Self { credentials: self.credentials.with_low_priority(is_low_priority), ..self }
     }

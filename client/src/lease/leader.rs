@@ -79,11 +79,7 @@ impl Snapshot {
         if name.len() > KEY_BYTES_MAX {
             return Ok(version.0);
         }
-        let record = match self.versions(&[Key::new(&fence::key(name))]).await {
-            // A store of release 0.2.0 shows a user no record.
-            Err(Error::Denied(_)) => Found::default(),
-            found => found?.remove(0),
-        };
+        let record = self.versions(&[Key::new(&fence::key(name))]).await?.remove(0);
         let value = record.value.filter(|_| record.commit_ts >= version);
         Ok(value.and_then(|value| fence::decode(&value)).unwrap_or(version.0))
     }

@@ -5,12 +5,11 @@
 //! "not yet", which holds only for what it has read before it asked.
 
 use crate::retry::Retry;
-use crate::{At, ClientError, Cluster, Error};
+use crate::{ClientError, Cluster, Error};
 use pinion_capnp::txn::Leases;
 use pinion_runtime::{compiled_once, now};
-use pinion_txn::Key;
-use pinion_txn::lease::record::{self, Record, Since};
-use pinion_txn::lease::{LeaseAction, LeaseCall, LeaseId};
+use pinion_txn::lease::LeaseCall;
+use pinion_txn::lease::record::{self, Since};
 use pinion_types::Timestamp;
 
 /// Which keys under the prefix of the records a client's scans and watches show.
@@ -42,11 +41,13 @@ impl Cluster {
         if known.get() != Since::NEVER || self.is_confined() {
             return Ok(known.get());
         }
-        let since = match self.first_listed(Since::QUESTION).await? {
-            Some(id) => Since(Timestamp(id.into())),
-            None if self.older_stores_have_leases().await? => Since::ALWAYS,
-            None => Since::NEVER,
+        let call = LeaseCall { action: Since::QUESTION, user: String::new() };
+        let Leases(states) = self.ask_scheduler(&call).await?.map_err(Error::from_txn)?;
+        let [Err(ended)] = &states[..] else {
+            let why = "the answer has no time of the first lease".to_owned();
+            return Err(Error::Failed(ClientError::Protocol(why)));
         };
+        let since = Since(Timestamp(ended.id().into()));
         known.update(|known| known.min(since));
         Ok(since)
     }
@@ -77,22 +78,5 @@ impl Cluster {
             Shown::Nothing => Ok(Timestamp::ZERO),
             _ => Ok(self.leases_since_within(retry).await?.0),
         }
-    }
-
-    /// Stores of earlier releases do not say it. A keeper's epoch or a living lease shows it.
-    async fn older_stores_have_leases(&self) -> Result<bool, Error> {
-        let snapshot = self.snapshot(At::Now).await?.for_begun_work();
-        let epoch = snapshot.versions(&[Key::new(&Record::Epoch.key())]).await?.remove(0);
-        Ok(Record::Epoch.is_plausible(epoch.value.as_deref(), epoch.commit_ts)
-            || self.first_listed(LeaseAction::ListAfter(LeaseId::default())).await?.is_some())
-    }
-
-    async fn first_listed(&self, action: LeaseAction) -> Result<Option<LeaseId>, Error> {
-        let call = LeaseCall { action, user: String::new() };
-        let Leases(states) = match self.ask_scheduler(&call).await {
-            Err(Error::Failed(ClientError::Unimplemented(_))) => return Ok(None),
-            answer => answer?.map_err(Error::from_txn)?,
-        };
-        Ok(states.first().map(|state| state.as_ref().map_or_else(|it| it.id(), |it| it.id)))
     }
 }

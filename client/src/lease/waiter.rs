@@ -241,7 +241,7 @@ fn keeps_lease(error: &Error) -> bool {
 fn is_passing(error: &Error) -> bool {
     match error {
         Error::Lease(_) => true,
-        // Not all stores of a new cluster have started yet.
+        // A store of 0.5.0 grants the first lease only when all stores have answered.
         _ if error.code() == Some(ErrorCode::LeasesNotReady) => true,
         _ => keeps_lease(error) || error.is_undetermined(),
     }

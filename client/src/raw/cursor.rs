@@ -21,9 +21,6 @@ pub struct RawCursor {
 impl Cluster {
     /// Opens a cursor over `[start, end)`, as far as the region of `start` reaches. An empty `end`
     /// is no end.
-    ///
-    /// # Errors
-    /// A store of a release without cursors gives [`ClientError::Unimplemented`].
     pub async fn raw_cursor(&self, start: &[u8], end: &[u8]) -> Result<RawCursor, Error> {
         let (call, stored) = (OpenRawCursor::new(start, end), Zone::Raw.stored(start));
         let open = async |connection: &Connection| {

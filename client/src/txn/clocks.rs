@@ -1,7 +1,7 @@
 //! Timestamps of the past, and trouble with the stores' wall clocks.
 
+use crate::Error;
 use crate::cluster::Cluster;
-use crate::{ClientError, Error};
 use pinion_capnp::txn::{AskClocks, ClockReport, TimestampAgo};
 use pinion_types::Timestamp;
 use std::time::Duration;
@@ -17,12 +17,6 @@ impl Cluster {
     pub(super) async fn timestamp_ago(&self, age: Duration) -> Result<Timestamp, Error> {
         // Reads tell their regions of this one, to show that the earlier one is issued.
         let latest = self.timestamp().await?;
-        match self.ask_scheduler(&TimestampAgo(age)).await {
-            // A store of an earlier version keeps no timeline.
-            Err(Error::Failed(ClientError::Unimplemented(_))) => {
-                Ok(latest.minus_ms(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
-            }
-            answer => Ok(answer?.0.min(latest)),
-        }
+        Ok(self.ask_scheduler(&TimestampAgo(age)).await?.0.min(latest))
     }
 }

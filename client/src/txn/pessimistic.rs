@@ -287,14 +287,12 @@ pub(super) fn unasked(locked: Result<(), Error>) -> Result<(), Error> {
     })
 }
 
-/// Goes on without locks that a store has no room for, or does not know.
+/// Goes on without locks that a store has no room for.
 fn as_far_as_possible(locked: Result<(), Error>) -> Result<(), Error> {
     match locked {
-        Err(
-            Error::Txn(TxnRefusal::TooLarge { .. })
-            | Error::Refused(Refusal::TooLarge { .. })
-            | Error::Failed(ClientError::Unimplemented(_)),
-        ) => Ok(()),
+        Err(Error::Txn(TxnRefusal::TooLarge { .. }) | Error::Refused(Refusal::TooLarge { .. })) => {
+            Ok(())
+        }
         locked => locked,
     }
 }

@@ -205,7 +205,7 @@ impl ThinTransaction<'_> {
             return self.step(Step::Scan(range.0.clone())).await.map(page);
         };
         let reply = self.step(Step::ContinueScan(id, Box::new(range.0.clone()))).await?;
-        // An older store refuses the beginning, and shows all writes.
+        // A store of 0.5.0 refuses the beginning, and shows all writes.
         if let Some(begun) = scan.begun.take() {
             begun.await?;
         }

@@ -65,8 +65,7 @@ impl Since {
     pub const NEVER: Self = Self(Timestamp::MAX);
     /// Release 0.2.0 has granted the first lease, and has not noted when.
     pub const ALWAYS: Self = Self(Timestamp::ZERO);
-    /// `TxnKv.lease` answers this with one ended lease, whose id is the timestamp. Release 0.2.0
-    /// answers with none.
+    /// `TxnKv.lease` answers this with one ended lease, whose id is the timestamp.
     pub const QUESTION: LeaseAction = LeaseAction::ListAfter(LeaseId(u64::MAX));
 
     /// Whether a version of a key is a record.

@@ -1,6 +1,7 @@
 //! The calls about users, roles, tokens, limits and quotas, and about a store's certificates.
 
 use super::schema;
+use crate::Refusal;
 use crate::convert::access::{
     read_digest, read_limit, read_names, read_owner, read_quota, read_role, read_table, read_time,
     read_user, time_ms, write_limit, write_names, write_quota, write_role, write_table, write_user,
@@ -9,7 +10,6 @@ use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, text};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
-use crate::{ClientError, Refusal};
 use pinion_security::table::Change;
 use pinion_security::{Gate, Mode, Table};
 use schema::access_change;
@@ -46,22 +46,6 @@ pub struct SecurityState {
     pub signs: bool,
     /// The names of the quotas under which it refuses writes.
     pub exceeded_quotas: BTreeSet<String>,
-}
-
-impl ChangeAccess {
-    /// Turns the exception of a store that does not know this kind of change into a refusal.
-    /// Release 0.3.0 raises it for limits and quotas, and has then changed nothing.
-    #[doc(hidden)]
-    pub fn explain(error: ClientError) -> ClientError {
-        match error {
-            ClientError::Exception(text) if text.contains("union discriminant") => {
-                ClientError::Refused(Refusal::invalid(
-                    "a store is of a release without limits and quotas: upgrade all stores first",
-                ))
-            }
-            error => error,
-        }
-    }
 }
 
 impl SecurityState {
@@ -214,18 +198,5 @@ impl Answer for SecurityState {
             signs: results.get_signs(),
             exceeded_quotas: read_names(results.get_exceeded_quotas()?)?,
         }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_exception_for_an_unknown_change_becomes_a_refusal() {
-        let exception = capnp::Error::from(capnp::NotInSchema(10)).to_string();
-        let error = ChangeAccess::explain(ClientError::Exception(exception));
-        assert!(!error.may_be_done() && error.to_string().contains("upgrade all stores"));
-        assert!(ChangeAccess::explain(ClientError::Exception("other".into())).may_be_done());
     }
 }

@@ -12,8 +12,7 @@ const SENT_BYTES_MAX: usize = 256;
 
 impl Client {
     /// Gives the connection a name for operators, and asks for a low priority or a normal one. It
-    /// holds for all later calls. This does not wait for the store, and does nothing if the
-    /// store runs 0.3.0 or an earlier release.
+    /// holds for all later calls. This does not wait for the store.
     pub fn describe(&self, name: &str, is_low_priority: bool) -> Result<(), ClientError> {
         self.describe_from(StoreId(0), name, is_low_priority)
     }
@@ -26,10 +25,6 @@ impl Client {
         name: &str,
         is_low_priority: bool,
     ) -> Result<(), ClientError> {
-        // One release brought both calls. An older store would audit a user's call as refused.
-        if !self.handle.0.allows_bounds() {
-            return Ok(());
-        }
         let name = &name[..name.floor_char_boundary(SENT_BYTES_MAX)];
         let target = Target {
             interface: PINION,

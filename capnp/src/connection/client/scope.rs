@@ -38,9 +38,6 @@ pub trait AnswerBudget {
 
     /// Notes that an answer of this size was not delivered.
     fn note_missed(&self, bytes: usize);
-
-    /// Bytes that are reserved and not taken.
-    fn spare_bytes(&self) -> usize;
 }
 
 /// What holds for the calls of a future.
@@ -77,7 +74,7 @@ impl Scope {
         Self { settings: Settings { is_low_priority: true, ..Settings::default() }, budget: None }
     }
 
-    /// Asks stores not to send larger answers to reads. Stores before 0.4.0 send them anyway.
+    /// Asks stores not to send larger answers to reads.
     #[must_use]
     pub fn with_limit(mut self, answer_bytes_max: usize) -> Self {
         self.settings.answer_bytes_max = u32::try_from(answer_bytes_max).unwrap_or(u32::MAX);

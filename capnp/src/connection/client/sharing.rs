@@ -24,10 +24,22 @@ pub(super) const LIMITS: Target =
 const OUTCOME: Target = Target { interface: RAW, method: RAW_OUTCOME, read: read_outcome };
 
 /// What a store's answer to `limits` means for its client.
-#[derive(Default)]
 pub(super) struct StoreLimits {
-    pub(super) shared_bytes_max: usize,
-    pub(super) bounds_answers: bool,
+    shared_bytes_max: usize,
+    bounds_answers: bool,
+}
+
+/// Refuses a store before release 0.4.0. Returns how many bytes a shared call may have.
+pub(super) fn check_limits(limits: Result<StoreLimits, ClientError>) -> Result<usize, ClientError> {
+    match limits {
+        Ok(StoreLimits { shared_bytes_max, bounds_answers: true }) => Ok(shared_bytes_max),
+        Ok(_) | Err(ClientError::Unimplemented(_)) => Err(ClientError::Unimplemented(format!(
+            "the store is too old for a client of version {}: upgrade it",
+            env!("CARGO_PKG_VERSION")
+        ))),
+        // The next call meets the same error, and its caller knows what to do.
+        Err(_) => Ok(0),
+    }
 }
 
 /// What a shared call says of one of its raw parts.
@@ -96,17 +108,15 @@ impl Client {
     }
 
     /// The number of the shared call that a get or a write would join now. It changes when that
-    /// call is closed. `None` if the connection has ended, or if its store is older than 0.4.0 and
-    /// may not pass on the parts of other cores.
+    /// call is closed. `None` if the connection has ended.
     #[doc(hidden)]
     pub fn unsent_call(&self, is_write: bool) -> Option<u64> {
         let shared = &self.handle.0;
-        (shared.allows_bounds() && !shared.is_closed())
-            .then(|| shared.groups_closed(raw_kind(is_write)))
+        (!shared.is_closed()).then(|| shared.groups_closed(raw_kind(is_write)))
     }
 
-    /// Sends operations of many regions. All are skipped without a call if the store is too old or
-    /// takes no message of this size, and for a while after it has skipped many.
+    /// Sends operations of many regions. All are skipped without a call if the store takes no
+    /// message of this size, and for a while after it has skipped many.
     pub async fn each(&self, call: &Each) -> Result<EachAnswer, ClientError> {
         let (shared, count) = (&self.handle.0, call.operations.len());
         let kind = raw_kind(call.is_write());
@@ -151,8 +161,8 @@ impl Client {
         }
     }
 
-    /// Sends commands of one kind. All are skipped without a call if the store is too old or takes
-    /// no message of this size, and for a while after it has skipped many.
+    /// Sends commands of one kind. All are skipped without a call if the store takes no message of
+    /// this size, and for a while after it has skipped many.
     #[doc(hidden)]
     pub async fn each_command(&self, call: &Commands) -> Result<Vec<CommandResult>, ClientError> {
         let shared = &self.handle.0;

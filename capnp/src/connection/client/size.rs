@@ -16,18 +16,15 @@ pub(super) const UNCHECKED_WORDS_MAX: usize = (2 << 20) / 8;
 const LIMIT: Target = Target { interface: PINION, method: PINION_LIMITS, read: read_limit };
 
 impl Client {
-    /// Asks how large a message may be. A store of an earlier release does not tell.
-    pub async fn message_bytes_max(&self) -> Result<Option<usize>, ClientError> {
+    /// Asks how large a message may be.
+    pub async fn message_bytes_max(&self) -> Result<usize, ClientError> {
         let pending = self.handle.0.call(self.pinion, LIMIT, MESSAGE_WORDS, |_| {})?;
-        match self.wait(pending).await {
-            Err(ClientError::Unimplemented(_)) => Ok(None),
-            reply => answer(reply?).map(Some),
-        }
+        answer(self.wait(pending).await?)
     }
 
     /// Asks for the store's limit, and compares the call with it.
     pub(super) async fn check_size(&self, call: &impl Call) -> Result<(), ClientError> {
-        let Some(limit) = self.message_bytes_max().await? else { return Ok(()) };
+        let limit = self.message_bytes_max().await?;
         // The estimate is mostly too high, and the exact size costs a copy.
         if call.words() * 8 <= limit {
             return Ok(());

@@ -126,9 +126,4 @@ impl AnswerBudget for Budget {
         self.missed.update(|missed| missed.saturating_add(bytes));
         self.largest_missed.update(|largest| largest.max(bytes));
     }
-
-    fn spare_bytes(&self) -> usize {
-        let reserved = self.reservation.borrow().as_ref().map_or(0, Reservation::bytes);
-        reserved.saturating_sub(self.used())
-    }
 }

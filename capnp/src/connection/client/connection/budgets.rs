@@ -8,7 +8,6 @@ use super::{
     ClientError, NOTE_WORDS, Pending, Question, Reply, Shared, State, Target, call_message,
 };
 use crate::Refusal;
-use crate::calls::raw::VALUES_BYTES_MAX;
 use crate::client::scope::{AnswerBudget, Scope};
 use crate::connection::frame::{ReceiveBuffer, Returned};
 use crate::connection::methods::{PINION, PINION_BOUND_ANSWERS};
@@ -27,9 +26,9 @@ const ERROR_BYTES_MAX: usize = 8 << 10;
 pub(in crate::connection::client) enum ReadKind {
     /// It may be discarded.
     Repeatable,
-    /// The same, and every release keeps it small. So it needs no limit.
+    /// The same, and it is always small. So it needs no limit.
     Small,
-    /// It must be delivered, because the call also writes. Every release keeps it small.
+    /// It must be delivered, because the call also writes. It is always small.
     SmallWithWrites,
     /// The same, but only `boundAnswers` keeps it small.
     WithWrites,
@@ -51,7 +50,7 @@ impl ReadKind {
 /// The connection's side of the scopes.
 #[derive(Default)]
 pub(super) struct Budgets {
-    /// The bootstrap capability, if the store knows `boundAnswers`.
+    /// The bootstrap capability, once the connection is set up.
     pinion: Option<u32>,
     /// The limit that the store was told last.
     limit: u32,
@@ -71,14 +70,9 @@ struct BudgetedRead {
 }
 
 impl Shared {
-    /// Notes that the store knows `boundAnswers`.
+    /// Notes the capability that takes `boundAnswers`.
     pub(in crate::connection::client) fn allow_bounds(&self, pinion: u32) {
         self.0.borrow_mut().budgets.pinion = Some(pinion);
-    }
-
-    /// Whether the store knows `boundAnswers`.
-    pub(in crate::connection::client) fn allows_bounds(&self) -> bool {
-        self.0.borrow().budgets.pinion.is_some()
     }
 
     /// Lets `send` make a call whose answer has values, within the current scope.
@@ -105,22 +99,16 @@ impl State {
         let limit = Scope::limit();
         let budget = Scope::budget().filter(|_| limit > 0);
         self.budgets.is_used = true;
-        match (self.budgets.pinion, &budget) {
-            (Some(pinion), _) if self.budgets.limit != limit && kind != ReadKind::Small => {
-                let id = self.ask(Some(BOUND_ANSWERS))?;
-                self.questions[id as usize] = Question::Abandoned;
-                self.push(call_message(id, pinion, BOUND_ANSWERS, NOTE_WORDS, |params| {
-                    params.init_as::<bound_answers_params::Builder<'_>>().set_bytes_max(limit);
-                }));
-                self.budgets.limit = limit;
-            }
-            (None, Some(budget))
-                if kind == ReadKind::WithWrites && budget.spare_bytes() < VALUES_BYTES_MAX =>
-            {
-                budget.note_missed(VALUES_BYTES_MAX);
-                return Err(ClientError::NoRoom(VALUES_BYTES_MAX));
-            }
-            _ => {}
+        if let Some(pinion) = self.budgets.pinion
+            && self.budgets.limit != limit
+            && kind != ReadKind::Small
+        {
+            let id = self.ask(Some(BOUND_ANSWERS))?;
+            self.questions[id as usize] = Question::Abandoned;
+            self.push(call_message(id, pinion, BOUND_ANSWERS, NOTE_WORDS, |params| {
+                params.init_as::<bound_answers_params::Builder<'_>>().set_bytes_max(limit);
+            }));
+            self.budgets.limit = limit;
         }
         Ok(budget.map(|budget| BudgetedRead { budget, kind, limit, taken_bytes: 0 }))
     }
