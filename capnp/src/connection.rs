@@ -3,8 +3,6 @@
 pub mod client;
 #[doc(hidden)]
 pub mod dial;
-#[doc(hidden)]
-pub mod exception_codes;
 pub mod frame;
 pub(crate) mod methods;
 pub(crate) mod rpc;

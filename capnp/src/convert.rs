@@ -5,11 +5,14 @@
 pub(crate) mod access;
 pub(crate) mod addresses;
 pub(crate) mod consensus;
+pub(crate) mod exception;
+pub(crate) mod oversized;
 pub(crate) mod refusal;
 pub(crate) mod region;
 pub(crate) mod sight;
 
 use crate::Refusal;
+use pinion_types::Oversized;
 
 /// Why a message could not be turned into a plain type.
 #[derive(Debug)]
@@ -39,14 +42,14 @@ impl From<Refusal> for DecodeError {
 }
 
 /// The refusal of something that is over its limit.
-pub(crate) fn too_large(what: &str, limit: usize, got: usize) -> Refusal {
-    Refusal::TooLarge { what: what.into(), limit: limit as u64, got: got as u64 }
+pub(crate) fn too_large(what: Oversized, limit: usize, got: usize) -> Refusal {
+    Refusal::TooLarge { what, limit: limit as u64, got: got as u64 }
 }
 
 /// Refuses a list that is longer than `limit`.
-pub(crate) fn check_length(what: &str, length: u32, limit: u32) -> Result<(), Refusal> {
+pub(crate) fn check_length(what: &'static str, length: u32, limit: u32) -> Result<(), Refusal> {
     match length > limit {
-        true => Err(too_large(what, limit as usize, length as usize)),
+        true => Err(too_large(Oversized::other(what), limit as usize, length as usize)),
         false => Ok(()),
     }
 }
@@ -97,7 +100,12 @@ pub(crate) fn read_shortages(
     let read = |shortage: capnp::Result<capnp::text::Reader<'_>>| {
         let shortage = shortage?;
         match shortage.len() > SHORTAGE_BYTES_MAX {
-            true => Err(too_large("a shortage's bytes", SHORTAGE_BYTES_MAX, shortage.len()).into()),
+            true => Err(too_large(
+                Oversized::other("a shortage's bytes"),
+                SHORTAGE_BYTES_MAX,
+                shortage.len(),
+            )
+            .into()),
             false => Ok(text(shortage)),
         }
     };

@@ -61,9 +61,10 @@ pub use connection::client::{Client, ClientError, LinkClient};
 pub use connection::{client, frame, server};
 #[doc(hidden)]
 pub use connection::{dial, tunnel};
+pub use convert::exception::no_authority_key;
 pub use error::WireError;
 pub use limits::{
     ENTRY_BYTES_MAX, Limits, RequestLimits, SMALL_TXN_VALUE_BYTES_MAX, TXN_VALUE_BYTES_MAX,
 };
 pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
-pub use pinion_types::{ErrorCode, PeerChange, PeerChangeKind, Refusal, StoreRecord};
+pub use pinion_types::{ErrorCode, Oversized, PeerChange, PeerChangeKind, Refusal, StoreRecord};

@@ -202,7 +202,7 @@ impl Cluster {
             if let Some(answer) = self.known.watch.until(doubt_at, call.as_mut()).await {
                 retry.answered();
                 // A connection whose rights have changed takes no call, and stays while one waits.
-                if matches!(answer, Err(ClientError::Overloaded(_))) {
+                if matches!(answer, Err(ClientError::Overloaded(_) | ClientError::RightsChanged)) {
                     self.pool.forget(store, address);
                 }
                 return answer;
@@ -256,8 +256,13 @@ impl Cluster {
         is_write: bool,
         error: ClientError,
     ) -> Failure {
-        let is_lost =
-            matches!(error, ClientError::Closed(_) | ClientError::Io(_) | ClientError::TimedOut(_));
+        let is_lost = matches!(
+            error,
+            ClientError::StoppedDuringCall
+                | ClientError::Closed(_)
+                | ClientError::Io(_)
+                | ClientError::TimedOut(_)
+        );
         if is_lost {
             entry.is_not_leader(store);
             notices::failover(self, store, &error);
@@ -267,9 +272,9 @@ impl Cluster {
         }
         match error {
             ClientError::Refused(refused) => self.judge_refusal(entry, store, refused),
-            ClientError::TooManyCalls(_) | ClientError::Overloaded(_) => {
-                Failure::Again(error, Pause::Growing)
-            }
+            ClientError::TooManyCalls(_)
+            | ClientError::Overloaded(_)
+            | ClientError::RightsChanged => Failure::Again(error, Pause::Growing),
             _ if is_lost => Failure::Again(error, self.pause_for_leader(entry)),
             other => Failure::Final(Error::from_failed(other)),
         }
@@ -287,16 +292,23 @@ impl Cluster {
                     None => self.pause_for_leader(entry),
                 }
             }
+            Refusal::CutOff => {
+                entry.is_not_leader(store);
+                self.pause_for_leader(entry)
+            }
             Refusal::EpochNotMatch { current } => self.learn_regions(entry, store, current),
             Refusal::KeyNotInRegion { .. } => {
                 self.known.cache.borrow_mut().remove(entry);
                 Pause::None
             }
-            Refusal::RegionNotFound(_) | Refusal::StoreNotMatch { .. } => {
+            Refusal::RegionNotFound(_)
+            | Refusal::NoRegionForKey
+            | Refusal::StoreNotMatch { .. } => {
                 self.known.cache.borrow_mut().remove(entry);
                 Pause::Growing
             }
-            Refusal::ServerBusy { retry_after } => self.pause_for_busy(*retry_after),
+            Refusal::ServerBusy { retry_after } => self.pause_for_busy(*retry_after, false),
+            Refusal::RateLimited { retry_after } => self.pause_for_busy(*retry_after, true),
             Refusal::ShuttingDown => {
                 self.known.leaves(store);
                 notices::failover(self, store, &refused);
@@ -310,9 +322,9 @@ impl Cluster {
     }
 
     /// Counts a `serverBusy`, and returns the pause after it.
-    pub(crate) fn pause_for_busy(&self, retry_after: Duration) -> Pause {
+    pub(crate) fn pause_for_busy(&self, retry_after: Duration, is_rate_limited: bool) -> Pause {
         self.known.busy.update(|count| count + 1);
-        self.known.was_limited.set(Refusal::ServerBusy { retry_after }.is_over_limit());
+        self.known.was_limited.set(is_rate_limited);
         if self.waits_for_limit() {
             Pause::ForLimit(retry_after)
         } else {

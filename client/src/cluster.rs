@@ -312,10 +312,7 @@ impl Cluster {
             };
             let best = answers.into_iter().max_by_key(|(_, info)| rank(info));
             let Some((store, info)) = best else {
-                return Err(Failure::Again(
-                    Refusal::RegionNotFound(RegionId(0)).into(),
-                    Pause::Growing,
-                ));
+                return Err(Failure::Again(Refusal::NoRegionForKey.into(), Pause::Growing));
             };
             self.known.stores.borrow_mut().note_core(store, info.region.id, info.core);
             let leader =

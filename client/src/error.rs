@@ -1,8 +1,7 @@
 //! Why a call was not done, or may not have been.
 
-use pinion_capnp::connection::exception_codes::STOPPED_DURING_CALL;
 use pinion_capnp::txn::Failure;
-use pinion_capnp::{ClientError, ErrorCode, OperationResult, Refusal, Results};
+use pinion_capnp::{ClientError, OperationResult, Refusal, Results};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
 use pinion_txn::lease::LeaseError;
@@ -170,13 +169,17 @@ impl Error {
                 | TxnRefusal::RolledBack
                 | TxnRefusal::RefreshFailed(_)
                 | TxnRefusal::TooOld(_)
-        ) || self.limit_refusal().is_some()
+        ) || self.limit_pause().is_some()
     }
 
-    /// The refusal by the user's limit, if one has ended a transaction.
-    pub(crate) fn limit_refusal(&self) -> Option<&Refusal> {
-        let Self::Txn(TxnRefusal::Store(refusal)) = self else { return None };
-        refusal.is_over_limit().then_some(refusal)
+    /// The pause that the store asks for, if the user's limit has ended a transaction.
+    pub(crate) fn limit_pause(&self) -> Option<Duration> {
+        match self {
+            Self::Txn(TxnRefusal::Store(Refusal::RateLimited { retry_after })) => {
+                Some(*retry_after)
+            }
+            _ => None,
+        }
     }
 
     /// The failure of a call that has changed nothing, and got no answer in its time.
@@ -245,8 +248,8 @@ fn without_doubt(last: &ClientError) -> String {
         ClientError::Refused(Refusal::Undetermined) => {
             "the peer lost its region or stopped".to_owned()
         }
-        _ if last.code() == Some(ErrorCode::StoppedDuringCall) => {
-            ClientError::Closed(STOPPED_DURING_CALL.to_owned()).to_string()
+        ClientError::StoppedDuringCall => {
+            "the connection is closed: the store stopped during this call".to_owned()
         }
         _ => last.to_string(),
     }

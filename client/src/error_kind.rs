@@ -83,7 +83,7 @@ impl Error {
                 ErrorKind::Undetermined
             }
             Self::Refused(refusal) => of_refusal(refusal),
-            Self::Txn(_) if self.limit_refusal().is_some() => ErrorKind::Conflict,
+            Self::Txn(TxnRefusal::Store(Refusal::RateLimited { .. })) => ErrorKind::Conflict,
             Self::Txn(refusal) => of_txn_refusal(refusal),
             Self::Failed(error) => of_client_error(error),
             Self::TimedOut { .. } => ErrorKind::TimedOut,
@@ -135,17 +135,19 @@ impl Error {
 
 fn of_refusal(refusal: &Refusal) -> ErrorKind {
     match refusal {
-        _ if refusal.code() == Some(ErrorCode::LeasesNotReady) => ErrorKind::Unavailable,
-        _ if refusal.quota().is_some() => ErrorKind::DiskFull,
         Refusal::NotLeader { .. }
         | Refusal::RegionNotFound(_)
+        | Refusal::NoRegionForKey
+        | Refusal::CutOff
         | Refusal::KeyNotInRegion { .. }
         | Refusal::EpochNotMatch { .. }
         | Refusal::StaleCommand
         | Refusal::StoreNotMatch { .. }
         | Refusal::ServerBusy { .. }
+        | Refusal::RateLimited { .. }
+        | Refusal::LeasesNotReady(_)
         | Refusal::ShuttingDown => ErrorKind::Unavailable,
-        Refusal::DiskFull => ErrorKind::DiskFull,
+        Refusal::DiskFull | Refusal::QuotaExceeded { .. } => ErrorKind::DiskFull,
         Refusal::InvalidArgument(_) => ErrorKind::InvalidArgument,
         Refusal::TooLarge { .. } => ErrorKind::TooLarge,
         Refusal::Corruption { .. } => ErrorKind::Corruption,
@@ -176,13 +178,15 @@ fn of_client_error(error: &ClientError) -> ErrorKind {
     match error {
         ClientError::Refused(refusal) => of_refusal(refusal),
         ClientError::Overloaded(_)
+        | ClientError::RightsChanged
+        | ClientError::StoppedDuringCall
         | ClientError::Closed(_)
         | ClientError::Io(_)
         | ClientError::TooManyCalls(_)
         | ClientError::NoRoom(_) => ErrorKind::Unavailable,
         ClientError::TimedOut(_) => ErrorKind::TimedOut,
         ClientError::Unimplemented(_) => ErrorKind::Unsupported,
-        ClientError::Denied(_) => ErrorKind::PermissionDenied,
+        ClientError::Denied(_) | ClientError::NoAuthorityKey(_) => ErrorKind::PermissionDenied,
         ClientError::Tls(_) => ErrorKind::Tls,
         _ => ErrorKind::Other,
     }

@@ -1,6 +1,7 @@
 //! A bound on the values that reads over several regions hold while they wait for further regions.
 
 use crate::{Cluster, Refusal};
+use pinion_types::Oversized;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ impl Gathering {
         let Some(limit) = self.values_bytes_max.get().filter(|limit| got > *limit) else {
             return Ok(());
         };
-        let what = "the bytes of the values of one get".to_owned();
+        let what = Oversized::other("the bytes of the values of one get");
         Err(Refusal::TooLarge { what, limit: limit as u64, got: got as u64 })
     }
 }

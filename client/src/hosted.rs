@@ -10,7 +10,7 @@ mod transaction;
 pub(crate) use transaction::{Hosted, outcome};
 
 use crate::retry::{Failure, Pause, Retry};
-use crate::{ClientError, Cluster, Error, ErrorCode, Refusal, Timestamp, TxnPage, notices};
+use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage, notices};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::txn::hosted::{Reply, Single, Source};
 use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
@@ -85,10 +85,11 @@ impl Cluster {
             }
             ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
             // A late `serverBusy` may mean that the store reaches no leader.
-            ClientError::Refused(Refusal::ServerBusy { retry_after })
-                if is_prompt || error.code() == Some(ErrorCode::RateLimited) =>
-            {
-                Failure::Again(error, self.pause_for_busy(retry_after))
+            ClientError::Refused(Refusal::ServerBusy { retry_after }) if is_prompt => {
+                Failure::Again(error, self.pause_for_busy(retry_after, false))
+            }
+            ClientError::Refused(Refusal::RateLimited { retry_after }) => {
+                Failure::Again(error, self.pause_for_busy(retry_after, true))
             }
             ClientError::Refused(refusal) if !may_pass(&refusal) => {
                 Failure::Final(Error::Refused(refusal))
@@ -112,7 +113,9 @@ impl Cluster {
             let host = connection.with_timeout(time).host().await;
             // The call itself is not sent yet.
             let host = host.map_err(|error| match error {
-                ClientError::Denied(_) | ClientError::Unimplemented(_) => error,
+                ClientError::Denied(_)
+                | ClientError::Unimplemented(_)
+                | ClientError::RightsChanged => error,
                 other => ClientError::Overloaded(other.to_string()),
             })?;
             match host.call(call.clone()).await? {
@@ -166,8 +169,16 @@ pub(crate) fn time_for_store(deadline: Instant) -> Duration {
 
 /// Whether a hosted call that has changed nothing may succeed at another store.
 fn may_pass(refusal: &Refusal) -> bool {
-    use Refusal::{NotLeader, ServerBusy, ShuttingDown, TimedOut, Undetermined};
-    matches!(refusal, ServerBusy { .. } | ShuttingDown | NotLeader { .. } | TimedOut | Undetermined)
+    matches!(
+        refusal,
+        Refusal::ServerBusy { .. }
+            | Refusal::RateLimited { .. }
+            | Refusal::ShuttingDown
+            | Refusal::NotLeader { .. }
+            | Refusal::CutOff
+            | Refusal::TimedOut
+            | Refusal::Undetermined
+    )
 }
 
 /// Reads keys by as many calls as they need, and by one if there are none.

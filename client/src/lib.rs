@@ -148,7 +148,7 @@ pub use pinion_txn::lease::{LeaseError, LeaseId, LeaseInfo};
 pub use pinion_txn::lease::{
     check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
 };
-pub use pinion_types::{ColumnFamily, ErrorCode, Timestamp, TxnRefusal};
+pub use pinion_types::{ColumnFamily, ErrorCode, Oversized, Timestamp, TxnRefusal};
 pub use txn::{At, Changes, TxnOptions, TxnRange};
 #[doc(hidden)]
 pub use txn::{Caller, Draft, Failures, OpenScan, Read};

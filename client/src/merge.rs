@@ -33,7 +33,7 @@ impl Cluster {
         let ask = async |connection: &Connection| match connection.ask(&call).await {
             Err(ClientError::Refused(
                 refusal @ (Refusal::ServerBusy { .. } | Refusal::RegionNotFound(_)),
-            )) if refusal != Refusal::RegionNotFound(RegionId(0)) => Ok(Some(refusal)),
+            )) => Ok(Some(refusal)),
             answer => answer.map(|()| None),
         };
         let mut retry = Retry::new(self.options.admin_timeout);

@@ -185,7 +185,9 @@ pub(crate) async fn connect(
         loop {
             match connect().await {
                 // A store that has just started does not know the users yet.
-                Err(ClientError::Overloaded(_)) if now() + 2 * LOGIN_PAUSE < logins_end => {
+                Err(ClientError::Overloaded(_) | ClientError::RightsChanged)
+                    if now() + 2 * LOGIN_PAUSE < logins_end =>
+                {
                     pinion_runtime::sleep(LOGIN_PAUSE).await;
                 }
                 connected => return connected,

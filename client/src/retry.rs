@@ -157,7 +157,7 @@ impl Retry {
         let wait = match pause {
             Pause::GiveUp => {
                 sleep(GIVE_UP_AFTER.min(self.deadline.since(now()) / 2)).await;
-                return Err(Error::TimedOut { after: self.timeout, last: Refusal::CUT_OFF.into() });
+                return Err(Error::TimedOut { after: self.timeout, last: Refusal::CutOff.into() });
             }
             Pause::None if self.at_once < AT_ONCE_MAX => {
                 self.at_once += 1;

@@ -677,7 +677,7 @@ fn without_transaction(error: Error, after: Duration) -> Error {
     match error {
         Error::TxnUndetermined { .. } => Error::Undetermined(Refusal::Undetermined.into()),
         error if error.is_retryable() => {
-            let last = error.limit_refusal().cloned();
+            let last = error.limit_pause().map(|retry_after| Refusal::RateLimited { retry_after });
             let last = last.unwrap_or_else(|| Refusal::invalid(error.to_string()));
             Error::TimedOut { after, last: last.into() }
         }

@@ -115,14 +115,16 @@ impl Cluster {
 
 fn failure_of(error: ClientError) -> Failure {
     match error {
-        ClientError::Refused(Refusal::ServerBusy { retry_after }) => {
-            Failure::Again(error, Pause::AtLeast(retry_after))
-        }
+        ClientError::Refused(
+            Refusal::ServerBusy { retry_after } | Refusal::RateLimited { retry_after },
+        ) => Failure::Again(error, Pause::AtLeast(retry_after)),
         ClientError::Refused(Refusal::ShuttingDown)
+        | ClientError::StoppedDuringCall
         | ClientError::Closed(_)
         | ClientError::Io(_)
         | ClientError::TimedOut(_)
         | ClientError::Overloaded(_)
+        | ClientError::RightsChanged
         | ClientError::TooManyCalls(_) => Failure::Again(error, Pause::Growing),
         other => Failure::Final(Error::from_sent(other, false)),
     }

@@ -2,8 +2,8 @@
 //! code, and tests/interop/test_package_outcomes.py holds the Python package to them.
 
 use pinion_client::{
-    ClientError, Deadlock, Error, ErrorKind, Refusal, RegionId, Results, StoreId, Timestamp,
-    TxnRefusal,
+    ClientError, Deadlock, Error, ErrorKind, Oversized, Refusal, RegionId, Results, StoreId,
+    Timestamp, TxnRefusal,
 };
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn is_done(kind: &str) -> Option<&'static str> {
     })
 }
 
-fn refusals() -> [Refusal; 17] {
+fn refusals() -> [Refusal; 22] {
     let (region, store, text) = (RegionId(1), StoreId(1), String::new);
     [
         Refusal::NotLeader { region, leader: None },
@@ -30,7 +30,7 @@ fn refusals() -> [Refusal; 17] {
         Refusal::ServerBusy { retry_after: Duration::ZERO },
         Refusal::DiskFull,
         Refusal::InvalidArgument(text()),
-        Refusal::TooLarge { what: text(), limit: 0, got: 0 },
+        Refusal::TooLarge { what: Oversized::Key, limit: 0, got: 0 },
         Refusal::Corruption { file: text(), offset: 0, message: text() },
         Refusal::BatchSpansRegions,
         Refusal::TimedOut,
@@ -38,6 +38,11 @@ fn refusals() -> [Refusal; 17] {
         Refusal::Undetermined,
         Refusal::ClusterNotMatch { requested: 0, actual: 0 },
         Refusal::Internal(text()),
+        Refusal::NoRegionForKey,
+        Refusal::CutOff,
+        Refusal::RateLimited { retry_after: Duration::ZERO },
+        Refusal::QuotaExceeded { quota: text() },
+        Refusal::LeasesNotReady(text()),
     ]
 }
 
@@ -46,11 +51,20 @@ fn the_manual_says_what_the_code_decides() {
     let exceptions = [
         ("disconnected".to_owned(), ClientError::Closed(String::new())),
         ("overloaded".to_owned(), ClientError::Overloaded(String::new())),
+        ("disconnected".to_owned(), ClientError::StoppedDuringCall),
+        ("overloaded".to_owned(), ClientError::RightsChanged),
         ("unimplemented".to_owned(), ClientError::Unimplemented(String::new())),
         ("failed".to_owned(), ClientError::Exception(String::new())),
     ];
     let named = |refusal: Refusal| {
-        let kind = format!("{refusal:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+        let kind = match refusal {
+            Refusal::NoRegionForKey => "regionNotFound".to_owned(),
+            Refusal::CutOff => "notLeader".to_owned(),
+            Refusal::RateLimited { .. } => "serverBusy".to_owned(),
+            Refusal::QuotaExceeded { .. } => "diskFull".to_owned(),
+            Refusal::LeasesNotReady(_) => "invalidArgument".to_owned(),
+            _ => format!("{refusal:?}").chars().take_while(char::is_ascii_alphabetic).collect(),
+        };
         (kind, refusal.into())
     };
     for (kind, error) in refusals().map(named).into_iter().chain(exceptions) {
@@ -66,8 +80,7 @@ fn the_manual_says_what_the_code_decides() {
 #[test]
 fn a_call_that_was_not_done_never_says_that_it_may_be() {
     let after = Duration::from_secs(1);
-    let stopped = "the store stopped during this call; it may have been executed";
-    let lost = [ClientError::TimedOut(after), ClientError::Closed(stopped.to_owned())];
+    let lost = [ClientError::TimedOut(after), ClientError::StoppedDuringCall];
     for last in refusals().map(ClientError::from).into_iter().chain(lost) {
         let text = Error::TimedOut { after, last }.to_string();
         assert!(!text.contains(" may "), "{text}");

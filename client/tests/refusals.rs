@@ -271,7 +271,7 @@ impl AdminService for Fake {
     async fn region(&self, FindRegion { stored_key }: FindRegion) -> Result<RegionInfo, Refusal> {
         let regions = self.0.regions.borrow();
         let found = regions.iter().find(|region| region.contains(&stored_key));
-        found.map(|region| self.info_of(region)).ok_or(Refusal::RegionNotFound(RegionId(0)))
+        found.map(|region| self.info_of(region)).ok_or(Refusal::NoRegionForKey)
     }
 }
 

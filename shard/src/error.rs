@@ -4,8 +4,7 @@ use crate::records::command::MalformedEntry;
 use crate::records::meta::MalformedMeta;
 use crate::records::structures::MalformedStructure;
 use pinion_txn::DamagedRecord;
-use pinion_types::error_code::words;
-use pinion_types::{LogIndex, Refusal, RegionId};
+use pinion_types::{LogIndex, Oversized, Refusal, RegionId};
 use thiserror::Error;
 
 /// An error of a core. Callers get a `Refusal` instead.
@@ -111,7 +110,7 @@ pub enum ShardError {
         cluster: u64,
     },
     /// The values that a command would replace take too much memory.
-    #[error("{}", words::PRESENT_VALUES)]
+    #[error("the present values of a call's keys have {got} bytes; the limit is {limit}")]
     FactsTooLarge {
         /// Bytes that a command may read.
         limit: u64,
@@ -159,7 +158,7 @@ impl ShardError {
                 None => Refusal::Internal(self.to_string()),
             },
             &Self::FactsTooLarge { limit, got } => {
-                Refusal::TooLarge { what: self.to_string(), limit, got }
+                Refusal::TooLarge { what: Oversized::PresentValues, limit, got }
             }
             _ => Refusal::Internal(self.to_string()),
         }

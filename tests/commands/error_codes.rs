@@ -1,18 +1,19 @@
-//! The codes of errors, and the texts that released clients match instead. Those texts are written
-//! out here, because they must never change.
+//! The codes of errors, from real stores.
 
 use super::cluster::cluster;
 use super::process::{Server, scratch};
 use pinion_capnp::{Client as Connection, ClientError, OperationResult, Operations};
-use pinion_client::{Changes, ColumnFamily, Error, ErrorCode, ErrorKind, Refusal, ThinClient};
+use pinion_client::{
+    Changes, ColumnFamily, Error, ErrorCode, ErrorKind, Oversized, Refusal, ThinClient,
+};
 use pinion_harness::server::PATIENCE;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 
 #[track_caller]
-fn assert_too_large(error: &Error, code: ErrorCode, text: &str) {
+fn assert_too_large(error: &Error, code: ErrorCode, subject: &Oversized) {
     assert_eq!((error.kind(), error.code()), (ErrorKind::TooLarge, Some(code)), "{error}");
-    assert!(matches!(error, Error::Refused(Refusal::TooLarge { what, .. }) if what == text));
+    assert!(matches!(error, Error::Refused(Refusal::TooLarge { what, .. }) if what == subject));
 }
 
 #[test]
@@ -34,13 +35,13 @@ fn the_code_of_a_leader_comes_through_another_store() {
         for address in addresses {
             let connection = Connection::connect(address).await.unwrap();
             let error = refused(connection.put(FAMILY, &key, b"v", None).await.unwrap_err());
-            assert_too_large(&error, ErrorCode::KeyTooLarge, "a key's bytes");
+            assert_too_large(&error, ErrorCode::KeyTooLarge, &Oversized::Key);
             let error = refused(connection.put(FAMILY, b"k", &value, None).await.unwrap_err());
-            assert_too_large(&error, ErrorCode::ValueTooLarge, "a value's bytes");
+            assert_too_large(&error, ErrorCode::ValueTooLarge, &Oversized::Value);
 
             let thin = ThinClient::connect(address, PATIENCE).await.unwrap();
             let error = thin.atomic_write(Changes::default().put(&key, b"v")).await.unwrap_err();
-            assert_too_large(&error, ErrorCode::KeyTooLarge, "a key's bytes");
+            assert_too_large(&error, ErrorCode::KeyTooLarge, &Oversized::Key);
         }
         // Each region's part of a batch has its own result.
         let mut operations = Operations::default();
@@ -50,7 +51,7 @@ fn the_code_of_a_leader_comes_through_another_store() {
         let results = results.unwrap();
         assert!(matches!(results.at(1), OperationResult::Done), "{results:?}");
         let OperationResult::Error(refusal) = results.at(0) else { panic!("{results:?}") };
-        assert_too_large(&refusal.clone().into(), ErrorCode::ValueTooLarge, "a value's bytes");
+        assert_too_large(&refusal.clone().into(), ErrorCode::ValueTooLarge, &Oversized::Value);
     })
     .unwrap();
 }

@@ -226,7 +226,9 @@ fn answers_that_nobody_reads_take_bounded_memory() {
                 let found = loop {
                     match client.ask_txn(&versions).await {
                         // The region is moving to the other core.
-                        Err(ClientError::Refused(Refusal::RegionNotFound(_))) => {}
+                        Err(ClientError::Refused(
+                            Refusal::RegionNotFound(_) | Refusal::NoRegionForKey,
+                        )) => {}
                         answer => break answer.unwrap().unwrap(),
                     }
                 };

@@ -257,7 +257,9 @@ impl Credentials {
     /// Notes the failure of a connection that this store has made, if certificates are its cause.
     pub(crate) fn note_failure(&self, error: &io::Error) {
         match Error::within(error).filter(|_| self.shared.is_store) {
-            Some(Error::Tls(why)) if why.contains(tls::REFUSES) => self.note_refusal(why),
+            Some(refusal @ Error::CertificateRefused { .. }) => {
+                self.note_refusal(&refusal.to_string())
+            }
             Some(Error::Tls(why)) => {
                 self.shared.discord.note(why.clone(), false, pinion_runtime::now());
             }

@@ -15,9 +15,13 @@ pub enum Error {
     /// A name, a host or a token is not valid.
     #[error("{0}")]
     Invalid(String),
-    /// The two ends of a connection do not agree on TLS, or one refuses the other's certificate.
+    /// The two ends of a connection do not agree on TLS, or this end refuses the other's
+    /// certificate.
     #[error("{0}")]
     Tls(String),
+    /// The other end of a connection refuses this end's certificate.
+    #[error("the {other} refuses this end's certificate: {why}")]
+    CertificateRefused { other: &'static str, why: String },
     #[error(
         "the store speaks no TLS: connect without certificates, or give the store its own (see \
          `pinion cert`)"

@@ -11,7 +11,7 @@ mod verifier;
 
 pub use rustls::ServerConnection;
 
-pub(crate) use explain::{REFUSES, explain, own as explain_own};
+pub(crate) use explain::{explain, own as explain_own};
 
 use crate::folder::Files;
 use crate::{Authority, Certificate, Digest, Error, Folder, Key, Secret};

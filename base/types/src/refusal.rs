@@ -2,11 +2,11 @@
 //! parts of a store and its clients share.
 
 use crate::key::Escaped;
-use crate::{Peer, Region, RegionId, StoreId};
+use crate::{ErrorCode, Oversized, Peer, Region, RegionId, StoreId};
 use std::time::Duration;
 
-/// Why a call failed. A client acts on the variant and the [code](Self::code); the text is for
-/// people. A write was not done, unless the variant says that it [may be](Self::may_be_done).
+/// Why a call failed. A client acts on the variant; the text is for people. A write was not
+/// done, unless the variant says that it [may be](Self::may_be_done).
 ///
 /// The enum is exhaustive on purpose: the compiler then finds the conversions that lack a new
 /// variant.
@@ -23,6 +23,12 @@ pub enum Refusal {
     /// The store has no such region.
     #[error("region {0} is not on this store; ask for the regions again")]
     RegionNotFound(RegionId),
+    /// The store has no region for the key.
+    #[error("this store has no region for the key; ask for the regions again")]
+    NoRegionForKey,
+    /// The store has reached no majority of the stores for some seconds.
+    #[error("the store reaches no majority of the stores; use another one")]
+    CutOff,
     /// The key is not within the region of the context.
     #[error(
         "key {:?} is not in region {region} [{:?}, {:?})",
@@ -57,27 +63,47 @@ pub enum Refusal {
         /// The store that answers.
         actual: StoreId,
     },
-    /// Too much is in flight, or the user is over its limit: see [`Self::code`]. Nothing was done.
-    #[error(
-        "the server is busy{}; come back in {} ms",
-        crate::error_code::cause_of_busy(*.retry_after),
-        .retry_after.as_millis()
-    )]
+    /// Too much is in flight. Nothing was done.
+    #[error("the server is busy; come back in {} ms", .retry_after.as_millis())]
     ServerBusy {
         /// When to come back.
         retry_after: Duration,
     },
-    /// Writes are refused until there is room on the disk.
+    /// The user is over its limit of calls or bytes a second. The store is healthy, and has done no
+    /// part of the call.
+    #[error(
+        "the server is busy: the user is over its limit of calls or bytes a second; come back in \
+         {} ms",
+        .retry_after.as_millis()
+    )]
+    RateLimited {
+        /// When to come back.
+        retry_after: Duration,
+    },
+    /// Writes are refused until the disk has free space.
     #[error("the disk is full; writes are refused until there is room")]
     DiskFull,
-    /// The call makes no sense, or a [quota](Self::quota) refuses it.
+    /// The keys with a prefix take more space than their quota allows.
+    #[error(
+        "quota exceeded: {quota} allows no more data under its prefix; raise the quota, or delete \
+         keys (transactional ones count until their retention ends)"
+    )]
+    QuotaExceeded {
+        /// The quota's name.
+        quota: String,
+    },
+    /// The call makes no sense.
     #[error("{0}")]
     InvalidArgument(String),
+    /// A store of 0.5.0 grants a cluster's first lease only when all stores have answered it. A
+    /// later try may succeed.
+    #[error("{0}")]
+    LeasesNotReady(String),
     /// A key, a value or a list is over its limit.
-    #[error("{}", crate::size_message::size_message(what, *got, *limit))]
+    #[error("{}", .what.message(*.got, *.limit))]
     TooLarge {
-        /// What is too large, with its unit: `a key's bytes`.
-        what: String,
+        /// The thing that is too large.
+        what: Oversized,
         /// The limit.
         limit: u64,
         /// What came.
@@ -130,6 +156,33 @@ impl Refusal {
         Self::InvalidArgument(text.into())
     }
 
+    /// The code that this refusal has on the wire, if it has one.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::CutOff => Some(ErrorCode::CutOff),
+            Self::RateLimited { .. } => Some(ErrorCode::RateLimited),
+            Self::QuotaExceeded { .. } => Some(ErrorCode::QuotaExceeded),
+            Self::LeasesNotReady(_) => Some(ErrorCode::LeasesNotReady),
+            Self::TooLarge { what, .. } => what.code(),
+            _ => None,
+        }
+    }
+
+    /// The name of the exceeded quota, if one has refused the write.
+    pub fn quota(&self) -> Option<&str> {
+        if let Self::QuotaExceeded { quota } = self { Some(quota) } else { None }
+    }
+
+    /// The pause that the store asks for, if it is busy or the user is over its limit.
+    pub fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::ServerBusy { retry_after } | Self::RateLimited { retry_after } => {
+                Some(*retry_after)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether a write that a store has answered with this may be done, now or later.
     ///
     /// All parts of Pinion decide that here. Tests hold the manual and the Python package to it.
@@ -141,13 +194,18 @@ impl Refusal {
             }
             Self::NotLeader { .. }
             | Self::RegionNotFound(_)
+            | Self::NoRegionForKey
+            | Self::CutOff
             | Self::KeyNotInRegion { .. }
             | Self::EpochNotMatch { .. }
             | Self::StaleCommand
             | Self::StoreNotMatch { .. }
             | Self::ServerBusy { .. }
+            | Self::RateLimited { .. }
             | Self::DiskFull
+            | Self::QuotaExceeded { .. }
             | Self::InvalidArgument(_)
+            | Self::LeasesNotReady(_)
             | Self::TooLarge { .. }
             | Self::BatchSpansRegions
             | Self::ShuttingDown
@@ -157,10 +215,7 @@ impl Refusal {
 }
 
 fn not_leader(region: RegionId, leader: Option<&Peer>) -> String {
-    let hint: String = match leader {
-        None if region == RegionId(0) => {
-            return "the store reaches no majority of the stores; use another one".into();
-        }
+    let hint = match leader {
         None => "no leader is known, come back later".into(),
         Some(peer) => format!("ask peer {} on store {}", peer.id, peer.store),
     };

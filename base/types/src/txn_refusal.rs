@@ -1,7 +1,7 @@
 //! Why a transactional call was refused. On the wire it is an `Error` of the transactional schema.
 
 use crate::key::Escaped;
-use crate::{Refusal, Timestamp};
+use crate::{ErrorCode, Oversized, Refusal, Timestamp};
 
 /// Why a transactional call was not done. Keys are the callers' keys.
 ///
@@ -50,15 +50,26 @@ pub enum TxnRefusal {
     #[error("the timestamp is in the future: the latest one is {0}")]
     FromFuture(Timestamp),
     /// The transaction is over a limit.
-    #[error("{}", crate::size_message::size_message(what, *got, *limit))]
+    #[error("{}", .what.message(*.got, *.limit))]
     TooLarge {
-        /// What is too large, with its unit: `a value's bytes`.
-        what: String,
+        /// The thing that is too large.
+        what: Oversized,
         /// The limit.
         limit: u64,
         /// What came.
         got: u64,
     },
+}
+
+impl TxnRefusal {
+    /// The code that this refusal has on the wire, if it has one.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Store(refusal) => refusal.code(),
+            Self::TooLarge { what, .. } => what.code(),
+            _ => None,
+        }
+    }
 }
 
 /// A lock that is in somebody's way.

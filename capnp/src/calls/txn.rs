@@ -271,7 +271,7 @@ pub fn answer_of<T>(result: Result<T, TxnRefusal>) -> TxnAnswer<T> {
 
 /// Reads a list of bounded length.
 fn read_list<T, R>(
-    what: &str,
+    what: &'static str,
     len: u32,
     limit: usize,
     items: impl Iterator<Item = R>,

@@ -32,6 +32,7 @@ use crate::calls::raw::request::{method_of, request_words, write_request};
 use crate::calls::txn::{Get, GetEach, Locks, ScanCall, TxnKv};
 use crate::connection::frame::FrameError;
 use crate::connection::methods::{BULK_LOAD, PINION, PINION_ADMIN, PINION_RAW, PINION_TXN, RAW};
+use crate::convert::exception::{RIGHTS_CHANGED, STOPPED_DURING_CALL};
 use crate::generated::raw_capnp;
 use crate::interface::{Answer, Interface, MESSAGE_WORDS, Method};
 use crate::{OperationKind, RawCall, RawReply, RawRequest, Refusal};
@@ -41,7 +42,7 @@ use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{now, sleep, spawn};
 use pinion_security::{Access, Rights};
-use pinion_types::ColumnFamily;
+use pinion_types::{ColumnFamily, ErrorCode};
 use std::cell::Cell;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -70,6 +71,12 @@ pub enum ClientError {
     /// The connection has too much in flight.
     #[error("the server is overloaded: {0}")]
     Overloaded(String),
+    /// The connection takes no more calls, because its rights have changed. Nothing was done.
+    #[error("the server is overloaded: {}", RIGHTS_CHANGED)]
+    RightsChanged,
+    /// The store stopped during the call. A write may be done.
+    #[error("the connection is closed: {}", STOPPED_DURING_CALL)]
+    StoppedDuringCall,
     /// The connection is closed.
     #[error("the connection is closed: {0}")]
     Closed(String),
@@ -88,6 +95,9 @@ pub enum ClientError {
     /// The caller lacks a right, or its identity is refused. Nothing was done.
     #[error("permission denied: {0}")]
     Denied(String),
+    /// The store cannot sign the certificate of a new store. Another store may be able to.
+    #[error("permission denied: {0}")]
+    NoAuthorityKey(String),
     /// The two ends do not agree on TLS, or one refuses the other's certificate.
     #[error("{0}")]
     Tls(String),
@@ -98,11 +108,23 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// The code of this error, if it has one.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Refused(refusal) => refusal.code(),
+            Self::RightsChanged => Some(ErrorCode::RightsChanged),
+            Self::StoppedDuringCall => Some(ErrorCode::StoppedDuringCall),
+            Self::NoAuthorityKey(_) => Some(ErrorCode::NoAuthorityKey),
+            _ => None,
+        }
+    }
+
     /// Whether a write that was sent, and has ended with this, may be done, now or later.
     pub fn may_be_done(&self) -> bool {
         match self {
             Self::Refused(refusal) => refusal.may_be_done(),
             Self::Exception(_)
+            | Self::StoppedDuringCall
             | Self::Closed(_)
             | Self::Io(_)
             | Self::Protocol(_)
@@ -110,8 +132,10 @@ impl ClientError {
             | Self::Tls(_) => true,
             Self::Unimplemented(_)
             | Self::Overloaded(_)
+            | Self::RightsChanged
             | Self::TooManyCalls(_)
             | Self::Denied(_)
+            | Self::NoAuthorityKey(_)
             | Self::NoRoom(_) => false,
         }
     }

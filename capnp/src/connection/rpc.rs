@@ -2,6 +2,7 @@
 //! them.
 
 use crate::Refusal;
+use crate::convert::exception::{DENIED, type_of};
 use capnp::any_pointer;
 use capnp::message::{Builder, HeapAllocator};
 use capnp_rpc::rpc_capnp::{exception, message, return_};
@@ -16,12 +17,6 @@ pub(crate) fn message(words: usize) -> Builder<HeapAllocator> {
 const EXCEPTION_WORDS: usize = 32;
 /// Bytes of an exception's text at most.
 const REASON_BYTES_MAX: usize = 4096;
-
-/// The reason in the `Abort` of a store that stops. Clients compare it, so it must not change.
-pub(crate) const STOPPING: &str = "the store is stopping; unanswered calls were not executed";
-
-/// The reason of an `overloaded` on a connection that is ending. Clients compare its last words.
-pub(crate) const RIGHTS_CHANGED: &str = "the rights of this connection have changed: connect again";
 
 /// An `Abort`: the connection ends, and why.
 pub(crate) fn abort(kind: exception::Type, reason: &str) -> Builder<HeapAllocator> {
@@ -46,16 +41,8 @@ pub(crate) fn exception(
 
 /// A `Return` with a refusal as an exception, for methods whose results have no place for one.
 pub(crate) fn refusal(answer: u32, refusal: &Refusal) -> Builder<HeapAllocator> {
-    let kind = match refusal {
-        Refusal::ServerBusy { .. } => exception::Type::Overloaded,
-        Refusal::ShuttingDown => exception::Type::Disconnected,
-        _ => exception::Type::Failed,
-    };
-    exception(answer, kind, &crate::convert::sight::refusal(refusal).to_string())
+    exception(answer, type_of(refusal), &crate::convert::sight::refusal(refusal).to_string())
 }
-
-/// How the reason of an exception begins if the caller lacks a right. Clients compare it.
-pub(crate) const DENIED: &str = "permission denied: ";
 
 /// A `Return` that says that the caller lacks a right, and which.
 pub(crate) fn denied(answer: u32, why: &str) -> Builder<HeapAllocator> {

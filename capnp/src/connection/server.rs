@@ -47,6 +47,7 @@ mod work;
 
 use crate::connection::frame::FrameError;
 use crate::convert::addresses::{self, Addresses};
+use crate::convert::exception::{DENIED, STOPPING};
 use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService};
 pub use admission::permits::check_range;
 #[doc(hidden)]
@@ -113,10 +114,10 @@ pub enum ConnectionError {
     #[error(transparent)]
     Crowded(#[from] Crowded),
     /// The pool was closed, and all calls that had begun were answered.
-    #[error("{}", super::rpc::STOPPING)]
+    #[error("{}", STOPPING)]
     Stopping,
     /// The peer has shown no certificate, and has not logged in.
-    #[error("{}no login within {:?}", super::rpc::DENIED, guard::LOGIN_MAX)]
+    #[error("{}no login within {:?}", DENIED, guard::LOGIN_MAX)]
     NoLogin,
     /// The peer has stopped sending in the middle of a large message.
     #[error("the rest of a large message did not come for {0:?}")]
@@ -163,7 +164,7 @@ pub async fn turn_away(
 ) -> io::Result<()> {
     let abort = match why {
         Barred::Unconfirmed => super::rpc::abort(exception::Type::Overloaded, &why.to_string()),
-        _ => super::rpc::abort(exception::Type::Failed, &format!("{}{why}", super::rpc::DENIED)),
+        _ => super::rpc::abort(exception::Type::Failed, &format!("{DENIED}{why}")),
     };
     stream.write_all(&capnp::serialize::write_message_to_words(&abort)).await?;
     stream.close().await?;

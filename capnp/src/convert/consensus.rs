@@ -6,7 +6,7 @@ use crate::generated::link_capnp as schema;
 use bytes::Bytes;
 use capnp::primitive_list;
 use pinion_raft::{ConfState, Entry, EntryKind, Message, MessageKind, Snapshot, SnapshotMetadata};
-use pinion_types::{LogIndex, PeerId, Term};
+use pinion_types::{LogIndex, Oversized, PeerId, Term};
 
 /// Entries of all messages of one batch at most: 131,072, which is far more than a batch of the
 /// sender's bounds holds. More would let a small message take much memory; fewer would refuse a
@@ -135,7 +135,7 @@ fn read_entries(
 ) -> Result<Vec<Entry>, DecodeError> {
     let Some(left) = entries_left.checked_sub(list.len()) else {
         return Err(Refusal::TooLarge {
-            what: "the number of a batch's entries".into(),
+            what: Oversized::other("the number of a batch's entries"),
             limit: ENTRIES_MAX.into(),
             got: u64::from(ENTRIES_MAX - *entries_left) + u64::from(list.len()),
         }

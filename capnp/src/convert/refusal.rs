@@ -1,14 +1,23 @@
 //! Errors as data.
+//!
+//! The schema has fewer kinds than [`Refusal`] has variants, because a client takes a kind that it
+//! does not know for an unknown outcome. The other variants are a kind with a code (decision 0083),
+//! or with the region 0, which does not exist.
 
+use super::oversized::{phrase, read_oversized};
 use super::region::{read_peer, read_region, write_peer, write_region};
 use super::{DecodeError, list_length, millis32, text};
 use crate::Refusal;
-use crate::generated::common_capnp::error::{Builder, Reader, WhichReader};
-use pinion_types::{RegionId, StoreId};
+use crate::generated::common_capnp::error::{
+    Builder, Reader, WhichReader, epoch_not_match, not_leader,
+};
+use pinion_types::{ErrorCode, RegionId, StoreId};
 use std::time::Duration;
 
 /// Most regions that `epochNotMatch` may carry.
 const REGIONS_MAX: u32 = 1024;
+/// The region in an error that is about no region.
+const NO_REGION: RegionId = RegionId(0);
 
 pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
     let error = &*super::sight::refusal(error);
@@ -16,10 +25,17 @@ pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
     if let Some(code) = error.code() {
         builder.set_code(code.name());
     }
-    if let Some(quota) = error.quota() {
-        builder.set_quota(quota);
-        return builder.set_disk_full(());
-    }
+    write_kind(builder, error);
+}
+
+/// Writes a [`Refusal::RateLimited`] with a message that names the user and its limit.
+pub(crate) fn write_rate_limited(mut builder: Builder<'_>, message: &str, retry_after: Duration) {
+    builder.set_message(message);
+    builder.set_code(ErrorCode::RateLimited.name());
+    write_kind(builder, &Refusal::RateLimited { retry_after });
+}
+
+fn write_kind(mut builder: Builder<'_>, error: &Refusal) {
     match error {
         Refusal::NotLeader { region, leader } => {
             let mut group = builder.init_not_leader();
@@ -34,6 +50,8 @@ pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
         Refusal::RegionNotFound(region) => {
             builder.init_region_not_found().set_region_id(region.0);
         }
+        Refusal::NoRegionForKey => builder.init_region_not_found().set_region_id(NO_REGION.0),
+        Refusal::CutOff => builder.init_not_leader().set_region_id(NO_REGION.0),
         Refusal::KeyNotInRegion { key, region, start, end } => {
             let mut group = builder.init_key_not_in_region();
             group.set_region_id(region.0);
@@ -54,11 +72,17 @@ pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
             group.set_requested_store_id(requested.0);
             group.set_actual_store_id(actual.0);
         }
-        Refusal::ServerBusy { retry_after } => {
+        Refusal::ServerBusy { retry_after } | Refusal::RateLimited { retry_after } => {
             builder.init_server_busy().set_retry_after_ms(millis32(*retry_after));
         }
         Refusal::DiskFull => builder.set_disk_full(()),
-        Refusal::InvalidArgument(_) => builder.set_invalid_argument(()),
+        Refusal::QuotaExceeded { quota } => {
+            builder.set_quota(quota.as_str());
+            builder.set_disk_full(());
+        }
+        Refusal::InvalidArgument(_) | Refusal::LeasesNotReady(_) => {
+            builder.set_invalid_argument(())
+        }
         Refusal::TooLarge { limit, got, .. } => {
             let mut group = builder.init_too_large();
             group.set_limit(*limit);
@@ -87,67 +111,58 @@ fn write_message(mut builder: Builder<'_>, error: &Refusal) {
     match error {
         Refusal::InvalidArgument(message)
         | Refusal::Internal(message)
-        | Refusal::TooLarge { what: message, .. }
+        | Refusal::LeasesNotReady(message)
         | Refusal::Corruption { message, .. } => builder.set_message(message.as_str()),
+        Refusal::TooLarge { what, .. } => builder.set_message(phrase(what)),
+        Refusal::NoRegionForKey => write_message(builder, &Refusal::RegionNotFound(NO_REGION)),
         _ => builder.set_message(error.to_string().as_str()),
     }
 }
 
 pub(crate) fn read_error(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
-    Ok(read_kind(reader)?.with_code_named(&text(reader.get_code()?)))
-}
-
-fn read_kind(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
     let message = text(reader.get_message()?);
+    let code = text(reader.get_code()?);
     let Ok(which) = reader.which() else {
         return Ok(Refusal::Internal(format!("an error of a newer kind: {message}")));
     };
     Ok(match which {
         WhichReader::Internal(()) => Refusal::Internal(message),
-        WhichReader::NotLeader(group) => Refusal::NotLeader {
-            region: RegionId(group.get_region_id()),
-            leader: group
-                .has_leader()
-                .then(|| group.get_leader())
-                .transpose()?
-                .map(read_peer)
-                .transpose()?,
+        WhichReader::NotLeader(group) => read_not_leader(group)?,
+        WhichReader::RegionNotFound(group) => match RegionId(group.get_region_id()) {
+            NO_REGION => Refusal::NoRegionForKey,
+            region => Refusal::RegionNotFound(region),
         },
-        WhichReader::RegionNotFound(group) => {
-            Refusal::RegionNotFound(RegionId(group.get_region_id()))
-        }
         WhichReader::KeyNotInRegion(group) => Refusal::KeyNotInRegion {
             key: group.get_key()?.to_vec(),
             region: RegionId(group.get_region_id()),
             start: group.get_start()?.to_vec(),
             end: group.get_end()?.to_vec(),
         },
-        WhichReader::EpochNotMatch(group) => {
-            let regions = group.get_current_regions()?;
-            if regions.len() > REGIONS_MAX {
-                return Err(
-                    Refusal::invalid(format!("{} regions in one error", regions.len())).into()
-                );
-            }
-            Refusal::EpochNotMatch {
-                current: regions.iter().map(read_region).collect::<Result<_, _>>()?,
-            }
-        }
+        WhichReader::EpochNotMatch(group) => read_epoch_not_match(group)?,
         WhichReader::StaleCommand(()) => Refusal::StaleCommand,
         WhichReader::StoreNotMatch(group) => Refusal::StoreNotMatch {
             requested: StoreId(group.get_requested_store_id()),
             actual: StoreId(group.get_actual_store_id()),
         },
-        WhichReader::ServerBusy(group) => Refusal::ServerBusy {
-            retry_after: Duration::from_millis(group.get_retry_after_ms().into()),
+        WhichReader::ServerBusy(group) => {
+            let retry_after = Duration::from_millis(group.get_retry_after_ms().into());
+            if code == ErrorCode::RateLimited.name() {
+                Refusal::RateLimited { retry_after }
+            } else {
+                Refusal::ServerBusy { retry_after }
+            }
+        }
+        WhichReader::DiskFull(()) => match text(reader.get_quota()?) {
+            quota if quota.is_empty() => Refusal::DiskFull,
+            quota => Refusal::QuotaExceeded { quota },
         },
-        WhichReader::DiskFull(()) => match text(reader.get_quota()?).as_str() {
-            "" => Refusal::DiskFull,
-            quota => Refusal::over_quota(quota),
-        },
+        WhichReader::InvalidArgument(()) if code == ErrorCode::LeasesNotReady.name() => {
+            Refusal::LeasesNotReady(message)
+        }
         WhichReader::InvalidArgument(()) => Refusal::InvalidArgument(message),
         WhichReader::TooLarge(group) => {
-            Refusal::TooLarge { what: message, limit: group.get_limit(), got: group.get_got() }
+            let what = read_oversized(message, &code);
+            Refusal::TooLarge { what, limit: group.get_limit(), got: group.get_got() }
         }
         WhichReader::Corruption(group) => Refusal::Corruption {
             file: text(group.get_file()?),
@@ -163,6 +178,23 @@ fn read_kind(reader: Reader<'_>) -> Result<Refusal, DecodeError> {
             actual: group.get_actual_cluster_id(),
         },
     })
+}
+
+fn read_not_leader(group: not_leader::Reader<'_>) -> Result<Refusal, DecodeError> {
+    let leader = if group.has_leader() { Some(read_peer(group.get_leader()?)?) } else { None };
+    Ok(match (RegionId(group.get_region_id()), leader) {
+        (NO_REGION, None) => Refusal::CutOff,
+        (region, leader) => Refusal::NotLeader { region, leader },
+    })
+}
+
+fn read_epoch_not_match(group: epoch_not_match::Reader<'_>) -> Result<Refusal, DecodeError> {
+    let regions = group.get_current_regions()?;
+    if regions.len() > REGIONS_MAX {
+        return Err(Refusal::invalid(format!("{} regions in one error", regions.len())).into());
+    }
+    let current = regions.iter().map(read_region).collect::<Result<_, _>>()?;
+    Ok(Refusal::EpochNotMatch { current })
 }
 
 #[cfg(test)]

@@ -105,11 +105,16 @@ fn hide_in_refusal(keys: &Prefixes, error: &mut Refusal) {
         }
         Refusal::NotLeader { .. }
         | Refusal::RegionNotFound(_)
+        | Refusal::NoRegionForKey
+        | Refusal::CutOff
         | Refusal::StaleCommand
         | Refusal::StoreNotMatch { .. }
         | Refusal::ServerBusy { .. }
+        | Refusal::RateLimited { .. }
         | Refusal::DiskFull
+        | Refusal::QuotaExceeded { .. }
         | Refusal::InvalidArgument(_)
+        | Refusal::LeasesNotReady(_)
         | Refusal::TooLarge { .. }
         | Refusal::BatchSpansRegions
         | Refusal::TimedOut

@@ -11,6 +11,7 @@ use futures_util::stream::{self, Peekable};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pinion_capnp::limits::{ENTRY_BYTES_MAX, RequestLimits};
 use pinion_capnp::raw::check_ttl;
+use pinion_types::Oversized;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
@@ -156,7 +157,11 @@ impl LoadOptions {
             if bytes > self.batch_bytes_max && !batch.is_empty() {
                 break;
             }
-            check_size("a pair's bytes", ENTRY_BYTES_MAX, key.len() + value.len())?;
+            check_size(
+                Oversized::other("a pair's bytes"),
+                ENTRY_BYTES_MAX,
+                key.len() + value.len(),
+            )?;
             batch.put(self.family, key, value, self.ttl);
             pairs.next().await;
         }

@@ -6,7 +6,7 @@
 
 use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, page, time_for_store};
 use crate::retry::Retry;
-use crate::{ClientError, Cluster, Error, Timestamp, TxnOptions, TxnPage, TxnRefusal};
+use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnOptions, TxnPage, TxnRefusal};
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
@@ -123,12 +123,13 @@ impl Hosted {
 
     /// Makes an error retryable after which nothing is committed, and another store may do better.
     pub(crate) fn or_rolled_back(&self, error: Error) -> Error {
-        use ClientError::{Closed, Io, Overloaded, TooManyCalls};
+        use ClientError::{Closed, Io, Overloaded, RightsChanged, StoppedDuringCall, TooManyCalls};
         match error {
-            Error::Failed(Closed(_) | Io(_) | Overloaded(_) | TooManyCalls(_)) => {
-                Error::Txn(TxnRefusal::RolledBack)
-            }
-            Error::Refused(refusal) if self.names_limit && refusal.is_over_limit() => {
+            Error::Failed(
+                StoppedDuringCall | Closed(_) | Io(_) | Overloaded(_) | RightsChanged
+                | TooManyCalls(_),
+            ) => Error::Txn(TxnRefusal::RolledBack),
+            Error::Refused(refusal @ Refusal::RateLimited { .. }) if self.names_limit => {
                 Error::Txn(refusal.into())
             }
             Error::Refused(refusal) if may_pass(&refusal) => Error::Txn(TxnRefusal::RolledBack),

@@ -8,9 +8,9 @@ use crate::retry::{Failure, Retry};
 use crate::{Atomicity, ColumnFamily, Error, Operations, Refusal, Results};
 use pinion_capnp::{ClientError, OperationKind, RawCall, RawReply, RawRequest};
 use pinion_runtime::{compiled_once, now};
-use pinion_types::RegionId;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
+use pinion_types::{Oversized, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -200,9 +200,9 @@ fn wire_error(error: Error) -> Refusal {
             refused
         }
         Error::Undetermined(_) => Refusal::Undetermined,
-        // Only a gateway sees this. No other refusal has the limit 0.
+        // Only a gateway sees this.
         Error::Failed(ClientError::NoRoom(bytes)) => {
-            Refusal::TooLarge { what: String::new(), limit: 0, got: bytes as u64 }
+            Refusal::TooLarge { what: Oversized::ForwardedAnswer, limit: 0, got: bytes as u64 }
         }
         Error::Failed(why) if why.may_be_done() => Refusal::Internal(why.to_string()),
         Error::Failed(_) | Error::Denied(_) => Refusal::invalid(error.to_string()),

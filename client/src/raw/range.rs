@@ -138,7 +138,7 @@ impl Cluster {
         }
         self.look_up_all().await?;
         let found = self.known.cache.borrow().find_before(stored);
-        let missing = || Refusal::RegionNotFound(crate::RegionId(0)).into();
+        let missing = || Refusal::NoRegionForKey.into();
         found.ok_or_else(|| Failure::Again(missing(), crate::retry::Pause::Growing))
     }
 

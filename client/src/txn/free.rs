@@ -12,6 +12,7 @@ use bytes::Bytes;
 use pinion_capnp::txn::{Claim, TxnPair};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
+use pinion_types::Oversized;
 use std::time::Duration;
 
 /// Candidates of the first scan beyond the keys that are wanted. Each further scan takes twice as
@@ -39,7 +40,11 @@ impl Transaction {
     #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn lock_free_versions(&self, range: &TxnRange) -> Result<Vec<TxnPair>, Error> {
-        check_size("the number of keys to lock", KEYS_AT_ONCE_MAX, range.0.limit)?;
+        check_size(
+            Oversized::other("the number of keys to lock"),
+            KEYS_AT_ONCE_MAX,
+            range.0.limit,
+        )?;
         self.locking.check()?;
         let pairs = match &self.snapshot.hosted {
             Some(host) => self.lock_free_at_host(host, range).await,
@@ -53,7 +58,11 @@ impl Transaction {
     #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn lock_free_keys(&self, range: &TxnRange) -> Result<Vec<Key>, Error> {
-        check_size("the number of keys to lock", KEYS_AT_ONCE_MAX, range.0.limit)?;
+        check_size(
+            Oversized::other("the number of keys to lock"),
+            KEYS_AT_ONCE_MAX,
+            range.0.limit,
+        )?;
         self.locking.check()?;
         let pairs = self.lock_free_here(range, false).await;
         let pairs = pairs.inspect_err(|error| self.locking.end(error))?;

@@ -16,9 +16,8 @@ use pinion_txn::compute::{ComputeError, Edit, Operation};
 use pinion_txn::lease::record::{self, Grant, Record, Since};
 use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
-use pinion_types::error_code::words;
 use pinion_types::key::Escaped;
-use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use pinion_types::{Oversized, Refusal, Timestamp, TxnRefusal};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -159,7 +158,7 @@ impl Transaction {
         }
         let mut by_lease = BTreeMap::<LeaseId, Vec<Key>>::new();
         for (key, id) in attached {
-            check_size(words::LEASED_KEY, KEY_BYTES_MAX, key.caller_key_inline().len())?;
+            check_size(Oversized::LeasedKey, KEY_BYTES_MAX, key.caller_key_inline().len())?;
             if is_alone {
                 self.keep_fence(&key, id).await?;
             }
@@ -230,8 +229,8 @@ fn about_leases(error: Error, pruned: &[LeaseId]) -> Error {
             if !pruned.contains(&id) {
                 return Error::Txn(TxnRefusal::RolledBack);
             }
-            let (what, got) =
-                (format!("the number of lease {id}'s keys"), value.saturating_add(*amount));
+            let what = Oversized::other(format!("the number of lease {id}'s keys"));
+            let got = value.saturating_add(*amount);
             Refusal::TooLarge { what, limit: KEYS_MAX as u64, got: got.unsigned_abs() }.into()
         }
         _ => error,

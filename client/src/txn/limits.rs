@@ -1,8 +1,7 @@
 //! How much a transaction may write.
 
 use crate::Error;
-use pinion_types::Refusal;
-use pinion_types::error_code::words;
+use pinion_types::{Oversized, Refusal};
 
 /// Bytes of keys and values that a transaction may write: 256 MiB.
 const BYTES_MAX: usize = 256 << 20;
@@ -33,9 +32,10 @@ impl Size {
         if key.is_empty() {
             return Err(Refusal::invalid("the key is empty").into());
         }
-        check_size(words::KEY, KEY_BYTES_MAX, key.len())?;
+        check_size(Oversized::Key, KEY_BYTES_MAX, key.len())?;
         let size = self.unchecked(key.len(), before, value).with_bytes(0)?;
-        check_size("the number of a transaction's keys", KEYS_MAX, size.keys).map(|()| size)
+        check_size(Oversized::other("the number of a transaction's keys"), KEYS_MAX, size.keys)
+            .map(|()| size)
     }
 
     /// The same for a write that was checked elsewhere.
@@ -49,20 +49,19 @@ impl Size {
     /// The size with the bytes of a condition or an operand.
     pub(super) fn with_bytes(self, more: usize) -> Result<Self, Error> {
         let bytes = self.bytes + more;
-        check_size("a transaction's bytes", BYTES_MAX, bytes).map(|()| Self { bytes, ..self })
+        check_size(Oversized::other("a transaction's bytes"), BYTES_MAX, bytes)
+            .map(|()| Self { bytes, ..self })
     }
 }
 
 pub(super) fn check_value(bytes: usize) -> Result<(), Error> {
-    check_size(words::BUFFERED_VALUE, VALUE_BYTES_MAX, bytes)
+    check_size(Oversized::BufferedValue, VALUE_BYTES_MAX, bytes)
 }
 
-pub(crate) fn check_size(what: &str, limit: usize, got: usize) -> Result<(), Error> {
+#[inline]
+pub(crate) fn check_size(what: Oversized, limit: usize, got: usize) -> Result<(), Error> {
     match got > limit {
-        true => {
-            Err(Refusal::TooLarge { what: what.to_owned(), limit: limit as u64, got: got as u64 }
-                .into())
-        }
+        true => Err(Refusal::TooLarge { what, limit: limit as u64, got: got as u64 }.into()),
         false => Ok(()),
     }
 }

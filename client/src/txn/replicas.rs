@@ -101,7 +101,9 @@ impl Cluster {
                 self.learn_cores(store, entry.region.id);
                 return Some(answer);
             }
-            Some(Err(ClientError::Refused(Refusal::RegionNotFound(_)))) => {
+            Some(Err(ClientError::Refused(
+                Refusal::RegionNotFound(_) | Refusal::NoRegionForKey,
+            ))) => {
                 self.known.cache.borrow_mut().remove(entry);
             }
             Some(Err(ClientError::NoRoom(_))) => {}

@@ -206,10 +206,7 @@ impl Cluster {
             };
             footprint = Some(transaction.into_footprint());
             let why = ClientError::Refused(Refusal::invalid(error.to_string()));
-            let pause = match error.limit_refusal() {
-                Some(Refusal::ServerBusy { retry_after }) => Pause::AtLeast(*retry_after),
-                _ => Pause::None,
-            };
+            let pause = error.limit_pause().map_or(Pause::None, Pause::AtLeast);
             if retry.after(Failure::Again(why, pause)).await.is_err() {
                 return Err(error);
             }

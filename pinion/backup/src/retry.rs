@@ -44,6 +44,8 @@ pub(crate) fn is_passing(error: &Error) -> bool {
             refusal,
             Refusal::DiskFull
                 | Refusal::InvalidArgument(_)
+                | Refusal::QuotaExceeded { .. }
+                | Refusal::LeasesNotReady(_)
                 | Refusal::TooLarge { .. }
                 | Refusal::ClusterNotMatch { .. }
         ),

@@ -142,5 +142,11 @@ pub(crate) async fn ask_to_join(
 
 /// Whether another store may be able to answer the call.
 fn may_be_elsewhere(error: &Refusal) -> bool {
-    matches!(error, Refusal::NotLeader { .. } | Refusal::RegionNotFound(_))
+    matches!(
+        error,
+        Refusal::NotLeader { .. }
+            | Refusal::CutOff
+            | Refusal::RegionNotFound(_)
+            | Refusal::NoRegionForKey
+    )
 }

@@ -119,7 +119,7 @@ impl Shard {
         what: impl AsyncFnOnce(Rc<Coordinator<LedRegion>>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let route = self.router().find(&[Zone::System.prefix()]).map(|it| (it.core, it.region.id));
-        let (core, region) = route.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+        let (core, region) = route.ok_or(Refusal::NoRegionForKey)?;
         let run = async move |shard: Self| what(shard.coordinator(shard.leading(region)?)).await;
         self.call(core, run).await.map_err(NoAnswer::for_read)?
     }
@@ -177,14 +177,22 @@ impl Shard {
                     self.ask_by_link(leader.store, &call).await
                 }
                 // This store's peer may be silent, and not know who leads.
-                Err(Refusal::RegionNotFound(_) | Refusal::NotLeader { leader: None, .. }) => {
-                    self.ask_elsewhere(&call).await
-                }
+                Err(
+                    Refusal::RegionNotFound(_)
+                    | Refusal::NoRegionForKey
+                    | Refusal::CutOff
+                    | Refusal::NotLeader { leader: None, .. },
+                ) => self.ask_elsewhere(&call).await,
                 answer => answer,
             };
             match answer {
                 Ok(reply) => return Ok(reply),
-                Err(error @ (Refusal::InvalidArgument(_) | Refusal::TooLarge { .. })) => {
+                Err(
+                    error @ (Refusal::InvalidArgument(_)
+                    | Refusal::QuotaExceeded { .. }
+                    | Refusal::LeasesNotReady(_)
+                    | Refusal::TooLarge { .. }),
+                ) => {
                     return Err(error);
                 }
                 Err(error) => refused = error,
@@ -196,7 +204,7 @@ impl Shard {
 
     /// Asks the other stores one after the other. This store has no peer of the system region.
     async fn ask_elsewhere(&self, call: &ClusterCall) -> ClusterAnswer {
-        let mut refused = Refusal::RegionNotFound(RegionId(0));
+        let mut refused = Refusal::NoRegionForKey;
         for store in self.0.transport.stores().others() {
             match self.ask_by_link(store, call).await {
                 Ok(reply) => return Ok(reply),

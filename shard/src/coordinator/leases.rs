@@ -27,7 +27,7 @@ use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::record::{Grant, Since};
 use pinion_txn::lease::table::LeaseTable;
 use pinion_txn::lease::{LEASES_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseState};
-use pinion_types::Refusal;
+use pinion_types::{Oversized, Refusal};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Weak;
@@ -165,8 +165,8 @@ impl<R: SystemRegion> Coordinator<R> {
     async fn grant(&self, keeper: &Keeper, grant: Grant) -> Result<LeaseId, Refusal> {
         let id = LeaseId::from(self.issue_timestamps(1).await?.first.0);
         if keeper.table.borrow().count() + keeper.granting.borrow().len() >= LEASES_MAX {
-            let (what, limit) =
-                ("the number of the cluster's leases".to_owned(), LEASES_MAX as u64);
+            let what = Oversized::other("the number of the cluster's leases");
+            let limit = LEASES_MAX as u64;
             return Err(Refusal::TooLarge { what, limit, got: limit + 1 });
         }
         if !keeper.is_running.get() {

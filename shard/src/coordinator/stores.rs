@@ -4,7 +4,7 @@ use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion, TRIES_MAX, dama
 use crate::records::metadata::{self, StoreEntry};
 use crate::transport::{is_any, meet};
 use pinion_runtime::time::timeout;
-use pinion_types::{Refusal, StoreId, StoreRecord};
+use pinion_types::{Oversized, Refusal, StoreId, StoreRecord};
 use std::time::Duration;
 
 /// A new store may have the address of another one. This is how long that one may take to answer
@@ -169,7 +169,7 @@ impl<R: SystemRegion> Coordinator<R> {
         /// More than any split needs. An id is never given out again.
         const IDS_AT_ONCE_MAX: u64 = 1 << 20;
         if count > IDS_AT_ONCE_MAX {
-            let what = "the number of new ids".to_owned();
+            let what = Oversized::other("the number of new ids");
             return Err(Refusal::TooLarge { what, limit: IDS_AT_ONCE_MAX, got: count });
         }
         for _ in 0..TRIES_MAX {

@@ -249,17 +249,21 @@ const REASONS: [&str; 12] = [
 /// What a refusal is counted as.
 fn reason(refusal: &Refusal) -> &'static str {
     match refusal {
-        Refusal::ServerBusy { .. } => "server_busy",
+        Refusal::ServerBusy { .. } | Refusal::RateLimited { .. } => "server_busy",
         Refusal::DiskFull => "disk_full",
-        _ if refusal.quota().is_some() => "quota",
-        Refusal::NotLeader { .. } => "not_leader",
-        Refusal::RegionNotFound(_) | Refusal::KeyNotInRegion { .. } => "not_here",
+        Refusal::QuotaExceeded { .. } => "quota",
+        Refusal::NotLeader { .. } | Refusal::CutOff => "not_leader",
+        Refusal::RegionNotFound(_) | Refusal::NoRegionForKey | Refusal::KeyNotInRegion { .. } => {
+            "not_here"
+        }
         Refusal::EpochNotMatch { .. } | Refusal::StaleCommand => "region_changed",
         Refusal::TimedOut => "timed_out",
         Refusal::Undetermined => "undetermined",
         Refusal::ShuttingDown => "shutting_down",
         Refusal::Corruption { .. } => "corruption",
-        Refusal::InvalidArgument(_) | Refusal::TooLarge { .. } => "invalid",
+        Refusal::InvalidArgument(_) | Refusal::LeasesNotReady(_) | Refusal::TooLarge { .. } => {
+            "invalid"
+        }
         _ => "other",
     }
 }

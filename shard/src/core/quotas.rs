@@ -64,6 +64,6 @@ impl<'a> QuotaCheck<'a> {
     }
 
     fn key(self, key: &[u8]) -> Result<(), Refusal> {
-        self.0.name_for(key).map_or(Ok(()), |name| Err(Refusal::over_quota(&name)))
+        self.0.name_for(key).map_or(Ok(()), |quota| Err(Refusal::QuotaExceeded { quota }))
     }
 }

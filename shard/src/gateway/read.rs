@@ -28,6 +28,7 @@ use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp::server::AnswerRoom;
 use pinion_client::{ClientError, Error, Refusal, StoreId};
 use pinion_runtime::{Instant, boxed, now};
+use pinion_types::Oversized;
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
@@ -302,6 +303,6 @@ impl Read<'_> {
 }
 
 pub(crate) fn too_many_bytes(got: usize) -> Refusal {
-    let what = "the bytes of the values of one call".to_owned();
+    let what = Oversized::other("the bytes of the values of one call");
     Refusal::TooLarge { what, limit: VALUES_BYTES_MAX as u64, got: got as u64 }
 }

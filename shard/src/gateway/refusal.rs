@@ -4,6 +4,7 @@ use crate::gateway::client::NO_WAY;
 use crate::request::route::Reroute;
 use pinion_capnp::txn::Failure;
 use pinion_client::{ClientError, Error, Refusal, TxnRefusal};
+use pinion_types::Oversized;
 
 /// The refusal of a forwarded call. For a write, it [says](Refusal::may_be_done) whether that may
 /// be done.
@@ -15,7 +16,13 @@ pub(crate) fn of_forwarded(error: Error, is_write: bool) -> Refusal {
         error if error.is_undetermined() => return Refusal::Undetermined,
         Error::Refused(refusal) => refusal,
         Error::TimedOut { last: ClientError::Refused(last), .. }
-            if matches!(last, Refusal::NotLeader { .. } | Refusal::ServerBusy { .. }) =>
+            if matches!(
+                last,
+                Refusal::NotLeader { .. }
+                    | Refusal::CutOff
+                    | Refusal::ServerBusy { .. }
+                    | Refusal::RateLimited { .. }
+            ) =>
         {
             last
         }
@@ -39,8 +46,7 @@ pub(crate) fn of_range_deletion(error: Error, regions_done: usize) -> Refusal {
 }
 
 fn is_cut_off(error: &Error) -> bool {
-    let Error::TimedOut { last: ClientError::Refused(last), .. } = error else { return false };
-    *last == Refusal::CUT_OFF
+    matches!(error, Error::TimedOut { last: ClientError::Refused(Refusal::CutOff), .. })
 }
 
 /// The refusal of a hosted transaction's call. Only `undetermined` stands for a commit that may be
@@ -51,7 +57,7 @@ pub(crate) fn of_hosted(error: Error) -> Failure {
         Error::Compute(error) => Failure::Compute(error),
         Error::Deadlock(deadlock) => Failure::Deadlock(deadlock),
         Error::Lease(error) => Failure::Lease(error),
-        error if is_cut_off(&error) => Refusal::CUT_OFF.into(),
+        error if is_cut_off(&error) => Refusal::CutOff.into(),
         Error::TimedOut { .. } => Refusal::TimedOut.into(),
         error if error.is_undetermined() => Refusal::Undetermined.into(),
         other => of_forwarded(other, false).into(),
@@ -99,7 +105,7 @@ pub(crate) fn check_size(got: usize, limit: usize) -> Result<(), Refusal> {
     if got <= limit {
         return Ok(());
     }
-    let what = "the bytes of a call that is forwarded to its leaders".to_owned();
+    let what = Oversized::other("the bytes of a call that is forwarded to its leaders");
     Err(Refusal::TooLarge { what, limit: limit as u64, got: got as u64 })
 }
 

@@ -164,7 +164,9 @@ fn may_pass(error: &Refusal) -> bool {
     matches!(
         error,
         Refusal::NotLeader { .. }
+            | Refusal::CutOff
             | Refusal::RegionNotFound(_)
+            | Refusal::NoRegionForKey
             | Refusal::ServerBusy { .. }
             | Refusal::StaleCommand
             | Refusal::Undetermined

@@ -46,7 +46,7 @@ impl Shard {
         for key in keys {
             let stored = zone.stored_start(&key);
             let router = self.router();
-            let route = router.find(&stored).ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+            let route = router.find(&stored).ok_or(Refusal::NoRegionForKey)?;
             if route.region.start == stored {
                 kept.push(route.region.id);
                 continue;

@@ -13,7 +13,7 @@ use pinion_raft::{ConfChange, RaftError, RawNode};
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_txn::latches::LatchGuard;
-use pinion_types::{Epoch, LogIndex, Outcome, PeerId, Refusal, StoreId, Term};
+use pinion_types::{Epoch, LogIndex, Outcome, Oversized, PeerId, Refusal, StoreId, Term};
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -404,6 +404,7 @@ impl Peer {
         let is_possible = got <= pinion_capnp::ENTRY_BYTES_MAX - ENTRY_OVERHEAD_BYTES;
         if got > limit && !(is_possible && super::one_key::is_for_one_key(&proposal)) {
             let what = format!("the bytes of what is written at once to region {}", self.id);
+            let what = Oversized::other(what);
             let refused = Refusal::TooLarge { what, limit: limit as u64, got: got as u64 };
             waiter.send(Outcome::Refused(refused));
             return outcome;

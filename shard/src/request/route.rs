@@ -190,8 +190,10 @@ impl Reroute {
     pub fn of(refusal: &Refusal) -> Option<Self> {
         match refusal {
             Refusal::KeyNotInRegion { .. } | Refusal::EpochNotMatch { .. } => Some(Self::Range),
-            Refusal::RegionNotFound(_) => Some(Self::Region),
-            Refusal::NotLeader { .. } | Refusal::StaleCommand => Some(Self::Leader),
+            Refusal::RegionNotFound(_) | Refusal::NoRegionForKey => Some(Self::Region),
+            Refusal::NotLeader { .. } | Refusal::CutOff | Refusal::StaleCommand => {
+                Some(Self::Leader)
+            }
             Refusal::StoreNotMatch { .. }
             | Refusal::ClusterNotMatch { .. }
             | Refusal::ShuttingDown => Some(Self::Store),

@@ -146,7 +146,7 @@ fn locate(shard: &Shard, request: &RawRequest) -> Result<(RegionId, CoreId), Ref
         Some(context) => router.get(context.region).ok_or(Refusal::RegionNotFound(context.region)),
         None => {
             let key = Zone::Raw.stored(first_key(&request.call));
-            router.find(&key).ok_or(Refusal::RegionNotFound(RegionId(0)))
+            router.find(&key).ok_or(Refusal::NoRegionForKey)
         }
     }?;
     Ok((route.region.id, route.core))

@@ -199,7 +199,7 @@ impl AdminService for StoreAdmin {
     async fn region(&self, FindRegion { stored_key }: FindRegion) -> Result<RegionInfo, Refusal> {
         let route =
             self.shard.router().find(&stored_key).map(|route| (route.core, route.region.id));
-        let (core, id) = route.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+        let (core, id) = route.ok_or(Refusal::NoRegionForKey)?;
         let describe = async move |shard: Shard| {
             shard.peer(id).filter(|it| !it.is_uninitialized()).map(|it| shard.describe_peer(&it))
         };
@@ -210,7 +210,7 @@ impl AdminService for StoreAdmin {
         // The region has just moved or split.
         let regions = self.shard.all_regions().await?;
         let found = regions.into_iter().find(|info| info.region.contains(&stored_key));
-        found.ok_or(Refusal::RegionNotFound(RegionId(0)))
+        found.ok_or(Refusal::NoRegionForKey)
     }
 
     async fn introduce(&self, call: Introduce) -> Result<Introduced, Refusal> {

@@ -2,7 +2,6 @@
 
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
-use pinion_capnp::connection::exception_codes::NO_AUTHORITY_KEY;
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::link::{AccessReply, AccessRequest};
 use pinion_security::audit::Event;
@@ -43,10 +42,7 @@ async fn spend_and_sign(
     }
     let cluster = gate.credentials().certificate().and_then(|own| own.organization);
     let (Some(authority), Some(cluster)) = (gate.credentials().signer(), cluster) else {
-        return Err(Refusal::invalid(format!(
-            "store {} {NO_AUTHORITY_KEY}: --join must name a store that has ca.key",
-            shard.store()
-        )));
+        return Err(pinion_capnp::no_authority_key(shard.store()));
     };
     let sign = |store| {
         let subject = Subject::new(&cluster, Kind::Store(store), "")?;

@@ -20,7 +20,7 @@ const PAGE_ENTRIES_MAX: u64 = 32 << 10;
 pub(super) async fn open(shard: &Shard, call: OpenRawCursor) -> Result<OpenedRawCursor, Refusal> {
     let start = Zone::Raw.stored(&call.start);
     let route = shard.router().find(&start).map(|route| (route.core, route.region.id));
-    let (core, region) = route.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+    let (core, region) = route.ok_or(Refusal::NoRegionForKey)?;
     let open = async move |shard: Shard| open_here(&shard, region, start, call.end).await;
     shard.call(core, open).await.map_err(NoAnswer::for_read)?
 }

@@ -72,7 +72,7 @@ use pinion_txn::deadlock::Wait;
 use pinion_txn::lease::LeaseCall;
 use pinion_txn::lease::line::LineCall;
 use pinion_types::key::Zone;
-use pinion_types::{CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
+use pinion_types::{CoreId, Issued, Oversized, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
@@ -392,7 +392,7 @@ impl Shard {
     /// The region that a call is for, and its core.
     fn region_of<C: TxnCommand>(&self, call: &InRegion<C>) -> Result<(RegionId, CoreId), Refusal> {
         let router = self.router();
-        let missing = Refusal::RegionNotFound(RegionId(0));
+        let missing = Refusal::NoRegionForKey;
         let route = match &call.header.context {
             Some(context) if self.peer(context.region).is_some_and(|peer| peer.serves()) => {
                 return Ok((context.region, self.0.core));
@@ -459,7 +459,7 @@ fn primary_copies_bytes(prewrite: &command::Prewrite) -> Result<usize, Refusal> 
     }
     let bytes = prewrite.primary.caller_key_inline().len() * prewrite.mutations.len();
     if bytes > PRIMARY_COPIES_BYTES_MAX {
-        let what = "the primary key's bytes times the keys of a prewrite".to_owned();
+        let what = Oversized::other("the primary key's bytes times the keys of a prewrite");
         let limit = PRIMARY_COPIES_BYTES_MAX as u64;
         return Err(Refusal::TooLarge { what, limit, got: bytes as u64 });
     }

@@ -58,9 +58,10 @@ impl Shard {
         };
         let asked = match &refused {
             Refusal::NotLeader { leader: Some(leader), .. } => vec![leader.store],
-            Refusal::NotLeader { leader: None, .. } | Refusal::RegionNotFound(_) => {
-                self.0.transport.stores().others()
-            }
+            Refusal::NotLeader { leader: None, .. }
+            | Refusal::RegionNotFound(_)
+            | Refusal::NoRegionForKey
+            | Refusal::CutOff => self.0.transport.stores().others(),
             _ => return Err(refused),
         };
         let mut last = refused;

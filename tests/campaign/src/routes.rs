@@ -153,6 +153,8 @@ pub(crate) fn defect(error: &ClientError) -> Option<String> {
             Refusal::Corruption { .. }
                 | Refusal::Internal(_)
                 | Refusal::InvalidArgument(_)
+                | Refusal::QuotaExceeded { .. }
+                | Refusal::LeasesNotReady(_)
                 | Refusal::TooLarge { .. }
                 | Refusal::DiskFull
                 | Refusal::ClusterNotMatch { .. }

@@ -33,7 +33,7 @@ fn a_peer_that_waits_for_its_snapshot_is_not_taken_for_the_peer_of_any_key() {
             let client = story.cluster.client(late).await.with_timeout(WITHIN);
             match client.ask(&admin::FindRegion { stored_key }).await {
                 // The store may have no region of transactional keys at all.
-                Err(ClientError::Refused(Refusal::RegionNotFound(_))) => {}
+                Err(ClientError::Refused(Refusal::NoRegionForKey)) => {}
                 found => {
                     let region = found.map(|info| info.region.id);
                     assert!(region.as_ref().is_ok_and(|id| *id != story.region), "{region:?}");

@@ -54,7 +54,7 @@ fn a_store_without_the_region_refuses_a_split_as_not_found() {
         simulation.block_on(async {
             let split = admin::Split::raw(vec![b"m".to_vec()]);
             let error = cluster.client(2).await.ask(&split).await.unwrap_err();
-            assert!(matches!(error, ClientError::Refused(Refusal::RegionNotFound(_))), "{error}");
+            assert!(matches!(error, ClientError::Refused(Refusal::NoRegionForKey)), "{error}");
             cluster
                 .until_done("a split", async |client: &Client| client.ask(&split).await.ok())
                 .await;

@@ -69,8 +69,8 @@ fn counter(cluster: &Cluster<'_>, name: &str) -> u64 {
 #[track_caller]
 fn retry_after<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Duration {
     match outcome {
-        Err(ClientError::Refused(Refusal::ServerBusy { retry_after })) => retry_after,
-        other => panic!("the call was not refused as busy: {other:?}"),
+        Err(ClientError::Refused(Refusal::RateLimited { retry_after })) => retry_after,
+        other => panic!("the call was not refused by the limit: {other:?}"),
     }
 }
 

@@ -93,6 +93,7 @@ impl Routes {
                 | Answer::Refused(
                     Refusal::BatchSpansRegions
                     | Refusal::InvalidArgument(_)
+                    | Refusal::QuotaExceeded { .. }
                     | Refusal::TooLarge { .. },
                 ) => return last,
                 Answer::Refused(Refusal::KeyNotInRegion { .. })
@@ -164,7 +165,9 @@ impl Routes {
                 }
             }
             Refusal::ServerBusy { retry_after } => pinion_runtime::sleep(*retry_after).await,
-            Refusal::RegionNotFound(_) | Refusal::KeyNotInRegion { .. } => {
+            Refusal::RegionNotFound(_)
+            | Refusal::NoRegionForKey
+            | Refusal::KeyNotInRegion { .. } => {
                 self.leaders.remove(&region.id);
                 self.refresh().await;
             }

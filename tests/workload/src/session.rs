@@ -8,7 +8,7 @@ use crate::random::Random;
 use crate::store::{Answer, Store};
 use crate::value;
 use anyhow::{Context, Result, bail};
-use pinion_capnp::{Atomicity, Operations, RawCall, RawReply, Refusal, Scan};
+use pinion_capnp::{Atomicity, Operations, RawCall, RawReply, Scan};
 use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -127,10 +127,7 @@ pub async fn write<S: Store>(
                 let refused = session.model.borrow_mut().refuse(&batch);
                 session.check(refused);
                 refusals += 1;
-                let wait = match error {
-                    Refusal::ServerBusy { retry_after } => retry_after,
-                    _ => Duration::from_millis(10),
-                };
+                let wait = error.retry_after().unwrap_or(Duration::from_millis(10));
                 pinion_runtime::sleep(wait).await;
             }
             // The keys have a write in flight for ever, as far as this session knows.

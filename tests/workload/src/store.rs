@@ -36,14 +36,19 @@ pub fn conclude(answer: RawAnswer) -> Answer {
 fn conclude_error(error: Refusal) -> Answer {
     match error {
         Refusal::NotLeader { .. }
+        | Refusal::CutOff
         | Refusal::RegionNotFound(_)
+        | Refusal::NoRegionForKey
         | Refusal::KeyNotInRegion { .. }
         | Refusal::EpochNotMatch { .. }
         | Refusal::StaleCommand
         | Refusal::StoreNotMatch { .. }
         | Refusal::ServerBusy { .. }
+        | Refusal::RateLimited { .. }
         | Refusal::DiskFull
         | Refusal::InvalidArgument(_)
+        | Refusal::QuotaExceeded { .. }
+        | Refusal::LeasesNotReady(_)
         | Refusal::TooLarge { .. }
         | Refusal::BatchSpansRegions => Answer::Refused(error),
         error => Answer::Unknown(error.to_string()),

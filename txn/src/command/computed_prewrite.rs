@@ -7,8 +7,7 @@ use crate::compute::{self, ComputeError, Edit, Operation};
 use crate::record::Version;
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use bytes::Bytes;
-use pinion_types::error_code::words;
-use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
+use pinion_types::{ColumnFamily, Oversized, Refusal, Timestamp, TxnRefusal};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
@@ -195,7 +194,7 @@ impl Command for ComputedPrewrite {
         let got = values.iter().map(|(_, value)| value.len()).max().unwrap_or(0);
         if got > self.value_bytes_max {
             check()?;
-            let what = words::COMPUTED_VALUE.to_owned();
+            let what = Oversized::ComputedValue;
             let (limit, got) = (self.value_bytes_max as u64, got as u64);
             return Err(TxnRefusal::from(Refusal::TooLarge { what, limit, got }).into());
         }

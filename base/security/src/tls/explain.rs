@@ -5,19 +5,19 @@ use crate::{Error, utc};
 use rustls::{AlertDescription as Alert, CertificateError as Fault};
 use std::time::Duration;
 
-/// The words for an alert about the own certificate.
-pub(crate) const REFUSES: &str = "refuses this end's certificate";
 const NO_AUTHORITY: &str = "EndEntityUsedAsCa";
 const PATH_TOO_LONG: &str = "PathLenConstraintViolated";
 
 /// Why a connection has failed. `other` names its other end.
-pub(crate) fn explain(error: &rustls::Error, other: &str) -> Error {
-    let refuses = |why: &str| format!("the {other} {REFUSES}: {why}");
-    Error::Tls(match error {
+pub(crate) fn explain(error: &rustls::Error, other: &'static str) -> Error {
+    let refuses = |why: &str| Error::CertificateRefused { other, why: why.to_owned() };
+    match error {
         rustls::Error::InvalidCertificate(Fault::Other(why)) if why.0.is::<Error>() => {
-            why.to_string()
+            Error::Tls(why.to_string())
         }
-        rustls::Error::InvalidCertificate(_) => format!("the {other}'s certificate {}", own(error)),
+        rustls::Error::InvalidCertificate(_) => {
+            Error::Tls(format!("the {other}'s certificate {}", own(error)))
+        }
         rustls::Error::AlertReceived(Alert::CertificateExpired) => {
             refuses("it has expired, or the clocks differ. Renew it with `pinion cert`")
         }
@@ -29,11 +29,11 @@ pub(crate) fn explain(error: &rustls::Error, other: &str) -> Error {
             | Alert::UnsupportedCertificate
             | Alert::CertificateUnknown),
         ) => refuses(&format!("it is not made for this use ({alert:?})")),
-        rustls::Error::PeerIncompatible(why) => {
-            format!("the {other} does not speak TLS 1.3 with a cipher of ours ({why:?})")
-        }
-        other => format!("TLS has failed: {other}"),
-    })
+        rustls::Error::PeerIncompatible(why) => Error::Tls(format!(
+            "the {other} does not speak TLS 1.3 with a cipher of ours ({why:?})"
+        )),
+        other => Error::Tls(format!("TLS has failed: {other}")),
+    }
 }
 
 /// What is wrong with a certificate, as the rest of a sentence about it.

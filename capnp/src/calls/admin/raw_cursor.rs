@@ -6,7 +6,7 @@ use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, list_length, too_large};
 use crate::interface::{Answer, Call};
 use crate::limits::{BOUND_BYTES_MAX, RequestLimits};
-use pinion_types::{ColumnFamily, CoreId};
+use pinion_types::{ColumnFamily, CoreId, Oversized};
 
 /// Opens a cursor over the raw keys of a range, as far as they are in the region of its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +147,9 @@ impl Call for OpenRawCursor {
         let (start, end) = (params.get_start_key()?, params.get_end_key()?);
         let longest = start.len().max(end.len());
         if longest > BOUND_BYTES_MAX {
-            return Err(too_large("a bound's bytes", BOUND_BYTES_MAX, longest).into());
+            return Err(
+                too_large(Oversized::other("a bound's bytes"), BOUND_BYTES_MAX, longest).into()
+            );
         }
         if !end.is_empty() && end <= start {
             return Err(Refusal::invalid("the range has no keys").into());

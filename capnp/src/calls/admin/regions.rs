@@ -8,10 +8,10 @@ use crate::convert::{DecodeError, list_length, too_large};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 use capnp::struct_list;
-use pinion_types::error_code::words;
 use pinion_types::key::Zone;
 use pinion_types::{
-    CoreId, LogIndex, Peer, PeerChange, PeerChangeKind, PeerId, Region, RegionId, StoreId, Term,
+    CoreId, LogIndex, Oversized, Peer, PeerChange, PeerChangeKind, PeerId, Region, RegionId,
+    StoreId, Term,
 };
 
 /// Regions in one answer at most.
@@ -162,12 +162,14 @@ impl Call for Split {
         }
         if keys.len() > SPLIT_KEYS_MAX {
             let (limit, got) = (SPLIT_KEYS_MAX as usize, keys.len() as usize);
-            return Err(too_large("the number of keys to split at", limit, got).into());
+            return Err(
+                too_large(Oversized::other("the number of keys to split at"), limit, got).into()
+            );
         }
         let read = |key: capnp::Result<&[u8]>| match key? {
             [] => Err(Refusal::invalid("the key is empty").into()),
             key if key.len() > limits.key_bytes_max => {
-                Err(too_large(words::KEY, limits.key_bytes_max, key.len()).into())
+                Err(too_large(Oversized::Key, limits.key_bytes_max, key.len()).into())
             }
             key => Ok(key.to_vec()),
         };

@@ -8,7 +8,7 @@ use crate::generated::link_capnp::measure_request;
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 use capnp::{primitive_list, struct_list};
-use pinion_types::StoreId;
+use pinion_types::{Oversized, StoreId};
 use std::ops::Range;
 
 /// About how much one replica of a range of keys holds, raw and transactional keys together.
@@ -125,7 +125,9 @@ fn read_ranges(
         let range = read_range(range)?;
         bytes += range.start.len() + range.end.len();
         if bytes > bytes_max {
-            return Err(too_large("the bytes of all bounds", bytes_max, bytes).into());
+            return Err(
+                too_large(Oversized::other("the bytes of all bounds"), bytes_max, bytes).into()
+            );
         }
         if !range.end.is_empty() && range.end < range.start {
             return Err(Refusal::invalid("a range ends before its start").into());

@@ -12,7 +12,7 @@ use crate::limits::RequestLimits;
 use bytes::Bytes;
 use capnp::struct_list;
 use pinion_raft::MessageKind;
-use pinion_types::{LogIndex, PeerId, RegionId, Term};
+use pinion_types::{LogIndex, Oversized, PeerId, RegionId, Term};
 
 /// Bytes of a chunk's data at most: 4 MiB. Larger ones hold up what shares the connection and cost
 /// more to send again; a chunk is a message, which [`crate::Limits::message_bytes_max`] bounds.
@@ -184,7 +184,12 @@ impl Call for SnapshotChunk {
     ) -> Result<Self, DecodeError> {
         let data = params.get_data()?;
         if data.len() > SNAPSHOT_CHUNK_BYTES_MAX {
-            return Err(too_large("a chunk's bytes", SNAPSHOT_CHUNK_BYTES_MAX, data.len()).into());
+            return Err(too_large(
+                Oversized::other("a chunk's bytes"),
+                SNAPSHOT_CHUNK_BYTES_MAX,
+                data.len(),
+            )
+            .into());
         }
         Ok(Self {
             key: read_key(params.get_key()?),

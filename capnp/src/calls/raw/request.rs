@@ -13,8 +13,7 @@ use crate::{
 };
 use capnp::any_pointer;
 use pinion_runtime::Instant;
-use pinion_types::ColumnFamily;
-use pinion_types::error_code::words;
+use pinion_types::{ColumnFamily, Oversized};
 use std::time::Duration;
 
 /// Bytes that are allocated at most for values that a list may have.
@@ -270,7 +269,7 @@ impl Check<'_> {
 
     pub(super) fn value<'a>(&self, value: &'a [u8]) -> Result<&'a [u8], Refusal> {
         if value.len() > self.limits.value_bytes_max {
-            return Err(too_large(words::VALUE, self.limits.value_bytes_max, value.len()));
+            return Err(too_large(Oversized::Value, self.limits.value_bytes_max, value.len()));
         }
         Ok(value)
     }
@@ -283,7 +282,11 @@ impl Check<'_> {
         let (longer, limit) =
             (start.len().max(end.len()), BOUND_BYTES_MAX.max(self.limits.key_bytes_max + 1));
         if longer > limit {
-            return Err(too_large("the bytes of a range's start or end", limit, longer));
+            return Err(too_large(
+                Oversized::other("the bytes of a range's start or end"),
+                limit,
+                longer,
+            ));
         }
         Ok((start.to_vec(), end.to_vec()))
     }
@@ -304,7 +307,11 @@ impl Check<'_> {
             return Err(Refusal::invalid("the list is empty; there is nothing to do"));
         }
         if length > self.limits.operations_max {
-            return Err(too_large("the list's length", self.limits.operations_max, length));
+            return Err(too_large(
+                Oversized::other("the list's length"),
+                self.limits.operations_max,
+                length,
+            ));
         }
         // A guess that saves the first few times that the memory grows.
         Ok(Operations::with_capacity(
@@ -319,7 +326,7 @@ fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], Refusal> {
         return Err(Refusal::invalid("the key is empty; a key has at least one byte"));
     }
     if key.len() > bytes_max {
-        return Err(too_large(words::KEY, bytes_max, key.len()));
+        return Err(too_large(Oversized::Key, bytes_max, key.len()));
     }
     Ok(key)
 }

@@ -1,6 +1,7 @@
 //! A batch's results in one piece of memory.
 
 use crate::Refusal;
+use pinion_types::Oversized;
 use std::fmt;
 
 /// Bytes of a batch's values at most: far more than a batch should ask for, and far less than what
@@ -69,7 +70,7 @@ impl Results {
     pub fn set_value(&mut self, index: usize, value: &[u8]) {
         let together = self.bytes.len() + value.len();
         if together > VALUES_BYTES_MAX && !self.bytes.is_empty() {
-            let what = "the bytes of a batch's values, with this one,".into();
+            let what = Oversized::other("the bytes of a batch's values, with this one,");
             let (limit, got) = (VALUES_BYTES_MAX as u64, together as u64);
             return self.set_error(index, Refusal::TooLarge { what, limit, got });
         }

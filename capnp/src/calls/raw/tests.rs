@@ -11,7 +11,9 @@ use crate::{
 use bytes::Bytes;
 use capnp::any_pointer;
 use pinion_runtime::Instant;
-use pinion_types::{ColumnFamily, Epoch, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term};
+use pinion_types::{
+    ColumnFamily, Epoch, Oversized, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
+};
 use std::time::Duration;
 
 fn request_round_trip(request: &RawRequest) -> Result<RawRequest, DecodeError> {
@@ -145,7 +147,7 @@ fn every_error() -> Vec<Refusal> {
         Refusal::ServerBusy { retry_after: Duration::from_millis(50) },
         Refusal::DiskFull,
         Refusal::InvalidArgument("the key is empty".into()),
-        Refusal::TooLarge { what: "a key's bytes".into(), limit: 1, got: 2 },
+        Refusal::TooLarge { what: Oversized::Key, limit: 1, got: 2 },
         Refusal::Corruption {
             file: "regions/1/2.sst".into(),
             offset: 4096,
@@ -238,7 +240,7 @@ fn bad_arguments_are_refused_with_what_is_wrong() {
     assert!(matches!(refusal(get(&vec![b'k'; 16_385])), Refusal::TooLarge { limit: 16_384, .. }));
     let value = vec![0; limits.value_bytes_max + 1];
     let put = RawCall::Put { family, key: b"k".to_vec(), value, ttl: None };
-    assert!(matches!(refusal(put), Refusal::TooLarge { what, .. } if what.contains("value")));
+    assert!(matches!(refusal(put), Refusal::TooLarge { what: Oversized::Value, .. }));
     let range = RawCall::DeleteRange { family, start: b"b".to_vec(), end: b"a".to_vec() };
     assert!(matches!(refusal(range), Refusal::InvalidArgument(text) if text.contains("start")));
     let empty =

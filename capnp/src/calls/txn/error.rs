@@ -1,6 +1,7 @@
 //! Why a transactional call was refused, and locks.
 
 use super::parts::{read_cycle, write_cycle};
+use crate::convert::oversized::{phrase, read_oversized};
 use crate::convert::refusal::{read_error, write_error};
 use crate::convert::{DecodeError, list_length, sight, text};
 use crate::generated::txn_capnp as schema;
@@ -100,7 +101,7 @@ pub(crate) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: 
         TxnRefusal::FromFuture(issued) => builder.set_from_future(issued.0),
         TxnRefusal::TooLarge { what, limit, got } => {
             let mut group = builder.init_too_large();
-            group.set_what(what.as_str());
+            group.set_what(phrase(what));
             group.set_limit(*limit);
             group.set_got(*got);
         }
@@ -108,10 +109,6 @@ pub(crate) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: 
 }
 
 pub(crate) fn read_txn_error(reader: schema::error::Reader<'_>) -> Result<TxnRefusal, DecodeError> {
-    Ok(read_kind(reader)?.with_code_named(&text(reader.get_code()?)))
-}
-
-fn read_kind(reader: schema::error::Reader<'_>) -> Result<TxnRefusal, DecodeError> {
     let Ok(which) = reader.which() else {
         return Ok(Refusal::Internal("an error of a newer kind".to_owned()).into());
     };
@@ -132,7 +129,7 @@ fn read_kind(reader: schema::error::Reader<'_>) -> Result<TxnRefusal, DecodeErro
         schema::error::TooOld(ts) => TxnRefusal::TooOld(Timestamp(ts)),
         schema::error::FromFuture(ts) => TxnRefusal::FromFuture(Timestamp(ts)),
         schema::error::TooLarge(group) => TxnRefusal::TooLarge {
-            what: text(group.get_what()?),
+            what: read_oversized(text(group.get_what()?), &text(reader.get_code()?)),
             limit: group.get_limit(),
             got: group.get_got(),
         },

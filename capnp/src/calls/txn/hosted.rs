@@ -256,7 +256,9 @@ pub fn is_retryable(failure: &Failure) -> bool {
             | TxnRefusal::RolledBack
             | TxnRefusal::RefreshFailed(_)
             | TxnRefusal::TooOld(_)
-            | TxnRefusal::Store(Refusal::ServerBusy { .. } | Refusal::ShuttingDown)
+            | TxnRefusal::Store(
+                Refusal::ServerBusy { .. } | Refusal::RateLimited { .. } | Refusal::ShuttingDown
+            )
     )
 }
 

@@ -18,8 +18,7 @@ use pinion_txn::lease::{
     LeaseState, check_ttl,
 };
 use pinion_txn::{Change, Key, Mutation};
-use pinion_types::error_code::words;
-use pinion_types::{Refusal, TxnRefusal};
+use pinion_types::{Oversized, Refusal, TxnRefusal};
 use std::time::Duration;
 
 const COUNT: &str = "the number of leases";
@@ -116,7 +115,7 @@ impl Call for LineCall {
         let line = params.get_line()?;
         let key = line.get_key()?;
         if key.len() > KEY_BYTES_MAX {
-            return Err(too_large(words::LEASED_KEY, KEY_BYTES_MAX, key.len()).into());
+            return Err(too_large(Oversized::LeasedKey, KEY_BYTES_MAX, key.len()).into());
         }
         Ok(Self {
             key: key_within(key, KEY_BYTES_MAX)?.to_vec(),

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use pinion_txn::command::BlockedReader;
 use pinion_txn::deadlock::CYCLE_MAX;
 use pinion_txn::{Change, Condition, Key, Mutation, ValueBuffer};
-use pinion_types::error_code::words;
-use pinion_types::{Timestamp, TxnRefusal};
+use pinion_types::{Oversized, Timestamp, TxnRefusal};
 
 /// How long a transaction may live at most without a sign of its client, from its start on: a day.
 const TTL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
@@ -18,7 +17,11 @@ const TTL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// Refuses a time that would keep keys locked for days after the client is gone.
 pub(super) fn read_ttl(ttl_ms: u64) -> Result<u64, Refusal> {
     match ttl_ms > TTL_MS_MAX {
-        true => Err(Refusal::TooLarge { what: "ttlMs".to_owned(), limit: TTL_MS_MAX, got: ttl_ms }),
+        true => Err(Refusal::TooLarge {
+            what: Oversized::other("ttlMs"),
+            limit: TTL_MS_MAX,
+            got: ttl_ms,
+        }),
         false => Ok(ttl_ms),
     }
 }
@@ -53,7 +56,7 @@ pub(super) fn check_key<'a>(
 pub(super) fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], DecodeError> {
     match key {
         [] => Err(Refusal::invalid("the key is empty").into()),
-        key if key.len() > bytes_max => Err(too_large(words::KEY, bytes_max, key.len()).into()),
+        key if key.len() > bytes_max => Err(too_large(Oversized::Key, bytes_max, key.len()).into()),
         key => Ok(key),
     }
 }
@@ -217,7 +220,7 @@ pub(super) fn check_value<'a>(
 ) -> Result<&'a [u8], DecodeError> {
     if value.len() > limits.txn_value_bytes_max {
         let (limit, got) = (limits.txn_value_bytes_max, value.len());
-        return Err(too_large(words::TXN_VALUE, limit, got).into());
+        return Err(too_large(Oversized::TxnValue, limit, got).into());
     }
     Ok(value)
 }

@@ -9,7 +9,7 @@ use capnp::traits::Owned;
 use pinion_txn::command::{self, BlockedReader, CommitPath, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_txn::{Change, Condition, Key, Mutation};
-use pinion_types::{LockInfo, RegionId, Timestamp};
+use pinion_types::{LockInfo, Oversized, RegionId, Timestamp};
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -185,7 +185,7 @@ fn answers_and_refusals_read_back() {
         TxnRefusal::RefreshFailed(key()),
         TxnRefusal::TooOld(ts),
         TxnRefusal::FromFuture(ts),
-        TxnRefusal::TooLarge { what: "keys".to_owned(), limit: 1, got: 2 },
+        TxnRefusal::TooLarge { what: Oversized::other("keys"), limit: 1, got: 2 },
     ];
     for refusal in refusals {
         answer_back::<()>(Err(refusal));

@@ -7,8 +7,7 @@ use crate::convert::{DecodeError, list_length, millis32, too_large};
 use crate::generated::watch_capnp::{next_answer, next_request};
 use crate::interface::{Answer, Call};
 use crate::limits::{BOUND_BYTES_MAX, RequestLimits};
-use pinion_types::error_code::words;
-use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
+use pinion_types::{ColumnFamily, Oversized, Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
 
 /// The keys of a watch.
@@ -111,7 +110,7 @@ impl WatchRange {
     pub fn stored(&self) -> Result<(Vec<u8>, Vec<u8>), Refusal> {
         let (zone, longest) = (self.keys.zone(), self.start.len().max(self.end.len()));
         if longest > BOUND_BYTES_MAX {
-            return Err(too_large(words::KEY, BOUND_BYTES_MAX, longest));
+            return Err(too_large(Oversized::Key, BOUND_BYTES_MAX, longest));
         }
         if !self.end.is_empty() && self.start >= self.end {
             return Err(Refusal::invalid(

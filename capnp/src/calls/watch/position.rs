@@ -7,7 +7,7 @@ use crate::limits::BOUND_BYTES_MAX;
 use capnp::message::{Builder, ReaderOptions};
 use capnp::{serialize_packed, struct_list};
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, LogIndex, Refusal, RegionId, Term, Timestamp};
+use pinion_types::{ColumnFamily, LogIndex, Oversized, Refusal, RegionId, Term, Timestamp};
 
 /// Bytes of a stored key at most. The form of transactional keys adds an eighth.
 const STORED_BYTES_MAX: usize = BOUND_BYTES_MAX + BOUND_BYTES_MAX / 8 + 16;
@@ -201,7 +201,9 @@ impl Piece {
 
 fn stored(key: &[u8]) -> Result<&[u8], Refusal> {
     match key.len() > STORED_BYTES_MAX {
-        true => Err(too_large("a stored key's bytes", STORED_BYTES_MAX, key.len())),
+        true => {
+            Err(too_large(Oversized::other("a stored key's bytes"), STORED_BYTES_MAX, key.len()))
+        }
         false => Ok(key),
     }
 }

@@ -17,11 +17,12 @@ use crate::connection::frame::{MessageReader, ReceiveBuffer};
 use crate::connection::methods::RAW;
 use crate::connection::rpc;
 use crate::convert::DecodeError;
+use crate::convert::exception::{is_stopping, read_exception};
 use crate::interface::Message;
 use crate::server::Ticket;
 use crate::{RawReply, Refusal};
 use capnp::any_pointer;
-use capnp_rpc::rpc_capnp::{call, cap_descriptor, exception, message, payload, return_};
+use capnp_rpc::rpc_capnp::{call, cap_descriptor, message, payload, return_};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::any::Any;
 use std::cell::RefCell;
@@ -352,10 +353,10 @@ impl State {
             Ok(message::Return(returned)) => self.handle_return(returned?),
             Ok(message::Abort(exception)) => {
                 let exception = exception?;
-                if exception.get_reason()? == rpc::STOPPING {
+                if is_stopping(exception)? {
                     self.close(&Refusal::ShuttingDown.into());
                 }
-                Err(exception_error(exception)?)
+                Err(read_exception(exception)?)
             }
             Ok(message::Unimplemented(_)) => Err(ClientError::Protocol(
                 "the server does not implement a message of this client".into(),
@@ -433,7 +434,7 @@ fn read_return(
 ) -> Result<Reply, ClientError> {
     match returned.which()? {
         return_::Results(payload) => (target.read)(target.method, payload?),
-        return_::Exception(exception) => Err(match (exception_error(exception?)?, store) {
+        return_::Exception(exception) => Err(match (read_exception(exception?)?, store) {
             (ClientError::Unimplemented(why), Some(store)) => {
                 ClientError::Unimplemented(format!("{store} and needs an upgrade ({why})"))
             }
@@ -458,19 +459,6 @@ pub(super) fn read_capability(_: u16, payload: payload::Reader<'_>) -> Result<Re
             Err(ClientError::Protocol("an answer without the capability that was asked for".into()))
         }
     }
-}
-
-fn exception_error(reader: exception::Reader<'_>) -> Result<ClientError, ClientError> {
-    let reason = crate::convert::text(reader.get_reason()?);
-    Ok(match reader.get_type() {
-        Ok(exception::Type::Overloaded) => ClientError::Overloaded(reason),
-        Ok(exception::Type::Disconnected) => ClientError::Closed(reason),
-        Ok(exception::Type::Unimplemented) => ClientError::Unimplemented(reason),
-        _ => match reason.strip_prefix(rpc::DENIED) {
-            Some(why) => ClientError::Denied(why.to_owned()),
-            None => ClientError::Exception(reason),
-        },
-    })
 }
 
 impl From<DecodeError> for ClientError {

@@ -156,7 +156,11 @@ pub(super) fn skips_all(error: &ClientError) -> bool {
         error,
         ClientError::Unimplemented(_)
             | ClientError::Denied(_)
-            | ClientError::Refused(Refusal::InvalidArgument(_) | Refusal::TooLarge { .. })
+            | ClientError::Refused(
+                Refusal::InvalidArgument(_)
+                    | Refusal::QuotaExceeded { .. }
+                    | Refusal::TooLarge { .. }
+            )
     )
 }
 

@@ -9,6 +9,7 @@ use crate::convert::too_large;
 use crate::generated::pinion_capnp::pinion::limits_results;
 use crate::interface::{Call, MESSAGE_WORDS};
 use capnp_rpc::rpc_capnp::payload;
+use pinion_types::Oversized;
 
 /// Words of a call that is sent without a question for the limit: 2 MiB.
 pub(super) const UNCHECKED_WORDS_MAX: usize = (2 << 20) / 8;
@@ -32,7 +33,9 @@ impl Client {
         let mut message = rpc::message(MESSAGE_WORDS + call.words());
         call.write(message.init_root());
         match message.size_in_words() * 8 {
-            bytes if bytes > limit => Err(too_large("the bytes of a call", limit, bytes).into()),
+            bytes if bytes > limit => {
+                Err(too_large(Oversized::other("the bytes of a call"), limit, bytes).into())
+            }
             _ => Ok(()),
         }
     }

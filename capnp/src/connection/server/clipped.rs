@@ -5,7 +5,6 @@ use crate::calls::admin::{FindRegion, Regions};
 use crate::convert::sight::clip;
 use crate::{AdminService, Refusal, RegionInfo, RegionPage};
 use pinion_security::Rights;
-use pinion_types::RegionId;
 
 fn seen(rights: &Rights, mut info: RegionInfo) -> Option<RegionInfo> {
     // The region may have the keys of others too.
@@ -32,5 +31,5 @@ pub(super) async fn region(
     rights: &Rights,
     call: FindRegion,
 ) -> Result<RegionInfo, Refusal> {
-    seen(rights, service.region(call).await?).ok_or(Refusal::RegionNotFound(RegionId(0)))
+    seen(rights, service.region(call).await?).ok_or(Refusal::NoRegionForKey)
 }

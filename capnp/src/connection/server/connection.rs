@@ -25,6 +25,7 @@ use super::work::{Answered, Task};
 use crate::calls::raw::method::RawMethod;
 use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
+use crate::convert::exception::STOPPED_DURING_CALL;
 
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::{Limits, LinkHello, Refusal};
@@ -49,8 +50,6 @@ const READ_AHEAD_PART: usize = 4;
 
 /// How often a turn goes round at most before other tasks of the core get theirs.
 const ROUNDS_MAX: usize = 16;
-/// The answer to a call that is still in flight when the pool closes.
-const GIVEN_UP: &str = "the store stopped during this call; it may have been executed";
 
 pub(super) struct Connection<S, F: Future, M, J> {
     stream: S,
@@ -227,7 +226,11 @@ where
         inbox.reset();
         for question in questions {
             self.calls.cancel(question);
-            self.send.push(&rpc::exception(question, exception::Type::Disconnected, GIVEN_UP));
+            self.send.push(&rpc::exception(
+                question,
+                exception::Type::Disconnected,
+                STOPPED_DURING_CALL,
+            ));
         }
     }
 

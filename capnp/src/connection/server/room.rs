@@ -8,6 +8,7 @@
 use super::unsent::KeptRoom;
 use super::{Presence, Tickets};
 use crate::Refusal;
+use pinion_types::Oversized;
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -146,7 +147,7 @@ impl AnswerRoom {
     pub fn check_answer(&self, bytes: usize) -> Result<(), Refusal> {
         match self.answer_limit() {
             Some(limit) if bytes > limit => {
-                Err(crate::convert::too_large("the bytes of the answer", limit, bytes))
+                Err(crate::convert::too_large(Oversized::Answer, limit, bytes))
             }
             _ => Ok(()),
         }
@@ -156,7 +157,10 @@ impl AnswerRoom {
     #[doc(hidden)]
     pub fn is_over_limit(&self, refusal: &Refusal) -> bool {
         let own = self.1.map(|limit| u64::from(limit.get()));
-        matches!(refusal, Refusal::TooLarge { limit, .. } if Some(*limit) == own)
+        matches!(
+            refusal,
+            Refusal::TooLarge { what: Oversized::Answer, limit, .. } if Some(*limit) == own
+        )
     }
 
     /// Keeps `room` until the socket has taken the answer that the call returns in this poll. The

@@ -1,27 +1,45 @@
-//! Codes on the wire, from stores of earlier and of later releases.
+//! Refusals on the wire. The expected fields are written out as 0.5.0 sends them.
 
-use super::{read_error, write_error};
+use super::{read_error, write_error, write_rate_limited};
 use crate::calls::txn::error::{read_txn_error, write_txn_error};
-use crate::generated::{common_capnp, txn_capnp};
-use crate::{ClientError, ErrorCode, Refusal};
+use crate::convert::text;
+use crate::generated::common_capnp::error::{self, WhichReader};
+use crate::generated::txn_capnp;
+use crate::{ErrorCode, Oversized, Refusal};
 use capnp::message::Builder;
 use pinion_types::TxnRefusal;
+use std::time::Duration;
 
-/// The texts of released stores, written out so that no change of a constant goes unnoticed.
-const RELEASED: [(&str, &str); 7] = [
-    ("a key's bytes", "keyTooLarge"),
-    ("the bytes of a key with a lease", "keyTooLarge"),
-    ("a value's bytes", "valueTooLarge"),
-    ("the bytes of a transactional value", "valueTooLarge"),
-    ("the bytes of a transactional value (while store 2 is of an earlier release", "valueTooLarge"),
-    ("the bytes of a computed value", "valueTooLarge"),
-    ("the bytes of the present values of a call's keys", "presentValuesTooLarge"),
-];
+/// Sends a refusal in the form of each schema, checks that it arrives unchanged, and passes the
+/// fields to `check`.
+fn round_trip(refusal: &Refusal, code: &str, check: impl Fn(WhichReader<'_>, error::Reader<'_>)) {
+    let mut message = Builder::new_default();
+    let mut error = message.init_root::<error::Builder<'_>>();
+    write_error(error.reborrow(), refusal);
+    let error = error.into_reader();
+    assert_eq!(error.get_code().unwrap(), code);
+    assert_eq!(read_error(error).unwrap(), *refusal);
+    check(error.which().unwrap(), error);
+    assert_eq!(sent_code(&refusal.clone().into()).unwrap_or_default(), code);
+}
+
+/// The field `code` with which a store passes a refusal of a transaction on.
+fn sent_code(refusal: &TxnRefusal) -> Option<String> {
+    let mut message = Builder::new_default();
+    let mut error = message.init_root::<txn_capnp::error::Builder<'_>>();
+    write_txn_error(error.reborrow(), refusal);
+    let error = error.into_reader();
+    if let Ok(txn_capnp::error::Store(inner)) = error.which() {
+        assert_eq!(inner.unwrap().get_code().unwrap(), error.get_code().unwrap());
+    }
+    assert_eq!(read_txn_error(error).unwrap(), *refusal);
+    error.has_code().then(|| text(error.get_code().unwrap()))
+}
 
 /// Reads a `tooLarge` in the form of each schema.
 fn received(what: &str, code: Option<&str>) -> [TxnRefusal; 2] {
     let mut message = Builder::new_default();
-    let mut error = message.init_root::<common_capnp::error::Builder<'_>>();
+    let mut error = message.init_root::<error::Builder<'_>>();
     error.set_message(what);
     error.reborrow().init_too_large();
     if let Some(code) = code {
@@ -38,25 +56,89 @@ fn received(what: &str, code: Option<&str>) -> [TxnRefusal; 2] {
     [common.into(), read_txn_error(error.into_reader()).unwrap()]
 }
 
-/// The field `code` with which a store passes a refusal on.
-fn sent_code(refusal: &TxnRefusal) -> Option<String> {
-    let mut message = Builder::new_default();
-    let mut error = message.init_root::<txn_capnp::error::Builder<'_>>();
-    write_txn_error(error.reborrow(), refusal);
-    let error = error.into_reader();
-    if let Ok(txn_capnp::error::Store(inner)) = error.which() {
-        assert_eq!(inner.unwrap().get_code().unwrap(), error.get_code().unwrap());
+#[test]
+fn a_rate_limit_travels_as_a_busy_server_with_a_code() {
+    let retry_after = Duration::from_millis(1500);
+    let limited = Refusal::RateLimited { retry_after };
+    for (refusal, code) in [(&limited, "rateLimited"), (&Refusal::ServerBusy { retry_after }, "")] {
+        round_trip(refusal, code, |kind, _| {
+            assert!(matches!(kind, WhichReader::ServerBusy(it) if it.get_retry_after_ms() == 1500));
+        });
     }
-    error.has_code().then(|| error.get_code().unwrap().to_string().unwrap())
+    let mut message = Builder::new_default();
+    let mut error = message.init_root::<error::Builder<'_>>();
+    write_rate_limited(error.reborrow(), "user app is over its limit", retry_after);
+    assert_eq!(read_error(error.into_reader()).unwrap(), limited);
 }
 
 #[test]
-fn the_texts_of_released_stores_get_their_codes() {
-    for (what, code) in RELEASED {
-        for refusal in received(what, None) {
-            assert_eq!(sent_code(&refusal).as_deref(), Some(code), "{what}");
-        }
-        assert_eq!(received(what, Some(code)), received(what, None), "the text stays");
+fn a_quota_travels_as_a_full_disk_with_a_name() {
+    let exceeded = Refusal::QuotaExceeded { quota: "a.b@c".into() };
+    for (refusal, code, name) in [(exceeded, "quotaExceeded", "a.b@c"), (Refusal::DiskFull, "", "")]
+    {
+        assert_eq!(refusal.quota().unwrap_or_default(), name);
+        round_trip(&refusal, code, |kind, error| {
+            assert!(matches!(kind, WhichReader::DiskFull(())));
+            assert_eq!(error.get_quota().unwrap(), name);
+        });
+    }
+}
+
+#[test]
+fn a_store_that_is_cut_off_is_not_the_leader_of_region_0() {
+    round_trip(&Refusal::CutOff, "cutOff", |kind, _| {
+        let WhichReader::NotLeader(group) = kind else { panic!("another kind") };
+        assert_eq!((group.get_region_id(), group.has_leader()), (0, false));
+    });
+}
+
+#[test]
+fn a_key_without_a_region_travels_as_a_missing_region_0() {
+    round_trip(&Refusal::NoRegionForKey, "", |kind, error| {
+        assert!(matches!(kind, WhichReader::RegionNotFound(it) if it.get_region_id() == 0));
+        let message = "region 0 is not on this store; ask for the regions again";
+        assert_eq!(error.get_message().unwrap(), message);
+    });
+}
+
+#[test]
+fn only_the_code_tells_that_leases_are_not_ready() {
+    let why = "the first lease needs all stores, and store 2 does not answer";
+    for (refusal, code) in
+        [(Refusal::LeasesNotReady(why.into()), "leasesNotReady"), (Refusal::invalid(why), "")]
+    {
+        round_trip(&refusal, code, |kind, error| {
+            assert!(matches!(kind, WhichReader::InvalidArgument(())));
+            assert_eq!(error.get_message().unwrap(), why);
+        });
+    }
+}
+
+#[test]
+fn the_subject_of_a_refusal_for_size_travels_as_a_phrase() {
+    let present = "the bytes of the present values of a call's keys";
+    for (what, phrase, code) in [
+        (Oversized::Key, "a key's bytes", "keyTooLarge"),
+        (Oversized::LeasedKey, "the bytes of a key with a lease", "keyTooLarge"),
+        (Oversized::Value, "a value's bytes", "valueTooLarge"),
+        (Oversized::TxnValue, "the bytes of a transactional value", "valueTooLarge"),
+        (Oversized::BufferedValue, "a transactional value's bytes", "valueTooLarge"),
+        (Oversized::ComputedValue, "the bytes of a computed value", "valueTooLarge"),
+        (Oversized::PresentValues, present, "presentValuesTooLarge"),
+        (Oversized::Answer, "the bytes of the answer", ""),
+        (Oversized::ForwardedAnswer, "the bytes of a forwarded answer", ""),
+        (Oversized::other("the number of keys"), "the number of keys", ""),
+    ] {
+        let refusal = Refusal::TooLarge { what: what.clone(), limit: 8, got: 9 };
+        round_trip(&refusal, code, |kind, error| {
+            assert!(matches!(kind, WhichReader::TooLarge(_)));
+            assert_eq!(error.get_message().unwrap(), phrase);
+        });
+        let of_txn = TxnRefusal::TooLarge { what, limit: 8, got: 9 };
+        assert_eq!(sent_code(&of_txn).unwrap_or_default(), code);
+        // Other clients make their message of the phrase.
+        let of_phrase = Refusal::TooLarge { what: Oversized::other(phrase), limit: 8, got: 9 };
+        assert_eq!(refusal.to_string(), of_phrase.to_string());
     }
 }
 
@@ -66,14 +148,13 @@ fn the_field_decides_and_is_passed_on_whatever_the_text_says() {
         for refusal in received(what, Some("valueTooLarge")) {
             assert_eq!(refusal.code(), Some(ErrorCode::ValueTooLarge), "{what}");
             assert_eq!(sent_code(&refusal).as_deref(), Some("valueTooLarge"));
-            assert!(refusal.to_string().contains(what), "{refusal}");
         }
     }
-    let mut message = Builder::new_default();
-    let mut error = message.init_root::<common_capnp::error::Builder<'_>>();
-    write_error(error.reborrow(), &Refusal::invalid("store 2 is away"));
-    error.set_code("leasesNotReady");
-    assert_eq!(read_error(error.into_reader()).unwrap().code(), Some(ErrorCode::LeasesNotReady));
+    let remark = "(while store 2 does not answer)";
+    let what = format!("the bytes of a transactional value {remark}");
+    for refusal in received(&what, Some("valueTooLarge")) {
+        assert!(refusal.to_string().ends_with(remark), "{refusal}");
+    }
 }
 
 #[test]
@@ -83,25 +164,4 @@ fn a_code_that_is_unknown_or_of_another_kind_counts_as_none() {
         assert_eq!(received(what, Some(code)), received(what, None));
     }
     assert_eq!(received(what, None).each_ref().map(sent_code), [None, None]);
-}
-
-#[test]
-fn the_words_of_a_code_in_a_quoted_key_are_no_code() {
-    assert_eq!(Refusal::invalid("key \"the first lease needs all stores\" is twice").code(), None);
-    let denied = "user app may not read \"store 1 lacks the authority's key\"";
-    assert_eq!(ClientError::Denied(denied.to_owned()).code(), None);
-}
-
-#[test]
-fn a_quota_travels_as_a_full_disk_with_a_name() {
-    for (refusal, name) in [(Refusal::over_quota("a.b@c"), "a.b@c"), (Refusal::DiskFull, "")] {
-        let mut message = Builder::new_default();
-        let mut error = message.init_root::<common_capnp::error::Builder<'_>>();
-        write_error(error.reborrow(), &refusal);
-        let error = error.into_reader();
-        assert!(matches!(error.which(), Ok(common_capnp::error::DiskFull(()))));
-        assert_eq!(error.get_quota().unwrap(), name);
-        assert_eq!(refusal.quota().unwrap_or_default(), name);
-        assert_eq!(read_error(error).unwrap(), refusal);
-    }
 }

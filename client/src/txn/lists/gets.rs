@@ -336,7 +336,7 @@ impl Cluster {
             Ok(Ok(found)) => self.note_skipped(parts.len(), found),
             // The refusal may be about the one region that the call names.
             Err(Failure::Again(ClientError::Refused(why), _))
-                if !matches!(why, Refusal::ServerBusy { .. }) =>
+                if !matches!(why, Refusal::ServerBusy { .. } | Refusal::RateLimited { .. }) =>
             {
                 Vec::new()
             }

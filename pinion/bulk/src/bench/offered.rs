@@ -50,11 +50,12 @@ impl Fate {
 /// The client repeats a refused call while it has time, so the last try of a timeout counts too.
 fn is_refused_for_load(error: &Error) -> bool {
     match error {
-        Error::Refused(refusal) => matches!(refusal, Refusal::ServerBusy { .. }),
+        Error::Refused(refusal) => refusal.retry_after().is_some(),
         Error::TimedOut { last, .. } | Error::Failed(last) => matches!(
             last,
-            ClientError::Refused(Refusal::ServerBusy { .. })
+            ClientError::Refused(Refusal::ServerBusy { .. } | Refusal::RateLimited { .. })
                 | ClientError::Overloaded(_)
+                | ClientError::RightsChanged
                 | ClientError::TooManyCalls(_)
                 | ClientError::NoRoom(_)
         ),

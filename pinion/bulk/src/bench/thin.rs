@@ -50,9 +50,9 @@ pub(super) async fn run(
         match try_once(&transaction, steps, mode).await {
             outcome if now() >= deadline => return outcome,
             Err(error) if error.is_retryable() => transaction.restart(),
-            Err(Error::Refused(Refusal::ServerBusy { retry_after }))
-                if now() + retry_after < deadline =>
-            {
+            Err(Error::Refused(
+                Refusal::ServerBusy { retry_after } | Refusal::RateLimited { retry_after },
+            )) if now() + retry_after < deadline => {
                 let left: Duration = deadline.since(now() + retry_after);
                 sleep(retry_after).await;
                 transaction = begin(left)?;

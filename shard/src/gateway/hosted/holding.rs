@@ -7,6 +7,7 @@ use pinion_capnp::txn::{LeasedEdit, ScanKeys};
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Key, Mutation};
+use pinion_types::Oversized;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -48,7 +49,7 @@ impl Holdings {
         if bytes <= self.bytes_max {
             return Ok(());
         }
-        let what = "a transaction's bytes".to_owned();
+        let what = Oversized::other("a transaction's bytes");
         Err(TxnRefusal::TooLarge { what, limit: self.bytes_max as u64, got: bytes as u64 })
     }
 }

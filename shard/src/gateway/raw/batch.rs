@@ -8,6 +8,7 @@ use crate::gateway::read::{Attempt, too_many_bytes};
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::{Atomicity, OperationResult, Operations, Refusal, Results};
 use pinion_client::{ClientError, Cluster, Error};
+use pinion_types::Oversized;
 use std::cell::{Cell, RefCell};
 
 pub(super) struct BatchTries<'a> {
@@ -106,7 +107,9 @@ impl<'a> BatchTries<'a> {
 
 /// The bytes of the answer, if the operation's part had no room.
 fn missed_bytes(result: OperationResult<'_>) -> Option<usize> {
-    let OperationResult::Error(Refusal::TooLarge { limit: 0, got, .. }) = result else {
+    let OperationResult::Error(Refusal::TooLarge { what: Oversized::ForwardedAnswer, got, .. }) =
+        result
+    else {
         return None;
     };
     Some(usize::try_from(*got).unwrap_or(usize::MAX))

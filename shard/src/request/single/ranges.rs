@@ -10,7 +10,7 @@ use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
 use pinion_runtime::{now, sleep};
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, Refusal, RegionId};
+use pinion_types::{ColumnFamily, Refusal};
 use std::time::Duration;
 
 /// How long a scan without a context goes on to further regions, before it returns what it has.
@@ -129,7 +129,7 @@ fn region_border(shard: &Shard, scan: &Scan) -> Result<Vec<u8>, Refusal> {
     } else {
         router.find(&Zone::Raw.stored(&scan.start)).map(|route| &route.region.end)
     };
-    let border = border.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+    let border = border.ok_or(Refusal::NoRegionForKey)?;
     Ok(Zone::Raw.caller_key(border).unwrap_or_default().to_vec())
 }
 

@@ -20,7 +20,7 @@ use pinion_engine::tree::Probe;
 use pinion_txn::command::{Command, Facts};
 use pinion_txn::reader::Entry;
 use pinion_txn::{LockTable, Reader};
-use pinion_types::{ColumnFamily, Refusal};
+use pinion_types::{ColumnFamily, Oversized, Refusal};
 use std::cell::Cell;
 use std::ops::Range;
 
@@ -82,7 +82,7 @@ pub(super) fn check_read_bytes(got: usize, limit: usize) -> Result<(), ShardErro
 
 /// Whether a call was refused because its keys have too large values together.
 pub(super) fn has_read_too_much(refusal: &Refusal) -> bool {
-    refusal.code() == Some(pinion_types::ErrorCode::PresentValuesTooLarge)
+    matches!(refusal, Refusal::TooLarge { what: Oversized::PresentValues, .. })
 }
 
 /// Bytes of records that a get may read if its answer has room for `answer_bytes`. Values of up to

@@ -17,7 +17,7 @@ use pinion_txn::command::{Command, LockKeys, Writer};
 use pinion_txn::deadlock::Wait;
 use pinion_txn::lock_queue::{Acquired, LockQueues, Turn};
 use pinion_txn::{Key, read};
-use pinion_types::{LockInfo, Refusal, TxnRefusal};
+use pinion_types::{LockInfo, Oversized, Refusal, TxnRefusal};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(super) fn share_of(room: usize) -> usize {
 /// The refusal of a transaction whose locks take more than its share.
 pub(super) fn too_many_locks(limit: usize, got: usize) -> TxnRefusal {
     let what = "the bytes of one transaction's locks on a core (change fewer keys at once)";
-    TxnRefusal::TooLarge { what: what.to_owned(), limit: limit as u64, got: got as u64 }
+    TxnRefusal::TooLarge { what: Oversized::other(what), limit: limit as u64, got: got as u64 }
 }
 
 /// Waits in line for keys, and reads their newest versions.
@@ -178,7 +178,7 @@ fn check_room(shard: &Shard, lock: &LockKeys) -> Result<(), TxnRefusal> {
     match is_full() {
         // Transactions that kept their locks and waited for room would wait for each other.
         true if own > wanted => {
-            let what = "the bytes of all pessimistic locks on a core".to_owned();
+            let what = Oversized::other("the bytes of all pessimistic locks on a core");
             let got = (roster.lock_queues_bytes() + wanted) as u64;
             Err(TxnRefusal::TooLarge { what, limit: room as u64, got })
         }

@@ -56,7 +56,7 @@ fn every_raw_call_is_refused_at_once_until_the_stores_are_back() {
             let batch = promptly(connection.batch(puts(&keys(), b"2"))).await;
             let error = batch
                 .map_or_else(|it| refusal::<()>(Err(it)), |it| it.first_error().unwrap().clone());
-            assert_eq!(error, Refusal::CUT_OFF);
+            assert_eq!(error, Refusal::CutOff);
 
             cluster.simulation.heal_all();
             sleep(3 * SECOND).await;
@@ -80,7 +80,7 @@ fn every_call_of_a_transaction_or_a_lease_is_refused_at_once() {
         open.call(&get("a")).await.unwrap().unwrap();
         isolate(cluster, 1);
         sleep(7 * SECOND).await;
-        let cut_off = Err(Refused(TxnRefusal::Store(Refusal::CUT_OFF)));
+        let cut_off = Err(Refused(TxnRefusal::Store(Refusal::CutOff)));
         let keep_alive = LeaseAction::KeepAlive(vec![lease]);
         for call in [
             Single::Reserve,
@@ -118,7 +118,7 @@ fn each_store_refuses_a_timestamp_at_once() {
             sleep(7 * SECOND).await;
             for _ in 0..3 {
                 let refused = promptly(host.call(Single::Reserve)).await.unwrap();
-                assert_eq!(refused, Err(Refused(TxnRefusal::Store(Refusal::CUT_OFF))));
+                assert_eq!(refused, Err(Refused(TxnRefusal::Store(Refusal::CutOff))));
             }
         });
     }
@@ -141,7 +141,7 @@ fn a_waiting_read_is_refused_and_a_write_that_has_left_is_not() {
             };
             let (written, (read, took)) = join(connection.put(FAMILY, key, b"2", None), read).await;
             assert!(refusal(written).may_be_done());
-            assert_eq!(refusal(read), Refusal::CUT_OFF);
+            assert_eq!(refusal(read), Refusal::CutOff);
             assert!((3 * SECOND..8 * SECOND).contains(&took), "{took:?}");
         });
     }

@@ -177,7 +177,9 @@ impl<'a> Caller<'a> {
         let refusal = match outcome {
             Ok(answer) => return Some(answer),
             Err(ClientError::Refused(refusal)) => refusal,
-            Err(ClientError::Closed(_) | ClientError::Io(_)) if self.expects_lost_writes => {
+            Err(ClientError::StoppedDuringCall | ClientError::Closed(_) | ClientError::Io(_))
+                if self.expects_lost_writes =>
+            {
                 return None;
             }
             Err(error) => panic!("{call:?}: {error}"),
@@ -186,6 +188,7 @@ impl<'a> Caller<'a> {
             // Without a context, the store has to find the region itself.
             Refusal::NotLeader { .. }
             | Refusal::RegionNotFound(_)
+            | Refusal::NoRegionForKey
             | Refusal::EpochNotMatch { .. }
             | Refusal::KeyNotInRegion { .. }
             | Refusal::StaleCommand => self.route.has_context(),

@@ -33,7 +33,7 @@ use pinion_txn::Key;
 use pinion_txn::command::AtomicWrite;
 use pinion_txn::lease::LeaseCall;
 use pinion_txn::lease::line::LineCall;
-use pinion_types::{Refusal, Timestamp};
+use pinion_types::{Oversized, Refusal, Timestamp};
 use std::time::Duration;
 
 pub(crate) const TXN: u64 = txn::Client::TYPE_ID;
@@ -415,7 +415,11 @@ fn check_range(start: &[u8], end: &[u8]) -> Result<(), Refusal> {
     }
     let bytes = start.len().max(end.len());
     if bytes > BOUND_BYTES_MAX {
-        return Err(too_large("the bytes of a range's bound", BOUND_BYTES_MAX, bytes));
+        return Err(too_large(
+            Oversized::other("the bytes of a range's bound"),
+            BOUND_BYTES_MAX,
+            bytes,
+        ));
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::client::scope::{AnswerBudget, Scope};
 use crate::connection::frame::{ReceiveBuffer, Returned};
 use crate::connection::methods::{PINION, PINION_BOUND_ANSWERS};
 use crate::generated::pinion_capnp::pinion::bound_answers_params;
+use pinion_types::Oversized;
 use pinion_types::map::HashMap;
 use std::rc::Rc;
 
@@ -179,7 +180,8 @@ impl Budgets {
         let Some(read) = self.is_used.then(|| self.reads.remove(&id)).flatten() else { return };
         let Err(error) = reply else { return };
         read.budget.give_back(read.taken_bytes);
-        if let ClientError::Refused(Refusal::TooLarge { limit, got, .. }) = error
+        if let ClientError::Refused(Refusal::TooLarge { what: Oversized::Answer, limit, got }) =
+            error
             && *limit == u64::from(read.limit)
         {
             let bytes = usize::try_from(*got).unwrap_or(usize::MAX);

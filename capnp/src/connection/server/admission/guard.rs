@@ -14,6 +14,7 @@ use crate::calls::watch::WatchCall;
 use crate::connection::methods::RAW;
 use crate::connection::rpc;
 use crate::connection::server::work::{Answered, Guarded, Task};
+use crate::convert::exception::RIGHTS_CHANGED;
 use crate::convert::sight;
 use crate::generated::admin_capnp::join_request;
 use crate::interface::{Message, write_answer};
@@ -106,7 +107,7 @@ impl Guard {
         method: (u64, u16),
     ) -> Result<(), Message> {
         if self.ending_since().is_some() && !Rule::of(method).is_some_and(|it| it.is_continuing) {
-            return Err(rpc::exception(question, exception::Type::Overloaded, rpc::RIGHTS_CHANGED));
+            return Err(rpc::exception(question, exception::Type::Overloaded, RIGHTS_CHANGED));
         }
         match *self.rights {
             Rights::Unchecked => Ok(()),

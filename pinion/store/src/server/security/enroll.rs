@@ -9,7 +9,7 @@ use crate::server::{Process, data_dir};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::select;
 use pinion_capnp::identity::{Enroll, Enrolled};
-use pinion_capnp::{Client, ClientError, ErrorCode};
+use pinion_capnp::{Client, ClientError};
 use pinion_runtime::net::resolve;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{sleep, wall_clock};
@@ -137,7 +137,7 @@ async fn ask(
 
 fn explain(name: &str, error: &ClientError) -> String {
     match error {
-        ClientError::Overloaded(_) => format!(
+        ClientError::Overloaded(_) | ClientError::RightsChanged => format!(
             "{name} cannot check the token now: start a majority of the stores, and try again"
         ),
         ClientError::TimedOut(time) => format!("{name}: no answer within {time:?}"),
@@ -148,8 +148,11 @@ fn explain(name: &str, error: &ClientError) -> String {
 impl Outlook {
     fn of(error: &ClientError) -> Self {
         match error {
-            ClientError::Io(_) | ClientError::Closed(_) | ClientError::TimedOut(_) => Self::Silent,
-            _ if error.code() == Some(ErrorCode::NoAuthorityKey) => Self::LacksKey,
+            ClientError::Io(_)
+            | ClientError::StoppedDuringCall
+            | ClientError::Closed(_)
+            | ClientError::TimedOut(_) => Self::Silent,
+            ClientError::NoAuthorityKey(_) => Self::LacksKey,
             ClientError::Denied(_) => Self::Refused,
             ClientError::Tls(_) => Self::Foreign,
             _ => Self::Busy,

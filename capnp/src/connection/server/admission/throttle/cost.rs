@@ -5,14 +5,13 @@ use crate::calls::raw::method::RawMethod;
 use crate::calls::txn::hosted::wire::Results;
 use crate::connection::rpc;
 use crate::connection::server::admission::methods::Counted;
-use crate::convert::millis32;
+use crate::convert::refusal::write_rate_limited;
 use crate::generated::admin_capnp::usage_answer;
 use crate::generated::watch_capnp::{next_answer, next_request};
 use crate::generated::{raw_capnp as raw, txn_capnp as txn};
 use crate::interface::{MESSAGE_WORDS, Message};
 use capnp::any_pointer::Reader;
 use capnp_rpc::rpc_capnp::exception;
-use pinion_types::ErrorCode;
 use std::time::Duration;
 
 /// The throttle charges a call, and decides how long it may wait, by these facts.
@@ -136,12 +135,12 @@ impl Kind {
         }
     }
 
-    /// The answer `serverBusy`, with a text and a code for which `Refusal` has no fields.
+    /// The answer to a call that the limit refuses.
     pub(super) fn refusal(self, question: u32, text: &str, retry_after: Duration) -> Message {
         let mut message = rpc::message(MESSAGE_WORDS);
         let results = rpc::begin_results(&mut message, question);
         let of_txn = |error| store_error(error, text);
-        let mut error = match self {
+        let error = match self {
             Self::Raw(method) => error_of_answer(method, results),
             Self::Each => results.init_as::<raw::raw_each_answer::Builder<'_>>().init_error(),
             Self::Usage => results.init_as::<usage_answer::Builder<'_>>().init_error(),
@@ -154,9 +153,7 @@ impl Kind {
                 return rpc::exception(question, exception::Type::Overloaded, text);
             }
         };
-        error.set_message(text);
-        error.set_code(ErrorCode::RateLimited.name());
-        error.init_server_busy().set_retry_after_ms(millis32(retry_after));
+        write_rate_limited(error, text, retry_after);
         message
     }
 }

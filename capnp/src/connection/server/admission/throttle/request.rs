@@ -98,8 +98,8 @@ impl Request {
     /// Ends the request's transaction or load, so that later calls do not go on without this one.
     pub(super) fn fail_stream(&self, retry_after: Duration) {
         match &self.target {
-            Target::Transaction(it) => it.fail(Refusal::over_limit(retry_after)),
-            Target::Loader(it) => it.fail(Refusal::over_limit(retry_after)),
+            Target::Transaction(it) => it.fail(Refusal::RateLimited { retry_after }),
+            Target::Loader(it) => it.fail(Refusal::RateLimited { retry_after }),
             _ => {}
         }
     }
