@@ -180,7 +180,7 @@ fn a_second_store_comes_and_goes_and_the_third_makes_three_voters() {
     has(3, 0);
     wait_until(&first.address, losable(1));
     let told = text(&cluster(&first, "status").stdout);
-    assert!(told.contains("any one may be lost"), "{told}");
+    assert!(told.contains("tolerates 1 failure"), "{told}");
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn a_proclaimed_lock_keeps_its_fencing_number_also_in_a_backup() {
         assert_eq!(done(home, server, "lease leader a"), format!("{fence}\t2\n"));
         assert_eq!(json(home, server, "lease show --key a")[0]["id_string"], id.to_string());
         done(home, server, "txn put a 2");
-        assert_refused(&attempt(home, server, "lease show --key a"), 1, &["no living lease"]);
+        assert_refused(&attempt(home, server, "lease show --key a"), 1, &["no active lease"]);
         assert!(json(home, server, "lease leader a")[0]["fence"].as_u64() > Some(fence));
     }
     assert!(matches!(lock.release_blocking(), Err(Error::Lease(_))));

@@ -80,7 +80,11 @@ fn a_store_that_stays_away_is_replaced_by_itself() {
     wait_until(&servers[0].address, |status| status["well"] == false);
     let status = cluster(&servers[0], "status");
     assert_eq!(status.status.code(), Some(1));
-    assert!(text(&status.stdout).contains("store 2 has been silent"), "{}", text(&status.stdout));
+    assert!(
+        text(&status.stdout).contains("store 2 has sent no heartbeat"),
+        "{}",
+        text(&status.stdout)
+    );
     wait_for("the store is not replaced", || {
         listed(&servers[0], "regions").iter().all(|region| {
             let peers = region["peers"].as_array().unwrap();
@@ -232,7 +236,7 @@ fn a_store_is_drained_and_removed() {
     let refused = |server: &Server, command: &str, said: &[&str]| {
         assert_refused(&cluster(server, command), 3, said);
     };
-    refused(&servers[0], "drain 2", &["3 regions have no other place", "--allow-partial"]);
+    refused(&servers[0], "drain 2", &["3 regions cannot move to another store", "--allow-partial"]);
     refused(&servers[0], "drain 9", &["no store 9"]);
     refused(&servers[0], "remove 2", &["has 3 regions", "drain it first"]);
     refused(&servers[0], "explain 999", &["no region 999"]);
@@ -307,7 +311,7 @@ fn a_dry_run_says_what_would_happen_and_changes_nothing() {
         assert!(!output.status.success(), "{command}: {}", text(&output.stdout));
         assert_refused(&output, 3, said);
     };
-    refused("drain 2", &["3 regions have no other place"]);
+    refused("drain 2", &["3 regions cannot move to another store"]);
     refused("split ", &["region 3 begins at"]);
     refused("move-peer 3 1 2", &["has a voter on store 2 already"]);
     refused("move-peer 3 8 9", &["no peer on store 8"]);

@@ -101,7 +101,7 @@ impl Fault {
             1 => format!("region {first}"),
             _ => format!("{regions} regions, such as {first}"),
         };
-        Self::new(store, Cause::Behind, format!("it is behind, or silent, in {which}"))
+        Self::new(store, Cause::Behind, format!("it lags or does not respond in {which}"))
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) enum ClusterOutput {
 /// What `pinion cluster` can be asked to do.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Says what is well and what is not: stores that are down, how many more may be lost, regions
+    /// Reports health: stores that are down, how many more failures the cluster tolerates, regions
     /// without a leader, regions with fewer voters than `replicas` and the number of stores allow,
     /// rules that cannot be met. Ends with status 1 if something is wrong.
     Status {
@@ -169,7 +169,7 @@ pub(crate) enum ClusterCommand {
     Drain {
         /// The store's id.
         store: u64,
-        /// Begin even if some regions have no other place. They stay; only their leaders go.
+        /// Begin even if some regions cannot move to another store. Only their leaders move.
         #[arg(long)]
         allow_partial: bool,
         /// Do not wait until the store is empty.

@@ -67,7 +67,7 @@ pub(crate) enum ShellCommand {
         /// The key.
         key: Bytes,
     },
-    /// Waits in line for a key, and prints its newest value. Other writers then wait.
+    /// Waits for the lock on a key, and prints its newest value. Other writers then wait.
     Lock {
         /// The key.
         key: Bytes,

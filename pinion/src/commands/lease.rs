@@ -64,7 +64,7 @@ pub(super) async fn answer(call: &Call, command: LeaseCommand) -> anyhow::Result
         }
         LeaseCommand::Show { id: None, key } => {
             let key = printer.notation.argument(&key.unwrap_or_default())?;
-            let none = || missing(&key, "belongs to no living lease that you may use");
+            let none = || missing(&key, "belongs to no active lease that you may use");
             print(printer, &client.lease_of(&key).await?.ok_or_else(none)?, true)
         }
         LeaseCommand::Proclaim { id, key, value } => {
@@ -114,7 +114,7 @@ async fn keep_alive(call: &Call, ids: &[LeaseId], once: bool) -> anyhow::Result<
                 | Error::Unreachable { .. }
                 | Error::Undetermined(_)),
             ) => {
-                warn_promptly(format_args!("still trying to prolong: {error}"));
+                warn_promptly(format_args!("still trying to renew: {error}"));
                 AFTER_FAILURE
             }
             Err(error) => return Err(error.into()),

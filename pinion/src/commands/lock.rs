@@ -132,7 +132,7 @@ async fn hold(
 ) -> anyhow::Result<End> {
     let shown = excerpt(name);
     ensure!(!lock.lease().is_lost(), "the lock {shown} was lost before the command began");
-    let too_late = "its lease could not be prolonged in time";
+    let too_late = "its lease could not be renewed in time";
     let any_cause = format!("{too_late} or has ended, or its key was deleted or overwritten");
     let ended = select_biased! {
         () = job.expiring().fuse() => Err(too_late),

@@ -171,7 +171,7 @@ impl Request {
                 ensure!(owner.is_some() || lasts.is_none(), "--for holds nothing without --hold");
                 ensure!(
                     hold.is_none() || lasts.is_none_or(|lasts| lasts >= Duration::from_millis(1)),
-                    "--for takes 1ms at least; --release lets go"
+                    "--for takes 1ms at least; --release removes the hold"
                 );
                 Self::SafePoint(owner.map(|owner| Hold {
                     owner,

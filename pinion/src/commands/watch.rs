@@ -77,7 +77,7 @@ async fn watch(
         let before = watcher.mark();
         let batch = match watcher.poll(Duration::MAX).await {
             Err(error @ Error::TimedOut { .. }) => {
-                warn_promptly(format_args!("still watching, but a region is not reached: {error}"));
+                warn_promptly(format_args!("still watching, but a region is unreachable: {error}"));
                 continue;
             }
             Err(Error::OtherCluster { address, .. }) => {

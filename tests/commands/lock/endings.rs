@@ -76,7 +76,7 @@ fn a_holder_that_is_cut_off_asks_its_command_to_end() {
     server.signal(Signal::STOP);
     assert_eq!(holder.line(), "asked");
     server.signal(Signal::CONT);
-    assert_refused(&holder.end(), 3, &["could not be prolonged in time"]);
+    assert_refused(&holder.end(), 3, &["could not be renewed in time"]);
 }
 
 #[test]

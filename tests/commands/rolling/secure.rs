@@ -57,7 +57,7 @@ fn no_caller_gets_an_error_with_host_names_and_tls() {
             let address = server.address.clone();
             assert!(server.stop().success(), "store {number} does not end well");
             servers.push(start(number, &address, &[]));
-            assert!(wait().contains("any one may be lost"));
+            assert!(wait().contains("tolerates 1 failure"));
         }
         drop(end);
         let written = callers.into_iter().flat_map(|caller| caller.join().unwrap());

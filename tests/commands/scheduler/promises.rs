@@ -43,7 +43,7 @@ fn a_rule_that_cannot_be_met_is_named_until_a_store_joins() {
     let explain = format!("explain {id}");
     wait_for("the region is not reported", || cluster(&first, &explain).status.success());
     let explained = done(&first, &explain).0;
-    assert!(explained.contains(&unmet) && !explained.contains("is well"), "{explained}");
+    assert!(explained.contains(&unmet) && !explained.contains("is healthy"), "{explained}");
     for command in ["status", &explain] {
         assert_eq!(listed(&first, command)[0]["unmet_rules"], json!([{"name": "two", "why": why}]));
     }
@@ -98,7 +98,11 @@ fn a_drain_does_not_succeed_while_replicas_are_left() {
     let home = scratch();
     let servers = three(home.path());
     assert_says(&done(&servers[0], "drain 3 --allow-partial").1, "3 regions stay on store 3");
-    assert_refused(&cluster(&servers[0], "drain 3 --no-wait"), 3, &["no other place"]);
+    assert_refused(
+        &cluster(&servers[0], "drain 3 --no-wait"),
+        3,
+        &["cannot move to another store"],
+    );
     let mut drain = spawn(&servers[0], "drain 3");
     let mut progress = BufReader::new(drain.stdout.take().unwrap()).lines();
     assert_says(&progress.nth(2).expect("the drain has ended").unwrap(), "without another place");

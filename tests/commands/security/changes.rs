@@ -30,7 +30,7 @@ fn change(home: &Home, go_on: impl Fn()) {
         go_on();
     }
     home.wait_for_stores("old", |store| store["takes_tls"] == true);
-    assert!(home.done("cluster status --wait --timeout 60s").contains("also takes plain"));
+    assert!(home.done("cluster status --wait --timeout 60s").contains("also accepts connections"));
     for folder in FOLDERS.split(' ') {
         fs::remove_file(home.path().join(folder).join("allow-plain")).unwrap();
         go_on();

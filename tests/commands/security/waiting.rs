@@ -39,7 +39,7 @@ fn a_store_logs_why_its_clients_must_refuse_it_until_that_is_mended() {
     store.wait_until_ready(PATIENCE).unwrap();
     wait_for(|| home.read("s1.log").contains("not for the advertised host 127.0.0.2"));
     home.done("cert store 1 --host 127.0.0.2 --out s1/certs --certs admin");
-    wait_for(|| home.read("s1.log").contains("in order again"));
+    wait_for(|| home.read("s1.log").contains("is valid again"));
     assert_eq!(home.read("s1.log").matches("must refuse this store").count(), 1);
 }
 

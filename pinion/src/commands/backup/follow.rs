@@ -33,7 +33,7 @@ pub(super) async fn run(
     check_versions(&cluster, kept.as_ref().err()).await?;
     let kept = kept.map_err(|error| match error {
         Error::Storage { .. } | Error::Cluster(_) => {
-            failure(&error, "the same command goes on after the last file")
+            failure(&error, "the same command resumes after the last file")
         }
         Error::Format { .. } => {
             failure(&error, "if the file is damaged, move it away, start again, and make a backup")

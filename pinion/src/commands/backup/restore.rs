@@ -182,10 +182,10 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
              `pinion backup abandon-restore`"
         }
         Error::OtherLimit { .. } | Error::LimitRefused { .. } if has_begun => {
-            "the keys are restored; mend that and pass --continue, or leave out the quotas with \
+            "the keys are restored; fix that and pass --continue, or leave out the quotas with \
              --no-settings and without --users"
         }
-        Error::LimitRefused { .. } => "no key was written; mend that, or pass --no-users",
+        Error::LimitRefused { .. } => "no key was written; fix that, or pass --no-users",
         Error::OtherLimit { .. } => {
             "nothing was written; remove it from the cluster, or keep it: with --no-users for a \
              limit, and for a quota with --no-settings and without --users"
@@ -195,13 +195,13 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
         Error::WhichRestore(_) => "give its --prefix, --start, --end and --only again",
         Error::TooLarge { .. } => {
             "raise limits.value_max or limits.message_max in the stores' configuration, and \
-             --continue goes on from there"
+             --continue resumes from there"
         }
         Error::Format { .. } | Error::Missing { .. } | Error::MissingBase { .. } if !has_begun => {
             "`pinion backup list` shows the backups that --backup can take in its place"
         }
         Error::OutOfReach { .. } => "`pinion backup list` shows the times that can be restored",
-        _ if has_begun => "some keys may be restored; --continue goes on from there",
+        _ if has_begun => "some keys may be restored; --continue resumes from there",
         _ => "",
     }
 }

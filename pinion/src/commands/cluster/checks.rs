@@ -53,7 +53,7 @@ impl Call {
         let settings = self.cluster.settings(ChangeSetting::default()).await?;
         ensure!(
             settings.iter().all(|setting| setting.name != "balance" || setting.value != 0),
-            "balance is off without an end, and stays off after the time of --for; run `pinion \
+            "balance is off indefinitely, and stays off after the time of --for; run `pinion \
              cluster balance on` first"
         );
         Ok(())

@@ -23,7 +23,7 @@ impl Call {
         self.show_drain(store, &begun, &begun)?;
         ensure!(
             begun.without_place.is_empty() || call.allow_partial || (begun.is_draining && wait),
-            "store {store} is not drained, because {} regions have no other place; \
+            "store {store} is not drained, because {} regions cannot move to another store; \
              --allow-partial drains the rest",
             count(&begun.without_place)
         );
@@ -65,8 +65,8 @@ impl Call {
         }
         ensure!(
             now.without_place.is_empty(),
-            "the rest of store {store} has no other place, and stays: {} regions. The drain goes \
-             on when a store can take them; `pinion cluster cancel-drain {store}` ends it",
+            "{} regions of store {store} cannot move to another store, and stay. The drain \
+             continues when a store can take them; `pinion cluster cancel-drain {store}` ends it",
             now.regions
         );
         let regions = self.cluster.regions().await?;

@@ -80,7 +80,7 @@ impl Call {
                 Err(error) => warn(&format!("the load of store {} is missing: {error}", record.id)),
             }
         }
-        ensure!(has_answer, "no store has told its load");
+        ensure!(has_answer, "no store has reported its load");
         replicas.retain(|(_, replica)| replica.load.has_calls());
         Ok(replicas)
     }

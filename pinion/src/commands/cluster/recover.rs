@@ -126,7 +126,7 @@ impl Call {
             stopped.len(),
             remains.regions.len()
         ))?;
-        let mut table = Table::new(&["region", "start", "end", "goes on from store"]);
+        let mut table = Table::new(&["region", "start", "end", "continues from store"]);
         for there in &stopped {
             table.row(vec![
                 there.region.id.to_string(),

@@ -119,7 +119,7 @@ impl Call {
                 "stores": explained.stores.iter().map(store).collect::<Vec<_>>(),
             }));
         }
-        let defect = if explained.defect.is_empty() { "is well" } else { &explained.defect };
+        let defect = if explained.defect.is_empty() { "is healthy" } else { &explained.defect };
         say(&format_args!("region {region} on {}: {defect}", placement(&explained.placement)))?;
         if let Some(unmet) = unmet.first() {
             say(&format_args!("  {}", text::name(&unmet.to_string())))?;
@@ -228,7 +228,7 @@ fn parse(text: &str, unit: SettingUnit) -> Result<u64, String> {
         }
         SettingUnit::Percent => {
             let number = text.trim_end_matches('%').parse();
-            number.map_err(|_| format!("`{text}` is no number of percent"))
+            number.map_err(|_| format!("`{text}` is not a percentage"))
         }
         SettingUnit::Switch => match text {
             "on" => Ok(1),

@@ -52,7 +52,7 @@ impl Call {
                 }
             }
         }
-        ensure!(!known.is_empty(), "no store has said its settings");
+        ensure!(!known.is_empty(), "no store has reported its settings");
         Ok(())
     }
 

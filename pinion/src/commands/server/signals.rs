@@ -69,7 +69,7 @@ fn handle(signal: i32) {
     let name = signal_name(signal).map_or_else(|| format!("signal {signal}"), str::to_owned);
     if HARMLESS.contains(&signal) {
         log::info!(
-            "ignoring {name}: the store serves on; `pinion config reload` reads its settings"
+            "ignoring {name}: the store keeps serving; `pinion config reload` reads its settings"
         );
     } else {
         log::error!("ending at once: {name}");

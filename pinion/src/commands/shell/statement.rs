@@ -209,8 +209,8 @@ fn explain(error: &clap::Error, command: &str) -> String {
 fn unknown(name: &str, similar: Option<&str>) -> String {
     let name = excerpt(name.as_bytes());
     match similar.and_then(|names| names.rsplit(", ").next()) {
-        Some(similar) => format!("{name} is no command; did you mean `{similar}`?"),
-        None => format!("{name} is no command; `help` lists them"),
+        Some(similar) => format!("{name} is not a command; did you mean `{similar}`?"),
+        None => format!("{name} is not a command; `help` lists them"),
     }
 }
 

@@ -63,7 +63,7 @@ impl PositionFile {
             return Ok(None);
         }
         let saved: Saved = serde_json::from_str(&pinion_console::lines::read_text(&self.path)?)
-            .with_context(|| format!("{name} is no position file of `pinion watch`"))?;
+            .with_context(|| format!("{name} is not a position file of `pinion watch`"))?;
         ensure!(saved.keys == self.keys, "{name} has the position of a watch of other keys");
         if let (Some(after), Place::Mark(mark)) = (self.after, &saved.place) {
             let is_same_watch = saved.after.map_or(after <= *mark, |first| first == after);

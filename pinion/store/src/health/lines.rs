@@ -13,9 +13,9 @@ impl Health {
         lines.push(format!("cluster  {:016x}", self.cluster));
         lines.push(format!("stores   {}{}", self.stores, named("down", down)));
         lines.push(match self.verdict.stores_that_may_be_lost {
-            0 => "         none may be lost: a region would stop".to_owned(),
-            1 => "         any one may be lost".to_owned(),
-            losable => format!("         any {losable} may be lost"),
+            0 => "         tolerates 0 failures: one more would stop a region".to_owned(),
+            1 => "         tolerates 1 failure".to_owned(),
+            failures => format!("         tolerates {failures} failures"),
         });
         let few = named(&format!("with fewer than {} voters", self.voters), few);
         let leaderless = named("without a leader", leaderless);
@@ -65,7 +65,7 @@ fn advise(health: &Health, lines: &mut Vec<String>) {
     }
     if let Some(first) = health.adapting.first() {
         lines.push(format!(
-            "{} regions are not placed as their rule asks: pinion cluster explain {first}",
+            "{} regions violate their placement rule: pinion cluster explain {first}",
             health.adapting.len()
         ));
     }
@@ -89,11 +89,11 @@ fn advise(health: &Health, lines: &mut Vec<String>) {
             .push("the scheduler does not answer: the system region has no leader".to_owned());
     };
     if !state.is_complete {
-        lines.push("the scheduler has just begun, and does not know all regions yet".to_owned());
+        lines.push("the scheduler has just started, and does not know all regions yet".to_owned());
     }
     if !state.operators.is_empty() || !state.defects.is_empty() {
         lines.push(format!(
-            "{} regions move (pinion cluster operators), {} wait for it",
+            "{} regions are moving (pinion cluster operators), {} are waiting to move",
             state.operators.len(),
             state.defects_count
         ));
@@ -101,7 +101,7 @@ fn advise(health: &Health, lines: &mut Vec<String>) {
     if let Some(defect) = state.defects.first() {
         let region = defect.region;
         lines.push(format!(
-            "region {region} {}; why it stays so: pinion cluster explain {region}",
+            "region {region} {}; for the reason, see pinion cluster explain {region}",
             defect.what
         ));
     }
@@ -109,8 +109,8 @@ fn advise(health: &Health, lines: &mut Vec<String>) {
     for store in state.stores.iter().filter(is_down) {
         let (id, silence) = (store.store, store.silence.as_secs());
         lines.push(format!(
-            "store {id} has been silent for {silence} s: start it again; if it is lost, pinion \
-             cluster remove {id} --lost replaces it at once"
+            "store {id} has sent no heartbeat for {silence} s: start it again; if it is lost, \
+             pinion cluster remove {id} --lost replaces it at once"
         ));
     }
 }

@@ -50,7 +50,7 @@ impl Maintenance {
             lines.push(format!("{title:9}store{plural} {}: {}", ids.join(", "), alike[0].1));
         }
         for (id, why) in self.slowed() {
-            lines.push(format!("store {id} slows writers: {}", text::name(why)));
+            lines.push(format!("store {id} throttles writes: {}", text::name(why)));
         }
         for (id, files, bytes) in self.set_aside() {
             lines.push(format!(
@@ -115,7 +115,7 @@ mod tests {
         let mut state = MaintenanceState::default();
         state.writers_slowed.push("a cause".to_owned());
         let all = Maintenance(vec![(1, MaintenanceState::default()), (7, state)]);
-        assert_eq!(all.lines()[1..], ["store 7 slows writers: a cause"]);
+        assert_eq!(all.lines()[1..], ["store 7 throttles writes: a cause"]);
         assert_eq!(all.slowed_json(), json!([{ "store": 7, "why": "a cause" }]));
     }
 }

@@ -53,13 +53,13 @@ impl Security {
             let mut warn = |what: String| warnings.push(format!("store {id} {what}"));
             match state.mode {
                 Mode::Plain if state.is_exposed => warn(
-                    "listens beyond loopback without TLS: whoever reaches it has all the data"
+                    "listens beyond loopback without TLS: anyone can read and write its data"
                         .to_owned(),
                 ),
                 Mode::Plain if self.has_any_tls() => warn("has no certificate yet".to_owned()),
                 Mode::Both => warn(format!(
-                    "also takes plain connections, and has {}: remove its file allow-plain when \
-                     all stores and clients have certificates",
+                    "also accepts connections without TLS, and has {}: remove its file allow-plain \
+                     when all stores and clients have certificates",
                     state.plain_connections
                 )),
                 Mode::Plain | Mode::Tls => {}

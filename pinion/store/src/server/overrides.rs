@@ -47,7 +47,7 @@ fn by_memory(config: &Config) -> Vec<String> {
     ] {
         if set != default && used < set.bytes() {
             warnings.push(format!(
-                "memory = {}M overrides {name} = {set}: a core has room for {}M",
+                "memory = {}M overrides {name} = {set}: the budget of a core is {}M",
                 config.memory_bytes().0 >> 20,
                 used >> 20
             ));

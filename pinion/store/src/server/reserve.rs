@@ -56,7 +56,7 @@ impl Release {
         let Ok(file) = File::options().write(true).open(&self.path) else { return };
         if file.metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES) {
             match halve(&file, RESERVE_BYTES) {
-                Ok(()) => log::warn!("half of {} is given back for the log", self.path.display()),
+                Ok(()) => log::warn!("half of {} is released for the log", self.path.display()),
                 Err(error) => log::warn!("cannot resize {}: {error}", self.path.display()),
             }
         }

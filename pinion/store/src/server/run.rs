@@ -227,7 +227,7 @@ async fn take_directory(config: Config) -> Result<(DirLock, Abilities)> {
         log::warn!("{warning}");
     }
     if let Err(error) = reserve::adjust(directory).await {
-        log::warn!("no room is kept for a start on a full disk: {error:#}");
+        log::warn!("cannot reserve space for a start on a full disk: {error:#}");
     }
     Ok((lock, probe::try_directory(directory).await?))
 }

@@ -274,7 +274,7 @@ fn log_fitness(gate: &Gate, earlier: Option<&str>) -> Option<String> {
     match unfit.as_deref() {
         same if same == earlier => {}
         Some(why) => log::error!("other stores or clients must refuse this store: {why}"),
-        None => log::info!("the store's certificate is in order again"),
+        None => log::info!("the store's certificate is valid again"),
     }
     unfit
 }
@@ -285,7 +285,8 @@ fn reload(credentials: &Credentials, earlier: Option<(String, bool)>) -> Option<
     let mode = credentials.mode();
     match reloaded.map_err(|error| error.to_string()) {
         Ok(has_changed) => {
-            let kinds = if mode == Mode::Tls { "only TLS" } else { "TLS and plain connections" };
+            let kinds =
+                if mode == Mode::Tls { "only TLS" } else { "connections with and without TLS" };
             has_changed.then(|| log::info!("the certificates are new; the store takes {kinds}"));
             None
         }

@@ -50,7 +50,7 @@ impl Observer {
         view.status_age_seconds = self.survey.made.elapsed().as_secs();
         if let Some(error) = &self.survey.failure {
             view.is_well = false;
-            view.notices.push(text::name(&format!("The regions are outdated: {error}.")));
+            view.notices.push(text::name(&format!("The list of regions is outdated: {error}.")));
         }
         let calls = count_calls(&previous, round, &mut view.stores);
         let all = calls.as_ref().map(|kinds| Calls::sum(kinds.values()));

@@ -103,8 +103,8 @@ impl Weakness {
         match self {
             Self::Faulty => "the store has a fault; `pinion cluster status` names it",
             Self::Cut => "a link between this store and another one does not work",
-            Self::Full => "the store has no room for writes",
-            Self::Behind => "a region cannot count on this store, or lacks voters",
+            Self::Full => "the store has no disk space for writes",
+            Self::Behind => "a replica on this store is not up to date, or a region lacks voters",
             Self::Leaderless => "a region of this store has no leader",
             Self::Damaged => "a region of this store has damaged files",
             Self::Divided => "most stores, or the leader of the system region, do not answer",

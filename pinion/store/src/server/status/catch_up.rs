@@ -13,10 +13,10 @@ pub(super) fn check(store: StoreId, health: &Health, lacks_labels: bool) -> Resu
     ensure!(health.scheduler.is_some(), "no leader of the system region answers");
     ensure!(!lacks_labels, "the cluster lacks its labels");
     let gaps = pinion_client::uncovered_ranges(&health.regions);
-    ensure!(gaps.is_empty(), "no store in reach has the regions of some keys");
+    ensure!(gaps.is_empty(), "no reachable store has the regions of some keys");
     let regions = health.lack_of_voters().into_iter();
     let count = regions.filter(|(info, lacks)| waits_for(store, info, *lacks)).count();
-    ensure!(count == 0, "regions that cannot count on it yet: {count}");
+    ensure!(count == 0, "regions whose replica is not up to date yet: {count}");
     Ok(())
 }
 
