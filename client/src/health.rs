@@ -17,7 +17,6 @@ pub struct Verdict {
     /// How many more stores can be lost, whichever they are, before a region stops.
     pub stores_that_may_be_lost: usize,
     /// The stores' reports, on which the verdict rests.
-    #[doc(hidden)]
     pub judgement: Judgement,
 }
 

@@ -133,16 +133,10 @@ impl Cluster {
         Self { shown: records::Shown::All, ..self.clone() }
     }
 
-    /// Does a call about leases for its user.
-    #[doc(hidden)]
-    pub async fn lease_call(&self, call: LeaseCall) -> Result<Vec<LeaseState>, Error> {
-        self.lease_call_for(None, call).await
-    }
-
-    /// The same for a caller of a store.
+    /// Does a call about leases for its user. A store passes the `caller` that it serves.
     #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn lease_call_for(
+    pub async fn lease_call(
         &self,
         caller: Option<Rc<dyn Caller>>,
         call: LeaseCall,
@@ -188,7 +182,7 @@ impl Cluster {
     }
 
     async fn own_leases(&self, action: LeaseAction) -> Result<Vec<LeaseState>, Error> {
-        self.lease_call(LeaseCall { action, user: String::new() }).await
+        self.lease_call(None, LeaseCall { action, user: String::new() }).await
     }
 
     /// Returns a state for each lease that the call names or grants.

@@ -71,6 +71,7 @@
 
 pub mod administration;
 pub mod advanced;
+pub mod security;
 pub mod tuple;
 
 // The documentation of `Client` lists its methods in the order of these groups.
@@ -123,33 +124,29 @@ pub use handle::{
     Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,
     ScanIter, ScanStream, SendSnapshot, SendTransaction, SendWatcher, Versioned,
 };
-#[doc(hidden)]
-pub use health::Verdict;
-#[doc(hidden)]
-pub use lease::LockObstacle;
 pub use lease::{Leader, Lease, Lock, LockOptions};
 pub use options::Options;
-#[doc(hidden)]
-pub use pinion_capnp::admin::SplitCause;
 pub use pinion_capnp::admin::Usage;
-#[doc(hidden)]
-pub use pinion_capnp::admin::UsageReport;
 pub use pinion_capnp::watch::{Event, EventKind, WatchBatch, WatchFrom, WatchRange};
 pub use pinion_capnp::{
     OperationResult, Operations, Page, Pairs, Refusal, Remaining, Results, Scan,
 };
-/// Certificates, tokens, users and roles.
-pub use pinion_security as security;
 pub use pinion_security::Credentials;
 pub use pinion_txn::Condition;
 pub use pinion_txn::compute::{ComputeError, Operation};
 pub use pinion_txn::lease::{LeaseError, LeaseId, LeaseInfo};
-#[doc(hidden)]
-pub use pinion_txn::lease::{
-    check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
-};
 pub use pinion_types::{ColumnFamily, ErrorCode, Oversized, Timestamp, TxnRefusal};
 pub use txn::{At, Changes, TxnOptions, TxnRange};
-#[doc(hidden)]
-pub use txn::{Caller, Draft, Failures, OpenScan, Read};
 pub use watch::{Commit, Commits};
+
+// Only Pinion's own crates use these. They may change in any release.
+#[doc(hidden)]
+pub use {
+    health::Verdict,
+    lease::LockObstacle,
+    pinion_capnp::admin::{SplitCause, UsageReport},
+    pinion_txn::lease::{
+        check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
+    },
+    txn::{Caller, Draft, Failures, OpenScan, Read},
+};

@@ -51,14 +51,6 @@ enum Source<'a> {
     Past(&'a Snapshot),
 }
 
-impl Cluster {
-    /// Deletes the keys and the remaining records of a lease that has ended, in one transaction.
-    #[doc(hidden)]
-    pub async fn delete_lease_keys(&self, id: LeaseId) -> Result<(), Error> {
-        visit(self, id, Fate::Deleted, None).await.map(drop)
-    }
-}
-
 /// The records of a lease's members.
 pub(crate) async fn records(transaction: &Transaction, id: LeaseId) -> Result<Vec<TxnPair>, Error> {
     let (start, end) = record::members(id);

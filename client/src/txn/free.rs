@@ -37,9 +37,8 @@ impl Transaction {
     }
 
     /// Like [`Self::lock_free`], with the timestamps of the versions.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
-    pub async fn lock_free_versions(&self, range: &TxnRange) -> Result<Vec<TxnPair>, Error> {
+    async fn lock_free_versions(&self, range: &TxnRange) -> Result<Vec<TxnPair>, Error> {
         check_size(
             Oversized::other("the number of keys to lock"),
             KEYS_AT_ONCE_MAX,

@@ -58,7 +58,8 @@ impl Cluster {
         }
     }
 
-    /// Like [`Self::delete_lease_keys`], but only a try in [`Lane::InLine`] waits for locks.
+    /// Deletes the keys and the remaining records of a lease that has ended, in one transaction.
+    /// Only a try in [`Lane::InLine`] waits for locks.
     #[doc(hidden)]
     pub async fn try_delete_lease_keys(
         &self,

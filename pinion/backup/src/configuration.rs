@@ -6,10 +6,10 @@ use crate::format::base64_bytes;
 use crate::limits::SavedQuota;
 use crate::retry::patiently;
 use crate::users::{self, Users};
-use pinion_client::security::Table;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeRules, ChangeSetting, Cluster, Rule, RuleOptions, SPLIT_BY_LOAD,
 };
+use pinion_security::Table;
 use pinion_types::cold_sort::ColdCollect as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

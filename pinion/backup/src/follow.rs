@@ -18,14 +18,14 @@ use crate::{Destination, Error, Event, revocations};
 use backlog::Backlog;
 use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, select};
 use pinion_client::lease_record::Since;
-use pinion_client::security::Digest;
-use pinion_client::security::table::Change;
 use pinion_client::{
     Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, TxnRefusal, WatchBatch,
     WatchFrom, WatchRange,
 };
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, random_u64, sleep};
+use pinion_security::Digest;
+use pinion_security::table::Change;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;

@@ -6,9 +6,9 @@
 use crate::format::base64_bytes;
 use crate::retry::patiently;
 use crate::{Error, users};
-use pinion_client::security::table::Change;
-use pinion_client::security::{Quota, Table, UserLimit};
 use pinion_client::{Cluster, Refusal};
+use pinion_security::table::Change;
+use pinion_security::{Quota, Table, UserLimit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -9,10 +9,10 @@ use crate::progress::Observer;
 use crate::reader::Reader;
 use crate::retry::patiently;
 use crate::{Destination, Error, Event, FormatError};
-use pinion_client::security::removals::Entry;
-use pinion_client::security::table::Change;
-use pinion_client::security::{Digest, Table};
 use pinion_client::{Cluster, Error as ClientError};
+use pinion_security::removals::Entry;
+use pinion_security::table::Change;
+use pinion_security::{Digest, Table};
 use pinion_types::Timestamp;
 use std::collections::BTreeSet;
 

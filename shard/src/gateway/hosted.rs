@@ -50,9 +50,9 @@ use pinion_capnp::client::scope::{Lane, Scope};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::hosted::{Answer, Begin, Host, Promise, Reply, Single, Source, Transaction};
 use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
-use pinion_client::security::Rights;
 use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
 use pinion_runtime::{Instant, now, spawn};
+use pinion_security::Rights;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
@@ -278,7 +278,7 @@ impl Shared {
             Single::Reserve => self.reserved.issue(&cluster).await.map(Reply::Reserved),
             Single::Lease(call) => {
                 let caller = Remote::new(self.clone(), false);
-                cluster.lease_call_for(Some(caller), call).await.map(Leases).map(Reply::Leases)
+                cluster.lease_call(Some(caller), call).await.map(Leases).map(Reply::Leases)
             }
             Single::Outcome(start_ts, key) => {
                 let outcome = cluster.commit_outcome(start_ts, &key.caller_key()).await?;

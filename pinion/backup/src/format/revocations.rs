@@ -3,7 +3,7 @@
 
 use super::changes::FOLDER;
 use super::{Fields, FormatError, Kind};
-use pinion_client::security::Digest;
+use pinion_security::Digest;
 use pinion_types::Timestamp;
 use std::collections::BTreeSet;
 

@@ -7,9 +7,9 @@ use super::{Responder, Shared, time_for};
 use pinion_capnp::txn::hosted::{
     self, Answer, Begin, Progress, Promise, Reply, ReservedCommit, Step, Transaction as _,
 };
-use pinion_client::security::Rights;
 use pinion_client::{Refusal, Timestamp};
 use pinion_runtime::{Instant, now};
+use pinion_security::Rights;
 use pinion_txn::Key;
 use pinion_types::RegionId;
 use std::cell::Cell;
