@@ -115,26 +115,6 @@ impl Cluster {
         self.ask_store(store, &admin::StartScrub).await
     }
 
-    /// Asks a store for its settings, as JSON.
-    #[doc(hidden)]
-    pub async fn store_settings(&self, store: StoreId) -> Result<String, Error> {
-        Ok(self.ask_store(store, &admin::AskStoreSettings).await?.0)
-    }
-
-    /// Lets a store read its file of settings again. Returns the outcome as JSON.
-    #[doc(hidden)]
-    pub async fn reload(&self, store: StoreId, dry_run: bool) -> Result<String, Error> {
-        let connection = self.store_connection(store).await.map_err(Error::Failed)?;
-        let connection = connection.with_timeout(self.options.call_timeout);
-        Ok(connection.ask(&admin::Reload { dry_run }).await.map_err(Error::Failed)?.0)
-    }
-
-    /// Asks a store for its counters as text. Their names are not API.
-    #[doc(hidden)]
-    pub async fn store_statistics(&self, store: StoreId) -> Result<String, Error> {
-        self.ask_store(store, &admin::Statistics).await
-    }
-
     pub(crate) async fn ask_store<C: Method<admin::Admin>>(
         &self,
         store: StoreId,
@@ -499,6 +479,26 @@ impl Cluster {
         }
         let found = self.known.cache.borrow().of(region);
         found.map(Ok).ok_or(Error::NoSuchRegion(region))
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// Asks a store for its settings, as JSON.
+    pub async fn store_settings(&self, store: StoreId) -> Result<String, Error> {
+        Ok(self.ask_store(store, &admin::AskStoreSettings).await?.0)
+    }
+
+    /// Lets a store read its file of settings again. Returns the outcome as JSON.
+    pub async fn reload(&self, store: StoreId, dry_run: bool) -> Result<String, Error> {
+        let connection = self.store_connection(store).await.map_err(Error::Failed)?;
+        let connection = connection.with_timeout(self.options.call_timeout);
+        Ok(connection.ask(&admin::Reload { dry_run }).await.map_err(Error::Failed)?.0)
+    }
+
+    /// Asks a store for its counters as text. Their names are not API.
+    pub async fn store_statistics(&self, store: StoreId) -> Result<String, Error> {
+        self.ask_store(store, &admin::Statistics).await
     }
 }
 

@@ -233,25 +233,6 @@ impl Cluster {
         self.known.busy.get()
     }
 
-    /// Whether the client is of a user who is no administrator.
-    #[doc(hidden)]
-    pub fn may_have_limit(&self) -> bool {
-        self.is_confined()
-    }
-
-    /// While this is set, the time in which stores answer `serverBusy` does not count towards a
-    /// call's timeout. It is for bulk work of a user who has a limit.
-    #[doc(hidden)]
-    pub fn set_waits_for_limit(&self, waits: bool) {
-        self.known.waits_for_limit.set(waits);
-    }
-
-    /// See [`Self::set_waits_for_limit`].
-    #[doc(hidden)]
-    pub fn waits_for_limit(&self) -> bool {
-        self.known.waits_for_limit.get()
-    }
-
     /// The largest message that all reachable stores take, in bytes.
     pub async fn message_bytes_max(&self) -> Result<Option<usize>, Error> {
         let ask = async |connection: &Connection| connection.message_bytes_max().await;
@@ -508,5 +489,24 @@ impl Cluster {
                 cluster.known.stores.borrow_mut().note_cores(store, &regions);
             }
         }));
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// Whether the client is of a user who is no administrator.
+    pub fn may_have_limit(&self) -> bool {
+        self.is_confined()
+    }
+
+    /// While this is set, the time in which stores answer `serverBusy` does not count towards a
+    /// call's timeout. It is for bulk work of a user who has a limit.
+    pub fn set_waits_for_limit(&self, waits: bool) {
+        self.known.waits_for_limit.set(waits);
+    }
+
+    /// See [`Self::set_waits_for_limit`].
+    pub fn waits_for_limit(&self) -> bool {
+        self.known.waits_for_limit.get()
     }
 }

@@ -120,21 +120,69 @@ impl Cluster {
         }
     }
 
+    async fn end_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
+        let ended = self.one_lease(LeaseAction::Revoke(id)).await;
+        // A store does not say at which step its time ran out.
+        if self.is_confined() { ended.map_err(in_doubt) } else { ended }
+    }
+
+    async fn one_lease(&self, action: LeaseAction) -> Result<LeaseInfo, Error> {
+        Ok(self.own_leases(action).await?.remove(0)?)
+    }
+
+    async fn own_leases(&self, action: LeaseAction) -> Result<Vec<LeaseState>, Error> {
+        self.lease_call(None, LeaseCall { action, user: String::new() }).await
+    }
+
+    /// Returns a state for each lease that the call names or grants.
+    #[compiled_once(?Send)]
+    async fn ask_keeper(&self, call: &LeaseCall) -> Result<Vec<LeaseState>, Error> {
+        if call.action == Since::QUESTION {
+            // No lease comes after the last id.
+            return Ok(Vec::new());
+        }
+        let states = self.lease_states(call, Single::Lease).await?;
+        let wanted = match &call.action {
+            LeaseAction::Grant(_) => 1,
+            LeaseAction::ListAfter(_) => states.len(),
+            action => action.ids().len(),
+        };
+        check_count(states, wanted)
+    }
+
+    async fn lease_states<C>(
+        &self,
+        call: &C,
+        hosted: fn(C) -> Single,
+    ) -> Result<Vec<LeaseState>, Error>
+    where
+        C: Method<TxnKv, Answer = Result<Leases, TxnRefusal>> + Clone,
+    {
+        let Leases(states) = match self.is_confined() {
+            false => self.ask_scheduler(call).await?.map_err(Error::from_txn)?,
+            true => match self.single(hosted(call.clone()), &mut self.retry()).await? {
+                Reply::Leases(leases) => leases,
+                _ => unreachable!("an answer is read by its method"),
+            },
+        };
+        Ok(states)
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
     /// Makes the keeper read the records of leases anew, after a restore has written some.
-    #[doc(hidden)]
     pub async fn reload_leases(&self) -> Result<(), Error> {
         self.own_leases(LeaseAction::Reload).await.map(drop)
     }
 
     /// The same client, which sees the records of leases and may write them.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_lease_records(&self) -> Self {
         Self { shown: records::Shown::All, ..self.clone() }
     }
 
     /// Does a call about leases for its user. A store passes the `caller` that it serves.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn lease_call(
         &self,
@@ -171,38 +219,7 @@ impl Cluster {
         Ok(vec![state])
     }
 
-    async fn end_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
-        let ended = self.one_lease(LeaseAction::Revoke(id)).await;
-        // A store does not say at which step its time ran out.
-        if self.is_confined() { ended.map_err(in_doubt) } else { ended }
-    }
-
-    async fn one_lease(&self, action: LeaseAction) -> Result<LeaseInfo, Error> {
-        Ok(self.own_leases(action).await?.remove(0)?)
-    }
-
-    async fn own_leases(&self, action: LeaseAction) -> Result<Vec<LeaseState>, Error> {
-        self.lease_call(None, LeaseCall { action, user: String::new() }).await
-    }
-
-    /// Returns a state for each lease that the call names or grants.
-    #[compiled_once(?Send)]
-    async fn ask_keeper(&self, call: &LeaseCall) -> Result<Vec<LeaseState>, Error> {
-        if call.action == Since::QUESTION {
-            // No lease comes after the last id.
-            return Ok(Vec::new());
-        }
-        let states = self.lease_states(call, Single::Lease).await?;
-        let wanted = match &call.action {
-            LeaseAction::Grant(_) => 1,
-            LeaseAction::ListAfter(_) => states.len(),
-            action => action.ids().len(),
-        };
-        check_count(states, wanted)
-    }
-
     /// Returns a state for each waiter, or none if the stores keep no line for the lock.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn line_call(&self, call: LineCall) -> Result<Vec<LeaseState>, Error> {
         let pool = if call.may_wait() { &self.known.lock_lines.pool } else { &self.pool };
@@ -211,24 +228,6 @@ impl Cluster {
         let ask = async |cluster: &Self| cluster.lease_states(&call, hosted).await;
         let states = failover::at_keeper(&cluster, ask).await?;
         if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }
-    }
-
-    async fn lease_states<C>(
-        &self,
-        call: &C,
-        hosted: fn(C) -> Single,
-    ) -> Result<Vec<LeaseState>, Error>
-    where
-        C: Method<TxnKv, Answer = Result<Leases, TxnRefusal>> + Clone,
-    {
-        let Leases(states) = match self.is_confined() {
-            false => self.ask_scheduler(call).await?.map_err(Error::from_txn)?,
-            true => match self.single(hosted(call.clone()), &mut self.retry()).await? {
-                Reply::Leases(leases) => leases,
-                _ => unreachable!("an answer is read by its method"),
-            },
-        };
-        Ok(states)
     }
 }
 

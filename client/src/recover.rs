@@ -169,30 +169,6 @@ impl Cluster {
         Ok(rest)
     }
 
-    /// The regions of which one store has a replica.
-    #[doc(hidden)]
-    pub async fn regions_on(&self, store: StoreId) -> Result<Vec<RegionInfo>, Error> {
-        self.store(store).await?;
-        let connection = self.store_connection(store).await.map_err(Error::Failed)?;
-        regions_of(&connection.with_timeout(LIST_MAX)).await.map_err(answered)
-    }
-
-    /// Has a store do a step with which a replica gets rid of damaged tables.
-    #[doc(hidden)]
-    pub async fn mend(&self, step: &admin::Mend) -> Result<admin::Mended, Error> {
-        let connection = self.store_connection(step.to).await.map_err(Error::Failed)?;
-        let connection = connection.with_timeout(RECOVER_MAX);
-        let mut answer = std::pin::pin!(connection.ask(step));
-        loop {
-            if let Some(answer) = timeout(PROBE_EVERY, answer.as_mut()).await {
-                return answer.map_err(answered);
-            }
-            // A step may take long, and a store that has lost its power closes no connection.
-            let probed = timeout(LIST_MAX, connection.info()).await;
-            probed.unwrap_or(Err(ClientError::TimedOut(LIST_MAX))).map_err(answered)?;
-        }
-    }
-
     /// Fails if [`Self::recover`] would refuse, and changes nothing.
     pub async fn check_recovery(&self, lost: &[StoreId]) -> Result<(), Error> {
         self.plan_recovery(lost).await.map(drop)
@@ -317,6 +293,31 @@ impl Cluster {
         let connection = connection.with_timeout(RECOVER_MAX);
         let step = Recover { cluster: self.id(), to, step };
         connection.ask::<admin::Recover>(&step).await.map_err(Error::Failed)
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// The regions of which one store has a replica.
+    pub async fn regions_on(&self, store: StoreId) -> Result<Vec<RegionInfo>, Error> {
+        self.store(store).await?;
+        let connection = self.store_connection(store).await.map_err(Error::Failed)?;
+        regions_of(&connection.with_timeout(LIST_MAX)).await.map_err(answered)
+    }
+
+    /// Has a store do a step with which a replica gets rid of damaged tables.
+    pub async fn mend(&self, step: &admin::Mend) -> Result<admin::Mended, Error> {
+        let connection = self.store_connection(step.to).await.map_err(Error::Failed)?;
+        let connection = connection.with_timeout(RECOVER_MAX);
+        let mut answer = std::pin::pin!(connection.ask(step));
+        loop {
+            if let Some(answer) = timeout(PROBE_EVERY, answer.as_mut()).await {
+                return answer.map_err(answered);
+            }
+            // A step may take long, and a store that has lost its power closes no connection.
+            let probed = timeout(LIST_MAX, connection.info()).await;
+            probed.unwrap_or(Err(ClientError::TimedOut(LIST_MAX))).map_err(answered)?;
+        }
     }
 }
 

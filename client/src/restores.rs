@@ -4,15 +4,14 @@ use crate::{Cluster, Error};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::RecordRestore;
 
+#[doc(hidden)]
 impl Cluster {
     /// Returns the record of each unfinished restore. It needs the rights of a monitor.
-    #[doc(hidden)]
     pub async fn unfinished_restores(&self) -> Result<Vec<String>, Error> {
         self.record_restore("", false).await
     }
 
     /// Adds or removes the record of a restore. Returns all records.
-    #[doc(hidden)]
     pub async fn record_restore(
         &self,
         record: &str,

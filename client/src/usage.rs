@@ -40,28 +40,6 @@ impl Cluster {
         Ok(self.usage_report(prefixes.iter().map(range).collect(), 0).await?.ranges)
     }
 
-    /// The estimates, with what is missing from them, and a sample for each `sample_bytes`.
-    #[doc(hidden)]
-    pub async fn usage_report(
-        &self,
-        ranges: Vec<Range<Vec<u8>>>,
-        sample_bytes: u64,
-    ) -> Result<UsageReport, Error> {
-        self.ask_usage(AskUsage { ranges, sample_bytes, ..AskUsage::default() }).await
-    }
-
-    /// The estimate of a quota's prefix without what a compaction could remove now. With that,
-    /// the prefix takes `bytes`.
-    #[doc(hidden)]
-    pub async fn estimate_live(&self, quota: &Quota, bytes: u64) -> Result<Usage, Error> {
-        let end = Prefixes::end_of(&quota.prefix).unwrap_or_default();
-        let ranges = std::iter::once(quota.prefix.clone()..end).collect();
-        let waste_sample_bytes =
-            quota.bytes_max.div_ceil(SAMPLES_IN_QUOTA).max(bytes / SAMPLES_MAX);
-        let asked = AskUsage { ranges, waste_sample_bytes, ..AskUsage::default() };
-        Ok(self.ask_usage(asked).await?.ranges.remove(0))
-    }
-
     /// Asks for any number of ranges, in as many calls as they need.
     #[compiled_once(?Send)]
     async fn ask_usage(&self, asked: AskUsage) -> Result<UsageReport, Error> {
@@ -110,6 +88,29 @@ impl Cluster {
             true => Ok(report),
             false => Err(ClientError::Protocol("the estimates are not those of the call".into())),
         }
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// The estimates, with what is missing from them, and a sample for each `sample_bytes`.
+    pub async fn usage_report(
+        &self,
+        ranges: Vec<Range<Vec<u8>>>,
+        sample_bytes: u64,
+    ) -> Result<UsageReport, Error> {
+        self.ask_usage(AskUsage { ranges, sample_bytes, ..AskUsage::default() }).await
+    }
+
+    /// The estimate of a quota's prefix without what a compaction could remove now. With that,
+    /// the prefix takes `bytes`.
+    pub async fn estimate_live(&self, quota: &Quota, bytes: u64) -> Result<Usage, Error> {
+        let end = Prefixes::end_of(&quota.prefix).unwrap_or_default();
+        let ranges = std::iter::once(quota.prefix.clone()..end).collect();
+        let waste_sample_bytes =
+            quota.bytes_max.div_ceil(SAMPLES_IN_QUOTA).max(bytes / SAMPLES_MAX);
+        let asked = AskUsage { ranges, waste_sample_bytes, ..AskUsage::default() };
+        Ok(self.ask_usage(asked).await?.ranges.remove(0))
     }
 }
 

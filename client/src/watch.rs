@@ -205,8 +205,20 @@ impl Watcher {
         }
     }
 
+    /// All transactional changes up to this timestamp were delivered, or precede the watch.
+    pub fn mark(&self) -> Timestamp {
+        self.position.mark()
+    }
+
+    /// Another watch of the same range can go on from here.
+    pub fn position(&self) -> Vec<u8> {
+        self.position.encode()
+    }
+}
+
+#[doc(hidden)]
+impl Watcher {
     /// Another watcher at the same position.
-    #[doc(hidden)]
     #[must_use]
     pub fn duplicate(&self) -> Self {
         let Self { cluster, position, hosted, .. } = self;
@@ -219,24 +231,12 @@ impl Watcher {
     }
 
     /// Makes the batches that this client reads from the leaders smaller than usual.
-    #[doc(hidden)]
     pub fn set_bytes_max(&mut self, bytes_max: Option<usize>) {
         self.bytes_max = bytes_max;
     }
 
     /// The stored key at which the watched range begins.
-    #[doc(hidden)]
     pub fn first_key(&self) -> &[u8] {
         self.position.pieces.first().map_or(&[], |piece| &piece.start)
-    }
-
-    /// All transactional changes up to this timestamp were delivered, or precede the watch.
-    pub fn mark(&self) -> Timestamp {
-        self.position.mark()
-    }
-
-    /// Another watch of the same range can go on from here.
-    pub fn position(&self) -> Vec<u8> {
-        self.position.encode()
     }
 }

@@ -59,22 +59,20 @@ impl SilentStores {
     }
 }
 
+#[doc(hidden)]
 impl Cluster {
     /// Sends nothing to a store while `is_silent` says so. Call it once.
-    #[doc(hidden)]
     pub fn avoid_stores(&self, is_silent: Box<dyn Fn(StoreId) -> bool>) {
         self.known.silent_stores.is_silent.get_or_init(|| is_silent);
     }
 
     /// While `is_cut_off` says so, a call that finds no leader times out at once. Call it once.
-    #[doc(hidden)]
     pub fn give_up_while(&self, is_cut_off: Box<dyn Fn() -> bool>) {
         self.known.silent_stores.is_cut_off.get_or_init(|| is_cut_off);
     }
 
     /// Connects from a core of one of the cluster's stores. `open` connects to that core. With
     /// `routes`, which counts their changes, it also connects to the other stores.
-    #[doc(hidden)]
     pub fn within(
         place: (StoreId, CoreId),
         open: Rc<Open>,

@@ -23,10 +23,10 @@ pub(crate) enum Shown {
     All,
 }
 
+#[doc(hidden)]
 impl Cluster {
     /// The same client, whose scans and watches pass all keys under the prefix of the records. A
     /// store uses it for users with prefixes.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_lease_prefix(self) -> Self {
         Self { shown: Shown::Nothing, ..self }
@@ -34,7 +34,6 @@ impl Cluster {
 
     /// Since when the cluster keeps leases. A client with prefixes sees no records, and always gets
     /// [`Since::NEVER`].
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn leases_since(&self) -> Result<Since, Error> {
         let known = &self.known.leases_since;

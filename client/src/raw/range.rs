@@ -29,12 +29,6 @@ impl Cluster {
         self.scan_regions(scan, false).await
     }
 
-    /// Like [`Self::scan`], and asks for the pairs' times to live.
-    #[doc(hidden)]
-    pub async fn scan_with_ttls(&self, scan: Scan) -> Result<Page, Error> {
-        self.scan_regions(scan, true).await
-    }
-
     async fn scan_regions(&self, mut scan: Scan, with_ttls: bool) -> Result<Page, Error> {
         check_range(&scan.start, &scan.end)?;
         self.check_permitted(Access::Read, &scan.start, &scan.end).await?;
@@ -170,8 +164,32 @@ impl Cluster {
         self.delete_range(family, &[], &[]).await
     }
 
+    /// Removes the range's keys of its first region. Where the next one begins.
+    #[compiled_once(?Send)]
+    async fn delete_in_region(
+        &self,
+        range: &Scan,
+        retry: &crate::retry::Retry,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let entry = self.locate(&Zone::Raw.stored(&range.start)).await?;
+        let call = RawCall::DeleteRange {
+            family: range.family,
+            start: range.start.clone(),
+            end: clip_end(&range.end, &entry.region),
+        };
+        self.try_raw(&entry, &mut RawRequest::new(call), retry).await?;
+        Ok(next_border(range, &entry.region))
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// Like [`Self::scan`], and asks for the pairs' times to live.
+    pub async fn scan_with_ttls(&self, scan: Scan) -> Result<Page, Error> {
+        self.scan_regions(scan, true).await
+    }
+
     /// Like [`Self::delete_range`], and counts the regions that are done before the last one.
-    #[doc(hidden)]
     pub async fn delete_range_counting(
         &self,
         family: ColumnFamily,
@@ -191,23 +209,6 @@ impl Cluster {
                 Err(failure) => retry.after(failure).await?,
             }
         }
-    }
-
-    /// Removes the range's keys of its first region. Where the next one begins.
-    #[compiled_once(?Send)]
-    async fn delete_in_region(
-        &self,
-        range: &Scan,
-        retry: &crate::retry::Retry,
-    ) -> Result<Option<Vec<u8>>, Failure> {
-        let entry = self.locate(&Zone::Raw.stored(&range.start)).await?;
-        let call = RawCall::DeleteRange {
-            family: range.family,
-            start: range.start.clone(),
-            end: clip_end(&range.end, &entry.region),
-        };
-        self.try_raw(&entry, &mut RawRequest::new(call), retry).await?;
-        Ok(next_border(range, &entry.region))
     }
 }
 

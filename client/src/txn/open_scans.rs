@@ -54,9 +54,9 @@ struct Rest {
     end: Option<Key>,
 }
 
+#[doc(hidden)]
 impl Transaction {
     /// Begins a scan of `[start, end)`, whose pages show the writes that were made so far.
-    #[doc(hidden)]
     pub fn begin_scan(&self, start: &[u8], end: &[u8]) -> OpenScan {
         let scan = OpenScan::default();
         self.begin_scan_as(&scan, start, end);
@@ -69,13 +69,11 @@ impl Transaction {
     }
 
     /// Bytes of the replaced changes that it keeps for scans.
-    #[doc(hidden)]
     pub fn bytes_for_scans(&self) -> usize {
         self.scans.borrow().replaced_bytes
     }
 
     /// Frees the changes that no scan can read any more. This also happens by itself, but later.
-    #[doc(hidden)]
     pub fn sweep_scans(&self) {
         self.scans.borrow_mut().sweep();
     }

@@ -94,22 +94,6 @@ impl Clocks {
 }
 
 impl Cluster {
-    /// Whether the client knows that a timestamp is issued.
-    #[doc(hidden)]
-    pub fn knows_as_issued(&self, ts: Timestamp) -> bool {
-        ts <= self.known.clocks.issued()
-    }
-
-    /// Lets later commits follow a timestamp that a caller names. Fails, and returns `false`, if
-    /// the timestamp may be one of the future.
-    #[doc(hidden)]
-    pub fn try_observe(&self, ts: Timestamp) -> bool {
-        if self.knows_as_issued(ts) {
-            self.known.clocks.observe(ts);
-        }
-        ts <= self.known.clocks.observed()
-    }
-
     /// A timestamp that is issued after this call.
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
         if self.is_confined() {
@@ -157,6 +141,23 @@ impl Cluster {
         let last = Timestamp(issued.first.0 + u64::from(count) - 1);
         self.known.clocks.note_issued(last);
         Ok(issued)
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// Whether the client knows that a timestamp is issued.
+    pub fn knows_as_issued(&self, ts: Timestamp) -> bool {
+        ts <= self.known.clocks.issued()
+    }
+
+    /// Lets later commits follow a timestamp that a caller names. Fails, and returns `false`, if
+    /// the timestamp may be one of the future.
+    pub fn try_observe(&self, ts: Timestamp) -> bool {
+        if self.knows_as_issued(ts) {
+            self.known.clocks.observe(ts);
+        }
+        ts <= self.known.clocks.observed()
     }
 }
 
