@@ -144,13 +144,6 @@ enum Task {
     /// Run a program that counts its branches under all loads; `dist` runs this
     #[command(hide = true)]
     Train { pinion: PathBuf, directory: PathBuf },
-    /// Send single puts to Redis; `bench redis` runs this as its client
-    #[command(hide = true, disable_help_flag = true)]
-    RedisClient {
-        /// Passed on to benches/systems; --help lists them
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<OsString>,
-    },
 }
 
 fn main() -> ExitCode {
@@ -196,7 +189,6 @@ fn run(task: Task) -> Result<()> {
         Task::Planted { names } => planted::run(&names),
         Task::Bench { arguments } => bench(None, &arguments),
         Task::Train { pinion, directory } => dist::training::run(&pinion, &directory),
-        Task::RedisClient { arguments } => bench(Some("redis-client"), &arguments),
     }
 }
 

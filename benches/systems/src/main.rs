@@ -16,28 +16,21 @@ mod dist;
 mod etcd;
 mod flushes;
 mod forwarding;
-mod gateway;
 mod idle_regions;
-mod join;
 mod load;
-mod memory;
 mod metrics;
-mod overwrite;
 mod postgres;
 mod postgres_server;
+mod quorum;
 mod reads;
-mod redis;
 mod regions;
 mod reports;
 mod resp;
 mod rounds;
-mod runtime;
 mod size;
-mod snapshot;
 mod stock;
 mod tail;
 mod tls;
-mod txn;
 mod usage;
 mod valkey;
 mod watch;
@@ -59,8 +52,7 @@ use tempfile::TempDir;
 struct BenchArguments {
     #[command(subcommand)]
     bench: Bench,
-    /// Puts the page with the latencies of all rows into docs/reports. Only for redis, etcd,
-    /// postgres, txn and snapshot
+    /// Puts the page with the latencies of all rows into docs/reports. Only for etcd and postgres
     #[arg(long, global = true)]
     publish: bool,
 }
@@ -90,8 +82,6 @@ enum Bench {
     },
     /// The same keys in 1 to 1,024 regions of three stores: processor time of an operation
     Regions(regions::RegionsArguments),
-    /// Calls through one store, from Rust and from C++, and the portable machine, in 64 regions
-    Gateway(gateway::GatewayArguments),
     /// Large reads through a store that does not lead: memory, rate, fairness and instructions
     Forwarding(forwarding::ForwardingArguments),
     /// Processor time of 10,000 idle regions, and how soon they take writes after a store is killed
@@ -102,8 +92,6 @@ enum Bench {
     Clients(clients::ClientsArguments),
     /// Calls and transactions from tokio, Go and Python, beside redis-rs and an earlier commit
     Callers(callers::CallersArguments),
-    /// The server beside Redis, each in turn on one processor, with durable writes
-    Redis(redis::RedisArguments),
     /// Three stores beside a cluster of three etcd members, in turn, with durable writes and
     /// linearizable reads
     Etcd(etcd::EtcdArguments),
@@ -111,11 +99,6 @@ enum Bench {
     Postgres(postgres::PostgresArguments),
     /// Transactions on hot keys, beside PostgreSQL, one caller alone, and an earlier program
     Contention(contention::ContentionArguments),
-    /// Transactions beside raw calls, over three stores
-    Txn(txn::TxnArguments),
-    /// Whether reads get slower, or the disk fuller, while the same keys are written over for half
-    /// an hour
-    Overwrite(overwrite::OverwriteArguments),
     /// Stores with many times more data than memory, beside RocksDB and fio
     Size(size::SizeArguments),
     /// Scans, gets from the disk and rare reads beside a writer; the latency of an open loop
@@ -124,36 +107,20 @@ enum Bench {
     Tail(tail::TailArguments),
     /// Stores of many cores: the busiest core, sockets, packets, and rates by the number of cores
     Cores(cores::CoresArguments),
-    /// How soon a store serves again that was killed under load
-    Restart(size::restart::RestartArguments),
     /// Shortages and abuse, and what other callers notice of them
     Shortages(size::shortages::ShortagesArguments),
-    /// How fast a new peer gets a region's data, and what callers notice of it
-    Snapshot(snapshot::SnapshotArguments),
     /// A backup beside a scan, a restore beside a bulk load, and their memory
     Backup(backup::BackupArguments),
-    /// What callers notice while two stores join one with data
-    Join(join::JoinArguments),
-    /// What a server keeps resident while three times its budget is loaded
-    Memory(memory::MemoryArguments),
-    /// What an empty store of many cores keeps resident
-    Idle(memory::IdleArguments),
     /// What watchers of other keys add to the cost of a put
     Watch(watch::WatchArguments),
     /// What TLS and a role with a prefix add to a store's processor time
     Tls(tls::TlsArguments),
-    /// Loads that depend on the runtime, beside an earlier program; quorum reads; and stalls
-    Runtime(runtime::RuntimeArguments),
-    /// The micro-benchmarks of the workspace: the same as `cargo bench`
-    Criterion {
-        /// Passed on to cargo bench
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
-    /// Send single puts to Redis; `bench redis` runs this as its client
+    /// Quorum reads beside lease reads, on three stores
+    Quorum(quorum::QuorumArguments),
+    /// Send single puts in the protocol of Redis; `bench tail` runs this as a client
     #[command(hide = true)]
-    RedisClient(redis::client::ClientArguments),
-    /// Sync and answer the puts of `redis-client`; `bench tail` runs this as a server
+    RespClient(resp::client::ClientArguments),
+    /// Sync and answer the puts of `resp-client`; `bench tail` runs this as a server
     #[command(hide = true)]
     BareServer(tail::bare::BareArguments),
 }
@@ -162,11 +129,8 @@ impl Bench {
     /// The folder under target/reports of a benchmark that measures latencies of calls.
     fn reports(&self) -> Option<&'static str> {
         match self {
-            Self::Redis(_) => Some("redis"),
             Self::Etcd(_) => Some("etcd"),
             Self::Postgres(_) => Some("postgres"),
-            Self::Txn(_) => Some("txn"),
-            Self::Snapshot(_) => Some("snapshot"),
             _ => None,
         }
     }
@@ -174,11 +138,8 @@ impl Bench {
     /// The program that was measured, if the benchmark has come so far and can name one.
     fn program(&self) -> Option<&Path> {
         match self {
-            Self::Redis(redis) => redis.program.found(),
             Self::Etcd(etcd) => etcd.program.found(),
             Self::Postgres(postgres) => postgres.program.found(),
-            Self::Txn(txn) => txn.program.found(),
-            Self::Snapshot(snapshot) => snapshot.program.as_deref(),
             _ => None,
         }
     }
@@ -216,35 +177,25 @@ fn measure(bench: &Bench) -> Result<()> {
             shell::run(&mut in_peers(&program, arguments))
         }
         Bench::Regions(arguments) => regions::run(arguments),
-        Bench::Gateway(arguments) => gateway::run(arguments),
         Bench::Forwarding(arguments) => forwarding::run(arguments),
         Bench::IdleRegions(arguments) => idle_regions::run(arguments),
         Bench::Valkey(arguments) => valkey::run(arguments),
         Bench::Clients(arguments) => clients::run(arguments),
         Bench::Callers(arguments) => callers::run(arguments),
-        Bench::Redis(arguments) => redis::run(arguments),
         Bench::Etcd(arguments) => etcd::run(arguments),
         Bench::Postgres(arguments) => postgres::run(arguments),
         Bench::Contention(arguments) => contention::run(arguments),
-        Bench::Txn(arguments) => txn::run(arguments),
-        Bench::Overwrite(arguments) => overwrite::run(arguments),
         Bench::Size(arguments) => size::run(arguments),
         Bench::Reads(arguments) => reads::run(arguments),
         Bench::Tail(arguments) => tail::run(arguments),
         Bench::BareServer(arguments) => tail::bare::run(arguments),
         Bench::Cores(arguments) => cores::run(arguments),
-        Bench::Restart(arguments) => size::restart::run(arguments),
         Bench::Shortages(arguments) => size::shortages::run(arguments),
-        Bench::Snapshot(arguments) => snapshot::run(arguments),
         Bench::Backup(arguments) => backup::run(arguments),
-        Bench::Join(arguments) => join::run(arguments),
-        Bench::Memory(arguments) => memory::run(arguments),
-        Bench::Idle(arguments) => memory::idle(arguments),
         Bench::Watch(arguments) => watch::run(arguments),
         Bench::Tls(arguments) => tls::run(arguments),
-        Bench::Runtime(arguments) => runtime::run(arguments),
-        Bench::RedisClient(arguments) => redis::client::run(arguments),
-        Bench::Criterion { arguments } => shell::run(shell::cargo(["bench"]).args(arguments)),
+        Bench::Quorum(arguments) => quorum::run(arguments),
+        Bench::RespClient(arguments) => resp::client::run(arguments),
     }
 }
 

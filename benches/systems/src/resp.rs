@@ -1,7 +1,9 @@
 //! Servers that speak the protocol of Redis, set up to sync each write before they answer.
 
+pub(crate) mod client;
+
 use super::cost::Cost;
-use super::load::{LONG_WARMUP, Load, Operation, VALUE_BYTES, WARMUP};
+use super::load::{Load, Operation, VALUE_BYTES, WARMUP};
 use super::usage::processor_time;
 use crate::server::{Server, free_port, fresh, output, pinned};
 use crate::{setup, stores};
@@ -19,8 +21,6 @@ const KEY_PREFIX: &str = "user0000";
 const FILL_BATCH: u64 = 1000;
 /// Their values are slices of random letters at so many offsets, so that blocks do not compress.
 const FILL_OFFSETS: usize = 1 << 20;
-/// How many times more commands a counted load gets that sends them in batches.
-const BATCHED_TIMES: u32 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum Product {
@@ -104,24 +104,12 @@ pub(super) fn this_program(cpu: usize) -> Command {
     pinned(cpu, Path::new(&format!("/proc/{}/exe", std::process::id())))
 }
 
-/// How a server is called.
-#[derive(Clone, Copy)]
-pub(super) enum Caller {
-    /// By redis-benchmark for a time. A batch is one command.
-    Timed,
-    /// By redis-benchmark with so many commands. A batch is a pipeline.
-    Counted(u32),
-    /// By [`super::redis::client`], which measures the latencies of single puts.
-    Single,
-}
-
 /// The client of a server.
 pub(super) struct Client {
     pub(super) benchmark: PathBuf,
     pub(super) port: String,
     pub(super) keys: u64,
     pub(super) cpu: usize,
-    pub(super) caller: Caller,
     /// The server's folder.
     pub(super) data: PathBuf,
     pub(super) rewrites_log: bool,
@@ -147,19 +135,12 @@ impl Client {
         Ok(())
     }
 
+    /// Measures with redis-benchmark. A batch is one command.
     pub(super) fn measure(&self, load: Load, duration: Duration, server: &Server) -> Result<Cost> {
-        match self.caller {
-            Caller::Timed => self.run(load, self.turns_in(duration, load, server)?, server),
-            Caller::Counted(commands) => {
-                let times = if load.batch > 1 { BATCHED_TIMES } else { 1 };
-                let load = Load { depth: load.depth * load.batch, batch: 1, ..load };
-                self.run(load, commands.div_ceil(load.connections * load.depth) * times, server)
-            }
-            Caller::Single => self.measure_single(load, [LONG_WARMUP, duration], server),
-        }
+        self.run(load, self.turns_in(duration, load, server)?, server)
     }
 
-    /// Measures with [`super::redis::client`], after a warm-up.
+    /// Measures the latencies of single puts with [`client`], after a warm-up.
     pub(super) fn measure_single(
         &self,
         load: Load,
@@ -167,7 +148,7 @@ impl Client {
         server: &Server,
     ) -> Result<Cost> {
         let mut client = this_program(self.cpu);
-        client.args(["redis-client", "--connect", &format!("127.0.0.1:{}", self.port)]);
+        client.args(["resp-client", "--connect", &format!("127.0.0.1:{}", self.port)]);
         client.args(["--records", &self.keys.to_string()]).args(load.callers().split(' '));
         client.args(["--warmup-ms", &warmup.as_millis().to_string()]);
         client.args(["--duration-ms", &duration.as_millis().to_string()]);

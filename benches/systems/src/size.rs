@@ -3,7 +3,7 @@
 mod bed;
 mod documents;
 mod peers;
-pub(crate) mod restart;
+mod restart;
 mod sheet;
 pub(crate) mod shortages;
 mod streams;
@@ -106,7 +106,7 @@ enum Row {
     /// Three stores restart in turn under load; every key is checked. Shares the load of
     /// `txn-three`
     Rolling,
-    /// One of two stores is killed under puts. `bench restart` runs this row with its own flags
+    /// One of two stores is killed under puts, five times
     Restart,
 }
 
@@ -165,21 +165,17 @@ impl Run<'_> {
             Row::Import => documents::import_txn(self),
             Row::Rocksdb => peers::rocksdb(self),
             Row::Huge => trials::huge(self),
-            Row::Restart => restart::measure(self, &defaults()),
+            Row::Restart => restart::measure(self),
         }
     }
 }
 
 /// Measures a row that has a command of its own.
 fn run_alone(paths: &Paths, measure: impl FnOnce(&Run) -> Result<()>) -> Result<()> {
-    let arguments = &SizeArguments { paths: paths.clone(), ..defaults() };
+    let arguments = &SizeArguments { paths: paths.clone(), ..SizeArguments::parse_from(["bench"]) };
     let pinion = named_or_release(paths.program.as_deref())?;
     let run = Run { arguments, pinion, sheet: Sheet::default() };
     measure(&run).and(run.sheet.finish())
-}
-
-fn defaults<Arguments: Parser>() -> Arguments {
-    Arguments::parse_from(["bench"])
 }
 
 /// Measures the chosen rows, and goes on after one that fails. Fails if a floor is missed.

@@ -4,7 +4,7 @@
 use super::bounds::{Bound, Verdicts};
 use super::cost::{Cost, TIME};
 use super::load::{Client, Interface, Load, Operation};
-use super::resp::{self, Caller, Installed, Product};
+use super::resp::{self, Installed, Product};
 use super::rounds::{Results, RoundsArguments, System, Systems};
 use super::stock::{Library, Stock, StockArguments};
 use crate::server::Server;
@@ -42,7 +42,7 @@ pub(crate) struct ValkeyArguments {
 
 /// Where a server and its client run.
 #[derive(Args)]
-pub(super) struct Place {
+struct Place {
     /// The server's processor
     #[arg(long, default_value_t = 0)]
     server_cpu: usize,
@@ -54,7 +54,7 @@ pub(super) struct Place {
     memtable_size: String,
     /// Folder on a real disk, in which the data get a temporary folder
     #[arg(long)]
-    pub(super) directory: Option<PathBuf>,
+    directory: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -163,13 +163,13 @@ fn judge(
 }
 
 /// One of our stores, with all keys.
-pub(super) struct Store {
+struct Store {
     server: Server,
-    pub(super) client: Client,
+    client: Client,
 }
 
 impl Store {
-    pub(super) fn start(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
+    fn start(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
         warm(Self::start_cold(place, keys, pinion, directory)?, keys)
     }
 
@@ -216,23 +216,18 @@ impl System for WithStock {
 }
 
 /// A server of another product, with all keys.
-pub(super) struct Peer {
+struct Peer {
     server: Server,
-    pub(super) client: resp::Client,
+    client: resp::Client,
 }
 
 impl Peer {
-    pub(super) fn start(
-        place: &Place,
-        keys: u64,
-        peer: &Installed,
-        directory: &Path,
-    ) -> Result<Self> {
+    fn start(place: &Place, keys: u64, peer: &Installed, directory: &Path) -> Result<Self> {
         let benchmark = Product::Redis.install()?.tool("redis-benchmark");
         let (server, port) = peer.start(place.server_cpu, directory)?;
         let (cpu, data) = (place.client_cpu, directory.to_owned());
-        let (caller, rewrites_log) = (Caller::Timed, peer.rewrites_log);
-        let client = resp::Client { benchmark, port, keys, cpu, caller, data, rewrites_log };
+        let rewrites_log = peer.rewrites_log;
+        let client = resp::Client { benchmark, port, keys, cpu, data, rewrites_log };
         client.fill()?;
         server.wait_until_idle()?;
         let started = Self { server, client };

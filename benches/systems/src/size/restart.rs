@@ -1,53 +1,34 @@
-//! `cargo xtask bench restart`: how soon a store serves again that was killed under load.
+//! The row `restart`: how soon a store serves again that was killed under load.
 
 use super::bed::{Bed, Shape};
-use super::{KEY_BYTES, Paths, Run};
+use super::{KEY_BYTES, Run};
 use crate::bounds::Bound;
 use crate::server::Server;
 use crate::shell;
 use anyhow::Result;
-use clap::Parser;
 use std::process::Stdio;
 use std::time::Duration;
 
 const READY_SECONDS: Bound = Bound::floor(2.0).exact();
-
-/// What is run, and where.
-#[derive(Parser)]
-pub(crate) struct RestartArguments {
-    /// How often the store is killed; each start and the median are shown
-    #[arg(long, default_value_t = 5)]
-    runs: usize,
-    /// What is loaded first, MiB
-    #[arg(long, default_value_t = 1024)]
-    load: u64,
-    /// Bytes of a value
-    #[arg(long, default_value_t = 1024)]
-    value_size: u32,
-    /// Seconds of puts before each kill, so that the log has as much to play again as it may
-    #[arg(long, default_value_t = 5)]
-    seconds: u64,
-    #[command(flatten)]
-    paths: Paths,
-}
-
-pub(crate) fn run(arguments: &RestartArguments) -> Result<()> {
-    super::run_alone(&arguments.paths, |run| measure(run, arguments))
-}
+const KILLS: usize = 5;
+/// They take 1 GiB.
+const KEYS: u32 = 1 << 20;
+const VALUE_BYTES: u32 = 1024;
+/// Puts run for so long before each kill, so that the log has as much to replay as it may.
+const LOAD_TIME: Duration = Duration::from_secs(5);
 
 /// Kills the first of two stores under puts. They have the default memory.
-pub(super) fn measure(run: &Run, arguments: &RestartArguments) -> Result<()> {
-    let keys = (arguments.load << 20) / u64::from(arguments.value_size.max(1));
-    let pair_bytes = KEY_BYTES + arguments.value_size;
-    let shape = Shape { stores: 2, memory_mib: 0, pair_bytes, ..Shape::of(keys.try_into()?) };
+pub(super) fn measure(run: &Run) -> Result<()> {
+    let pair_bytes = KEY_BYTES + VALUE_BYTES;
+    let shape = Shape { stores: 2, memory_mib: 0, pair_bytes, ..Shape::of(KEYS) };
     let mut bed = Bed::start(run, "a kill under puts", shape)?;
     let keys = bed.shape.keys.into();
     shell::output(&mut bed.command(keys, "load --batch 32")?)?;
-    for _ in 0..arguments.runs {
+    for _ in 0..KILLS {
         let line = "put --batch 32 --distribution zipfian --no-load --duration 1h";
         let mut puts =
             Server::spawn(bed.command(keys, line)?.stdout(Stdio::null()).stderr(Stdio::null()))?;
-        std::thread::sleep(Duration::from_secs(arguments.seconds));
+        std::thread::sleep(LOAD_TIME);
         puts.check_running()?;
         bed.cluster.servers[0].kill()?;
         drop(puts);

@@ -1,7 +1,7 @@
 //! The bare server: it writes what has arrived, syncs, and answers. No durable server does less, so
 //! its latency is that of the machine.
 
-use crate::redis::client::{COMMAND_BYTES, REPLY};
+use crate::resp::client::{COMMAND_BYTES, REPLY};
 use anyhow::Result;
 use clap::Args;
 use std::fs::File;

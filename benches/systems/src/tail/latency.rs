@@ -7,7 +7,7 @@ use super::Bench;
 use super::plot::{Line, Plot, Scale};
 use crate::cost::{Cost, P50, P99, P999, RATE, STOLEN};
 use crate::load::{Client, Load, Operation, with_retries};
-use crate::resp::{self, Caller, Product};
+use crate::resp::{self, Product};
 use crate::rounds::Results;
 use crate::server::Server;
 use crate::valkey::OURS;
@@ -112,7 +112,6 @@ fn client_of(bench: &Bench, port: String, directory: &Path) -> resp::Client {
         port,
         keys: bench.keys,
         cpu: bench.arguments.client_cpu,
-        caller: Caller::Single,
         data: directory.to_owned(),
         rewrites_log: false,
     }

@@ -1,4 +1,4 @@
-//! A client that sends single puts to Redis in the way that `pinion bench raw` sends them to us.
+//! A client that sends single puts to Valkey in the way that `pinion bench raw` sends them to us.
 //!
 //! redis-benchmark has no open loop, no warm-up and no fixed duration. This client has the options,
 //! the schedule and the output of `pinion bench raw`. In an open loop, latency counts from the time
@@ -39,7 +39,7 @@ const TIMER: u64 = u64::MAX;
 /// The load that the client makes.
 #[derive(Args)]
 pub(crate) struct ClientArguments {
-    /// The address of Redis
+    /// The address of the server
     #[arg(long)]
     connect: String,
     /// How many connections
