@@ -5,9 +5,10 @@
 //! The values are random letters: a scan need not escape them, and a backup cannot compress them.
 
 use super::bounds::{Bound, Verdicts, print_header};
+use super::cluster::Builder;
 use super::usage::processor_time;
 use super::{data_folder, rounds};
-use crate::server::{Server, found, memory_kib};
+use crate::server::{Server, memory_kib};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, value_parser};
 use pinion_harness::figures::median;
@@ -139,19 +140,8 @@ impl Bench<'_> {
     }
 
     fn start(&self, directory: &Path) -> Result<(Server, String)> {
-        found(&self.program, directory)?;
-        let mut command = Command::new(&self.program);
-        command.args([
-            "server",
-            "--log-level",
-            "error",
-            "--cpus",
-            "none",
-            "--cores",
-            "1",
-            "--memory",
-        ]);
-        Server::start(command.arg(&self.arguments.memory).arg("--data-dir").arg(directory))
+        let store = Builder::new(&self.program, 1).flags(&["--memory", &self.arguments.memory]);
+        Ok(store.splitting_by_load().start(directory)?.into_store())
     }
 }
 

@@ -7,6 +7,7 @@ mod rows;
 use self::rows::{Base, ROWS, Row};
 use crate::bounds::Verdicts;
 use crate::clients::{Language, Program};
+use crate::cluster::Builder;
 use crate::cost::{Cost, Figure, RATE, TIME};
 use crate::resp::Product;
 use crate::rounds::{Results, existing};
@@ -134,8 +135,8 @@ fn start_store(
     folder: &Path,
     regions: usize,
 ) -> Result<stores::Store> {
-    let (server, address) = stores::start_pinned_with(pinion, cpu, folder, flags)?;
-    stores::keep_regions(pinion, &address)?;
+    let store = Builder::new(pinion, 1).pinned(cpu).flags(flags);
+    let (server, address) = store.start(folder)?.into_store();
     if regions > 1 {
         let borders = (1..regions).map(|region| import::account(region * ACCOUNTS / regions));
         let split: [&str; 5] = ["cluster", "--connect", &address, "split", "--txn"];

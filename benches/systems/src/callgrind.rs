@@ -6,7 +6,7 @@
 use crate::server::{Server, output};
 use crate::setup;
 use anyhow::{Context, Result, ensure};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -22,13 +22,9 @@ impl Callgrind {
         crate::data_folder(directory).map(Self)
     }
 
-    /// The command of a store under Callgrind. Each store needs another `index`.
-    pub(super) fn wrap(&self, index: usize, store: &Command) -> Command {
-        let mut command = Command::new("valgrind");
-        command.args(["--quiet", "--tool=callgrind", "--fair-sched=yes"]);
-        command.arg(format!("--callgrind-out-file={}/{index}", self.0.path().display()));
-        command.arg(store.get_program()).args(store.get_args()).args(["--io", "portable"]);
-        command
+    /// The path for the counts of the store with this index.
+    pub(super) fn counts(&self, index: usize) -> PathBuf {
+        self.0.path().join(index.to_string())
     }
 
     /// The instructions of all stores since the last call.
@@ -48,6 +44,15 @@ impl Callgrind {
         ensure!(totals.len() == stores.len(), "Callgrind has written {} dumps", totals.len());
         Ok(totals.iter().sum())
     }
+}
+
+/// The command of a store under Callgrind, which writes to the path `counts`.
+pub(super) fn wrap(store: &Command, counts: &Path) -> Command {
+    let mut command = Command::new("valgrind");
+    command.args(["--quiet", "--tool=callgrind", "--fair-sched=yes"]);
+    command.arg(format!("--callgrind-out-file={}", counts.display()));
+    command.arg(store.get_program()).args(store.get_args()).args(["--io", "portable"]);
+    command
 }
 
 fn total_of(dump: &str) -> Option<f64> {

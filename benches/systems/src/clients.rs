@@ -10,13 +10,14 @@ pub(crate) use self::language::{Language, Program};
 
 use self::language::{Row, ServerKind, Side};
 use crate::bounds::{Bound, Verdicts};
+use crate::cluster::Builder;
 use crate::cost::{Cost, Figure};
+use crate::data_folder;
 use crate::load::with_retries;
 use crate::resp::Product;
 use crate::rounds::{Results, RoundsArguments};
 use crate::server::{Server, pinned};
 use crate::usage::Usage;
-use crate::{data_folder, stores};
 use anyhow::{Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -108,7 +109,10 @@ impl<'a> RowBench<'a> {
         for (side, name) in [(&row.ours, "ours"), (&row.base, "base")] {
             let folder = data.path().join(name);
             let (server, address) = match side.server {
-                ServerKind::Pinion => stores::start_pinned(pinion, cpu, &folder)?,
+                ServerKind::Pinion => {
+                    let store = Builder::new(pinion, 1).pinned(cpu).splitting_by_load();
+                    store.start(&folder)?.into_store()
+                }
                 ServerKind::Valkey => {
                     let (server, port) = Product::Valkey.install()?.start(cpu, &folder)?;
                     (server, format!("127.0.0.1:{port}"))

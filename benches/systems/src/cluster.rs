@@ -1,8 +1,12 @@
 //! Clusters in which the keys of `pinion bench` are split into equal regions, with spread leaders.
 
+mod builder;
+
+pub(crate) use builder::{Builder, Listen, StoreOptions, data_directory};
+
 use super::load::{Client, Interface};
-use crate::server::{Server, fresh};
-use crate::{metrics, shell, stores};
+use crate::server::Server;
+use crate::{shell, stores};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,56 +20,31 @@ const SPLIT_KEYS_MAX: usize = 256;
 /// The leaders count as settled if none has changed for so long.
 const SETTLED_AFTER: Duration = Duration::from_millis(200);
 
-/// The stores, in the order of their ids.
+/// The stores, in the order of their ids. A [`Builder`] starts them.
 pub(super) struct Cluster {
     pinion: PathBuf,
+    directory: PathBuf,
+    options: Vec<StoreOptions>,
     pub(super) servers: Vec<Server>,
     pub(super) addresses: Vec<String>,
     /// Empty if the stores have no status ports.
-    status_addresses: Vec<String>,
+    pub(super) status_addresses: Vec<String>,
 }
 
 impl Cluster {
-    pub(super) fn start(pinion: &Path, directory: &Path, store_count: usize) -> Result<Self> {
-        Self::start_with(pinion, directory, store_count, &[])
+    /// Waits until every region has its leader and all its voters.
+    pub(super) fn wait_until_whole(&self) -> Result<()> {
+        stores::wait_until_whole(&self.pinion, &self.addresses.join(","), self.servers.len())
     }
 
-    /// The same with more flags for each store.
-    pub(super) fn start_with(
-        pinion: &Path,
-        directory: &Path,
-        store_count: usize,
-        flags: &[&str],
-    ) -> Result<Self> {
-        fresh(directory)?;
-        // Stores that are stopped or overloaded on purpose would bury the results in warnings.
-        let flags = [&["--log-level", "error"], flags].concat();
-        Ok(Self::of(pinion, stores::start_with(pinion, directory, store_count, &flags)?))
+    /// The process and the address of the first store. Any others end.
+    pub(super) fn into_store(mut self) -> stores::Store {
+        (self.servers.swap_remove(0), self.addresses.swap_remove(0))
     }
 
-    /// The same with a status port on each store, so that clients count the flushes.
-    pub(super) fn start_with_status(
-        pinion: &Path,
-        directory: &Path,
-        store_count: usize,
-        flags: &[&str],
-    ) -> Result<Self> {
-        fresh(directory)?;
-        let (mut started, mut status_addresses) = (Vec::<stores::Store>::new(), Vec::new());
-        for store in 0..store_count {
-            let (status, data) = (metrics::free_address()?, directory.join(store.to_string()));
-            let flags = [&["--log-level", "error", "--status", &status], flags].concat();
-            let first = started.first().map(|(_, address)| address.as_str());
-            started.push(stores::start_one(pinion, &data, first, &flags)?);
-            status_addresses.push(status);
-        }
-        stores::wait_until_whole(pinion, &started[0].1, store_count)?;
-        Ok(Self { status_addresses, ..Self::of(pinion, started) })
-    }
-
-    pub(super) fn of(pinion: &Path, stores: Vec<stores::Store>) -> Self {
-        let (servers, addresses) = stores.into_iter().unzip();
-        Self { pinion: pinion.to_owned(), servers, addresses, status_addresses: Vec::new() }
+    /// Stops the scheduler from moving leaders and replicas.
+    pub(super) fn stop_balancing(&self) -> Result<()> {
+        shell::output(self.command("balance", Interface::Raw).arg("off")).map(drop)
     }
 
     /// `pinion` as a client of all stores.

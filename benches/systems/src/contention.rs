@@ -4,7 +4,7 @@
 //! get the same sequence of keys in a round.
 
 use super::bounds::{Bound, Verdicts};
-use super::cluster::Cluster;
+use super::cluster::{Builder, Cluster};
 use super::cost::{Cost, P99, RATE, TIME};
 use super::load::{Interface, VALUE_BYTES, WARMUP};
 use super::postgres_server::{Database, Postgres, USER};
@@ -243,7 +243,7 @@ impl Bench<'_> {
 impl Side {
     /// Starts stores with all accounts, and stops them until their turn.
     fn pinion(program: &Path, directory: &Path, row: &Row, flags: &'static str) -> Result<Self> {
-        let cluster = Cluster::start(program, directory, row.stores)?;
+        let cluster = Builder::new(program, row.stores).start(directory)?;
         let regions = NonZeroUsize::try_from(row.regions)?;
         let cluster = Filled::new(program, cluster, Interface::Txn, regions, ACCOUNTS)?.cluster;
         cluster.servers.iter().try_for_each(|server| server.signal(Signal::STOP))?;

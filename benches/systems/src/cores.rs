@@ -8,11 +8,11 @@ mod rates;
 pub(crate) mod sockets;
 
 use crate::bounds::{Bound, Verdicts};
-use crate::cluster::Cluster;
+use crate::cluster::Builder;
+use crate::data_folder;
 use crate::load::Interface;
 use crate::regions::Filled;
 use crate::rounds::named_or_release;
-use crate::{data_folder, stores};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
 use std::num::NonZeroUsize;
@@ -104,22 +104,13 @@ pub(crate) fn run(arguments: &CoresArguments) -> Result<()> {
 }
 
 impl Run<'_> {
-    /// Starts `count` stores in numbered folders of `folder`, splits the keys, and writes them.
-    fn start(&self, folder: &Path, count: u16, cores: u16, flags: &[&str]) -> Result<Filled> {
-        let regions = REGIONS.max(REGIONS_PER_CORE_MIN * usize::from(cores)).try_into()?;
-        let memory = format!("{}M", MEMORY_PER_CORE_MIB * usize::from(cores));
-        // With more cores than processors, warnings of stalls would bury the results.
-        let flags = [&["--log-level", "error", "--memory", &memory], flags].concat();
-        let (pinion, cores) = (&self.pinion, cores.to_string());
-        let mut started = Vec::<stores::Store>::new();
-        crate::server::fresh(folder)?;
-        for store in 0..count {
-            let data = folder.join(store.to_string());
-            let first = started.first().map(|(_, address)| address.as_str());
-            started.push(stores::start_with_cores(pinion, &cores, &data, first, &flags)?);
-        }
-        stores::wait_until_whole(pinion, &started[0].1, count.into())?;
-        Filled::new(pinion, Cluster::of(pinion, started), Interface::Raw, regions, KEYS)
+    /// Starts stores of so many cores in `folder`, splits the keys, and writes them.
+    fn start(&self, stores: Builder, cores: u16, folder: &Path) -> Result<Filled> {
+        let cores = usize::from(cores);
+        let regions = REGIONS.max(REGIONS_PER_CORE_MIN * cores).try_into()?;
+        let memory = format!("{}M", MEMORY_PER_CORE_MIB * cores);
+        let cluster = stores.cores(cores).flags(&["--memory", &memory]).start(folder)?;
+        Filled::new(&self.pinion, cluster, Interface::Raw, regions, KEYS)
     }
 
     /// Prints a figure at once, and keeps it for the table at the end.

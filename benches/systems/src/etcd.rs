@@ -10,7 +10,7 @@
 
 use super::against::AgainstArguments;
 use super::bounds::{Bound, Verdicts};
-use super::cluster::{Cluster, label};
+use super::cluster::{Builder, label};
 use super::cost::{Cost, P99, RATE};
 use super::load::{Client, Interface, Load, Operation};
 use super::rounds::{Results, existing};
@@ -218,7 +218,7 @@ fn measure_pinion(
     loads: &[Load],
     regions: NonZeroUsize,
 ) -> Result<Vec<(Load, Cost)>> {
-    let cluster = Cluster::start(pinion, directory, MEMBERS)?;
+    let cluster = Builder::new(pinion, MEMBERS).start(directory)?;
     let mut client = Client::new(pinion, &cluster.addresses[0], arguments.keys)
         .reporting("etcd", format!("in {}", label(regions.get())));
     client.value_bytes = arguments.value_size;

@@ -2,7 +2,7 @@
 //! how soon all of them take writes after one store is killed.
 
 use super::bounds::{Bound, Verdicts, print_header};
-use super::cluster::{Cluster, first_key};
+use super::cluster::{Builder, Cluster, first_key};
 use super::load::{Interface, processor_shares};
 use super::rounds::named_or_release;
 use crate::server::memory_kib;
@@ -48,7 +48,7 @@ pub(super) fn run(arguments: &IdleRegionsArguments) -> Result<()> {
     let lines = (0..count.get()).map(|index| first_key(index, count) + "\tvalue\n");
     std::fs::write(&pairs, lines.collect::<String>())?;
 
-    let mut cluster = Cluster::start(&pinion, &directory.path().join("stores"), 3)?;
+    let mut cluster = Builder::new(&pinion, 3).start(&directory.path().join("stores"))?;
     eprintln!("splitting into {count} regions");
     cluster.split(Interface::Raw, count)?;
     cluster.settle()?;

@@ -9,7 +9,7 @@
 //! processor time makes: on a small machine the clients take the rest.
 
 use super::bounds::{Bound, Verdicts};
-use super::cluster::{Cluster, label};
+use super::cluster::{Builder, label};
 use super::cost::{Cost, Figure, P99, RATE};
 use super::load::Interface;
 use super::postgres_server::{Database, Postgres, USER};
@@ -195,7 +195,7 @@ fn measure_pinion(
     regions: NonZeroUsize,
     results: &mut Results,
 ) -> Result<()> {
-    let cluster = Cluster::start(pinion, directory, 1)?;
+    let cluster = Builder::new(pinion, 1).start(directory)?;
     let filled = Filled::new(pinion, cluster, Interface::Txn, regions, arguments.accounts)?;
     let (server, label) = (&filled.cluster.servers[0], label(regions.get()));
     let client = filled.client.reporting("postgres", format!("in {label}"));

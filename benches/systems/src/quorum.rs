@@ -1,7 +1,7 @@
 //! `cargo xtask bench quorum`: the stores' time for quorum reads, beside that for lease reads.
 
 use crate::bounds::{Bound, Verdicts};
-use crate::cluster::{Cluster, label};
+use crate::cluster::{Builder, label};
 use crate::cost::{RATE, TIME};
 use crate::data_folder;
 use crate::load::{Interface, Load, Operation};
@@ -39,10 +39,8 @@ pub(super) fn run(arguments: &QuorumArguments) -> Result<()> {
         let mut systems = Systems::default();
         let names = MODES.map(|mode| format!("{mode}, {}", label(regions)));
         for (mode, name) in MODES.into_iter().zip(&names) {
-            let settings = directory.path().join("settings.toml");
-            std::fs::write(&settings, format!("[raft]\nreads = \"{mode}\"\n"))?;
-            let flags = ["--config", &settings.display().to_string()];
-            let cluster = Cluster::start_with(&pinion, &directory.path().join(mode), 3, &flags)?;
+            let stores = Builder::new(&pinion, 3).settings(&format!("raft.reads = '{mode}'"));
+            let cluster = stores.start(&directory.path().join(mode))?;
             let filled = Filled::new(&pinion, cluster, Interface::Raw, regions.try_into()?, KEYS)?;
             filled.cluster.servers[0].wait_until_idle()?;
             systems.add(name, filled)?;

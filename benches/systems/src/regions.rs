@@ -4,7 +4,7 @@
 //! no cluster carries the idle regions of another row.
 
 use super::bounds::{Bound, Verdicts};
-use super::cluster::{Cluster, label};
+use super::cluster::{Builder, Cluster, label};
 use super::cost::{Cost, Figure, P50, RATE, TIME};
 use super::flushes;
 use super::load::{Client, Interface, Load, Operation};
@@ -180,8 +180,10 @@ fn start_all(
 ) -> Result<Vec<Filled>> {
     let start = |index: usize| {
         let ((_, pinion, count), data) = (&columns[index], directory.join(index.to_string()));
-        let cluster =
-            Cluster::start_with_status(pinion, &data, 3, &["--memory", &arguments.memory])?;
+        let cluster = Builder::new(pinion, 3)
+            .flags(&["--memory", &arguments.memory])
+            .with_status()
+            .start(&data)?;
         Filled::new(pinion, cluster, interface, *count, arguments.keys)
     };
     std::thread::scope(|scope| {

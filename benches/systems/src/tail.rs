@@ -13,11 +13,12 @@ mod plot;
 
 use self::background::Background;
 use crate::bounds::{Bound, Verdicts};
+use crate::cluster::Builder;
 use crate::cores::sockets::Sockets;
 use crate::load::{Client, Load, Operation};
 use crate::rounds::named_or_release;
 use crate::server::Server;
-use crate::{data_folder, stores, workspace};
+use crate::{data_folder, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
 use pinion_harness::figures::median;
@@ -131,10 +132,9 @@ impl Bench<'_> {
 
     /// Starts a store with the keys of an operation. It and its client have a processor each.
     fn store(&self, directory: &Path, operation: Operation) -> Result<(Server, Client)> {
-        let cpu: usize = self.arguments.server_cpu;
-        let (server, address) = stores::start_pinned(&self.pinion, cpu, directory)?;
-        stores::keep_regions(&self.pinion, &address)?;
-        let client: Client = self.client(&address);
+        let store = Builder::new(&self.pinion, 1).pinned(self.arguments.server_cpu);
+        let (server, address) = store.start(directory)?.into_store();
+        let client = self.client(&address);
         client.fill(Load::single(operation, 1, 1).interface())?;
         Ok((server, client))
     }

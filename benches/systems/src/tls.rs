@@ -1,6 +1,7 @@
 //! `cargo xtask bench tls`: what TLS and a role with a prefix add to a store's processor time.
 
 use super::bounds::{Bound, Verdicts};
+use super::cluster::{Builder, data_directory};
 use super::cost::{RATE, TIME};
 use super::load::{Client, Interface, Load, Operation};
 use super::rounds::{Results, named_or_release};
@@ -61,10 +62,11 @@ fn start(pinion: &Path, home: &Path, is_secure: bool) -> Result<([Server; 1], Cl
         command.args(line.split(' ')).current_dir(home);
         command
     };
-    let (name, init) = if is_secure { ("secure", " --secure") } else { ("plain", "") };
-    shell::output(&mut command(&format!("init --data-dir {name}{init}")))?;
-    let server = "server --cpus none --cores 1 --memory 256M --log-level error --data-dir";
-    let (server, address) = Server::start(command(server).arg(name))?;
+    let directory = home.join(if is_secure { "secure" } else { "plain" });
+    let init = if is_secure { "init --secure --data-dir" } else { "init --data-dir" };
+    shell::output(command(init).arg(data_directory(&directory, 0)))?;
+    let store = Builder::new(pinion, 1).flags(&["--memory", "256M"]);
+    let (server, address) = store.open(&directory)?.into_store();
     let mut client = Client::new(pinion, &address, KEYS);
     if is_secure {
         for line in ["user add bench --write user", "cert client bench --out bench"] {

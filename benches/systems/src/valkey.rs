@@ -2,13 +2,14 @@
 //! pipeline. Server and client have a processor each, and all keys fit in memory.
 
 use super::bounds::{Bound, Verdicts};
+use super::cluster::Builder;
 use super::cost::{Cost, TIME};
 use super::load::{Client, Interface, Load, Operation};
 use super::resp::{self, Installed, Product};
 use super::rounds::{Results, RoundsArguments, System, Systems};
 use super::stock::{Library, Stock, StockArguments};
+use crate::flushes;
 use crate::server::Server;
-use crate::{flushes, metrics, stores};
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
@@ -174,14 +175,15 @@ impl Store {
     }
 
     fn start_cold(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
-        let (settings, status) = (tempfile::NamedTempFile::new()?, metrics::free_address()?);
-        std::fs::write(&settings, format!("[tree]\nmemtable_size = {:?}\n", place.memtable_size))?;
-        let flags = ["--config", &settings.path().to_string_lossy(), "--status", &status];
-        let (server, address) =
-            stores::start_pinned_with(pinion, place.server_cpu, directory, &flags)?;
-        let (cpu, data) = (Some(place.client_cpu), Some(directory.to_owned()));
-        let status_addresses = vec![status];
-        let client = Client { cpu, data, status_addresses, ..Client::new(pinion, &address, keys) };
+        let store = Builder::new(pinion, 1).pinned(place.server_cpu).splitting_by_load();
+        let store = store.settings(&format!("tree.memtable_size = {:?}", place.memtable_size));
+        let cluster = store.with_status().start(directory)?;
+        let client = Client {
+            cpu: Some(place.client_cpu),
+            data: Some(directory.to_owned()),
+            ..cluster.client(pinion, keys)
+        };
+        let (server, _) = cluster.into_store();
         client.fill(Interface::Raw)?;
         server.wait_until_idle()?;
         Ok(Self { server, client })

@@ -1,7 +1,7 @@
 //! `cargo xtask bench watch`: what watchers of other keys add to the cost of a put.
 
 use super::bounds::{Bound, Verdicts};
-use super::cluster::Cluster;
+use super::cluster::Builder;
 use super::cost::{RATE, TIME};
 use super::load::{Client, Interface, Load, Operation};
 use super::rounds::{Results, named_or_release};
@@ -38,7 +38,8 @@ pub(crate) struct WatchArguments {
 pub(super) fn run(arguments: &WatchArguments) -> Result<()> {
     let pinion = named_or_release(arguments.program.as_deref())?;
     let directory = super::data_folder(arguments.directory.as_deref())?;
-    let mut cluster = Cluster::start_with(&pinion, directory.path(), 1, &["--memory", "256M"])?;
+    let mut cluster =
+        Builder::new(&pinion, 1).flags(&["--memory", "256M"]).start(directory.path())?;
     let address = cluster.addresses[0].clone();
     let client = Client::new(&pinion, &address, KEYS);
     client.fill(Interface::Raw)?;

@@ -6,13 +6,13 @@
 use super::{CLIENT_TIME, ClientsArguments};
 use crate::bounds::{Bound, Verdicts, print_header};
 use crate::callgrind::Callgrind;
-use crate::cluster::Cluster;
+use crate::cluster::Builder;
 use crate::cores::sockets::Sockets;
 use crate::cost::{Cost, RATE};
 use crate::load::{Interface, Load, Operation, WARMUP, with_retries};
 use crate::regions::Filled;
 use crate::rounds::{Results, System};
-use crate::server::{Server, found, output};
+use crate::server::{Server, output};
 use crate::{data_folder, setup, stores};
 use anyhow::{Context, Result, ensure};
 use pinion_harness::figures::{figure, median};
@@ -134,19 +134,10 @@ impl Store {
     }
 
     fn start(pinion: &Path, data: TempDir, callgrind: Option<Callgrind>) -> Result<Self> {
-        let (settings, folder) = (data.path().join("settings.toml"), data.path().join("store"));
-        std::fs::write(&settings, SETTINGS)?;
-        found(pinion, &folder)?;
-        let command = || {
-            let mut command = stores::server_command(pinion, &CORES.to_string(), &folder);
-            // With more cores than processors, warnings of stalls would bury the results.
-            command.args(["--log-level", "error", "--memory", &format!("{}M", 256 * CORES)]);
-            command.arg("--config").arg(&settings);
-            command
-        };
-        let (server, address) = Server::start(&mut command())?;
-        stores::keep_regions(pinion, &address)?;
-        let cluster = Cluster::of(pinion, vec![(server, address)]);
+        let memory = format!("{}M", 256 * CORES);
+        let store = Builder::new(pinion, 1).cores(CORES).flags(&["--memory", &memory]);
+        let store = store.settings(SETTINGS);
+        let cluster = store.clone().start(data.path())?;
         let mut filled = Filled::new(pinion, cluster, Interface::Raw, REGIONS, KEYS)?;
         stores::wait("each core has a region", || {
             let regions = filled.cluster.regions().unwrap_or_default();
@@ -156,8 +147,8 @@ impl Store {
         // Under Callgrind, the splits could take longer than their timeout.
         if let Some(callgrind) = &callgrind {
             filled.cluster.servers.drain(..).try_for_each(Server::stop)?;
-            let restarted = Server::start(&mut callgrind.wrap(0, &command()))?;
-            let cluster = Cluster::of(pinion, vec![restarted]);
+            let store = store.each(|index, store| store.callgrind = Some(callgrind.counts(index)));
+            let cluster = store.open(data.path())?;
             filled = Filled { client: cluster.client(pinion, KEYS), cluster };
             filled.client.fill(Interface::Raw)?;
         }

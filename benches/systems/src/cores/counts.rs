@@ -3,6 +3,7 @@
 use super::sockets::Sockets;
 use super::{Run, STORES};
 use crate::bounds::Bound;
+use crate::cluster::{Builder, data_directory};
 use crate::cost::Cost;
 use crate::load::{Load, Operation};
 use crate::regions::Filled;
@@ -55,7 +56,7 @@ pub(super) fn links(run: &mut Run, folder: &Path, cores: u16) -> Result<()> {
     run.judge(&subject, "packets for a put between stores", inner, Bound::NONE);
 
     let inspect = |store: u16| {
-        let data = folder.join(format!("stores/{store}"));
+        let data = data_directory(folder, store.into());
         output(Command::new(&run.pinion).args(["inspect", "--output", "json"]).arg(data))
     };
     let aligned = aligned_share(&(0..STORES).map(inspect).collect::<Result<Vec<_>>>()?)?;
@@ -65,9 +66,7 @@ pub(super) fn links(run: &mut Run, folder: &Path, cores: u16) -> Result<()> {
 }
 
 fn start(run: &Run, folder: &Path, cores: u16) -> Result<Filled> {
-    let settings = folder.join("settings.toml");
-    std::fs::write(&settings, SETTINGS)?;
-    run.start(&folder.join("stores"), STORES, cores, &["--config", &settings.to_string_lossy()])
+    run.start(Builder::new(&run.pinion, STORES.into()).settings(SETTINGS), cores, folder)
 }
 
 /// The loads have a fixed size, so bounds that depend on the load of a core are for eight cores.

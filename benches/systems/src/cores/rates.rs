@@ -2,6 +2,7 @@
 
 use super::{Run, STORES};
 use crate::bounds::Bound;
+use crate::cluster::Builder;
 use crate::cost::{Figure, P99, RATE, TIME};
 use crate::load::{Load, Operation, with_retries};
 use crate::rounds::{Results, System as _, Systems};
@@ -18,7 +19,8 @@ pub(super) fn uring(run: &mut Run, folder: &Path) -> Result<()> {
     let (machines, load) = (["uring", "portable"], Load::single(Operation::Get, 4, 64));
     let mut systems = Systems::default();
     for io in machines {
-        systems.add(io, run.start(&folder.join(io), STORES, 1, &["--io", io])?)?;
+        let stores = Builder::new(&run.pinion, STORES.into()).flags(&["--io", io]);
+        systems.add(io, run.start(stores, 1, &folder.join(io))?)?;
     }
     let mut results = Results::new(run.arguments.rounds.get(), &[TIME, RATE])?;
     systems.measure(vec![load], run.arguments.seconds, &mut results)?;
@@ -30,7 +32,7 @@ pub(super) fn uring(run: &mut Run, folder: &Path) -> Result<()> {
 pub(super) fn by_cores(run: &Run, folder: &Path, core_counts: &[u16]) -> Result<()> {
     let mut results = Results::new(run.arguments.rounds.get(), &[RATE, TIME, CLIENT_TIME, P99])?;
     for &cores in core_counts {
-        let mut filled = run.start(folder, 1, cores, &[])?;
+        let mut filled = run.start(Builder::new(&run.pinion, 1), cores, folder)?;
         filled.client.flags.push(format!("--threads={cores}"));
         let name = if cores == 1 { "1 core".to_owned() } else { format!("{cores} cores") };
         for operation in [Operation::Get, Operation::Put] {

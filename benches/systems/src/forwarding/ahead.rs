@@ -5,6 +5,7 @@ use super::relay::{MARK, Relay};
 use super::trio::{GATEWAY, LEADER, STORES, Trio};
 use super::{Bench, NOW};
 use crate::bounds::{Bound, Verdicts, print_header};
+use crate::cluster::Listen;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{join, try_join_all};
 use pinion_capnp::{Client as Connection, Operations, Scan};
@@ -59,14 +60,11 @@ pub(super) fn run(bench: &Bench<'_>, verdicts: &mut Verdicts) -> Result<()> {
 
 /// Starts stores whose leader advertises the relay's address.
 fn start_behind(bench: &Bench<'_>, program: &Path, relay: &Relay) -> Result<Trio> {
-    Trio::start_with(bench, [program; STORES], |index, mut command| {
-        command.args(["--memory", "1G", "--listen"]);
+    Trio::start_with(bench, [program; STORES], &["--memory", "1G"], |index, store| {
         if index == LEADER {
-            command.arg(relay.target().to_string()).args(["--advertise", Relay::HOST]);
-        } else {
-            command.arg("127.0.0.1:0");
+            store.listen = Listen::At(relay.target().to_string());
+            store.flags.extend(["--advertise", Relay::HOST].map(str::to_owned));
         }
-        command
     })
 }
 

@@ -111,11 +111,10 @@ struct Counted {
 impl Counted {
     fn start(bench: &Bench<'_>, program: &Path, calls: &[Call]) -> Result<Self> {
         let callgrind = Callgrind::new(bench.arguments.directory.as_deref())?;
-        let trio = Trio::start_with(bench, [program; STORES], |index, store| {
-            let mut command = callgrind.wrap(index, &store);
-            command.args(["--memory", "1G", "--listen", "127.0.0.1:0"]);
-            command
-        })?;
+        let trio =
+            Trio::start_with(bench, [program; STORES], &["--memory", "1G"], |index, store| {
+                store.callgrind = Some(callgrind.counts(index));
+            })?;
         for interface in [Interface::Raw, Interface::Txn] {
             if calls.iter().any(|call| call.load().0.interface() == interface) {
                 trio.split(interface, REGIONS)?;

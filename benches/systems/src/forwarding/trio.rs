@@ -1,10 +1,9 @@
 //! Three stores, of which the first leads all regions.
 
 use super::Bench;
-use crate::cluster::{Cluster, first_key};
+use crate::cluster::{Builder, Cluster, StoreOptions, first_key};
 use crate::load::{Client, Interface};
-use crate::server::{Server, found};
-use crate::{shell, stores};
+use crate::shell;
 use anyhow::{Context, Result};
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -26,55 +25,31 @@ pub(super) struct Trio {
 }
 
 impl Trio {
-    /// Starts a store with each program. `adapt` gets a store's index and its command, and must add
-    /// `--listen`.
+    /// Starts a store with each program. `change` gets each store's index and options.
     pub(super) fn start_with(
         bench: &Bench<'_>,
         programs: [&Path; STORES],
-        adapt: impl Fn(usize, Command) -> Command,
+        flags: &[&str],
+        change: impl Fn(usize, &mut StoreOptions),
     ) -> Result<Self> {
         let directory = crate::data_folder(bench.arguments.directory.as_deref())?;
-        let mut started = Vec::<stores::Store>::new();
-        for (index, program) in programs.into_iter().enumerate() {
-            let data = directory.path().join(index.to_string());
-            let mut command = stores::server_command(program, "1", &data);
-            // Stores that are overloaded on purpose would bury the results in warnings.
-            command.args(["--log-level", "error"]);
-            match started.first() {
-                Some((_, first)) => _ = command.args(["--join", first]),
-                None => found(program, &data)?,
-            }
-            let mut server = Server::launch(&mut adapt(index, command))?;
-            server.wait_until_ready(crate::server::PATIENCE)?;
-            let address = server.addresses()[0].clone();
-            started.push((server, address));
-        }
         let client = bench.client().to_owned();
-        let first = &started[LEADER].1;
-        stores::keep_regions(&client, first)?;
-        shell::output(Command::new(&client).args([
-            "cluster",
-            "--connect",
-            first,
-            "balance",
-            "off",
-        ]))?;
-        stores::wait_until_whole(&client, first, STORES)?;
-        let trio = Self { cluster: Cluster::of(&client, started), client, _directory: directory };
+        let stores = Builder::new(&client, STORES).flags(flags).each(change);
+        let stores = stores.each(|index, store| programs[index].clone_into(&mut store.program));
+        let cluster = stores.start(directory.path())?;
+        cluster.stop_balancing()?;
+        let trio = Self { cluster, client, _directory: directory };
         trio.gather_leaders()?;
         Ok(trio)
     }
 
-    /// The same with these flags for each store.
+    /// The same without changes.
     pub(super) fn start(
         bench: &Bench<'_>,
         programs: [&Path; STORES],
         flags: &[&str],
     ) -> Result<Self> {
-        Self::start_with(bench, programs, |_, mut command| {
-            command.args(flags).args(["--listen", "127.0.0.1:0"]);
-            command
-        })
+        Self::start_with(bench, programs, flags, |_, _| ())
     }
 
     /// Splits the keys of `pinion bench` into `count` regions. Their leaders stay together.

@@ -1,12 +1,12 @@
 //! The stores of one program in `bench reads`, and what they use for a client's work.
 
 use super::Bench;
-use crate::cluster::Cluster;
+use crate::cluster::{Builder, Cluster};
 use crate::cost::Cost;
 use crate::load::Client;
-use crate::server::{PATIENCE, Server, found, pinned};
+use crate::server::{PATIENCE, Server};
+use crate::shell;
 use crate::usage::{Counters, process_io};
-use crate::{shell, stores};
 use anyhow::{Result, ensure};
 use pinion_capnp::Client as Connection;
 use pinion_harness::figures::figure;
@@ -29,22 +29,17 @@ pub(super) struct Stores {
 impl Stores {
     /// A new store. It and its client have one processor each.
     pub(super) fn one(bench: &Bench, program: &Path, memory_mib: u32, keys: u32) -> Result<Self> {
-        let folder = new_folder(bench)?;
-        found(program, &data_in(&folder))?;
-        let stores = Self::start_in(folder, bench, program, memory_mib, keys.into())?;
-        stores::keep_regions(bench.client(), &stores.client.address)?;
-        Ok(stores)
+        Self::start_in(new_folder(bench)?, bench, program, memory_mib, keys.into())
     }
 
     /// A new cluster of three stores, whose leaders stay in place.
     pub(super) fn three(bench: &Bench, program: &Path, memory_mib: u32, keys: u32) -> Result<Self> {
         let folder = new_folder(bench)?;
         let flags = ["--memory", &format!("{memory_mib}M")];
-        let cluster = Cluster::start_with(program, &data_in(&folder), 3, &flags)?;
+        let cluster = Builder::new(program, 3).flags(&flags).start(&data_in(&folder))?;
+        cluster.stop_balancing()?;
         let client = cluster.client(bench.client(), keys.into());
-        let stores = Self { cluster, client, folder };
-        stores.pinion("cluster balance off")?;
-        Ok(stores)
+        Ok(Self { cluster, client, folder })
     }
 
     /// Stops a single store, and starts each program on a copy of its data.
@@ -76,11 +71,10 @@ impl Stores {
         memory_mib: u32,
         keys: u64,
     ) -> Result<Self> {
-        let mut command = pinned(STORE_CPU, program);
-        command.args(["server", "--cores", "1", "--cpus", "none", "--log-level", "error"]);
-        command.args(["--memory", &format!("{memory_mib}M")]);
-        let store = Server::start(command.arg("--data-dir").arg(data_in(&folder)))?;
-        let cluster = Cluster::of(bench.client(), vec![store]);
+        let store = Builder::new(bench.client(), 1).pinned(STORE_CPU);
+        let store = store.each(|_, store| program.clone_into(&mut store.program));
+        let store = store.flags(&["--memory", &format!("{memory_mib}M")]);
+        let cluster = store.open(&data_in(&folder))?;
         let client = Client { cpu: Some(CLIENT_CPU), ..cluster.client(bench.client(), keys) };
         Ok(Self { cluster, client, folder })
     }

@@ -3,7 +3,7 @@
 use super::sheet::Column;
 use super::{KEY_BYTES, MEMORY_MIB, PAIR_BYTES, Run};
 use crate::bounds::Bound;
-use crate::cluster::Cluster;
+use crate::cluster::{Builder, Cluster, data_directory};
 use crate::load::{Client, Interface};
 use crate::server::{PATIENCE, Server, memory_kib};
 use crate::usage::{device_reads, disk_bytes, process_io, processor_time};
@@ -16,7 +16,6 @@ use tempfile::TempDir;
 
 pub(super) const RESIDENT_MIB: &str = "resident at most, MiB";
 pub(super) const LOGGED_BYTES: &str = "pinion_log_written_bytes_total";
-const SETTINGS_FILE: &str = "settings.toml";
 const RESIDENT: Bound = Bound::new(1.0, 0.9).exact();
 /// A store may have to receive all data again.
 const CATCH_UP_MAX: Duration = Duration::from_mins(30);
@@ -83,7 +82,6 @@ pub(super) struct Bed<'a> {
     pub(super) shape: Shape,
     pub(super) column: Column,
     pub(super) cluster: Cluster,
-    status_addresses: Vec<String>,
     /// The peak of the processes that have ended.
     resident_kib: u64,
     /// It is dropped after the stores.
@@ -103,21 +101,11 @@ impl<'a> Bed<'a> {
         folder: TempDir,
     ) -> Result<Self> {
         let shape = shape.scaled(run);
-        let (mut started, mut status_addresses) = (Vec::<stores::Store>::new(), Vec::new());
-        let settings = folder.path().join(SETTINGS_FILE).display().to_string();
-        std::fs::write(&settings, shape.settings)?;
-        for store in 0..shape.stores {
-            let status = metrics::free_address()?;
-            let memory = format!("{}M", shape.memory_mib);
-            let flags = ["--memory", &memory, "--status", &status, "--config", &settings];
-            let directory = folder.path().join(format!("{store}/data"));
-            let first = started.first().map(|(_, address)| address.as_str());
-            started.push(stores::start_one(&run.pinion, &directory, first, &flags)?);
-            status_addresses.push(status);
-        }
-        let (cluster, column) = (Cluster::of(&run.pinion, started), shape.column(table));
-        let bed = Self { run, shape, column, cluster, status_addresses, resident_kib: 0, folder };
-        bed.wait_until_whole()?;
+        let stores = Builder::new(&run.pinion, shape.stores.into()).settings(shape.settings);
+        let stores = stores.flags(&["--memory", &format!("{}M", shape.memory_mib)]);
+        let cluster = stores.with_status().open(folder.path())?;
+        let column = shape.column(table);
+        let bed = Self { run, shape, column, cluster, resident_kib: 0, folder };
         bed.cluster.split(shape.interface, shape.regions.try_into()?)?;
         Ok(bed)
     }
@@ -217,14 +205,8 @@ impl<'a> Bed<'a> {
 
     /// Starts a stopped store at its old addresses, and returns the seconds until it was ready.
     pub(super) fn start_again(&mut self, store: usize) -> Result<f64> {
-        let mut command = stores::server_command(&self.run.pinion, "1", &self.directory(store));
-        command.args(["--memory", &format!("{}M", self.shape.memory_mib)]);
-        command.arg("--config").arg(self.folder.path().join(SETTINGS_FILE));
-        command.args(["--listen", &self.cluster.addresses[store]]);
-        let server = &mut self.cluster.servers[store];
-        *server = Server::launch(command.args(["--status", &self.status_addresses[store]]))?;
-        server.wait_until_ready(PATIENCE)?;
-        Ok(server.start_took().as_secs_f64())
+        self.cluster.restart(store)?;
+        Ok(self.cluster.servers[store].start_took().as_secs_f64())
     }
 
     /// The most that any store has had resident so far.
@@ -250,11 +232,11 @@ impl<'a> Bed<'a> {
 
     /// The sum of a metric's series on one store.
     pub(super) fn metric(&self, store: usize, name: &str) -> Result<f64> {
-        metrics::read(&self.status_addresses[store], name)
+        metrics::read(&self.cluster.status_addresses[store], name)
     }
 
     pub(super) fn directory(&self, store: usize) -> PathBuf {
-        self.folder.path().join(format!("{store}/data"))
+        data_directory(self.folder.path(), store)
     }
 }
 

@@ -6,10 +6,10 @@
 use super::Bench;
 use super::background::Background;
 use crate::bounds::print_header;
+use crate::cluster::{Builder, Cluster, Listen};
 use crate::load::{Client, Interface};
-use crate::server::{PATIENCE, Server, found, free_port, output};
-use crate::stores;
-use anyhow::{Context, Result, bail};
+use crate::server::{PATIENCE, Server, output};
+use anyhow::{Context, Result};
 use pinion_harness::figures::median;
 use serde_json::Value;
 use std::path::Path;
@@ -18,8 +18,6 @@ use std::thread::sleep;
 
 const CALLER: &str = "raw --workload a --connections 4 --rate 500";
 const STORES: u64 = 3;
-/// Tries to start a store. The port after a free one may be taken.
-const STARTS_MAX: usize = 3;
 
 type Event = fn(&mut Stage) -> Result<()>;
 
@@ -30,10 +28,10 @@ const EVENTS: [(&str, Event); 9] = [
     ("move between cores", |stage| stage.move_between_cores()),
     ("backup", |stage| stage.back_up()),
     ("split", |stage| stage.cluster("split user8")),
-    ("SIGTERM", |stage| stage.leader()?.server.stop_within(PATIENCE)),
+    ("SIGTERM", |stage| stage.leader()?.stop_within(PATIENCE)),
     ("restart", |stage| stage.restart()),
     ("join", |stage| stage.join()),
-    ("kill -9", |stage| stage.leader()?.server.kill()),
+    ("kill -9", |stage| stage.leader()?.kill()),
 ];
 
 pub(super) fn measure(bench: &Bench) -> Result<()> {
@@ -71,16 +69,11 @@ pub(super) fn measure(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-/// The stores, in the order of their ids.
+/// The cluster on which the events happen.
 struct Stage<'a> {
     pinion: &'a Path,
     directory: &'a Path,
-    stores: Vec<Store>,
-}
-
-struct Store {
-    server: Server,
-    address: String,
+    stores: Cluster,
 }
 
 /// Where the region of the caller's first key is.
@@ -91,49 +84,15 @@ struct Place {
 
 impl<'a> Stage<'a> {
     fn start(pinion: &'a Path, directory: &'a Path) -> Result<Self> {
-        let mut stage = Self { pinion, directory, stores: Vec::new() };
-        found(pinion, &directory.join("0"))?;
-        (0..STORES).try_for_each(|_| stage.add_store())?;
-        stores::keep_regions(pinion, &stage.addresses())?;
-        stage.cluster("balance off")?;
-        stage.wait_until_whole()?;
-        Ok(stage)
-    }
-
-    /// Each store has a fixed address, to which it returns after a restart.
-    fn add_store(&mut self) -> Result<()> {
-        for _ in 0..STARTS_MAX {
-            let address = format!("127.0.0.1:{}", free_port()?);
-            match self.launch(self.stores.len(), &address) {
-                Ok(server) => {
-                    self.stores.push(Store { server, address });
-                    return Ok(());
-                }
-                Err(error) => eprintln!("warning: {error:#}"),
-            }
-        }
-        bail!("a store does not start")
-    }
-
-    fn launch(&self, index: usize, address: &str) -> Result<Server> {
-        let data = self.directory.join(index.to_string());
-        let mut command = stores::server_command(self.pinion, "2", &data);
-        command.args(["--log-level", "error", "--listen", address]);
-        if index > 0 {
-            command.args(["--join", &self.stores[0].address]);
-        }
-        let mut server = Server::launch(&mut command)?;
-        server.wait_until_ready(PATIENCE)?;
-        Ok(server)
+        let stores = Builder::new(pinion, STORES.try_into()?).cores(2);
+        let stores = stores.each(|_, store| store.listen = Listen::Consecutive);
+        let stores = stores.start(directory)?;
+        stores.stop_balancing()?;
+        Ok(Self { pinion, directory, stores })
     }
 
     fn addresses(&self) -> String {
-        let addresses: Vec<&str> = self.stores.iter().map(|it| it.address.as_str()).collect();
-        addresses.join(",")
-    }
-
-    fn wait_until_whole(&self) -> Result<()> {
-        stores::wait_until_whole(self.pinion, &self.addresses(), self.stores.len())
+        self.stores.addresses.join(",")
     }
 
     fn cluster(&self, words: &str) -> Result<()> {
@@ -144,7 +103,7 @@ impl<'a> Stage<'a> {
 
     fn region(&self) -> Result<Value> {
         // The first byte of a stored key names its interface.
-        let regions: Vec<Value> = stores::regions(self.pinion, &self.addresses())?;
+        let regions = self.stores.regions()?;
         regions.into_iter().find(|it| it["start"] == "72").context("no region has raw keys")
     }
 
@@ -154,9 +113,9 @@ impl<'a> Stage<'a> {
         Ok(Place { region: number("id")?, leader: number("leader_store")? })
     }
 
-    fn leader(&mut self) -> Result<&mut Store> {
+    fn leader(&mut self) -> Result<&mut Server> {
         let index: usize = (self.place()?.leader - 1).try_into()?;
-        self.stores.get_mut(index).context("an unknown store leads")
+        self.stores.servers.get_mut(index).context("an unknown store leads")
     }
 
     fn transfer_leader(&self) -> Result<()> {
@@ -177,19 +136,19 @@ impl<'a> Stage<'a> {
     }
 
     fn restart(&mut self) -> Result<()> {
-        for index in 0..self.stores.len() {
-            if !self.stores[index].server.is_running()? {
-                self.stores[index].server = self.launch(index, &self.stores[index].address)?;
+        for index in 0..self.stores.servers.len() {
+            if !self.stores.servers[index].is_running()? {
+                self.stores.restart(index)?;
             }
         }
-        self.wait_until_whole()
+        self.stores.wait_until_whole()
     }
 
     /// A fourth store joins, and takes over a follower's replica.
     fn join(&mut self) -> Result<()> {
-        self.add_store()?;
+        self.stores.add_store()?;
         let Place { region, leader } = self.place()?;
         self.cluster(&format!("move-peer {region} {} {}", leader % STORES + 1, STORES + 1))?;
-        self.wait_until_whole()
+        self.stores.wait_until_whole()
     }
 }

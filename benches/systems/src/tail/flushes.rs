@@ -4,6 +4,7 @@
 
 use super::Bench;
 use crate::bounds::{Bound, Verdicts, print_header};
+use crate::cluster::Builder;
 use crate::load::{Client, Operation};
 use crate::server::Server;
 use crate::stores;
@@ -54,11 +55,9 @@ pub(super) fn measure(bench: &Bench, verdicts: &mut Verdicts) -> Result<()> {
 
 impl Side {
     fn start(bench: &Bench, parent: &Path, (memory, digits): Shape) -> Result<Self> {
-        let cpu: usize = bench.arguments.server_cpu;
-        let directory = parent.join(memory);
-        let (server, address) =
-            stores::start_pinned_with(&bench.pinion, cpu, &directory, &["--memory", memory])?;
-        stores::keep_regions(&bench.pinion, &address)?;
+        let store = Builder::new(&bench.pinion, 1).pinned(bench.arguments.server_cpu);
+        let store = store.flags(&["--memory", memory]);
+        let (server, address) = store.start(&parent.join(memory))?.into_store();
         if !digits.is_empty() {
             stores::split_raw(&bench.pinion, &address, digits)?;
         }
