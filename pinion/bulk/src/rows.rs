@@ -28,7 +28,7 @@ pub(super) use escapes::{Mark, needs_mark, unmarked_bytes};
 pub(super) use pairs::Pairs;
 #[cfg(test)]
 pub(super) use quotes::CELLS_MAX;
-pub(super) use quotes::unquote;
+pub(super) use quotes::FirstCell;
 pub(super) use record::{Record, Title};
 pub(super) use table::Table;
 pub(super) use warnings::Warnings;

@@ -17,6 +17,29 @@ pub(super) fn split_bare(line: &[u8], separator: u8) -> impl Iterator<Item = &[u
     line.splitn(CELLS_MAX, move |byte| *byte == separator)
 }
 
+/// The start of a text, up to the end of its first cell.
+pub(crate) enum FirstCell {
+    /// A cell without quotes, which has so many bytes.
+    Bare(usize),
+    /// The content of a quoted cell, and the position after its closing quote.
+    Quoted(Vec<u8>, usize),
+    /// The content of a quoted cell that the text does not close.
+    Open(Vec<u8>),
+}
+
+impl FirstCell {
+    pub(crate) fn of(text: &[u8], is_separator: impl Fn(&u8) -> bool) -> Self {
+        let Some(within) = text.strip_prefix(b"\"") else {
+            return Self::Bare(text.iter().position(is_separator).unwrap_or(text.len()));
+        };
+        let mut cell = Vec::new();
+        match unquote(within, &mut cell) {
+            Some(length) => Self::Quoted(cell, 1 + length),
+            None => Self::Open(cell),
+        }
+    }
+}
+
 /// Splits a row into cells. A quoted cell may continue on further `lines`. Also returns which
 /// cells were quoted.
 pub(super) fn split(
@@ -27,43 +50,37 @@ pub(super) fn split(
     let mut cells = Vec::new();
     let mut quoted = Vec::new();
     let mut rest = Vec::new();
-    let mut cell = Vec::new();
     let mut at = 0;
     let mut further_bytes = 0;
     while at <= line.len() {
-        let is_quoted = line.get(at) == Some(&b'"');
-        if is_quoted {
-            at += 1;
-            at += loop {
-                if let Some(length) = unquote(&line[at..], &mut cell) {
-                    break length;
-                }
+        let first = FirstCell::of(&line[at..], |byte| *byte == separator);
+        let is_quoted = !matches!(first, FirstCell::Bare(_));
+        let (cell, end) = match first {
+            FirstCell::Bare(length) => (line[at..at + length].to_vec(), at + length),
+            FirstCell::Quoted(cell, length) => (cell, at + length),
+            FirstCell::Open(mut cell) => loop {
                 let next = lines.read_within(&mut cell)?;
                 further_bytes += next.as_ref().map_or(0, Vec::len) + 1;
                 let next = next.filter(|_| further_bytes <= ENTRY_BYTES_MAX);
                 line = next.context("a quote is opened and never closed")?;
-                at = 0;
-            };
-            ensure!(
-                line.get(at).is_none_or(|&byte| byte == separator),
-                "text follows a closing quote; write a quote inside a cell twice, or pass \
-                 --separator if the file has another one"
-            );
-        } else {
-            let length = line[at..].iter().position(|byte| *byte == separator);
-            let end = length.map_or(line.len(), |length| at + length);
-            cell.extend_from_slice(&line[at..end]);
-            at = end;
-        }
+                if let Some(length) = unquote(&line, &mut cell) {
+                    break (cell, length);
+                }
+            },
+        };
+        ensure!(
+            line.get(end).is_none_or(|&byte| byte == separator),
+            "text follows a closing quote; write a quote inside a cell twice, or pass \
+             --separator if the file has another one"
+        );
         if cells.len() + 1 < CELLS_MAX {
-            cells.push(std::mem::take(&mut cell));
+            cells.push(cell);
             quoted.push(is_quoted);
         } else {
             append(&cell, is_quoted, separator, &mut rest);
             rest.push(separator);
-            cell.clear();
         }
-        at += 1;
+        at = end + 1;
     }
     if rest.pop().is_some() {
         cells.push(rest);
@@ -102,7 +119,7 @@ pub(super) fn closing(text: &[u8]) -> Option<usize> {
 }
 
 /// Appends `text` up to the closing quote to `cell`, and returns the position after that quote.
-pub(crate) fn unquote(text: &[u8], cell: &mut Vec<u8>) -> Option<usize> {
+fn unquote(text: &[u8], cell: &mut Vec<u8>) -> Option<usize> {
     scan(text, |byte| cell.push(byte))
 }
 

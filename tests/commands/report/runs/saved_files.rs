@@ -25,7 +25,7 @@ fn a_trace_means_the_same_in_each_form() {
     for text in [
         "0, put, a, 10.0, 60\n,,,,\n1.5,GET,\"b, c\",,",
         "sep=;\n0;put;a;10;60\n1,5;get;b, c",
-        "0\tput\ta\t10\t60\n1.5\tget\tb, c",
+        "0\tput\ta\t10\t60\n1.5\tget\t\"b, c\"",
         "0;a;1;10;7;set;60\n1.5;b, c;4;0;7;get;0",
         "time\tkey\tkey size\tvalue size\tclient\top\tttl\n\
          0\ta\t1\t1E+01\t7\tset\t60\n1.5\tb, c\t4\t0\t7\tget\t0",
@@ -51,6 +51,7 @@ fn an_ambiguous_trace_is_refused_with_its_line_and_cause() {
         ("0,get,a\n\"1,234\",get,a", "no number of seconds"),
         ("\nMy trace\n0 get a", "no request or header"),
         ("0;get;a\n1;put;a;2.000", "no whole number"),
+        ("0\tget\ta\n1\tget\tb, c", "no whole number"),
         ("0,get,a\n1,get,\"a", "never closed"),
         ("time,op,key\n1,get,a,5", "other cells than the header"),
         ("key,op,size\na,get,5", "no column `time`"),

@@ -1,10 +1,11 @@
-//! Splits the lines of a trace into fields. The header and the first request tell how.
+//! Splits the lines of a trace into fields. The header and the first request decide the columns
+//! and the separator, which then hold for every line.
 
 use super::super::{shape::Kind, whole};
 use super::header::Column::{self, Client, Key, KeySize, Operation, Size, Time, Ttl};
 use super::header::{Header, SEPARATORS};
 use super::time::{self, DATE_BYTES};
-use crate::rows::unquote;
+use crate::rows::FirstCell;
 use anyhow::{Context as _, bail, ensure};
 use pinion_console::text::{Notation, excerpt};
 use std::borrow::Cow;
@@ -18,9 +19,8 @@ type Cells<'a> = [Cow<'a, [u8]>; 8];
 
 pub(super) struct Layout {
     pub(super) columns: Vec<Column>,
+    /// A space stands for any run of spaces and tabs.
     separator: u8,
-    /// Whether a line is first read as words, in which quotes are ordinary characters.
-    has_words: bool,
     has_header: bool,
     /// The units in a second, of the time and of the time to live.
     units: (f64, f64),
@@ -41,126 +41,106 @@ pub(super) struct Fields<'a> {
 }
 
 impl Layout {
-    /// The first layout that can read the line. If none can, the likeliest one will say why.
+    /// The first layout that can read the first request. If none can, the likeliest one will say
+    /// why.
     pub(super) fn detect(header: &Header, line: &[u8]) -> anyhow::Result<Self> {
-        let new = |columns: &[Column], separator, has_words| Self {
+        let has_header = !header.columns.is_empty();
+        let new = |columns: &[Column], separator| Self {
             columns: columns.to_vec(),
             separator,
-            has_words,
-            has_header: !header.columns.is_empty(),
+            has_header,
             units: (header.in_second(Time), header.in_second(Ttl)),
         };
-        let count = |separator: &u8| line.split(|byte| byte == separator).count();
         let is_titled = header.check().is_ok();
-        let space = if line.contains(&b'\t') { b'\t' } else { b' ' };
-        // In these two forms, a column with an unknown title has the meaning of its position.
-        let mut layouts = vec![new(TWITTER, b',', false), new(PLAIN, space, true)];
+        // In these forms, a column with an unknown title has the meaning of its position.
+        let mut layouts = vec![new(TWITTER, b',')];
+        if !(is_titled && header.has_results()) {
+            // Below a header, a space between tabs belongs to its cell, and a cell may be empty.
+            layouts.extend(has_header.then(|| new(PLAIN, b'\t')));
+            layouts.push(new(PLAIN, b' '));
+        }
         layouts.retain(|layout| !is_titled || header.agrees_with(&layout.columns));
-        layouts.retain(|layout| !(is_titled && layout.has_words && header.has_results()));
         let mut formats = if is_titled { vec![&header.columns[..]] } else { vec![TWITTER, PLAIN] };
         formats.retain(|format| header.agrees_with(format));
-        layouts.extend(formats.iter().flat_map(|it| SEPARATORS.map(|mark| new(it, mark, false))));
-        if let Some(layout) = layouts.into_iter().find(|layout| layout.first_try(line).is_ok()) {
+        layouts.extend(formats.iter().flat_map(|it| SEPARATORS.map(|mark| new(it, mark))));
+        if let Some(layout) = layouts.into_iter().find(|layout| layout.read(line).is_ok()) {
             return Ok(layout);
         }
-        let is_text = header.columns.is_empty() && !line.iter().take(3).any(u8::is_ascii_digit);
+        let is_text = !has_header && !line.iter().take(3).any(u8::is_ascii_digit);
         ensure!(!is_text, "{} is no request or header; a comment begins with #", excerpt(line));
+        let count = |separator: &u8| line.split(|byte| byte == separator).count();
         let separator = SEPARATORS[..4].iter().copied().max_by_key(count);
         let separator = separator.filter(|it| count(it) > 2).unwrap_or(b' ');
         match if count(&separator) > PLAIN.len() + 1 { formats.first() } else { formats.last() } {
-            Some(format) => Ok(new(format, separator, false)),
-            None => header.check().map(|()| new(&header.columns, separator, false)),
+            Some(format) => Ok(new(format, separator)),
+            None => header.check().map(|()| new(&header.columns, separator)),
         }
     }
 
     pub(super) fn read<'a>(&self, line: &'a [u8]) -> anyhow::Result<Fields<'a>> {
-        let cells = || self.fields(self.split(line, self.separator, true)?);
-        // Below a header, a space between tabs belongs to its cell, and a cell may be empty.
-        if self.has_header && self.has_two_readings(line) {
-            return cells().or_else(|_| self.first_try(line));
-        }
-        let may_retry = self.has_words || self.has_header;
-        self.first_try(line).or_else(|error| if may_retry { cells() } else { Err(error) })
+        self.fields(self.split(line)?)
     }
 
-    fn has_two_readings(&self, line: &[u8]) -> bool {
-        let has_cells = || line.contains(&b' ') || line.windows(2).any(|two| two == b"\t\t");
-        self.has_words && self.separator == b'\t' && has_cells()
-    }
-
-    /// Whether the line is read as words, although its tabs alone give another key or size.
+    /// Whether the line is split at spaces too, although its tabs alone give another key or size.
     pub(super) fn shifts(&self, line: &[u8]) -> bool {
-        let cells = self.has_two_readings(line).then(|| self.split(line, b'\t', false));
-        let Some(Ok(cells)) = cells else { return false };
-        let differs = |words: Cells<'_>| words[..2] == cells[..2] && words != cells;
-        self.split(line, b' ', false).is_ok_and(differs)
-            && self.first_try(line).is_ok()
-            && !(self.has_header && self.fields(cells).is_ok())
+        let mut from_key = line.trim_ascii_end().split(|byte| *byte == b'\t').skip(2);
+        let is_split = |cell: &[u8]| !cell.starts_with(b"\"") && cell.trim_ascii().contains(&b' ');
+        self.separator == b' ' && from_key.any(|cell| cell.is_empty() || is_split(cell))
     }
 
-    fn first_try<'a>(&self, line: &'a [u8]) -> anyhow::Result<Fields<'a>> {
-        self.fields(if self.has_words {
-            self.split(line, b' ', false)?
-        } else if self.columns == TWITTER && self.separator != b' ' {
-            self.split_twitter(line)?
-        } else {
-            self.split(line, self.separator, true)?
-        })
+    fn is_separator(&self, byte: u8) -> bool {
+        byte == self.separator || self.separator == b' ' && byte.is_ascii_whitespace()
     }
 
-    /// A key may have separators without quotes, so the fields after it are counted from the end.
-    fn split_twitter<'a>(&self, line: &'a [u8]) -> anyhow::Result<Cells<'a>> {
-        const CUT: &str = "the line is cut: it needs seconds, key, key size, value size, client, \
-                           operation and time to live";
-        let is_separator = |byte: &u8| *byte == self.separator;
-        let cell = |field: &'a [u8]| match field.trim_ascii() {
-            [b'"', quoted @ .., b'"'] => quoted,
-            bare => bare,
-        };
-        let (time, rest) = line.split_at(line.iter().position(is_separator).context(CUT)?);
-        let mut fields = rest[1..].rsplitn(6, is_separator).map(cell);
-        let [Some(ttl @ [_, ..]), Some(operation), _, Some(size), Some(key_size), Some(key)] =
-            std::array::from_fn(|_| fields.next())
-        else {
-            bail!(CUT)
-        };
-        Ok([cell(time), operation, key, size, ttl, key_size, b"", b""].map(Cow::Borrowed))
-    }
-
-    fn split<'a>(&self, line: &'a [u8], separator: u8, quotes: bool) -> anyhow::Result<Cells<'a>> {
-        let ends =
-            |byte: &u8| *byte == separator || separator == b' ' && byte.is_ascii_whitespace();
+    fn split<'a>(&self, line: &'a [u8]) -> anyhow::Result<Cells<'a>> {
+        let ends = |byte: &u8| self.is_separator(*byte);
         let mut cells = Cells::default();
         let mut rest = line;
         for &column in &self.columns {
-            if separator != b'\t' {
+            if self.separator != b'\t' {
                 rest = rest.trim_ascii_start();
             }
-            let cell = &mut cells[column as usize];
-            let is_quoted = quotes && rest.starts_with(b"\"");
-            if is_quoted {
-                let length =
-                    unquote(&rest[1..], cell.to_mut()).context("a quote is never closed")?;
-                rest = &rest[1 + length..];
-            }
-            let has_date = column == Time && time::has_date(rest);
-            let from =
-                if has_date && rest.get(DATE_BYTES) == Some(&b' ') { DATE_BYTES + 1 } else { 0 };
-            let end = rest[from..].iter().position(ends).map_or(rest.len(), |end| from + end);
-            if is_quoted {
-                ensure!(rest[..end].trim_ascii().is_empty(), "text follows a closing quote");
-            } else {
-                *cell = rest[..end].trim_ascii().into();
-            }
+            let (cell, end) = match FirstCell::of(rest, ends) {
+                FirstCell::Bare(length) => {
+                    let end = self.longer_end(column, rest).unwrap_or(length);
+                    (rest[..end].trim_ascii().into(), end)
+                }
+                FirstCell::Quoted(cell, length) => {
+                    let gap = rest[length..].split(ends).next().unwrap_or_default();
+                    ensure!(gap.trim_ascii().is_empty(), "text follows a closing quote");
+                    (cell.into(), length + gap.len())
+                }
+                FirstCell::Open(_) => bail!("a quote is never closed"),
+            };
+            cells[column as usize] = cell;
             rest = rest.get(end + 1..).unwrap_or_default();
         }
+        // Twitter's lines have all of their cells.
+        let (last, expected) = match (self.has_header, self.columns == TWITTER) {
+            (true, _) => (Operation, "the header"),
+            (false, true) => (Ttl, "`SECONDS,KEY,KEY SIZE,VALUE SIZE,CLIENT,OPERATION,TTL`"),
+            (false, false) => (Operation, "`SECONDS OPERATION KEY [SIZE [TTL]]`"),
+        };
         ensure!(
-            rest.trim_ascii().iter().all(ends) && !cells[Operation as usize].is_empty(),
-            "{} is cut, or has other cells than {}",
-            excerpt(line),
-            if self.has_header { "the header" } else { "`SECONDS OPERATION KEY [SIZE [TTL]]`" }
+            rest.trim_ascii().iter().all(ends) && !cells[last as usize].is_empty(),
+            "{} is cut, or has other cells than {expected}",
+            excerpt(line)
         );
         Ok(cells)
+    }
+
+    /// The end of the first cell of `text`, if that cell may have separators without quotes.
+    fn longer_end(&self, column: Column, text: &[u8]) -> Option<usize> {
+        let mut separators = (0..text.len()).filter(|&at| self.is_separator(text[at]));
+        match column {
+            // A space may stand between a date and its time of day.
+            Time if time::has_date(text) && text.get(DATE_BYTES) == Some(&b' ') => {
+                separators.find(|&at| at > DATE_BYTES).or(Some(text.len()))
+            }
+            // Five cells follow the key, so they are counted from the end.
+            Key if self.columns == TWITTER && self.separator != b' ' => separators.nth_back(4),
+            _ => None,
+        }
     }
 
     fn fields<'a>(&self, cells: Cells<'a>) -> anyhow::Result<Fields<'a>> {

@@ -45,6 +45,15 @@ fn plain_requests_keep_their_times() {
 }
 
 #[test]
+fn a_quoted_key_has_the_same_meaning_with_each_separator() {
+    for separator in [" ", "\t", ",", ";"] {
+        let text = "0_get_\"a\"\n0.5_get_\"b, \"\"c\"_4\n".replace('_', separator);
+        let expected = ["0ns read 'a' 0 0ns", "500ms read 'b, \\\"c' 4 0ns"];
+        assert_eq!(read(text.as_bytes(), "").unwrap(), expected, "{text}");
+    }
+}
+
+#[test]
 fn commands_of_redis_are_operations() {
     let text = "0.0 DEL a\n0 UNLINK a\n0 SETEX a 4 9\n0 IncrBy a 2\n0 EXISTS a\n";
     let expected = [
