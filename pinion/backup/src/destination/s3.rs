@@ -11,7 +11,7 @@ use futures_util::TryFutureExt as _;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode};
-use patience::{Link, RETRY_MAX, SILENCE_MAX, is_passing, quick_tries, repeat};
+use patience::{Link, RETRY_MAX, SILENCE_MAX, TokioClock, is_passing, quick_tries, repeat};
 use pinion_types::cold_sort::ColdSort as _;
 use std::io;
 use std::ops::Range;
@@ -207,8 +207,9 @@ impl S3 {
     ) -> Pending<'_, T> {
         let path = Path::parse(format!("{}/{path}", self.prefix));
         let bucket = self.bucket.clone();
-        let task = path
-            .map(|path| self.runtime.spawn(repeat(move || request(bucket.clone(), path.clone()))));
+        let task = path.map(|path| {
+            self.runtime.spawn(repeat(&TokioClock, move || request(bucket.clone(), path.clone())))
+        });
         Box::pin(async {
             let ended = task.map_err(io::Error::other)?.await;
             let answer = ended.map_err(|_| io::Error::other("the request could not be made"))?;
@@ -223,7 +224,7 @@ async fn put_new(bucket: Arc<Bucket>, path: Path, bytes: Bytes) -> object_store:
     use object_store::Error::{AlreadyExists, NotFound, NotImplemented};
     let put = |mode: PutMode| {
         let upload = bucket.uploader.put_opts(&path, bytes.clone().into(), mode.into());
-        bucket.link.upload(bytes.len(), upload)
+        bucket.link.upload(&TokioClock, bytes.len(), upload)
     };
     let refusal = match put(PutMode::Create).await {
         Err(refusal @ (AlreadyExists { .. } | NotImplemented { .. })) => refusal,

@@ -11,7 +11,6 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// How long an operation is repeated after its first failure.
 pub(super) const RETRY_MAX: Duration = Duration::from_mins(1);
@@ -25,6 +24,28 @@ const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 const BROKEN_UPLOADS: [&str; 4] =
     ["RequestTimeout<", "IncompleteBody<", "BadDigest<", "XAmzContentSHA256Mismatch<"];
 
+/// The time of a runtime.
+pub(super) trait Clock {
+    /// Starts a stopwatch. The function that it returns tells the time since then.
+    fn stopwatch(&self) -> impl Fn() -> Duration;
+
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
+}
+
+/// The clock of the thread that runs the requests.
+pub(super) struct TokioClock;
+
+impl Clock for TokioClock {
+    fn stopwatch(&self) -> impl Fn() -> Duration {
+        let begun = tokio::time::Instant::now();
+        move || begun.elapsed()
+    }
+
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()> {
+        tokio::time::sleep(time)
+    }
+}
+
 /// The tries that the library makes by itself.
 pub(super) fn quick_tries() -> RetryConfig {
     RetryConfig { max_retries: 3, retry_timeout: SILENCE_MAX / 2, ..RetryConfig::default() }
@@ -32,17 +53,20 @@ pub(super) fn quick_tries() -> RetryConfig {
 
 /// Runs an operation, and runs it again while it fails for a passing reason.
 pub(super) async fn repeat<T, F: Future<Output = Result<T>>>(
+    clock: &impl Clock,
     operation: impl Fn() -> F,
 ) -> Result<T> {
-    let (mut first_failure, mut pause) = (None, FIRST_PAUSE);
+    let mut since_first_failure = None;
+    let mut pause = FIRST_PAUSE;
     loop {
         match operation().await {
             Err(error)
                 if is_passing(&error)
-                    && first_failure.get_or_insert_with(Instant::now).elapsed() < RETRY_MAX => {}
+                    && since_first_failure.get_or_insert_with(|| clock.stopwatch())()
+                        < RETRY_MAX => {}
             done => return done,
         }
-        sleep(pause).await;
+        clock.sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);
     }
 }
@@ -95,6 +119,7 @@ impl Link {
     /// real progress is unknown, because the buffers of sockets take megabytes at once.
     pub(super) async fn upload<T>(
         &self,
+        clock: &impl Clock,
         mut bytes: usize,
         upload: impl Future<Output = Result<T>>,
     ) -> Result<T> {
@@ -103,9 +128,9 @@ impl Link {
             while bytes > 0 {
                 let share = BYTES_PER_SECOND_MIN.div_ceil(Arc::strong_count(&uploads) - 1);
                 bytes = bytes.saturating_sub(share);
-                sleep(Duration::from_secs(1)).await;
+                clock.sleep(Duration::from_secs(1)).await;
             }
-            sleep(SILENCE_MAX).await;
+            clock.sleep(SILENCE_MAX).await;
         };
         if let Either::Left((done, _)) = select(pin!(upload), pin!(overdue)).await {
             return done;
@@ -120,13 +145,28 @@ impl Link {
 mod tests {
     use super::*;
     use futures_util::future::join_all;
+    use pinion_runtime::{now, sim, sleep};
 
-    /// Runs a future in virtual time, and returns the seconds that it took too.
-    fn timed<T>(future: impl Future<Output = T>) -> (T, u64) {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.enable_time().start_paused(true).build().unwrap().block_on(async {
-            let begun = Instant::now();
-            (future.await, begun.elapsed().as_secs())
+    struct Simulated;
+
+    impl Clock for Simulated {
+        fn stopwatch(&self) -> impl Fn() -> Duration {
+            let begun = now();
+            move || begun.elapsed()
+        }
+
+        fn sleep(&self, time: Duration) -> impl Future<Output = ()> {
+            sleep(time)
+        }
+    }
+
+    /// Runs `work` in virtual time, and returns the seconds that it took too.
+    fn timed<T: Send>(work: impl AsyncFnOnce() -> T + Send) -> (T, u64) {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let elapsed = Simulated.stopwatch();
+                (work().await, elapsed().as_secs())
+            })
         })
     }
 
@@ -138,23 +178,29 @@ mod tests {
     #[test]
     fn a_passing_failure_is_repeated_for_a_whole_minute_and_a_lasting_one_never() {
         let reset = || broken(io::Error::from(io::ErrorKind::ConnectionReset));
-        let (done, seconds) = timed(repeat(async || Err::<(), _>(reset())));
+        let (done, seconds) =
+            timed(async || repeat(&Simulated, async || Err::<(), _>(reset())).await);
         assert!(done.is_err() && (60..=64).contains(&seconds), "{seconds}");
         let untrusted = || broken(rustls::Error::from(rustls::CertificateError::UnknownIssuer));
-        assert_eq!(timed(repeat(async || Err::<(), _>(untrusted()))).1, 0);
+        let lasting = async || Err::<(), _>(untrusted());
+        assert_eq!(timed(async || repeat(&Simulated, lasting).await).1, 0);
     }
 
     #[test]
     fn uploads_share_a_slow_link_and_one_without_an_answer_ends() {
-        let link = Link::default();
         // At 1 Mbit/s, 16 files of 4 MiB take 9 minutes.
         let slow = async |_| {
             sleep(Duration::from_mins(9)).await;
             Ok(())
         };
-        let (done, _) = timed(join_all((0..16).map(|it| link.upload(4 << 20, slow(it)))));
+        let (done, _) = timed(async || {
+            let link = Link::default();
+            join_all((0..16).map(|it| link.upload(&Simulated, 4 << 20, slow(it)))).await
+        });
         assert!(done.iter().all(Result::is_ok));
-        let (done, seconds) = timed(link.upload(100, std::future::pending::<Result<()>>()));
+        let (done, seconds) = timed(async || {
+            Link::default().upload(&Simulated, 100, std::future::pending::<Result<()>>()).await
+        });
         assert!(is_passing(&done.unwrap_err()) && seconds == 31, "{seconds}");
     }
 }
