@@ -32,11 +32,6 @@ impl Bound {
         Self { floor: None, aim: Some(aim), ..Self::NONE }
     }
 
-    /// An aim that a figure misses if it is equal.
-    pub(super) const fn under(aim: f64) -> Self {
-        Self { meets: f64::lt, ..Self::aim(aim) }
-    }
-
     /// The same limits for a figure of which more is better.
     pub(super) const fn of_rate(self) -> Self {
         Self { meets: f64::ge, tolerance: 2.0 - TOLERANCE, ..self }
@@ -74,12 +69,6 @@ pub(super) struct Verdicts(Vec<(String, f64, Bound)>);
 impl Verdicts {
     pub(super) fn add(&mut self, name: String, figure: f64, bound: Bound) {
         self.0.push((name, figure, bound));
-    }
-
-    /// Whether each figure meets its aim.
-    #[cfg(test)]
-    pub(super) fn met(&self) -> Vec<bool> {
-        self.0.iter().map(|(_, figure, bound)| bound.verdict(*figure) == "aim met").collect()
     }
 
     /// Prints the table, and fails if a figure misses its floor.

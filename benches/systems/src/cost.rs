@@ -5,7 +5,6 @@ use crate::server::Server;
 use anyhow::{Context as _, Result, ensure};
 use pinion_harness::figures::{figure, operations_per_second};
 use serde_json::Value;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
@@ -60,19 +59,18 @@ impl Cost {
         Ok(Self { rate, p50_us, p99_us, p999_us: tail, max_us, errors, ..Self::default() })
     }
 
-    /// Runs a client. The counters of `servers` and of the device with `data` are read after the
-    /// warm-up and at the end, so they exclude the client's start and report. That window is ahead
-    /// of the client's own by the few milliseconds that the client needs to start.
+    /// Runs a client. The counters of `servers` are read after the warm-up and at the end, so they
+    /// exclude the client's start and report. That window is ahead of the client's own by the few
+    /// milliseconds that the client needs to start.
     pub(super) fn of(
         client: &mut Command,
         [warmup, duration]: [Duration; 2],
         servers: &[Server],
-        data: Option<&Path>,
     ) -> Result<Self> {
         let child = client.stdout(Stdio::piped()).spawn()?;
         let [before, after] = [warmup, duration].map(|time| {
             sleep(time);
-            Counters::read(servers, child.id(), data)
+            Counters::read(servers, child.id())
         });
         let output = child.wait_with_output()?;
         let printed = String::from_utf8_lossy(&output.stdout);

@@ -142,8 +142,6 @@ pub(super) struct Client {
     pub(super) flags: Vec<String>,
     /// The benchmark that gets a report of each load, and the last words of the report's name.
     pub(super) reports: Option<(&'static str, String)>,
-    /// A folder on the device whose requests are counted.
-    pub(super) data: Option<PathBuf>,
     /// The status ports of the stores whose flushes are counted.
     pub(super) status_addresses: Vec<String>,
 }
@@ -185,7 +183,7 @@ impl Client {
                 sleep(self.warmup);
                 count_flushes(&self.status_addresses, || sleep(time))
             });
-            let cost = Cost::of(&mut command, [self.warmup, time], servers, self.data.as_deref())?;
+            let cost = Cost::of(&mut command, [self.warmup, time], servers)?;
             let ((), flushes) = counting.join().unwrap_or_else(|panic| resume_unwind(panic))?;
             Ok(Cost { flushes, ..cost })
         })

@@ -110,8 +110,6 @@ pub(super) struct Client {
     pub(super) port: String,
     pub(super) keys: u64,
     pub(super) cpu: usize,
-    /// The server's folder.
-    pub(super) data: PathBuf,
     pub(super) rewrites_log: bool,
 }
 
@@ -152,7 +150,7 @@ impl Client {
         client.args(["--records", &self.keys.to_string()]).args(load.callers().split(' '));
         client.args(["--warmup-ms", &warmup.as_millis().to_string()]);
         client.args(["--duration-ms", &duration.as_millis().to_string()]);
-        Cost::of(&mut client, [warmup, duration], std::slice::from_ref(server), Some(&self.data))
+        Cost::of(&mut client, [warmup, duration], std::slice::from_ref(server))
     }
 
     /// redis-benchmark takes only a number of commands, so the warm-up finds the rate first.

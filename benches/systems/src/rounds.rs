@@ -1,9 +1,9 @@
 //! Measures several systems in turn, so that a slow minute of the machine affects all of them.
 
 use super::bounds::{Bound, Verdicts, print_header};
-use super::cost::{Cost, Figure, P99, RATE, TIME};
+use super::cost::{Cost, Figure, RATE, TIME};
 use super::load::{Load, with_retries};
-use super::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks, processor_name};
+use super::usage::{Ticks, processor_name};
 use crate::server::Server;
 use crate::workspace::{self, Tree};
 use anyhow::{Context, Result};
@@ -213,19 +213,6 @@ impl Results {
     ) {
         if let [Some(ours), Some(base)] = of.map(|system| self.median(&row, system, figure)) {
             verdicts.add(format!("{row}: {}, {}", figure.0, of.join(" / ")), ours / base, bound);
-        }
-    }
-
-    /// Judges the median p99 of the rounds without stolen time, if there were any.
-    pub(super) fn judge_quiet(&self, verdicts: &mut Verdicts, row: &str, of: &str, bound: Bound) {
-        let all = self.costs(row, of);
-        let mut quiet = all.to_vec();
-        quiet.retain(|cost| cost.usage.stolen_percent < QUIET_STOLEN_PERCENT_MAX);
-        let rounds = format!("{} of {} rounds without stolen time", quiet.len(), all.len());
-        match median_of(&quiet, P99) {
-            Some(p99_us) => verdicts.add(format!("{row}: {}, {rounds}", P99.0), p99_us, bound),
-            None if all.is_empty() => {}
-            None => println!("\n{row}: the p99 in us is not judged, with {rounds}."),
         }
     }
 

@@ -8,9 +8,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// A run with less stolen time counts as one without: even a quiet host takes a little.
-pub(crate) const QUIET_STOLEN_PERCENT_MAX: f64 = 0.5;
-
 /// The time of all processors since the machine's start, in ticks.
 #[derive(Clone, Copy)]
 pub(crate) struct Ticks {
@@ -37,8 +34,6 @@ pub(crate) struct Counters {
     at: Instant,
     server: Duration,
     client: Duration,
-    writes: f64,
-    flushes: f64,
     ticks: Ticks,
 }
 
@@ -48,22 +43,17 @@ pub(crate) struct Usage {
     /// It excludes the kernel's own threads, such as the one that writes the file system's journal.
     pub(crate) server_us: f64,
     pub(crate) client_us: f64,
-    /// Requests of all processes to the device. Not a number if the folder is on no block device.
-    pub(crate) writes: f64,
-    pub(crate) flushes: f64,
     /// The part of all processors' time that the host kept from this machine.
     pub(crate) stolen_percent: f64,
 }
 
 impl Counters {
-    /// Reads the counters of servers and their client, and of the device that holds `directory`.
-    pub(crate) fn read(servers: &[Server], client: u32, directory: Option<&Path>) -> Result<Self> {
-        let device = directory.map(device_stat).transpose()?.unwrap_or_default();
-        let (writes, flushes) = writes_and_flushes(&device).unwrap_or((f64::NAN, f64::NAN));
+    /// Reads the counters of servers and their client.
+    pub(crate) fn read(servers: &[Server], client: u32) -> Result<Self> {
         let ticks = Ticks::read()?;
         let server = servers.iter().map(|it| processor_time(it.id())).sum::<Result<_>>()?;
         let client = processor_time(client)?;
-        Ok(Self { at: Instant::now(), server, client, writes, flushes, ticks })
+        Ok(Self { at: Instant::now(), server, client, ticks })
     }
 
     /// What a call has cost since `before`, at `rate` calls a second.
@@ -76,8 +66,6 @@ impl Counters {
         Usage {
             server_us: self.server.saturating_sub(before.server).as_secs_f64() * 1e6 / calls,
             client_us: self.client.saturating_sub(before.client).as_secs_f64() * 1e6 / calls,
-            writes: (self.writes - before.writes) / calls,
-            flushes: (self.flushes - before.flushes) / calls,
             stolen_percent: self.ticks.stolen_percent_since(before.ticks),
         }
     }
@@ -115,7 +103,7 @@ pub(super) fn disk_bytes(directory: &Path) -> Result<f64> {
 fn device_stat(directory: &Path) -> Result<String> {
     let device = directory.metadata()?.dev();
     let folder = PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
-    // The kernel counts flushes only for a whole disk.
+    // The reads of a partition's whole disk count.
     let stat = if folder.join("partition").exists() { "../stat" } else { "stat" };
     Ok(std::fs::read_to_string(folder.join(stat)).unwrap_or_default())
 }
@@ -133,13 +121,6 @@ pub(super) fn processor_time(process: u32) -> Result<Duration> {
     Ok(Duration::new(time.tv_sec.try_into()?, time.tv_nsec.try_into()?))
 }
 
-/// See Documentation/block/stat.rst of Linux. The empty write by which a sync asks for a flush
-/// counts as a write too.
-fn writes_and_flushes(stat: &str) -> Option<(f64, f64)> {
-    let field = |index| stat.split_whitespace().nth(index)?.parse().ok();
-    field(4).zip(field(15))
-}
-
 /// Processor time that the host gave to others, and all that there was, in ticks; proc_stat(5).
 fn stolen_and_all(stat: &str) -> Option<(f64, f64)> {
     let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
@@ -152,9 +133,6 @@ mod tests {
 
     #[test]
     fn counters_are_found_in_the_files_of_the_kernel() {
-        let device = "  1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17\n";
-        assert_eq!(writes_and_flushes(device), Some((5.0, 16.0)));
-        assert_eq!(writes_and_flushes(""), None);
         assert_eq!(stolen_and_all("cpu  1 2 3 4 5 6 7 8 9 10\ncpu0 1"), Some((8.0, 36.0)));
     }
 
@@ -165,14 +143,11 @@ mod tests {
             at: start + Duration::from_secs(1) * seconds,
             server: Duration::from_millis(50) * seconds,
             client: Duration::from_millis(20) * seconds,
-            writes: f64::from(500 * seconds),
-            flushes: f64::from(250 * seconds),
             ticks: Ticks { stolen: f64::from(6 * seconds), all: f64::from(200 * seconds) },
         };
-        let Usage { server_us, client_us, writes, flushes, stolen_percent } =
-            after(3).since(&after(1), 1000.0);
-        let shown = format!("{server_us:.0} {client_us:.0} {writes} {flushes} {stolen_percent}");
-        assert_eq!(shown, "50 20 0.5 0.25 3");
+        let Usage { server_us, client_us, stolen_percent } = after(3).since(&after(1), 1000.0);
+        let shown = format!("{server_us:.0} {client_us:.0} {stolen_percent}");
+        assert_eq!(shown, "50 20 3");
     }
 
     #[test]

@@ -178,11 +178,7 @@ impl Store {
         let store = Builder::new(pinion, 1).pinned(place.server_cpu).splitting_by_load();
         let store = store.settings(&format!("tree.memtable_size = {:?}", place.memtable_size));
         let cluster = store.with_status().start(directory)?;
-        let client = Client {
-            cpu: Some(place.client_cpu),
-            data: Some(directory.to_owned()),
-            ..cluster.client(pinion, keys)
-        };
+        let client = Client { cpu: Some(place.client_cpu), ..cluster.client(pinion, keys) };
         let (server, _) = cluster.into_store();
         client.fill(Interface::Raw)?;
         server.wait_until_idle()?;
@@ -227,9 +223,9 @@ impl Peer {
     fn start(place: &Place, keys: u64, peer: &Installed, directory: &Path) -> Result<Self> {
         let benchmark = Product::Redis.install()?.tool("redis-benchmark");
         let (server, port) = peer.start(place.server_cpu, directory)?;
-        let (cpu, data) = (place.client_cpu, directory.to_owned());
+        let cpu = place.client_cpu;
         let rewrites_log = peer.rewrites_log;
-        let client = resp::Client { benchmark, port, keys, cpu, data, rewrites_log };
+        let client = resp::Client { benchmark, port, keys, cpu, rewrites_log };
         client.fill()?;
         server.wait_until_idle()?;
         let started = Self { server, client };

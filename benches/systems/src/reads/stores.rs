@@ -102,7 +102,7 @@ impl Stores {
     pub(super) fn cost_of(&self, client: &Client, line: &str) -> Result<Cost> {
         let mut command = client.command(line)?;
         command.args(["--no-load", "--seed", &fastrand::u32(..).to_string()]);
-        let counters = || Counters::read(&self.cluster.servers, std::process::id(), None);
+        let counters = || Counters::read(&self.cluster.servers, std::process::id());
         let (before, read_before) = (counters()?, self.io_bytes("read_bytes:")?);
         let printed = shell::output(&mut command)?;
         self.wait_until_idle()?;

@@ -93,26 +93,25 @@ fn bare(bench: &Bench, directory: &Path) -> Result<Side> {
     command.args(["bare-server", "--file"]).arg(directory.join("bare"));
     let (server, address) = Server::start(&mut command)?;
     let (_, port) = address.rsplit_once(':').context("the bare server has no port")?;
-    let client = client_of(bench, port.to_owned(), directory);
+    let client = client_of(bench, port.to_owned());
     Ok(("a bare server".to_owned(), (server, Callers::Other(client))))
 }
 
 fn valkey(bench: &Bench, directory: &Path) -> Result<Side> {
     let valkey = Product::Valkey.install()?;
     let (server, port) = valkey.start(bench.arguments.server_cpu, directory)?;
-    let client = client_of(bench, port, directory);
+    let client = client_of(bench, port);
     client.fill()?;
     Ok((valkey.name, (server, Callers::Other(client))))
 }
 
-fn client_of(bench: &Bench, port: String, directory: &Path) -> resp::Client {
+fn client_of(bench: &Bench, port: String) -> resp::Client {
     resp::Client {
         // Single puts need no redis-benchmark.
         benchmark: PathBuf::new(),
         port,
         keys: bench.keys,
         cpu: bench.arguments.client_cpu,
-        data: directory.to_owned(),
         rewrites_log: false,
     }
 }
