@@ -143,8 +143,7 @@ pub(crate) enum Mode {
     Token(AccessArguments<TokenCommand>),
     /// Manages quotas: how much space the keys with a prefix may take. It needs no users.
     ///
-    /// Above a quota, writes that add data are refused, while reads and deletes go on. After the
-    /// first quota, the stores cannot go back to release 0.3.0.
+    /// Above a quota, writes that add data are refused, while reads and deletes go on.
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether
     /// the change was made.

@@ -28,19 +28,15 @@ pub(crate) enum Cause {
     Kept,
 }
 
-/// The borders within the zones of callers' keys. `None` if the stores do not tell their causes.
-pub(crate) async fn read(cluster: &Cluster) -> Result<Option<Vec<Border>>, Error> {
+/// The borders within the zones of callers' keys.
+pub(crate) async fn read(cluster: &Cluster) -> Result<Vec<Border>, Error> {
     let mut regions = patiently(async || cluster.regions().await).await?;
     regions.retain(|info| {
         let is_within = |zone| crate::range::border_in(zone, &info.region.start).is_some();
         is_within(Zone::Raw) || is_within(Zone::Transactional)
     });
     let ids: Vec<_> = regions.iter().map(|info| info.region.id).collect();
-    let causes = patiently(async || cluster.border_causes(&ids, None).await).await;
-    let causes = match causes.map_err(Error::from) {
-        Err(Error::OldStore) => return Ok(None),
-        causes => causes?,
-    };
+    let causes = patiently(async || cluster.border_causes(&ids, None).await).await?;
     // A border that has gone meanwhile has lost its cause, and would seem to be one that stays.
     let still = patiently(async || cluster.regions().await).await?;
     let still: BTreeSet<_> = still.iter().map(|info| info.region.id).cold_collect();
@@ -53,5 +49,5 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Option<Vec<Border>>, Error
             Some(_) => Cause::Size,
         },
     });
-    Ok(Some(borders.collect()))
+    Ok(borders.collect())
 }

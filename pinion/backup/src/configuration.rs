@@ -95,7 +95,7 @@ impl Configuration {
             settings: kept.map(|setting| (setting.name, setting.value)).cold_collect(),
             quotas: quotas_of(&table),
             access: Some(Users::of(table)),
-            regions: borders::read(cluster).await?,
+            regions: Some(borders::read(cluster).await?),
         })
     }
 

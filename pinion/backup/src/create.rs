@@ -235,7 +235,7 @@ impl<'a> Backup<'a> {
             Err(error) => self.finished_by_another(start.id, error).await,
             made => made,
         };
-        let is_over = matches!(outcome, Ok(_) | Err(Error::OldStore | Error::HalfRestored(_)));
+        let is_over = matches!(outcome, Ok(_) | Err(Error::HalfRestored(_)));
         if is_over || destination.is_stream() {
             barrier.release(observer).await;
         }

@@ -1,7 +1,6 @@
 //! Why a backup was not made, read or restored.
 
 use crate::{BackupId, FormatError};
-use pinion_client::ClientError;
 use pinion_types::key::Escaped;
 use std::io;
 
@@ -61,8 +60,6 @@ pub enum Error {
     Unread(Vec<String>),
     #[error("{0} is unfinished, so a backup of this cluster would lack keys")]
     HalfRestored(String),
-    #[error("a store runs a release that cannot be backed up: upgrade all stores first")]
-    OldStore,
     #[error("the cluster has {keys} already, such as {:?}; nothing was written", Escaped(.key))]
     Occupied { keys: &'static str, key: Vec<u8> },
     #[error(
@@ -116,10 +113,7 @@ pub enum Error {
 
 impl From<pinion_client::Error> for Error {
     fn from(error: pinion_client::Error) -> Self {
-        match error {
-            pinion_client::Error::Failed(ClientError::Unimplemented(_)) => Self::OldStore,
-            error => Self::Cluster(Box::new(error)),
-        }
+        Self::Cluster(Box::new(error))
     }
 }
 

@@ -350,10 +350,6 @@ impl<'a> Follower<'a> {
         };
         let (revoked, now) = match timeout(REVOCATIONS_WAIT_MAX, read).await {
             Some(Ok(Some(changed))) => changed,
-            // Such a release has no revocations.
-            Some(Err(ClientError::Failed(pinion_client::ClientError::Unimplemented(_)))) => {
-                return Ok(());
-            }
             Some(Err(error)) if !is_passing(&error) => return Err(error.into()),
             // The commits must be saved while the cluster is in trouble. The next write asks again.
             _ => return Ok(()),

@@ -254,7 +254,7 @@ async fn restore_boxed(
     cluster.finish_cleanups().await?;
     // Any earlier, the scheduler would merge the regions that are still empty.
     for (zone, borders) in &made {
-        layout::release(cluster, *zone, borders, observer).await?;
+        layout::release(cluster, *zone, borders).await?;
     }
     left_out.extend(Box::pin(leases.restore(&restore, &segments, &record)).await?);
     Box::pin(restore.quotas().apply(cluster)).await.map_err(name_rights)?;

@@ -105,12 +105,7 @@ impl Users {
 }
 
 pub(crate) async fn read_table(cluster: &Cluster) -> Result<Table, Error> {
-    let table = patiently(async || cluster.change_access(Change::None).await).await;
-    match table.map_err(Error::from) {
-        // Such a release has no users.
-        Err(Error::OldStore) => Ok(Table::default()),
-        table => table,
-    }
+    Ok(patiently(async || cluster.change_access(Change::None).await).await?)
 }
 
 fn differing<T: PartialEq>(

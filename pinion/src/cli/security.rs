@@ -173,7 +173,7 @@ pub(crate) enum UserCommand {
     /// Limits a user's calls and bytes a second, or gives it a low priority.
     ///
     /// The options replace the user's whole limit. Each store applies it to its own callers, and
-    /// never to an administrator. After the first limit, the stores cannot go back to 0.3.0.
+    /// never to an administrator.
     Limit(LimitArguments),
     /// Removes a user with its tokens and its limit. Its certificates stay refused, even if the
     /// name is used again.

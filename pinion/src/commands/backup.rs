@@ -13,7 +13,6 @@ use crate::cli::backup::{
 };
 use indicatif::HumanBytes;
 use pinion_backup::{CreateOptions, Error, Event, PruneOptions, Summary, time_of};
-use pinion_client::Cluster;
 use pinion_console::connection::{ConnectArguments, block_on};
 use pinion_console::exit;
 use pinion_console::failure::{Failure, warn};
@@ -72,7 +71,6 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
     };
     let made = pinion_backup::create(&cluster, &destination, options, &show).await;
     let has_begun = progress.end();
-    check_versions(&cluster, made.as_ref().err()).await?;
     let summary = made.map_err(|error| match error {
         Error::NoBackup { .. } => failure(&error, "make the first one without --incremental"),
         Error::Format { .. } | Error::Missing { .. } | Error::MissingBase { .. } => {
@@ -153,20 +151,6 @@ async fn abandon_restore(connection: &ConnectArguments) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Fails with the names and versions of the older stores, if one did not know a call.
-async fn check_versions(cluster: &Cluster, error: Option<&Error>) -> anyhow::Result<()> {
-    let Some(error @ Error::OldStore) = error else { return Ok(()) };
-    let mut older = Vec::new();
-    for record in cluster.stores().await.unwrap_or_default() {
-        if let Ok(info) = cluster.store(record.id).await
-            && info.version != env!("CARGO_PKG_VERSION")
-        {
-            older.push(format!("store {} has version {}", record.id, info.version));
-        }
-    }
-    Err(failure(error, &older.join(", ")))
 }
 
 /// An error with advice. Files and servers may have put any text into it.

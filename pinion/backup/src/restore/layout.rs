@@ -51,12 +51,7 @@ pub(super) fn borders(
 }
 
 /// Lets the scheduler merge at those of these borders at which the old cluster's could.
-pub(super) async fn release(
-    cluster: &Cluster,
-    zone: Zone,
-    borders: &Borders,
-    observer: Observer<'_>,
-) -> Result<(), Error> {
+pub(super) async fn release(cluster: &Cluster, zone: Zone, borders: &Borders) -> Result<(), Error> {
     if borders.values().all(|cause| *cause == Cause::Kept) {
         return Ok(());
     }
@@ -66,15 +61,7 @@ pub(super) async fn release(
         let ours =
             regions.iter().filter(|it| border_in(zone, &it.region.start).is_some_and(has_cause));
         let ids: Vec<_> = ours.map(|info| info.region.id).collect();
-        let set = patiently(async || cluster.border_causes(&ids, Some(cause)).await).await;
-        match set.map_err(Error::from) {
-            Err(Error::OldStore) => {
-                let text = "the stores have an earlier release, so the restore's splits stay";
-                observer(Event::Notice(text.to_owned()));
-                break;
-            }
-            set => drop(set?),
-        }
+        patiently(async || cluster.border_causes(&ids, Some(cause)).await).await?;
     }
     Ok(())
 }

@@ -102,11 +102,8 @@ impl Leases {
         if self.keys_by_lease().is_empty() && replay.is_none() {
             return Ok(());
         }
-        match patiently(async || cluster.identity().await).await.map_err(Error::from) {
-            Ok(identity) if !identity.rights.has_all_keys() => {}
-            // Such a release has no users.
-            Ok(_) | Err(Error::OldStore) => return Ok(()),
-            Err(error) => return Err(error),
+        if patiently(async || cluster.identity().await).await?.rights.has_all_keys() {
+            return Ok(());
         }
         let mut last = self.clone();
         if let Some(replay) = replay {

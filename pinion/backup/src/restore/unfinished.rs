@@ -110,15 +110,11 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Vec<UnfinishedRestore>, Er
     Ok(all.iter().filter_map(|name| UnfinishedRestore::of_name(name)).collect())
 }
 
-/// A restore goes on without records if the stores have an earlier release, or if its caller has
-/// the rights to only a prefix.
+/// A restore goes on without records if its caller has the rights to only a prefix.
 fn unless_unable(answer: Result<Vec<String>, ClientError>) -> Result<Vec<String>, Error> {
-    if matches!(answer, Err(ClientError::Denied(_))) {
-        return Ok(Vec::new());
-    }
-    match answer.map_err(Error::from) {
-        Err(Error::OldStore) => Ok(Vec::new()),
-        answer => answer,
+    match answer {
+        Err(ClientError::Denied(_)) => Ok(Vec::new()),
+        answer => Ok(answer?),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `pinion backup follow`: keeps a cluster's commits until a signal stops it.
 
-use super::{check_versions, destination, failure};
+use super::{destination, failure};
 use crate::cli::backup::FollowArguments;
 use pinion_backup::{Error, Event, FollowOptions, time_of};
 use pinion_console::connection::ConnectArguments;
@@ -30,7 +30,6 @@ pub(super) async fn run(
         }
     };
     let kept = pinion_backup::follow(&cluster, &destination, options, &show, stop).await;
-    check_versions(&cluster, kept.as_ref().err()).await?;
     let kept = kept.map_err(|error| match error {
         Error::Storage { .. } | Error::Cluster(_) => {
             failure(&error, "the same command resumes after the last file")

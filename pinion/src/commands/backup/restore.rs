@@ -1,7 +1,7 @@
 //! `pinion restore`: writes a backup into a cluster.
 
 use super::progress::Progress;
-use super::{check_versions, destination, failure, summary_json};
+use super::{destination, failure, summary_json};
 use crate::cli::backup::{KeyKind, RestoreArguments};
 use pinion_backup::{Error, RestoreOptions, Restored, Until, time_of};
 use pinion_bulk::rows::counted;
@@ -28,7 +28,6 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         let show = |event| progress.show(event);
         let restored = pinion_backup::restore(&cluster, &destination, &options, &show).await;
         let has_begun = progress.end();
-        check_versions(&cluster, restored.as_ref().err()).await?;
         restored.map_err(|error| match &error {
             Error::LaterCommits { backup, .. } => {
                 let verb = if continues { "keep --continue, and add" } else { "pass" };

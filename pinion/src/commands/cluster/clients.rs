@@ -7,7 +7,7 @@ use crate::commands::top::tables::bytes;
 use anyhow::{bail, ensure};
 use futures_util::future::join_all;
 use pinion_capnp::admin::{ClientList, ClientOrder, ListClients};
-use pinion_client::{ClientError, Error, StoreId};
+use pinion_client::{Error, StoreId};
 use pinion_console::failure::Failure;
 use pinion_console::table::Table;
 use pinion_console::text::is_terminal;
@@ -112,9 +112,6 @@ impl Call {
                     has_answer = true;
                 }
                 Err(error @ Error::Denied(_)) => return Err(error.into()),
-                Err(Error::Failed(ClientError::Unimplemented(_))) => {
-                    missing("it runs 0.3.0 or an earlier release, which cannot list them");
-                }
                 Err(error) => missing(&error.to_string()),
             }
         }

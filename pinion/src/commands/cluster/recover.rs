@@ -26,9 +26,7 @@ impl Call {
                 [] => Findings::check(&self.cluster, &remains).await?,
                 _ => Findings::default(),
             };
-            let is_sound = findings.damaged.is_empty()
-                && findings.unread.is_empty()
-                && findings.unchecked().next().is_none();
+            let is_sound = findings.damaged.is_empty() && findings.unread.is_empty();
             if confirmed && is_sound {
                 self.cluster.check_recovery(&stores).await?;
             }

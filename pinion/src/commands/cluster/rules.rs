@@ -5,7 +5,7 @@ use super::{Call, say};
 use crate::cli::cluster::{ClusterOutput, RuleChange};
 use crate::commands::region::bound_for;
 use anyhow::Context as _;
-use pinion_client::{ChangeRules, ClientError, Error, Refusal, Rule, RuleOptions, UnmetRule};
+use pinion_client::{ChangeRules, Error, Refusal, Rule, RuleOptions, UnmetRule};
 use pinion_console::exit;
 use pinion_console::failure::Failure;
 use pinion_console::printer::Output;
@@ -23,7 +23,10 @@ impl Call {
         if let Some(RuleChange::Set { name, prefix, raw, txn, hex, no_split_by_load, .. }) = change
         {
             let options = RuleOptions::new(name).split_by_load(!no_split_by_load);
-            self.rule_options(options).await.context("the rule is set, but not its options")?;
+            self.cluster
+                .rule_options(options)
+                .await
+                .context("the rule is set, but not its options")?;
             let prefix = Notation::new(*hex).argument(prefix)?;
             let (first, other) = zones(*raw, *txn);
             for zone in [first].into_iter().chain(other) {
@@ -65,17 +68,8 @@ impl Call {
         Ok(())
     }
 
-    /// With a scheduler of an earlier version, all rules have the default options.
-    async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Error> {
-        let is_default = options == RuleOptions::new(&options.name);
-        match self.cluster.rule_options(options).await {
-            Err(Error::Failed(ClientError::Unimplemented(_))) if is_default => Ok(Vec::new()),
-            answer => answer,
-        }
-    }
-
     async fn show_rules(&self, rules: &[Rule]) -> anyhow::Result<()> {
-        let options = self.rule_options(RuleOptions::default()).await?;
+        let options = self.cluster.rule_options(RuleOptions::default()).await?;
         let is_unsplit =
             |rule: &Rule| options.iter().any(|it| it.name == rule.name && it.no_split_by_load);
         if self.output == ClusterOutput::Json {

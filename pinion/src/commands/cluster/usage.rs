@@ -132,9 +132,6 @@ impl Call {
         for store in &report.silent_stores {
             warn(&format!("store {store} does not answer"));
         }
-        for store in &report.old_stores {
-            warn(&format!("store {store} cannot estimate sizes; upgrade it"));
-        }
     }
 }
 

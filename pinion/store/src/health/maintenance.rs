@@ -9,7 +9,7 @@ use pinion_console::text;
 use pinion_security::utc;
 use serde_json::{Value, json};
 
-/// The stores that have answered, by their ids. A store of an earlier release does not.
+/// The stores that have answered, by their ids.
 pub struct Maintenance(Vec<(u64, MaintenanceState)>);
 
 impl Maintenance {

@@ -1,13 +1,12 @@
 //! How the stores are secured, and what to warn of. None of it makes a cluster unwell.
 
 use super::Seen;
-use pinion_client::{ClientError, Cluster, Error, SecurityState};
+use pinion_client::{Cluster, SecurityState};
 use pinion_console::text;
 use pinion_runtime::cold::join_all;
 use pinion_runtime::wall_clock;
 use pinion_security::{Mode, utc};
 use serde_json::{Value, json};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// From how long before its expiry a certificate is warned of.
@@ -23,16 +22,7 @@ pub struct Security {
 impl Security {
     pub(super) async fn of(cluster: &Cluster, stores: &[Seen]) -> Self {
         let ask = async |Seen { record, .. }: &Seen| {
-            let state = match cluster.security(record.id).await {
-                // A store of an earlier release has no TLS.
-                Err(Error::Failed(ClientError::Unimplemented(_))) => {
-                    let mut state = SecurityState::default();
-                    state.is_exposed = !record.addresses.iter().all(|it| is_loopback(it));
-                    state
-                }
-                answer => answer.ok()?,
-            };
-            Some((record.id.0, state))
+            Some((record.id.0, cluster.security(record.id).await.ok()?))
         };
         let answers = join_all(stores.iter().filter(|seen| seen.info.is_some()).map(ask)).await;
         let own_expires = cluster.certificate().map(|certificate| certificate.chain_expires());
@@ -121,11 +111,6 @@ impl Security {
         let stores: Vec<_> = self.stores.iter().map(store).collect();
         json!({ "stores": stores, "warnings": self.warnings() })
     }
-}
-
-fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:")
-        || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback())
 }
 
 #[cfg(test)]

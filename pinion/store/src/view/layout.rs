@@ -27,9 +27,6 @@ pub(super) fn view(summary: &Summary, round: &Round, keys: Keys) -> View {
     let mut notices = absences(summary, round);
     notices.extend(summary.faults.iter().cloned());
     let is_well = summary.is_well && notices.is_empty();
-    notices.extend(round.older.iter().map(|store| {
-        format!("Store {store} has an earlier version: its calls and its load are missing here.")
-    }));
     for store in &round.without_clients {
         notices.push(format!("Store {store} does not list its clients: they are missing here."));
     }

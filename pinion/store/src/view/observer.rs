@@ -43,7 +43,7 @@ impl Observer {
         let is_outdated = self.round.contradicts(&self.survey.summary);
         self.survey.refresh(&self.cluster, self.keys, is_outdated).await;
         let (round, summary) = (&self.round, &self.survey.summary);
-        ensure!(!round.loads.is_empty() || !round.older.is_empty(), "no store answers");
+        ensure!(!round.loads.is_empty(), "no store answers");
 
         let mut view = layout::view(summary, round, self.keys);
         view.cluster = format!("{:016x}", self.cluster.id());

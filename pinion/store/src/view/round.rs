@@ -3,7 +3,7 @@
 use super::Summary;
 use futures_util::future::{join, join_all};
 use pinion_capnp::admin::{ClientList, ListClients};
-use pinion_client::{ClientError, Cluster, Error, RegionId, ReplicaLoad, StoreId, StoreLoad};
+use pinion_client::{Cluster, RegionId, ReplicaLoad, StoreId, StoreLoad};
 use pinion_runtime::{Instant, now};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,6 @@ const CLIENTS_MAX: u32 = 20;
 pub(super) struct Round {
     pub(super) asked: Instant,
     pub(super) loads: BTreeMap<StoreId, StoreLoad>,
-    /// Stores of a version that does not know the question.
-    pub(super) older: BTreeSet<StoreId>,
     pub(super) silent: BTreeSet<StoreId>,
     pub(super) clients: ClientList,
     /// Stores that have told their load, but not their clients.
@@ -39,7 +37,6 @@ impl Round {
             }
             match answer {
                 Ok(load) => _ = round.loads.insert(store, load),
-                Err(Error::Failed(ClientError::Unimplemented(_))) => _ = round.older.insert(store),
                 Err(_) => _ = round.silent.insert(store),
             }
         }

@@ -103,21 +103,14 @@ pub(super) fn add_findings(to: &mut Value, findings: &Findings) {
     };
     to["damaged_blocks"] = parts(findings).map(part).collect();
     to["keys_without_copy"] = ranges_json(&lost(findings)).collect();
-    to["stores_not_checked"] =
-        findings.earlier.iter().chain(findings.unread.keys()).map(|store| store.0).collect();
+    to["stores_not_checked"] = findings.unread.keys().map(|store| store.0).collect();
 }
 
 /// The findings for people.
 pub(super) fn findings_lines(findings: &Findings) -> Vec<String> {
     let mut lines = Vec::new();
-    for store in &findings.earlier {
-        lines.push(format!("store {store} is of an earlier release, and cannot check its tables"));
-    }
     for (store, error) in &findings.unread {
         lines.push(format!("store {store} has failed its check: {}", name(&error.to_string())));
-    }
-    for (store, region) in findings.unchecked() {
-        lines.push(format!("store {store} reports damage in region {region}: upgrade it first"));
     }
     if findings.damaged.is_empty() {
         return lines;

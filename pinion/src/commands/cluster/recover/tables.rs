@@ -6,7 +6,7 @@
 
 use futures_util::future::join_all;
 use pinion_capnp::admin::{Mend, MendStep, Mended, StoredPairs};
-use pinion_client::{ClientError, Cluster, Error, Refusal, RegionId, RegionInfo, Remains, StoreId};
+use pinion_client::{Cluster, Error, Refusal, RegionId, RegionInfo, Remains, StoreId};
 use pinion_runtime::{now, sleep};
 use pinion_types::Region;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,11 +40,9 @@ pub(crate) struct Findings {
     pub(crate) damaged: BTreeMap<RegionId, Vec<Replica>>,
     /// The stores that do not answer.
     pub(crate) absent: BTreeSet<StoreId>,
-    /// The stores of an earlier release, which cannot check their tables.
-    pub(crate) earlier: BTreeSet<StoreId>,
     /// The stores whose check has failed, and why.
     pub(crate) unread: BTreeMap<StoreId, Error>,
-    /// The regions that each of the other stores and of the earlier ones has.
+    /// The regions that each store that answers has.
     listed: Vec<(StoreId, RegionInfo)>,
 }
 
@@ -82,14 +80,6 @@ impl Failure {
 
     fn no_leader() -> Self {
         Self { why: "it has no leader".to_owned(), is_final: false, may_go_on: true }
-    }
-
-    fn too_early(store: StoreId) -> Self {
-        let why = format!(
-            "store {store} is of an earlier release, which can neither check nor replace damaged \
-             tables: upgrade it first"
-        );
-        Self { why, is_final: true, may_go_on: true }
     }
 }
 
@@ -130,9 +120,7 @@ impl Outcome {
             }
         }
         let mut findings = Findings::check(cluster, &Remains::default()).await?;
-        // Replicas that a region has gone on without may still report their damage.
-        let unchecked = findings.unchecked().filter(|_| !has_continued);
-        self.failed = unchecked.map(|(store, id)| (id, Failure::too_early(store))).collect();
+        self.failed.clear();
         findings.mend(cluster, self).await;
         if let Some((_, error)) = findings.unread.pop_first() {
             return Err(error);
@@ -175,17 +163,14 @@ impl Findings {
         let (mut found, mut checked) = (Self::default(), BTreeSet::new());
         let mut regions: BTreeMap<RegionId, Vec<Replica>> = BTreeMap::new();
         for _ in 0..LISTINGS_MAX {
-            found =
-                Self { earlier: found.earlier, unread: found.unread, ..Self::list(cluster).await? };
+            found = Self { unread: found.unread, ..Self::list(cluster).await? };
             let known = found.listed.iter().filter(|(_, info)| info.is_damaged);
             let mut known: BTreeSet<_> = known.map(|(_, info)| info.region.id).collect();
             known.extend(remains.stopped().map(|it| it.region.id));
             let mut due: BTreeMap<StoreId, Vec<&RegionInfo>> = BTreeMap::new();
             for (store, info) in &found.listed {
                 let id = info.region.id;
-                let is_done = checked.contains(&(*store, id))
-                    || found.earlier.contains(store)
-                    || found.unread.contains_key(store);
+                let is_done = checked.contains(&(*store, id)) || found.unread.contains_key(store);
                 if !is_done && (reads_all || known.contains(&id)) {
                     due.entry(*store).or_default().push(info);
                 }
@@ -196,12 +181,7 @@ impl Findings {
             let checks = due.iter().map(|(store, due)| check_store(cluster, *store, due));
             for (store, answer) in due.keys().zip(join_all(checks).await) {
                 let replicas = answer.unwrap_or_else(|error| {
-                    match error {
-                        Error::Failed(ClientError::Unimplemented(_)) => {
-                            found.earlier.insert(*store);
-                        }
-                        error => found.unread.extend([(*store, error)]),
-                    }
+                    found.unread.insert(*store, error);
                     Vec::new()
                 });
                 for replica in replicas {
@@ -231,13 +211,6 @@ impl Findings {
         Ok(found)
     }
 
-    /// The stores of an earlier release that report damage, each with the region.
-    pub(crate) fn unchecked(&self) -> impl Iterator<Item = (StoreId, RegionId)> {
-        let listed = self.listed.iter();
-        let damaged = listed.filter(|(store, it)| it.is_damaged && self.earlier.contains(store));
-        damaged.map(|(store, info)| (*store, info.region.id))
-    }
-
     /// Refuses to give up keys of a replica while another one may have a copy, other than `asked`.
     fn check_no_copy(&self, of: &Replica, asked: &[StoreId]) -> Result<(), Failure> {
         if let Some(store) = self.absent.first() {
@@ -255,7 +228,6 @@ impl Findings {
         });
         match other {
             None => Ok(()),
-            Some((store, _)) if self.earlier.contains(store) => Err(Failure::too_early(*store)),
             Some((store, RegionInfo { region: Region { id, .. }, waits_for_voters, .. })) => {
                 let why = format!(
                     "the replica of region {id} on store {store} is behind, and may have a copy of \
@@ -278,8 +250,7 @@ impl Findings {
                 _ => Ok(()),
             };
             if mended.is_ok() {
-                let earlier = &self.earlier;
-                let mut region = Mending { cluster, id, earlier, outcome, untold: Vec::new() };
+                let mut region = Mending { cluster, id, outcome, untold: Vec::new() };
                 mended = region.run().await;
             }
             outcome.failed.extend(mended.err().map(|error| (id, error)));
@@ -360,7 +331,6 @@ fn divide<'a>(target: &Replica, sources: &[&'a Replica]) -> Vec<(Keys, Option<&'
 struct Mending<'a> {
     cluster: &'a Cluster,
     id: RegionId,
-    earlier: &'a BTreeSet<StoreId>,
     outcome: &'a mut Outcome,
     /// Lost keys of which the watches have not heard yet.
     untold: Vec<Keys>,
@@ -384,11 +354,8 @@ impl Mending<'_> {
     /// Mends one replica. Returns `true` if nothing is left to do.
     async fn advance(&mut self) -> Result<bool, Failure> {
         let cluster = self.cluster;
-        let found = Findings { earlier: self.earlier.clone(), ..Findings::list(cluster).await? };
-        let listed = found
-            .listed
-            .iter()
-            .filter(|(store, info)| info.region.id == self.id && !self.earlier.contains(store));
+        let found = Findings::list(cluster).await?;
+        let listed = found.listed.iter().filter(|(_, info)| info.region.id == self.id);
         let begun = listed.map(async |(store, info)| {
             let call = Mend::new(cluster.id(), *store, self.id, MendStep::Begin);
             Ok(Replica { store: *store, info: info.clone(), state: cluster.mend(&call).await? })
@@ -407,7 +374,7 @@ impl Mending<'_> {
         self.announce(&found).await?;
         let has_leader = replicas.iter().any(|it| it.info.is_leader && !it.info.waits_for_voters);
         let may_get_one = found.absent.is_empty() && !replicas.iter().any(|it| it.info.is_damaged);
-        if !has_leader && may_get_one && !replicas.is_empty() && self.earlier.is_empty() {
+        if !has_leader && may_get_one && !replicas.is_empty() {
             return Err(Failure::no_leader());
         }
         Ok(true)
@@ -499,7 +466,7 @@ impl Mending<'_> {
             if stores.is_empty() || (is_system && own().any(|(_, info)| info.is_damaged)) {
                 return Err(Failure::no_leader());
             }
-            for &store in stores.difference(self.earlier) {
+            for &store in &stores {
                 let mut call = Mend::new(self.cluster.id(), store, self.id, MendStep::Announce);
                 call.keys = keys.clone();
                 self.cluster.mend(&call).await?;

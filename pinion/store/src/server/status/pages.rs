@@ -37,7 +37,6 @@ impl Page {
                 is_on.then_some(value)
             })
         };
-        // Release 0.3.0 takes any value for "yes", so it answers the nearest probe that it has.
         let question = value_of("caught-up")
             .map(|value| if value == "budget" { Question::Budget } else { Question::CaughtUp });
         match path {
