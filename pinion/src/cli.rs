@@ -25,7 +25,7 @@ use pinion_bulk::options::bench::{BenchArguments, ReportArguments};
 use pinion_bulk::options::export::{ExportArguments, ImportArguments};
 use pinion_bulk::options::given::Given;
 use pinion_console::connection::ConnectArguments;
-use raw::{RawArguments, RegionArguments};
+use raw::RawArguments;
 use security::{AccessArguments, CertArguments, RoleCommand, TokenCommand, UserCommand};
 use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, ServerArguments};
 use shell::ShellArguments;
@@ -101,9 +101,6 @@ pub(crate) enum Mode {
     /// done, 2 wrong usage or a mistake in the file, 3 an error from the cluster, 4 another
     /// transaction was in the way, 5 it is not known whether a batch was written.
     Import(ImportArguments),
-    /// Shows and splits the regions, as `pinion cluster regions` and `split` do.
-    #[command(hide = true)]
-    Region(RegionArguments),
     /// Shows a cluster's stores and regions, and changes who keeps and who leads them.
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster, 5 it is not known whether

@@ -89,7 +89,6 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Watch(arguments) => commands::watch::run(&arguments),
         Mode::Export(arguments) => pinion_bulk::export::run(&arguments, commands::txn::explain),
         Mode::Import(arguments) => pinion_bulk::import::run(&arguments),
-        Mode::Region(arguments) => commands::region::run(&arguments),
         Mode::Cluster(arguments) => commands::cluster::run(&arguments),
         Mode::Top(arguments) => commands::top::run(&arguments),
         Mode::Backup(arguments) => commands::backup::run(arguments),

@@ -41,7 +41,7 @@ fn restart_each(earlier: &str, options: &[&str]) {
     let home = scratch();
     let mut servers = three_of(earlier, home.path(), options);
     // Regions for several cores, so that calls come to cores that do not have theirs.
-    let split = run(&["region", "--connect", &servers[0].address, "split", "k3", "k6", "k9"]);
+    let split = run(&["cluster", "--connect", &servers[0].address, "split", "k3", "k6", "k9"]);
     assert!(split.status.success(), "{}", text(&split.stderr));
     let stores: Vec<_> = servers.iter().map(|server| server.address.parse().unwrap()).collect();
     let client = Client::connect_blocking(&stores, Options::default()).unwrap();

@@ -290,7 +290,7 @@ fn large_answers_to_short_calls_take_bounded_memory() {
     const RESIDENT_KIB_MAX: u64 = 512 << 10;
     let home = scratch();
     let server = Server::start(&home.path().join("store"), &["--cores", "2", "--memory", "256M"]);
-    assert!(run(&["region", "--connect", &server.address, "split", "m", "y"]).status.success());
+    assert!(run(&["cluster", "--connect", &server.address, "split", "m", "y"]).status.success());
     assert!(server.raw_with_input(&["put", "large", "-"], &vec![b'v'; 8 * MIB]).status.success());
     for (core, call) in server.cores.iter().flat_map(|core| repeat(core).zip(short_calls())) {
         let is_deaf = Arc::new(AtomicBool::new(false));

@@ -95,7 +95,7 @@ def subcommands():
     for parent, word, name in re.findall(r' (\w+),([\w-]+)\)\n +cmd="(\w+)"', script):
         names[name] = [*names[parent], word]
     commands = {" ".join(words) for words in names.values() if words and "help" not in words}
-    assert {"lock", "region list", "cluster rules set"} <= commands
+    assert {"lock", "cluster rules set"} <= commands
     return commands
 
 
@@ -224,7 +224,7 @@ def administer_cluster(tour):
     def cluster(*lines):
         tour.run_all(*(f"cluster {line}" for line in lines))
 
-    tour.run_all("region split m", "region list")
+    cluster("split m")
     cluster("split --txn m", "status --wait", "stores", "regions", "operators", "tso", "hot")
     left, right = (tour.field(f"cluster region {key}", "id") for key in "az")
     cluster(f"merge {left} {right}", f"explain {left}", "scatter --dry-run", "scrub 1", "recover")

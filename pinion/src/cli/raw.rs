@@ -104,30 +104,3 @@ pub(crate) enum RawCommand {
         key: Bytes,
     },
 }
-
-/// Options of `pinion region`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct RegionArguments {
-    /// How to reach the store.
-    #[command(flatten)]
-    pub(crate) connection: ConnectArguments,
-    /// What to do.
-    #[command(subcommand)]
-    pub(crate) command: RegionCommand,
-}
-
-/// What `pinion region` can be asked to do.
-#[derive(Clone, Debug, Subcommand)]
-pub(crate) enum RegionCommand {
-    /// Prints the regions: id, range, epoch, core, size, keys.
-    List,
-    /// Splits regions at raw keys.
-    Split {
-        /// Where to split.
-        #[arg(required = true)]
-        keys: Vec<Bytes>,
-        /// The keys are written in hexadecimal.
-        #[arg(long)]
-        hex: bool,
-    },
-}

@@ -1,37 +1,10 @@
-//! `pinion region`: shows and splits the regions of a running cluster.
+//! Lists regions and formats them, for the commands that show them.
 
-use crate::cli::raw::{RegionArguments, RegionCommand};
 use pinion_client::{Cluster, RegionInfo};
-use pinion_console::connection::block_on;
-use pinion_console::exit;
-use pinion_console::failure::Failure;
-use pinion_console::printer::{Output, Printer, json_line, line};
+use pinion_console::printer::{Output, Printer};
 use pinion_console::text::{Notation, bound_with, missing_ranges};
 use pinion_types::PeerRole;
 use serde_json::json;
-use std::process::ExitCode;
-
-/// Runs the mode.
-pub(crate) fn run(arguments: &RegionArguments) -> anyhow::Result<ExitCode> {
-    let keys = match &arguments.command {
-        RegionCommand::List => Ok(None),
-        RegionCommand::Split { keys, hex } => {
-            let keys = keys.iter().map(|key| Notation::new(*hex).argument(key));
-            keys.collect::<Result<Vec<_>, _>>().map(Some)
-        }
-    };
-    let keys = keys.map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
-    let arguments = arguments.clone();
-    block_on(async move {
-        let client = arguments.connection.open().await?;
-        let regions = match keys {
-            Some(keys) => client.split(&keys).await?,
-            None => list(&client).await?,
-        };
-        print(&regions, arguments.connection.output)?;
-        Ok(ExitCode::SUCCESS)
-    })
-}
 
 /// All regions that stores in reach have. Warns if the list is not complete.
 pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<RegionInfo>> {
@@ -45,32 +18,6 @@ pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<RegionInfo>> {
         eprintln!("pinion: warning: no store that answers has the keys from {start} to {end}");
     }
     Ok(regions)
-}
-
-fn print(regions: &[RegionInfo], output: Output) -> anyhow::Result<()> {
-    if output == Output::Plain {
-        line(b"id\tstart\tend\tepoch\tcore\tleader\tbytes\tkeys")?;
-    }
-    for info in regions {
-        match output {
-            Output::Plain => line(plain(info).as_bytes())?,
-            Output::Json => json_line(&json(info))?,
-        }
-    }
-    Ok(())
-}
-
-fn plain(info: &RegionInfo) -> String {
-    let RegionInfo { region, core, approximate_size_bytes, approximate_keys, .. } = info;
-    let leader = info.leader.map_or_else(|| "-".into(), |leader| leader.store.to_string());
-    format!(
-        "{}\t{}\t{}\t{}.{}\t{core}\t{leader}\t{approximate_size_bytes}\t{approximate_keys}",
-        region.id,
-        bound_for(Output::Plain, &region.start, "-"),
-        bound_for(Output::Plain, &region.end, "+"),
-        region.epoch.conf_ver,
-        region.epoch.version,
-    )
 }
 
 /// A bound for one output: plain output on a terminal keeps printable characters beyond ASCII.

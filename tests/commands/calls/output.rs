@@ -113,7 +113,8 @@ fn output_that_cannot_be_written_is_an_error() {
         let output = command(&address, line).stdout(File::create("/dev/full").unwrap()).output();
         assert_refused(&output.unwrap(), 3, &["cannot write to standard output"]);
     };
-    for line in ["raw get k --exact", "raw scan", "region list", "config print", "completions bash"]
+    for line in
+        ["raw get k --exact", "raw scan", "cluster regions", "config print", "completions bash"]
     {
         fails(line);
     }
