@@ -1,8 +1,6 @@
-"""Every command under packaging/docker/seccomp.json, and under the oldest released profile.
+"""Every command under packaging/docker/seccomp.json.
 
-Users keep their copy of the profile when they upgrade the image, so the commands must work under
-that one too. The present profile must refuse no call at all, even one whose error the program
-hides.
+The profile must refuse no call at all, even one whose error the program hides.
 """
 
 import contextlib
@@ -18,7 +16,6 @@ import sys
 import termios
 from subprocess import PIPE
 
-import pytest
 from bucket import Bucket
 from cluster import PATIENCE_SECONDS, output, wait_until
 from confinement import Confinement
@@ -26,8 +23,6 @@ from conftest import ROOT
 from launcher import Server, read_address
 
 PROFILE = ROOT / "packaging/docker/seccomp.json"
-# The profile only grows, so the oldest is the strictest. That of 0.2.0 is the same.
-OLDEST = ROOT / "tests/interop/seccomp-0.3.0.json"
 KEY_FILE = ROOT / "tests/fixtures/backup-1-encrypted.key"
 # A job that uses the shell's own commands, pipes, and the usual tools.
 SCRIPT = "echo $PINION_FENCE > fence; cat fence | sort > sorted; sleep 0 & wait; rm sorted"
@@ -243,9 +238,8 @@ def administer_cluster(tour):
     cluster("rules remove all", "balance on")
 
 
-@pytest.mark.parametrize("profile", [PROFILE, OLDEST], ids=["present", "oldest"])
-def test_every_command_works_under_the_profile(profile, tmp_path):
-    with Tour(tmp_path, profile) as tour:
+def test_every_command_works_under_the_profile(tmp_path):
+    with Tour(tmp_path, PROFILE) as tour:
         use_no_store(tour)
         stores = start_cluster(tour)
         for part in (use_keys, use_leases, signal_a_job, back_up):
@@ -254,8 +248,7 @@ def test_every_command_works_under_the_profile(profile, tmp_path):
         use_terminal(tour, "top", b"store", b"q")
         administer_users(tour)
         administer_cluster(tour)
-        if profile == PROFILE:
-            tour.run(f"lock job -- sh -ec '{TOOLS}'")
+        tour.run(f"lock job -- sh -ec '{TOOLS}'")
         for store in stores:
             stop(store)
         for line in ["log", "manifest", "tables", "key k", "verify"]:
@@ -264,8 +257,7 @@ def test_every_command_works_under_the_profile(profile, tmp_path):
         tour.run("salvage 1 salvaged", status=(0, 1))
         refused = tour.confinement.refused()
     assert not [command for command in subcommands() if not tour.has_run(command)]
-    if profile == PROFILE:
-        assert not refused
+    assert not refused
 
 
 def test_a_refused_call_is_reported_although_the_program_hides_it():

@@ -3,12 +3,11 @@
 //! Masks go straight to the kernel: musl would leave out signal 34, which is glibc's `SIGRTMIN`.
 
 use super::channel;
-use libc::{ENOSYS, EPERM, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
+use libc::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
 use rustix::event::{PollFd, PollFlags, Timespec};
-use std::cell::Cell;
+use std::io;
 use std::os::fd::{FromRawFd as _, OwnedFd};
 use std::time::Duration;
-use std::{io, ptr};
 
 /// The signals that ask a job to end.
 pub(super) const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
@@ -18,17 +17,11 @@ pub(super) const STOPPING: [i32; 3] = [SIGTSTP, SIGTTIN, SIGTTOU];
 pub(super) const FIRST_QUEUED: i32 = 32;
 /// All signals but the two that the C library needs for its threads.
 const ALL: u64 = !(bit(32) | bit(33));
-/// How often a process without a signalfd looks for signals while it waits for its socket. It is
-/// well below the time for which the holder [gathers copies](super::copies::GATHER_FOR).
-const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The pending signals of this process.
 pub(super) struct Pending {
-    /// A signalfd, which is readable while a signal is pending. `None` if a seccomp profile refuses
-    /// it, as that of 0.3.0 does.
-    descriptor: Option<OwnedFd>,
-    /// The signal that has ended a wait without that descriptor.
-    received: Cell<Option<Arrival>>,
+    /// A signalfd, which is readable while a signal is pending.
+    descriptor: OwnedFd,
 }
 
 /// A signal that has arrived.
@@ -44,18 +37,17 @@ impl Pending {
     pub(super) fn open() -> io::Result<Self> {
         // With an ignored SIGCHLD, the kernel would discard the statuses of children.
         set_ignored(SIGCHLD, false);
-        let descriptor = match open_descriptor() {
-            Ok(descriptor) => Some(descriptor),
-            Err(error) if matches!(error.raw_os_error(), Some(ENOSYS | EPERM)) => None,
-            Err(error) => return Err(error),
-        };
-        Ok(Self { descriptor, received: Cell::new(None) })
+        let descriptor = open_descriptor().map_err(|error| {
+            let advice = "a seccomp profile must allow signalfd4";
+            io::Error::new(error.kind(), format!("cannot wait for signals ({advice}): {error}"))
+        })?;
+        Ok(Self { descriptor })
     }
 
     /// Takes the next signal. It skips those that this process's own writes and children cause.
     pub(super) fn take(&self) -> Option<Arrival> {
         loop {
-            let arrival = self.received.take().or_else(|| receive(Some(Duration::ZERO)))?;
+            let arrival = receive()?;
             let is_own = arrival.sender == std::process::id()
                 || (arrival.signal == SIGCHLD && arrival.is_from_kernel);
             if !is_own {
@@ -66,18 +58,9 @@ impl Pending {
 
     /// Waits for a signal, or until `other` is ready. It may return earlier.
     pub(super) fn wait(&self, other: Option<PollFd>, limit: Option<Duration>) {
-        match (&self.descriptor, other) {
-            (Some(descriptor), other) => {
-                let mut sources = vec![PollFd::new(descriptor, PollFlags::IN)];
-                sources.extend(other);
-                channel::wait(&mut sources, limit);
-            }
-            (None, Some(other)) => {
-                channel::wait(&mut [other], Some(limit.unwrap_or(LOOK_EVERY).min(LOOK_EVERY)));
-            }
-            // The witness waits in this way, so a signal wakes it at once.
-            (None, None) => self.received.set(self.received.take().or_else(|| receive(limit))),
-        }
+        let mut sources = vec![PollFd::new(&self.descriptor, PollFlags::IN)];
+        sources.extend(other);
+        channel::wait(&mut sources, limit);
     }
 }
 
@@ -93,11 +76,11 @@ fn open_descriptor() -> io::Result<OwnedFd> {
     }
 }
 
-/// Waits for a signal, and takes it from the kernel.
-fn receive(limit: Option<Duration>) -> Option<Arrival> {
+/// Takes a pending signal from the kernel, without waiting.
+fn receive() -> Option<Arrival> {
     let mask = ALL;
-    let limit = limit.and_then(|limit| Timespec::try_from(limit).ok());
-    let limit = limit.as_ref().map_or(ptr::null(), ptr::from_ref);
+    let no_wait = Timespec::default();
+    let limit = &raw const no_wait;
     // SAFETY: zeroes are a valid `siginfo_t`, and the mask has the given size. `Timespec` has the
     // kernel's layout. A signal from a process has the field `si_pid`.
     unsafe {
