@@ -62,7 +62,7 @@ impl Log for Logger {
 fn line(format: LogFormat, time: SystemTime, record: &Record<'_>) -> String {
     let time = humantime::format_rfc3339_millis(time);
     let level = record.level();
-    let target = released_target(record.target());
+    let target = record.target();
     let message = record.args();
     match format {
         LogFormat::Text => format!("{time} {level:5} {target}: {message}\n"),
@@ -75,14 +75,6 @@ fn line(format: LogFormat, time: SystemTime, record: &Record<'_>) -> String {
             });
             format!("{line}\n")
         }
-    }
-}
-
-/// Programs that read the log know this crate's modules as those of the crate `pinion`.
-fn released_target(target: &str) -> String {
-    match target.strip_prefix("pinion_store::") {
-        Some(module) => format!("pinion::{module}"),
-        None => target.to_owned(),
     }
 }
 
@@ -133,11 +125,6 @@ pub fn of_reload(level: log::Level, line: &str) {
 mod tests {
     use super::*;
     use std::time::UNIX_EPOCH;
-
-    #[test]
-    fn the_modules_of_this_crate_keep_their_released_targets() {
-        assert_eq!(released_target(module_path!()), "pinion::logging::tests");
-    }
 
     #[test]
     fn a_line_is_for_people_or_for_programs() {
