@@ -168,7 +168,7 @@ struct UsageRequest {
 
   wasteSampleBytes @2 :UInt64;
   # Unless it is 0, `bytes` leaves out what a compaction could remove now. The stores look up one
-  # entry for each so many bytes. It is ignored for users with prefixes, and by older stores.
+  # entry for each so many bytes. It is ignored for users with prefixes.
 }
 
 struct UsageRange {
@@ -212,7 +212,7 @@ struct UsageAnswer {
 
       silentStoreIds @3 :List(UInt64);
       oldStoreIds @4 :List(UInt64);
-      # If parts are missing: the stores that have not answered, and those that lack the call.
+      # If parts are missing: the stores that have not answered. `oldStoreIds` stays empty.
     }
     error @5 :Common.Error;
   }
@@ -1122,7 +1122,7 @@ struct AccessChange {
     removeLimit @11 :Text;
     setQuota @12 :AccessTable.Quota;
     removeQuota @13 :Text;
-    # Limits and quotas are refused until all stores know them.
+    # The first limit or quota is refused until every store has said that it knows them.
   }
 }
 
@@ -1177,7 +1177,7 @@ struct MaintenanceAnswer {
       # Why writers were slowed in the last seconds, for people. At most 8 texts.
 
       ioBackend @7 :Text;
-      # What the store's cores run on: "io_uring" or "portable". Empty before version 0.3.0.
+      # What the store's cores run on: "io_uring" or "portable".
 
       filesLost @8 :List(Text);
       # The last loss of files that each core has noticed since the start, for people. At most 8
@@ -1188,8 +1188,7 @@ struct MaintenanceAnswer {
       # The files that a start could not explain, and that wait for the operator.
 
       formats @11 :Text;
-      # The stored formats that the cluster has adopted, with commas in between. It is null before
-      # version 0.4.0.
+      # The stored formats that the cluster has adopted, with commas in between.
     }
     error @6 :Common.Error;
   }

@@ -317,7 +317,7 @@ struct GetAnswer {
 
   reservation @4 :Data;
   # After `reserve`: lets one transaction have `readTs` as its start and its snapshot, by
-  # `Txn.commit` or `Txn.begin` on any connection to this store. Null from an older store.
+  # `Txn.commit` or `Txn.begin` on any connection to this store.
 }
 
 struct Found {

@@ -200,14 +200,14 @@ struct Error {
   }
 
   code @27 :Text;
-  # Which case of its kind the error is. It is null if the case has no code, and from stores of
-  # 0.3.0 and earlier. Later releases add codes: treat one that you do not know like none.
+  # Which case of its kind the error is. It is null if the case has no code. Later releases add
+  # codes: treat one that you do not know like none.
   #
   # - "keyTooLarge", "valueTooLarge" (`tooLarge`): one key or value has `got` bytes.
   # - "presentValuesTooLarge" (`tooLarge`): the values that a write's keys have now are too large
   #   together. Change fewer keys at once.
-  # - "leasesNotReady" (`invalidArgument`): the first lease needs all stores, and one is too old or
-  #   does not answer. A later try may succeed.
+  # - "leasesNotReady" (`invalidArgument`): a store of 0.5.0 needs all stores for the first lease,
+  #   and one does not answer. A later try may succeed.
   # - "rateLimited" (`serverBusy`): the user is over its limit of calls or bytes a second. No part
   #   of the call was done, and the store is healthy.
   # - "cutOff" (`notLeader`): the store has reached no majority of the stores for some seconds.

@@ -31,8 +31,8 @@ interface Pinion {
   # Transactions, for clients that know where regions are.
 
   limits @4 () -> (messageBytesMax :UInt64, boundsAnswers :Bool);
-  # A larger message ends the connection. A store that knows this method also knows `each` and
-  # `outcome` of `Raw` and of `TxnKv`. `boundsAnswers` says that it knows `boundAnswers`.
+  # A larger message ends the connection. `boundsAnswers` is true from release 0.4.0 on. A client
+  # may refuse an older store by it.
 
   txn @5 () -> (txn :Txn);
   # Transactions that the store runs.
@@ -64,8 +64,7 @@ interface Pinion {
   # Names this connection in `pinion cluster clients` and in the log, and says whether its calls
   # should wait for those of others. It replaces an earlier description, and later calls may be sent
   # at once. The store escapes what is not printable, and keeps 64 bytes of the name. Only stores
-  # set `storeId`; it gives no right, and counts only without TLS. Stores up to 0.3.0 answer
-  # `unimplemented`, which a client may ignore.
+  # set `storeId`; it gives no right, and counts only without TLS.
 
   struct Identity {
     name @0 :Text;

@@ -29,7 +29,7 @@ pub struct MaintenanceState {
     pub scrub: ScrubState,
     /// Why writers were slowed in the last seconds, in words for people. Empty if they were not.
     pub writers_slowed: Vec<String>,
-    /// What its cores run on: `io_uring` or `portable`. A store before version 0.3.0 does not say.
+    /// What its cores run on: `io_uring` or `portable`.
     #[doc(hidden)]
     pub io_backend: Option<String>,
     /// The last loss of files that each core has noticed since the start, in words for people.
@@ -41,8 +41,7 @@ pub struct MaintenanceState {
     /// The sum of their lengths.
     #[doc(hidden)]
     pub set_aside_bytes: u64,
-    /// The formats that the cluster has adopted, with commas in between. A store before version
-    /// 0.4.0 does not say.
+    /// The formats that the cluster has adopted, with commas in between.
     #[doc(hidden)]
     pub formats: Option<String>,
 }

@@ -65,7 +65,7 @@ pub struct UsageReport {
     pub missing: Vec<Range<Vec<u8>>>,
     /// If any are missing, the stores that have not answered.
     pub silent_stores: Vec<StoreId>,
-    /// If any are missing, the stores that lack the call.
+    /// Always empty, since every supported store has the call.
     pub old_stores: Vec<StoreId>,
 }
 

@@ -1,4 +1,4 @@
-//! A heartbeat and its answer, each with what later versions have added.
+//! A store's report to the scheduler, with its heartbeat and its load, and the answer.
 
 use super::schema;
 use crate::Refusal;
