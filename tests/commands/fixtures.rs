@@ -8,6 +8,7 @@ mod restore;
 mod salvage;
 mod secure;
 mod state;
+mod switches;
 mod unpack;
 
 use super::cluster::{cluster, region};
