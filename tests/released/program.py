@@ -9,7 +9,10 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from launcher import Server
 
 ROOT = Path(__file__).resolve().parents[2]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 PINION = Path(os.environ["PINION_SERVER"]).resolve()
+# The program of an earlier commit, if `cargo xtask upgrade` or `released --old-stores` names one.
+EARLIER = Path(os.environ["PINION_EARLIER"]).resolve() if "PINION_EARLIER" in os.environ else None
 ENVIRONMENT = {name: text for name, text in os.environ.items() if not name.startswith("PINION_")}
 ENVIRONMENT |= {"PINION_LISTEN": "127.0.0.1:0", "PINION_STATUS": "127.0.0.1:0"}
 PATIENCE_SECONDS = 300
@@ -24,7 +27,7 @@ limits.value_max = "1M"
 
 def run(*command, env=ENVIRONMENT, **options):
     """Returns the output of a command that must succeed."""
-    options |= {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
+    options = {"input": "", "capture_output": True, "text": True} | options
     result = subprocess.run(command, env=env, timeout=PATIENCE_SECONDS, check=False, **options)
     assert result.returncode == 0, (
         f"exit status {result.returncode}\n{result.stdout}{result.stderr}"
@@ -32,14 +35,14 @@ def run(*command, env=ENVIRONMENT, **options):
     return result.stdout
 
 
-def serve(directory, config, *flags):
+def serve(directory, config, *flags, program=PINION):
     """Starts a store on a free port. The end of a `with` block kills it."""
     log = directory.with_suffix(".log")
-    return Server(PINION, directory, log, "--config", config, *flags, env=ENVIRONMENT)
+    return Server(program, directory, log, "--config", config, *flags, env=ENVIRONMENT)
 
 
-def new_store(home):
+def new_store(home, program=PINION):
     config = home / "pinion.toml"
     config.write_text(SMALL_STORE)
-    run(PINION, "init", "--data-dir", home / "store", "--config", config)
-    return serve(home / "store", config)
+    run(program, "init", "--data-dir", home / "store", "--config", config)
+    return serve(home / "store", config, program=program)
