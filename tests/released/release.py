@@ -3,9 +3,10 @@
 import contextlib
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
-from program import ROOT
+from program import ROOT, TARGET
 
 if sys.version_info >= (3, 11):
     import tomllib
@@ -39,6 +40,16 @@ def extract(path, into):
     archive = git("archive", COMMIT, path)
     subprocess.run(["tar", "--extract", "--touch", "-C", into], input=archive, check=True)
     return into / path
+
+
+def tree():
+    """All files of the release. They stay between runs, and so do the builds of its clients."""
+    folder = TARGET / "released" / COMMIT
+    if not folder.exists():
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        # An interrupted run must not leave a part of the tree.
+        extract(".", Path(tempfile.mkdtemp(dir=folder.parent))).rename(folder)
+    return folder
 
 
 def judge(file, failures, breaks=BREAKS):

@@ -3,6 +3,7 @@
 import pytest
 import release
 import test_examples
+import test_json
 import test_manual
 import test_names
 
@@ -11,6 +12,7 @@ LISTED = [{"file": "page", "item": "pinion old", "says": "status 2"}]
 
 def test_each_break_is_checked_and_has_a_reason():
     checked = [*test_examples.FILES, *test_manual.FILES, *test_names.FILES, release.SCHEMAS]
+    checked.append(test_json.FIELDS.name)
     faulty = [
         entry
         for entry in release.BREAKS

@@ -1,17 +1,19 @@
-"""The examples of the last release run with today's clients, against today's store."""
+"""The examples of the last release run with each pairing of client and store."""
 
+import contextlib
+from dataclasses import dataclass
 from pathlib import Path
 
 import builds
 import pytest
 import release
-from program import ROOT, new_store, run
+from program import EARLIER, PINION, ROOT, new_store, run
 from release import judged
 
 RUST = release.files("client/examples", ".rs")
 PYTHON = release.files("examples/python", ".py")
 EMBEDDED_PROGRAM = "examples/embedded.rs"
-EMBEDDED_TEST = "pinion/doc/embedded.rs"
+EMBEDDED_TEST = "tests/commands/embedded/example.rs"
 PYCAPNP = "client/examples/transfer.py"
 GO = "examples/go/tour.go"
 TYPESCRIPT = "examples/typescript/tour.mts"
@@ -32,61 +34,70 @@ PRINTS = {
 }
 
 
-def play(file, command, home, *arguments):
-    with new_store(home) as store:
-        printed = run(*command, store.address, *arguments, cwd=home)
-    assert PRINTS.get(Path(file).stem, "") in printed
+@dataclass
+class Pairing:
+    """The tree that has the clients, and the program of the store."""
+
+    tree: Path
+    program: Path
+
+    def judged(self, file):
+        """A listed break does not excuse a client of the release."""
+        return judged(file) if self.tree == ROOT else contextlib.nullcontext()
+
+    def play(self, file, command, home, *arguments):
+        with new_store(home, self.program) as store:
+            printed = run(*command, store.address, *arguments, cwd=home)
+        assert PRINTS.get(Path(file).stem, "") in printed
+
+
+@pytest.fixture(params=["today", "old_client"] + (["old_store"] if EARLIER else []))
+def pairing(request):
+    tree = release.tree() if request.param == "old_client" else ROOT
+    return Pairing(tree, EARLIER if request.param == "old_store" else PINION)
 
 
 @pytest.mark.parametrize("file", RUST)
-def test_rust(file, tmp_path):
-    with judged(file):
-        play(file, builds.rust(release.extract(file, tmp_path)), tmp_path)
+def test_rust(file, pairing, tmp_path):
+    with pairing.judged(file):
+        pairing.play(file, builds.rust(release.extract(file, tmp_path), pairing.tree), tmp_path)
 
 
 def test_rust_with_an_embedded_store(tmp_path):
     with judged(EMBEDDED_TEST):
-        test = builds.rust(release.extract(EMBEDDED_TEST, tmp_path), "--test")
+        test = builds.rust(release.extract(EMBEDDED_TEST, tmp_path), ROOT, "--test")
         assert "ok. 1 passed" in run(*test)
     # This program needs io_uring and never ends, so it is only checked.
     with judged(EMBEDDED_PROGRAM):
-        builds.rust(release.extract(EMBEDDED_PROGRAM, tmp_path), "--emit=metadata")
+        builds.rust(release.extract(EMBEDDED_PROGRAM, tmp_path), ROOT, "--emit=metadata")
 
 
 @pytest.mark.parametrize("file", PYTHON)
-def test_python(file, tmp_path):
+def test_python(file, pairing, tmp_path):
     # An example may import its neighbours.
     release.extract("examples/python", tmp_path)
-    with judged(file):
-        play(file, builds.python(tmp_path / file), tmp_path)
+    with pairing.judged(file):
+        pairing.play(file, builds.python(tmp_path / file, pairing.tree), tmp_path)
 
 
-def test_python_with_the_released_client(tmp_path):
-    tour = release.extract("examples/python/tour.py", tmp_path)
-    play(tour, builds.python(tour, release.extract("python", tmp_path)), tmp_path)
+def test_pycapnp(pairing, tmp_path):
+    with pairing.judged(PYCAPNP):
+        command = builds.python(release.extract(PYCAPNP, tmp_path), pairing.tree)
+        pairing.play(PYCAPNP, command, tmp_path, pairing.tree / release.SCHEMAS)
 
 
-def test_pycapnp(tmp_path):
-    with judged(PYCAPNP):
-        command = builds.python(release.extract(PYCAPNP, tmp_path))
-        play(PYCAPNP, command, tmp_path, ROOT / "capnp/schema")
+def test_go(pairing, tmp_path):
+    with pairing.judged(GO):
+        command = builds.go(release.extract("examples/go", tmp_path), pairing.tree)
+        pairing.play(GO, command, tmp_path)
 
 
-def test_go(tmp_path):
-    with judged(GO):
-        play(GO, builds.go(release.extract("examples/go", tmp_path)), tmp_path)
+def test_typescript(pairing, tmp_path):
+    with pairing.judged(TYPESCRIPT):
+        command = builds.typescript(release.extract(TYPESCRIPT, tmp_path), pairing.tree)
+        pairing.play(TYPESCRIPT, command, tmp_path)
 
 
-def test_go_with_the_released_client(tmp_path):
-    folder = release.extract("examples/go", tmp_path)
-    play(GO, builds.go(folder, release.extract("go", tmp_path)), tmp_path)
-
-
-def test_typescript(tmp_path):
-    with judged(TYPESCRIPT):
-        play(TYPESCRIPT, builds.typescript(release.extract(TYPESCRIPT, tmp_path)), tmp_path)
-
-
-def test_cpp(tmp_path):
-    with judged(CPP):
-        play(CPP, builds.cpp(release.extract(CPP, tmp_path)), tmp_path)
+def test_cpp(pairing, tmp_path):
+    with pairing.judged(CPP):
+        pairing.play(CPP, builds.cpp(release.extract(CPP, tmp_path), pairing.tree), tmp_path)

@@ -12,6 +12,7 @@ import release
 from program import PINION, ROOT, run
 
 PYTHON_PACKAGE = "python/pinion_kv"
+GO_MODULE = "go"
 
 
 def commands(page):
@@ -46,8 +47,8 @@ def metrics(page):
 
 
 PAGES = {"docs/commands.md": commands, "docs/settings.md": settings, "docs/metrics.md": metrics}
-TEMPLATE = "pinion/store/src/config/template.toml"
-FILES = [*PAGES, PYTHON_PACKAGE, TEMPLATE]
+TEMPLATE = "store/src/config/template.toml"
+FILES = [*PAGES, PYTHON_PACKAGE, GO_MODULE, TEMPLATE]
 
 
 @pytest.mark.parametrize("file", PAGES)
@@ -56,12 +57,33 @@ def test_the_names_of_a_page_remain(file):
     release.judge_names(file, set(names(release.read(file))), names((ROOT / file).read_text()))
 
 
-def test_the_names_of_the_python_package_remain(tmp_path):
-    def names(package):
-        return run(*builds.python(Path(__file__).with_name("python_api.py"), package)).splitlines()
+def test_the_names_of_the_python_package_remain():
+    def names(tree):
+        return run(*builds.python(Path(__file__).with_name("python_api.py"), tree)).splitlines()
 
-    released = release.extract(PYTHON_PACKAGE, tmp_path).parent
-    release.judge_names(PYTHON_PACKAGE, names(released), names(ROOT / "python"))
+    release.judge_names(PYTHON_PACKAGE, names(release.tree()), names(ROOT))
+
+
+def test_the_names_of_the_go_module_remain():
+    def names(tree):
+        for package in ".", "./tuple":
+            reference = run("go", "doc", "-all", package, cwd=tree / GO_MODULE)
+            yield from (f"{package} {name}" for name in go_names(reference))
+
+    release.judge_names(GO_MODULE, set(names(release.tree())), names(ROOT))
+
+
+def go_names(reference):
+    """The functions, methods, types, fields, constants and variables that `go doc -all` shows."""
+    owner = ""
+    for line in reference.splitlines():
+        if function := re.match(r"func (?:\((?:\w+ )?\*?(\w+)\S*\) )?([A-Z]\w*)", line):
+            yield ".".join(filter(None, function.groups()))
+        elif item := re.match(r"(type|const|var) (?:([A-Z]\w*)|\()", line):
+            owner = f"{item[2]}." if item[1] == "type" else ""
+            yield from filter(None, [item[2]])
+        elif members := re.match(r"\t([A-Z]\w*(?:, \w+)*)", line):
+            yield from (owner + name for name in members[1].split(", "))
 
 
 def test_the_released_file_of_settings_is_accepted(tmp_path):
