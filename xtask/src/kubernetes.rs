@@ -4,13 +4,11 @@
 //! All of it runs in namespaces of its own. So it reaches no network and no other cluster, and
 //! leaves no process or mount behind.
 
-use crate::{setup, shell, workspace};
+use crate::{setup, shell, test, workspace};
 use anyhow::{Context as _, Result, ensure};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The release whose manifest and program the tests upgrade.
-const RELEASE: &str = "80f26041";
 /// The server and kubectl must be of one version.
 const PACKAGES: [&str; 3] = ["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"];
 
@@ -19,7 +17,7 @@ pub(crate) struct KubernetesArguments {
     /// Use this `pinion` program. By default it is built with the tests
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Use this program of release 0.5.0. By default it is built
+    /// Use this program of the last release. By default it is built
     #[arg(long, value_name = "PATH")]
     released: Option<PathBuf>,
     /// Run only the tests with one of these words in their names
@@ -40,10 +38,12 @@ pub(crate) fn run(arguments: KubernetesArguments) -> Result<()> {
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let python = setup::python("tests/interop/requirements.txt")?;
     let program = arguments.program.map_or_else(|| workspace::build_tested("pinion"), Ok)?;
-    let build = || workspace::Tree::at(RELEASE)?.build_release("pinion", "pinion", &[]);
+    // The tests upgrade the manifest and the program of the last release.
+    let release = test::last_release()?;
+    let build = || workspace::Tree::at(&release)?.build_release("pinion", "pinion", &[]);
     let released = arguments.released.map_or_else(build, Ok)?;
     let mut show = shell::command("git", ["show"]);
-    let manifest = shell::output(show.arg(format!("{RELEASE}:packaging/kubernetes/pinion.yaml")))?;
+    let manifest = shell::output(show.arg(format!("{release}:packaging/kubernetes/pinion.yaml")))?;
 
     let mut pytest = isolated();
     pytest.arg(python).args(["-m", "pytest", "-v", "-p", "no:cacheprovider", "tests/kubernetes"]);

@@ -10,7 +10,7 @@ mod released;
 mod results;
 pub(crate) mod suite;
 
-pub(crate) use released::{ReleasedArguments, released};
+pub(crate) use released::{ReleasedArguments, last_release, released, upgrade};
 
 use crate::{setup, shell, site, workspace};
 use anyhow::{Context as _, Result};
@@ -166,14 +166,6 @@ fn explore_raft(arguments: &ExploreArguments) -> Result<()> {
         cargo.env("PINION_RAFT_SECONDS", seconds.to_string());
     }
     shell::run(&mut cargo)
-}
-
-/// `cargo xtask upgrade`: a rolling restart that begins with an earlier program.
-pub(crate) fn upgrade(commit: &str) -> Result<()> {
-    let earlier = workspace::Tree::at(commit)?.build_release("pinion", "pinion", &[])?;
-    let test = "no_caller_gets_an_error_while_each_store_is_restarted";
-    let mut cargo = cargo::cargo_test(&["--test", "commands", "--", test]);
-    shell::run(cargo.env("PINION_EARLIER", earlier))
 }
 
 /// `cargo xtask raft-goldens`: the tree's own scripts, and those named here or in the environment,

@@ -1,9 +1,9 @@
-//! The check against the last release: the tests of tests/released.
+//! The check against the last release: the tests of tests/released, and rolling upgrades.
 
 use super::long::LongTests;
 use super::needs::Machine;
-use super::output;
 use super::results::Results;
+use super::{cargo, output};
 use crate::{setup, shell, workspace};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -12,23 +12,29 @@ use std::process::Command;
 
 /// This suite shares its environment with that of the clients.
 pub(super) const REQUIREMENTS: &str = "tests/clients/requirements.txt";
-const PYTEST: [&str; 7] =
-    ["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", "tests/released"];
+const PYTEST: [&str; 6] = ["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider"];
+/// This variable gives the tests the program of an earlier commit.
+const EARLIER: &str = "PINION_EARLIER";
 /// The tests that need more than Python, by the beginning of their names.
-const NEEDS: [(&str, &str); 5] = [
+const NEEDS: [(&str, &str); 6] = [
     ("tests/released/test_schemas.py", "needs pycapnp and capnp"),
     ("tests/released/test_examples.py::test_pycapnp", "needs pycapnp"),
     ("tests/released/test_examples.py::test_cpp", "needs C++"),
     ("tests/released/test_examples.py::test_go", "needs Go"),
+    ("tests/released/test_names.py::test_the_names_of_the_go", "needs Go"),
     ("tests/released/test_examples.py::test_typescript", "needs TypeScript"),
 ];
 
-/// Which program `cargo xtask released` examines.
+/// The programs that `cargo xtask released` examines.
 #[derive(Args)]
 pub(crate) struct ReleasedArguments {
     /// Use this program, and not the one that the tests build
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// Only run today's five clients with stores of the last release. That release is built,
+    /// unless the variable `PINION_EARLIER` names its program
+    #[arg(long)]
+    old_stores: bool,
 }
 
 /// `cargo xtask released`: the tests of tests/released, as far as the machine allows.
@@ -37,20 +43,48 @@ pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
         Some(program) => std::path::absolute(program)?,
         None => workspace::build_tested("pinion")?,
     };
+    let old_store = arguments.old_stores.then(|| earlier_program(&last_release()?)).transpose()?;
     let mut results = Results::default();
-    run_allowed(&program, &LongTests::default(), &[], &mut results)?;
+    run_with(&program, old_store.as_deref(), &LongTests::default(), &[], &mut results)?;
     println!("{results}");
     ensure!(results.failed() == 0, "tests failed");
     ensure!(results.passed > 0, "no test ran");
     Ok(())
 }
 
-/// The need `history`: git has the commit of the last release.
-pub(super) fn history() -> Result<()> {
+/// `cargo xtask upgrade`: a rolling upgrade under load, and others that use the mixed cluster's
+/// leases, users, large values and snapshots.
+pub(crate) fn upgrade(commit: &str) -> Result<()> {
+    let earlier = earlier_program(commit)?;
+    let test = "no_caller_gets_an_error_while_each_store_is_restarted";
+    let mut under_load = cargo::cargo_test(&["--test", "commands", "--", test]);
+    shell::run(under_load.env(EARLIER, &earlier))?;
+
+    let program = workspace::build_tested("pinion")?;
+    let mut pytest = python_with_store(&setup::python(REQUIREMENTS)?, &program)?;
+    shell::run(pytest.args(PYTEST).arg("tests/released/test_upgrade.py").env(EARLIER, earlier))
+}
+
+/// The program that the environment names, or else a build of `commit`.
+fn earlier_program(commit: &str) -> Result<PathBuf> {
+    let program = match std::env::var_os(EARLIER) {
+        Some(ready) => PathBuf::from(ready),
+        None => workspace::Tree::at(commit)?.build_release("pinion", "pinion", &[])?,
+    };
+    program.canonicalize().with_context(|| program.display().to_string())
+}
+
+/// The commit of the last release.
+pub(crate) fn last_release() -> Result<String> {
     let path = workspace::root().join("tests/released/release.toml");
     let settings: toml::Value = toml::from_str(&std::fs::read_to_string(path)?)?;
     let commit = settings.get("commit").and_then(toml::Value::as_str);
-    let commit = commit.context("release.toml names no commit")?;
+    Ok(commit.context("release.toml names no commit")?.to_owned())
+}
+
+/// The need `history`: git has the commit of the last release.
+pub(super) fn history() -> Result<()> {
+    let commit = last_release()?;
     let mut git = shell::command("git", ["cat-file", "-e", &format!("{commit}^{{commit}}")]);
     let is_there = shell::succeeds(git.current_dir(workspace::root()));
     ensure!(is_there, "git lacks the last release, {commit}; try `git fetch --unshallow`");
@@ -60,6 +94,17 @@ pub(super) fn history() -> Result<()> {
 /// Runs those that the machine allows. A complete run may lack the needs in `optional`.
 pub(super) fn run_allowed(
     program: &Path,
+    skipped: &LongTests,
+    optional: &[String],
+    results: &mut Results,
+) -> Result<()> {
+    run_with(program, None, skipped, optional, results)
+}
+
+/// With `old_store`, it runs only the tests of today's clients with stores of that program.
+fn run_with(
+    program: &Path,
+    old_store: Option<&Path>,
     skipped: &LongTests,
     optional: &[String],
     results: &mut Results,
@@ -74,7 +119,12 @@ pub(super) fn run_allowed(
     }
     let mut pytest = python_with_store(&setup::python(REQUIREMENTS)?, program)?;
     pytest.env("PROFILE", workspace::TESTED_PROFILE);
-    pytest.args(PYTEST).args(skipped.pytest_arguments());
+    pytest.args(PYTEST).arg("tests/released").args(skipped.pytest_arguments());
+    let mut command = "cargo xtask released";
+    if let Some(old_store) = old_store {
+        pytest.env(EARLIER, old_store).args(["-k", "old_store"]);
+        command = "cargo xtask released --old-stores";
+    }
     for (tests, reason) in NEEDS {
         // A module without its needs may fail as soon as it is collected.
         let is_module = !tests.contains("::");
@@ -86,7 +136,6 @@ pub(super) fn run_allowed(
         }
     }
     let failed = results.failed();
-    let command = "cargo xtask released";
     let each = |line: &str| results.add_pytest(line, command);
     let has_passed = output::watch("released", pytest, each)?;
     results.end_step(has_passed, failed, command);
