@@ -31,12 +31,7 @@ def commands(page):
 
 
 def settings(page):
-    section = ""
-    for line in page.partition("<!-- settings:")[2].splitlines():
-        if heading := re.match(r"## `\[(.*)\]`", line):
-            section = f"{heading[1]}."
-        elif row := re.match(r"\| `(\w+)`", line):
-            yield section + row[1]
+    return re.findall(r"^\| `([\w.]+)`", page.partition("<!-- settings:")[2], re.MULTILINE)
 
 
 def metrics(page):
@@ -88,5 +83,12 @@ def go_names(reference):
 
 def test_the_released_file_of_settings_is_accepted(tmp_path):
     config = release.extract(TEMPLATE, tmp_path)
+    check = [PINION, "config", "check", "--config", config, "--data-dir", tmp_path / "data"]
     with release.judged(TEMPLATE):
-        run(PINION, "config", "check", "--config", config, "--data-dir", tmp_path / "data")
+        run(*check)
+    # A listed break must not hide another one, so the file must pass after the upgrade step.
+    for entry in release.BREAKS:
+        if entry["file"] == "docs/settings.md":
+            name = entry["item"].rpartition(".")[2]
+            config.write_text(re.sub(rf"(?m)^{name} =.*", "", config.read_text()))
+    run(*check)
