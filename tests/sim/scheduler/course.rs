@@ -7,8 +7,8 @@ use pinion_capnp::admin::JoinRequest;
 use pinion_capnp::link::LinkHello;
 use pinion_capnp::{LinkLimits, LinkSender};
 use pinion_runtime::sim::{Config, run};
-use pinion_scheduler::Heartbeat;
 use pinion_scheduler::view::{Digest, Heard, RegionReport, StoreStatus};
+use pinion_scheduler::{Heartbeat, StoreReport};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, CoreId, Epoch, Peer, PeerId, Region, RegionId, StoreId, Term};
 use std::time::Duration;
@@ -75,10 +75,10 @@ fn test_concurrent_handle_region_3c() {
                     digest,
                     ..Heartbeat::default()
                 };
-                answers.push(async move { link.ask(&heartbeat).await });
+                answers.push(async move { link.ask(&StoreReport::from(heartbeat)).await });
             }
             for answer in futures_util::future::join_all(answers).await {
-                assert_eq!(answer.unwrap().heard, Heard::GoOn);
+                assert_eq!(answer.unwrap().reply.heard, Heard::GoOn);
             }
             let stores = client.scheduler().await.unwrap().stores;
             let led: Vec<u64> = stores[1..].iter().map(|store| store.leaders).collect();

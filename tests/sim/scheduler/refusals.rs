@@ -8,7 +8,7 @@ use pinion_capnp::admin::{self, DrainStore, JoinRequest};
 use pinion_capnp::client::LinkClient;
 use pinion_capnp::link::LinkHello;
 use pinion_runtime::sim::{Config, run};
-use pinion_scheduler::Heartbeat;
+use pinion_scheduler::{Heartbeat, StoreReport};
 use pinion_types::{CoreId, StoreId};
 use std::time::Duration;
 
@@ -26,13 +26,14 @@ async fn wake_replaced_scheduler(cluster: &Cluster<'_>) {
     };
     let link = LinkClient::connect(cluster.stores[place].address(), &hello).await.unwrap();
     let heartbeat = Heartbeat { store: hello.from, sequence: 1, ..Heartbeat::default() };
-    link.ask(&heartbeat).await.unwrap();
+    let report = StoreReport::from(heartbeat);
+    link.ask(&report).await.unwrap();
     cluster.stores[place].host.pause();
     let replace = async {
         next_oracle(cluster, Some(place)).await;
         cluster.stores[place].host.resume();
     };
-    let (late, ()) = futures_util::join!(link.ask(&heartbeat), replace);
+    let (late, ()) = futures_util::join!(link.ask(&report), replace);
     assert!(late.is_err(), "a scheduler that was replaced has answered a heartbeat");
 }
 
