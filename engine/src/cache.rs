@@ -115,7 +115,6 @@ impl BlockCache {
     }
 
     /// An estimate of the reads of tables since the start, without those of compactions.
-    #[doc(hidden)]
     pub fn disk_times(&self) -> DiskTimes {
         self.read_timer.times.get()
     }
@@ -204,37 +203,31 @@ impl BlockCache {
     }
 
     /// Bytes of filters. Filters, indexes, rows and blocks add up to the used bytes.
-    #[doc(hidden)]
     pub fn filter_bytes(&self) -> usize {
         self.filter_bytes.get()
     }
 
     /// Bytes of indexes, and of the rest that an open table keeps.
-    #[doc(hidden)]
     pub fn index_bytes(&self) -> usize {
         self.index_bytes.get()
     }
 
     /// Bytes of rows.
-    #[doc(hidden)]
     pub fn row_bytes(&self) -> usize {
         self.state.borrow().row_bytes()
     }
 
     /// Bytes of blocks, with the cache's bookkeeping and the windows that are read ahead.
-    #[doc(hidden)]
     pub fn block_bytes(&self) -> usize {
         self.stats().used_bytes - self.filter_bytes() - self.index_bytes() - self.row_bytes()
     }
 
     /// Bytes of filters and indexes that are not in memory. It looks at every table.
-    #[doc(hidden)]
     pub fn missing_bytes(&self) -> usize {
         self.tables.missing_bytes()
     }
 
     /// How many files of tables are open. It looks at every table.
-    #[doc(hidden)]
     pub fn open_files(&self) -> usize {
         self.tables.files()
     }

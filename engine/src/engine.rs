@@ -125,7 +125,6 @@ impl Engine {
     }
 
     /// The formats that the core may write.
-    #[doc(hidden)]
     pub fn formats(&self) -> &Formats {
         self.0.log.formats()
     }
@@ -162,7 +161,6 @@ impl Engine {
     }
 
     /// Whether writes are refused for lack of room, and not because files are lost.
-    #[doc(hidden)]
     pub fn lacks_room(&self) -> bool {
         self.0.maintenance.is_disk_full() || self.0.log.check_segments().is_err()
     }

@@ -108,7 +108,6 @@ pub enum Error {
         cause: String,
     },
     /// Files of the running store are gone, so the next start might lose a write.
-    #[doc(hidden)]
     #[error("{cause}")]
     FilesLost {
         /// Which files, and what has become of them.

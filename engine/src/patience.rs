@@ -76,7 +76,6 @@ impl Patience {
     }
 
     /// Reports the error of a file operation in this way. The engine names a full disk by itself.
-    #[doc(hidden)]
     pub fn report_failure(&self, work: &'static str, error: &Error) {
         if matches!(error, Error::Io { .. }) && !error.is_disk_full() {
             self.report(work, error);

@@ -45,7 +45,6 @@ pub(crate) use self::hash::fold;
 pub use self::hash::hash_key;
 pub use self::iterator::{ReadOptions, TableIterator};
 pub use self::meta::{EntryKind, EntryRef, Found, Lookup, RangeTombstone, TableId, TableMeta};
-#[doc(hidden)]
 pub use self::reader::{Hole, SharedReads};
 pub use self::reader::{Table, Verified};
 pub use self::value::Value;

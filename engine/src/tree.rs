@@ -47,19 +47,15 @@ mod version;
 mod waste;
 mod watch;
 
-#[doc(hidden)]
 pub use self::cold::{HeldBlocks, Miss, Probe, SmallRead};
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
 pub use self::iterator::{IterOptions, TreeIterator};
-#[doc(hidden)]
 pub use self::many::{Cached, get_many};
 pub use self::many::{Get, get_many_cached, touch_gets, touch_writes};
-#[doc(hidden)]
 pub use self::mend::MendedView;
 pub use self::options::TreeOptions;
 pub use self::snapshot::TreeSnapshot;
 pub use self::space::TreeSize;
-#[doc(hidden)]
 pub use self::usage::{Amount, Samples};
 
 pub(crate) use self::files::Files;
@@ -315,7 +311,6 @@ impl Tree {
     }
 
     /// The same for a reader that ignores garbage, so that the compaction filter may remove it.
-    #[doc(hidden)]
     pub fn snapshot_without_garbage(&self) -> TreeSnapshot {
         TreeSnapshot::new(self.clone(), self.last_sequence(), false)
     }

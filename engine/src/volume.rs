@@ -121,7 +121,6 @@ impl Volume {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Lets the core's log and reads take part in a volume's limit. Call it once.
     pub fn share_volume(&self, volume: Volume) {

@@ -32,6 +32,8 @@
 //! Ongaro's thesis "Consensus: Bridging Theory and Practice" (2014), §3 (core), §3.10 (leader
 //! transfer), §4.3 (joint consensus), §6.4 (read index, leases), §9.6 (pre-vote), §10.2.1 (writing
 //! to the leader's disk in parallel).
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 
 mod conf_change;
 pub mod confchange;
@@ -52,7 +54,6 @@ mod status;
 mod storage;
 pub mod tracker;
 
-#[doc(hidden)]
 pub mod testing;
 
 pub use conf_change::{
@@ -67,7 +68,6 @@ pub use message::{
     APPEND_THREAD, APPLY_THREAD, ConfState, Entry, EntryKind, HardState, INDEX_MAX, Message,
     MessageKind, NO_PEER, Snapshot, SnapshotMetadata,
 };
-#[doc(hidden)]
 pub use payload::copy_payload;
 pub use raft::Handover;
 pub use raw_node::{RawNode, ReadState, Ready, Role, SoftState, Work, Write};

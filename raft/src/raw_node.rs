@@ -161,7 +161,6 @@ impl<S: Storage> RawNode<S> {
 
     /// From now on the leader asks a quorum for each [read index](RawNode::read_index), also for
     /// those of followers and while it holds a lease. The node still makes and keeps promises.
-    #[doc(hidden)]
     pub fn distrust_lease(&mut self) {
         self.raft.trusts_lease = false;
     }

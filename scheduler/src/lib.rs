@@ -11,7 +11,7 @@
 //! - [`tso`]: the timestamp oracle;
 //! - [`steady_clock`]: the time by which it issues;
 //! - [`timekeeper`]: how far it believes the wall clocks; [`timeline`]: how old a timestamp is;
-//! - `spans`: which timestamps belong to the cluster's history;
+//! - [`spans`]: which timestamps belong to the cluster's history;
 //! - [`safe_points`]: which transactions are still served, and which versions may be removed;
 //! - [`clean_ranges`]: where no older transaction is left.
 //!
@@ -26,6 +26,9 @@
 //! - [`operator`]: changes that are under way;
 //! - [`placement`]: the steps from one placement to another;
 //! - [`settings`]: what an administrator can set; [`rules`]: the same for ranges of keys.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
+//! the items that `pinion-client` re-exports are stable.
 
 pub mod clean_ranges;
 pub mod cluster_time;
@@ -37,7 +40,6 @@ pub mod plan;
 pub mod rules;
 pub mod safe_points;
 pub mod settings;
-#[doc(hidden)]
 pub mod spans;
 pub mod steady_clock;
 pub mod timekeeper;

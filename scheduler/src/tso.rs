@@ -65,13 +65,11 @@ impl TimestampOracle {
     }
 
     /// Says that this oracle may be the first one of a cluster that has gone back to a copy.
-    #[doc(hidden)]
     pub fn take_name(&mut self, wall_ms: u64) {
         self.name = spans::name_at(wall_ms);
     }
 
     /// The span that a new upper bound adds. It must be durable together with that bound.
-    #[doc(hidden)]
     pub fn span_to(&self, bound_ms: u64) -> Span {
         let goes_on = self.name == 0 && self.bound_ms > 0;
         let from_ms = if goes_on { self.bound_ms } else { self.bound_ms.max(self.set_ms) };
@@ -80,7 +78,6 @@ impl TimestampOracle {
     }
 
     /// Uses a span that is durable by now.
-    #[doc(hidden)]
     pub fn enter(&mut self, span: Span) {
         self.set_bound_ms(span.to_ms);
         if span.name != 0 {

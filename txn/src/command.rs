@@ -71,13 +71,11 @@ pub trait Command {
     }
 
     /// The changes that the command brings. A quota may refuse those that have values.
-    #[doc(hidden)]
     fn changes(&self) -> &[Mutation] {
         &[]
     }
 
     /// The bytes of the values that the command brings. A store that is behind delays it by them.
-    #[doc(hidden)]
     fn value_bytes(&self) -> usize {
         0
     }
@@ -89,14 +87,12 @@ pub trait Command {
     }
 
     /// The outcome that a cleanup writes, if others may rely on it before the writes are applied.
-    #[doc(hidden)]
     fn ended<V: Deref<Target = [u8]>>(&self, facts: &[Facts<V>]) -> Option<Ended> {
         let _ = facts;
         None
     }
 
     /// The command's transaction, if it may share latches with the cleanups of other transactions.
-    #[doc(hidden)]
     fn follows_cleanups_as(&self) -> Option<Timestamp> {
         self.writer().map(|writer| writer.start_ts)
     }
@@ -143,7 +139,6 @@ pub trait Command {
 
 /// The outcome of a transaction. It was durable before its cleanup began, and holds even if the
 /// cleanup is never applied.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Ended {

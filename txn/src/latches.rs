@@ -226,13 +226,11 @@ impl Latches {
     }
 
     /// Whether [`Self::wait_for_write`] would wait at any timestamp.
-    #[doc(hidden)]
     pub fn holds_up_reads(&self, key: &Key) -> bool {
         self.0.borrow().write_before_read(key, Timestamp::MAX).is_some()
     }
 
     /// Returns `known` with the outcomes that cleanups in flight are writing on `keys`.
-    #[doc(hidden)]
     pub fn add_outcomes<'a>(
         &self,
         known: &'a KnownTransactions,
@@ -340,13 +338,11 @@ impl LatchGuard {
     }
 
     /// Tells successors whether the command's large values have records of their own.
-    #[doc(hidden)]
     pub fn set_value_records(&self, has_value_records: bool) {
         self.claim.has_value_records.set(has_value_records);
     }
 
     /// Like [`Self::set_in_flight`], with the result of [`Command::ended`].
-    #[doc(hidden)]
     pub fn set_in_flight_with(&self, commit_ts: Timestamp, ended: Option<Ended>) {
         self.claim.ended.set(ended);
         self.set_in_flight(commit_ts);

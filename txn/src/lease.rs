@@ -6,11 +6,8 @@
 //! - [`record`]: the transactional keys in which leases are stored;
 //! - [`table`]: the time that each lease has left, in the memory of the lease keeper.
 
-#[doc(hidden)]
 pub mod backlog;
-#[doc(hidden)]
 pub mod fence;
-#[doc(hidden)]
 pub mod line;
 pub mod record;
 pub mod table;
@@ -54,7 +51,6 @@ pub struct LeaseInfo {
     /// Its keys, if the call lists them.
     pub keys: Vec<Vec<u8>>,
     /// Whether it is first in the line that the call names.
-    #[doc(hidden)]
     pub is_first: bool,
 }
 

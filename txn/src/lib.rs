@@ -28,6 +28,9 @@
 //! Papers: Peng and Dabek, "Large-scale Incremental Processing Using Distributed Transactions and
 //! Notifications" (2010), §2.2, for locks with a primary key; Taft et al., "CockroachDB: The
 //! Resilient Geo-Distributed SQL Database" (2020), §3.2, for the commit in one round trip.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
+//! the items that `pinion-client` re-exports are stable.
 
 pub mod change;
 pub mod clock;
@@ -38,7 +41,6 @@ pub mod garbage;
 pub mod grace;
 pub mod key;
 pub mod latches;
-#[doc(hidden)]
 pub mod lease;
 pub mod lock_queue;
 pub mod lock_table;
@@ -46,10 +48,8 @@ pub mod read;
 pub mod reader;
 pub mod record;
 pub mod scan;
-#[doc(hidden)]
 pub mod value;
 
-#[doc(hidden)]
 pub mod testing;
 
 pub use change::{Change, Condition, Mutation, ValueBuffer};

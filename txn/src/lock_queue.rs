@@ -119,7 +119,6 @@ impl LockQueues {
     }
 
     /// The same for a transaction that may be a holder.
-    #[doc(hidden)]
     pub fn acquire_as(
         &self,
         start_ts: Timestamp,
@@ -147,7 +146,6 @@ impl LockQueues {
     }
 
     /// How many holders wait for a key.
-    #[doc(hidden)]
     pub fn holders_waiting(&self, key: &Key) -> usize {
         self.0.borrow().queues.get(key).map_or(0, |queue| queue.holders.len())
     }
@@ -188,7 +186,6 @@ impl LockQueues {
     }
 
     /// Whether a transaction would get a key without waiting.
-    #[doc(hidden)]
     pub fn is_free_for(&self, start_ts: Timestamp, key: &Key, now_ms: u64) -> bool {
         let mut table = self.0.borrow_mut();
         table.expire_owners(key, now_ms);

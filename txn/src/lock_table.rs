@@ -92,7 +92,6 @@ impl LockTable {
     }
 
     /// The record of a stored key in the family `lock`, if the table has a copy of it.
-    #[doc(hidden)]
     pub fn record(&self, stored: &[u8]) -> Option<&[u8]> {
         self.by_key.get(stored)?.whole().map(Lock::record)
     }
@@ -174,7 +173,6 @@ impl LockTable {
     }
 
     /// The same on a leader or on a follower.
-    #[doc(hidden)]
     pub fn apply_put_as(
         &mut self,
         is_leader: bool,
@@ -218,32 +216,27 @@ impl LockTable {
     }
 
     /// Notes that damaged keys were given up, so that the commits before `at` are incomplete.
-    #[doc(hidden)]
     pub fn note_loss(&mut self, at: Timestamp) {
         self.lost_at = self.lost_at.max(at);
     }
 
     /// The time of the last [loss](Self::note_loss), or 0.
-    #[doc(hidden)]
     pub fn lost_at(&self) -> Timestamp {
         self.lost_at
     }
 
     /// The large values that were replaced and may not be deleted yet.
-    #[doc(hidden)]
     pub fn replaced_values(&self) -> ReplacedValues {
         self.replaced
     }
 
     /// Begins a sweep. The driver takes its view of the records in the same step.
-    #[doc(hidden)]
     pub fn begin_sweep(&mut self, gc_safe_point: Timestamp) -> Sweep {
         self.unswept = ReplacedValues::default();
         Sweep { gc_safe_point, kept: ReplacedValues::default() }
     }
 
     /// Ends the last sweep, which has visited all records, and whose deletes are applied.
-    #[doc(hidden)]
     pub fn complete_sweep(&mut self, sweep: &Sweep) {
         self.replaced = sweep.kept;
         self.replaced.add(self.unswept);
@@ -267,7 +260,6 @@ impl LockTable {
     }
 
     /// Panics if the two indexes or the count of bytes disagree.
-    #[doc(hidden)]
     #[inline]
     pub fn check_invariants(&self) {
         assert_eq!(self.by_transaction.len(), self.by_key.len(), "each lock is in both indexes");

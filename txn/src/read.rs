@@ -298,7 +298,6 @@ pub async fn refresh<R: Reader>(
 }
 
 /// A key's newest version with its value, whatever is locked.
-#[doc(hidden)]
 pub async fn newest<R: Reader>(
     region: &R,
     key: &Key,
@@ -309,7 +308,6 @@ pub async fn newest<R: Reader>(
 }
 
 /// Whether a key's newest version has a value. It reads no value record.
-#[doc(hidden)]
 pub async fn exists<R: Reader>(region: &R, key: &Key) -> Result<bool, R::Error> {
     Ok(stored_newest(region, key).await?.is_some_and(|newest| !newest.is_delete))
 }

@@ -68,13 +68,11 @@ pub trait Cursor {
     fn value(&self) -> &[u8];
 
     /// Both of them.
-    #[doc(hidden)]
     fn pair(&self) -> (&[u8], &[u8]) {
         (self.key(), self.value())
     }
 
     /// Allows a walk over newest versions to leave out the deletes committed at or before `ts`.
-    #[doc(hidden)]
     fn skip_deletes_through(&mut self, ts: Timestamp) {
         let _ = ts;
     }
@@ -90,7 +88,6 @@ pub trait WriteSink {
 
     /// Whether large values get records of their own. A command asks when it writes one, and must
     /// get the same answer each time.
-    #[doc(hidden)]
     fn takes_value_records(&self) -> bool {
         false
     }

@@ -38,11 +38,11 @@ pub enum ScanEnd {
 }
 
 /// A stored key that is borrowed from its record. A long [`Key`] would take an allocation.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRef<'a>(&'a [u8]);
 
 impl KeyRef<'_> {
+    /// An owned copy of the key.
     pub fn to_key(self) -> Key {
         Key::from_stored(self.0)
     }
@@ -57,7 +57,6 @@ impl KeyRef<'_> {
 }
 
 /// Keys that one call looks at.
-#[doc(hidden)]
 pub const KEYS_MAX: usize = 20_000;
 
 /// Locks that a scan meets, looked at in the step in which it begins.
@@ -132,7 +131,6 @@ pub async fn scan<R: Reader>(
 }
 
 /// Like [`scan`], but it reads no value record. The caller reads those that it needs.
-#[doc(hidden)]
 pub async fn scan_stored<R: Reader>(
     region: &R,
     range: ScanRange<'_>,

@@ -9,7 +9,6 @@ use std::rc::Rc;
 const PIECE_BYTES: usize = 2048;
 
 /// The same as `Rc::from`.
-#[doc(hidden)]
 pub fn shared_copy(bytes: &[u8]) -> Rc<[u8]> {
     let mut copy = SharedCopy::new(bytes.len());
     copy.append(bytes);
@@ -17,7 +16,6 @@ pub fn shared_copy(bytes: &[u8]) -> Rc<[u8]> {
 }
 
 /// The same in parts, so that a task can yield between them.
-#[doc(hidden)]
 pub struct SharedCopy {
     bytes: Rc<[MaybeUninit<u8>]>,
     filled: usize,

@@ -6,13 +6,10 @@
 
 mod identity;
 
-#[doc(hidden)]
 pub use crate::os::btrfs::is_on_btrfs;
-#[doc(hidden)]
 pub use crate::os::fs::{rename_unless_taken, sync_directory};
 pub use crate::os::pacing::Hurry;
 pub(crate) use identity::anchor_is_gone;
-#[doc(hidden)]
 pub use identity::{Anchor, FileId, Stat, anchor, stat_all};
 
 use crate::dispatch::{Machine, dispatch, per_machine};
@@ -315,7 +312,6 @@ pub async fn hard_link(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Resu
 
 /// Whether the file system reports further names of a file, as after `cp -al`. Some never do, so
 /// this cannot protect a file that the store itself has linked. A simulated disk reports none.
-#[doc(hidden)]
 pub async fn has_other_names(path: &Path) -> io::Result<bool> {
     dispatch! {
         real => os::fs::has_other_names(path.to_owned()).await,
@@ -325,7 +321,6 @@ pub async fn has_other_names(path: &Path) -> io::Result<bool> {
 
 /// Makes an empty file under a provisional name. A leftover of that name is removed and not cut,
 /// because it may have another name in a copy of the directory. A simulated disk has no such copy.
-#[doc(hidden)]
 #[crate::compiled_once(?Send)]
 pub async fn create_provisional(path: &Path) -> io::Result<File> {
     dispatch! {
@@ -343,7 +338,6 @@ pub async fn create_provisional(path: &Path) -> io::Result<File> {
 }
 
 /// Whether [`hard_link`] has failed because there can be no such link, so that a copy has to do.
-#[doc(hidden)]
 pub fn is_link_refusal(error: &io::Error) -> bool {
     use libc::{EACCES, EINVAL, EMLINK, ENOSYS, EOPNOTSUPP, EPERM, EXDEV};
     // Android's policy and some SMB servers answer EACCES, and some FUSE programs EINVAL.
@@ -355,7 +349,6 @@ pub fn is_link_refusal(error: &io::Error) -> bool {
 
 /// Asks the file system to overwrite the blocks of this file in place, so that a write needs no
 /// free space. Returns `true` if it would do so only for an empty file, and this one has content.
-#[doc(hidden)]
 pub async fn avoid_copy_on_write(path: &Path) -> bool {
     dispatch! {
         real => os::fs::avoid_copy_on_write(path.to_owned()).await.unwrap_or(false),

@@ -17,11 +17,12 @@
 //! - A write runs to its end even when the future that asked for it is dropped; its offset may be
 //!   used again only after its completion was seen.
 //! - What crosses cores is `Send` and goes through a mailbox.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 
 mod allocator;
 mod backend;
 mod boxed;
-#[doc(hidden)]
 pub mod cold;
 mod copy;
 mod dispatch;
@@ -54,18 +55,14 @@ pub use allocator::CoreCached;
 /// generation unit that awaits it. The box ends that, and costs an allocation for each call. The
 /// future holds only the arguments that the body uses, so do not pass it an unused guard. A
 /// public future that is `Send` with some choice of features must stay so.
-#[doc(hidden)]
 pub use async_recursion::async_recursion as compiled_once;
-#[doc(hidden)]
 pub use backend::io_backend;
 pub use boxed::boxed;
 pub use copy::{SharedCopy, shared_copy};
 pub use pipeline::pipeline;
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
-#[doc(hidden)]
 pub use sync::{Notify, Semaphore, SemaphorePermit};
-#[doc(hidden)]
 pub use task::ShortSteps;
 pub use task::{
     JoinHandle, Lane, TimeSlice, after_ready_tasks, is_overdue, should_yield, spawn, spawn_in,

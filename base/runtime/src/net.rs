@@ -48,7 +48,6 @@ pub async fn resolve_all(names: &[String]) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// The same with all addresses of each name.
-#[doc(hidden)]
 pub async fn resolve_each(names: &[String]) -> io::Result<Vec<Vec<SocketAddr>>> {
     fn parts(name: &str) -> Option<(&str, u16)> {
         let (host, port) = name.rsplit_once(':')?;
@@ -127,7 +126,6 @@ impl TcpStream {
 
     /// Copies the first bytes that have arrived, without taking them and without waiting. Nothing
     /// may have been read before.
-    #[doc(hidden)]
     pub fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
         dispatch! { Stream, &self.0;
             real(stream) => crate::os::net::peek(stream.descriptor(), buffer),
@@ -139,7 +137,6 @@ impl TcpStream {
     ///
     /// # Errors
     /// Gives the stream back if no file descriptor is free.
-    #[doc(hidden)]
     pub fn detach(mut self) -> Result<DetachedStream, Self> {
         let socket = dispatch! { Stream, &mut self.0;
             real(stream) => stream.descriptor().try_clone_to_owned().map(Detached::Real),
@@ -150,7 +147,6 @@ impl TcpStream {
 }
 
 /// A connected socket on its way to another core. Dropping it closes the socket.
-#[doc(hidden)]
 pub struct DetachedStream(Detached);
 
 enum Detached {

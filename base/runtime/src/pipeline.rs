@@ -8,7 +8,6 @@ use futures_util::future::try_join;
 ///
 /// At most two pages are in memory. An error of `take` ends the work at once. One of `read` is
 /// returned after the pages before it were taken, as in a plain loop.
-#[doc(hidden)]
 pub async fn pipeline<T, E>(
     mut read: impl AsyncFnMut() -> Result<Option<T>, E>,
     mut take: impl AsyncFnMut(T) -> Result<(), E>,

@@ -13,7 +13,6 @@ pub fn stop_requested() -> impl Future<Output = &'static str> + Send {
 }
 
 /// Like [`stop_requested`], but the thread that takes the signal calls `then` with its name.
-#[doc(hidden)]
 pub fn on_stop(then: Box<dyn FnOnce(&'static str) + Send>) {
     // SAFETY: the set is initialised by sigemptyset before use, and both calls get valid pointers.
     let set = unsafe {

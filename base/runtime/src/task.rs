@@ -195,7 +195,6 @@ impl TimeSlice {
 }
 
 /// The steps of a loop that are too short for a look at the clock in each.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ShortSteps {
     until_look: u64,
@@ -220,7 +219,6 @@ impl ShortSteps {
 
 /// Whether this task has run well beyond its slice, so that even short steps should wait. A
 /// simulated task takes no time, and never has.
-#[doc(hidden)]
 pub fn is_overdue() -> bool {
     dispatch! {
         real => crate::lanes::task::is_overdue(),
@@ -230,7 +228,6 @@ pub fn is_overdue() -> bool {
 
 /// The names of some lengths of time, each with how often a task has held this core for longer. The
 /// time in which the thread had no processor counts too. A simulated task is never long.
-#[doc(hidden)]
 pub fn long_tasks() -> [(&'static str, u64); LONG_TASKS.len()] {
     let counts: [u64; LONG_TASKS.len()] = dispatch! {
         real => crate::lanes::task::long_polls(),

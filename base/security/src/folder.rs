@@ -132,7 +132,6 @@ impl Folder {
     }
 
     /// Fails if the folder is a user's, and only root can read one of its files.
-    #[doc(hidden)]
     pub fn check_owner(&self) -> Result<(), Error> {
         let owner = self.0.metadata().map_or(0, |it| it.uid());
         let is_closed =

@@ -144,7 +144,6 @@ impl Gate {
 
     /// Why other stores or clients must refuse this store now, as a sentence. It is cheap, and
     /// does not block.
-    #[doc(hidden)]
     pub fn unfit(&self) -> Option<String> {
         if let Some(why) = self.0.credentials.fault() {
             return Some(format!("the store's certificate {why}"));
@@ -163,13 +162,11 @@ impl Gate {
 
     /// Why connections to another store keep failing, if certificates are the cause. The fault may
     /// be that store's.
-    #[doc(hidden)]
     pub fn discord(&self) -> Option<String> {
         self.0.credentials.discord().lasting(now()).map(|failure| failure.why.clone())
     }
 
     /// The quotas under which the store refuses writes.
-    #[doc(hidden)]
     #[inline]
     pub fn exceeded_quotas(&self) -> &ExceededQuotas {
         &self.0.exceeded

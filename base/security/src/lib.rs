@@ -9,6 +9,9 @@
 //! - [`audit`]: the record of logins, refusals and administrators' calls.
 //!
 //! This crate knows no call of the wire. `pinion-capnp` decides which right each call needs.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
+//! the items that `pinion-client` re-exports are stable.
 
 pub mod audit;
 mod authority;
@@ -22,11 +25,8 @@ mod exceeded;
 mod folder;
 mod gate;
 mod limits;
-#[doc(hidden)]
 pub mod opening;
-#[doc(hidden)]
 pub mod rates;
-#[doc(hidden)]
 pub mod removals;
 mod rights;
 mod secret;
@@ -43,7 +43,6 @@ pub use certificate::{Certificate, utc};
 pub use credentials::{Credentials, Mode};
 pub use digest::Digest;
 pub use error::Error;
-#[doc(hidden)]
 pub use exceeded::{ExceededQuotas, QuotaUse};
 pub use folder::Folder;
 pub use gate::{Barred, CONFIRMED_MAX, Gate, Proof};
@@ -55,5 +54,4 @@ pub use shut_out::ShutOut;
 pub use stream::Stream;
 pub use subject::{Kind, Subject};
 pub use table::Table;
-#[doc(hidden)]
 pub use tls::chain::Chain;

@@ -6,7 +6,6 @@ use crate::table::{ADMIN, invalid, unknown};
 use crate::{Error, Table};
 
 /// Quotas of a cluster at most. The stores measure each of them again and again.
-#[doc(hidden)]
 pub const QUOTAS_MAX: usize = 256;
 /// Bytes of a quota's prefix at most. It is the default limit of a key.
 const PREFIX_BYTES_MAX: usize = 4 << 10;
@@ -62,7 +61,6 @@ impl Table {
     }
 
     /// Whether there is a limit or a quota. Release 0.3.0 would ignore them.
-    #[doc(hidden)]
     pub fn has_limits(&self) -> bool {
         !self.limits.is_empty() || !self.quotas.is_empty()
     }

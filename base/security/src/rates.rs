@@ -34,7 +34,9 @@ const PS_PER_SECOND: u64 = 1_000_000_000_000;
 /// The buckets of one user. The default has no limit.
 #[derive(Debug, Default)]
 pub struct Buckets {
+    /// Limits the calls.
     pub calls: Bucket,
+    /// Limits the bytes.
     pub bytes: Bucket,
     /// Bytes of a recent answer, which new connections expect for theirs. 0 before the first.
     pub answer_bytes: AtomicU64,
@@ -62,7 +64,6 @@ pub struct Place(u64);
 impl Buckets {
     /// Lets a poll of a watch pass in spite of a debt, unless earlier ones have used up their share
     /// of the rates. The poll must still be paid for.
-    #[doc(hidden)]
     pub fn take_overdraft(&self, cost: Duration, now: Instant) -> bool {
         let earliest = now.as_nanos().saturating_add_signed(-BURST_NS);
         let take = |due: u64| {
@@ -72,7 +73,6 @@ impl Buckets {
     }
 
     /// Adds the cost of such a poll's answer.
-    #[doc(hidden)]
     pub fn charge_overdraft(&self, cost: Duration) {
         let add = |due: u64| Some(due.saturating_add(overdraft_ns(cost)));
         let _ = self.overdraft_ns.fetch_update(Relaxed, Relaxed, add);
@@ -84,6 +84,7 @@ fn overdraft_ns(cost: Duration) -> u64 {
 }
 
 impl Bucket {
+    /// A full bucket for so many units a second. `None` is no limit.
     pub fn new(rate: Option<u64>, now: Instant) -> Self {
         let price_ps = rate.map_or(0, |rate| PS_PER_SECOND / rate.max(1)).cast_signed();
         let start = now.as_nanos().wrapping_add_signed(-BURST_NS);
@@ -117,7 +118,6 @@ impl Bucket {
     }
 
     /// Notes that a place has got its portion.
-    #[doc(hidden)]
     pub fn note_served(&self, place: Place) {
         let advance =
             |served: u64| (place.0.wrapping_sub(served).cast_signed() > 0).then_some(place.0);
@@ -125,7 +125,6 @@ impl Bucket {
     }
 
     /// Whether a later place has been served.
-    #[doc(hidden)]
     pub fn has_passed(&self, place: Place) -> bool {
         self.served.load(Relaxed).wrapping_sub(place.0).cast_signed() > 0
     }

@@ -104,13 +104,11 @@ impl Session {
 
     /// The user's name and limit, as of the last review. Only a user who is no administrator can
     /// have one.
-    #[doc(hidden)]
     pub fn limit(&self) -> Option<(&str, UserLimit)> {
         self.limit.as_ref().map(|(user, limit)| (user.as_str(), *limit))
     }
 
     /// The store's buckets for that limit, if it has a rate.
-    #[doc(hidden)]
     pub fn buckets(&self) -> Option<std::sync::Arc<crate::rates::Buckets>> {
         self.gate.rates().of(self.limit()?.0)
     }

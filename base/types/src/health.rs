@@ -50,7 +50,6 @@ impl Cause {
     ];
 
     /// All causes.
-    #[doc(hidden)]
     pub fn all() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().chain([Self::Files, Self::Clock])
     }
@@ -135,7 +134,6 @@ impl Judgement {
     /// A store's loss of files, if a region may have no majority without such stores: there are
     /// several, or the sound ones are too few. The cluster then needs them for reads, and could
     /// not make a write durable.
-    #[doc(hidden)]
     pub fn loss_without_majority(&self) -> Option<&Fault> {
         let loss = self.faults().find(|fault| fault.cause == Cause::Files)?;
         let answering = self.reports.keys().filter(|store| !self.absent.contains(*store));

@@ -3,12 +3,13 @@
 //!
 //! This crate is at the bottom: it imports none of the others, does no input or output, and knows
 //! no clock.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release. Only
+//! the items that `pinion-client` re-exports are stable.
 
-#[doc(hidden)]
 pub mod cold_sort;
 pub mod error_code;
 pub mod family;
-#[doc(hidden)]
 pub mod health;
 pub mod id;
 pub mod key;

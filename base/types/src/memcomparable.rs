@@ -43,7 +43,6 @@ pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The bytes of the encoded string that `bytes` begins with, as far as it is not cut off.
-#[doc(hidden)]
 pub fn decode_start(bytes: &[u8]) -> Vec<u8> {
     let mut decoded = Vec::new();
     for group in bytes.chunks(GROUP_LEN + 1) {

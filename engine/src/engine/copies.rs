@@ -11,13 +11,11 @@ use pinion_types::RegionId;
 impl Engine {
     /// Tells the engine that its file system has no hard links. It would copy without this call
     /// too, but would not keep room for that.
-    #[doc(hidden)]
     pub fn expect_copies(&self) {
         self.0.maintenance.copies_tables.set(true);
     }
 
     /// Refuses a split at these sorted keys if its copies would not fit.
-    #[doc(hidden)]
     pub fn check_room_for_split(&self, id: RegionId, keys: &[Vec<u8>]) -> Result<(), Error> {
         let Some(tree) = self.tree(id).filter(|_| self.copies_tables()) else { return Ok(()) };
         let (whole, mut bytes) = (tree.state(), 0);
@@ -43,7 +41,6 @@ impl Engine {
     }
 
     /// Whether the engine expects to copy tables.
-    #[doc(hidden)]
     pub fn copies_tables(&self) -> bool {
         self.0.maintenance.copies_tables.get()
     }

@@ -170,7 +170,6 @@ impl ManifestLog {
 impl Engine {
     /// Gives up a region's damaged tables of a family, and all older ones, whose deleted keys would
     /// otherwise come back. Returns whether there were any.
-    #[doc(hidden)]
     pub async fn give_up_tables(&self, id: RegionId, family: ColumnFamily) -> Result<bool, Error> {
         let region = self.region(id).ok_or(Error::NoSuchRegion { region: id })?;
         let _held = self.hold(&region).await?;

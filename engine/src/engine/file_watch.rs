@@ -34,7 +34,6 @@ const BATCH_MAX: usize = 512;
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Watches the files of a core.
-#[doc(hidden)]
 pub struct FileWatch {
     engine: Engine,
     root: FileId,

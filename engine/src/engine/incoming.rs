@@ -153,14 +153,12 @@ impl Engine {
 
     /// Whether the disk has no room for a snapshot. The errors are those of
     /// [`snapshot_fits_only_alone`](Self::snapshot_fits_only_alone).
-    #[doc(hidden)]
     pub async fn snapshot_lacks_room(&self, description: &[u8]) -> Result<bool, Error> {
         let decoded = SnapshotDescription::decode(description)?;
         Ok(self.room_lacking(&decoded, description.len()).await? > 0)
     }
 
     /// Removes what earlier tries have received of a region's snapshot, unless one is under way.
-    #[doc(hidden)]
     pub async fn discard_incoming(&self, region: RegionId) {
         if !self.0.receiving.borrow_mut().insert(region) {
             return;
@@ -294,7 +292,6 @@ impl IncomingSnapshot {
     }
 
     /// Whether `offset` is within a file, and bytes before it have yet to come.
-    #[doc(hidden)]
     pub fn lacks_bytes_before(&self, file: u64, offset: u64) -> bool {
         let is_ahead = |it: &Receiving| it.received() < offset && offset < it.file.bytes;
         !self.is_broken && self.files.iter().any(|it| it.file.number == file && is_ahead(it))

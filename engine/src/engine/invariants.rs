@@ -4,7 +4,6 @@ use super::{Engine, OpenRegion};
 
 impl Engine {
     /// Panics if the engine breaks an invariant. It reads no file.
-    #[doc(hidden)]
     #[inline]
     pub fn check_invariants(&self) {
         self.0.log.check_invariants();

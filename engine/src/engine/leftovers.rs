@@ -93,7 +93,6 @@ impl Leftovers {
 
     /// Keeps the tables of ended merges if a region lacks a table, since they may be its last copy.
     /// Only the logs' owner can tell whether a merge has ended.
-    #[doc(hidden)]
     pub fn keep_ended_merges(&mut self, data_dir: &Path, has_ended: &dyn Fn(StagedMerge) -> bool) {
         for staged in self.staged.iter().filter(|staged| has_ended(**staged)) {
             let directory: PathBuf = data_dir.join(staged.path());

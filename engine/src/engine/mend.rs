@@ -12,7 +12,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 /// A [`MendedView`] of a region that no structural step changes meanwhile.
-#[doc(hidden)]
 pub struct Mending {
     view: MendedView,
     _busy: Busy,
@@ -29,7 +28,6 @@ impl Deref for Mending {
 impl Engine {
     /// Reads all tables of a region, and returns their damage. With a token it also writes the
     /// replacements of the damaged tables, which the further steps name by that token.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn find_damage(
         &self,
@@ -71,7 +69,6 @@ impl Engine {
     }
 
     /// The region as it would be with the replacements. `None` if they are outdated.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn mending(&self, id: RegionId, token: u64) -> Option<Mending> {
         let region = self.region(id)?;
@@ -81,7 +78,6 @@ impl Engine {
 
     /// Makes the writes of the mending durable, and then puts the replacements in place. Returns
     /// `false` if they are outdated.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn replace_damaged(&self, id: RegionId, token: u64) -> Result<bool, Error> {
         let region = self.region(id).ok_or(Error::NoSuchRegion { region: id })?;

@@ -73,7 +73,6 @@ impl Opening {
     }
 
     /// Reads the core's log, and changes nothing.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn read(options: EngineOptions) -> Result<Self, Error> {
         let (log, recovered, unbegun) =
@@ -89,7 +88,6 @@ impl Opening {
     ///
     /// # Errors
     /// When a region cannot be opened.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn survey(
         &mut self,
@@ -122,7 +120,6 @@ impl Opening {
     }
 
     /// Makes the log ready for appends, or makes it.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn begin(&mut self) -> Result<(), Error> {
         let Some(unbegun) = self.unbegun.take() else { return Ok(()) };
@@ -134,13 +131,11 @@ impl Opening {
     }
 
     /// The core's settings.
-    #[doc(hidden)]
     pub fn options(&self) -> &EngineOptions {
         &self.options
     }
 
     /// A file of the log with a gap that no start has got past yet.
-    #[doc(hidden)]
     pub fn new_gap(&self) -> Option<PathBuf> {
         self.log.checker().new_gap()
     }
@@ -157,7 +152,6 @@ impl Opening {
     }
 
     /// Lets the log keep entries for other stores: see [`Log::retain`].
-    #[doc(hidden)]
     pub fn begin_retaining(&self) {
         self.log.begin_retaining();
     }

@@ -22,7 +22,6 @@ use std::time::Duration;
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// The result of a [`TableScrub`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum Scrubbed {
     /// Every byte is right.
@@ -38,7 +37,6 @@ pub enum Scrubbed {
 }
 
 /// The check of one table.
-#[doc(hidden)]
 pub struct TableScrub {
     /// The table's number in its region.
     pub file: u64,

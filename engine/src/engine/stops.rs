@@ -55,7 +55,6 @@ async fn unmark(directory: &Path) -> std::io::Result<()> {
 
 impl Engine {
     /// The damage for which the start has stopped a region.
-    #[doc(hidden)]
     pub fn stop_of(&self, id: RegionId) -> Option<Stop> {
         self.region(id)?.stop.get()
     }
@@ -65,7 +64,6 @@ impl Engine {
     ///
     /// # Errors
     /// If the manifest has more damage. The region then stays as it is.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn lift_stop(&self, id: RegionId) -> Result<Option<RecoveredRegion>, Error> {
         let (directory, mut reopened) = (self.region_directory(id), None);

@@ -29,7 +29,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const REPORTED_FOR: Duration = Duration::from_secs(5);
 
 /// The work that writers wait for.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Slowed {
@@ -112,7 +111,6 @@ impl Throttle {
 }
 
 /// A writer's place in a queue. The first or last that leaves before its turn costs others no time.
-#[doc(hidden)]
 pub struct WriterPlace {
     engine: Engine,
     cause: Slowed,
@@ -155,7 +153,6 @@ impl Drop for WriterPlace {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Puts a write of `bytes` in the queue for this work. `None` if that work is not behind.
     pub fn queue_writer(&self, cause: Slowed, bytes: usize) -> Option<WriterPlace> {

@@ -61,14 +61,12 @@ impl Log {
     }
 
     /// Bytes of memory that the index takes. It visits all streams.
-    #[doc(hidden)]
     pub fn index_bytes(&self) -> usize {
         let streams: usize = self.0.state.borrow().streams.values().map(Stream::memory_bytes).sum();
         streams + self.0.segments.borrow().memory_bytes()
     }
 
     /// About the same as of a moment ago, without that visit.
-    #[doc(hidden)]
     pub fn recent_index_bytes(&self) -> usize {
         let Sums { slots, retained_slots, runs, .. } = self.0.bounds.borrow().sums;
         let streams = usize::try_from(slots + retained_slots + runs).unwrap_or(usize::MAX);
@@ -76,13 +74,11 @@ impl Log {
     }
 
     /// Bytes of memory of what is being collected or written.
-    #[doc(hidden)]
     pub fn buffer_bytes(&self) -> usize {
         self.0.writer.borrow().memory_bytes() + self.0.archive.borrow().buffer_bytes
     }
 
     /// By how many bytes the log or its index exceeds its bound.
-    #[doc(hidden)]
     pub fn excess_bytes(&self) -> u64 {
         self.replay_excess().max(self.0.bounds.borrow().index_excess())
     }
@@ -103,7 +99,6 @@ impl Log {
     }
 
     /// Bytes of log that a start would read.
-    #[doc(hidden)]
     pub fn replay_bytes(&self) -> u64 {
         self.live_bytes() + self.0.bounds.borrow().sums.archived
     }

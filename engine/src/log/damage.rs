@@ -222,14 +222,12 @@ impl Log {
     }
 
     /// The first entry from a position on that was given up and is not restored.
-    #[doc(hidden)]
     pub fn first_lost(&self, id: RegionId, from: LogIndex) -> Option<LogIndex> {
         self.with(id, |it| Some(*it.substitutes.range(from..).find(|it| it.1.is_none())?.0))?
     }
 
     /// Takes another member's entry for one that was given up, if it must be the same: both have it
     /// committed, or in the same term. Returns whether it was taken.
-    #[doc(hidden)]
     pub fn restore_entry(&self, id: RegionId, entry: LogEntry, their_commit: LogIndex) -> bool {
         let mut state = self.0.state.borrow_mut();
         let Some(stream) = state.streams.get_mut(&id) else { return false };
@@ -247,14 +245,12 @@ impl Log {
     }
 
     /// The last entry of a stream that was given up, restored or not.
-    #[doc(hidden)]
     pub fn last_damaged(&self, id: RegionId) -> Option<LogIndex> {
         self.with(id, |stream| stream.substitutes.keys().next_back().copied())?
     }
 
     /// The streams in which a read or the scrub has met damage, each with a position behind it. The
     /// owner is to flush and compact them through there, and to give up what they retain.
-    #[doc(hidden)]
     pub fn unreadable(&self) -> Vec<(RegionId, LogIndex)> {
         let State { damage, streams, .. } = &mut *self.0.state.borrow_mut();
         damage.unreadable.retain(|id, index| {

@@ -382,7 +382,6 @@ impl Log {
 
     /// Whether a stream has not applied an entry while the cache turned over twice. Such a stream
     /// should take no more, or it would fill the cache that all streams share.
-    #[doc(hidden)]
     pub fn is_overdue(&self, id: RegionId) -> bool {
         let state = self.0.state.borrow();
         state.streams.get(&id).zip(state.applied.get(&id)).is_some_and(|(stream, applied)| {

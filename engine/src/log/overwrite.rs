@@ -71,7 +71,6 @@ impl Log {
     }
 
     /// Has `make_room` called once, when a write next finds no room. It must not block.
-    #[doc(hidden)]
     pub fn when_full(&self, make_room: Box<dyn FnOnce()>) {
         self.0.overwrites.make_room.set(Some(make_room));
     }

@@ -31,13 +31,11 @@ impl Log {
     }
 
     /// Keeps a stream's entries from a position on, as far as they are still there.
-    #[doc(hidden)]
     pub fn retain(&self, id: RegionId, from: LogIndex) {
         self.change_retention(id, |stream| stream.needed_from = from.max(UNTOLD.next()));
     }
 
     /// Keeps none of a stream's entries up to a position for others.
-    #[doc(hidden)]
     pub fn give_up_retained(&self, id: RegionId, through: LogIndex) {
         self.change_retention(id, |stream| stream.give_up(through));
     }
@@ -51,7 +49,6 @@ impl Log {
 
     /// Says whether the archive may be written, and gives up all that is retained if that exceeds
     /// `retained_bytes_max`. Frees what is no longer retained. To be called regularly.
-    #[doc(hidden)]
     pub fn limit_archive(&self, is_allowed: Option<bool>, retained_bytes_max: u64) {
         let was_allowed =
             std::mem::replace(&mut self.0.archive.borrow_mut().is_allowed, is_allowed);
@@ -73,25 +70,21 @@ impl Log {
     }
 
     /// Bytes that are kept only for others.
-    #[doc(hidden)]
     pub fn retained_bytes(&self) -> u64 {
         self.0.bounds.borrow().sums.retained
     }
 
     /// The first entry of a stream that another member can get. The term before it is known.
-    #[doc(hidden)]
     pub fn first_retained(&self, id: RegionId) -> LogIndex {
         self.with(id, Stream::first_retained).unwrap_or(LogIndex(1))
     }
 
     /// Like [`term`](Self::term), also of retained entries.
-    #[doc(hidden)]
     pub fn retained_term(&self, id: RegionId, index: LogIndex) -> Option<Term> {
         self.term(id, index).or_else(|| self.with(id, |stream| stream.known_term(index))?)
     }
 
     /// Bytes of the payloads of a stream's entries from a position on, retained ones included.
-    #[doc(hidden)]
     pub fn bytes_since(&self, id: RegionId, low: LogIndex) -> u64 {
         self.with(id, |stream| stream.bytes(low, stream.slots.end())).unwrap_or_default()
     }
@@ -99,7 +92,6 @@ impl Log {
     /// Like [`entries`](Self::entries), for a member that is behind. If its entries are scattered
     /// among those of other streams, all that members lack is archived first. The segments are then
     /// read once, and not once for each stream.
-    #[doc(hidden)]
     pub async fn entries_for_member(
         &self,
         id: RegionId,

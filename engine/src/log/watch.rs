@@ -246,7 +246,6 @@ fn leave_lost_segments(log: &Log) -> bool {
 impl Log {
     /// Refuses writes from outside from a moment on, because files are lost; or takes them again.
     /// The store's own records are still taken, because reads and backups need them.
-    #[doc(hidden)]
     pub fn refuse_writes(&self, refusal: Option<(Instant, String)>) {
         self.0.segments.borrow_mut().losses.refusal = refusal;
     }

@@ -323,7 +323,6 @@ impl Log {
     }
 
     /// The writes since the start, and the time in which at least one was in flight.
-    #[doc(hidden)]
     pub fn disk_times(&self) -> (DiskTimes, Duration) {
         let writer = self.0.writer.borrow();
         let oldest = writer.in_flight.iter().find(|group| !group.written);
@@ -331,7 +330,6 @@ impl Log {
     }
 
     /// Bytes of the groups that were written since the start, with their padding.
-    #[doc(hidden)]
     pub fn written_bytes(&self) -> u64 {
         self.0.writer.borrow().written_bytes
     }

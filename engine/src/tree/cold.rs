@@ -19,7 +19,6 @@ const ROUNDS_MAX: usize = 3;
 const READS_MAX: usize = 16;
 
 /// What a lookup in memory has found.
-#[doc(hidden)]
 pub enum Probe {
     /// The key's value, or that it has none.
     Known(Option<Value>),
@@ -30,7 +29,6 @@ pub enum Probe {
 }
 
 /// A small block that a lookup lacks. No memtable and no newer table has the key.
-#[doc(hidden)]
 pub struct Miss<'a> {
     pub(super) version: &'a Rc<Version>,
     pub(super) table: &'a Rc<TableHandle>,
@@ -41,7 +39,6 @@ pub struct Miss<'a> {
 
 /// The rest of a lookup that needs a small block. It finds the value that the key had at the
 /// lookup, because it goes on in the tables of that moment.
-#[doc(hidden)]
 pub struct SmallRead {
     version: Rc<Version>,
     table: Rc<TableHandle>,
@@ -54,12 +51,10 @@ pub struct SmallRead {
 }
 
 /// Blocks that stay in the cache until this is dropped.
-#[doc(hidden)]
 pub struct HeldBlocks(Vec<Block>);
 
 impl Tree {
     /// As [`Self::get_cached`], and says what has to be read.
-    #[doc(hidden)]
     pub fn probe(&self, family: ColumnFamily, key: &[u8]) -> Probe {
         let (view, key) = (self.0.view.borrow(), self.tree_key(family, key));
         let at = view.active.last_sequence();
@@ -77,7 +72,6 @@ impl Tree {
     }
 
     /// Reads the small blocks that gets of these stored keys will need, all at the same time.
-    #[doc(hidden)]
     pub async fn read_ahead(&self, mut keys: Vec<(ColumnFamily, &[u8])>) -> HeldBlocks {
         let mut held = HeldBlocks(Vec::new());
         let mut begun = Vec::new();

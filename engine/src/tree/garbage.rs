@@ -48,7 +48,6 @@ pub trait CompactionFilter {
 
     /// Whether the first 32 bytes of a large value give the same answers as all of it. The filter
     /// may then get only those, which spares reading the value.
-    #[doc(hidden)]
     fn judges_by_head(&self) -> bool {
         false
     }
@@ -62,7 +61,6 @@ pub trait CompactionFilter {
 
     /// Whether this stored key has a large value that the owner deletes when it is garbage. A calm
     /// core spends more on freeing its room.
-    #[doc(hidden)]
     fn is_value_record(&self, family: ColumnFamily, key: &[u8]) -> bool {
         let _ = (family, key);
         false

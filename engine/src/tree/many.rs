@@ -32,7 +32,6 @@ impl<'a> Get<'a> {
 }
 
 /// What [`get_many`] has found in memory.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub enum Cached<'a> {
     /// The key's value, or that it has none.
@@ -60,7 +59,6 @@ pub fn get_many_cached<'a>(
 }
 
 /// The same, and says what has to be read.
-#[doc(hidden)]
 pub fn get_many<'a>(
     gets: impl IntoIterator<Item = Get<'a>>,
     mut each: impl FnMut(usize, Cached<'_>),

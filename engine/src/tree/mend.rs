@@ -38,7 +38,6 @@ pub(crate) struct Replacements {
 }
 
 /// A tree at one moment, as it would be with the replacements.
-#[doc(hidden)]
 pub struct MendedView {
     tree: Tree,
     replacements: Rc<Replacements>,

@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 impl Tree {
     /// Like [`Self::open`], but no file is removed, and the tree takes no edits.
-    #[doc(hidden)]
     pub async fn open_read_only(
         cache: Rc<BlockCache>,
         directory: PathBuf,

@@ -100,7 +100,6 @@ impl Tree {
     ///
     /// # Errors
     /// When a bound lies within a table that cannot be read.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn usage(
         &self,

@@ -175,7 +175,6 @@ impl Tree {
     }
 
     /// Notes that a tombstone was written over a value of so many bytes.
-    #[doc(hidden)]
     pub fn note_deleted(&self, bytes: u64) {
         let estimated = &self.0.estimated;
         estimated.has_deleted.set(true);

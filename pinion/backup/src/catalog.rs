@@ -43,7 +43,6 @@ pub enum State {
 
 impl State {
     /// What the manifest says, if there is one that can be read.
-    #[doc(hidden)]
     pub fn summary(&self) -> Option<&Summary> {
         match self {
             Self::Complete(it) | Self::WithoutBase(it, _) | Self::Broken(it, _) => Some(it),
@@ -52,7 +51,6 @@ impl State {
     }
 
     /// Why a backup that has a manifest cannot be restored.
-    #[doc(hidden)]
     pub fn fault(&self) -> Option<String> {
         match self {
             Self::Complete(_) | Self::Unfinished => None,

@@ -56,7 +56,6 @@ pub trait Storage {
     }
 
     /// A sentence for each thing that may be of a backup, and that `folders` and `list` leave out.
-    #[doc(hidden)]
     fn passed_over(&self) -> LocalBoxFuture<'_, Vec<String>> {
         Box::pin(std::future::ready(Vec::new()))
     }

@@ -18,6 +18,8 @@
 //!
 //! The entry points await boxed futures, so their work is compiled and optimised in this crate,
 //! and not in the caller's.
+//!
+//! This crate is internal to Pinion. Its interface is unstable, and may change in any release.
 
 mod borders;
 mod catalog;
@@ -48,9 +50,7 @@ mod users;
 mod verify;
 
 pub use catalog::{Listed, State, Summary, list};
-#[doc(hidden)]
 pub use configuration::ClusterRecords;
-#[doc(hidden)]
 pub use create::assembly::{Assembly, OwnedPair};
 pub use create::{CreateOptions, create};
 pub use destination::{Destination, S3Options, Storage};
@@ -59,15 +59,11 @@ pub use error::Error;
 pub use follow::{FollowOptions, follow};
 pub use format::{BackupId, FormatError};
 pub use history::time_of;
-#[doc(hidden)]
 pub use plain_changes::plain_changes;
 pub use progress::Event;
-#[doc(hidden)]
 pub use prune::prune_observed;
 pub use prune::{PruneOptions, prune};
-#[doc(hidden)]
 pub use restore::Omission;
 pub use restore::{RestoreOptions, Restored, Until, restore};
-#[doc(hidden)]
 pub use unread::unread;
 pub use verify::verify;

@@ -16,7 +16,6 @@ const PARALLEL: usize = 16;
 
 /// A warning if a sample of the change files has plain ones. It never fails a command: what cannot
 /// be listed or read is passed over.
-#[doc(hidden)]
 pub async fn plain_changes(destination: &Destination) -> Option<String> {
     warning(destination).await
 }

@@ -12,7 +12,6 @@ pub enum Event {
     /// A backup has read so many more bytes of keys and values.
     Read(u64),
     /// A backup that was interrupted is finished first, and becomes the base of the new one.
-    #[doc(hidden)]
     Continued,
     /// Something that the user should know, as a sentence.
     Notice(String),

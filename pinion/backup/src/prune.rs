@@ -49,7 +49,6 @@ impl PruneOptions {
 
     /// Whether to read the data of the backups that take the place of older ones. Default true.
     /// Otherwise a backup counts if its files are there and are long enough.
-    #[doc(hidden)]
     pub fn verify(self, verify: bool) -> Self {
         Self { verify, ..self }
     }
@@ -68,7 +67,6 @@ pub async fn prune(
 }
 
 /// Does what [`prune`] does, and names the backups that do not count.
-#[doc(hidden)]
 pub async fn prune_observed(
     destination: &Destination,
     options: PruneOptions,

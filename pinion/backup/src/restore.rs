@@ -122,7 +122,6 @@ impl RestoreOptions {
 
     /// Whether to add the backup's users, roles and limits. By default a restore of all keys does.
     /// `true` also adds the quotas. Revocations are always added.
-    #[doc(hidden)]
     pub fn users(self, users: bool) -> Self {
         Self { users: Some(users), ..self }
     }
@@ -177,10 +176,8 @@ pub struct Restored {
     /// The changes after the backup that it has written.
     pub changes: u64,
     /// The time that was asked for, in this run or in the one that it has continued.
-    #[doc(hidden)]
     pub until: Option<Until>,
     /// What it has left out, though the old cluster had it.
-    #[doc(hidden)]
     pub left_out: Vec<Omission>,
 }
 

@@ -15,7 +15,6 @@ const TOLD_MAX: usize = 20;
 
 /// A sentence for each thing that is not read. A folder that cannot be listed is passed over: a
 /// destination may have folders of other owners, such as `lost+found`.
-#[doc(hidden)]
 pub async fn unread(destination: &Destination) -> Vec<String> {
     let mut found = destination.passed_over().await;
     let mut name = |path: &str, why: &str| {

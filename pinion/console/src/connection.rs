@@ -84,7 +84,6 @@ pub struct IdentityArguments {
 }
 
 /// The priority of a command that may keep a cluster busy.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct Priority {
     /// Lets other clients go first. While a store has any, this command gets a small share of its
@@ -94,7 +93,6 @@ pub struct Priority {
 }
 
 /// Names the connections of this process after its command.
-#[doc(hidden)]
 pub fn name_connections(command: &str) {
     NAME.get_or_init(|| format!("pinion {command}"));
 }
@@ -178,7 +176,6 @@ impl ConnectArguments {
     }
 
     /// The same with a priority.
-    #[doc(hidden)]
     pub async fn open_with(&self, priority: Priority) -> anyhow::Result<Cluster> {
         connect_with(&self.connect, self.cluster, &self.identity, Some(self.timeout), priority)
             .await

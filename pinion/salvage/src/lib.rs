@@ -31,7 +31,6 @@ mod tables;
 mod txn;
 mod writes;
 
-#[doc(hidden)]
 pub use report::{FILE_NAME as REPORT_NAME, Findings, Outcome, Report};
 
 use destination::Staging;
@@ -45,7 +44,6 @@ use std::path::Path;
 use system::System;
 
 /// What to salvage, and into what.
-#[doc(hidden)]
 pub struct Options<'a> {
     /// The data directory of a stopped store.
     pub source: &'a Path,
@@ -72,7 +70,6 @@ struct Salvaged {
 }
 
 /// Salvages a directory. The calling thread does the work.
-#[doc(hidden)]
 pub fn run(options: Options<'_>) -> anyhow::Result<(Outcome, Report)> {
     let config = (!options.backup).then(|| new_store::settings(options.config)).transpose()?;
     let source = Source::open(options.source)?;

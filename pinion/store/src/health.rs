@@ -158,7 +158,6 @@ impl Health {
     }
 
     /// The stores whose disks the scheduler finds much slower than the others.
-    #[doc(hidden)]
     pub fn slow_stores(&self) -> Vec<u64> {
         let stores = self.scheduler.iter().flat_map(|state| &state.stores);
         let slow = stores.filter(|store| store.condition == "slow").map(|store| store.store.0);

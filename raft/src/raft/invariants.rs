@@ -6,7 +6,6 @@ use crate::{HardState, MessageKind, NO_PEER, RawNode, Role, Storage, confchange}
 impl<S: Storage> RawNode<S> {
     /// Panics if the node breaks an invariant. It takes time in proportion to the entries in
     /// memory, and does not ask the storage.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         let raft = self.raft();
         raft.log.check_invariants();

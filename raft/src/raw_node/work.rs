@@ -67,7 +67,6 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// The same, but the entries of the write are appended to a list that all nodes share.
-    #[doc(hidden)]
     pub fn take_work_into(&mut self, work: &mut Work, entries: &mut Vec<Entry>) -> Option<Write> {
         assert!(self.async_storage_writes, "work is taken with asynchronous writes only");
         assert!(work.committed_entries.is_empty(), "entries of another node were not applied");
@@ -128,7 +127,6 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// The same, but the messages are appended to a list that all nodes share.
-    #[doc(hidden)]
     pub fn written_into(&mut self, write: Write, messages: &mut Vec<Message>) {
         let from = self.raft.id;
         for mut response in write.responses {

@@ -48,7 +48,6 @@ pub struct Resident {
     /// `None` for the system region and for a replica without data yet, which no measure moves.
     zone: Option<u8>,
     /// The number of its leader's core, if it follows a store with as many cores.
-    #[doc(hidden)]
     pub preferred: Option<CoreId>,
 }
 

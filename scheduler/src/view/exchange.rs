@@ -38,7 +38,6 @@ pub struct Directions {
     /// Which regions the store may split by load.
     pub policy: SplitPolicy,
     /// The stores that are down.
-    #[doc(hidden)]
     pub down: Vec<StoreId>,
 }
 

@@ -40,7 +40,6 @@ impl ComputedPrewrite {
 
     /// The same, which fails if others have committed a change or a check of one of these keys
     /// after its timestamp.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_owned(self, owned: &BTreeMap<Key, Timestamp>) -> Self {
         let owned = self.keys().filter_map(|key| Some((key.clone(), *owned.get(key)?))).collect();
@@ -48,13 +47,11 @@ impl ComputedPrewrite {
     }
 
     /// Those keys of [`Self::with_owned`] that the prewrite has.
-    #[doc(hidden)]
     pub fn owned(&self) -> &BTreeMap<Key, Timestamp> {
         &self.owned
     }
 
     /// Whether any value is computed.
-    #[doc(hidden)]
     pub fn computes(&self) -> bool {
         self.operations.iter().any(|operations| !operations.is_empty())
     }

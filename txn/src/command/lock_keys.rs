@@ -26,10 +26,8 @@ pub struct LockKeys {
     /// Whether the caller needs no versions.
     pub keys_only: bool,
     /// Whether the transaction has locks from earlier calls.
-    #[doc(hidden)]
     pub has_locks: bool,
     /// How long the call waits with locks until the caller wants to report that; 0 for no limit.
-    #[doc(hidden)]
     pub report_after_ms: u16,
 }
 

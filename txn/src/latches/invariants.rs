@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 impl Latches {
     /// Panics if the latches break an invariant.
-    #[doc(hidden)]
     #[inline]
     pub fn check_invariants(&self) {
         let table = self.0.borrow();
@@ -30,7 +29,6 @@ impl Latches {
     }
 
     /// Whether a guard is of these latches.
-    #[doc(hidden)]
     #[inline]
     pub fn have_granted(&self, guard: &LatchGuard) -> bool {
         Rc::ptr_eq(&self.0, &guard.latches.0)

@@ -57,7 +57,6 @@ pub struct Grant {
 
 /// From which timestamp on a cluster's keys in the form of a record are records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct Since(pub Timestamp);
 
 impl Since {
@@ -86,13 +85,11 @@ impl Since {
 }
 
 /// Whether a caller's key has the exact form of a record.
-#[doc(hidden)]
 pub fn has_form(key: &[u8]) -> bool {
     Record::parse(key).is_some()
 }
 
 /// Whether a key may sort among or after the records. It costs one comparison.
-#[doc(hidden)]
 #[inline]
 pub fn is_near(key: &Key) -> bool {
     matches!(key.stored(), [_, 0xff, 0xff, 0xff, ..])
@@ -130,7 +127,6 @@ impl<'a> Record<'a> {
     }
 
     /// Whether the record can have this value.
-    #[doc(hidden)]
     pub fn may_have(self, value: &[u8]) -> bool {
         match self {
             Self::Epoch => value.len() == size_of::<u64>(),
@@ -143,7 +139,6 @@ impl<'a> Record<'a> {
 
     /// Whether a put or a deletion at about this time looks like the work of leases, whose ids and
     /// epochs are timestamps. It decides only where an earlier release has left no [`Since`].
-    #[doc(hidden)]
     pub fn is_plausible(self, value: Option<&[u8]>, at: Timestamp) -> bool {
         let number = match self {
             Self::Epoch => value.and_then(<[u8]>::first_chunk).copied().map(u64::from_le_bytes),
@@ -155,7 +150,6 @@ impl<'a> Record<'a> {
     }
 
     /// The range of the records of its kind whose ids begin with the same byte.
-    #[doc(hidden)]
     pub fn neighbours(self) -> (Vec<u8>, Vec<u8>) {
         let mut start = self.key();
         start.truncate(PREFIX.len() + 2);

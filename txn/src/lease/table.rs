@@ -65,7 +65,6 @@ impl LeaseTable {
 
     /// Takes back the decision of an end that is certainly not written. The lease has no time left
     /// and can be kept alive, but no tick ends it until then.
-    #[doc(hidden)]
     pub fn postpone(&mut self, id: LeaseId) {
         if let Some(entry) = self.leases.get_mut(&id) {
             entry.end.get_or_insert(Duration::ZERO);
@@ -73,13 +72,11 @@ impl LeaseTable {
     }
 
     /// Whether a lease [is ending](Self::is_ending), or its end is [postponed](Self::postpone).
-    #[doc(hidden)]
     pub fn is_due(&self, id: LeaseId) -> bool {
         self.leases.get(&id).is_some_and(|entry| entry.end.is_none_or(|end| end.is_zero()))
     }
 
     /// Whether a lease has no durable end yet.
-    #[doc(hidden)]
     pub fn contains(&self, id: LeaseId) -> bool {
         self.leases.contains_key(&id)
     }
@@ -129,7 +126,6 @@ impl LeaseTable {
     }
 
     /// Lets a user's leases leave and enter a line. Returns `false` if there are too many lines.
-    #[doc(hidden)]
     pub fn line_up(&mut self, call: &LineCall, now: Duration) -> bool {
         let (time, user) = (self.time(now), call.user.as_str());
         let is_own = |id: &LeaseId| {
@@ -147,13 +143,11 @@ impl LeaseTable {
     }
 
     /// The earliest waiter for a call's lock. A try passes the waiters that have not asked lately.
-    #[doc(hidden)]
     pub fn first_in_line(&self, call: &LineCall, now: Duration) -> Option<LeaseId> {
         self.lines.first_for(call, self.time(now))
     }
 
     /// Wakes a call when one of these waiters is first, leaves, ends, or is named again.
-    #[doc(hidden)]
     pub fn wake_on_change(&mut self, ids: &[LeaseId], waker: &Waker) {
         for id in ids {
             self.lines.wake_on_change(*id, waker);
@@ -161,13 +155,11 @@ impl LeaseTable {
     }
 
     /// Notes that the present leases may have stood in the lines of a former keeper.
-    #[doc(hidden)]
     pub fn expect_waiters(&mut self, now: Duration) {
         self.expected = self.leases.keys().next_back().map(|id| (*id, self.time(now) + REJOIN_MAX));
     }
 
     /// Whether an earlier waiter than this one may not have found the new keeper yet.
-    #[doc(hidden)]
     pub fn expects_waiter_before(&self, id: LeaseId, now: Duration) -> bool {
         let Some((youngest, until)) = self.expected else { return false };
         let oldest = self.leases.range(..id).next();

@@ -4,7 +4,6 @@ use super::LockQueues;
 
 impl LockQueues {
     /// Panics if the locks break an invariant.
-    #[doc(hidden)]
     #[inline]
     pub fn check_invariants(&self) {
         let table = self.0.borrow();

@@ -94,7 +94,6 @@ impl<V: Deref<Target = [u8]>> Lock<V> {
     }
 
     /// Whether [`Self::decode`] would succeed. It allocates nothing.
-    #[doc(hidden)]
     pub fn is_valid(record: V) -> bool {
         Self::decode_with(record, |_| Bytes::new()).is_ok()
     }
@@ -160,7 +159,6 @@ impl<V: Deref<Target = [u8]>> Lock<V> {
     }
 
     /// The value's own record, if it has one.
-    #[doc(hidden)]
     pub fn reference(&self) -> Option<ValueRef> {
         self.reference
     }

@@ -73,13 +73,11 @@ impl<V: Deref<Target = [u8]>> Version<V> {
     }
 
     /// The value as the version's record has it; `None` for a delete.
-    #[doc(hidden)]
     pub fn stored(&self) -> Option<Stored<'_>> {
         self.reference.map(Stored::Apart).or_else(|| self.value().map(Stored::Inline))
     }
 
     /// The value record that has to be read before [`Self::value`].
-    #[doc(hidden)]
     pub fn unread(&self) -> Option<ValueRef> {
         self.reference.filter(|_| !self.is_loaded)
     }

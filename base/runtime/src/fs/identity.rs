@@ -63,7 +63,6 @@ pub(crate) fn anchor_is_gone(directory: &Path) -> io::Error {
 
 impl File {
     /// Describes the open file, whatever has become of its name.
-    #[doc(hidden)]
     pub fn stat(&self) -> io::Result<Stat> {
         dispatch! { Handle, &self.0;
             real(file) => os::identity::stat_open(std::os::fd::AsFd::as_fd(file)),
@@ -73,7 +72,6 @@ impl File {
 
     /// Makes this file and all its clones stand for `copy`, and closes the old file. The copy must
     /// have the same content and options, and no write may be under way.
-    #[doc(hidden)]
     pub async fn switch_to(&self, copy: Self) -> io::Result<()> {
         dispatch! { Handle, &self.0;
             real(file) => {

@@ -27,7 +27,6 @@ pub fn processor_quota() -> Option<usize> {
 }
 
 /// How much the quotas of this process's control groups have held it back.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Throttling {
@@ -38,13 +37,11 @@ pub struct Throttling {
 }
 
 /// Reads those figures from the kernel's files, so no core may call it.
-#[doc(hidden)]
 pub fn throttling() -> Throttling {
     Cgroups::own().throttling()
 }
 
 /// The same quota in thousandths of a processor.
-#[doc(hidden)]
 pub fn processor_quota_millis() -> Option<usize> {
     Cgroups::own().processor_quota_millis()
 }

@@ -28,7 +28,6 @@ thread_local! {
 }
 
 /// Has the effect of [`hurry_large_writes`](crate::fs::hurry_large_writes) until it is dropped.
-#[doc(hidden)]
 pub struct Hurry(PhantomData<*const ()>);
 
 impl Hurry {

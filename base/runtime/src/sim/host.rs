@@ -227,13 +227,11 @@ impl Host {
     }
 
     /// The same for the tasks of one core.
-    #[doc(hidden)]
     pub fn pause_core(&self, core: CoreId) {
         self.node.paused_core.set(Some(core.0));
     }
 
     /// Stops its tasks and both its clocks, as a hypervisor does. The clocks lose that time.
-    #[doc(hidden)]
     pub fn pause_with_clocks(&self) {
         self.pause();
         self.node.clock.set_stopped(self.world.now(), true);
@@ -252,13 +250,11 @@ impl Host {
     /// Gives each of its cores a capacity: it is so many times slower than a real core. With zero,
     /// the default, work takes no time. The test's allocator should report to the
     /// [meter](super::meter::note_allocation).
-    #[doc(hidden)]
     pub fn set_slowdown(&self, times: u32) {
         self.node.processor.set_slowdown(times);
     }
 
     /// The time for which its cores have been busy since it started, added up.
-    #[doc(hidden)]
     pub fn busy_time(&self) -> Duration {
         self.node.processor.busy_time(None)
     }

@@ -20,7 +20,6 @@ impl Host {
     }
 
     /// Bytes of the whole blocks that reads have asked its disk for.
-    #[doc(hidden)]
     pub fn bytes_read(&self) -> u64 {
         self.node.disk.bytes_read.get()
     }
@@ -54,7 +53,6 @@ impl Host {
     }
 
     /// Caps its disk like a cloud volume. Operations beyond a cap wait in one queue.
-    #[doc(hidden)]
     pub fn set_disk_caps(&self, operations_per_second: u64, bytes_per_second: u64) {
         let caps = super::disk::Caps::new(operations_per_second, bytes_per_second);
         self.node.disk.caps.replace(Some(caps));
@@ -67,13 +65,11 @@ impl Host {
     }
 
     /// Makes each hard link fail with the error of this number, as on exFAT or an SMB share.
-    #[doc(hidden)]
     pub fn refuse_links(&self, error: Option<i32>) {
         self.node.disk.refuse_links(error);
     }
 
     /// Whether an overwrite fails on a full disk too, as on btrfs or ZFS.
-    #[doc(hidden)]
     pub fn set_copy_on_write(&self, copies: bool) {
         self.node.disk.set_copy_on_write(copies);
     }

@@ -47,7 +47,6 @@ pub(crate) mod fs;
 mod hash_state;
 mod host;
 mod host_disk;
-#[doc(hidden)]
 pub mod meter;
 pub(crate) mod net;
 mod network;

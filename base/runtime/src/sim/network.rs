@@ -59,7 +59,6 @@ impl Simulation {
     }
 
     /// How many open sockets of one host lead to another, or to itself.
-    #[doc(hidden)]
     pub fn sockets(&self, of: &Host, to: &Host) -> usize {
         self.world.sockets(of.node.id, to.node.id)
     }
@@ -70,7 +69,6 @@ impl Simulation {
     }
 
     /// The same with several addresses.
-    #[doc(hidden)]
     pub fn set_addresses_of_name(&self, name: &str, ips: &[IpAddr]) {
         self.world.set_name(name, ips);
     }

@@ -33,7 +33,6 @@ impl Reclaimed {
 impl Engine {
     /// Flushes and compacts a region, if enough of a range of its stored keys is deleted, replaced
     /// or garbage. `None` if the range needs another visit.
-    #[doc(hidden)]
     pub fn reclaim_within(
         &self,
         id: RegionId,

@@ -68,20 +68,17 @@ fn is_unused(file: &Rc<ArchiveFile>) -> bool {
 
 impl Log {
     /// Bytes of disk that the archive takes.
-    #[doc(hidden)]
     pub fn archive_bytes(&self) -> u64 {
         self.0.archive.borrow().files.iter().map(|file| file.bytes).sum()
     }
 
     /// Files that were written to the archive, and runs that were read, since the log was opened.
-    #[doc(hidden)]
     pub fn archive_counts(&self) -> (u64, u64) {
         let archive = self.0.archive.borrow();
         (archive.files_written, archive.runs_read)
     }
 
     /// Whether the log has had an archive, so that earlier releases refuse it already.
-    #[doc(hidden)]
     pub fn has_had_archive(&self) -> bool {
         self.0.state.borrow().structures.iter().any(|(_, _, payload)| payload == MARKER)
     }

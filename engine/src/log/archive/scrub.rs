@@ -15,7 +15,6 @@ use std::time::Duration;
 impl Log {
     /// Checks the runs that are in use, at no more than `rate` bytes a second. Returns the bytes
     /// read and the number of damaged files. See [`unreadable`](Self::unreadable) for the repair.
-    #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn scrub_archive(&self, rate: NonZeroU64) -> (u64, u64) {
         let files: Vec<_> = self.0.archive.borrow().files.iter().map(|it| it.number).collect();

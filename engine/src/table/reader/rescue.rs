@@ -24,7 +24,6 @@ use std::path::Path;
 const SEARCH_LEN: u64 = 8 << 10;
 
 /// A damaged part of a table.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Hole {
     /// Where the part begins in the file.

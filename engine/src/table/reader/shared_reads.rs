@@ -9,7 +9,6 @@ use pinion_types::map::{Entry, HashMap};
 use std::cell::RefCell;
 
 /// The blocks that some gets are reading. The owner of these gets must keep polling all of them.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct SharedReads(RefCell<HashMap<BlockKey, Vec<oneshot::Sender<Block>>>>);
 

@@ -63,7 +63,6 @@ impl Large {
 
 impl TreeIterator {
     /// A hint that the scan ends when it has [counted](Self::count_pair) so many pairs or bytes.
-    #[doc(hidden)]
     pub fn expect_page(&mut self, pairs_max: usize, bytes_max: usize) {
         self.page =
             Page { pairs_max, bytes_max, pairs: 0, bytes: 0, entries_max: self.entries_left };
@@ -71,13 +70,11 @@ impl TreeIterator {
 
     /// From now on, the iterator may also leave out the values that are
     /// [absent](crate::tree::CompactionFilter::absent_from) at `mark`.
-    #[doc(hidden)]
     pub fn skip_absent_at(&mut self, mark: u64) {
         self.finder.raise_mark(mark);
     }
 
     /// Notes that the page has got a pair of so many bytes.
-    #[doc(hidden)]
     #[inline]
     pub fn count_pair(&mut self, bytes: usize) {
         self.page.pairs += 1;
@@ -86,7 +83,6 @@ impl TreeIterator {
 
     /// Whether a loop over `try_next` or `try_prev` should yield. The loop asks for each pair, and
     /// gives its bytes. The hidden entries before the pair count too.
-    #[doc(hidden)]
     #[inline]
     pub fn should_yield(&mut self, pair_bytes: usize) -> bool {
         let before = std::mem::replace(&mut self.pace.entries_left, self.entries_left);
@@ -95,7 +91,6 @@ impl TreeIterator {
     }
 
     /// [`Self::key`] and [`Self::value`] together.
-    #[doc(hidden)]
     #[inline]
     pub fn pair(&self) -> (&[u8], &[u8]) {
         if self.large.is_none()
@@ -109,13 +104,11 @@ impl TreeIterator {
 
     /// From now on, [`Self::value`] may have only the first 32 bytes of a large value, until
     /// [`Self::read_value`] is called.
-    #[doc(hidden)]
     pub fn defer_large_values(&mut self) {
         self.defers_large = true;
     }
 
     /// How many bytes [`Self::value`] lacks.
-    #[doc(hidden)]
     #[inline]
     pub fn deferred_len(&self) -> usize {
         let unread = self.large.as_ref().filter(|large| large.whole.is_none());
@@ -126,7 +119,6 @@ impl TreeIterator {
     ///
     /// # Errors
     /// When it cannot be read or is damaged.
-    #[doc(hidden)]
     pub async fn read_value(&mut self) -> Result<(), Error> {
         if let Some(Large { framed, whole: whole @ None }) = self.large.as_deref_mut() {
             let direction = self.merging.direction();

@@ -55,7 +55,6 @@ impl Tree {
     ///
     /// # Errors
     /// When a table cannot be read.
-    #[doc(hidden)]
     pub async fn live_bytes(&self, range: &Range<Vec<u8>>, spacing: u64) -> Result<u64, Error> {
         let mark = self.mark();
         let waste = Waste::within(self, range, Some(spacing), &|| false).await?.unwrap_or_default();

@@ -10,7 +10,6 @@ use pinion_client::{Timestamp, Zone};
 /// Something that a restore has left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Omission {
     /// `later_commits`, `later_raw_writes`, `users`, `tokens`, `leases` or `ended_leases`.
     pub kind: &'static str,

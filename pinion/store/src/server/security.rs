@@ -175,7 +175,6 @@ fn gate_of(config: &Config, folder: Folder) -> Result<Gate> {
 }
 
 /// Reads the revoked keys and removed stores. A store does not start if this fails.
-#[doc(hidden)]
 pub fn read_shut_out(data_dir: &Path) -> Result<ShutOut> {
     let listed = Folder::new(data_dir).read(SHUT_OUT)?.unwrap_or_default();
     let path = data_dir.join(SHUT_OUT);
