@@ -9,7 +9,6 @@
 
 use pinion_types::Timestamp;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// The longest name of a barrier's owner, in bytes.
 pub const OWNER_BYTES_MAX: usize = 256;
@@ -72,23 +71,13 @@ impl SafePoints {
         self.barriers.iter().map(|(owner, barrier)| (owner.as_str(), *barrier))
     }
 
-    /// What the txn safe point may rise to: the present time less the retention, not past a
-    /// barrier, and not past the timestamps that were issued, of which `last` is the last one: so
-    /// it stands still in an idle cluster. `None` if that is no progress. The driver makes it
-    /// durable before anybody hears of it, and then calls [`Self::set_txn`].
+    /// The timestamp to which the txn safe point may rise: the start of the retention, not past a
+    /// barrier, and not past `last`, the last timestamp that was issued. So it stands still in an
+    /// idle cluster. `None` if that is no progress. The driver makes it durable before anybody
+    /// hears of it, and then calls [`Self::set_txn`].
+    ///
+    /// `retained_from_ms` is in the oracle's time, and barriers end by `uptime_ms`.
     pub fn wanted_txn(
-        &mut self,
-        now_ms: u64,
-        retention: Duration,
-        last: Timestamp,
-    ) -> Option<Timestamp> {
-        let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
-        self.wanted_txn_from(now_ms.saturating_sub(retention_ms), now_ms, last)
-    }
-
-    /// Like [`Self::wanted_txn`], with two scales of time: the retention begins at
-    /// `retained_from_ms` of the oracle's time, and barriers end by `uptime_ms`.
-    pub fn wanted_txn_from(
         &mut self,
         retained_from_ms: u64,
         uptime_ms: u64,
@@ -159,7 +148,7 @@ mod tests {
     use super::*;
 
     const MINUTE_MS: u64 = 60_000;
-    const RETENTION: Duration = Duration::from_mins(10);
+    const RETENTION_MINUTES: u64 = 10;
     /// Later than anything that a test asks for.
     const LAST: Timestamp = Timestamp::from_ms(1000 * MINUTE_MS);
 
@@ -167,11 +156,15 @@ mod tests {
         Timestamp::from_ms(minutes * MINUTE_MS)
     }
 
+    fn wanted_at(points: &mut SafePoints, minutes: u64, last: Timestamp) -> Option<Timestamp> {
+        points.wanted_txn((minutes - RETENTION_MINUTES) * MINUTE_MS, minutes * MINUTE_MS, last)
+    }
+
     #[test]
     fn the_gc_safe_point_follows_when_all_regions_are_clean() {
         let mut points = SafePoints::default();
-        assert_eq!(points.wanted_txn(10 * MINUTE_MS, RETENTION, LAST), None);
-        let wanted = points.wanted_txn(15 * MINUTE_MS, RETENTION, LAST).unwrap();
+        assert_eq!(wanted_at(&mut points, 10, LAST), None);
+        let wanted = wanted_at(&mut points, 15, LAST).unwrap();
         assert_eq!(wanted, at(5));
         points.set_txn(wanted);
         assert_eq!(points.wanted_gc(Timestamp::ZERO), None, "no region has said that it is clean");
@@ -185,10 +178,10 @@ mod tests {
     fn an_idle_cluster_keeps_its_safe_point_once_all_is_collected() {
         let mut points = SafePoints::default();
         let last = Timestamp(at(5).0 + 7);
-        let wanted = points.wanted_txn(60 * MINUTE_MS, RETENTION, last).unwrap();
+        let wanted = wanted_at(&mut points, 60, last).unwrap();
         assert_eq!(wanted, Timestamp::from_ms(5 * MINUTE_MS + 1), "past every commit");
         points.set_txn(wanted);
-        assert_eq!(points.wanted_txn(90 * MINUTE_MS, RETENTION, last), None);
+        assert_eq!(wanted_at(&mut points, 90, last), None);
     }
 
     #[test]
@@ -196,14 +189,10 @@ mod tests {
         let mut points = SafePoints::default();
         let barrier = Barrier { ts: at(7), until_ms: 30 * MINUTE_MS };
         points.set_barrier("backup", barrier).unwrap();
-        assert_eq!(points.wanted_txn(29 * MINUTE_MS, RETENTION, LAST), Some(at(7)));
+        assert_eq!(wanted_at(&mut points, 29, LAST), Some(at(7)));
         points.set_txn(at(7));
-        assert_eq!(points.wanted_txn(29 * MINUTE_MS, RETENTION, LAST), None);
-        assert_eq!(
-            points.wanted_txn(30 * MINUTE_MS, RETENTION, LAST),
-            Some(at(20)),
-            "it has ended"
-        );
+        assert_eq!(wanted_at(&mut points, 29, LAST), None);
+        assert_eq!(wanted_at(&mut points, 30, LAST), Some(at(20)), "it has ended");
         assert_eq!(points.ended_barriers(30 * MINUTE_MS), ["backup"]);
         // The safe point of 20 may be durable already.
         let late = Barrier { ts: at(19), until_ms: 60 * MINUTE_MS };

@@ -342,16 +342,11 @@ impl LatchGuard {
         self.claim.has_value_records.set(has_value_records);
     }
 
-    /// Like [`Self::set_in_flight`], with the result of [`Command::ended`].
-    pub fn set_in_flight_with(&self, commit_ts: Timestamp, ended: Option<Ended>) {
-        self.claim.ended.set(ended);
-        self.set_in_flight(commit_ts);
-    }
-
     /// Marks the command's writes as in flight: they may commit at `commit_ts` or later. The mark
-    /// ends with the guard.
-    pub fn set_in_flight(&self, commit_ts: Timestamp) {
+    /// ends with the guard. `ended` is the result of [`Command::ended`].
+    pub fn set_in_flight(&self, commit_ts: Timestamp, ended: Option<Ended>) {
         let claim = &self.claim;
+        claim.ended.set(ended);
         assert!(claim.commit_ts.replace(Some(commit_ts)).is_none(), "a command is decided once");
         let mut table = self.latches.0.borrow_mut();
         claim.place.set(table.in_flight.len());

@@ -113,13 +113,8 @@ impl LockQueues {
     }
 
     /// Gives a transaction a key, or keeps its place in the queue. `task` is woken when its turn
-    /// comes. A transaction waits for one key at a time.
-    pub fn acquire(&self, start_ts: Timestamp, key: &Key, now_ms: u64, task: &Waker) -> Acquired {
-        self.acquire_as(start_ts, false, key, now_ms, task)
-    }
-
-    /// The same for a transaction that may be a holder.
-    pub fn acquire_as(
+    /// comes. A transaction waits for one key at a time. `is_holder` says that it has other locks.
+    pub fn acquire(
         &self,
         start_ts: Timestamp,
         is_holder: bool,

@@ -164,16 +164,12 @@ impl LockTable {
         start_ts <= self.latest_outcomes[0] || self.latest_outcomes.contains(&start_ts)
     }
 
-    /// Follows a put in the family `lock`, where outcome records are too.
+    /// Follows a put in the family `lock`, where outcome records are too. A leader keeps small
+    /// locks of async commits whole.
     ///
     /// # Errors
     /// If the value is no lock.
-    pub fn apply_put(&mut self, stored: &[u8], value: &[u8]) -> Result<(), RecordError> {
-        self.apply_put_as(false, stored, value)
-    }
-
-    /// The same on a leader or on a follower.
-    pub fn apply_put_as(
+    pub fn apply_put(
         &mut self,
         is_leader: bool,
         stored: &[u8],
@@ -317,7 +313,7 @@ mod tests {
             primary: Bytes::copy_from_slice(key),
         };
         let lock = NewLock { summary: &summary, secondaries: &[] };
-        table.apply_put(Key::new(key).stored(), &lock.head()).unwrap();
+        table.apply_put(false, Key::new(key).stored(), &lock.head()).unwrap();
     }
 
     fn keys<'a>(keys: impl Iterator<Item = &'a Key>) -> Vec<Vec<u8>> {
@@ -348,14 +344,14 @@ mod tests {
         let mut table = LockTable::default();
         put(&mut table, b"a", 7);
         let stored = Key::new(b"a").at(Timestamp(7));
-        table.apply_put(&stored, &OutcomeRecord::RolledBack.encode()).unwrap();
+        table.apply_put(false, &stored, &OutcomeRecord::RolledBack.encode()).unwrap();
         table.apply_delete(&stored);
         assert_eq!(table.len(), 1);
         table.apply_delete(Key::new(b"a").stored());
         assert_eq!((table.len(), table.byte_len()), (0, 0));
         let may_have = [7, 8].map(|start_ts| table.may_have_outcome(Timestamp(start_ts)));
         assert_eq!(may_have, [true, false], "a record that was removed counts too");
-        assert!(table.apply_put(Key::new(b"a").stored(), b"?").is_err());
+        assert!(table.apply_put(false, Key::new(b"a").stored(), b"?").is_err());
     }
 
     #[test]
@@ -364,7 +360,7 @@ mod tests {
         let starts: Vec<_> = (0..50).map(|it| Timestamp(it * 37 % 50 * 2)).collect();
         for (count, start_ts) in starts.iter().enumerate() {
             let record = OutcomeRecord::RolledBack.encode();
-            table.apply_put(&Key::new(b"a").at(*start_ts), &record).unwrap();
+            table.apply_put(false, &Key::new(b"a").at(*start_ts), &record).unwrap();
             assert!(starts[..=count].iter().all(|it| table.may_have_outcome(*it)));
         }
         assert!(!table.may_have_outcome(Timestamp(91)));
@@ -380,7 +376,7 @@ mod tests {
         let cases = [(true, 1, true), (false, 2, false), (true, 999, true), (true, 9999, false)];
         for (is_leader, len, is_kept) in cases {
             let record = [head.clone(), vec![7; len]].concat();
-            table.apply_put_as(is_leader, key.stored(), &record).unwrap();
+            table.apply_put(is_leader, key.stored(), &record).unwrap();
             assert_eq!(table.record(key.stored()), is_kept.then_some(&record[..]));
             assert_eq!(table.byte_len() > bytes + len, is_kept);
             assert_eq!(table.byte_len_of(Timestamp(7)), bytes);

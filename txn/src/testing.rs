@@ -141,7 +141,7 @@ impl MapRegion {
             match value {
                 Some(value) => {
                     if *family == ColumnFamily::Lock {
-                        self.locks.apply_put_as(true, key, value).expect("commands write locks");
+                        self.locks.apply_put(true, key, value).expect("commands write locks");
                     }
                     self.records.insert((*family, key.clone()), value.clone());
                 }

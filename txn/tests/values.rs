@@ -182,7 +182,7 @@ fn a_successor_replaces_a_version_in_flight_in_the_form_that_it_has() {
         let predecessor = now(latches.acquire(&first));
         let (decided, writes) = region.decide(&first, &mut clock()).unwrap();
         predecessor.set_value_records(is_apart);
-        predecessor.set_in_flight(decided.visible_from);
+        predecessor.set_in_flight(decided.visible_from, None);
         let (mut facts, mut writes) = (now(second.read(&region)).unwrap(), WritesApart(writes));
         now(latches.acquire(&second)).add_versions_in_flight(&mut facts);
         second.decide(&facts, &mut clock(), &mut writes).unwrap();
@@ -240,7 +240,7 @@ fn a_value_that_is_replaced_during_a_sweep_is_due_for_the_next() {
     let sweep = locks.begin_sweep(Timestamp(21));
     let (_, writes) = region.decide(&resolve(30, Some(31)), &mut clock()).unwrap();
     let end = writes.0.iter().find(|it| ValueRef::split(&it.key).is_some()).unwrap();
-    locks.apply_put(&end.key, end.value.as_ref().unwrap()).unwrap();
+    locks.apply_put(false, &end.key, end.value.as_ref().unwrap()).unwrap();
     locks.complete_sweep(&sweep);
     assert_eq!(locks.replaced_values().due_from, Some(Timestamp(31)));
 }

@@ -21,14 +21,12 @@ use std::io;
 pub struct MachineConfig {
     /// The processor of each core; `None` leaves the thread where the operating system puts it.
     pub cpus: Vec<Option<usize>>,
-    /// Has no effect: reads and writes use no registered buffers.
-    pub io_memory_bytes: usize,
 }
 
 impl MachineConfig {
     /// `cores` executors, none of them pinned.
     pub fn unpinned(cores: usize) -> Self {
-        Self { cpus: vec![None; cores], io_memory_bytes: 1 << 20 }
+        Self { cpus: vec![None; cores] }
     }
 }
 

@@ -98,7 +98,7 @@ fn a_processor_that_is_not_there_is_named() {
     let error = machine::run(&config, |_| async {}).unwrap_err();
     assert!(error.to_string().contains("no processor 9999"), "{error}");
     assert!(error.get_ref().unwrap().is::<MachineError>());
-    let none = machine::check_config(&MachineConfig { cpus: Vec::new(), io_memory_bytes: 0 });
+    let none = machine::check_config(&MachineConfig { cpus: Vec::new() });
     assert!(matches!(none, Err(MachineError::NoCores)));
 }
 

@@ -37,8 +37,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The causes of release 0.3.0.
-    pub const ALL: [Self; 8] = [
+    /// All causes.
+    pub const ALL: [Self; 10] = [
         Self::Unreachable,
         Self::Behind,
         Self::Disk,
@@ -47,12 +47,9 @@ impl Cause {
         Self::Certificate,
         Self::Stopping,
         Self::Other,
+        Self::Files,
+        Self::Clock,
     ];
-
-    /// All causes.
-    pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain([Self::Files, Self::Clock])
-    }
 
     /// The name on the wire, in JSON and in metrics.
     pub fn name(self) -> &'static str {
@@ -72,7 +69,7 @@ impl Cause {
 
     /// The cause with this name.
     pub fn named(name: &str) -> Self {
-        Self::all().find(|cause| cause.name() == name).unwrap_or(Self::Other)
+        Self::ALL.into_iter().find(|cause| cause.name() == name).unwrap_or(Self::Other)
     }
 }
 

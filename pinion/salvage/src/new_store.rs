@@ -46,8 +46,7 @@ pub(crate) fn make(
         Signer::open_or_create(&Folder::new(&admin))?.secure(&directory, StoreId(1), &[])?;
         credentials = Credentials::open(&admin)?;
     }
-    let cluster =
-        server::found_after(&config, Some(salvaged.bound_ms).filter(|ms| *ms > now_ms()))?;
+    let cluster = server::found(&config, Some(salvaged.bound_ms).filter(|ms| *ms > now_ms()))?;
     let backup = staging.backup();
     let (keys, refused) = serve(&config, move |address| {
         let work = async move { Box::pin(restore(address, credentials, &backup)).await };

@@ -38,7 +38,7 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     }
     let id = match arguments.secure {
         true => found_securely(arguments, &config)?,
-        false => server::found(&config)?,
+        false => server::found(&config, None)?,
     };
     let id = format!("{id:016x}");
     pinion_console::printer::line(id.as_bytes())
@@ -77,7 +77,7 @@ fn found_securely(arguments: &InitArguments, config: &Config) -> anyhow::Result<
     let signer = Signer::open_or_create(&admin)?;
     let hosts = [arguments.hosts.clone(), server::security::hosts(config)].concat();
     signer.secure(&config.data_dir, StoreId(1), &hosts)?;
-    let id = server::found(config)?;
+    let id = server::found(config, None)?;
     server::security::mark(&config.data_dir)?;
     eprintln!("pinion: the administrator's certificates are in {folder}: use --certs {folder}");
     Ok(id)

@@ -37,5 +37,5 @@ mod temporary;
 mod topology;
 
 pub use run::Process;
-pub use run::{found, found_after, run, run_with_reloads};
+pub use run::{found, run, run_with_reloads};
 pub use temporary::TemporaryStore;

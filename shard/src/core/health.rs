@@ -250,7 +250,7 @@ impl StoreHealth {
         let shortages: BTreeSet<_> = self.0.iter().flat_map(|core| &core.shortages).cold_collect();
         let help = "Shortages of this store, such as of disk space or file descriptors";
         samples.level("shortages", help, shortages.len());
-        for cause in Cause::all() {
+        for cause in Cause::ALL {
             let is_found = self.faults().any(|fault| fault.cause == cause);
             samples.0.push(Sample {
                 name: "store_fault",

@@ -81,7 +81,7 @@ pub(crate) async fn read_locks(tree: &Tree, region: &Region) -> Result<LockTable
     let mut iterator = tree.iter(ColumnFamily::Lock, start, end, IterOptions::default());
     iterator.seek_to_first().await?;
     while iterator.is_valid() {
-        let put = locks.apply_put(iterator.key(), iterator.value());
+        let put = locks.apply_put(false, iterator.key(), iterator.value());
         put.map_err(|error| damaged(iterator.key(), error))?;
         iterator.next().await?;
     }
@@ -138,7 +138,7 @@ impl Peer {
             match operation {
                 Operation::Put { family: ColumnFamily::Lock, key, value } => {
                     let put =
-                        self.locks.change(|table| table.apply_put_as(self.is_leader(), key, value));
+                        self.locks.change(|table| table.apply_put(self.is_leader(), key, value));
                     put.map_err(|error| damaged(key, error))?;
                 }
                 Operation::Delete { family: ColumnFamily::Lock, key } => {

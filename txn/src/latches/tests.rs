@@ -74,7 +74,7 @@ fn readers_wait_for_writes_that_may_commit_at_or_below_their_timestamp() {
     let range = || key.stored()..end.as_slice();
     let guard = now(acquire(&latches, &[b"a"]));
     assert!(!now(latches.wait_for_writes(range(), Timestamp(9))), "nothing is decided yet");
-    guard.set_in_flight(Timestamp(7));
+    guard.set_in_flight(Timestamp(7), None);
     assert!(!now(latches.wait_for_writes(range(), Timestamp(6))));
     assert!(!now(latches.wait_for_writes(b"z"..b"a", Timestamp(9))), "an empty range");
     let other = Key::new(b"b");
@@ -98,7 +98,7 @@ fn a_scan_finds_each_write_in_flight_whichever_ends_first() {
     let [first, second, third] =
         [[&b"e"[..], b"a"], [b"b", b"f"], [b"g", b"c"]].map(|named| now(acquire(&latches, &named)));
     for guard in [&first, &second, &third] {
-        guard.set_in_flight(Timestamp(7));
+        guard.set_in_flight(Timestamp(7), None);
     }
     assert!(is_blocked(b"a", b"b") && is_blocked(b"d", b"f") && !is_blocked(b"d", b"e"));
     drop(first);
@@ -143,7 +143,7 @@ fn prewrite(start_ts: u64, path: CommitPath) -> Prewrite {
 
 fn in_flight(latches: &Latches, command: &impl Command, commit_ts: u64) -> LatchGuard {
     let guard = now(latches.acquire(command));
-    guard.set_in_flight(Timestamp(commit_ts));
+    guard.set_in_flight(Timestamp(commit_ts), None);
     guard
 }
 
@@ -170,7 +170,7 @@ fn a_successor_is_woken_when_the_command_before_it_is_decided() {
         (pin!(latches.acquire(&command)), pin!(latches.acquire(&command)));
     assert!(poll(second.as_mut(), &count).is_pending());
     assert!(poll(third.as_mut(), &count).is_pending());
-    first.set_in_flight(Timestamp(7));
+    first.set_in_flight(Timestamp(7), None);
     assert_eq!(count.0.load(Ordering::Relaxed), 1);
     assert!(poll(third.as_mut(), &count).is_pending());
     // The second one gives up.

@@ -12,7 +12,7 @@ fn key() -> Key {
 }
 
 fn ask(queues: &LockQueues, transaction: u64, now_ms: u64) -> Acquired {
-    queues.acquire(Timestamp(transaction), &key(), now_ms, Waker::noop())
+    queues.acquire(Timestamp(transaction), false, &key(), now_ms, Waker::noop())
 }
 
 fn behind(owner: u64) -> Acquired {
@@ -38,7 +38,7 @@ fn a_key_goes_to_whoever_asked_first_and_only_that_one_is_woken() {
     assert_eq!(ask(&queues, 5, 0), Acquired::Yes);
     let flags = [9, 1, 7].map(|transaction| {
         let flag = Arc::new(Flag::default());
-        let asked = queues.acquire(Timestamp(transaction), &key(), 0, &flag.clone().into());
+        let asked = queues.acquire(Timestamp(transaction), false, &key(), 0, &flag.clone().into());
         assert_eq!(asked, behind(5));
         flag
     });
@@ -54,7 +54,7 @@ fn a_call_that_is_repeated_from_its_first_key_keeps_its_place() {
     let (queues, first) = (LockQueues::default(), Key::new(b"a"));
     ask(&queues, 1, 0);
     for _ in 0..2 {
-        assert_eq!(queues.acquire(Timestamp(2), &first, 0, Waker::noop()), Acquired::Yes);
+        assert_eq!(queues.acquire(Timestamp(2), false, &first, 0, Waker::noop()), Acquired::Yes);
         assert_eq!([2, 3].map(|it| ask(&queues, it, 0)), [behind(1); 2]);
     }
     queues.end(Timestamp(1));
@@ -107,7 +107,7 @@ fn a_lock_that_nobody_comes_for_is_passed_on_soon() {
 fn holders_go_first_and_do_not_starve_the_others() {
     let queues = LockQueues::default();
     for transaction in 1..14 {
-        queues.acquire_as(Timestamp(transaction), transaction > 3, &key(), 0, Waker::noop());
+        queues.acquire(Timestamp(transaction), transaction > 3, &key(), 0, Waker::noop());
     }
     for next in [1, 4, 5, 6, 7, 8, 9, 10, 11, 2, 12, 13, 3] {
         assert_eq!(ask(&queues, next, 0), Acquired::Yes);
@@ -129,7 +129,7 @@ proptest! {
             let (start_ts, key) = (Timestamp(transaction), Key::new(&[key]));
             now_ms += pause_ms;
             match step {
-                0..=2 => drop(queues.acquire_as(start_ts, step == 0, &key, now_ms, Waker::noop())),
+                0..=2 => drop(queues.acquire(start_ts, step == 0, &key, now_ms, Waker::noop())),
                 3 => queues.release(start_ts, [key].iter()),
                 4 => turns.push_back(queues.enter(key)),
                 5 => drop(turns.pop_front()),

@@ -119,7 +119,7 @@ impl Model {
                 }
             };
             guard.set_computed(flight.computed.clone());
-            guard.set_in_flight_with(flight.visible_from, flight.ended);
+            guard.set_in_flight(flight.visible_from, flight.ended);
             in_flight.push(guard);
         }
         Some((acquire(&latches)?, in_flight))

@@ -154,7 +154,8 @@ impl Played {
         let queues = &self.queues;
         match event {
             Event::Acquire(start_ts, place) => {
-                self.acquired = Some(queues.acquire(start_ts, &key(place), NOW_MS, Waker::noop()));
+                self.acquired =
+                    Some(queues.acquire(start_ts, false, &key(place), NOW_MS, Waker::noop()));
             }
             Event::Release(start_ts, keys) => {
                 queues.release(start_ts, bits(keys).map(key).collect::<Vec<_>>().iter());

@@ -211,7 +211,7 @@ fn names_of_hosts_are_looked_up_and_a_wrong_one_is_an_error(io: Io) {
 
 fn a_panic_of_a_later_core_does_not_wait_for_the_first(io: Io) {
     const LIFE: Duration = Duration::from_secs(20);
-    let config = MachineConfig { cpus: vec![None; 2], io_memory_bytes: 0 };
+    let config = MachineConfig { cpus: vec![None; 2] };
     let begun = pinion_runtime::now();
     let ended = std::panic::catch_unwind(|| {
         io.run(&config, |core| async move {

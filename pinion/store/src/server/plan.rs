@@ -51,7 +51,7 @@ pub(super) fn machine(config: &Config) -> MachineConfig {
         Cpus::Auto => pinned(allowed_processors()),
         Cpus::Physical => pinned(physical_first(SYSFS.as_ref(), allowed_processors())),
     };
-    MachineConfig { cpus, io_memory_bytes: 0 }
+    MachineConfig { cpus }
 }
 
 /// Whether the store has a quota and uses only a part of its processors. The other containers of

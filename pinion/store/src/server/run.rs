@@ -90,12 +90,8 @@ struct Access {
 }
 
 /// Founds a cluster whose first store has the directory that the settings name. Returns its id.
-pub fn found(config: &Config) -> Result<u64> {
-    found_after(config, None)
-}
-
-/// The same for a cluster whose timestamps begin at `bound_ms` even if its clocks are behind that.
-pub fn found_after(config: &Config, bound_ms: Option<u64>) -> Result<u64> {
+/// Its timestamps begin at `bound_ms`, if there is one, even if its clocks are behind that.
+pub fn found(config: &Config, bound_ms: Option<u64>) -> Result<u64> {
     check_file_size_limit(config)?;
     let (directory, options) = (config.data_dir.clone(), plan::engine(config, CoreId(0)));
     config.io.machine().block_on(async move {

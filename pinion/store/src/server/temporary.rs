@@ -49,7 +49,7 @@ impl TemporaryStore {
         });
         let thread = std::thread::Builder::new().name("store".to_owned()).spawn(move || {
             if config.join.is_empty() {
-                found(&config)?;
+                found(&config, None)?;
             }
             run(&config, process, stop, announce)?;
             directory.close().context("cannot remove the data directory")

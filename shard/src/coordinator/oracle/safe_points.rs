@@ -245,7 +245,7 @@ impl<R: SystemRegion> Coordinator<R> {
             let points = &mut loaded.points;
             let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             let txn = last.and_then(|(from_ms, uptime_ms, last)| {
-                let wanted = points.wanted_txn_from(from_ms, uptime_ms, last)?;
+                let wanted = points.wanted_txn(from_ms, uptime_ms, last)?;
                 // Small steps would only cost writes, unless it stays there.
                 let is_held = wanted < Timestamp::from_ms(from_ms);
                 (is_held || wanted >= points.txn().plus_ms(ms(every))).then_some(wanted)

@@ -109,7 +109,7 @@ pub(super) async fn claim(
         // The read may have waited for the disk.
         if exists
             && is_free(key)
-            && leadership.lock_queues.acquire(start_ts, key, now_ms(), Waker::noop())
+            && leadership.lock_queues.acquire(start_ts, false, key, now_ms(), Waker::noop())
                 == Acquired::Yes
         {
             taken.push(key.clone());
@@ -129,7 +129,7 @@ async fn acquire<'a>(
     let recheck = now() + LOOK_EVERY;
     for (index, key) in lock.keys.iter().enumerate() {
         let is_holder = lock.has_locks || index > 0;
-        let ask = |task: &Waker| queues.acquire_as(lock.start_ts, is_holder, key, now_ms(), task);
+        let ask = |task: &Waker| queues.acquire(lock.start_ts, is_holder, key, now_ms(), task);
         let mut acquired = ask(Waker::noop());
         if let Acquired::Queued(_) = acquired {
             let turn = poll_fn(|context| {

@@ -163,7 +163,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         pessimistic::pass_on(leadership, command);
         latches.set_computed(command.computed_values(facts));
         let ended = command.ended(facts);
-        latches.set_in_flight_with(visible_from, ended);
+        latches.set_in_flight(visible_from, ended);
         if ended.is_some() {
             // A waiter that needs more than the outcome ends the deferral itself.
             command.keys().for_each(|key| peer.tell_waiting(key.stored()));
