@@ -245,17 +245,17 @@ impl Border {
         let since = self.small_since.take();
         let target = view.reported.find_before(&source.region.start)?;
         let sum = |of: &dyn Fn(&RegionReport) -> u64| of(target).saturating_add(of(source));
-        let (settings, more) = (view.settings(), view.more_settings());
+        let settings = view.settings();
         let load_us = sum(&|it| view.region_load(it.region.id).processor_us);
-        let is_wanted = more.merges
+        let is_wanted = settings.merges
             && settings.balance
             && sum(&|it| it.bytes) <= settings.split_size_bytes / 2
             && (split_keys == 0 || sum(&|it| it.keys) <= split_keys / 2)
-            && load_us <= more.split_load_percent * 1000;
+            && load_us <= settings.split_load_percent * 1000;
         self.small_since = is_wanted.then(|| since.unwrap_or(now));
         let wait = match self.cause {
-            SplitCause::Load if source.keys > 0 && target.keys > 0 => more.merge_after,
-            _ => more.merge_after.min(SMALL_FOR),
+            SplitCause::Load if source.keys > 0 && target.keys > 0 => settings.merge_after,
+            _ => settings.merge_after.min(SMALL_FOR),
         };
         (now >= self.small_since? + wait).then_some(target.region.id)
     }

@@ -3,10 +3,6 @@
 
 use std::time::Duration;
 
-mod more;
-
-pub use more::{MORE_SETTINGS, MoreSettings, SPLIT_BY_LOAD};
-
 /// How a setting's value is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
@@ -35,9 +31,11 @@ pub struct SettingInfo {
 
 /// The name of the setting that turns balance off for a time.
 pub const BALANCE_OFF_FOR: &str = "balance_off_for";
+/// The name of the setting that switches splits by load.
+pub const SPLIT_BY_LOAD: &str = "split_by_load";
 
 /// The settings that can be changed while the cluster runs.
-pub const SETTINGS: [SettingInfo; 7] = [
+pub const SETTINGS: [SettingInfo; 12] = [
     SettingInfo {
         name: "store_down_after",
         unit: Unit::Seconds,
@@ -79,6 +77,36 @@ pub const SETTINGS: [SettingInfo; 7] = [
         unit: Unit::Milliseconds,
         range: (0, 600_000),
         about: "a call that takes longer is logged by its store; 0 logs none",
+    },
+    SettingInfo {
+        name: SPLIT_BY_LOAD,
+        unit: Unit::Switch,
+        range: (0, 1),
+        about: "whether busy regions are split; while it is not set, transactional ones are",
+    },
+    SettingInfo {
+        name: "split_load",
+        unit: Unit::Percent,
+        range: (1, 100),
+        about: "how much of a busy core's time a region may take before it is split",
+    },
+    SettingInfo {
+        name: "load_tolerance",
+        unit: Unit::Percent,
+        range: (1, 100),
+        about: "by how many points a store's cores may be busier than the cluster's mean",
+    },
+    SettingInfo {
+        name: "merge",
+        unit: Unit::Switch,
+        range: (0, 1),
+        about: "whether small, cold regions merge again that were split by size or by load",
+    },
+    SettingInfo {
+        name: "merge_after",
+        unit: Unit::Seconds,
+        range: (1, 7 * 86_400),
+        about: "how long regions that were split by load must be cold before they merge",
     },
 ];
 
@@ -134,6 +162,24 @@ pub struct Settings {
     /// Stores log calls that take longer. Default 1 s; 0 logs none. Too short: the log is full of
     /// lines, at most ten a second for each core. Too long: it does not tell why callers wait.
     pub slow_call_after: Duration,
+    /// Whether raw regions are split by load. Default yes, unless the cluster is older than such
+    /// splits: its programs may rely on batches whose keys have always been in one region.
+    pub splits_raw: bool,
+    /// Whether transactional regions are split by load. Default yes.
+    pub splits_transactional: bool,
+    /// The share of a core from which a region is split, in percent. Default 25. Too low: many
+    /// small regions. Too high: cores are unevenly busy. TiKV:
+    /// `region-cpu-overload-threshold-ratio`.
+    pub split_load_percent: u64,
+    /// By how much a store's cores may be busier than the mean, in percent of a core. Default 15.
+    /// Too low: leaders move to and fro. Too high: one store limits the cluster.
+    pub load_tolerance_percent: u64,
+    /// Whether regions merge by themselves. Default yes.
+    pub merges: bool,
+    /// How long regions that were split by load must be cold before they merge. Default 10 min. Too
+    /// short: a load that pauses has to be split again. Too long: more regions than are needed. PD:
+    /// `split-merge-interval`.
+    pub merge_after: Duration,
 }
 
 impl Default for Settings {
@@ -149,6 +195,12 @@ impl Default for Settings {
             split_size_bytes: 256 << 20,
             location_labels: ["zone", "rack", "host"].map(str::to_owned).to_vec(),
             slow_call_after: Duration::from_secs(1),
+            splits_raw: true,
+            splits_transactional: true,
+            split_load_percent: 25,
+            load_tolerance_percent: 15,
+            merges: true,
+            merge_after: Duration::from_mins(10),
         }
     }
 }
@@ -166,6 +218,11 @@ impl Settings {
             "slow_call_after" => {
                 u64::try_from(self.slow_call_after.as_millis()).unwrap_or(u64::MAX)
             }
+            SPLIT_BY_LOAD => u64::from(self.splits_raw),
+            "split_load" => self.split_load_percent,
+            "load_tolerance" => self.load_tolerance_percent,
+            "merge" => u64::from(self.merges),
+            "merge_after" => self.merge_after.as_secs(),
             _ => return None,
         })
     }
@@ -175,7 +232,7 @@ impl Settings {
     /// # Errors
     /// If there is no such setting, or if the value is out of its range. Nothing has changed then.
     pub fn set(&mut self, name: &str, value: u64) -> Result<(), SettingError> {
-        check(&SETTINGS, name, value)?;
+        check(name, value)?;
         match name {
             "store_down_after" => self.store_down_after = Duration::from_secs(value),
             "domain_down_after" => self.domain_down_after = Duration::from_secs(value),
@@ -184,15 +241,20 @@ impl Settings {
             "space_tolerance" => self.space_tolerance_percent = value,
             "leader_tolerance" => self.leader_tolerance_percent = value,
             "slow_call_after" => self.slow_call_after = Duration::from_millis(value),
+            SPLIT_BY_LOAD => [self.splits_raw, self.splits_transactional] = [value == 1; 2],
+            "split_load" => self.split_load_percent = value,
+            "load_tolerance" => self.load_tolerance_percent = value,
+            "merge" => self.merges = value == 1,
+            "merge_after" => self.merge_after = Duration::from_secs(value),
             _ => return Err(SettingError::Unknown(name.to_owned())),
         }
         Ok(())
     }
 }
 
-/// Refuses a name that is not among `known`, and a value outside of its range.
-fn check(known: &[SettingInfo], name: &str, value: u64) -> Result<(), SettingError> {
-    let info = known.iter().find(|info| info.name == name);
+/// Refuses an unknown name, and a value outside of its range.
+fn check(name: &str, value: u64) -> Result<(), SettingError> {
+    let info = SETTINGS.iter().find(|info| info.name == name);
     let info = info.ok_or_else(|| SettingError::Unknown(name.to_owned()))?;
     let (min, max) = info.range;
     if !(min..=max).contains(&value) {

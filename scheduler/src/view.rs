@@ -28,7 +28,7 @@ use crate::operator::{Ending, Operators};
 use crate::placement::Placement;
 use crate::plan::{Defect, Groups, Search};
 use crate::rules::Rule;
-use crate::settings::{MoreSettings, Settings};
+use crate::settings::Settings;
 use pinion_types::map::HashMap;
 use pinion_types::{Region, RegionId, RegionMap, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,6 @@ const REGION_TABLES: usize = 1024;
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     pub(crate) settings: Settings,
-    pub(crate) more_settings: MoreSettings,
     pub(crate) rules: Vec<Rule>,
     /// The names of the rules that forbid splits by load.
     unsplit_rules: BTreeSet<String>,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::Model;
-use crate::settings::{MoreSettings, Settings};
+use crate::settings::Settings;
 
 const MIB: u64 = 1 << 20;
 
@@ -52,9 +52,10 @@ fn regions_merge_up_to_half_of_the_limits() {
 fn a_border_that_an_administrator_wants_stays() {
     let (mut model, mut planner) = cluster(SplitCause::Size, &[(0, "1* 2 3"); 4]);
     assert!(planner.keep_border(RegionId(4)));
-    model.view.set_more_settings(MoreSettings { merges: false, ..MoreSettings::default() });
+    let settings = model.view.settings().clone();
+    model.view.set_settings(Settings { merges: false, ..settings.clone() });
     assert_eq!(run(&mut model, &mut planner, 60, 0).len(), 5);
-    model.view.set_more_settings(MoreSettings::default());
+    model.view.set_settings(settings);
     assert_eq!(run(&mut model, &mut planner, 60, 0), [1, 2, 4]);
 }
 

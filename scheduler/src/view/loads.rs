@@ -6,7 +6,6 @@
 use super::{ClusterView, Store};
 use crate::load::{CORE_US, Load, LoadReport, SplitPolicy, faded};
 use crate::placement::Placement;
-use crate::settings::MoreSettings;
 use pinion_types::{RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,16 +56,6 @@ impl Store {
 }
 
 impl ClusterView {
-    /// The further settings in use.
-    pub fn more_settings(&self) -> &MoreSettings {
-        &self.more_settings
-    }
-
-    /// Uses other further settings from now on.
-    pub fn set_more_settings(&mut self, settings: MoreSettings) {
-        self.more_settings = settings;
-    }
-
     /// Names the rules whose regions are not split by load.
     pub fn set_unsplit_rules(&mut self, names: BTreeSet<String>) {
         self.unsplit_rules = names;
@@ -107,7 +96,7 @@ impl ClusterView {
         let loads = serving.filter_map(|store| Some((store.load.planned_us()?, store.weight())));
         let (load, cores) = loads.fold((0, 0), |sum, store| (sum.0 + store.0, sum.1 + store.1));
         let mean_us = load / cores.max(1);
-        let tolerated = mean_us + self.more_settings.load_tolerance_percent * CORE_US / 100;
+        let tolerated = mean_us + self.settings.load_tolerance_percent * CORE_US / 100;
         let top_us = tolerated.min(mean_us.midpoint(CORE_US)).max(RELIEVED_FROM_US);
         self.levels = LoadLevels { mean_us, top_us };
     }
@@ -148,9 +137,9 @@ impl ClusterView {
         let unsplit = self.rules.iter().filter(|rule| self.unsplit_rules.contains(&rule.name));
         let is_balanced = self.settings.balance && self.settings.replicas > 0;
         SplitPolicy {
-            splits_raw: self.more_settings.splits_raw,
-            splits_transactional: self.more_settings.splits_transactional,
-            split_load_us: self.more_settings.split_load_percent * CORE_US / 100,
+            splits_raw: self.settings.splits_raw,
+            splits_transactional: self.settings.splits_transactional,
+            split_load_us: self.settings.split_load_percent * CORE_US / 100,
             unsplit: unsplit.map(|rule| (rule.start.clone(), rule.end.clone())).collect(),
             is_overloaded: is_balanced
                 && self.stores.get(&store).is_some_and(|there| there.is_overloaded(self.levels)),

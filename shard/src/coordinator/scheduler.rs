@@ -24,7 +24,7 @@ use pinion_runtime::Notify;
 use pinion_scheduler::view::{StoreConfig, StoreState};
 use pinion_scheduler::{ClusterView, Directions, Rule, Settings, StoreReport};
 use pinion_types::{Refusal, RegionId, StoreId};
-use settings::{AllSettings, unsplit_rules};
+use settings::unsplit_rules;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -124,16 +124,14 @@ impl<R: SystemRegion> Coordinator<R> {
     }
 
     /// The settings that are in the cluster metadata, and what follows from them.
-    async fn read_settings(
-        &self,
-    ) -> Result<((Option<Bytes>, ClusterSettings), AllSettings), Refusal> {
+    async fn read_settings(&self) -> Result<((Option<Bytes>, ClusterSettings), Settings), Refusal> {
         let there = self.region.read(&metadata::settings_key()).await?;
         let kept = ClusterSettings::decode(there.as_deref()).map_err(damaged)?;
         let mut settings = self.default_settings().await?;
         for (name, value) in &kept.0 {
             if name == BALANCE_OFF_UNTIL {
                 let left = value.saturating_sub(self.scheduler_seconds());
-                settings.first.balance_off_for = Duration::from_secs(left);
+                settings.balance_off_for = Duration::from_secs(left);
             } else if let Err(error) = settings.set(name, *value) {
                 // Another version of the program may know it.
                 log::debug!("a setting of the cluster is not used: {error}");
@@ -168,11 +166,10 @@ impl<R: SystemRegion> Coordinator<R> {
         let settings = self.read_settings().await?.1;
         let (record, rules) = self.read_rules().await?;
         let unsplit = unsplit_rules(record.as_deref())?;
-        let emptied = self.take_stores(settings.first, entries, &of_stores);
+        let emptied = self.take_stores(settings, entries, &of_stores);
         self.with_scheduler(|loaded| {
             loaded.view.set_rules(rules);
             loaded.view.set_unsplit_rules(unsplit.0);
-            loaded.view.set_more_settings(settings.more);
         })?;
         for store in emptied {
             // If it comes back, it is told so, and touches nothing: its disk may hold the last copy

@@ -11,7 +11,7 @@ use pinion_capnp::admin::{
 };
 use pinion_capnp::system_records::{PlacementRules, StoreSettings, SystemRecord};
 use pinion_scheduler::plan::{Change, ScatterError};
-use pinion_scheduler::settings::{BALANCE_OFF_FOR, MORE_SETTINGS, SETTINGS, SettingInfo};
+use pinion_scheduler::settings::{BALANCE_OFF_FOR, SETTINGS, SettingInfo};
 use pinion_scheduler::view::{StoreOverview, StoreState};
 use pinion_scheduler::{ClusterView, Operator, Rule};
 use pinion_types::cold_sort::ColdSort as _;
@@ -59,7 +59,7 @@ impl<R: SystemRegion> Coordinator<R> {
             unit: info.unit,
             about: info.about.to_owned(),
         };
-        Ok(SETTINGS.iter().chain(MORE_SETTINGS).map(state).collect())
+        Ok(SETTINGS.iter().map(state).collect())
     }
 
     /// Changes a rule for a range of keys, if that is asked for. Returns all.

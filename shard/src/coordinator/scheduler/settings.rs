@@ -1,31 +1,11 @@
-//! All settings of the cluster under one set of names, and the options of rules.
+//! The cluster's default settings, and the options of rules.
 
 use crate::coordinator::{Coordinator, SystemRegion, damaged};
 use crate::records::metadata;
 use pinion_capnp::admin::RuleOptions;
 use pinion_capnp::system_records::{SystemRecord, UnsplitRules};
 use pinion_scheduler::Settings;
-use pinion_scheduler::settings::{MoreSettings, SettingError};
 use pinion_types::Refusal;
-
-/// The settings of the cluster.
-pub(super) struct AllSettings {
-    pub(super) first: Settings,
-    pub(super) more: MoreSettings,
-}
-
-impl AllSettings {
-    pub(super) fn get(&self, name: &str) -> Option<u64> {
-        self.first.get(name).or_else(|| self.more.get(name))
-    }
-
-    pub(super) fn set(&mut self, name: &str, value: u64) -> Result<(), SettingError> {
-        match self.first.get(name) {
-            Some(_) => self.first.set(name, value),
-            None => self.more.set(name, value),
-        }
-    }
-}
 
 /// The rules that forbid splits by load, from the record of all rules.
 pub(super) fn unsplit_rules(record: Option<&[u8]>) -> Result<UnsplitRules, Refusal> {
@@ -34,15 +14,15 @@ pub(super) fn unsplit_rules(record: Option<&[u8]>) -> Result<UnsplitRules, Refus
 
 impl<R: SystemRegion> Coordinator<R> {
     /// The settings while none is set.
-    pub(super) async fn default_settings(&self) -> Result<AllSettings, Refusal> {
-        let mut more = MoreSettings::default();
-        more.splits_raw = self.region.read(&metadata::founding_key()).await?.is_some();
+    pub(super) async fn default_settings(&self) -> Result<Settings, Refusal> {
+        let splits_raw = self.region.read(&metadata::founding_key()).await?.is_some();
         let limits = self.region.limits();
-        let mut first = Settings { replicas: limits.replicas, ..Settings::default() };
+        let mut settings =
+            Settings { replicas: limits.replicas, splits_raw, ..Settings::default() };
         if limits.region_split_bytes > 0 {
-            first.split_size_bytes = limits.region_split_bytes;
+            settings.split_size_bytes = limits.region_split_bytes;
         }
-        Ok(AllSettings { first, more })
+        Ok(settings)
     }
 
     /// Sets the options of a rule, if one is named. Returns those of all rules.
