@@ -105,7 +105,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CoreCached<A> {
 
 /// Lets this thread keep freed blocks, until the result is dropped.
 pub(crate) fn begin() -> Caching {
-    CACHE.with(|cache| cache.state.set(State::Keeping));
+    CACHE.with(|cache| cache.state.set(CacheState::Keeping));
     Caching(PhantomData)
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct Caching(PhantomData<*const ()>);
 
 impl Drop for Caching {
     fn drop(&mut self) {
-        CACHE.with(|cache| cache.state.set(State::Ending));
+        CACHE.with(|cache| cache.state.set(CacheState::Ending));
         // Only the allocator can give the blocks back. It does so when the next block is freed.
         drop(std::hint::black_box(Box::new(0_u8)));
     }
@@ -160,7 +160,7 @@ struct Freed {
 
 /// A thread keeps the blocks that it frees only while it runs a core.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum CacheState {
     Off,
     Keeping,
     /// The core has ended. The next free gives all kept blocks back.
@@ -169,7 +169,7 @@ enum State {
 
 /// The freed blocks of one thread.
 struct Cache {
-    state: Cell<State>,
+    state: Cell<CacheState>,
     bytes: Cell<usize>,
     /// The last freed block of each class, or null.
     newest: [Cell<*mut Freed>; CLASSES],
@@ -178,7 +178,7 @@ struct Cache {
 impl Cache {
     const fn new() -> Self {
         let newest = [const { Cell::new(null_mut()) }; CLASSES];
-        Self { state: Cell::new(State::Off), bytes: Cell::new(0), newest }
+        Self { state: Cell::new(CacheState::Off), bytes: Cell::new(0), newest }
     }
 
     /// Removes and returns the block of this class that was freed last.
@@ -204,11 +204,11 @@ impl Cache {
     #[inline]
     unsafe fn keep(&self, class: Class, block: *mut u8, inner: &impl GlobalAlloc) -> bool {
         let state = self.state.get();
-        if state == State::Ending || self.bytes.get() + class.bytes() > KEPT_BYTES_MAX {
+        if state == CacheState::Ending || self.bytes.get() + class.bytes() > KEPT_BYTES_MAX {
             // SAFETY: the caller's promise is the same.
             unsafe { self.trim(inner) };
         }
-        if state != State::Keeping {
+        if state != CacheState::Keeping {
             return false;
         }
         #[expect(clippy::cast_ptr_alignment, reason = "all classes are aligned to two words")]
@@ -226,7 +226,7 @@ impl Cache {
     /// They are from `inner`.
     #[cold]
     unsafe fn trim(&self, inner: &impl GlobalAlloc) {
-        let is_ending: bool = self.state.get() == State::Ending;
+        let is_ending: bool = self.state.get() == CacheState::Ending;
         let kept_max: usize = if is_ending { 0 } else { KEPT_BYTES_MAX - TRIMMED_BYTES };
         while self.bytes.get() > kept_max {
             for class in (0..CLASSES).map(Class) {
@@ -237,7 +237,7 @@ impl Cache {
             }
         }
         if is_ending {
-            self.state.set(State::Off);
+            self.state.set(CacheState::Off);
         }
     }
 }

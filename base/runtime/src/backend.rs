@@ -1,16 +1,16 @@
 //! The name of the I/O backend that a core runs on.
 
-use crate::dispatch::Machine;
+use crate::dispatch::Backend;
 
 /// The I/O backend of the calling core: `io_uring`, `portable`, or `simulated`.
 ///
 /// The result has no meaning on a thread that runs no core.
 pub fn io_backend() -> &'static str {
-    match Machine::current() {
+    match Backend::current() {
         #[cfg(glommio)]
-        Machine::Glommio => "io_uring",
-        Machine::Portable => "portable",
+        Backend::Glommio => "io_uring",
+        Backend::Portable => "portable",
         #[cfg(sim)]
-        Machine::Simulated => "simulated",
+        Backend::Simulated => "simulated",
     }
 }

@@ -1,6 +1,6 @@
-//! Which machine a thread runs on, and the macros that send a call to it.
+//! Which backend a thread runs on, and the macros that send a call to it.
 //!
-//! Each machine has the modules `fs`, `net`, `task` and `time`. In the two real machines, their
+//! Each backend has the modules `fs`, `net`, `task` and `time`. In the two real backends, their
 //! items have the same names and signatures, so that one expression serves both.
 
 use std::cell::Cell;
@@ -8,12 +8,12 @@ use std::cell::Cell;
 thread_local! {
     /// Cores ask at every call of the runtime, some as their thread ends: this needs no destructor
     /// and costs them one load.
-    static CURRENT: Cell<Machine> = const { Cell::new(Machine::OUTSIDE) };
+    static CURRENT: Cell<Backend> = const { Cell::new(Backend::OUTSIDE) };
 }
 
-/// The machines of this build.
+/// The backends of this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Machine {
+pub(crate) enum Backend {
     #[cfg(glommio)]
     Glommio,
     Portable,
@@ -21,56 +21,56 @@ pub(crate) enum Machine {
     Simulated,
 }
 
-impl Machine {
-    /// The machine of a thread that runs no core. Such a thread may read clocks and make buffers.
+impl Backend {
+    /// The backend of a thread that runs no core. Such a thread may read clocks and make buffers.
     #[cfg(glommio)]
     const OUTSIDE: Self = Self::Glommio;
     #[cfg(not(glommio))]
     const OUTSIDE: Self = Self::Portable;
 
-    /// This thread's machine.
+    /// This thread's backend.
     #[inline]
     pub(crate) fn current() -> Self {
         CURRENT.get()
     }
 
-    /// Makes this the thread's machine until the result is dropped.
-    pub(crate) fn enter(self) -> Entered {
-        Entered(CURRENT.replace(self))
+    /// Makes this the thread's backend until the result is dropped.
+    pub(crate) fn enter(self) -> BackendGuard {
+        BackendGuard(CURRENT.replace(self))
     }
 }
 
-/// Gives the thread its earlier machine back.
-pub(crate) struct Entered(Machine);
+/// Gives the thread its earlier backend back.
+pub(crate) struct BackendGuard(Backend);
 
-impl Drop for Entered {
+impl Drop for BackendGuard {
     fn drop(&mut self) {
         CURRENT.set(self.0);
     }
 }
 
-/// Evaluates the arm of one machine.
+/// Evaluates the arm of one backend.
 ///
-/// - `real(machine) => …, simulated(here) => …,` goes by the thread's machine. `machine` names the
-///   module of that machine, and `here` is the simulated place. Both names are optional.
-/// - `Enum, value; real(inner) => …, simulated(inner) => …,` goes by the machine that made a value
-///   of a [`per_machine`] enum.
-/// - `Enum, value; inner => …` does the same with one expression for all machines.
+/// - `real(backend) => …, simulated(here) => …,` goes by the thread's backend. `backend` names the
+///   module of that backend, and `here` is the simulated location. Both names are optional.
+/// - `Enum, value; real(inner) => …, simulated(inner) => …,` goes by the backend that made a value
+///   of a [`per_backend`] enum.
+/// - `Enum, value; inner => …` does the same with one expression for all backends.
 macro_rules! dispatch {
-    (real $(($machine:ident))? => $real:expr, simulated $(($here:ident))? => $simulated:expr,) => {
-        match $crate::dispatch::Machine::current() {
+    (real $(($backend:ident))? => $real:expr, simulated $(($here:ident))? => $simulated:expr,) => {
+        match $crate::dispatch::Backend::current() {
             #[cfg(glommio)]
-            $crate::dispatch::Machine::Glommio => {
-                $(use $crate::glommio_machine as $machine;)?
+            $crate::dispatch::Backend::Glommio => {
+                $(use $crate::uring as $backend;)?
                 $real
             }
-            $crate::dispatch::Machine::Portable => {
-                $(use $crate::portable as $machine;)?
+            $crate::dispatch::Backend::Portable => {
+                $(use $crate::portable as $backend;)?
                 $real
             }
             #[cfg(sim)]
-            $crate::dispatch::Machine::Simulated => {
-                $(let $here = $crate::sim::current().expect("simulated code has a place");)?
+            $crate::dispatch::Backend::Simulated => {
+                $(let $here = $crate::sim::current().expect("simulated code has a location");)?
                 $simulated
             }
         }
@@ -93,24 +93,24 @@ macro_rules! dispatch {
     };
 }
 
-/// Declares an enum that holds the type `module::Type` of any machine, with conversions both ways.
-/// The conversion to another machine's type panics.
-macro_rules! per_machine {
+/// Declares an enum that holds the type `module::Type` of any backend, with conversions both ways.
+/// The conversion to another backend's type panics.
+macro_rules! per_backend {
     ($(#[$attribute:meta])* enum $name:ident = $module:ident::$type:ident) => {
         $(#[$attribute])*
         enum $name {
             #[cfg(glommio)]
-            Glommio($crate::glommio_machine::$module::$type),
+            Glommio($crate::uring::$module::$type),
             Portable($crate::portable::$module::$type),
             #[cfg(sim)]
             Simulated($crate::sim::$module::$type),
         }
 
         #[cfg(glommio)]
-        per_machine!($name::Glommio($crate::glommio_machine::$module::$type));
-        per_machine!($name::Portable($crate::portable::$module::$type));
+        per_backend!($name::Glommio($crate::uring::$module::$type));
+        per_backend!($name::Portable($crate::portable::$module::$type));
         #[cfg(sim)]
-        per_machine!($name::Simulated($crate::sim::$module::$type));
+        per_backend!($name::Simulated($crate::sim::$module::$type));
     };
     ($name:ident::$variant:ident($inner:ty)) => {
         impl From<$inner> for $name {
@@ -124,11 +124,11 @@ macro_rules! per_machine {
                 match any {
                     $name::$variant(inner) => inner,
                     #[cfg(any(glommio, sim))]
-                    _ => panic!("a value belongs to the machine on which it was made"),
+                    _ => panic!("a value belongs to the backend on which it was made"),
                 }
             }
         }
     };
 }
 
-pub(crate) use {dispatch, per_machine};
+pub(crate) use {dispatch, per_backend};

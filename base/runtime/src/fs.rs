@@ -1,7 +1,7 @@
 //! Files and directories.
 //!
 //! Data goes directly between the device and aligned memory ([`Buffer`]); there is no page cache
-//! between, except on the portable machine where the file system has no direct I/O. Metadata work
+//! between, except on the portable backend where the file system has no direct I/O. Metadata work
 //! (links, listings, removals) runs on a helper thread, never on the core's own.
 
 mod identity;
@@ -12,7 +12,7 @@ pub use crate::os::pacing::Hurry;
 pub(crate) use identity::anchor_is_gone;
 pub use identity::{Anchor, FileId, Stat, anchor, stat_all};
 
-use crate::dispatch::{Machine, dispatch, per_machine};
+use crate::dispatch::{Backend, dispatch, per_backend};
 use crate::os;
 #[cfg(sim)]
 use crate::sim::fs as simulated;
@@ -25,7 +25,7 @@ pub const ALIGNMENT: usize = 4096;
 /// Aligned memory for direct input and output.
 pub struct Buffer(Memory);
 
-per_machine!(enum Memory = fs::Buffer);
+per_backend!(enum Memory = fs::Buffer);
 
 impl Buffer {
     /// `len` bytes with arbitrary content, `len` a multiple of [`ALIGNMENT`].
@@ -35,7 +35,7 @@ impl Buffer {
             "direct buffers are whole blocks, not {len} bytes"
         );
         dispatch! {
-            real(machine) => Self(machine::fs::buffer(len).into()),
+            real(backend) => Self(backend::fs::buffer(len).into()),
             simulated => Self(simulated::Buffer::garbage(len).into()),
         }
     }
@@ -47,17 +47,17 @@ impl Buffer {
         buffer
     }
 
-    /// The same bytes in memory of this thread's machine. A buffer that was made outside the core
-    /// may be another machine's, and is then copied.
-    fn on_this_machine(self) -> Self {
+    /// The same bytes in memory of this thread's backend. A buffer that was made outside the core
+    /// may be another backend's, and is then copied.
+    fn on_this_backend(self) -> Self {
         let maker = match self.0 {
             #[cfg(glommio)]
-            Memory::Glommio(_) => Machine::Glommio,
-            Memory::Portable(_) => Machine::Portable,
+            Memory::Glommio(_) => Backend::Glommio,
+            Memory::Portable(_) => Backend::Portable,
             #[cfg(sim)]
-            Memory::Simulated(_) => Machine::Simulated,
+            Memory::Simulated(_) => Backend::Simulated,
         };
-        if maker == Machine::current() {
+        if maker == Backend::current() {
             return self;
         }
         let mut copy = Self::new(self.len());
@@ -89,7 +89,7 @@ impl std::ops::DerefMut for Buffer {
 /// What a read brought: at most as many bytes as were asked for, fewer at the end of the file.
 pub struct ReadBuffer(Bytes);
 
-per_machine!(enum Bytes = fs::ReadBuffer);
+per_backend!(enum Bytes = fs::ReadBuffer);
 
 impl std::ops::Deref for ReadBuffer {
     type Target = [u8];
@@ -154,11 +154,11 @@ impl OpenOptions {
     pub async fn open(self, path: impl AsRef<Path>) -> io::Result<File> {
         let path = path.as_ref();
         dispatch! {
-            real(machine) => {
+            real(backend) => {
                 if self.write {
                     os::identity::check_anchor(path).await?;
                 }
-                Ok(File(machine::fs::open(self, path).await?.into()))
+                Ok(File(backend::fs::open(self, path).await?.into()))
             },
             simulated(here) => Ok(File(simulated::open(here, self, path).await?.into())),
         }
@@ -188,7 +188,7 @@ pub fn hurry_large_writes() {
 #[derive(Clone)]
 pub struct File(Handle);
 
-per_machine!(#[derive(Clone)] enum Handle = fs::File);
+per_backend!(#[derive(Clone)] enum Handle = fs::File);
 
 impl File {
     /// Reads up to `len` bytes at `offset`, neither of which need be aligned (aligned ones cost
@@ -207,7 +207,7 @@ impl File {
             offset.is_multiple_of(ALIGNMENT as u64),
             "direct writes begin on a block, not at {offset}"
         );
-        let buffer = buffer.on_this_machine();
+        let buffer = buffer.on_this_backend();
         dispatch! { Handle, &self.0;
             real(file) => Ok(Buffer(file.write_at(buffer.0.into(), offset).await?.into())),
             simulated(file) => {
@@ -400,7 +400,7 @@ pub async fn sync_dir(path: impl AsRef<Path>) -> io::Result<()> {
 }
 
 /// Bytes that may still be written to the file system that holds `path`. One that reports no size
-/// counts as having as much room as the process has memory.
+/// counts as having as much space as the process has memory.
 pub async fn available_bytes(path: impl AsRef<Path>) -> io::Result<u64> {
     dispatch! {
         real => os::fs::available_bytes(path.as_ref()).await,

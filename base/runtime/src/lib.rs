@@ -1,16 +1,16 @@
 //! The machine as everything else of Pinion sees it: tasks, time, randomness, files, sockets,
 //! mailboxes between cores.
 //!
-//! The door looks like an ordinary async library. Which machine is behind it is known per thread,
+//! The interface is that of an ordinary async library. Its I/O backend is known per thread,
 //! so that the code above is not generic over it and one test binary can use all three:
 //! - **glommio** ([`machine::run`]): io_uring, direct input and output, one executor a core;
-//! - **the portable machine** ([`machine::Io`]): epoll, and files on a few threads, for where
+//! - **the portable backend** ([`machine::Io`]): epoll, and files on a few threads, for where
 //!   io_uring is refused;
 //! - **the simulator** (`sim`): one thread runs every core of every store in virtual time, from a
 //!   seed.
 //!
 //! glommio and the simulator are the default features `glommio` and `sim`. macOS has only the
-//! portable machine, on kqueue and without files.
+//! portable backend, on kqueue and without files.
 //!
 //! Invariants:
 //! - Everything that waits, waits here. Code above never blocks its thread.
@@ -26,11 +26,9 @@ mod boxed;
 pub mod cold;
 mod copy;
 mod dispatch;
+mod event_loop;
 #[cfg_attr(not(linux), path = "macos/fs.rs")]
 pub mod fs;
-#[cfg(glommio)]
-mod glommio_machine;
-mod lanes;
 pub mod machine;
 pub mod mailbox;
 pub mod net;
@@ -45,6 +43,8 @@ pub mod sim;
 mod sync;
 pub mod task;
 pub mod time;
+#[cfg(glommio)]
+mod uring;
 pub mod usage;
 mod watch;
 

@@ -1,5 +1,5 @@
-//! Starting a real machine: one executor, on a thread of its own, for every core. [`Io`] chooses
-//! between glommio and the portable machine.
+//! Starts the cores: one executor, on a thread of its own, for every core. [`Io`] chooses
+//! between glommio and the portable backend.
 //!
 //! A core ends when its main future does: tasks that it spawned and that still run are **dropped**
 //! then, not awaited. A core that stops cleanly joins its tasks before its main future returns.
@@ -30,7 +30,7 @@ impl MachineConfig {
     }
 }
 
-/// Why the real machine cannot start, and what to do about it.
+/// Why the cores cannot start, and what to do about it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MachineError {
@@ -88,7 +88,7 @@ pub enum MachineError {
         /// The kernel's release, as `uname -r` prints it.
         release: String,
     },
-    /// io_uring is demanded of a program that has only the portable machine.
+    /// io_uring is demanded of a program that has only the portable backend.
     #[error("this program is built without io_uring; enable pinion-runtime's feature `glommio`")]
     IoUringNotBuilt,
     /// The kernel's io_uring works, but lacks the features that make it faster than epoll.
@@ -127,7 +127,7 @@ impl From<MachineError> for io::Error {
 }
 
 /// Whether one unpinned core of default size can start on io_uring; the error says what to set.
-/// [`Io::check`] also considers the portable machine.
+/// [`Io::check`] also considers the portable backend.
 pub fn check() -> Result<(), MachineError> {
     check_config(&MachineConfig::unpinned(1)).map(drop)
 }
@@ -143,18 +143,17 @@ pub fn check_config(config: &MachineConfig) -> Result<usize, MachineError> {
 }
 
 /// Says whether a core may start a ticker thread when other processes delay its writes. It may by
-/// default. The portable machine has no ticker.
+/// default. The portable backend has no ticker.
 pub fn allow_ticker(is_allowed: bool) {
     #[cfg(not(glommio))]
     let _ = is_allowed;
     #[cfg(glommio)]
-    crate::glommio_machine::ticker::IS_ALLOWED
-        .store(is_allowed, std::sync::atomic::Ordering::Relaxed);
+    crate::uring::ticker::IS_ALLOWED.store(is_allowed, std::sync::atomic::Ordering::Relaxed);
 }
 
 /// Runs `core` once for each core, on its executor; returns when all have ended, with their results
 /// in the order of the cores. This is for clients and tools: a core that cannot start on io_uring,
-/// for whatever reason, runs on the portable machine.
+/// for whatever reason, runs on the portable backend.
 ///
 /// # Errors
 /// When an executor cannot start there either. For a processor that is not there, the error holds a
@@ -169,7 +168,7 @@ where
 }
 
 /// Runs one future on an unpinned executor on this thread: for tools and tests. If it cannot start
-/// on io_uring, for whatever reason, it runs on the portable machine.
+/// on io_uring, for whatever reason, it runs on the portable backend.
 pub fn block_on<T: 'static>(future: impl Future<Output = T> + 'static) -> io::Result<T> {
     Io::Auto.block_on(future)
 }

@@ -47,7 +47,7 @@ pub fn mesh<T: Send + 'static>(cores: usize, capacity: usize) -> Vec<(Sender<T>,
 /// Bytes that the queues of [`mesh`] take, whatever they hold. What a message refers to is not
 /// counted.
 pub fn mesh_bytes<T>(cores: usize, capacity: usize) -> usize {
-    // Each place of a queue also has a number that says whose turn it is.
+    // Each slot of a queue also has a number that says whose turn it is.
     cores * cores * capacity * (size_of::<T>() + size_of::<usize>())
 }
 

@@ -1,6 +1,6 @@
 //! TCP sockets, with futures' `AsyncRead` and `AsyncWrite`; and the addresses of hosts.
 
-use crate::dispatch::{dispatch, per_machine};
+use crate::dispatch::{dispatch, per_backend};
 #[cfg(sim)]
 use crate::sim::net as simulated;
 use futures_util::io::{AsyncRead, AsyncWrite};
@@ -17,7 +17,7 @@ pub(crate) const BACKLOG_MAX: i32 = 1024;
 /// running tasks, to share a system call with others. It has no effect on a simulated network.
 pub fn write_promptly(until: crate::Instant) {
     dispatch! {
-        real(machine) => machine::net::write_promptly(until),
+        real(backend) => backend::net::write_promptly(until),
         simulated => (),
     }
 }
@@ -79,13 +79,13 @@ pub async fn resolve_each(names: &[String]) -> io::Result<Vec<Vec<SocketAddr>>> 
 /// process's too.
 pub struct TcpListener(Listener);
 
-per_machine!(enum Listener = net::TcpListener);
+per_backend!(enum Listener = net::TcpListener);
 
 impl TcpListener {
     /// Listens on `address`; port 0 asks for any free port.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         dispatch! {
-            real(machine) => Ok(Self(machine::net::TcpListener::bind(address)?.into())),
+            real(backend) => Ok(Self(backend::net::TcpListener::bind(address)?.into())),
             simulated(here) => Ok(Self(simulated::TcpListener::bind(here, address)?.into())),
         }
     }
@@ -104,14 +104,14 @@ impl TcpListener {
 /// A connected socket, with TCP_NODELAY and keepalives.
 pub struct TcpStream(Stream);
 
-per_machine!(enum Stream = net::TcpStream);
+per_backend!(enum Stream = net::TcpStream);
 
 impl TcpStream {
     /// Connects to `address`.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         dispatch! {
-            real(machine) => {
-                let stream = machine::net::TcpStream::connect(address).await?;
+            real(backend) => {
+                let stream = backend::net::TcpStream::connect(address).await?;
                 crate::os::net::keep_alive(stream.descriptor())?;
                 Ok(Self(stream.into()))
             },
@@ -160,7 +160,7 @@ impl DetachedStream {
     pub fn attach(self) -> io::Result<TcpStream> {
         match self.0 {
             Detached::Real(socket) => dispatch! {
-                real(machine) => Ok(TcpStream(machine::net::TcpStream::attach(socket)?.into())),
+                real(backend) => Ok(TcpStream(backend::net::TcpStream::attach(socket)?.into())),
                 simulated => Err(io::ErrorKind::Unsupported.into()),
             },
             #[cfg(sim)]

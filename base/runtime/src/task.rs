@@ -14,8 +14,8 @@ use std::time::Duration;
 /// short but for long scans and batches. Letting others run may cost a system call.
 pub(crate) const SLICE_LATENCY: Duration = Duration::from_micros(400);
 /// How long one of the throughput lane may while the latency lane has something to do, and while it
-/// has not. A call takes several turns of the reactor and waits that long at each: with 100 us, a
-/// flush beside 38,000 puts a second left no room to make up for a pause.
+/// has not. A call takes several iterations of the reactor and waits that long at each: with 100
+/// us, a flush beside 38,000 puts a second left no time to make up for a pause.
 const SLICE_BESIDE: Duration = Duration::from_micros(40);
 const SLICE_ALONE: Duration = Duration::from_micros(200);
 /// Its longest slice, however long the latency lane has run.
@@ -52,17 +52,17 @@ pub enum Lane {
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A running task. Dropping the handle leaves the task running.
-pub struct JoinHandle<T>(Rc<Slot<T>>);
+pub struct JoinHandle<T>(Rc<ResultSlot<T>>);
 
 /// Where a task leaves its result.
-struct Slot<T> {
+struct ResultSlot<T> {
     value: Cell<Option<T>>,
     is_over: Cell<bool>,
     waker: Cell<Option<Waker>>,
 }
 
 /// Says that the task is over, when it is dropped: with a result or without.
-struct Finish<T>(Rc<Slot<T>>);
+struct Finish<T>(Rc<ResultSlot<T>>);
 
 impl<T> Drop for Finish<T> {
     fn drop(&mut self) {
@@ -81,8 +81,11 @@ impl<T> Drop for Finish<T> {
 pub(crate) fn with_handle<T: 'static>(
     future: impl Future<Output = T> + 'static,
 ) -> (Work, JoinHandle<T>) {
-    let slot =
-        Rc::new(Slot { value: Cell::new(None), is_over: Cell::new(false), waker: Cell::new(None) });
+    let slot = Rc::new(ResultSlot {
+        value: Cell::new(None),
+        is_over: Cell::new(false),
+        waker: Cell::new(None),
+    });
     let finish = Finish(slot.clone());
     let work = Box::pin(async move {
         let value = future.await;
@@ -145,7 +148,7 @@ pub fn spawn_in<T: 'static>(
 ) -> JoinHandle<T> {
     let (work, handle) = with_handle(future);
     dispatch! {
-        real => crate::lanes::task::spawn_in(lane, work),
+        real => crate::event_loop::task::spawn_in(lane, work),
         // Virtual time knows no shares: any ready task may be next.
         simulated(here) => here.spawn(work),
     }
@@ -155,7 +158,7 @@ pub fn spawn_in<T: 'static>(
 /// Lets the other ready tasks of this core run.
 pub async fn yield_now() {
     dispatch! {
-        real => crate::lanes::task::yield_now().await,
+        real => crate::event_loop::task::yield_now().await,
         simulated => crate::sim::task::yield_now().await,
     }
 }
@@ -211,7 +214,7 @@ impl ShortSteps {
         let is_due = steps >= self.until_look;
         self.until_look = if is_due { Self::LOOK_EVERY } else { self.until_look - steps };
         dispatch! {
-            real => is_due && crate::lanes::task::should_yield(),
+            real => is_due && crate::event_loop::task::should_yield(),
             simulated(here) => here.should_yield(),
         }
     }
@@ -221,7 +224,7 @@ impl ShortSteps {
 /// simulated task takes no time, and never has.
 pub fn is_overdue() -> bool {
     dispatch! {
-        real => crate::lanes::task::is_overdue(),
+        real => crate::event_loop::task::is_overdue(),
         simulated => false,
     }
 }
@@ -230,7 +233,7 @@ pub fn is_overdue() -> bool {
 /// time in which the thread had no processor counts too. A simulated task is never long.
 pub fn long_tasks() -> [(&'static str, u64); LONG_TASKS.len()] {
     let counts: [u64; LONG_TASKS.len()] = dispatch! {
-        real => crate::lanes::task::long_polls(),
+        real => crate::event_loop::task::long_polls(),
         simulated => Default::default(),
     };
     std::array::from_fn(|index| (LONG_TASKS[index].1, counts[index]))
@@ -239,7 +242,7 @@ pub fn long_tasks() -> [(&'static str, u64); LONG_TASKS.len()] {
 /// Whether this task has run long enough that it should yield. Cheap enough for inner loops.
 pub fn should_yield() -> bool {
     dispatch! {
-        real => crate::lanes::task::should_yield(),
+        real => crate::event_loop::task::should_yield(),
         simulated(here) => here.should_yield(),
     }
 }

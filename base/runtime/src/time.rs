@@ -82,7 +82,7 @@ pub fn processor_time() -> Duration {
 /// Waits at least `duration`.
 pub async fn sleep(duration: Duration) {
     dispatch! {
-        real => crate::lanes::time::sleep(duration).await,
+        real => crate::event_loop::time::sleep(duration).await,
         simulated(here) => here.sleep(duration).await,
     }
 }
@@ -92,7 +92,7 @@ pub async fn sleep(duration: Duration) {
 /// Other pauses are exact, and so are all pauses in the simulator.
 pub async fn pause(duration: Duration) {
     dispatch! {
-        real => crate::lanes::time::sleep(aligned(now(), duration)).await,
+        real => crate::event_loop::time::sleep(aligned(now(), duration)).await,
         simulated(here) => here.sleep(duration).await,
     }
 }

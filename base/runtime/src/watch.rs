@@ -14,16 +14,16 @@ const TICK: Duration = Duration::from_millis(10);
 
 /// Ends the waiting of this core's futures at their deadlines. Clones share one task.
 #[derive(Clone, Default)]
-pub struct Watch(Rc<RefCell<Seats>>);
+pub struct Watch(Rc<RefCell<Slots>>);
 
 #[derive(Default)]
-struct Seats {
-    all: Vec<Seat>,
+struct Slots {
+    all: Vec<Slot>,
     free: Vec<usize>,
     ticks: bool,
 }
 
-enum Seat {
+enum Slot {
     Free,
     Taken { deadline: Instant, waker: Waker },
     Over,
@@ -34,63 +34,63 @@ impl Watch {
     /// late.
     pub async fn until<T>(&self, deadline: Instant, future: impl Future<Output = T>) -> Option<T> {
         let mut future = pin!(future);
-        let mut taken: Option<Taken> = None;
+        let mut taken: Option<SlotGuard> = None;
         poll_fn(|context| {
             if let Poll::Ready(value) = future.as_mut().poll(context) {
                 return Poll::Ready(Some(value));
             }
-            let seat = taken.get_or_insert_with(|| self.take(deadline, context.waker()));
-            if seat.is_over(context.waker()) { Poll::Ready(None) } else { Poll::Pending }
+            let slot = taken.get_or_insert_with(|| self.take(deadline, context.waker()));
+            if slot.is_over(context.waker()) { Poll::Ready(None) } else { Poll::Pending }
         })
         .await
     }
 
-    fn take(&self, deadline: Instant, waker: &Waker) -> Taken {
-        let mut seats = self.0.borrow_mut();
-        let seat = Seat::Taken { deadline, waker: waker.clone() };
-        let place = match seats.free.pop() {
-            Some(place) => {
-                seats.all[place] = seat;
-                place
+    fn take(&self, deadline: Instant, waker: &Waker) -> SlotGuard {
+        let mut slots = self.0.borrow_mut();
+        let slot = Slot::Taken { deadline, waker: waker.clone() };
+        let index = match slots.free.pop() {
+            Some(index) => {
+                slots.all[index] = slot;
+                index
             }
             None => {
-                seats.all.push(seat);
-                seats.all.len() - 1
+                slots.all.push(slot);
+                slots.all.len() - 1
             }
         };
-        if !seats.ticks {
-            seats.ticks = true;
+        if !slots.ticks {
+            slots.ticks = true;
             drop(spawn(tick(self.clone())));
         }
-        Taken { watch: self.clone(), place }
+        SlotGuard { watch: self.clone(), index }
     }
 }
 
-/// A seat that is given back when this is dropped.
-struct Taken {
+/// A slot that is given back when this is dropped.
+struct SlotGuard {
     watch: Watch,
-    place: usize,
+    index: usize,
 }
 
-impl Taken {
+impl SlotGuard {
     fn is_over(&self, now_waits: &Waker) -> bool {
-        match &mut self.watch.0.borrow_mut().all[self.place] {
-            Seat::Taken { waker, .. } => {
+        match &mut self.watch.0.borrow_mut().all[self.index] {
+            Slot::Taken { waker, .. } => {
                 if !waker.will_wake(now_waits) {
                     waker.clone_from(now_waits);
                 }
                 false
             }
-            Seat::Over | Seat::Free => true,
+            Slot::Over | Slot::Free => true,
         }
     }
 }
 
-impl Drop for Taken {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
-        let mut seats = self.watch.0.borrow_mut();
-        seats.all[self.place] = Seat::Free;
-        seats.free.push(self.place);
+        let mut slots = self.watch.0.borrow_mut();
+        slots.all[self.index] = Slot::Free;
+        slots.free.push(self.index);
     }
 }
 
@@ -99,15 +99,15 @@ async fn tick(watch: Watch) {
     loop {
         sleep(TICK).await;
         let now = now();
-        let mut seats = watch.0.borrow_mut();
-        if seats.free.len() == seats.all.len() {
-            seats.ticks = false;
+        let mut slots = watch.0.borrow_mut();
+        if slots.free.len() == slots.all.len() {
+            slots.ticks = false;
             return;
         }
-        for seat in &mut seats.all {
-            if let Seat::Taken { deadline, .. } = seat
+        for slot in &mut slots.all {
+            if let Slot::Taken { deadline, .. } = slot
                 && *deadline <= now
-                && let Seat::Taken { waker, .. } = std::mem::replace(seat, Seat::Over)
+                && let Slot::Taken { waker, .. } = std::mem::replace(slot, Slot::Over)
             {
                 waker.wake();
             }

@@ -1,4 +1,4 @@
-//! The real machines and the simulator, tested through the crate's public interface.
+//! The real backends and the simulator, tested through the crate's public interface.
 
 mod machine_check;
 mod real;

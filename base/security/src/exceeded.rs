@@ -65,8 +65,8 @@ impl ExceededQuotas {
         let mut list: Vec<(Vec<u8>, String)> = Vec::new();
         for (name, quota) in table.quotas.iter().filter(|(name, _)| table.exceeded.contains(*name))
         {
-            let place = list.partition_point(|(prefix, _)| *prefix < quota.prefix);
-            list.insert(place, (quota.prefix.clone(), name.clone()));
+            let index = list.partition_point(|(prefix, _)| *prefix < quota.prefix);
+            list.insert(index, (quota.prefix.clone(), name.clone()));
         }
         let has_any = !list.is_empty();
         self.list.store(Arc::new(list));

@@ -67,8 +67,8 @@ mod tests {
         assert_eq!(all.to_string(), text);
         assert_eq!(all.with(&ShutOut::of_stores([StoreId(3)])), None);
         assert_eq!(all.with(&ShutOut::of_stores([StoreId(4)])).unwrap().stores.len(), 3);
-        for place in 0..text.len() {
-            let damaged = format!("{}é{}", &text[..place], &text[place + 1..]);
+        for index in 0..text.len() {
+            let damaged = format!("{}é{}", &text[..index], &text[index + 1..]);
             assert!(damaged.parse::<ShutOut>().unwrap_err().to_string().contains("in line"));
         }
     }

@@ -136,10 +136,10 @@ fn client_verifier(
 fn identity(folder: &Folder, files: &Files) -> Result<(Vec<Certificate>, CertifiedKey), Error> {
     let chain = folder.parse(Folder::CHAIN, files.chain.as_deref(), |pem| {
         let chain = Certificate::all_of(pem)?;
-        if let Some(place @ 1..) = chain.iter().position(|it| it.subject.is_some()) {
+        if let Some(index @ 1..) = chain.iter().position(|it| it.subject.is_some()) {
             return Err(Error::Invalid(format!(
                 "is in the wrong order: \"{}\" must come first, and the intermediates after it",
-                chain[place].name
+                chain[index].name
             )));
         }
         chain[0].owner()?;

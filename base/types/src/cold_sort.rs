@@ -74,7 +74,7 @@ mod tests {
     fn every_short_list_is_sorted_as_the_standard_library_sorts_it() {
         for length in 0..=6 {
             for digits in 0..5_u32.pow(length) {
-                let item = |place| (digits / 5_u32.pow(place) % 5, place);
+                let item = |index| (digits / 5_u32.pow(index) % 5, index);
                 let mut items: Vec<_> = (0..length).map(item).collect();
                 let mut expected = items.clone();
                 expected.sort_by_key(|(key, _)| *key);

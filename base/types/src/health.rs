@@ -148,7 +148,7 @@ impl Judgement {
             let cuts = |peer: &Peer| usable.iter().filter(|it| self.is_cut(peer, it)).count();
             let worst = usable.iter().map(cuts).enumerate().max_by_key(|(_, cuts)| *cuts);
             match worst {
-                Some((place, 1..)) => usable.remove(place),
+                Some((index, 1..)) => usable.remove(index),
                 _ => return usable,
             };
         }

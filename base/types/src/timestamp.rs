@@ -27,7 +27,7 @@ impl Timestamp {
         self.0 >> Self::LOGICAL_BITS
     }
 
-    /// The place among the timestamps of its millisecond.
+    /// The index among the timestamps of its millisecond.
     pub const fn logical(self) -> u64 {
         self.0 & ((1 << Self::LOGICAL_BITS) - 1)
     }

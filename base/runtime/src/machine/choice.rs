@@ -1,9 +1,9 @@
-//! Chooses between the two real machines, and starts cores on the chosen one.
+//! Chooses between the two real backends, and starts cores on the chosen one.
 
 use super::{MachineConfig, MachineError};
 use crate::dispatch::dispatch;
 #[cfg(glommio)]
-use crate::glommio_machine::{self, check, locked_memory::BufferPool};
+use crate::uring::{self, check, locked_memory::BufferPool};
 use crate::{os, portable, task};
 use pinion_types::CoreId;
 use std::io;
@@ -12,7 +12,7 @@ use std::io;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Io {
-    /// io_uring, or the portable machine if the kernel forbids io_uring, lacks it or is older than
+    /// io_uring, or the portable backend if the kernel forbids io_uring, lacks it or is older than
     /// Linux 6.1, if the rings do not fit into the process's limits, or if the feature `glommio` is
     /// off.
     #[default]
@@ -24,7 +24,7 @@ pub enum Io {
     Portable,
 }
 
-/// The machine on which cores will run.
+/// The backend on which cores will run.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Choice {
@@ -33,7 +33,7 @@ pub enum Choice {
         /// Bytes of buffers that each ring can register; see [`super::check_config`].
         registered_bytes: usize,
     },
-    /// The portable machine.
+    /// The portable backend.
     Portable {
         /// Why io_uring cannot be used; `None` if it was not asked for.
         refusal: Option<MachineError>,
@@ -41,12 +41,12 @@ pub enum Choice {
 }
 
 impl Io {
-    /// Finds the machine on which the cores of `config` can start; the error says what to set.
+    /// Finds the backend on which the cores of `config` can start; the error says what to set.
     pub fn check(self, config: &MachineConfig) -> Result<Choice, MachineError> {
         Ok(self.choose(config, false)?.0)
     }
 
-    /// Like [`super::run`], on this machine, for the cores of a store.
+    /// Like [`super::run`], on this backend, for the cores of a store.
     pub fn run<T, F, G>(self, config: &MachineConfig, core: G) -> io::Result<Vec<T>>
     where
         T: Send + 'static,
@@ -56,13 +56,13 @@ impl Io {
         self.executor(config, false)?.run_cores(config, core)
     }
 
-    /// Like [`super::block_on`], on this machine. [`Io::Auto`] takes the portable one after any
+    /// Like [`super::block_on`], on this backend. [`Io::Auto`] takes the portable one after any
     /// failure to start on io_uring.
     pub fn block_on<T: 'static>(self, future: impl Future<Output = T> + 'static) -> io::Result<T> {
         self.executor(&MachineConfig::unpinned(1), self == Self::Auto)?.run(None, future)
     }
 
-    /// With `falls_back`, any failure to start on io_uring leads to the portable machine.
+    /// With `falls_back`, any failure to start on io_uring leads to the portable backend.
     pub(super) fn executor(
         self,
         config: &MachineConfig,
@@ -173,7 +173,7 @@ impl Executor {
             #[cfg(glommio)]
             Self::Glommio { pool, cores, is_auto, falls_back } => {
                 let mut work = Some(work);
-                let ran = glommio_machine::executor::run(others.as_ref(), pool, cores, &mut work);
+                let ran = uring::executor::run(others.as_ref(), pool, cores, &mut work);
                 match (ran, work) {
                     (Err(source), Some(work)) => {
                         let error = MachineError::IoUringRefused { source };

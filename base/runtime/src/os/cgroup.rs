@@ -83,14 +83,14 @@ impl Cgroups {
 /// The topmost visible group and the mount point, if this line of mountinfo mounts `hierarchy`: a
 /// controller of version 1, or `None` for version 2. A container often sees only its own subtree.
 fn mount<'a>(line: &'a str, hierarchy: Option<&str>) -> Option<(&'a str, &'a Path)> {
-    let (place, file_system) = line.split_once(" - ")?;
-    let (mut place, mut file_system) = (place.split(' '), file_system.split(' '));
+    let (mount, file_system) = line.split_once(" - ")?;
+    let (mut mount, mut file_system) = (mount.split(' '), file_system.split(' '));
     let is_wanted = match (file_system.next()?, hierarchy) {
         ("cgroup", Some(controller)) => lists(file_system.nth(1)?, controller),
         ("cgroup2", None) => true,
         _ => false,
     };
-    is_wanted.then_some((place.nth(3)?, Path::new(place.next()?)))
+    is_wanted.then_some((mount.nth(3)?, Path::new(mount.next()?)))
 }
 
 fn lists(names: &str, wanted: &str) -> bool {

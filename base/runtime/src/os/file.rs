@@ -1,4 +1,4 @@
-//! How both real machines open a file.
+//! How both real backends open a file.
 
 use super::fs::planted_no_data_sync;
 use crate::fs::OpenOptions;

@@ -31,7 +31,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     dispatch! {
-        real(machine) => machine::fs::blocking(work).await,
+        real(backend) => backend::fs::blocking(work).await,
         simulated => unreachable!("the simulator has a file system of its own"),
     }
 }

@@ -1,4 +1,4 @@
-//! What both real machines take from the operating system in the same way.
+//! What both real backends take from the operating system in the same way.
 
 #[cfg(linux)]
 pub(crate) mod btrfs;

@@ -3,17 +3,18 @@
 use crate::fs::ALIGNMENT;
 
 /// Whole blocks, at an address that suits direct I/O.
-pub(crate) struct Buffer(Box<[Block]>);
+pub(crate) struct Buffer(Box<[AlignedBlock]>);
 
 #[derive(Clone)]
 #[repr(C, align(4096))]
-struct Block([u8; ALIGNMENT]);
+struct AlignedBlock([u8; ALIGNMENT]);
 
-const _: () = assert!(align_of::<Block>() == ALIGNMENT && size_of::<Block>() == ALIGNMENT);
+const _: () =
+    assert!(align_of::<AlignedBlock>() == ALIGNMENT && size_of::<AlignedBlock>() == ALIGNMENT);
 
 /// Zeroed blocks with room for `len` bytes.
 pub(crate) fn buffer(len: usize) -> Buffer {
-    Buffer(vec![Block([0; ALIGNMENT]); len.div_ceil(ALIGNMENT)].into())
+    Buffer(vec![AlignedBlock([0; ALIGNMENT]); len.div_ceil(ALIGNMENT)].into())
 }
 
 impl Buffer {

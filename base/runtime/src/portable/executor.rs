@@ -1,11 +1,11 @@
-//! A core's loop. Each turn runs the latency lane, then the throughput lane, and then looks at
+//! A core's loop. Each iteration runs the latency lane, then the throughput lane, and then looks at
 //! sockets, timers and other threads. It sleeps there if no task is ready.
 
 #[cfg(linux)]
 use super::file_threads::FileThreads;
 use super::reactor::{Reactor, Sources};
-use crate::dispatch::Machine;
-use crate::lanes::{Lanes, Next};
+use crate::dispatch::Backend;
+use crate::event_loop::{EventLoop, Next};
 use crate::os::process::CpuSet;
 use crate::task::Work;
 use std::cell::RefCell;
@@ -15,23 +15,23 @@ use std::sync::Arc;
 use std::task::Wake;
 
 thread_local! {
-    static CORE: RefCell<Option<Rc<Core>>> = const { RefCell::new(None) };
+    static CORE: RefCell<Option<Rc<CoreParts>>> = const { RefCell::new(None) };
 }
 
 /// The parts of a core that its tasks use.
-pub(super) struct Core {
+pub(super) struct CoreParts {
     pub(super) sources: Rc<Sources>,
     #[cfg(linux)]
     pub(super) files: FileThreads,
 }
 
 /// This thread's core.
-pub(super) fn core() -> Rc<Core> {
+pub(super) fn core() -> Rc<CoreParts> {
     try_core().expect("this is called on a core's thread")
 }
 
 /// This thread's core, if it runs one.
-pub(super) fn try_core() -> Option<Rc<Core>> {
+pub(super) fn try_core() -> Option<Rc<CoreParts>> {
     CORE.try_with(|core| core.borrow().clone()).ok().flatten()
 }
 
@@ -39,18 +39,18 @@ pub(super) fn try_core() -> Option<Rc<Core>> {
 #[cfg_attr(not(linux), expect(unused_variables, reason = "there are no file threads"))]
 pub(crate) fn run(file_cpus: Option<&CpuSet>, work: Work) -> io::Result<()> {
     assert!(try_core().is_none(), "an executor is already running on this thread");
-    let _entered = Machine::Portable.enter();
+    let _entered = Backend::Portable.enter();
     let mut reactor = Reactor::new()?;
-    let core = Rc::new(Core {
+    let core = Rc::new(CoreParts {
         sources: reactor.sources(),
         #[cfg(linux)]
         files: FileThreads::new(file_cpus.copied()),
     });
     CORE.set(Some(core.clone()));
-    let _end = End(&core);
+    let _end = CoreGuard(&core);
     let waker = Arc::new(ReactorWaker(reactor.waker()?)).into();
-    let lanes = Lanes::begin(waker, work);
-    while let Some(next) = lanes.turn(|| ()) {
+    let event_loop = EventLoop::begin(waker, work);
+    while let Some(next) = event_loop.iterate(|| ()) {
         match next {
             Next::Look => reactor.look()?,
             Next::Sleep(deadline) => reactor.wait(deadline)?,
@@ -69,9 +69,9 @@ impl Wake for ReactorWaker {
 
 /// Ends a core, also after a panic.
 #[cfg_attr(not(linux), expect(dead_code, reason = "there are no file threads"))]
-struct End<'a>(&'a Core);
+struct CoreGuard<'a>(&'a CoreParts);
 
-impl Drop for End<'_> {
+impl Drop for CoreGuard<'_> {
     fn drop(&mut self) {
         #[cfg(linux)]
         self.0.files.finish();

@@ -15,7 +15,7 @@ use std::thread::{self, JoinHandle};
 
 /// The kinds of work.
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(super) enum JobKind {
     /// Names, directories and closing. One thread does them in their order.
     Metadata,
     SyncedWrite,
@@ -25,7 +25,7 @@ pub(super) enum Kind {
     Read,
 }
 
-impl Kind {
+impl JobKind {
     /// The name of the kind's threads, and how many a core has at most.
     fn threads(self) -> (&'static str, usize) {
         match self {
@@ -39,13 +39,13 @@ impl Kind {
 
 /// The file threads of a core.
 pub(super) struct FileThreads {
-    pools: [Pool; 4],
+    pools: [ThreadPool; 4],
     /// Where the threads of a pinned core run.
     cpus: Option<CpuSet>,
 }
 
 #[derive(Default)]
-struct Pool {
+struct ThreadPool {
     queue: Arc<Queue>,
     threads: RefCell<Vec<JoinHandle<()>>>,
 }
@@ -73,7 +73,7 @@ impl FileThreads {
     /// When no thread of that kind runs and none can be started.
     pub(super) fn submit<T: Send + 'static>(
         &self,
-        kind: Kind,
+        kind: JobKind,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<oneshot::Receiver<T>> {
         let (answer, answered) = oneshot::channel();
@@ -87,8 +87,8 @@ impl FileThreads {
         Ok(answered)
     }
 
-    fn push(&self, kind: Kind, job: Job) -> io::Result<()> {
-        let Pool { queue, threads } = &self.pools[kind as usize];
+    fn push(&self, kind: JobKind, job: Job) -> io::Result<()> {
+        let ThreadPool { queue, threads } = &self.pools[kind as usize];
         let (mut threads, (name, threads_max)) = (threads.borrow_mut(), kind.threads());
         if threads.len() < threads_max && threads.len() <= queue.unfinished.load(Ordering::Relaxed)
         {
@@ -107,7 +107,7 @@ impl FileThreads {
 
     /// Waits until all work is done and all threads have ended.
     pub(super) fn finish(&self) {
-        for Pool { queue, threads } in &self.pools {
+        for ThreadPool { queue, threads } in &self.pools {
             let threads = threads.take();
             for _ in &threads {
                 queue.push(None);

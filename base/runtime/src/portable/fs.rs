@@ -3,7 +3,7 @@
 
 pub(crate) use super::buffer::{Buffer, buffer};
 use super::executor::{core, try_core};
-use super::file_threads::Kind;
+use super::file_threads::JobKind;
 use crate::fs::OpenOptions;
 use crate::os::pacing::{self, PIECE_BYTES, PIECE_PAUSE};
 use crate::os::{device, file};
@@ -34,7 +34,7 @@ impl Deref for ReadBuffer {
 /// Opens the file at `path`.
 pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> {
     let path = path.to_owned();
-    let (file, is_direct, read_alignment) = on_thread(Kind::Read, move || {
+    let (file, is_direct, read_alignment) = on_thread(JobKind::Read, move || {
         let (file, is_direct) = open_blocking(options, &path)?;
         let read_alignment = device::read_alignment(file.as_fd())?;
         Ok((file, is_direct, read_alignment))
@@ -78,7 +78,7 @@ impl File {
         let start = offset - offset % alignment as u64;
         let before = usize::try_from(offset - start).map_err(io::Error::other)?;
         let aligned = (before + len).next_multiple_of(alignment);
-        self.with_file(Kind::Read, move |file| {
+        self.with_file(JobKind::Read, move |file| {
             let (mut sectors, mut read) = (buffer(aligned), 0);
             // A read that ends within a sector has met the end of the file.
             while read < aligned && read.is_multiple_of(alignment) {
@@ -94,7 +94,7 @@ impl File {
     }
 
     pub(crate) async fn write_at(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
-        let kind = if self.is_synced { Kind::SyncedWrite } else { Kind::Write };
+        let kind = if self.is_synced { JobKind::SyncedWrite } else { JobKind::Write };
         let in_pieces =
             !self.is_synced && pacing::goes_in_pieces(buffer.as_bytes().len(), crate::now());
         let writing = self.writing.clone();
@@ -115,7 +115,7 @@ impl File {
     }
 
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
-        self.with_file(Kind::Write, std::fs::File::sync_data).await
+        self.with_file(JobKind::Write, std::fs::File::sync_data).await
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
@@ -124,11 +124,11 @@ impl File {
     }
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
-        self.with_file(Kind::Metadata, move |file| file.set_len(len)).await
+        self.with_file(JobKind::Metadata, move |file| file.set_len(len)).await
     }
 
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
-        self.with_file(Kind::Write, move |file| {
+        self.with_file(JobKind::Write, move |file| {
             match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
                 // The file system reserves no space, so a later write may find the disk full.
                 Err(error) if file::lacks_fallocate(&error.into()) => {
@@ -142,7 +142,7 @@ impl File {
 
     async fn with_file<T: Send + 'static>(
         &self,
-        kind: Kind,
+        kind: JobKind,
         work: impl FnOnce(&std::fs::File) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let file = self.descriptor.file().clone();
@@ -172,7 +172,7 @@ impl Drop for Descriptor {
         let file = self.0.take();
         if let Some(core) = try_core() {
             // Without a thread, the file is closed here.
-            let _ = core.files.submit(Kind::Metadata, move || drop(file));
+            let _ = core.files.submit(JobKind::Metadata, move || drop(file));
         }
     }
 }
@@ -181,12 +181,12 @@ impl Drop for Descriptor {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    on_thread(Kind::Metadata, work).await
+    on_thread(JobKind::Metadata, work).await
 }
 
 /// Does `work` on a file thread. It is done to its end, even if nobody waits for it any more.
 async fn on_thread<T: Send + 'static>(
-    kind: Kind,
+    kind: JobKind,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let answered = core().files.submit(kind, work)?;

@@ -1,4 +1,4 @@
-//! The portable machine: sockets on epoll through mio, and files on a few threads. It needs neither
+//! The portable backend: sockets on epoll through mio, and files on a few threads. It needs neither
 //! io_uring nor locked memory nor direct I/O.
 //!
 //! Invariants:

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// Does nothing, because this machine makes every write at once.
+/// Does nothing, because this backend makes every write at once.
 pub(crate) fn write_promptly(_until: crate::Instant) {}
 
 /// A listening socket that owns its port alone.

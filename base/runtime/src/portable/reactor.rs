@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Events of one turn at most. The others stay for the next turn.
+/// Events of one iteration at most. The others stay for the next iteration.
 const EVENTS_MAX: usize = 1024;
 /// The token of events that only end the sleep. A socket's token is its key in [`Sources`].
 const WAKE_UP: Token = Token(usize::MAX);

@@ -21,8 +21,8 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// Room for `len` bytes, to be appended to [`Buffer::tail`].
-    pub(super) fn with_room(len: usize) -> Self {
+    /// Space for `len` bytes, to be appended to [`Buffer::tail`].
+    pub(super) fn with_capacity(len: usize) -> Self {
         let mut bytes: Vec<u8> = Vec::with_capacity(len + ALIGNMENT - 1);
         let start = bytes.as_ptr().align_offset(ALIGNMENT);
         bytes.resize(start, 0);
@@ -32,7 +32,7 @@ impl Buffer {
     /// `len` bytes of seeded garbage, for memory that is used before it is written.
     pub(crate) fn garbage(len: usize) -> Self {
         let garbage = current().map_or(0, |here| here.world.numbers.below(256));
-        let mut buffer = Self::with_room(len);
+        let mut buffer = Self::with_capacity(len);
         buffer.bytes.resize(buffer.start + len, u8::try_from(garbage).expect("below 256"));
         buffer
     }
@@ -90,9 +90,9 @@ struct Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        let host = self.here.world.host(self.here.place.host);
+        let host = self.here.world.host(self.here.location.host);
         // A host that went down has closed its files already.
-        if host.is_life(self.here.place.life) {
+        if host.is_incarnation(self.here.location.incarnation) {
             host.disk.close(self.inode.get(), self.locked);
         }
     }
@@ -110,15 +110,15 @@ pub(crate) struct Anchor(Here, PathBuf);
 
 impl Anchor {
     pub(crate) fn new(here: Here, directory: &Path, id: FileId) -> Self {
-        here.world.host(here.place.host).disk.add_anchor(directory, id.inode);
+        here.world.host(here.location.host).disk.add_anchor(directory, id.inode);
         Self(here, directory.to_owned())
     }
 }
 
 impl Drop for Anchor {
     fn drop(&mut self) {
-        let host = self.0.world.host(self.0.place.host);
-        if host.is_life(self.0.place.life) {
+        let host = self.0.world.host(self.0.location.host);
+        if host.is_incarnation(self.0.location.incarnation) {
             host.disk.remove_anchor(&self.1);
         }
     }
@@ -202,7 +202,7 @@ impl File {
 
     pub(crate) fn stat(&self) -> io::Result<Stat> {
         let here = &self.handle.here;
-        here.world.host(here.place.host).disk.stat(self.handle.inode.get())
+        here.world.host(here.location.host).disk.stat(self.handle.inode.get())
     }
 
     #[compiled_once(?Send)]
@@ -211,8 +211,8 @@ impl File {
         self.handle.inode.swap(&copy.handle.inode);
         // `copy` keeps the old file open for the operations that are in flight.
         let here = &self.handle.here;
-        let next = here.world.host(here.place.host).disk.counts().total();
-        while here.world.host(here.place.host).disk.has_in_flight_before(next) {
+        let next = here.world.host(here.location.host).disk.counts().total();
+        while here.world.host(here.location.host).disk.has_in_flight_before(next) {
             crate::sleep(LOOK_EVERY).await;
         }
     }

@@ -3,8 +3,8 @@
 use super::clock::Clock;
 use super::disk::{Disk, DiskCopy};
 use super::processor::Processor;
-use super::trace::Kind;
-use super::world::{Place, World};
+use super::trace::EventKind;
+use super::world::{Location, World};
 use crate::task::{self, JoinHandle};
 use pinion_types::CoreId;
 use std::cell::{Cell, RefCell};
@@ -38,7 +38,7 @@ pub(super) struct Node {
     pub(super) processor: Processor,
     pub(super) refuses_connections: Cell<bool>,
     power: Cell<Power>,
-    life: Cell<u64>,
+    incarnation: Cell<u64>,
     paused: Cell<bool>,
     paused_core: Cell<Option<u16>>,
     parked: RefCell<Vec<u64>>,
@@ -55,7 +55,7 @@ impl Node {
             processor: Processor::default(),
             refuses_connections: Cell::new(false),
             power: Cell::new(Power::Up),
-            life: Cell::new(1),
+            incarnation: Cell::new(1),
             paused: Cell::new(false),
             paused_core: Cell::new(None),
             parked: RefCell::default(),
@@ -73,13 +73,13 @@ impl Node {
         self.power.get()
     }
 
-    pub(super) fn life(&self) -> u64 {
-        self.life.get()
+    pub(super) fn incarnation(&self) -> u64 {
+        self.incarnation.get()
     }
 
-    /// Whether the host is up and in this life.
-    pub(super) fn is_life(&self, life: u64) -> bool {
-        self.power.get() == Power::Up && self.life.get() == life
+    /// Whether the host is up and in this incarnation.
+    pub(super) fn is_incarnation(&self, incarnation: u64) -> bool {
+        self.power.get() == Power::Up && self.incarnation.get() == incarnation
     }
 
     /// Sets a ready task aside, when the host is paused.
@@ -104,7 +104,7 @@ impl World {
         if node.power() != Power::Up {
             return;
         }
-        self.event(Kind::Crash, [host as u64, power as u64, 0]);
+        self.event(EventKind::Crash, [host as u64, power as u64, 0]);
         node.power.set(power);
         node.clock.set_stopped(self.now(), false);
         node.paused.set(false);
@@ -112,7 +112,7 @@ impl World {
         node.parked.borrow_mut().clear();
         node.processor.reset();
         self.host_stops(host, power == Power::Off);
-        self.drop_tasks(|place| place.host == host);
+        self.drop_tasks(|location| location.host == host);
         node.disk.stop(self, power == Power::Off);
     }
 }
@@ -150,14 +150,18 @@ impl Host {
         main: impl Future<Output = T> + 'static,
     ) -> CoreHandle<T> {
         assert!(self.is_up(), "{} is down; start() it first", self.name());
-        let place =
-            Place { host: self.node.id, life: self.node.life(), core: core.0, dying: false };
+        let location = Location {
+            host: self.node.id,
+            incarnation: self.node.incarnation(),
+            core: core.0,
+            dying: false,
+        };
         let (work, handle) = task::with_handle(main);
-        self.world.spawn_at(place, true, work);
+        self.world.spawn_at(location, true, work);
         CoreHandle(handle)
     }
 
-    /// Starts `cores` cores, as [`crate::machine::run`] does on the real machine.
+    /// Starts `cores` cores, as [`crate::machine::run`] does on a real backend.
     pub fn spawn_cores<T, F, G>(&self, cores: u16, main: G) -> Vec<CoreHandle<T>>
     where
         T: 'static,
@@ -213,8 +217,8 @@ impl Host {
     /// When it is up.
     pub fn start(&self) {
         assert!(!self.is_up(), "{} is up already", self.name());
-        self.world.event(Kind::Start, [self.node.id as u64, 0, 0]);
-        self.node.life.set(self.node.life() + 1);
+        self.world.event(EventKind::Start, [self.node.id as u64, 0, 0]);
+        self.node.incarnation.set(self.node.incarnation() + 1);
         self.node.clock.start(self.world.now(), self.world.numbers.below(CLOCK_START_MAX_NANOS));
         self.node.power.set(Power::Up);
         self.world.host_starts(self.node.id);
@@ -222,7 +226,7 @@ impl Host {
 
     /// Stops all its tasks where they are; disk, network and clocks go on.
     pub fn pause(&self) {
-        self.world.event(Kind::Pause, [self.node.id as u64, 0, 0]);
+        self.world.event(EventKind::Pause, [self.node.id as u64, 0, 0]);
         self.node.paused.set(true);
     }
 
@@ -239,7 +243,7 @@ impl Host {
 
     /// Lets its tasks and clocks go on.
     pub fn resume(&self) {
-        self.world.event(Kind::Resume, [self.node.id as u64, 0, 0]);
+        self.world.event(EventKind::Resume, [self.node.id as u64, 0, 0]);
         self.node.clock.set_stopped(self.world.now(), false);
         self.node.paused.set(false);
         self.node.paused_core.set(None);

@@ -2,7 +2,7 @@
 
 use super::disk::{DiskError, Failing, IoCounts};
 use super::host::Host;
-use super::trace::Kind;
+use super::trace::EventKind;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -58,7 +58,7 @@ impl Host {
         self.node.disk.caps.replace(Some(caps));
     }
 
-    /// The size of its disk in bytes: what needs more gives ENOSPC. Removed files give their room
+    /// The size of its disk in bytes: what needs more gives ENOSPC. Removed files give their space
     /// back once they are closed.
     pub fn set_disk_size(&self, bytes: Option<u64>) {
         self.node.disk.set_budget(bytes);
@@ -104,7 +104,7 @@ impl Host {
     /// # Errors
     /// When there is no such file, or no byte there.
     pub fn flip_bit(&self, path: impl AsRef<Path>, offset: u64, bit: u8) -> io::Result<()> {
-        self.world.event(Kind::Fault, [self.node.id as u64, offset, u64::from(bit)]);
+        self.world.event(EventKind::Fault, [self.node.id as u64, offset, u64::from(bit)]);
         self.node.disk.flip(path.as_ref(), offset, bit)
     }
 }

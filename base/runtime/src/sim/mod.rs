@@ -66,7 +66,7 @@ use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
-use world::{Entered, Place, World};
+use world::{Location, LocationGuard, World};
 
 /// Stack of a simulation's thread: what is not used costs nothing.
 const STACK_BYTES: usize = 16 << 20;
@@ -115,15 +115,18 @@ pub struct Simulation {
     world: Rc<World>,
     driver: Host,
     /// Dropped after the world was torn down.
-    _entered: Entered,
+    _entered: LocationGuard,
 }
 
 /// Where and when the running code is, for a line of a log: virtual time in seconds, the host's
-/// number, its life, and the core. `None` on the real machine.
+/// number, its incarnation, and the core. `None` on a real backend.
 pub fn whereabouts() -> Option<String> {
-    let world::Here { world, place } = current()?;
+    let world::Here { world, location } = current()?;
     let seconds = Duration::from_nanos(world.now()).as_secs_f64();
-    Some(format!("{seconds:.6} host {}.{} core {}", place.host, place.life, place.core))
+    Some(format!(
+        "{seconds:.6} host {}.{} core {}",
+        location.host, location.incarnation, location.core
+    ))
 }
 
 impl Simulation {
@@ -131,8 +134,9 @@ impl Simulation {
         assert!(!is_simulated(), "there is no world within a world");
         let world = World::new(config);
         let node = world.add_host("driver");
-        let place = Place { host: node.id, life: node.life(), core: 0, dying: false };
-        let entered = world.enter(place);
+        let location =
+            Location { host: node.id, incarnation: node.incarnation(), core: 0, dying: false };
+        let entered = world.enter(location);
         Self { driver: Host { world: world.clone(), node }, world, _entered: entered }
     }
 

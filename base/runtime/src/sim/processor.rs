@@ -4,7 +4,7 @@
 //! The clock stands still within a poll, so a poll's effects come at its beginning.
 
 use super::meter;
-use super::world::{Event, Place, World};
+use super::world::{Event, Location, World};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -14,11 +14,11 @@ use std::time::Duration;
 pub(super) struct Processor {
     /// How many times slower than a real core each core is. With zero, work takes no time.
     slowdown: Cell<u32>,
-    cores: RefCell<BTreeMap<u16, Core>>,
+    cores: RefCell<BTreeMap<u16, SimulatedCore>>,
 }
 
 #[derive(Default)]
-struct Core {
+struct SimulatedCore {
     /// The ready tasks. While there is one, an [`Event::CoreFree`] is scheduled.
     queue: VecDeque<u64>,
     free_at_nanos: u64,
@@ -40,7 +40,8 @@ impl Processor {
         Duration::from_nanos(meter::work_nanos() * u64::from(self.slowdown.get()))
     }
 
-    /// For how long one core, or all of them together, have been busy in the host's present life.
+    /// For how long one core, or all of them together, have been busy in the host's present
+    /// incarnation.
     pub(super) fn busy_time(&self, core: Option<u16>) -> Duration {
         let cores = self.cores.borrow();
         let chosen = cores.iter().filter(|(number, _)| core.is_none_or(|core| core == **number));
@@ -55,38 +56,38 @@ impl Processor {
 
 impl World {
     /// Queues a ready task on its core. Returns `false` if the core's work takes no time.
-    pub(super) fn queue_on_core(&self, place: Place, task: u64) -> bool {
-        let host = self.host(place.host);
+    pub(super) fn queue_on_core(&self, location: Location, task: u64) -> bool {
+        let host = self.host(location.host);
         if host.processor.slowdown.get() == 0 {
             return false;
         }
         let mut cores = host.processor.cores.borrow_mut();
-        let core = cores.entry(place.core).or_default();
+        let core = cores.entry(location.core).or_default();
         if core.queue.is_empty() {
-            self.schedule(core.free_at_nanos, Event::CoreFree(place));
+            self.schedule(core.free_at_nanos, Event::CoreFree(location));
         }
         core.queue.push_back(task);
         true
     }
 
     /// Polls the first task of a core that has become free.
-    pub(super) fn run_core(self: &Rc<Self>, place: Place) {
-        let host = self.host(place.host);
+    pub(super) fn run_core(self: &Rc<Self>, location: Location) {
+        let host = self.host(location.host);
         let cores = &host.processor.cores;
-        let first = cores.borrow().get(&place.core).and_then(|core| core.queue.front().copied());
-        let Some(task) = first.filter(|_| self.is_alive(place)) else { return };
+        let first = cores.borrow().get(&location.core).and_then(|core| core.queue.front().copied());
+        let Some(task) = first.filter(|_| self.is_alive(location)) else { return };
         let mut took = 0;
-        if !host.park(place.core, task) {
+        if !host.park(location.core, task) {
             self.poll_task(task);
             took = super::random::nanos(host.processor.poll_time());
         }
         // The task may have stopped its own host.
-        if let Some(core) = cores.borrow_mut().get_mut(&place.core) {
+        if let Some(core) = cores.borrow_mut().get_mut(&location.core) {
             core.queue.pop_front();
             core.busy_nanos += took;
             core.free_at_nanos = self.now() + took;
             if !core.queue.is_empty() {
-                self.schedule(core.free_at_nanos, Event::CoreFree(place));
+                self.schedule(core.free_at_nanos, Event::CoreFree(location));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::meter;
 use super::random::Random;
-use super::world::{Here, Place, World};
+use super::world::{Here, Location, World};
 use crate::task::{SLICE_LATENCY, Work};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use super::trace::Kind;
+use super::trace::EventKind;
 use pinion_types::map::HashMap;
 
 /// The id of the test driver, which is polled like a task but is none.
@@ -30,7 +30,7 @@ pub(super) struct Tasks {
 }
 
 struct Task {
-    place: Place,
+    location: Location,
     /// Whether the core ends with this task.
     is_core: bool,
     /// Not there while it is polled.
@@ -91,7 +91,7 @@ impl Tasks {
     }
 
     pub(super) fn count_on(&self, host: usize) -> usize {
-        self.table.borrow().values().filter(|task| task.place.host == host).count()
+        self.table.borrow().values().filter(|task| task.location.host == host).count()
     }
 
     /// Makes the tasks ready that could not run while their host was paused.
@@ -103,7 +103,11 @@ impl Tasks {
     ///
     /// What one poll woke joins the others sorted by id, so that the order in which it woke them,
     /// which may hang on a library's addresses, decides nothing.
-    pub(super) fn draw(&self, choices: &Random, park: impl Fn(Place, u64) -> bool) -> Option<u64> {
+    pub(super) fn draw(
+        &self,
+        choices: &Random,
+        park: impl Fn(Location, u64) -> bool,
+    ) -> Option<u64> {
         let mut ready = self.ready.borrow_mut();
         {
             let mut woken = self.woken.lock().unwrap_or_else(PoisonError::into_inner);
@@ -119,55 +123,55 @@ impl Tasks {
                 return Some(id);
             }
             // A task may have ended since it was woken.
-            let place = self.table.borrow().get(&id).map(|task| task.place);
-            if place.is_some_and(|place| !park(place, id)) {
+            let location = self.table.borrow().get(&id).map(|task| task.location);
+            if location.is_some_and(|location| !park(location, id)) {
                 return Some(id);
             }
         }
         None
     }
 
-    fn insert(&self, place: Place, is_core: bool, work: Work) -> u64 {
+    fn insert(&self, location: Location, is_core: bool, work: Work) -> u64 {
         let id = self.next.get();
         self.next.set(id + 1);
         let wakes =
             Arc::new(TaskWaker { id, queued: AtomicBool::new(false), woken: self.woken.clone() });
         wakes.wake_by_ref();
-        self.table.borrow_mut().insert(id, Task { place, is_core, work: Some(work), wakes });
+        self.table.borrow_mut().insert(id, Task { location, is_core, work: Some(work), wakes });
         id
     }
 }
 
 impl World {
-    /// Starts a task at `place`, where it is dropped at once when the place is no more.
-    pub(super) fn spawn_at(self: &Rc<Self>, place: Place, is_core: bool, work: Work) {
-        if !self.is_alive(place) {
+    /// Starts a task at `location`, where it is dropped at once when the location is no more.
+    pub(super) fn spawn_at(self: &Rc<Self>, location: Location, is_core: bool, work: Work) {
+        if !self.is_alive(location) {
             return;
         }
         meter::note_task();
         let _paused = meter::pause();
-        let id = self.tasks.insert(place, is_core, work);
-        self.event(Kind::Spawn, [id, place.host as u64, u64::from(place.core)]);
+        let id = self.tasks.insert(location, is_core, work);
+        self.event(EventKind::Spawn, [id, location.host as u64, u64::from(location.core)]);
     }
 
     /// Polls one task once.
     pub(super) fn poll_task(self: &Rc<Self>, id: u64) {
-        let Some((place, task_waker, mut work)) = self.tasks.take(id) else {
+        let Some((location, task_waker, mut work)) = self.tasks.take(id) else {
             return;
         };
-        let here = self.enter(place);
-        self.event(Kind::Poll, [id, 0, 0]);
+        let here = self.enter(location);
+        self.event(EventKind::Poll, [id, 0, 0]);
         let waker = Waker::from(task_waker);
-        let _counted = meter::count_if(place.host != 0);
+        let _counted = meter::count_if(location.host != 0);
         meter::begin_poll();
         match work.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(()) => {
                 let task = self.tasks.table.borrow_mut().remove(&id);
                 drop(work);
                 drop(here);
-                self.event(Kind::End, [id, 0, 0]);
+                self.event(EventKind::End, [id, 0, 0]);
                 if task.is_some_and(|task| task.is_core) {
-                    self.drop_tasks(|other| other == place);
+                    self.drop_tasks(|other| other == location);
                 }
             }
             Poll::Pending => {
@@ -177,26 +181,27 @@ impl World {
                 }
                 // The task crashed its own host.
                 drop(here);
-                let _here = self.enter(Place { dying: true, ..place });
+                let _here = self.enter(Location { dying: true, ..location });
                 drop(work);
             }
         }
     }
 
-    /// Drops the tasks at the places that `doomed` names. What the drops spawn is dropped as well.
-    pub(super) fn drop_tasks(self: &Rc<Self>, doomed: impl Fn(Place) -> bool) {
+    /// Drops the tasks at the locations that `doomed` names. What the drops spawn is dropped as
+    /// well.
+    pub(super) fn drop_tasks(self: &Rc<Self>, doomed: impl Fn(Location) -> bool) {
         let ids: BTreeSet<u64> = self
             .tasks
             .table
             .borrow()
             .iter()
-            .filter(|(_, task)| doomed(task.place))
+            .filter(|(_, task)| doomed(task.location))
             .map(|(id, _)| *id)
             .collect();
         for id in ids {
             let task = self.tasks.table.borrow_mut().remove(&id);
             if let Some(task) = task {
-                let _here = self.enter(Place { dying: true, ..task.place });
+                let _here = self.enter(Location { dying: true, ..task.location });
                 drop(task);
             }
         }
@@ -204,31 +209,31 @@ impl World {
 }
 
 impl Tasks {
-    fn take(&self, id: u64) -> Option<(Place, Arc<TaskWaker>, Work)> {
+    fn take(&self, id: u64) -> Option<(Location, Arc<TaskWaker>, Work)> {
         let mut table = self.table.borrow_mut();
         let task = table.get_mut(&id)?;
         let work = task.work.take()?;
         task.wakes.queued.store(false, Ordering::Relaxed);
-        Some((task.place, task.wakes.clone(), work))
+        Some((task.location, task.wakes.clone(), work))
     }
 }
 
 impl Here {
     /// Starts a task on this core.
     pub(crate) fn spawn(self, work: Work) {
-        self.world.spawn_at(self.place, false, work);
+        self.world.spawn_at(self.location, false, work);
     }
 
     /// A seeded answer: code must be right whenever it yields. A poll that has taken its slice of a
     /// core's capacity always yields.
     pub(crate) fn should_yield(self) -> bool {
         (!meter::is_steady() && self.world.numbers.below(8) == 0)
-            || self.world.host(self.place.host).processor.has_used(SLICE_LATENCY)
+            || self.world.host(self.location.host).processor.has_used(SLICE_LATENCY)
     }
 
     /// For how long this core has been busy.
     pub(crate) fn processor_time(self) -> Duration {
-        self.world.host(self.place.host).processor.busy_time(Some(self.place.core))
+        self.world.host(self.location.host).processor.busy_time(Some(self.location.core))
     }
 }
 

@@ -34,11 +34,11 @@ impl Drop for Timer {
 
 impl Here {
     pub(crate) fn monotonic_nanos(self) -> u64 {
-        self.world.host(self.place.host).clock.monotonic(self.world.now())
+        self.world.host(self.location.host).clock.monotonic(self.world.now())
     }
 
     pub(crate) fn wall_clock(self) -> Duration {
-        Duration::from_nanos(self.world.host(self.place.host).clock.wall(self.world.now()))
+        Duration::from_nanos(self.world.host(self.location.host).clock.wall(self.world.now()))
     }
 
     pub(crate) fn random_u64(self) -> u64 {
@@ -47,7 +47,7 @@ impl Here {
 
     /// Waits `duration` by the host's own clock.
     pub(crate) async fn sleep(self, duration: Duration) {
-        let host = self.world.host(self.place.host);
+        let host = self.world.host(self.location.host);
         let deadline = host.clock.monotonic(self.world.now()).saturating_add(nanos(duration));
         // A clock that was slowed down meanwhile has not come to the deadline yet.
         loop {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 /// What an event was.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
+pub(super) enum EventKind {
     Poll = 1,
     Spawn,
     End,
@@ -38,7 +38,7 @@ impl Trace {
     }
 
     /// An event at virtual time `now`. What the numbers mean is the event's business.
-    pub(super) fn event(&self, now: u64, kind: Kind, numbers: [u64; 3]) {
+    pub(super) fn event(&self, now: u64, kind: EventKind, numbers: [u64; 3]) {
         let mut hash = self.hash.get() ^ now;
         for number in [kind as u64, numbers[0], numbers[1], numbers[2]] {
             hash = (hash.rotate_left(23) ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);

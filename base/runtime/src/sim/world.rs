@@ -6,8 +6,8 @@ use super::net::Network;
 use super::random::{Random, nanos};
 use super::task::{DRIVER, Tasks};
 use super::time::Timer;
-use super::trace::{Kind, Trace};
-use crate::dispatch::{self, Machine};
+use super::trace::{EventKind, Trace};
+use crate::dispatch::{self, Backend};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -15,54 +15,54 @@ use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::Context;
 
-/// Where code runs: a core of one life of a host.
+/// Where code runs: a core of one incarnation of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub(super) host: usize,
-    /// Which of the host's lives.
-    pub(super) life: u64,
+    /// Which of the host's incarnations.
+    pub(super) incarnation: u64,
     pub(super) core: u16,
     /// Whether what runs is the dropping of tasks that end with their core or host.
     pub(super) dying: bool,
 }
 
-/// The world and the place in it of the code that is running.
+/// The world and the location in it of the code that is running.
 #[derive(Clone)]
 pub(crate) struct Here {
     pub(super) world: Rc<World>,
-    pub(super) place: Place,
+    pub(super) location: Location,
 }
 
 impl std::fmt::Debug for Here {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.place.fmt(f)
+        self.location.fmt(f)
     }
 }
 
 thread_local! {
-    /// It holds a place while the thread's machine is [`Machine::Simulated`].
+    /// It holds a location while the thread's backend is [`Backend::Simulated`].
     static HERE: RefCell<Option<Here>> = const { RefCell::new(None) };
 }
 
-/// The simulated place of the running code; `None` on the real machine.
+/// The simulated location of the running code; `None` on the real backend.
 pub(crate) fn current() -> Option<Here> {
     if is_simulated() { HERE.with_borrow(Clone::clone) } else { None }
 }
 
 /// Whether the running code is simulated.
 pub(crate) fn is_simulated() -> bool {
-    Machine::current() == Machine::Simulated
+    Backend::current() == Backend::Simulated
 }
 
-/// Puts the place back that was current before.
-pub(super) struct Entered {
+/// Puts the location back that was current before.
+pub(super) struct LocationGuard {
     back: Option<Here>,
-    machine: Option<dispatch::Entered>,
+    backend: Option<dispatch::BackendGuard>,
 }
 
-impl Drop for Entered {
+impl Drop for LocationGuard {
     fn drop(&mut self) {
-        drop(self.machine.take());
+        drop(self.backend.take());
         let left = HERE.replace(self.back.take());
         drop(left);
     }
@@ -83,10 +83,10 @@ pub(super) enum Event {
     /// A host's power is cut.
     PowerCut { host: usize },
     /// A core with a capacity can run its next task.
-    CoreFree(Place),
+    CoreFree(Location),
 }
 
-/// An event's place in the queue.
+/// An event's position in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Scheduled {
     at: u64,
@@ -133,7 +133,7 @@ impl World {
         self.now.get()
     }
 
-    pub(super) fn event(&self, kind: Kind, numbers: [u64; 3]) {
+    pub(super) fn event(&self, kind: EventKind, numbers: [u64; 3]) {
         self.trace.event(self.now(), kind, numbers);
     }
 
@@ -169,18 +169,18 @@ impl World {
         node
     }
 
-    /// Whether tasks may run at `place`.
-    pub(super) fn is_alive(&self, place: Place) -> bool {
-        !place.dying && self.host(place.host).is_life(place.life)
+    /// Whether tasks may run at `location`.
+    pub(super) fn is_alive(&self, location: Location) -> bool {
+        !location.dying && self.host(location.host).is_incarnation(location.incarnation)
     }
 
-    /// Makes `place` the current one until what comes back is dropped.
-    pub(super) fn enter(self: &Rc<Self>, place: Place) -> Entered {
-        let machine = Some(Machine::Simulated.enter());
-        Entered { back: HERE.replace(Some(Here { world: self.clone(), place })), machine }
+    /// Makes `location` the current one until what comes back is dropped.
+    pub(super) fn enter(self: &Rc<Self>, location: Location) -> LocationGuard {
+        let backend = Some(Backend::Simulated.enter());
+        LocationGuard { back: HERE.replace(Some(Here { world: self.clone(), location })), backend }
     }
 
-    /// Runs the world until `driver` is done. The driver runs at the current place.
+    /// Runs the world until `driver` is done. The driver runs at the current location.
     pub(super) fn drive<T>(self: &Rc<Self>, driver: impl Future<Output = T>) -> T {
         let mut value = None;
         self.drive_to_end(std::pin::pin!(async { value = Some(driver.await) }));
@@ -191,13 +191,13 @@ impl World {
         let waker = self.tasks.wake_driver();
         loop {
             self.fire_due();
-            let drawn = self.tasks.draw(&self.choices, |place, id| {
-                self.host(place.host).park(place.core, id) || self.queue_on_core(place, id)
+            let drawn = self.tasks.draw(&self.choices, |location, id| {
+                self.host(location.host).park(location.core, id) || self.queue_on_core(location, id)
             });
             match drawn {
                 Some(DRIVER) => {
                     self.tasks.begin_driver();
-                    self.event(Kind::Poll, [DRIVER, 0, 0]);
+                    self.event(EventKind::Poll, [DRIVER, 0, 0]);
                     if driver.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
                         return;
                     }
@@ -227,7 +227,7 @@ impl World {
                 Some(Event::Connect { attempt }) => self.attempt_arrives(attempt),
                 Some(Event::ConnectTimeout { attempt }) => self.attempt_times_out(attempt),
                 Some(Event::PowerCut { host }) => self.power_cut(host),
-                Some(Event::CoreFree(place)) => self.run_core(place),
+                Some(Event::CoreFree(location)) => self.run_core(location),
             }
         }
     }

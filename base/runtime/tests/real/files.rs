@@ -114,8 +114,8 @@ fn a_portable_core_ends_after_the_writes_that_nobody_waits_for() {
     let opened = path.clone();
     let expected = Io::Portable.block_on(async move {
         let file = OpenOptions::write().create_new().data_sync().open(opened).await.unwrap();
-        for place in 0..32 {
-            let write = pin!(file.write_at(pattern(BYTES), place * BYTES as u64));
+        for index in 0..32 {
+            let write = pin!(file.write_at(pattern(BYTES), index * BYTES as u64));
             drop(futures_util::poll!(write));
         }
         pattern(BYTES).repeat(32)

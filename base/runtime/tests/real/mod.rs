@@ -1,4 +1,4 @@
-//! The door on both real machines.
+//! The public interface on both real backends.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -229,7 +229,7 @@ fn a_core_ends_after_its_helper_thread_has_answered() {
     let panics = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let (counted, usual) = (panics.clone(), std::panic::take_hook());
     std::panic::set_hook(Box::new(move |panic| {
-        if panic.location().is_some_and(|place| place.file().ends_with("sys/blocking.rs")) {
+        if panic.location().is_some_and(|location| location.file().ends_with("sys/blocking.rs")) {
             counted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         }
         usual(panic);

@@ -26,7 +26,7 @@ pub struct Chain {
     shown: Vec<Certificate>,
     /// The way from the own certificate up to a root, as far as it is known.
     path: Vec<Certificate>,
-    /// The place in `path` from which on the certificates are those of `ca.crt`.
+    /// The index in `path` from which on the certificates are those of `ca.crt`.
     trusted_from: usize,
     /// Whether one of the trusted authorities has signed it, at whatever time.
     is_trusted: bool,
@@ -137,13 +137,13 @@ impl Chain {
         path.iter().chain(expired).find_map(|it| Some(self.about(it, &it.untimely(now)?)))
     }
 
-    /// The first fault that `find` has for a certificate of the path and its place there.
+    /// The first fault that `find` has for a certificate of the path and its index there.
     fn first(
         &self,
         find: impl Fn(usize, &X509Certificate<'_>) -> Option<String>,
     ) -> Option<String> {
         let fault =
-            |(place, it): (usize, &Certificate)| Some(self.about(it, &find(place, &it.x509()?)?));
+            |(index, it): (usize, &Certificate)| Some(self.about(it, &find(index, &it.x509()?)?));
         self.path.iter().enumerate().find_map(fault)
     }
 
@@ -166,24 +166,24 @@ impl Chain {
 
     fn unsupported(&self) -> Option<String> {
         use algorithms::{HASHES, KEYS};
-        self.first(|place, it| {
-            if let Some(key) = algorithms::of_public_key(it).filter(|_| place <= self.trusted_from)
+        self.first(|index, it| {
+            if let Some(key) = algorithms::of_public_key(it).filter(|_| index <= self.trusted_from)
             {
                 return Some(format!("has {key}; that is not supported: {KEYS}"));
             }
             // Nobody checks the signature of a trusted authority.
-            let signature = algorithms::of_signature(it).filter(|_| place < self.trusted_from)?;
+            let signature = algorithms::of_signature(it).filter(|_| index < self.trusted_from)?;
             Some(format!("is signed with {signature}; that is not supported: {HASHES}"))
         })
     }
 
     fn find_flaw(&self) -> Option<String> {
         let is_of_store = self.is_of_store();
-        let flaw = self.first(|place, it| {
-            let of_role = match place {
+        let flaw = self.first(|index, it| {
+            let of_role = match index {
                 0 => owner_flaw(it).filter(|_| is_of_store),
                 _ => {
-                    let below = self.path[1..place].iter().filter(|it| !it.is_root()).count();
+                    let below = self.path[1..index].iter().filter(|it| !it.is_root()).count();
                     authority_flaw(it, below)
                 }
             };

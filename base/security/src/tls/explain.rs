@@ -87,7 +87,7 @@ pub(crate) fn own(error: &rustls::Error) -> String {
     }
 }
 
-/// Whether the error says that a certificate of the chain is not made for its place there.
+/// Whether the error says that a certificate of the chain is not made for its position there.
 pub(super) fn is_of_use(error: &rustls::Error) -> bool {
     match error {
         rustls::Error::InvalidCertificate(Fault::Other(why)) => {

@@ -32,9 +32,9 @@ impl Block {
     }
 }
 
-/// A place in the file; `None` is a hole, which reads as zeros.
+/// A slot in the file; `None` is a hole, which reads as zeros.
 #[derive(Clone, Default)]
-struct Slot {
+struct BlockSlot {
     current: Option<Block>,
     durable: Option<Block>,
 }
@@ -58,7 +58,7 @@ impl Pending {
 pub(super) struct FileData {
     len: u64,
     durable_len: u64,
-    slots: Vec<Slot>,
+    slots: Vec<BlockSlot>,
     /// Blocks from the beginning that are reserved, written or not.
     reserved: usize,
     /// Blocks that count against the disk's size.
@@ -322,7 +322,7 @@ impl FileData {
 
     fn ensure(&mut self, slots: usize) {
         if self.slots.len() < slots {
-            self.slots.resize_with(slots, Slot::default);
+            self.slots.resize_with(slots, BlockSlot::default);
         }
     }
 
@@ -339,7 +339,11 @@ pub(super) fn blocks(len: u64) -> usize {
 }
 
 /// Clears one image of the file from `len` on.
-fn truncate(slots: &mut [Slot], len: u64, side: impl Fn(&mut Slot) -> &mut Option<Block>) {
+fn truncate(
+    slots: &mut [BlockSlot],
+    len: u64,
+    side: impl Fn(&mut BlockSlot) -> &mut Option<Block>,
+) {
     let whole = blocks(len);
     for slot in slots.iter_mut().skip(whole) {
         *side(slot) = None;

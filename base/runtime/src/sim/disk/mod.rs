@@ -8,8 +8,8 @@ mod names;
 mod operation;
 
 use super::random::Random;
-use super::trace::Kind;
-use super::world::{Event, Here, Place, World};
+use super::trace::EventKind;
+use super::world::{Event, Here, Location, World};
 use crate::fs::Stat;
 pub(super) use caps::Caps;
 use faults::Faults;
@@ -105,7 +105,7 @@ impl Disk {
         operation.begin(self.contents.borrow().sequence, &faults);
         let fault = faults.strike(number, operation.takes_space(&self.contents.borrow()), sync);
         let [what, digest] = operation.trace();
-        world.event(Kind::Submit, [self.host as u64, what, digest]);
+        world.event(EventKind::Submit, [self.host as u64, what, digest]);
         world.trace.note(world.now(), || format!("  {operation}"));
         if faults.power_cut_at.is_some_and(|at| number >= at) {
             world.schedule_after(0, Event::PowerCut { host: self.host });
@@ -125,7 +125,7 @@ impl Disk {
         (number, request)
     }
 
-    /// An operation is done. One of a life that is over is not in flight any more.
+    /// An operation is done. One of an incarnation that is over is not in flight any more.
     pub(super) fn complete(&self, world: &World, number: u64) {
         let Some(request) = self.in_flight.borrow_mut().remove(&number) else {
             return;
@@ -135,7 +135,7 @@ impl Disk {
         };
         let answer =
             self.contents.borrow_mut().apply(&operation, request.fault, &world.disk_chance);
-        world.event(Kind::Complete, [self.host as u64, number, u64::from(answer.is_err())]);
+        world.event(EventKind::Complete, [self.host as u64, number, u64::from(answer.is_err())]);
         if request.abandoned.get() {
             self.discard(&answer);
             return;
@@ -181,8 +181,8 @@ impl Disk {
 
     pub(super) fn remove_anchor(&self, directory: &Path) {
         let anchors = &mut self.contents.borrow_mut().anchors;
-        if let Some(place) = anchors.iter().position(|(there, _)| there == directory) {
-            anchors.remove(place);
+        if let Some(index) = anchors.iter().position(|(there, _)| there == directory) {
+            anchors.remove(index);
         }
     }
 
@@ -241,11 +241,11 @@ impl Here {
     /// Begins an operation on the disk of the host on which this code runs.
     pub(super) fn submit(self, operation: Operation) -> Submitted {
         let _paused = super::meter::pause();
-        if !self.world.is_alive(self.place) {
+        if !self.world.is_alive(self.location) {
             return Submitted { here: self, number: 0, request: None };
         }
         let (number, request) =
-            self.world.host(self.place.host).disk.submit(&self.world, operation);
+            self.world.host(self.location.host).disk.submit(&self.world, operation);
         Submitted { here: self, number, request: Some(request) }
     }
 }
@@ -269,11 +269,11 @@ impl Future for Submitted {
 
 impl Drop for Submitted {
     fn drop(&mut self) {
-        let Place { host, life, .. } = self.here.place;
+        let Location { host, incarnation, .. } = self.here.location;
         if let Some(request) = self.request.take() {
             let host = self.here.world.host(host);
             // A power cut takes the host's answers with it.
-            if host.is_life(life) {
+            if host.is_incarnation(incarnation) {
                 host.disk.abandon(&self.here.world, self.number, &request);
             }
         }
@@ -369,13 +369,13 @@ impl Contents {
         self.budget_bytes.unwrap_or(UNLIMITED_BYTES).saturating_sub(self.used_bytes())
     }
 
-    /// How many of `blocks` further blocks there is room for.
-    fn room(&self, blocks: usize) -> usize {
+    /// How many of `blocks` further blocks there is space for.
+    fn space(&self, blocks: usize) -> usize {
         if self.budget_bytes.is_none() || blocks == 0 {
             return blocks;
         }
-        let room = self.available_bytes() / file::BLOCK as u64;
-        usize::try_from(room).unwrap_or(usize::MAX).min(blocks)
+        let space = self.available_bytes() / file::BLOCK as u64;
+        usize::try_from(space).unwrap_or(usize::MAX).min(blocks)
     }
 
     fn next_sequence(&mut self) -> u64 {

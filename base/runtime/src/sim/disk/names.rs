@@ -20,7 +20,7 @@ const ROOT: u64 = 0;
 /// A file or a directory, and who still needs it.
 #[derive(Clone)]
 struct Inode {
-    kind: Kind,
+    kind: InodeKind,
     /// Entries that name it, as readers see them and on the medium, and in changes that wait.
     names: usize,
     durable_names: usize,
@@ -31,22 +31,22 @@ struct Inode {
 }
 
 #[derive(Clone)]
-enum Kind {
+enum InodeKind {
     File(FileData),
     Directory { entries: BTreeMap<String, u64>, durable: BTreeMap<String, u64> },
 }
 
 impl Inode {
-    fn new(kind: Kind) -> Self {
+    fn new(kind: InodeKind) -> Self {
         Self { kind, names: 0, durable_names: 0, waiting_names: 0, handles: 0, changes: 0 }
     }
 
     fn directory() -> Self {
-        Self::new(Kind::Directory { entries: BTreeMap::new(), durable: BTreeMap::new() })
+        Self::new(InodeKind::Directory { entries: BTreeMap::new(), durable: BTreeMap::new() })
     }
 
     fn is_directory(&self) -> bool {
-        matches!(self.kind, Kind::Directory { .. })
+        matches!(self.kind, InodeKind::Directory { .. })
     }
 
     /// Whether its blocks count: those of a removed file that nobody has open do not.
@@ -120,23 +120,23 @@ impl Names {
 
     pub(super) fn entries(&self, directory: u64) -> io::Result<&BTreeMap<String, u64>> {
         match &self.inode(directory)?.kind {
-            Kind::Directory { entries, .. } => Ok(entries),
-            Kind::File(_) => Err(io::ErrorKind::NotADirectory.into()),
+            InodeKind::Directory { entries, .. } => Ok(entries),
+            InodeKind::File(_) => Err(io::ErrorKind::NotADirectory.into()),
         }
     }
 
     pub(super) fn file(&self, inode: u64) -> io::Result<&FileData> {
         match &self.inode(inode)?.kind {
-            Kind::File(file) => Ok(file),
-            Kind::Directory { .. } => Err(io::ErrorKind::IsADirectory.into()),
+            InodeKind::File(file) => Ok(file),
+            InodeKind::Directory { .. } => Err(io::ErrorKind::IsADirectory.into()),
         }
     }
 
     pub(super) fn file_mut(&mut self, inode: u64) -> io::Result<&mut FileData> {
         self.touch(inode);
         match self.inodes.get_mut(&inode).map(|inode| &mut inode.kind) {
-            Some(Kind::File(file)) => Ok(file),
-            Some(Kind::Directory { .. }) => Err(io::ErrorKind::IsADirectory.into()),
+            Some(InodeKind::File(file)) => Ok(file),
+            Some(InodeKind::Directory { .. }) => Err(io::ErrorKind::IsADirectory.into()),
             None => Err(io::Error::from_raw_os_error(libc::EBADF)),
         }
     }
@@ -156,7 +156,7 @@ impl Names {
     /// A listing's columns for an inode: whether it is a directory, and its length.
     pub(super) fn describe(&self, inode: u64) -> (bool, u64) {
         match self.inodes.get(&inode).map(|inode| &inode.kind) {
-            Some(Kind::File(file)) => (false, file.len()),
+            Some(InodeKind::File(file)) => (false, file.len()),
             _ => (true, BLOCK_OF_DIRECTORY),
         }
     }
@@ -173,7 +173,7 @@ impl Names {
         let made = if is_directory {
             Inode::directory()
         } else {
-            Inode::new(Kind::File(FileData::default()))
+            Inode::new(InodeKind::File(FileData::default()))
         };
         self.inodes.insert(inode, made);
         self.change(sequence, &[(directory, name, Some(inode))]);
@@ -298,7 +298,7 @@ impl Names {
             }
         }
         for directory in touched {
-            if let Some(Inode { kind: Kind::Directory { entries, durable }, .. }) =
+            if let Some(Inode { kind: InodeKind::Directory { entries, durable }, .. }) =
                 self.inodes.get_mut(&directory)
             {
                 entries.clone_from(durable);
@@ -334,7 +334,7 @@ impl Names {
         let mut open = vec![(String::new(), ROOT)];
         while let Some((path, inode)) = open.pop() {
             match self.inodes.get(&inode).map(|inode| &inode.kind) {
-                Some(Kind::Directory { entries, .. }) => {
+                Some(InodeKind::Directory { entries, .. }) => {
                     open.extend(
                         entries.iter().map(|(name, inode)| (format!("{path}/{name}"), *inode)),
                     );
@@ -360,7 +360,7 @@ impl Names {
                 inode.names += 1;
                 inode.waiting_names += 1;
             }
-            let Some(Inode { kind: Kind::Directory { entries, .. }, .. }) =
+            let Some(Inode { kind: InodeKind::Directory { entries, .. }, .. }) =
                 self.inodes.get_mut(&directory)
             else {
                 panic!("entries are changed in directories");
@@ -390,7 +390,7 @@ impl Names {
             // The directory itself may be gone for good by now; nothing is left to be named in it
             // then.
             let before = match self.inodes.get_mut(&directory) {
-                Some(Inode { kind: Kind::Directory { durable, .. }, .. }) => match to {
+                Some(Inode { kind: InodeKind::Directory { durable, .. }, .. }) => match to {
                     Some(to) => durable.insert(name, to),
                     None => durable.remove(&name),
                 },
@@ -440,7 +440,8 @@ impl Names {
             if self.inodes.get(&id).is_none_or(Inode::is_needed) {
                 continue;
             }
-            let Some(Inode { kind: Kind::Directory { durable, .. }, .. }) = self.inodes.remove(&id)
+            let Some(Inode { kind: InodeKind::Directory { durable, .. }, .. }) =
+                self.inodes.remove(&id)
             else {
                 continue;
             };
@@ -475,7 +476,8 @@ impl Names {
         let mut names: BTreeMap<u64, usize> = BTreeMap::from([(ROOT, 1)]);
         let mut open = vec![ROOT];
         while let Some(inode) = open.pop() {
-            let Some(Inode { kind: Kind::Directory { entries, .. }, .. }) = self.inodes.get(&inode)
+            let Some(Inode { kind: InodeKind::Directory { entries, .. }, .. }) =
+                self.inodes.get(&inode)
             else {
                 continue;
             };
@@ -502,13 +504,13 @@ const BLOCK_OF_DIRECTORY: u64 = 4096;
 impl Inode {
     fn file_blocks(&self) -> usize {
         match &self.kind {
-            Kind::File(file) => file.charged(),
-            Kind::Directory { .. } => 0,
+            InodeKind::File(file) => file.charged(),
+            InodeKind::Directory { .. } => 0,
         }
     }
 
     fn is_at_risk(&self) -> bool {
-        matches!(&self.kind, Kind::File(file) if file.is_at_risk())
+        matches!(&self.kind, InodeKind::File(file) if file.is_at_risk())
     }
 }
 

@@ -210,7 +210,7 @@ impl Contents {
                 Ok(Answer::Opened(inode))
             }
             Operation::Read { file, first, count } => {
-                let mut buffer = Buffer::with_room(*count * BLOCK);
+                let mut buffer = Buffer::with_capacity(*count * BLOCK);
                 self.names.file(*file)?.read(*first, *count, buffer.tail());
                 Ok(Answer::Bytes(buffer))
             }
@@ -229,7 +229,7 @@ impl Contents {
             }
             Operation::Allocate { file, len } => {
                 let wanted = self.names.file(*file)?.blocks_to_reserve(*len);
-                if self.room(wanted) < wanted {
+                if self.space(wanted) < wanted {
                     return Err(DiskError::NoSpace.error());
                 }
                 let sequence = self.next_sequence();
@@ -325,11 +325,11 @@ impl Contents {
         let count = data.len() / BLOCK;
         let new = self.names.file(inode)?.blocks_to_write(first, count);
         let wanted = if self.copies_on_write { count } else { new };
-        let room = self.room(wanted);
+        let space = self.space(wanted);
         let sequence = self.next_sequence();
-        if room < wanted {
-            // As many blocks as there is certainly room for.
-            let part = &data[..room.min(count) * BLOCK];
+        if space < wanted {
+            // As many blocks as there is certainly space for.
+            let part = &data[..space.min(count) * BLOCK];
             if !part.is_empty() {
                 self.names.file_mut(inode)?.write(sequence, first, Rc::from(part), false);
             }

@@ -2,10 +2,10 @@
 
 use super::super::host::Power;
 use super::super::random::nanos;
-use super::super::trace::Kind;
+use super::super::trace::EventKind;
 use super::super::world::{Event, Here, World};
-use super::connection::{Connection, End};
-use super::{BACKLOG_MAX, Link, State};
+use super::connection::{Connection, Endpoint};
+use super::{BACKLOG_MAX, Link, NetworkState};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Attempt {
     pub(super) link: Link,
-    life: u64,
+    incarnation: u64,
     local: SocketAddr,
     remote: SocketAddr,
     result: Option<io::Result<u64>>,
@@ -37,17 +37,23 @@ impl Attempt {
 impl World {
     /// Sends an attempt on its way.
     fn attempt(&self, here: &Here, remote: SocketAddr) -> io::Result<u64> {
-        let from = here.place.host;
+        let from = here.location.host;
         let to = self.host_of(from, remote.ip()).ok_or(io::ErrorKind::HostUnreachable)?;
         let state = &mut *self.network.state.borrow_mut();
         let local = SocketAddr::new(self.own_ip(from, remote.ip()), state.free_port(from)?);
         let id = state.next_id();
         let link = (from, to);
-        let attempt =
-            Attempt { link, life: here.place.life, local, remote, result: None, waker: None };
+        let attempt = Attempt {
+            link,
+            incarnation: here.location.incarnation,
+            local,
+            remote,
+            result: None,
+            waker: None,
+        };
         state.attempts.insert(id, attempt);
         let there_and_back = self.travel_nanos(state, link) + self.travel_nanos(state, (to, from));
-        self.event(Kind::Connect, [id, from as u64, to as u64]);
+        self.event(EventKind::Connect, [id, from as u64, to as u64]);
         self.schedule_after(there_and_back, Event::Connect { attempt: id });
         self.schedule_after(
             nanos(self.config.connect_timeout),
@@ -69,7 +75,7 @@ impl World {
         }
         let result = self.answer(state, id);
         let connected = result.as_ref().copied().unwrap_or_default();
-        self.event(Kind::Connect, [id, u64::from(result.is_ok()), connected]);
+        self.event(EventKind::Connect, [id, u64::from(result.is_ok()), connected]);
         if let Some(attempt) = state.attempts.get_mut(&id) {
             attempt.finish(result);
         }
@@ -85,10 +91,10 @@ impl World {
     }
 
     /// The host's operating system takes the connection, or refuses it.
-    fn answer(&self, state: &mut State, id: u64) -> io::Result<u64> {
+    fn answer(&self, state: &mut NetworkState, id: u64) -> io::Result<u64> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let attempt = &state.attempts[&id];
-        let ((from, to), life) = (attempt.link, attempt.life);
+        let ((from, to), incarnation) = (attempt.link, attempt.incarnation);
         let (local, remote) = (attempt.local, attempt.remote);
         let node = self.host(to);
         if node.power() != Power::Up || node.refuses_connections.get() {
@@ -104,7 +110,10 @@ impl World {
         }
         listening.backlog.push_back(connection);
         listening.acceptors.drain(..).for_each(Waker::wake);
-        let ends = [End::new(from, life, remote), End::new(to, node.life(), local)];
+        let ends = [
+            Endpoint::new(from, incarnation, remote),
+            Endpoint::new(to, node.incarnation(), local),
+        ];
         state.connections.insert(connection, Connection::new(ends));
         Ok(connection)
     }
@@ -118,7 +127,7 @@ pub(super) struct Connecting {
 
 impl Connecting {
     pub(super) fn new(here: Here, remote: SocketAddr) -> io::Result<Self> {
-        if !here.world.is_alive(here.place) {
+        if !here.world.is_alive(here.location) {
             return Err(io::ErrorKind::NetworkDown.into());
         }
         let attempt = here.world.attempt(&here, remote)?;

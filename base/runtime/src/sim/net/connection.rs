@@ -1,8 +1,8 @@
 //! Connections: two ends, and a flow of packets from each to the other.
 
-use super::super::trace::{Kind, digest};
+use super::super::trace::{EventKind, digest};
 use super::super::world::{Event, Here, World};
-use super::{Link, State};
+use super::{Link, NetworkState};
 use std::collections::VecDeque;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 pub(super) struct Connection {
     /// The end that connected, and the one that accepted.
-    pub(super) ends: [End; 2],
+    pub(super) ends: [Endpoint; 2],
     /// Whether nothing that is sent on it arrives any more.
     is_silent: bool,
 }
@@ -20,9 +20,9 @@ pub(super) struct Connection {
     clippy::struct_excessive_bools,
     reason = "TCP's states are more than its two ends know of each other"
 )]
-pub(super) struct End {
+pub(super) struct Endpoint {
     pub(super) host: usize,
-    life: u64,
+    incarnation: u64,
     pub(super) peer: SocketAddr,
     /// Whether there is a socket, or one waiting to be accepted.
     open: bool,
@@ -54,11 +54,11 @@ enum Packet {
     Reset,
 }
 
-impl End {
-    pub(super) fn new(host: usize, life: u64, peer: SocketAddr) -> Self {
+impl Endpoint {
+    pub(super) fn new(host: usize, incarnation: u64, peer: SocketAddr) -> Self {
         Self {
             host,
-            life,
+            incarnation,
             peer,
             open: true,
             known: true,
@@ -99,7 +99,7 @@ impl Connection {
         if end.inbox.is_empty() && !end.finished {
             return Err(end.error.unwrap_or(io::ErrorKind::WouldBlock).into());
         }
-        buffer.iter_mut().zip(&end.inbox).for_each(|(place, byte)| *place = *byte);
+        buffer.iter_mut().zip(&end.inbox).for_each(|(target, byte)| *target = *byte);
         Ok(buffer.len().min(end.inbox.len()))
     }
 
@@ -110,7 +110,7 @@ impl Connection {
         ways.filter(|(near, far)| near.open && (near.host, far.host) == (host, other)).count()
     }
 
-    pub(super) fn new(ends: [End; 2]) -> Self {
+    pub(super) fn new(ends: [Endpoint; 2]) -> Self {
         Self { ends, is_silent: false }
     }
 
@@ -132,14 +132,14 @@ impl Connection {
 }
 
 impl World {
-    pub(super) fn forget_if_over(state: &mut State, id: u64) {
+    pub(super) fn forget_if_over(state: &mut NetworkState, id: u64) {
         if state.connections.get(&id).is_some_and(Connection::is_over) {
             state.connections.remove(&id);
         }
     }
 
     /// Sends a packet from an end.
-    fn send(&self, state: &mut State, id: u64, from: usize, packet: Packet) {
+    fn send(&self, state: &mut NetworkState, id: u64, from: usize, packet: Packet) {
         let Some(connection) = state.connections.get(&id) else {
             return;
         };
@@ -181,7 +181,7 @@ impl World {
         Self::forget_if_over(state, id);
     }
 
-    fn deliver(&self, state: &mut State, id: u64, to: usize, packet: Packet) {
+    fn deliver(&self, state: &mut NetworkState, id: u64, to: usize, packet: Packet) {
         let ends =
             &mut state.connections.get_mut(&id).expect("a packet's connection is there").ends;
         let (what, len) = match &packet {
@@ -189,7 +189,7 @@ impl World {
             Packet::Finish => (1, 0),
             Packet::Reset => (2, 0),
         };
-        self.event(Kind::Packet, [id << 1 | to as u64, what, len as u64]);
+        self.event(EventKind::Packet, [id << 1 | to as u64, what, len as u64]);
         match packet {
             Packet::Data(bytes) => {
                 ends[1 - to].outbox_bytes -= bytes.len();
@@ -220,7 +220,7 @@ impl World {
     }
 
     /// The socket of an end is dropped, or its process killed.
-    pub(super) fn close_end(&self, state: &mut State, id: u64, side: usize) {
+    pub(super) fn close_end(&self, state: &mut NetworkState, id: u64, side: usize) {
         let Some(connection) = state.connections.get_mut(&id) else {
             return;
         };
@@ -228,7 +228,7 @@ impl World {
         if !end.open {
             return;
         }
-        self.event(Kind::Close, [id << 1 | side as u64, 0, 0]);
+        self.event(EventKind::Close, [id << 1 | side as u64, 0, 0]);
         end.open = false;
         (end.reader, end.writer) = (None, None);
         // Whoever closes with bytes unread says so.
@@ -265,7 +265,7 @@ impl World {
     /// Breaks the connections between two hosts: for both ends, or for the one on `a` alone.
     pub(in super::super) fn break_connections(&self, a: usize, b: usize, for_both: bool) {
         let state = &mut *self.network.state.borrow_mut();
-        self.event(Kind::Fault, [a as u64, b as u64, u64::from(for_both)]);
+        self.event(EventKind::Fault, [a as u64, b as u64, u64::from(for_both)]);
         for connection in state.connections.values_mut() {
             let hosts = [connection.ends[0].host, connection.ends[1].host];
             if hosts != [a, b] && hosts != [b, a] {
@@ -284,7 +284,7 @@ impl World {
     /// between two hosts.
     pub(in super::super) fn silence_connections(&self, a: usize, b: usize) {
         let state = &mut *self.network.state.borrow_mut();
-        self.event(Kind::Fault, [a as u64, b as u64, 2]);
+        self.event(EventKind::Fault, [a as u64, b as u64, 2]);
         for connection in state.connections.values_mut() {
             let hosts = [connection.ends[0].host, connection.ends[1].host];
             connection.is_silent |= hosts == [a, b] || hosts == [b, a];
@@ -307,7 +307,7 @@ impl World {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         };
         let end = &mut connection.ends[side];
-        if let Some(error) = end.error_in(here.place.life) {
+        if let Some(error) = end.error_in(here.location.incarnation) {
             return Poll::Ready(Err(error.into()));
         }
         if buf.is_empty() || (end.inbox.is_empty() && end.finished) {
@@ -320,7 +320,7 @@ impl World {
         let count = self.transferred(buf.len().min(end.inbox.len()));
         end.inbox.read_exact(&mut buf[..count]).expect("so many bytes are there");
         crate::sim::meter::note_transfer(count);
-        self.event(Kind::Receive, [id << 1 | side as u64, count as u64, 0]);
+        self.event(EventKind::Receive, [id << 1 | side as u64, count as u64, 0]);
         if let Some(waker) = connection.ends[1 - side].writer.take() {
             waker.wake();
         }
@@ -340,7 +340,7 @@ impl World {
         };
         let unread = connection.ends[1 - side].inbox.len();
         let end = &mut connection.ends[side];
-        if let Some(error) = end.error_in(here.place.life) {
+        if let Some(error) = end.error_in(here.location.incarnation) {
             return Poll::Ready(Err(error.into()));
         }
         if end.shut {
@@ -349,13 +349,13 @@ impl World {
         if buf.is_empty() {
             return Poll::Ready(Ok(0));
         }
-        let room = self.config.socket_buffer_bytes.saturating_sub(end.outbox_bytes + unread);
-        if room == 0 {
+        let space = self.config.socket_buffer_bytes.saturating_sub(end.outbox_bytes + unread);
+        if space == 0 {
             end.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let part = &buf[..self.transferred(buf.len().min(room))];
-        self.event(Kind::Send, [id << 1 | side as u64, part.len() as u64, digest(part)]);
+        let part = &buf[..self.transferred(buf.len().min(space))];
+        self.event(EventKind::Send, [id << 1 | side as u64, part.len() as u64, digest(part)]);
         crate::sim::meter::note_packet();
         crate::sim::meter::note_transfer(part.len());
         self.send(state, id, side, Packet::Data(part.to_vec()));
@@ -367,7 +367,7 @@ impl World {
         let state = &mut *self.network.state.borrow_mut();
         let connection = state.connections.get_mut(&id).ok_or(io::ErrorKind::NotConnected)?;
         let end = &mut connection.ends[side];
-        if let Some(error) = end.error_in(here.place.life) {
+        if let Some(error) = end.error_in(here.location.incarnation) {
             return Err(error.into());
         }
         if !std::mem::replace(&mut end.shut, true) {
@@ -377,9 +377,9 @@ impl World {
     }
 }
 
-impl End {
+impl Endpoint {
     /// What a call on the end's socket gives, when it can give nothing else.
-    fn error_in(&self, life: u64) -> Option<io::ErrorKind> {
-        if self.life == life { self.error } else { Some(io::ErrorKind::NotConnected) }
+    fn error_in(&self, incarnation: u64) -> Option<io::ErrorKind> {
+        if self.incarnation == incarnation { self.error } else { Some(io::ErrorKind::NotConnected) }
     }
 }

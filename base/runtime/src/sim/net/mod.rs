@@ -35,11 +35,11 @@ type Link = (usize, usize);
 
 pub(super) struct Network {
     chance: Random,
-    state: RefCell<State>,
+    state: RefCell<NetworkState>,
 }
 
 #[derive(Default)]
-struct State {
+struct NetworkState {
     listeners: BTreeMap<(usize, u16), Listening>,
     attempts: BTreeMap<u64, Attempt>,
     connections: BTreeMap<u64, Connection>,
@@ -66,7 +66,7 @@ impl Network {
     }
 }
 
-impl State {
+impl NetworkState {
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
@@ -104,14 +104,14 @@ impl World {
     }
 
     /// How long the next packet of a link travels.
-    fn travel_nanos(&self, state: &State, link: Link) -> u64 {
+    fn travel_nanos(&self, state: &NetworkState, link: Link) -> u64 {
         let usual =
             if link.0 == link.1 { &self.config.loopback_delay } else { &self.config.network_delay };
         self.network.chance.nanos(state.delays.get(&link).unwrap_or(usual))
     }
 
     /// Whether a packet of the link gets to a machine that answers it.
-    fn passes(&self, state: &State, link: Link) -> bool {
+    fn passes(&self, state: &NetworkState, link: Link) -> bool {
         !state.blocked.contains(&link) && self.host(link.1).power() != Power::Off
     }
 
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// The host is up again: it answers what was sent to its former life.
+    /// The host is up again: it answers what was sent to its former incarnation.
     pub(super) fn host_starts(&self, host: usize) {
         self.move_again(|link| link.1 == host);
     }

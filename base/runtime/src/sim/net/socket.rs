@@ -17,10 +17,10 @@ pub(crate) struct TcpListener {
 
 impl TcpListener {
     pub(crate) fn bind(here: Here, mut address: SocketAddr) -> io::Result<Self> {
-        if !here.world.is_alive(here.place) {
+        if !here.world.is_alive(here.location) {
             return Err(io::ErrorKind::NetworkDown.into());
         }
-        let host = here.place.host;
+        let host = here.location.host;
         if here.world.host_of(host, address.ip()) != Some(host) {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
@@ -48,7 +48,7 @@ impl TcpListener {
     pub(crate) async fn accept(&self) -> io::Result<TcpStream> {
         let id = std::future::poll_fn(|cx| {
             let state = &mut *self.here.world.network.state.borrow_mut();
-            let key = (self.here.place.host, self.address.port());
+            let key = (self.here.location.host, self.address.port());
             let Some(listening) = state.listeners.get_mut(&key).filter(|found| found.id == self.id)
             else {
                 return Poll::Ready(Err(io::Error::from(io::ErrorKind::NetworkDown)));
@@ -73,7 +73,7 @@ impl Drop for TcpListener {
     fn drop(&mut self) {
         let world = &self.here.world;
         let state = &mut *world.network.state.borrow_mut();
-        let key = (self.here.place.host, self.address.port());
+        let key = (self.here.location.host, self.address.port());
         if state.listeners.get(&key).is_some_and(|listening| listening.id == self.id) {
             let listening = state.listeners.remove(&key);
             for connection in listening.into_iter().flat_map(|listening| listening.backlog) {

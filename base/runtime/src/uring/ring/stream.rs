@@ -80,7 +80,7 @@ impl Stream {
         match send(&socket.stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
             Err(Errno::AGAIN) => {
                 socket.writer.wait(context);
-                with_ring(|ring| ring.sockets.poll_room(socket, Vec::new()));
+                with_ring(|ring| ring.sockets.poll_writable(socket, Vec::new()));
                 Poll::Pending
             }
             sent => Poll::Ready(Ok(sent?)),

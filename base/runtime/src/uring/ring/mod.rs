@@ -8,10 +8,10 @@ mod read;
 mod sockets;
 mod stream;
 
-use crate::lanes::Next;
+use crate::event_loop::Next;
 use core_ring::CoreRing;
 pub(super) use core_ring::{Features, open_kernel_ring};
-pub(super) use operations::{Kind, close, perform, ready};
+pub(super) use operations::{OperationKind, close, perform, ready};
 pub(super) use read::read;
 use std::cell::RefCell;
 use std::io;

@@ -5,8 +5,8 @@
 
 use super::locked_memory::{BufferPool, patiently};
 use super::{helper, ring};
-use crate::dispatch::Machine;
-use crate::lanes::Lanes;
+use crate::dispatch::Backend;
+use crate::event_loop::EventLoop;
 use crate::task::Work;
 use futures_util::{pending, poll};
 use glommio::timer::Timer;
@@ -33,14 +33,14 @@ pub(crate) fn run(
     cores: usize,
     work: &mut Option<Work>,
 ) -> io::Result<()> {
-    let _entered = Machine::Glommio.enter();
+    let _entered = Backend::Glommio.enter();
     let ring = patiently(cores, ring::open)?;
     let (executor, allocated) = patiently(cores, || pool.allocate(make_executor))?;
     let work = work.take().expect("the caller has work");
     executor.run(async {
         let _unused = allocated.release_pages();
         helper::begin(helper_cpus);
-        let ran = run_tasks(Lanes::begin(ring.rouser(), work)).await;
+        let ran = run_tasks(EventLoop::begin(ring.rouser(), work)).await;
         drop(ring);
         // The helper thread panics if the executor is gone before its last job.
         let mut pause = Duration::ZERO;
@@ -53,8 +53,8 @@ pub(crate) fn run(
 }
 
 /// The core's loop. It ends with the main task, and drops the others.
-async fn run_tasks(lanes: Lanes) -> io::Result<()> {
-    while let Some(next) = lanes.turn(ring::before_task) {
+async fn run_tasks(event_loop: EventLoop) -> io::Result<()> {
+    while let Some(next) = event_loop.iterate(ring::before_task) {
         if helper::is_due() {
             run_reactor().await;
             helper::collect();

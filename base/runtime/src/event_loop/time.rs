@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// Waits at least `duration`, and at least until the core's next turn.
+/// Waits at least `duration`, and at least until the core's next iteration.
 pub(crate) async fn sleep(duration: Duration) {
     let timer = Timer::start(now() + duration);
     poll_fn(|context| match timer.timers.waiting.borrow_mut().get_mut(&timer.key) {

@@ -33,7 +33,7 @@ enum Taker {
 
 /// When an operation is submitted, and whether it may be cancelled.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum OperationKind {
     /// It may wait for other reads.
     Read,
     /// It is cancelled when nobody waits for it.
@@ -46,7 +46,7 @@ pub(crate) enum Kind {
 /// # Safety
 /// `finish` owns all memory that `entry` refers to, and that memory does not move with it.
 pub(crate) unsafe fn perform<T: 'static>(
-    kind: Kind,
+    kind: OperationKind,
     entry: squeue::Entry,
     finish: impl FnOnce(u32) -> T + 'static,
 ) -> impl Future<Output = io::Result<T>> {
@@ -57,7 +57,7 @@ pub(crate) unsafe fn perform<T: 'static>(
         let _ = answer.send(result.map(finish));
     });
     let id = with_ring(|ring| ring.operations.begin(kind, entry, Taker::Callback(callback)));
-    let cancel = id.filter(|_| kind == Kind::Poll).map(Cancel);
+    let cancel = id.filter(|_| kind == OperationKind::Poll).map(Cancel);
     answered.map(move |answer| {
         drop(cancel);
         answer.unwrap_or_else(|_| Err(io::Error::other("the core has ended")))
@@ -68,14 +68,14 @@ pub(crate) unsafe fn perform<T: 'static>(
 pub(crate) async fn ready(socket: BorrowedFd<'_>, events: libc::c_short) -> io::Result<()> {
     let poll = opcode::PollAdd::new(types::Fd(socket.as_raw_fd()), events.cast_unsigned().into());
     // SAFETY: a poll refers to no memory.
-    unsafe { perform(Kind::Poll, poll.build(), drop) }.await
+    unsafe { perform(OperationKind::Poll, poll.build(), drop) }.await
 }
 
 /// Closes a file on the ring, because some file systems ask their server first.
 pub(crate) fn close(file: OwnedFd) {
     with_ring(|ring| {
         let close = opcode::Close::new(types::Fd(file.into_raw_fd()));
-        ring.operations.begin(Kind::Other, close.build(), Taker::Callback(Box::new(drop)));
+        ring.operations.begin(OperationKind::Other, close.build(), Taker::Callback(Box::new(drop)));
     });
 }
 
@@ -99,10 +99,10 @@ impl Drop for Cancel {
 #[derive(Default)]
 pub(super) struct Operations {
     /// Those whose results were not handed out, with their numbers.
-    open: Slab<(Kind, u64, Taker)>,
+    open: Slab<(OperationKind, u64, Taker)>,
     begun: u64,
     open_reads: usize,
-    /// Those of [`Kind::Other`] that the kernel has not completed.
+    /// Those of [`OperationKind::Other`] that the kernel has not completed.
     open_others: usize,
     /// Submissions that are not in the kernel's ring yet, in order.
     pub(super) queued: VecDeque<squeue::Entry>,
@@ -112,15 +112,15 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    fn begin(&mut self, kind: Kind, entry: squeue::Entry, taker: Taker) -> Id {
+    fn begin(&mut self, kind: OperationKind, entry: squeue::Entry, taker: Taker) -> Id {
         if self.queued.is_empty() {
             self.queued_reads = 0;
         }
-        if kind == Kind::Read {
+        if kind == OperationKind::Read {
             self.open_reads += 1;
             self.queued_reads += 1;
         }
-        self.open_others += usize::from(kind == Kind::Other);
+        self.open_others += usize::from(kind == OperationKind::Other);
         self.begun += 1;
         let key = self.open.insert((kind, self.begun, taker));
         self.queued.push_back(entry.user_data(TAG | key as u64));
@@ -128,7 +128,7 @@ impl Operations {
     }
 
     pub(super) fn begin_read(&mut self, entry: squeue::Entry) -> Id {
-        self.begin(Kind::Read, entry, Taker::Reader(None))
+        self.begin(OperationKind::Read, entry, Taker::Reader(None))
     }
 
     /// Takes the result of a read. `None` if this ring does not know the read.
@@ -163,9 +163,10 @@ impl Operations {
     }
 
     fn cancel_poll(&mut self, id: Id) {
-        if matches!(self.open.get(id.key), Some((Kind::Poll, number, _)) if *number == id.number) {
+        if matches!(self.open.get(id.key), Some((OperationKind::Poll, number, _)) if *number == id.number)
+        {
             let cancel = opcode::AsyncCancel::new(TAG | id.key as u64);
-            self.begin(Kind::Other, cancel.build(), Taker::Callback(Box::new(drop)));
+            self.begin(OperationKind::Other, cancel.build(), Taker::Callback(Box::new(drop)));
         }
     }
 
@@ -195,8 +196,8 @@ impl Operations {
 
     pub(super) fn complete(&mut self, key: u32, result: i32) {
         let (kind, _, taker) = &mut self.open[key as usize];
-        self.open_reads -= usize::from(*kind == Kind::Read);
-        self.open_others -= usize::from(*kind == Kind::Other);
+        self.open_reads -= usize::from(*kind == OperationKind::Read);
+        self.open_others -= usize::from(*kind == OperationKind::Other);
         match std::mem::replace(taker, Taker::Ended(result)) {
             Taker::Callback(callback) => {
                 self.open.remove(key as usize);

@@ -1,4 +1,4 @@
-//! The tasks and timers of a core on a real machine. The machine gives them turns, and waits for
+//! The tasks and timers of a core on a real backend. The backend runs the loop, and waits for
 //! sockets, disks and other threads in between.
 
 pub(crate) mod task;
@@ -29,7 +29,7 @@ fn try_core() -> Option<Rc<Core>> {
     CORE.try_with(|core| core.borrow().clone()).ok().flatten()
 }
 
-/// What the machine does before the next turn.
+/// What the backend does before the next iteration.
 #[derive(Clone, Copy)]
 pub(crate) enum Next {
     /// Tasks are ready, so it only takes the events that are there.
@@ -39,12 +39,12 @@ pub(crate) enum Next {
 }
 
 /// Owns this thread's tasks, and drops them when it is dropped.
-pub(crate) struct Lanes {
+pub(crate) struct EventLoop {
     core: Rc<Core>,
     main: JoinHandle<()>,
 }
 
-impl Lanes {
+impl EventLoop {
     /// Other threads end the core's sleep by `rouser`.
     pub(crate) fn begin(rouser: Waker, main: Work) -> Self {
         assert!(try_core().is_none(), "an executor is already running on this thread");
@@ -56,11 +56,11 @@ impl Lanes {
     }
 
     /// Runs a slice of each lane. Returns `None` when the main task has ended.
-    pub(crate) fn turn(&self, before_task: fn()) -> Option<Next> {
+    pub(crate) fn iterate(&self, before_task: fn()) -> Option<Next> {
         let Core { tasks, timers } = &*self.core;
         tasks.wake_up();
         timers.wake_due();
-        tasks.begin_turn();
+        tasks.begin_iteration();
         let took = tasks.run(Lane::Latency, SLICE_LATENCY, before_task);
         if self.main.take().is_some() {
             return None;
@@ -72,7 +72,7 @@ impl Lanes {
     }
 }
 
-impl Drop for Lanes {
+impl Drop for EventLoop {
     fn drop(&mut self) {
         // The destructors of the tasks may still use the core.
         self.core.tasks.drop_all();

@@ -14,11 +14,11 @@ const PAGES_MAX: usize = 6;
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
-    static POOL: RefCell<Pool> = RefCell::default();
+    static POOL: RefCell<ReadBufferPool> = RefCell::default();
 }
 
 #[derive(Default)]
-struct Pool {
+struct ReadBufferPool {
     /// The buffers of one page come first.
     by_pages: [Vec<Buffer>; PAGES_MAX],
     bytes: usize,
@@ -49,7 +49,7 @@ pub(super) fn give_back(buffer: Buffer) {
         let mut pool = pool.borrow_mut();
         // A full pool is emptied. Otherwise it could stay full of sizes that nobody needs.
         if pool.bytes + buffer.len() > KEPT_BYTES_MAX {
-            *pool = Pool::default();
+            *pool = ReadBufferPool::default();
         }
         pool.bytes += buffer.len();
         pool.by_pages[pages - 1].push(buffer);

@@ -1,4 +1,4 @@
-//! The machine on io_uring. Each core has a glommio executor, which runs the core's loop and its
+//! The backend on io_uring. Each core has a glommio executor, which runs the core's loop and its
 //! helper thread, and a ring of its own for sockets, files and sleep.
 //!
 //! glommio is named in this folder and nowhere else.

@@ -3,7 +3,7 @@
 
 pub(crate) use super::helper::blocking;
 use super::read_buffers;
-use super::ring::{self, Kind};
+use super::ring::{self, OperationKind};
 use crate::compiled_once;
 use crate::fs::OpenOptions;
 use crate::os::pacing::{self, PIECE_BYTES, PIECE_PAUSE};
@@ -65,7 +65,7 @@ pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> 
         unsafe { OwnedFd::from_raw_fd(number.cast_signed()) }
     };
     // SAFETY: `finish` owns the path.
-    let opened = unsafe { ring::perform(Kind::Other, open.build(), finish) }.await?;
+    let opened = unsafe { ring::perform(OperationKind::Other, open.build(), finish) }.await?;
     // A tmpfs has direct I/O only since Linux 6.6, and needs none.
     if !file::try_direct_io(opened.as_fd())? && !device::is_on_tmpfs(opened.as_fd())? {
         let text = "the file system refuses direct I/O; use ext4 or XFS, or --io portable";
@@ -175,7 +175,7 @@ impl File {
         let len = u32::try_from(buffer.len()).unwrap_or(u32::MAX);
         let write = opcode::Write::new(self.number(), buffer.as_ptr(), len).offset(offset).build();
         // SAFETY: the operation holds the buffer.
-        let writing = unsafe { ring::perform(Kind::Other, write, self.holding(buffer)) };
+        let writing = unsafe { ring::perform(OperationKind::Other, write, self.holding(buffer)) };
         let (buffer, written) = writing.await?;
         if written < buffer.len() {
             return Err(io::Error::new(
@@ -190,7 +190,9 @@ impl File {
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
         let sync = opcode::Fsync::new(self.number()).flags(types::FsyncFlags::DATASYNC);
         // SAFETY: the operation refers to no memory.
-        unsafe { ring::perform(Kind::Other, sync.build(), self.holding(())) }.await.map(drop)
+        unsafe { ring::perform(OperationKind::Other, sync.build(), self.holding(())) }
+            .await
+            .map(drop)
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
@@ -210,7 +212,7 @@ impl File {
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
         let allocate = opcode::Fallocate::new(self.number(), len).build();
         // SAFETY: the operation refers to no memory.
-        match unsafe { ring::perform(Kind::Other, allocate, self.holding(())) }.await {
+        match unsafe { ring::perform(OperationKind::Other, allocate, self.holding(())) }.await {
             // The file system reserves no space, so a later write may find the disk full.
             Err(error) if file::lacks_fallocate(&error) => {
                 if self.len()? < len {

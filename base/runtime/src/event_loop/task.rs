@@ -26,10 +26,10 @@ pub(crate) fn spawn_in(lane: Lane, work: Work) {
 /// a synced write may be waiting for this processor.
 pub(crate) async fn yield_now() {
     crate::os::pacing::yield_processor();
-    let turn = core().tasks.turn.get();
+    let iteration = core().tasks.iteration.get();
     std::future::poll_fn(|context| {
         let core = core();
-        if core.tasks.turn.get() != turn {
+        if core.tasks.iteration.get() != iteration {
             return Poll::Ready(());
         }
         core.tasks.yielded.borrow_mut().push(context.waker().clone());
@@ -56,36 +56,36 @@ pub(crate) fn long_polls() -> [u64; LONG_TASKS.len()] {
 
 /// The tasks of a core.
 pub(super) struct Tasks {
-    /// A task's place is empty while the task is polled.
+    /// A task's slot is empty while the task is polled.
     all: RefCell<Slab<Option<Task>>>,
     /// The ready tasks of each lane. A task that ends may leave its key here. The next task with
     /// that key is then polled once without need.
     ready: [RefCell<VecDeque<usize>>; 2],
-    /// They wait for the next turn.
+    /// They wait for the next iteration.
     yielded: RefCell<Vec<Waker>>,
-    inbox: Arc<Inbox>,
-    turn: Cell<u64>,
+    inbox: Arc<RemoteWakes>,
+    iteration: Cell<u64>,
     slice_ends: Cell<Instant>,
     long_polls: Cell<[u64; LONG_TASKS.len()]>,
 }
 
 struct Task {
     work: Work,
-    state: Arc<State>,
+    state: Arc<WakeState>,
     waker: Waker,
 }
 
 /// What the wakers of a task share.
-struct State {
+struct WakeState {
     key: usize,
     lane: Lane,
     /// The task is in a queue or has ended, so a wake has nothing to do.
     is_woken: AtomicBool,
-    inbox: Arc<Inbox>,
+    inbox: Arc<RemoteWakes>,
 }
 
 /// The tasks that other threads have woken.
-struct Inbox {
+struct RemoteWakes {
     woken: SegQueue<(Lane, usize)>,
     is_asleep: AtomicBool,
     /// Ends the core's sleep.
@@ -94,13 +94,14 @@ struct Inbox {
 
 impl Tasks {
     pub(super) fn new(rouser: Waker) -> Self {
-        let inbox = Inbox { woken: SegQueue::new(), is_asleep: AtomicBool::new(false), rouser };
+        let inbox =
+            RemoteWakes { woken: SegQueue::new(), is_asleep: AtomicBool::new(false), rouser };
         Self {
             all: RefCell::default(),
             ready: Default::default(),
             yielded: RefCell::default(),
             inbox: Arc::new(inbox),
-            turn: Cell::new(0),
+            iteration: Cell::new(0),
             slice_ends: Cell::default(),
             long_polls: Cell::default(),
         }
@@ -109,7 +110,7 @@ impl Tasks {
     pub(super) fn spawn(&self, lane: Lane, work: Work) {
         let mut all = self.all.borrow_mut();
         let (key, inbox) = (all.vacant_key(), self.inbox.clone());
-        let state = Arc::new(State { key, lane, is_woken: AtomicBool::new(true), inbox });
+        let state = Arc::new(WakeState { key, lane, is_woken: AtomicBool::new(true), inbox });
         all.insert(Some(Task { work, waker: state.clone().into(), state }));
         self.push(lane, key);
     }
@@ -175,11 +176,11 @@ impl Tasks {
     }
 
     /// Queues the tasks that other threads have woken, and behind them those that have yielded.
-    pub(super) fn begin_turn(&self) {
+    pub(super) fn begin_iteration(&self) {
         while let Some((lane, key)) = self.inbox.woken.pop() {
             self.push(lane, key);
         }
-        self.turn.update(|turn| turn + 1);
+        self.iteration.update(|iteration| iteration + 1);
         self.yielded.take().into_iter().for_each(Waker::wake);
     }
 
@@ -213,7 +214,7 @@ impl Tasks {
     }
 }
 
-impl Wake for State {
+impl Wake for WakeState {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }

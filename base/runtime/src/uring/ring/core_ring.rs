@@ -2,7 +2,7 @@
 
 use super::operations::{self, Operations};
 use super::sockets::{self, Sockets};
-use crate::lanes::Next;
+use crate::event_loop::Next;
 use crate::{Instant, now};
 use io_uring::types::{Fd, SubmitArgs, TimeoutFlags, Timespec};
 use io_uring::{EnterFlags, IoUring, cqueue, opcode, squeue};
@@ -70,7 +70,7 @@ pub(super) struct CoreRing {
     alarms: Vec<Instant>,
     /// The kernel reads the newest alarm's time from here.
     alarm_time: Box<Timespec>,
-    /// A completion calls for another turn, so the core must not sleep.
+    /// A completion calls for another iteration, so the core must not sleep.
     has_news: bool,
     bell: Arc<Bell>,
     /// Whether the kernel polls it.

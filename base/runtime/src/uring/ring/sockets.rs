@@ -14,7 +14,7 @@
 //! - The ring reads only for a task that waits. What nobody asks for stays in the socket.
 
 use super::Features;
-use crate::glommio_machine::net::PROMPT_UNTIL;
+use crate::uring::net::PROMPT_UNTIL;
 use crate::{Instant, now};
 use io_uring::{opcode, squeue, types};
 use std::cell::{Cell, RefCell};
@@ -33,7 +33,7 @@ pub(super) const SMALL_BYTES: usize = 1024;
 const WRITE_WAIT: Duration = Duration::from_micros(40);
 /// Unused buffers that a core keeps.
 const BUFFERS_KEPT: usize = 128;
-/// The highest byte of `user_data`, for all operations here. The low half is the operation's place.
+/// The highest byte of `user_data`, for all operations here. The low half is the operation's slot.
 pub(super) const TAG: u64 = 0xff << 56;
 /// Events after which no read waits any more. The kernel does not report them a second time.
 const ENDED: i32 = (libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR) as i32;
@@ -55,9 +55,9 @@ pub(super) struct Socket {
     pub(super) write_error: Cell<Option<i32>>,
     /// The stream is gone, so a write that finds no room is given up.
     is_dropped: Cell<bool>,
-    pub(super) reader: Waiter,
-    pub(super) writer: Waiter,
-    /// The places of its operations on the ring.
+    pub(super) reader: SocketWaiter,
+    pub(super) writer: SocketWaiter,
+    /// The slots of its operations on the ring.
     pub(super) poll: Cell<Option<u32>>,
     pub(super) read: Cell<Option<u32>>,
     /// A write, or a poll for room to write.
@@ -74,8 +74,8 @@ impl Socket {
             received: RefCell::new(None),
             write_error: Cell::new(None),
             is_dropped: Cell::new(false),
-            reader: Waiter::default(),
-            writer: Waiter::default(),
+            reader: SocketWaiter::default(),
+            writer: SocketWaiter::default(),
             poll: Cell::new(None),
             read: Cell::new(None),
             write: Cell::new(None),
@@ -86,24 +86,24 @@ impl Socket {
         types::Fd(self.stream.as_raw_fd())
     }
 
-    /// Where the socket notes the place of an operation of this kind.
-    fn place_of(&self, kind: &Kind) -> &Cell<Option<u32>> {
+    /// Where the socket notes the slot of an operation of this kind.
+    fn slot_of(&self, kind: &SocketOperation) -> &Cell<Option<u32>> {
         match kind {
-            Kind::Poll => &self.poll,
-            Kind::Read(_) => &self.read,
-            Kind::Write(_) | Kind::Room(_) => &self.write,
+            SocketOperation::Poll => &self.poll,
+            SocketOperation::Read(_) => &self.read,
+            SocketOperation::Write(_) | SocketOperation::Writable(_) => &self.write,
         }
     }
 }
 
 /// The task that waits for one direction of a socket.
 #[derive(Default)]
-pub(super) struct Waiter {
+pub(super) struct SocketWaiter {
     waker: RefCell<Option<Waker>>,
     is_waiting: Cell<bool>,
 }
 
-impl Waiter {
+impl SocketWaiter {
     pub(super) fn wait(&self, context: &Context<'_>) {
         let mut waker = self.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|known| known.will_wake(context.waker())) {
@@ -123,11 +123,11 @@ impl Waiter {
     }
 }
 
-enum Kind {
+enum SocketOperation {
     /// The multishot poll for arrivals.
     Poll,
     /// A poll for room, and the rest of a write on the ring that found none.
-    Room(Vec<u8>),
+    Writable(Vec<u8>),
     Read(Vec<u8>),
     Write(Vec<u8>),
 }
@@ -136,14 +136,14 @@ enum Kind {
 #[derive(Default)]
 pub(super) struct Sockets {
     pub(super) features: Features,
-    /// By place. A place is free again after its operation's last completion.
-    operations: Vec<Option<(Rc<Socket>, Kind)>>,
+    /// By slot. A slot is free again after its operation's last completion.
+    operations: Vec<Option<(Rc<Socket>, SocketOperation)>>,
     free: Vec<u32>,
     /// Submissions that are not in the kernel's ring yet, in order.
     pub(super) queued: VecDeque<squeue::Entry>,
     /// Until when `queued` may wait. `None` if it must not.
     due: Option<Instant>,
-    /// Whether a socket was written to in this turn.
+    /// Whether a socket was written to in this iteration of the loop.
     pub(super) has_written: bool,
     /// Sockets with small arrivals, whose readers wait and are not woken yet.
     arrived: Vec<Rc<Socket>>,
@@ -156,14 +156,14 @@ impl Sockets {
         let events = (i32::from(libc::POLLIN) | ENDED).cast_unsigned();
         let poll = opcode::PollAdd::new(socket.descriptor(), events);
         let poll = poll.multi(self.features == Features::Full);
-        self.begin(socket, Kind::Poll, poll.build());
+        self.begin(socket, SocketOperation::Poll, poll.build());
         self.due = None;
     }
 
     /// Waits until the socket has room. Then writes `rest`, and wakes the writer.
-    pub(super) fn poll_room(&mut self, socket: &Rc<Socket>, rest: Vec<u8>) {
+    pub(super) fn poll_writable(&mut self, socket: &Rc<Socket>, rest: Vec<u8>) {
         let poll = opcode::PollAdd::new(socket.descriptor(), libc::POLLOUT as u32);
-        self.begin(socket, Kind::Room(rest), poll.build());
+        self.begin(socket, SocketOperation::Writable(rest), poll.build());
         self.due = None;
     }
 
@@ -195,17 +195,17 @@ impl Sockets {
     fn write(&mut self, socket: &Rc<Socket>, bytes: Vec<u8>) {
         let send = opcode::Send::new(socket.descriptor(), bytes.as_ptr(), length(bytes.len()));
         let send = send.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
-        self.begin(socket, Kind::Write(bytes), send.build());
+        self.begin(socket, SocketOperation::Write(bytes), send.build());
     }
 
     /// Cancels the operations that would keep a socket open. A queued write is still tried once.
     pub(super) fn cancel(&mut self, socket: &Rc<Socket>) {
         socket.is_dropped.set(true);
-        for place in [socket.poll.get(), socket.write.get()].into_iter().flatten() {
+        for slot in [socket.poll.get(), socket.write.get()].into_iter().flatten() {
             // A socket may outlive the ring that had its operations.
-            let there = self.operations.get(place as usize).and_then(Option::as_ref);
+            let there = self.operations.get(slot as usize).and_then(Option::as_ref);
             if there.is_some_and(|(owner, _)| Rc::ptr_eq(owner, socket)) {
-                let cancel = opcode::AsyncCancel::new(TAG | u64::from(place));
+                let cancel = opcode::AsyncCancel::new(TAG | u64::from(slot));
                 self.queued.push_back(cancel.build().user_data(TAG | u64::from(u32::MAX)));
                 self.due = None;
             }
@@ -231,25 +231,25 @@ impl Sockets {
         self.free.len() == self.operations.len()
     }
 
-    /// Handles a completion of the operation at `place`. Returns whether it has woken a task.
+    /// Handles a completion of the operation at `slot`. Returns whether it has woken a task.
     /// [`Self::read_arrivals`] must follow the last of a series of completions.
-    pub(super) fn complete(&mut self, place: u32, result: i32, is_last: bool) -> bool {
-        // A cancellation has no place.
-        let Some(there) = self.operations.get_mut(place as usize) else { return false };
+    pub(super) fn complete(&mut self, slot: u32, result: i32, is_last: bool) -> bool {
+        // A cancellation has no slot.
+        let Some(there) = self.operations.get_mut(slot as usize) else { return false };
         if !is_last {
-            let (socket, _) = there.as_ref().expect("a place is taken until its last completion");
+            let (socket, _) = there.as_ref().expect("a slot is taken until its last completion");
             let socket = socket.clone();
             return self.note_arrival(socket, result);
         }
-        let (socket, kind) = there.take().expect("a place is taken until its last completion");
-        self.free.push(place);
-        socket.place_of(&kind).set(None);
+        let (socket, kind) = there.take().expect("a slot is taken until its last completion");
+        self.free.push(slot);
+        socket.slot_of(&kind).set(None);
         match kind {
             // The reader tries to read, and then asks for a new poll.
-            Kind::Poll => self.note_arrival(socket, result),
-            Kind::Room(rest) => self.end_room(&socket, rest, result),
-            Kind::Read(buffer) => self.end_read(&socket, buffer, result),
-            Kind::Write(buffer) => self.end_write(&socket, buffer, result),
+            SocketOperation::Poll => self.note_arrival(socket, result),
+            SocketOperation::Writable(rest) => self.end_writable(&socket, rest, result),
+            SocketOperation::Read(buffer) => self.end_read(&socket, buffer, result),
+            SocketOperation::Write(buffer) => self.end_write(&socket, buffer, result),
         }
     }
 
@@ -263,11 +263,11 @@ impl Sockets {
             self.give_back(bytes);
             return socket.writer.wake();
         }
-        self.poll_room(socket, bytes);
+        self.poll_writable(socket, bytes);
         false
     }
 
-    fn end_room(&mut self, socket: &Rc<Socket>, rest: Vec<u8>, events: i32) -> bool {
+    fn end_writable(&mut self, socket: &Rc<Socket>, rest: Vec<u8>, events: i32) -> bool {
         if events < 0 {
             socket.write_error.set(Some(-events));
         } else if events & WRITE_ENDS == 0 {
@@ -314,7 +314,7 @@ impl Sockets {
             let mut buffer = self.buffer();
             let (start, len) = (buffer.as_mut_ptr(), length(SMALL_BYTES));
             let read = opcode::Recv::new(socket.descriptor(), start, len).flags(libc::MSG_DONTWAIT);
-            self.begin(&socket, Kind::Read(buffer), read.build());
+            self.begin(&socket, SocketOperation::Read(buffer), read.build());
             self.due = None;
         }
         self.arrived = arrived;
@@ -341,15 +341,15 @@ impl Sockets {
         socket.reader.wake()
     }
 
-    fn begin(&mut self, socket: &Rc<Socket>, kind: Kind, entry: squeue::Entry) {
-        let place = self.free.pop().unwrap_or_else(|| {
+    fn begin(&mut self, socket: &Rc<Socket>, kind: SocketOperation, entry: squeue::Entry) {
+        let slot = self.free.pop().unwrap_or_else(|| {
             self.operations.push(None);
             length(self.operations.len() - 1)
         });
-        let before = socket.place_of(&kind).replace(Some(place));
+        let before = socket.slot_of(&kind).replace(Some(slot));
         assert!(before.is_none(), "a socket has one operation of each kind");
-        self.operations[place as usize] = Some((socket.clone(), kind));
-        self.queued.push_back(entry.user_data(TAG | u64::from(place)));
+        self.operations[slot as usize] = Some((socket.clone(), kind));
+        self.queued.push_back(entry.user_data(TAG | u64::from(slot)));
     }
 
     /// An empty buffer with room for [`SMALL_BYTES`].
@@ -370,7 +370,7 @@ impl Drop for Sockets {
     /// Leaks the buffers that the kernel may still use: closing a ring does not wait for them.
     fn drop(&mut self) {
         for (_, kind) in self.operations.drain(..).flatten() {
-            if let Kind::Read(buffer) | Kind::Write(buffer) = kind {
+            if let SocketOperation::Read(buffer) | SocketOperation::Write(buffer) = kind {
                 std::mem::forget(buffer);
             }
         }
