@@ -72,9 +72,9 @@ impl fmt::Display for HardState {
     }
 }
 
-struct List<'a>(&'a [PeerId]);
+struct DisplayList<'a>(&'a [PeerId]);
 
-impl fmt::Display for List<'_> {
+impl fmt::Display for DisplayList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
         for (position, id) in self.0.iter().enumerate() {
@@ -89,10 +89,10 @@ impl fmt::Display for ConfState {
         write!(
             f,
             "Voters:{} VotersOutgoing:{} Learners:{} LearnersNext:{} AutoLeave:{}",
-            List(&self.voters),
-            List(&self.voters_outgoing),
-            List(&self.learners),
-            List(&self.learners_next),
+            DisplayList(&self.voters),
+            DisplayList(&self.voters_outgoing),
+            DisplayList(&self.learners),
+            DisplayList(&self.learners_next),
             self.auto_leave
         )
     }

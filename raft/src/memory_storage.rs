@@ -33,21 +33,21 @@ impl Inner {
         self.entries.last().map_or(self.base.0, |entry| entry.index)
     }
 
-    /// The place in `entries` of an index that is at least the first.
-    fn place(&self, index: LogIndex) -> usize {
+    /// The offset in `entries` of an index that is at least the first.
+    fn offset(&self, index: LogIndex) -> usize {
         usize::try_from(index.0 - self.first().0).unwrap_or(usize::MAX)
     }
 
     /// Removes the entries that these replace. Returns how many of the new entries are compacted
     /// already and must not be appended.
-    fn make_place(&mut self, entries: &[Entry]) -> Result<usize, StorageError> {
+    fn truncate_for(&mut self, entries: &[Entry]) -> Result<usize, StorageError> {
         let first = self.first();
         let skipped = entries.partition_point(|entry| entry.index < first);
         if let Some(from) = entries.get(skipped) {
             if from.index > self.last().next() {
                 return Err(StorageError::Unavailable);
             }
-            let keep = self.place(from.index);
+            let keep = self.offset(from.index);
             self.entries.truncate(keep);
         }
         Ok(skipped)
@@ -95,7 +95,7 @@ impl MemoryStorage {
     /// Returns [`StorageError::Unavailable`] if they would leave a gap.
     pub fn append(&self, entries: &[Entry]) -> Result<(), StorageError> {
         let mut inner = self.inner.borrow_mut();
-        let skipped = inner.make_place(entries)?;
+        let skipped = inner.truncate_for(entries)?;
         inner.entries.extend_from_slice(&entries[skipped..]);
         Ok(())
     }
@@ -103,7 +103,7 @@ impl MemoryStorage {
     /// Like `append`, but moves the entries out of `entries`. An error changes nothing.
     pub fn append_from(&self, entries: &mut Vec<Entry>) -> Result<(), StorageError> {
         let mut inner = self.inner.borrow_mut();
-        let skipped = inner.make_place(entries)?;
+        let skipped = inner.truncate_for(entries)?;
         entries.drain(..skipped);
         inner.entries.append(entries);
         Ok(())
@@ -149,7 +149,7 @@ impl MemoryStorage {
         if index <= inner.base.0 {
             return Err(StorageError::Compacted);
         }
-        let keep_from = inner.place(index) + 1;
+        let keep_from = inner.offset(index) + 1;
         inner.entries.drain(..keep_from);
         inner.base = (index, term);
         Ok(())
@@ -188,7 +188,7 @@ impl Storage for MemoryStorage {
             return Err(StorageError::Unavailable);
         }
         let from = into.len();
-        into.extend_from_slice(&inner.entries[inner.place(low)..inner.place(high)]);
+        into.extend_from_slice(&inner.entries[inner.offset(low)..inner.offset(high)]);
         limit_size(into, from, bytes_max);
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Storage for MemoryStorage {
         }
         inner
             .entries
-            .get(inner.place(index))
+            .get(inner.offset(index))
             .map(|entry| entry.term)
             .ok_or(StorageError::Unavailable)
     }

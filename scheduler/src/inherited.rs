@@ -447,8 +447,8 @@ fn test_tso_race() {
     for caller in 1..=10_u32 {
         for _ in 0..50 {
             let first = oracle.allocate(caller, Duration::ZERO).unwrap();
-            for place in 0..u64::from(caller) {
-                assert!(all.insert(first.0 + place), "{first} is issued twice");
+            for index in 0..u64::from(caller) {
+                assert!(all.insert(first.0 + index), "{first} is issued twice");
             }
         }
     }

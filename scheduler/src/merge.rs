@@ -59,7 +59,7 @@ pub enum MergeError {
     StoreAway(StoreId),
     /// Their replicas cannot be brought together.
     #[error("both regions need their replicas on the same stores, and store {0} takes none: {1}")]
-    NoPlace(StoreId, Rejection),
+    NoTarget(StoreId, Rejection),
     /// One of them is moving, or has no leader. That passes.
     #[error("the regions are not ready to merge yet")]
     Busy,

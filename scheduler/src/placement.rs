@@ -72,28 +72,28 @@ impl Placement {
 
     /// Whether a store has a replica.
     pub fn has(&self, store: StoreId) -> bool {
-        self.place_of(store).is_ok()
+        self.index_of(store).is_ok()
     }
 
     /// Whether a store has a voter.
     pub fn has_voter(&self, store: StoreId) -> bool {
-        self.place_of(store).is_ok_and(|place| self.replicas[place].1)
+        self.index_of(store).is_ok_and(|index| self.replicas[index].1)
     }
 
     pub(crate) fn set(&mut self, store: StoreId, is_voter: bool) {
-        match self.place_of(store) {
-            Ok(place) => self.replicas[place].1 = is_voter,
-            Err(place) => self.replicas.insert(place, (store, is_voter)),
+        match self.index_of(store) {
+            Ok(index) => self.replicas[index].1 = is_voter,
+            Err(index) => self.replicas.insert(index, (store, is_voter)),
         }
     }
 
     pub(crate) fn remove(&mut self, store: StoreId) {
-        if let Ok(place) = self.place_of(store) {
-            self.replicas.remove(place);
+        if let Ok(index) = self.index_of(store) {
+            self.replicas.remove(index);
         }
     }
 
-    fn place_of(&self, store: StoreId) -> Result<usize, usize> {
+    fn index_of(&self, store: StoreId) -> Result<usize, usize> {
         self.replicas.binary_search_by_key(&store, |(store, _)| *store)
     }
 

@@ -8,7 +8,7 @@
 //! | --- | --- | --- |
 //! | missing | copies and voters that a region lacks | a new replica |
 //! | misplaced | replicas and leaders on stores that are down or to be emptied | a move, a transfer |
-//! | overfull | what is over 85 % of a store's room | a move |
+//! | overfull | what is over 85 % of a store's space | a move |
 //! | isolation | voters of a region that one failure would stop | a move |
 //! | extra | replicas that nobody needs | removing one |
 //! | scatter | how unevenly regions are spread that an administrator scatters | a move, a transfer |
@@ -17,8 +17,8 @@
 //! | leaders | how unevenly the stores lead regions | a transfer |
 //!
 //! Nothing searches all regions for defects again and again. A region that changes is examined
-//! then, and stands in a list until it is well. What cannot be repaired yet is tried again when a
-//! store changes, and every 10 s.
+//! then, and stands in a list until it is healthy. What cannot be repaired yet is tried again when
+//! a store changes, and every 10 s.
 
 mod balance;
 mod cost;
@@ -53,7 +53,7 @@ const PLAN_AT_LEAST_EVERY: Duration = Duration::from_secs(1);
 const BUSY_MAX: usize = 64;
 /// What it costs to examine a region, where looking at one store costs 1.
 const EXAMINE_WORK: usize = 3;
-/// The most voters for which the best places are computed.
+/// The most voters for which the best isolation is computed.
 const VOTERS_MAX: usize = 8;
 
 /// The part of the cost that an operator lowers. The most important comes first.
@@ -176,20 +176,20 @@ pub(crate) struct Search {
     /// The same for the regions of single stores.
     stores_after: SmallMap<StoreId, RegionId>,
     /// What the stores allow at best: for regions without a rule, and then for each rule.
-    best: Vec<BestPlaces>,
+    best: Vec<BestIsolation>,
     /// The stores have changed since `best` was computed.
-    has_new_places: bool,
+    has_new_domains: bool,
     /// Something has changed since the last plan.
     has_news: bool,
     /// When the last plan was.
     planned: Duration,
-    /// Between these places no region could be moved for space, until then.
+    /// Between these failure domains no region could be moved for space, until then.
     closed: BTreeMap<(String, String), Duration>,
 }
 
 /// What the stores allow at best.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BestPlaces {
+pub(crate) struct BestIsolation {
     /// How many stores can keep replicas.
     pub(crate) homes: usize,
     /// The least cost of isolation that so many voters can have.
@@ -198,9 +198,9 @@ pub(crate) struct BestPlaces {
 
 impl Search {
     /// What the stores allow at best for a region.
-    pub(crate) fn best(&self, wanted: Wanted) -> BestPlaces {
-        let place = wanted.rule.map_or(0, |rule| rule + 1);
-        self.best.get(place).copied().unwrap_or_default()
+    pub(crate) fn best(&self, wanted: Wanted) -> BestIsolation {
+        let index = wanted.rule.map_or(0, |rule| rule + 1);
+        self.best.get(index).copied().unwrap_or_default()
     }
 
     /// A region, a store or a setting has changed.
@@ -252,10 +252,10 @@ impl ClusterView {
             return false;
         }
         self.search.planned = now;
-        // Finding the best places looks at each store once for each voter.
-        let work = if self.search.has_new_places { self.stores.len() * VOTERS_MAX } else { 0 };
+        // Finding the best isolation looks at each store once for each voter.
+        let work = if self.search.has_new_domains { self.stores.len() * VOTERS_MAX } else { 0 };
         let work = work.min(budget / 2);
-        self.find_best_places();
+        self.find_best_isolations();
         self.level_loads();
         let mut by_fullness: Vec<_> = self
             .stores
@@ -320,23 +320,23 @@ impl ClusterView {
         self.search.note_news();
         self.search.woken = self.search.parked.last().map(|(parked, _)| *parked);
         self.search.closed.clear();
-        self.search.has_new_places = true;
+        self.search.has_new_domains = true;
     }
 
     /// What the stores allow at best: for regions without a rule, and then for each rule.
-    fn all_best_places(&self) -> Vec<BestPlaces> {
+    fn all_best_isolations(&self) -> Vec<BestIsolation> {
         let rules = std::iter::once(None).chain((0..self.rules.len()).map(Some));
         let wanted = rules.map(|rule| Wanted { replicas: 0, voters: 0, rule });
-        wanted.map(|wanted| self.best_places(wanted)).collect()
+        wanted.map(|wanted| self.best_isolation(wanted)).collect()
     }
 
     /// If the stores have changed, ends their pauses and finds out what they allow at best.
-    fn find_best_places(&mut self) {
-        if std::mem::take(&mut self.search.has_new_places) {
+    fn find_best_isolations(&mut self) {
+        if std::mem::take(&mut self.search.has_new_domains) {
             for store in self.stores.values_mut() {
                 store.pauses = Default::default();
             }
-            let best = self.all_best_places();
+            let best = self.all_best_isolations();
             if best != self.search.best {
                 self.search.best = best;
                 self.search.examine_all();

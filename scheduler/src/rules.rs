@@ -66,16 +66,16 @@ pub enum RuleError {
         /// The number of replicas.
         replicas: usize,
     },
-    /// It keeps replicas apart by a label that says no place.
+    /// It keeps replicas apart by a label that names no failure domain.
     #[error(
         "rule {name} keeps replicas apart by {label}, and places are told by {}", .known.join(", ")
     )]
-    NoPlace {
+    UnknownLabel {
         /// The rule.
         name: String,
         /// The label.
         label: String,
-        /// The labels for places.
+        /// The labels of failure domains.
         known: Vec<String>,
     },
     /// Two rules are for the same range, or each is for a part of the other's and for more.
@@ -93,11 +93,11 @@ pub enum RuleError {
         /// How many have the labels.
         there: usize,
     },
-    /// The stores are in too few places.
+    /// The stores are in too few failure domains.
     #[error(
         "rule {name} needs stores with {wanted} values of the label {label}, and there are {there}"
     )]
-    Places {
+    TooFewDomains {
         /// The rule.
         name: String,
         /// The label that keeps replicas apart.
@@ -118,8 +118,8 @@ impl Rule {
 
     /// Whether replicas may be on a store with these labels.
     fn allows(&self, labels: &BTreeMap<String, String>) -> bool {
-        let has_place = self.apart_by.as_ref().is_none_or(|label| labels.contains_key(label));
-        has_place && has_all(labels, &self.on)
+        let has_domain = self.apart_by.as_ref().is_none_or(|label| labels.contains_key(label));
+        has_domain && has_all(labels, &self.on)
     }
 
     /// Whether the rule is for a part of another one's keys.
@@ -133,10 +133,10 @@ impl Rule {
     }
 }
 
-/// The place in the list of the rule that a region follows.
+/// The index in the list of the rule that a region follows.
 fn narrowest(rules: &[Rule], region: &Region) -> Option<usize> {
     let covering =
-        (0..rules.len()).filter(|place| rules[*place].covers(&region.start, &region.end));
+        (0..rules.len()).filter(|index| rules[*index].covers(&region.start, &region.end));
     // Of two that have the region, one is within the other.
     covering.reduce(|a, b| if rules[b].is_within(&rules[a]) { b } else { a })
 }
@@ -152,7 +152,7 @@ pub(crate) struct Wanted {
     pub(crate) replicas: usize,
     /// How many of these vote at most.
     pub(crate) voters: usize,
-    /// The place of its rule in the list.
+    /// The index of its rule in the list.
     pub(crate) rule: Option<usize>,
 }
 
@@ -184,7 +184,7 @@ impl ClusterView {
     /// # Errors
     /// If one makes no sense, if two contradict each other, or if no stores fit one.
     pub fn check_rules(&self, rules: &[Rule]) -> Result<(), RuleError> {
-        for (place, rule) in rules.iter().enumerate() {
+        for (index, rule) in rules.iter().enumerate() {
             let name = || rule.name.clone();
             if !rule.end.is_empty() && rule.end <= rule.start {
                 return Err(RuleError::Empty(name()));
@@ -199,7 +199,7 @@ impl ClusterView {
             let contradicts = |other: &&Rule| {
                 !rule.is_apart_from(other) && rule.is_within(other) == other.is_within(rule)
             };
-            if let Some(other) = rules[..place].iter().find(contradicts) {
+            if let Some(other) = rules[..index].iter().find(contradicts) {
                 return Err(RuleError::Contradiction(other.name.clone(), name()));
             }
             // A rule in use that has lost its stores must not keep the last one from being set.
@@ -220,7 +220,7 @@ impl ClusterView {
                 let known = &self.settings.location_labels;
                 if !known.contains(label) {
                     let (label, known) = (label.clone(), known.clone());
-                    return Err(RuleError::NoPlace { name: name(), label, known });
+                    return Err(RuleError::UnknownLabel { name: name(), label, known });
                 }
                 let labeled =
                     fit.iter().filter(|(_, there)| there.config.labels.contains_key(label));
@@ -229,7 +229,7 @@ impl ClusterView {
                     .cold_collect();
                 if values.len() < replicas {
                     let (label, wanted, there) = (label.clone(), replicas, values.len());
-                    return Err(RuleError::Places { name: name(), label, wanted, there });
+                    return Err(RuleError::TooFewDomains { name: name(), label, wanted, there });
                 }
             }
         }

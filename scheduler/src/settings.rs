@@ -141,8 +141,8 @@ pub struct Settings {
     /// the data of a store that restarts is copied for nothing. Too long: a second loss may come
     /// first. PD: `max-store-down-time`.
     pub store_down_after: Duration,
-    /// The same for stores that fell silent together: all of one place, or a third of the cluster.
-    /// Default 30 min. Power and switches usually come back.
+    /// The same for stores that fell silent together: all of one failure domain, or a third of the
+    /// cluster. Default 30 min. Power and switches usually come back.
     pub domain_down_after: Duration,
     /// Whether data and leaders are balanced. Default yes. Lost replicas are always replaced.
     pub balance: bool,
@@ -156,8 +156,8 @@ pub struct Settings {
     /// The size at which a region is split, in bytes. Default 256 MiB. Stores whose data differs by
     /// less are as good as equal.
     pub split_size_bytes: u64,
-    /// Labels that say where a store stands, the widest place first. Default zone, rack, host.
-    /// Voters of a region are kept apart by them.
+    /// Labels that say where a store stands, the widest failure domain first. Default zone, rack,
+    /// host. Voters of a region are kept apart by them.
     pub location_labels: Vec<String>,
     /// Stores log calls that take longer. Default 1 s; 0 logs none. Too short: the log is full of
     /// lines, at most ten a second for each core. Too long: it does not tell why callers wait.

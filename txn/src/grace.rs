@@ -30,8 +30,8 @@ struct Period {
 impl GracePeriods {
     /// Begins a period for a transaction whose commit timestamp was too low.
     pub fn grant(&mut self, start_ts: Timestamp, now_ms: u64) {
-        let place = self.0.iter().position(|period| period.start_ts == start_ts);
-        let last = place.and_then(|place| self.0.remove(place));
+        let index = self.0.iter().position(|period| period.start_ts == start_ts);
+        let last = index.and_then(|index| self.0.remove(index));
         let length_ms = last.map_or(FIRST_MS, |last| LONGEST_MS.min(2 * last.length_ms));
         if self.0.len() == REMEMBERED_MAX {
             self.0.pop_front();

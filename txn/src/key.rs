@@ -67,8 +67,8 @@ impl Key {
     pub(crate) fn from_stored(stored: &[u8]) -> Self {
         let mut bytes = [0; INLINE_LEN];
         match (bytes.get_mut(..stored.len()), u8::try_from(stored.len())) {
-            (Some(place), Ok(len)) => {
-                place.copy_from_slice(stored);
+            (Some(target), Ok(len)) => {
+                target.copy_from_slice(stored);
                 Self(Repr::Inline { len, bytes })
             }
             _ => Self(Repr::Shared(stored.into())),

@@ -49,24 +49,24 @@ const SUCCESSORS_MAX: usize = 128;
 
 /// The latches of a region's leader. Clones are the same latches.
 #[derive(Clone, Default)]
-pub struct Latches(Rc<RefCell<Table>>);
+pub struct Latches(Rc<RefCell<LatchTable>>);
 
 #[derive(Default)]
-struct Table {
+struct LatchTable {
     /// Its seed is random, because callers choose the keys. No order depends on it, so the
     /// simulator still replays a run.
     hasher: RandomState,
     /// The first command that has each latch.
     owners: HashMap<u64, Rc<Claim>>,
     /// No queue is empty.
-    queues: HashMap<u64, Queue>,
+    queues: HashMap<u64, LatchQueue>,
     /// The commands that are in flight, in no order.
     in_flight: Vec<InFlight>,
 }
 
 /// The commands that came after the owner of a latch, in their order.
 #[derive(Default)]
-struct Queue {
+struct LatchQueue {
     claims: VecDeque<Rc<Claim>>,
     /// How many commands at the front share the latch with its owner. The others wait.
     successors: usize,
@@ -79,7 +79,7 @@ struct InFlight {
     claim: Rc<Claim>,
 }
 
-impl Table {
+impl LatchTable {
     fn latch_of(&self, key: &Key) -> u64 {
         self.hasher.hash_one(key)
     }
@@ -134,10 +134,10 @@ impl Table {
             }
             return None;
         };
-        // The owner's place goes to the first of the queue.
-        let place = queue.claims.iter().position(|other| is_owner || Rc::ptr_eq(other, claim))?;
-        let removed = queue.claims.remove(place)?;
-        let was_successor = place < queue.successors;
+        // The first command of the queue becomes the owner.
+        let index = queue.claims.iter().position(|other| is_owner || Rc::ptr_eq(other, claim))?;
+        let removed = queue.claims.remove(index)?;
+        let was_successor = index < queue.successors;
         queue.successors -= usize::from(was_successor);
         if queue.claims.is_empty() {
             self.queues.remove(&latch);
@@ -165,7 +165,7 @@ impl Table {
 
 impl Latches {
     /// Takes the latches of a command's keys as soon as it may have all of them. A caller that
-    /// drops the future gives up its place.
+    /// drops the future leaves the queue.
     pub fn acquire<C: Command>(
         &self,
         command: &C,
@@ -249,7 +249,7 @@ impl Latches {
     /// Waits for as long as `find` finds a command in flight.
     fn wait_while(
         &self,
-        find: impl Fn(&Table) -> Option<&Rc<Claim>>,
+        find: impl Fn(&LatchTable) -> Option<&Rc<Claim>>,
     ) -> impl Future<Output = bool> {
         let mut has_waited = false;
         poll_fn(move |context: &mut Context<'_>| match find(&self.0.borrow()) {
@@ -349,7 +349,7 @@ impl LatchGuard {
         claim.ended.set(ended);
         assert!(claim.commit_ts.replace(Some(commit_ts)).is_none(), "a command is decided once");
         let mut table = self.latches.0.borrow_mut();
-        claim.place.set(table.in_flight.len());
+        claim.index.set(table.in_flight.len());
         let ends = [claim.keys.first(), claim.keys.last()];
         let [first, last] = ends.map(|key| key.map_or(0, |key| head(key.stored())));
         table.in_flight.push(InFlight { first, last, claim: claim.clone() });
@@ -374,10 +374,10 @@ impl Drop for LatchGuard {
         }
         let mut table = self.latches.0.borrow_mut();
         if self.claim.commit_ts.get().is_some() {
-            let place = self.claim.place.get();
-            table.in_flight.swap_remove(place);
-            if let Some(moved) = table.in_flight.get(place) {
-                moved.claim.place.set(place);
+            let index = self.claim.index.get();
+            table.in_flight.swap_remove(index);
+            if let Some(moved) = table.in_flight.get(index) {
+                moved.claim.index.set(index);
             }
         }
         for key in &self.claim.keys {

@@ -39,7 +39,7 @@ const OVERHEAD_BYTES: usize = 250;
 
 /// The pessimistic locks of a region. Clones are the same locks.
 #[derive(Clone, Default)]
-pub struct LockQueues(Rc<RefCell<Table>>);
+pub struct LockQueues(Rc<RefCell<QueueTable>>);
 
 /// The answer to a request for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +53,8 @@ pub enum Acquired {
 }
 
 #[derive(Default)]
-struct Table {
-    queues: BTreeMap<Key, Queue>,
+struct QueueTable {
+    queues: BTreeMap<Key, KeyQueue>,
     claimants: BTreeMap<Timestamp, Claimant>,
     ended: VecDeque<Timestamp>,
     last_turn: u64,
@@ -65,7 +65,7 @@ struct Table {
 
 /// Who has a key, and who wants it. It has an owner or admitted writers.
 #[derive(Default)]
-struct Queue {
+struct KeyQueue {
     owner: Option<Timestamp>,
     holders: VecDeque<Timestamp>,
     waiting: VecDeque<Timestamp>,
@@ -247,7 +247,7 @@ impl Drop for Turn {
     }
 }
 
-impl Queue {
+impl KeyQueue {
     fn any_waiter(&self) -> Option<Timestamp> {
         self.holders.front().or(self.waiting.front()).copied()
     }
@@ -262,7 +262,7 @@ impl Queue {
     }
 }
 
-impl Table {
+impl QueueTable {
     fn claim(
         &mut self,
         start_ts: Timestamp,
@@ -368,7 +368,7 @@ impl Table {
     }
 }
 
-impl Drop for Table {
+impl Drop for QueueTable {
     fn drop(&mut self) {
         let own: usize = self.claimants.values().map(|claimant| claimant.bytes).sum();
         self.total_bytes.update(|bytes| bytes - own);

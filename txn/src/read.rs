@@ -66,7 +66,7 @@ impl KnownTransactions {
 
 /// What a lock means for a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum LockEffect {
     /// Its change is not visible: the versions count.
     Passes,
     /// Its change is visible, committed at this timestamp.
@@ -77,15 +77,15 @@ pub(crate) enum Standing {
 
 impl LockSummary {
     /// What the lock means for a reader at `at`.
-    pub(crate) fn standing(&self, at: Timestamp, known: &KnownTransactions) -> Standing {
+    pub(crate) fn standing(&self, at: Timestamp, known: &KnownTransactions) -> LockEffect {
         if !self.is_change() || self.start_ts > at || self.min_commit_ts > at {
-            return Standing::Passes;
+            return LockEffect::Passes;
         }
         match known.get(self.start_ts) {
-            Some(Fate::Committed(commit_ts)) if commit_ts <= at => Standing::Committed(commit_ts),
-            Some(Fate::Committed(_)) => Standing::Passes,
-            Some(Fate::NotUntil(ts)) if ts >= at => Standing::Passes,
-            Some(Fate::NotUntil(_)) | None => Standing::Blocks,
+            Some(Fate::Committed(commit_ts)) if commit_ts <= at => LockEffect::Committed(commit_ts),
+            Some(Fate::Committed(_)) => LockEffect::Passes,
+            Some(Fate::NotUntil(ts)) if ts >= at => LockEffect::Passes,
+            Some(Fate::NotUntil(_)) | None => LockEffect::Blocks,
         }
     }
 }
@@ -131,16 +131,16 @@ pub async fn get<R: Reader>(
     known: &KnownTransactions,
 ) -> Result<Answer<Option<Found<R::Value>>>, R::Error> {
     let (standing, info) = region.locks(|locks| match locks.get(key) {
-        None => (Standing::Passes, None),
+        None => (LockEffect::Passes, None),
         Some(lock) => {
             let standing = lock.standing(at, known);
-            (standing, (standing == Standing::Blocks).then(|| lock.info(key)))
+            (standing, (standing == LockEffect::Blocks).then(|| lock.info(key)))
         }
     });
     if let Some(info) = info {
         return Ok(Err(info));
     }
-    if let Standing::Committed(commit_ts) = standing
+    if let LockEffect::Committed(commit_ts) = standing
         && let Some(lock) = lock(region, key).await?
         && lock.summary.min_commit_ts <= commit_ts
     {
@@ -280,13 +280,13 @@ pub async fn refresh<R: Reader>(
     for key in keys {
         let (standing, info) = region.locks(|locks| match locks.get(key) {
             Some(lock) if lock.start_ts != own => (lock.standing(to, known), Some(lock.info(key))),
-            _ => (Standing::Passes, None),
+            _ => (LockEffect::Passes, None),
         });
         match standing {
-            Standing::Passes => {}
-            Standing::Committed(commit_ts) if commit_ts <= from => {}
-            Standing::Committed(_) => return changed(key),
-            Standing::Blocks => blocked = blocked.or(info),
+            LockEffect::Passes => {}
+            LockEffect::Committed(commit_ts) if commit_ts <= from => {}
+            LockEffect::Committed(_) => return changed(key),
+            LockEffect::Blocks => blocked = blocked.or(info),
         }
         let newest = stored_newest(region, key).await?;
         if newest.is_some_and(|there| there.commit_ts > from && there.start_ts != own) {

@@ -4,7 +4,7 @@
 //! the newest one is too new, so that old versions cost it nothing. The cursor may leave out keys
 //! that were deleted before the snapshot; locks on such keys are found in the lock table.
 
-use crate::read::{self, KnownTransactions, Refreshed, Standing};
+use crate::read::{self, KnownTransactions, LockEffect, Refreshed};
 use crate::record::Version;
 use crate::value::Stored;
 use crate::{Cursor, Key, Reader};
@@ -80,11 +80,11 @@ impl Locks {
             let mut next = || if range.is_reverse { present.next_back() } else { present.next() };
             while let Some((key, lock)) = next() {
                 match lock.standing(at, known) {
-                    Standing::Passes => {}
-                    Standing::Committed(commit_ts) => {
+                    LockEffect::Passes => {}
+                    LockEffect::Committed(commit_ts) => {
                         found.committed.push((key.clone(), commit_ts));
                     }
-                    Standing::Blocks => {
+                    LockEffect::Blocks => {
                         found.blocked = Some((key.clone(), lock.info(key)));
                         return;
                     }
@@ -229,9 +229,9 @@ pub async fn refresh_range<R: Reader>(
     let changed = region.locks(|locks| {
         for (key, lock) in locks.range(range.clone()).filter(|(_, lock)| lock.start_ts != own) {
             match lock.standing(to, known) {
-                Standing::Committed(commit_ts) if commit_ts > from => return Some(key.clone()),
-                Standing::Committed(_) | Standing::Passes => {}
-                Standing::Blocks => blocked = blocked.take().or_else(|| Some(lock.info(key))),
+                LockEffect::Committed(commit_ts) if commit_ts > from => return Some(key.clone()),
+                LockEffect::Committed(_) | LockEffect::Passes => {}
+                LockEffect::Blocks => blocked = blocked.take().or_else(|| Some(lock.info(key))),
             }
         }
         None

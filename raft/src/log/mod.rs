@@ -239,11 +239,11 @@ impl<S: Storage> RaftLog<S> {
             return Ok(None);
         }
         let last_new = entries.last().map_or(previous.index, |entry| entry.index);
-        if let Some(place) = self.first_difference(entries)? {
-            let from = entries[place].index;
+        if let Some(position) = self.first_difference(entries)? {
+            let from = entries[position].index;
             assert!(from > self.committed, "an append would replace a committed entry");
             self.last = entries.last().map_or(self.last, EntryId::of);
-            entries.drain(..place);
+            entries.drain(..position);
             self.unstable.truncate_and_append(from, std::mem::take(entries), &self.logger);
         }
         self.commit_to(commit.min(last_new));
@@ -252,13 +252,13 @@ impl<S: Storage> RaftLog<S> {
 
     /// The first of the entries that this log lacks, or has with another term.
     fn first_difference(&self, entries: &[Entry]) -> Result<Option<usize>, StorageError> {
-        let mut place = 0;
+        let mut position = 0;
         let entry = loop {
-            let Some(entry) = entries.get(place) else { return Ok(None) };
+            let Some(entry) = entries.get(position) else { return Ok(None) };
             if !self.matches(EntryId::of(entry))? {
                 break entry;
             }
-            place += 1;
+            position += 1;
         };
         if entry.index <= self.last.index {
             say!(
@@ -270,7 +270,7 @@ impl<S: Storage> RaftLog<S> {
                 entry.term
             );
         }
-        Ok(Some(place))
+        Ok(Some(position))
     }
 
     /// Estimates where this log agrees with a log that has `term` at `index`: the greatest index up
@@ -332,8 +332,8 @@ impl<S: Storage> RaftLog<S> {
             return;
         }
         let appliable = self.appliable(allow_unstable);
-        let room = self.applying_bytes_max.saturating_sub(self.applying_bytes);
-        if let Err(error) = self.committed_into(appliable, room, into) {
+        let budget = self.applying_bytes_max.saturating_sub(self.applying_bytes);
+        if let Err(error) = self.committed_into(appliable, budget, into) {
             if error != StorageError::TemporarilyUnavailable {
                 say!(
                     self.logger,

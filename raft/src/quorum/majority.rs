@@ -47,15 +47,15 @@ impl MajorityConfig {
 
     /// Adds a peer.
     pub fn insert(&mut self, id: PeerId) {
-        if let Err(place) = self.ids.binary_search(&id) {
-            self.ids.insert(place, id);
+        if let Err(position) = self.ids.binary_search(&id) {
+            self.ids.insert(position, id);
         }
     }
 
     /// Removes a peer.
     pub fn remove(&mut self, id: PeerId) {
-        if let Ok(place) = self.ids.binary_search(&id) {
-            self.ids.remove(place);
+        if let Ok(position) = self.ids.binary_search(&id) {
+            self.ids.remove(position);
         }
     }
 

@@ -30,7 +30,7 @@ impl<S: Storage> Raft<S> {
     }
 
     fn append_charged(&mut self, mut entry: Entry, bytes: u64) -> Result<(), RaftError> {
-        self.take_room(bytes, 1)?;
+        self.charge_uncommitted(bytes, 1)?;
         let last = EntryId { term: self.term, index: self.log.last_index().next() };
         (entry.term, entry.index) = (last.term, last.index);
         self.log.append_one(entry);
@@ -40,7 +40,7 @@ impl<S: Storage> Raft<S> {
 
     pub(super) fn append_entries(&mut self, mut entries: Vec<Entry>) -> Result<(), RaftError> {
         let count = u64::try_from(entries.len()).unwrap_or(u64::MAX);
-        self.take_room(charged_bytes(&entries), count)?;
+        self.charge_uncommitted(charged_bytes(&entries), count)?;
         let mut last = EntryId { term: self.term, index: self.log.last_index() };
         for entry in &mut entries {
             last.index = last.index.next();
@@ -53,7 +53,7 @@ impl<S: Storage> Raft<S> {
 
     /// Counts bytes against the limit on uncommitted entries. An entry of any size passes if
     /// nothing is uncommitted, and an entry without payload always passes.
-    fn take_room(&mut self, bytes: u64, count: u64) -> Result<(), RaftError> {
+    fn charge_uncommitted(&mut self, bytes: u64, count: u64) -> Result<(), RaftError> {
         let limit = self.settings.uncommitted_bytes_max;
         if self.uncommitted_bytes > 0
             && bytes > 0
@@ -283,12 +283,12 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn for_each_follower(&mut self, mut f: impl FnMut(&mut Self, PeerId)) {
-        let mut place = 0;
-        while let Some(id) = self.tracker.progress.id_at(place) {
+        let mut position = 0;
+        while let Some(id) = self.tracker.progress.id_at(position) {
             if id != self.id {
                 f(self, id);
             }
-            place += 1;
+            position += 1;
         }
     }
 

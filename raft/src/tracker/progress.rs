@@ -213,34 +213,34 @@ pub struct ProgressMap {
 }
 
 impl ProgressMap {
-    fn place(&self, id: PeerId) -> Result<usize, usize> {
+    fn position(&self, id: PeerId) -> Result<usize, usize> {
         self.members.binary_search_by_key(&id, |(id, _)| *id)
     }
 
     /// The progress of a member.
     pub fn get(&self, id: PeerId) -> Option<&Progress> {
-        self.place(id).ok().map(|place| &self.members[place].1)
+        self.position(id).ok().map(|position| &self.members[position].1)
     }
 
     pub(crate) fn get_mut(&mut self, id: PeerId) -> Option<&mut Progress> {
-        self.place(id).ok().map(|place| &mut self.members[place].1)
+        self.position(id).ok().map(|position| &mut self.members[position].1)
     }
 
     /// Whether it is a member.
     pub fn contains(&self, id: PeerId) -> bool {
-        self.place(id).is_ok()
+        self.position(id).is_ok()
     }
 
     pub(crate) fn insert(&mut self, id: PeerId, progress: Progress) {
-        match self.place(id) {
-            Ok(place) => self.members[place].1 = progress,
-            Err(place) => self.members.insert(place, (id, progress)),
+        match self.position(id) {
+            Ok(position) => self.members[position].1 = progress,
+            Err(position) => self.members.insert(position, (id, progress)),
         }
     }
 
     pub(crate) fn remove(&mut self, id: PeerId) {
-        if let Ok(place) = self.place(id) {
-            self.members.remove(place);
+        if let Ok(position) = self.position(id) {
+            self.members.remove(position);
         }
     }
 
@@ -254,9 +254,9 @@ impl ProgressMap {
         self.members.is_empty()
     }
 
-    /// The member at a place, for loops that change the node as they go.
-    pub(crate) fn id_at(&self, place: usize) -> Option<PeerId> {
-        self.members.get(place).map(|(id, _)| *id)
+    /// The member at a position, for loops that change the node as they go.
+    pub(crate) fn id_at(&self, position: usize) -> Option<PeerId> {
+        self.members.get(position).map(|(id, _)| *id)
     }
 
     /// All members, ascending.

@@ -1,8 +1,8 @@
 //! Which regions are split because of their load, and where.
 //!
-//! A split must help. Another core or store has room for a part, and each part has had a share of
-//! the calls in both the older and the newer samples. So an idle or evenly busy store, a single hot
-//! key and ascending keys cause none.
+//! A split must help. Another core or store has headroom for a part, and each part has had a share
+//! of the calls in both the older and the newer samples. So an idle or evenly busy store, a single
+//! hot key and ascending keys cause none.
 
 use super::SplitPolicy;
 use super::batches::shared_bytes;
@@ -70,7 +70,8 @@ impl SplitPolicy {
     }
 }
 
-/// Into how many parts a region should be split, if it is too busy: one for each core with room.
+/// Into how many parts a region should be split, if it is too busy: one for each core with
+/// headroom.
 fn parts_wanted(
     loads: &LoadTracker,
     sums: &[u64],
@@ -85,8 +86,11 @@ fn parts_wanted(
         return None;
     }
     let tolerance = loads.tolerance();
-    let here =
-        if tolerance.stands_out(sums, core) { tolerance.cores_with_room(sums, core) } else { 0 };
+    let here = if tolerance.stands_out(sums, core) {
+        tolerance.cores_with_headroom(sums, core)
+    } else {
+        0
+    };
     // The region's two followers can lead a part each.
     let others = here + if policy.is_overloaded { 2 } else { 0 };
     let worthwhile = usize::try_from((2 * share_us).div_ceil(limit_us)).ok()?;

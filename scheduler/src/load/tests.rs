@@ -51,7 +51,7 @@ fn uniform(number: u64) -> Sample {
 }
 
 #[test]
-fn a_busy_region_gets_an_equal_part_for_each_core_with_room() {
+fn a_busy_region_gets_an_equal_part_for_each_core_with_headroom() {
     assert_eq!(split(&[90, 0], uniform, |_, _| ()), ["r5"]);
     assert_eq!(split(&[90, 0, 10, 0, 85], uniform, |_, _| ()), ["r25", "r5", "r75"]);
     assert_eq!(split(&[90], uniform, |_, policy| policy.is_overloaded = true).len(), 2);

@@ -14,8 +14,8 @@ const SETTLING_ROUNDS: u64 = 12;
 pub(super) struct Tolerance {
     /// A core stands out above this share of the mean load.
     above_mean: u64,
-    /// A core has room below this share of a busier core's load.
-    room: u64,
+    /// A core has headroom below this share of a busier core's load.
+    headroom: u64,
     /// A region that moves has at most this share of the gap between the two cores.
     pub(super) of_gap: u64,
     /// Each part of a split has at least this share of the calls.
@@ -24,20 +24,25 @@ pub(super) struct Tolerance {
     pub(super) hot_key: u8,
 }
 
-const WIDE: Tolerance = Tolerance { above_mean: 128, room: 60, of_gap: 58, part: 10, hot_key: 70 };
-const NARROW: Tolerance = Tolerance { above_mean: 116, room: 72, of_gap: 72, part: 6, hot_key: 80 };
+const WIDE: Tolerance =
+    Tolerance { above_mean: 128, headroom: 60, of_gap: 58, part: 10, hot_key: 70 };
+const NARROW: Tolerance =
+    Tolerance { above_mean: 116, headroom: 72, of_gap: 72, part: 6, hot_key: 80 };
 
 impl Tolerance {
-    /// Whether a core has more load than the mean, and some other core has room.
+    /// Whether a core has more load than the mean, and some other core has headroom.
     pub(super) fn stands_out(self, loads: &[u64], core: CoreId) -> bool {
         let own = loads[usize::from(core.0)];
         own * 100 * loads.len() as u64 > loads.iter().sum::<u64>() * self.above_mean
-            && self.cores_with_room(loads, core) > 0
+            && self.cores_with_headroom(loads, core) > 0
     }
 
     /// The number of cores with much less load than this one.
-    pub(super) fn cores_with_room(self, loads: &[u64], core: CoreId) -> usize {
-        loads.iter().filter(|load| **load * 100 < loads[usize::from(core.0)] * self.room).count()
+    pub(super) fn cores_with_headroom(self, loads: &[u64], core: CoreId) -> usize {
+        loads
+            .iter()
+            .filter(|load| **load * 100 < loads[usize::from(core.0)] * self.headroom)
+            .count()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Sizes vary all the time, so a move has to bring more than a little. The store that gives must be
 //! fuller than the mean of those that could take the region, the one that takes emptier, and they
-//! must not change places by it. So nothing moves to and fro.
+//! must not swap their order by it. So nothing moves to and fro.
 
 use super::cost::FULL_PERCENT;
 use super::targets::NoTarget;
@@ -21,22 +21,23 @@ const SAMPLE: usize = 32;
 /// differ by more than this. So a new store gets its share of small regions too, and the size of a
 /// single region moves nothing.
 const REPLICAS_TOLERATED: usize = 3;
-/// How many stores of one place may be asked for a region in turn.
-const GIVERS_MAX: usize = 4;
+/// How many stores of one failure domain may be asked for a region in turn.
+const DONORS_MAX: usize = 4;
 /// How long a store is not asked that had nothing to give, the first time and at most, and how long
 /// this is remembered.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_MEMORY: Duration = Duration::from_mins(10);
-/// How long nothing is moved between two places that had no region in common.
+/// How long nothing is moved between two failure domains that had no region in common.
 const CLOSED_FOR: Duration = Duration::from_secs(10);
 
 /// Which of a store's pauses is for what.
-const FOR_ROOM: usize = 0;
+const FOR_SPACE: usize = 0;
 const FOR_LEADERS: usize = 1;
 
-/// Stores that may give a region, by their place. In each place the fullest is last.
-type Givers = SmallMap<String, Vec<StoreId>>;
+/// Stores that may give a region, by their failure domain. In each failure domain the fullest is
+/// last.
+type Donors = SmallMap<String, Vec<StoreId>>;
 
 impl Planner<'_> {
     /// Moves regions away from stores that are too full.
@@ -47,20 +48,20 @@ impl Planner<'_> {
                 if store.fullness() < FULL_PERCENT * 10_000 {
                     return;
                 }
-                if self.is_spent() || store.pauses[FOR_ROOM].lasts(self.now) {
+                if self.is_spent() || store.pauses[FOR_SPACE].lasts(self.now) {
                     break;
                 }
-                if let Some((region, goal)) = self.move_for_room(id) {
+                if let Some((region, goal)) = self.move_for_space(id) {
                     self.begin(region, Component::Overfull, goal);
                 } else {
-                    self.pause(id, FOR_ROOM);
+                    self.pause(id, FOR_SPACE);
                     break;
                 }
             }
         }
     }
 
-    fn move_for_room(&mut self, from: StoreId) -> Option<(RegionId, Placement)> {
+    fn move_for_space(&mut self, from: StoreId) -> Option<(RegionId, Placement)> {
         for region in self.sample(from, false) {
             let Some((now, bytes)) = self.movable(region, Component::Overfull) else { continue };
             let mut rest = now.clone();
@@ -83,11 +84,11 @@ impl Planner<'_> {
         if !self.view.settings.balance {
             return;
         }
-        let mut givers = Givers::new();
+        let mut donors = Donors::new();
         for id in &self.by_fullness {
             let store = &self.view.stores[id];
             if store.is_home() && store.is_connected() {
-                givers.entry(place_of(store)).or_default().push(*id);
+                donors.entry(domain_of(store)).or_default().push(*id);
             }
         }
         for target in self.by_fullness.clone() {
@@ -103,43 +104,43 @@ impl Planner<'_> {
                 {
                     return;
                 }
-                let Some((region, goal)) = self.region_for(target, &mut givers) else { break };
+                let Some((region, goal)) = self.region_for(target, &mut donors) else { break };
                 self.begin(region, Component::Space, goal);
             }
         }
     }
 
-    /// A region for a store. The fullest store of each place is asked, the fullest place first.
-    /// Each gives one region in a plan, so that all give alike.
+    /// A region for a store. The fullest store of each failure domain is asked, the fullest failure
+    /// domain first. Each gives one region in a plan, so that all give alike.
     fn region_for(
         &mut self,
         target: StoreId,
-        givers: &mut Givers,
+        donors: &mut Donors,
     ) -> Option<(RegionId, Placement)> {
         let fullness = |id: &StoreId| self.view.stores[id].fullness();
-        let fullest = givers.iter().filter_map(|(place, stores)| Some((stores.last()?, place)));
-        let mut places: Vec<(u64, String)> =
-            fullest.map(|(store, place)| (fullness(store), place.clone())).collect();
-        places.sort_by_key(|(fullness, _)| u64::MAX - fullness);
-        self.work += places.len() + 1;
-        let target_place = place_of(&self.view.stores[&target]);
-        for (_, place) in places {
-            let way = (place.clone(), target_place.clone());
+        let fullest = donors.iter().filter_map(|(domain, stores)| Some((stores.last()?, domain)));
+        let mut domains: Vec<(u64, String)> =
+            fullest.map(|(store, domain)| (fullness(store), domain.clone())).collect();
+        domains.sort_by_key(|(fullness, _)| u64::MAX - fullness);
+        self.work += domains.len() + 1;
+        let target_domain = domain_of(&self.view.stores[&target]);
+        for (_, domain) in domains {
+            let way = (domain.clone(), target_domain.clone());
             let is_closed =
                 self.view.search.closed.get(&way).is_some_and(|until| *until > self.now);
             if is_closed {
                 continue;
             }
             let asked: Vec<StoreId> =
-                givers[&place].iter().rev().take(GIVERS_MAX).copied().collect();
-            for giver in asked {
-                if !self.differ_enough(giver, target) {
+                donors[&domain].iter().rev().take(DONORS_MAX).copied().collect();
+            for donor in asked {
+                if !self.differ_enough(donor, target) {
                     break;
                 }
-                match self.region_between(giver, target) {
+                match self.region_between(donor, target) {
                     Ok(found) => {
-                        let stores = givers.get_mut(&place).expect("the place has stores");
-                        stores.retain(|store| *store != giver);
+                        let stores = donors.get_mut(&domain).expect("the domain has stores");
+                        stores.retain(|store| *store != donor);
                         return Some(found);
                     }
                     Err(NoTarget::Nowhere) => {
@@ -154,14 +155,14 @@ impl Planner<'_> {
     }
 
     /// Whether one store is so much fuller than another that data should move.
-    fn differ_enough(&self, giver: StoreId, target: StoreId) -> bool {
-        let (giver, target) = (&self.view.stores[&giver], &self.view.stores[&target]);
+    fn differ_enough(&self, donor: StoreId, target: StoreId) -> bool {
+        let (donor, target) = (&self.view.stores[&donor], &self.view.stores[&target]);
         let settings = &self.view.settings;
-        let (full, empty) = (giver.fullness(), target.fullness());
+        let (full, empty) = (donor.fullness(), target.fullness());
         let difference = full.saturating_sub(empty);
-        let smaller = giver.status.capacity_bytes.min(target.status.capacity_bytes);
+        let smaller = donor.status.capacity_bytes.min(target.status.capacity_bytes);
         let bytes = u128::from(difference) * u128::from(smaller) / 1_000_000;
-        let has_more_replicas = giver.regions.len() > target.regions.len() + REPLICAS_TOLERATED;
+        let has_more_replicas = donor.regions.len() > target.regions.len() + REPLICAS_TOLERATED;
         difference * 100 > full * settings.space_tolerance_percent
             && (bytes > u128::from(settings.split_size_bytes) || has_more_replicas)
     }
@@ -170,32 +171,32 @@ impl Planner<'_> {
     /// move there.
     fn region_between(
         &mut self,
-        giver: StoreId,
+        donor: StoreId,
         target: StoreId,
     ) -> Result<(RegionId, Placement), NoTarget> {
-        let sample = self.sample(giver, false);
+        let sample = self.sample(donor, false);
         let (mut is_allowed, mut best) = (sample.is_empty(), None);
         for region in sample {
             let Some(placed) = self.view.placed.get(&region) else { continue };
-            let others = || placed.placement.voters().filter(|voter| *voter != giver);
+            let others = || placed.placement.voters().filter(|voter| *voter != donor);
             let shared = |store: StoreId| -> u64 {
                 others().map(|other| self.view.isolation_between(store, other)).sum()
             };
             let is_there = placed.placement.has(target);
-            is_allowed |= is_there || shared(target) <= shared(giver);
-            if is_there || shared(target) > shared(giver) {
+            is_allowed |= is_there || shared(target) <= shared(donor);
+            if is_there || shared(target) > shared(donor) {
                 continue;
             }
             let Some((now, bytes)) = self.movable(region, Component::Space) else { continue };
             let wanted = self.view.wanted(region);
             let check =
-                self.view.check_target(&now, target, bytes, Component::Space, wanted, Some(giver));
-            if check.is_err() || !self.stays_emptier(giver, target, bytes) {
+                self.view.check_target(&now, target, bytes, Component::Space, wanted, Some(donor));
+            if check.is_err() || !self.stays_emptier(donor, target, bytes) {
                 continue;
             }
             // A replica that lags has to be sent anyway. Then followers, since a leader would have
             // to hand over. Of these the largest.
-            let rank = (self.lags(region, giver), now.leader() != Some(giver), bytes, region);
+            let rank = (self.lags(region, donor), now.leader() != Some(donor), bytes, region);
             if best.as_ref().is_none_or(|(there, _)| *there < rank) {
                 best = Some((rank, now));
             }
@@ -204,13 +205,13 @@ impl Planner<'_> {
             return Err(if is_allowed { NoTarget::Busy } else { NoTarget::Nowhere });
         };
         let wanted = self.view.wanted(region);
-        let mean = self.mean_fullness(&now, giver, wanted);
-        if self.view.stores[&giver].fullness() <= mean
+        let mean = self.mean_fullness(&now, donor, wanted);
+        if self.view.stores[&donor].fullness() <= mean
             || self.view.stores[&target].fullness() >= mean
         {
             return Err(NoTarget::Busy);
         }
-        let goal = self.replace(&now, giver, target, Component::Space, wanted);
+        let goal = self.replace(&now, donor, target, Component::Space, wanted);
         let goal = goal.filter(|goal| self.view.cost_change(region, goal).is_gain());
         goal.map(|goal| (region, goal)).ok_or(NoTarget::Busy)
     }
@@ -224,22 +225,22 @@ impl Planner<'_> {
     }
 
     /// Whether the target is still the emptier store when it has the region.
-    fn stays_emptier(&self, giver: StoreId, target: StoreId, bytes: u64) -> bool {
-        let (giver, target) = (&self.view.stores[&giver], &self.view.stores[&target]);
+    fn stays_emptier(&self, donor: StoreId, target: StoreId, bytes: u64) -> bool {
+        let (donor, target) = (&self.view.stores[&donor], &self.view.stores[&target]);
         let size = bytes + REGION_OVERHEAD_BYTES;
         let share =
             |bytes: u64, other: &Store| u128::from(bytes) * u128::from(other.status.capacity_bytes);
-        share(giver.bytes.saturating_sub(size), target) > share(target.bytes + size, giver)
+        share(donor.bytes.saturating_sub(size), target) > share(target.bytes + size, donor)
     }
 
     /// The mean fullness of the stores that could take a replica, and of the one that has it.
-    /// Stores that take nothing must not count: a full place is balanced within itself.
-    fn mean_fullness(&mut self, now: &Placement, giver: StoreId, wanted: Wanted) -> u64 {
+    /// Stores that take nothing must not count: a full failure domain is balanced within itself.
+    fn mean_fullness(&mut self, now: &Placement, donor: StoreId, wanted: Wanted) -> u64 {
         let shared = |store: StoreId| -> u64 {
-            let others = now.voters().filter(|voter| *voter != giver);
+            let others = now.voters().filter(|voter| *voter != donor);
             others.map(|other| self.view.isolation_between(store, other)).sum()
         };
-        let shared_max = shared(giver);
+        let shared_max = shared(donor);
         let (mut bytes, mut capacity) = (0_u128, 0_u128);
         for (id, store) in &self.view.stores {
             let takes = store.config.state == StoreState::Serving
@@ -247,7 +248,7 @@ impl Planner<'_> {
                 && !now.has(*id)
                 && self.view.allows(wanted, *id)
                 && shared(*id) <= shared_max;
-            if takes || *id == giver {
+            if takes || *id == donor {
                 bytes += u128::from(store.bytes);
                 capacity += u128::from(store.status.capacity_bytes);
             }
@@ -293,12 +294,12 @@ impl Planner<'_> {
         }
     }
 
-    fn transfer_from(&mut self, giver: StoreId, tolerance: u64) -> Option<(RegionId, Placement)> {
+    fn transfer_from(&mut self, donor: StoreId, tolerance: u64) -> Option<(RegionId, Placement)> {
         let mut best: Option<(u64, RegionId, Placement)> = None;
-        for region in self.sample(giver, true) {
+        for region in self.sample(donor, true) {
             let Some((now, _)) = self.movable(region, Component::Leaders) else { continue };
-            let from = &self.view.stores[&giver];
-            for target in now.voters().filter(|voter| *voter != giver) {
+            let from = &self.view.stores[&donor];
+            for target in now.voters().filter(|voter| *voter != donor) {
                 let to = &self.view.stores[&target];
                 let (leads, would_lead) = (from.led.len() as u64, to.led.len() as u64 + 1);
                 let is_fair = (leads - 1) * to.weight() >= would_lead * from.weight();
@@ -381,7 +382,7 @@ impl Planner<'_> {
     }
 }
 
-/// The widest place that a store's labels name.
-fn place_of(store: &Store) -> String {
-    store.location.iter().find(|place| !place.is_empty()).cloned().unwrap_or_default()
+/// The widest failure domain that a store's labels name.
+fn domain_of(store: &Store) -> String {
+    store.location.iter().find(|domain| !domain.is_empty()).cloned().unwrap_or_default()
 }

@@ -1,19 +1,19 @@
 //! The cost of where the regions are.
 
-use super::{BestPlaces, Component, Defect, VOTERS_MAX};
+use super::{BestIsolation, Component, Defect, VOTERS_MAX};
 use crate::placement::Placement;
 use crate::rules::Wanted;
 use crate::view::{ClusterView, Condition, REGION_OVERHEAD_BYTES, Store, StoreState};
 use pinion_types::region::voters_wanted;
 use pinion_types::{RegionId, StoreId};
 
-/// How full a store may be, in percent of its room.
+/// How full a store may be, in percent of its space.
 pub(super) const FULL_PERCENT: u64 = 85;
 /// What is over that counts in units of so many bytes.
 const OVERFULL_UNIT_BYTES: u64 = 64 << 20;
 /// A misplaced replica is as bad as so many misplaced leaders.
 const MISPLACED_REPLICA: i128 = 4;
-/// The place of load among the components.
+/// The index of load among the components.
 const LOAD: usize = Component::Scatter as usize + 1;
 
 /// By how much a change makes the cost larger or smaller. Differences are compared component by
@@ -102,8 +102,9 @@ impl ClusterView {
         let voters_max = of_region.voters_on(wanted);
         let homeless =
             placement.stores().filter(|id| !self.fits(placement, *id, of_region)).count();
-        let leads_badly =
-            placement.leader().is_some_and(|leader| !self.leads_well(placement, leader, of_region));
+        let leads_badly = placement
+            .leader()
+            .is_some_and(|leader| !self.is_good_leader(placement, leader, of_region));
         let over = voters.saturating_sub(voters_max) + copies.saturating_sub(wanted);
         RegionCost {
             missing: lacking(voters_max, useful(voters_live)) + lacking(wanted, copies_live),
@@ -147,15 +148,15 @@ impl ClusterView {
     }
 
     /// What the stores allow at best. For the cost of isolation one voter after the other goes
-    /// where it adds least. This is the best there is, because the places form a tree.
-    pub(super) fn best_places(&self, wanted: Wanted) -> BestPlaces {
+    /// where it adds least. This is the best there is, because the failure domains form a tree.
+    pub(super) fn best_isolation(&self, wanted: Wanted) -> BestIsolation {
         // Each store that could take the next voter, and what that would add to the cost.
         let homes = self.stores.keys().filter(|id| self.is_home(**id, wanted));
         let mut free: Vec<(StoreId, u64)> = homes.map(|id| (*id, 0)).collect();
         let (mut homes, mut taken) = (free.len(), 0);
         let mut least = [0; VOTERS_MAX];
         for count in 1..VOTERS_MAX {
-            let Some(best) = (0..free.len()).min_by_key(|place| free[*place].1) else {
+            let Some(best) = (0..free.len()).min_by_key(|index| free[*index].1) else {
                 least[count] = u64::MAX;
                 continue;
             };
@@ -171,19 +172,19 @@ impl ClusterView {
             // Fewer than there are stores, if replicas are kept apart.
             homes = taken;
         }
-        BestPlaces { homes, isolation_least: least }
+        BestIsolation { homes, isolation_least: least }
     }
 
-    /// What it costs that voters of a region share places.
+    /// What it costs that voters of a region share failure domains.
     pub(super) fn isolation_of(&self, placement: &Placement) -> u64 {
         let voters: Vec<StoreId> = placement.voters().collect();
-        let pairs = voters.iter().enumerate().flat_map(|(place, voter)| {
-            voters[..place].iter().map(|other| self.isolation_between(*voter, *other))
+        let pairs = voters.iter().enumerate().flat_map(|(index, voter)| {
+            voters[..index].iter().map(|other| self.isolation_between(*voter, *other))
         });
         pairs.sum()
     }
 
-    /// What it costs that two voters of a region are on these stores: 1 in one place of the
+    /// What it costs that two voters of a region are on these stores: 1 in one domain of the
     /// narrowest kind, and ten times as much more for each wider one.
     pub(super) fn isolation_between(&self, a: StoreId, b: StoreId) -> u64 {
         let (Some(a), Some(b)) = (self.stores.get(&a), self.stores.get(&b)) else { return 0 };
@@ -220,7 +221,7 @@ impl ClusterView {
     }
 
     /// Whether a voter should lead rather than another one.
-    pub(super) fn leads_well(
+    pub(super) fn is_good_leader(
         &self,
         placement: &Placement,
         leader: StoreId,
@@ -243,7 +244,7 @@ impl ClusterView {
 fn store_cost(store: &Store, bytes: u64, leaders: u64) -> StoreCost {
     let leaders_cost = i128::from(leaders) * i128::from(leaders) * 10_000;
     let leaders = leaders_cost / i128::from(store.weight());
-    // Before its first heartbeat its room is not known.
+    // Before its first heartbeat its space is not known.
     if store.status.capacity_bytes == 0 {
         return StoreCost { leaders, ..StoreCost::default() };
     }

@@ -6,7 +6,7 @@ use crate::placement::Placement;
 use crate::view::ClusterView;
 use pinion_types::{RegionId, StoreId};
 
-/// Regions of a store that are looked at for a place, at most. More would take too long.
+/// Regions of a store that are looked at for a target, at most. More would take too long.
 const CHECKED_MAX: usize = 10_000;
 
 /// Why a region has its placement.
@@ -47,10 +47,10 @@ impl ClusterView {
     }
 
     /// The regions of a store that no other store can take, so many at most. A store that only
-    /// receives as many snapshots as it can at the moment counts as a place.
+    /// receives as many snapshots as it can at the moment counts as a target.
     pub fn without_other_place(&self, store: StoreId, max: usize) -> Vec<RegionId> {
         let Some(there) = self.stores.get(&store) else { return Vec::new() };
-        let has_no_place = |region: &&RegionId| {
+        let has_no_target = |region: &&RegionId| {
             let Some(placed) = self.placed.get(region) else { return false };
             let wanted = self.wanted(**region);
             !self.stores.keys().any(|other| {
@@ -65,7 +65,7 @@ impl ClusterView {
                 matches!(check, Ok(()) | Err(Rejection::NoSlot))
             })
         };
-        there.regions.iter().take(CHECKED_MAX).filter(has_no_place).take(max).copied().collect()
+        there.regions.iter().take(CHECKED_MAX).filter(has_no_target).take(max).copied().collect()
     }
 
     /// What is wrong with regions, and which.

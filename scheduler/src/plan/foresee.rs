@@ -23,7 +23,7 @@ impl ClusterView {
     pub fn regions_to_move(&mut self, change: Change) -> u64 {
         let before = self.count_defects();
         let back = self.exchange(change);
-        let best = self.all_best_places();
+        let best = self.all_best_isolations();
         let best = std::mem::replace(&mut self.search.best, best);
         let after = self.count_defects();
         self.search.best = best;

@@ -119,8 +119,8 @@ impl ClusterView {
     /// of both stores, so its target must be clearly less busy.
     pub(super) fn suits_load(&self, region: RegionId, now: &Placement, goal: &Placement) -> bool {
         let load = |placement: &Placement| self.stores.get(&placement.leader()?)?.core_load_us();
-        let has_room = || load(now).zip(load(goal)).is_none_or(|(from, to)| to * 3 < from * 2);
-        (self.region_load(region).serving_us < MOVED_FROM_US || has_room())
+        let has_headroom = || load(now).zip(load(goal)).is_none_or(|(from, to)| to * 3 < from * 2);
+        (self.region_load(region).serving_us < MOVED_FROM_US || has_headroom())
             && self.load_cost_change(region, now, goal) <= 0
     }
 
@@ -158,7 +158,7 @@ mod tests {
         let (mut averages, mut percents) = ([0; 3], [0; 3]);
         for _ in 0..300 {
             model.pass(1);
-            for (place, store) in (1..=3).map(StoreId).enumerate() {
+            for (index, store) in (1..=3).map(StoreId).enumerate() {
                 let all = model.regions.values().zip(regions);
                 let led =
                     all.filter(|(it, _)| it.leader == Some(store)).map(|(it, (percent, _))| {
@@ -166,9 +166,9 @@ mod tests {
                         (it.region.id, Load { processor_us: us, serving_us: us, ..Load::default() })
                     });
                 let regions: Vec<_> = led.collect();
-                percents[place] = regions.iter().map(|(_, it)| it.serving_us / 10_000).sum();
-                averages[place] = averages[place] * 7 / 10 + percents[place] * 3000;
-                model.view.hear_load(store, LoadReport { processor_us: averages[place], regions });
+                percents[index] = regions.iter().map(|(_, it)| it.serving_us / 10_000).sum();
+                averages[index] = averages[index] * 7 / 10 + percents[index] * 3000;
+                model.view.hear_load(store, LoadReport { processor_us: averages[index], regions });
             }
             model.plan();
             model.execute();

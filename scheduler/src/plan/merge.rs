@@ -60,7 +60,7 @@ impl ClusterView {
             match self.check_target(&alone, store, bytes, Component::Space, wanted, None) {
                 Ok(()) => {}
                 Err(Rejection::NoSlot) => return Err(MergeError::Busy),
-                Err(rejection) => return Err(MergeError::NoPlace(store, rejection)),
+                Err(rejection) => return Err(MergeError::NoTarget(store, rejection)),
             }
         }
         let sender = from.leader().and_then(|leader| self.stores.get(&leader));

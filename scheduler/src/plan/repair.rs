@@ -38,8 +38,9 @@ impl Planner<'_> {
             Defect::Isolation => self.isolate(&now, bytes, wanted)?,
             _ => self.complete(region, &now, bytes, component, wanted),
         };
-        let leads_well = |id: &StoreId| self.view.leads_well(&goal, *id, wanted);
-        let leader = now.leader().filter(|leader| goal.has_voter(*leader) && leads_well(leader));
+        let is_good_leader = |id: &StoreId| self.view.is_good_leader(&goal, *id, wanted);
+        let leader =
+            now.leader().filter(|leader| goal.has_voter(*leader) && is_good_leader(leader));
         let leader = leader
             .or_else(|| self.view.successor(&now, &goal, component, wanted))
             .or(now.leader().filter(|leader| goal.has_voter(*leader)));
@@ -74,7 +75,7 @@ impl Planner<'_> {
             && there * 2 > now.voters().count()
     }
 
-    /// Moves the voter that shares most places with others.
+    /// Moves the voter that shares most failure domains with others.
     fn isolate(
         &mut self,
         now: &Placement,
@@ -220,7 +221,7 @@ impl Planner<'_> {
     }
 
     /// Chooses which replicas vote, if the region's rule does not let all of them: one that should
-    /// lead, and others in places of their own. Nothing changes without a reason.
+    /// lead, and others in failure domains of their own. Nothing changes without a reason.
     fn choose_voters(&self, now: &Placement, goal: &mut Placement, of_region: Wanted) {
         if !of_region.has_learners() {
             return;
@@ -239,7 +240,7 @@ impl Planner<'_> {
                 let is_leader = now.leader() == Some(store);
                 (leads_badly, shared, !is_leader, !now.has_voter(store), store)
             };
-            let Some(best) = (0..free.len()).min_by_key(|place| rank(free[*place])) else { break };
+            let Some(best) = (0..free.len()).min_by_key(|index| rank(free[*index])) else { break };
             chosen.push(free.swap_remove(best));
         }
         if !chosen.is_empty() {
@@ -250,7 +251,7 @@ impl Planner<'_> {
     }
 
     /// The replica that a region can best do without: a learner, one that does not answer, one that
-    /// shares a place, or that of the fullest store.
+    /// shares a failure domain, or that of the fullest store.
     fn least_needed(&self, placement: &Placement) -> Option<StoreId> {
         placement.stores().max_by_key(|id| {
             let store = self.view.stores.get(id);

@@ -59,7 +59,7 @@ pub enum Rejection {
 /// Why there is no store for a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoTarget {
-    /// The best store receives as many snapshots as it can. It will have room soon.
+    /// The best store receives as many snapshots as it can. It will have a free slot soon.
     Busy,
     /// There is no such store.
     Nowhere,
@@ -167,9 +167,9 @@ impl Store {
 }
 
 impl Planner<'_> {
-    /// The emptiest store that is too full for [`best_target`](Self::best_target), but has room for
-    /// the region's data. Stores grow past that bound by themselves, and a replica that is removed
-    /// from one to be filled again must be able to come back.
+    /// The emptiest store that is too full for [`best_target`](Self::best_target), but has space
+    /// for the region's data. Stores grow past that bound by themselves, and a replica that is
+    /// removed from one to be filled again must be able to come back.
     pub(super) fn last_resort(
         &mut self,
         rest: &Placement,
@@ -194,7 +194,7 @@ impl Planner<'_> {
     }
 
     /// The best store for a replica of a region: one whose disk is not slow, where the fewest
-    /// voters would share a place, and of those the emptiest.
+    /// voters would share a failure domain, and of those the emptiest.
     ///
     /// `rest` is the region without the replica that is to be replaced, and `isolation_max` what
     /// the new one may add to the cost of isolation. If the replaced one's store must not be chosen
@@ -233,7 +233,7 @@ impl Planner<'_> {
             }
         }
         match (best, busy) {
-            // A worse place now would mean another move later.
+            // A worse target now would mean another move later.
             (Some((least, _)), Some(busy)) if busy < least => Err(NoTarget::Busy),
             (Some((_, target)), _) => Ok(target),
             (None, Some(_)) => Err(NoTarget::Busy),

@@ -556,7 +556,7 @@ fn stores_that_take_nothing_do_not_count_in_the_mean() {
 }
 
 #[test]
-fn repairs_do_not_fill_up_the_store_that_has_room() {
+fn repairs_do_not_fill_up_the_store_that_has_space() {
     let mut model = Model::new(Settings { balance: false, ..Settings::default() });
     (1..=5).for_each(|id| model.store(id, ""));
     for id in 1..=100 {

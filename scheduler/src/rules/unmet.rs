@@ -75,7 +75,7 @@ impl RuleCheck {
 
     /// The rule that a region follows.
     pub fn rule_for(&self, region: &Region) -> Option<&Rule> {
-        super::narrowest(&self.rules, region).map(|place| &self.rules[place])
+        super::narrowest(&self.rules, region).map(|index| &self.rules[index])
     }
 
     /// Whether a store may keep replicas that follow a rule.
@@ -106,13 +106,13 @@ impl RuleCheck {
             // Two racks of one name in different zones are two racks.
             let wider = self.settings.location_labels.iter().take_while(|known| *known != label);
             let kinds: Vec<&String> = wider.chain([label]).collect();
-            let places: SmallSet<Vec<_>> = allowed()
+            let domains: SmallSet<Vec<_>> = allowed()
                 .map(|labels| kinds.iter().map(|kind| labels.get(*kind)).collect())
                 .collect();
-            if places.len() < wanted {
+            if domains.len() < wanted {
                 return Some(format!(
                     "it needs {wanted} values of the label {label}, and its stores have {}",
-                    places.len()
+                    domains.len()
                 ));
             }
         }

@@ -6,8 +6,8 @@
 //! | `store_down_after` | down | its replicas are replaced |
 //! | back after 3 s or more | suspect, for 30 s | it gets nothing for balance |
 //!
-//! Stores that fell silent together, all of one place or a third of the cluster, are down only
-//! after `domain_down_after`.
+//! Stores that fell silent together, all of one failure domain or a third of the cluster, are down
+//! only after `domain_down_after`.
 //!
 //! A store whose disk is much slower than those of the others leads nothing, and gets nothing.
 
@@ -108,8 +108,8 @@ impl ClusterView {
         }
     }
 
-    /// Whether all stores of one place, two or more, or a third of the cluster fell silent together
-    /// with this one.
+    /// Whether all stores of one failure domain, two or more, or a third of the cluster fell silent
+    /// together with this one.
     fn fell_silent_with_others(&self, id: StoreId) -> bool {
         let this = &self.stores[&id];
         // Those that have left are silent for ever.
@@ -124,13 +124,13 @@ impl ClusterView {
         if together < 2 {
             return false;
         }
-        let is_place = |level: usize| {
+        let is_domain = |level: usize| {
             let here = |store: &&Store| store.location.get(level) == this.location.get(level);
-            this.location.get(level).is_some_and(|place| !place.is_empty())
+            this.location.get(level).is_some_and(|domain| !domain.is_empty())
                 && members().filter(here).count() > 1
                 && members().filter(here).all(|store| is_with_it(&store))
         };
-        together * 3 >= members().count() || (0..this.location.len()).any(is_place)
+        together * 3 >= members().count() || (0..this.location.len()).any(is_domain)
     }
 
     /// Finds out from the last heartbeats whether a store's disk is slow.

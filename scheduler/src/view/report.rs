@@ -325,7 +325,7 @@ impl ClusterView {
         let old = std::mem::replace(&mut store.status, status);
         let silence = std::mem::take(&mut store.silence);
         if old.capacity_bytes.abs_diff(capacity_bytes) < old.capacity_bytes / 16 {
-            // Free room varies all the time, and small changes mean nothing.
+            // Free space varies all the time, and small changes mean nothing.
             store.status.capacity_bytes = old.capacity_bytes;
         }
         store.exact_capacity_bytes = capacity_bytes;

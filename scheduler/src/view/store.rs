@@ -23,9 +23,10 @@ pub enum StoreState {
     /// It keeps them, and gets more.
     #[default]
     Serving,
-    /// Its replicas move to other stores, as far as these have room.
+    /// Its replicas move to other stores, as far as these have space.
     Draining,
-    /// It leaves the cluster: like draining, but replicas without another place are given up.
+    /// It leaves the cluster: like draining, but replicas that no other store can take are given
+    /// up.
     Leaving,
     /// It does not belong to the cluster any more.
     Removed,
@@ -101,10 +102,10 @@ impl fmt::Display for Condition {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Store {
     pub(crate) config: StoreConfig,
-    /// The values of the location labels, the widest place first; empty where it has none.
+    /// The values of the location labels, the widest failure domain first; empty where it has none.
     pub(crate) location: Vec<String>,
     pub(crate) status: StoreStatus,
-    /// Its room by its last report. That in `status` follows only large changes.
+    /// Its space by its last report. That in `status` follows only large changes.
     pub(crate) exact_capacity_bytes: u64,
     pub(crate) condition: Condition,
     /// For how long it has not reported.
@@ -119,7 +120,7 @@ pub(crate) struct Store {
 
     pub(crate) regions: RegionSet,
     pub(crate) led: BTreeSet<RegionId>,
-    /// Of its replicas, each with a share for the room that a region takes by itself.
+    /// Of its replicas, each with a share for the space that a region takes by itself.
     pub(crate) bytes: u64,
     /// Snapshots that running operators send here, and from here.
     pub(crate) receiving: u32,
@@ -161,7 +162,7 @@ impl Store {
 
     /// How full the store is, in millionths.
     pub(crate) fn fullness(&self) -> u64 {
-        // Before its first heartbeat its room is not known.
+        // Before its first heartbeat its space is not known.
         match self.status.capacity_bytes {
             0 => 0,
             capacity => millionths(self.bytes, capacity),

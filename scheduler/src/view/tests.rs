@@ -194,10 +194,10 @@ fn test_region_split_and_merge_3c() {
     take(&mut view, report(1, ("", ""), epoch(1, 1), &[1])).unwrap();
     let keys = ["", "b", "d", "f", "h", "j", "l", "n", ""];
     // Seven splits, each of the last region.
-    for (id, place) in (2_u64..).zip(1..8) {
+    for (id, index) in (2_u64..).zip(1..8) {
         let version = id;
-        take(&mut view, report(id, (keys[place], ""), epoch(version, 1), &[1])).unwrap();
-        let left = (keys[place - 1], keys[place]);
+        take(&mut view, report(id, (keys[index], ""), epoch(version, 1), &[1])).unwrap();
+        let left = (keys[index - 1], keys[index]);
         take(&mut view, report(id - 1, left, epoch(version, 1), &[1])).unwrap();
         assert_eq!(view.edges, 0);
     }

@@ -1,4 +1,4 @@
-//! A sign of life of a transaction's client.
+//! The heartbeat of a transaction's client.
 
 use super::facts::Needs;
 use super::{Command, Decided, Facts, Undecided, ended, put_lock};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use pinion_types::{Timestamp, TxnRefusal};
 use std::ops::Deref;
 
-/// Prolongs a transaction's life.
+/// Extends a transaction's time to live.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The transaction.

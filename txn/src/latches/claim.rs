@@ -33,7 +33,7 @@ pub(super) struct Claim {
     /// The command is in flight, and may commit at this timestamp.
     pub(super) commit_ts: Cell<Option<Timestamp>>,
     /// Its index among the commands in flight.
-    pub(super) place: Cell<usize>,
+    pub(super) index: Cell<usize>,
     pub(super) progress: Cell<Progress>,
     /// Readers and successors that wait for its end.
     pub(super) waiting: RefCell<Vec<Waker>>,
@@ -84,7 +84,7 @@ impl Claim {
         let index = self.keys.binary_search(key).ok()?;
         let computed = self.computed.get().map_or(&[][..], Vec::as_slice);
         let value = match computed.binary_search_by_key(&index, |(index, _)| *index) {
-            Ok(place) => Some(&computed[place].1[..]),
+            Ok(position) => Some(&computed[position].1[..]),
             Err(_) => values[index].as_deref(),
         };
         Some(NewVersion { start_ts: *start_ts, other_ts: self.commit_ts.get()?, value })

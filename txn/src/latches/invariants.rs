@@ -1,6 +1,6 @@
 //! Checks of the latches' invariants.
 
-use super::{LatchGuard, Latches, Progress, Queue, SUCCESSORS_MAX, Table};
+use super::{LatchGuard, LatchQueue, LatchTable, Latches, Progress, SUCCESSORS_MAX};
 use std::rc::Rc;
 
 impl Latches {
@@ -15,9 +15,9 @@ impl Latches {
         for (latch, queue) in &table.queues {
             table.check_queue(*latch, queue);
         }
-        for (place, command) in table.in_flight.iter().enumerate() {
+        for (index, command) in table.in_flight.iter().enumerate() {
             let claim = &command.claim;
-            assert_eq!(claim.place.get(), place, "a command in flight knows its index");
+            assert_eq!(claim.index.get(), index, "a command in flight knows its index");
             assert!(claim.commit_ts.get().is_some(), "a command in flight has a timestamp");
             for key in &claim.keys {
                 assert!(
@@ -35,9 +35,9 @@ impl Latches {
     }
 }
 
-impl Table {
+impl LatchTable {
     #[inline]
-    fn check_queue(&self, latch: u64, queue: &Queue) {
+    fn check_queue(&self, latch: u64, queue: &LatchQueue) {
         assert!(self.owners.contains_key(&latch), "nobody waits for a free latch");
         assert!(!queue.claims.is_empty(), "no queue is empty");
         assert!(

@@ -49,7 +49,7 @@ fn commands_get_their_latches_in_the_order_in_which_they_come() {
 }
 
 #[test]
-fn who_gives_up_leaves_its_place() {
+fn a_dropped_waiter_leaves_the_queue() {
     let (latches, count) = (Latches::default(), Arc::new(Count::default()));
     let first = now(acquire(&latches, &[b"a"]));
     let mut third = {

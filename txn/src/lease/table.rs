@@ -20,7 +20,7 @@ const REJOIN_MAX: Duration = WAIT_MAX.saturating_mul(2);
 /// The leases that live, and those whose end is being written.
 #[derive(Default)]
 pub struct LeaseTable {
-    leases: BTreeMap<LeaseId, Entry>,
+    leases: BTreeMap<LeaseId, LeaseEntry>,
     by_end: BTreeSet<(Duration, LeaseId)>,
     /// The time that has counted up to the last tick, and when that was.
     counted: Duration,
@@ -30,7 +30,7 @@ pub struct LeaseTable {
     expected: Option<(LeaseId, Duration)>,
 }
 
-struct Entry {
+struct LeaseEntry {
     grant: Grant,
     /// In counted time. `None` once its end is decided.
     end: Option<Duration>,
@@ -45,13 +45,13 @@ impl LeaseTable {
     /// Adds a lease that lives for its time to live and `grace`.
     pub fn insert(&mut self, id: LeaseId, grant: Grant, now: Duration, grace: Duration) {
         let end = self.time(now) + with_drift(grant.ttl) + grace;
-        self.leases.entry(id).or_insert(Entry { grant, end: None });
+        self.leases.entry(id).or_insert(LeaseEntry { grant, end: None });
         self.set_end(id, Some(end));
     }
 
     /// Prolongs a lease of this user, unless its end is decided.
     pub fn keep_alive(&mut self, id: LeaseId, user: &str, now: Duration) {
-        if let Some(Entry { grant, end: Some(_) }) = self.leases.get(&id)
+        if let Some(LeaseEntry { grant, end: Some(_) }) = self.leases.get(&id)
             && grant.check_user(id, user).is_ok()
         {
             self.set_end(id, Some(self.time(now) + with_drift(grant.ttl)));
@@ -99,7 +99,7 @@ impl LeaseTable {
         self.describe(id, entry.ok_or(LeaseError::Ended(id))?, user, now)
     }
 
-    fn describe(&self, id: LeaseId, entry: &Entry, user: &str, now: Duration) -> LeaseState {
+    fn describe(&self, id: LeaseId, entry: &LeaseEntry, user: &str, now: Duration) -> LeaseState {
         let (grant, end) = (&entry.grant, entry.end.unwrap_or_default());
         grant.check_user(id, user)?;
         let left = end.saturating_sub(self.time(now) + drift(grant.ttl)).min(grant.ttl);

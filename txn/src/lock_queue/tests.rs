@@ -135,7 +135,7 @@ proptest! {
                 5 => drop(turns.pop_front()),
                 _ => queues.end(start_ts),
             }
-            let is_served = |queue: &Queue| queue.owner.is_some() == queue.admitted.is_empty();
+            let is_served = |queue: &KeyQueue| queue.owner.is_some() == queue.admitted.is_empty();
             prop_assert!(queues.0.borrow().queues.values().all(is_served));
         }
         drop(turns);
