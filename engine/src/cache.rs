@@ -31,11 +31,11 @@ mod rows;
 mod state;
 mod written;
 
-pub(crate) use self::frame::{Frames, Home};
+pub(crate) use self::frame::{FrameRef, Frames};
 pub(crate) use self::rows::{Owner, RowKey, Rows};
 pub(crate) use self::written::Heat;
 
-use self::state::State;
+use self::state::CacheState;
 use crate::disk_times::{DiskTimes, ReadTimer};
 use crate::error::Result;
 use crate::table::{Block, OpenTables};
@@ -79,7 +79,7 @@ pub struct CacheStats {
 
 /// The blocks of one core's tables.
 pub struct BlockCache {
-    state: RefCell<State>,
+    state: RefCell<CacheState>,
     rows: RefCell<Rows>,
     reading: RefCell<HashMap<BlockKey, Vec<oneshot::Sender<Block>>>>,
     tables: OpenTables,
@@ -98,7 +98,7 @@ impl BlockCache {
     /// An empty cache of `budget_bytes` bytes, or of [`BUDGET_MIN`] when that is more.
     pub fn new(budget_bytes: usize) -> Rc<Self> {
         Rc::new(Self {
-            state: RefCell::new(State::new(budget_bytes.max(BUDGET_MIN))),
+            state: RefCell::new(CacheState::new(budget_bytes.max(BUDGET_MIN))),
             rows: RefCell::default(),
             reading: RefCell::default(),
             tables: OpenTables::default(),
@@ -183,7 +183,7 @@ impl BlockCache {
     }
 
     /// The state, after rows beyond their own share have made room for `bytes`.
-    fn state_with_room(&self, bytes: usize) -> RefMut<'_, State> {
+    fn state_with_room(&self, bytes: usize) -> RefMut<'_, CacheState> {
         let mut state = self.state.borrow_mut();
         if let Ok(mut rows) = self.rows.try_borrow_mut() {
             state.shrink_rows(&mut rows, bytes);
@@ -256,14 +256,14 @@ impl BlockCache {
 
     /// The block in a frame, when it is there.
     #[inline]
-    pub(crate) fn get_at(&self, home: Home<'_>) -> Option<Block> {
+    pub(crate) fn get_at(&self, home: FrameRef<'_>) -> Option<Block> {
         let block = home.get()?;
         self.hits.set(self.hits.get() + 1);
         Some(block)
     }
 
     /// The block, when it is there; `home` is its frame.
-    pub(crate) fn get(&self, key: BlockKey, home: Option<Home<'_>>) -> Option<Block> {
+    pub(crate) fn get(&self, key: BlockKey, home: Option<FrameRef<'_>>) -> Option<Block> {
         if let Some(block) = home.and_then(|home| self.get_at(home)) {
             return Some(block);
         }
@@ -284,7 +284,7 @@ impl BlockCache {
     }
 
     /// Takes a block that was read, if there is room or room can be made; `home` is its frame.
-    pub(crate) fn insert(&self, key: BlockKey, block: &Block, home: Option<Home<'_>>) {
+    pub(crate) fn insert(&self, key: BlockKey, block: &Block, home: Option<FrameRef<'_>>) {
         self.state_with_room(block.byte_len()).insert(key, block, home);
     }
 
@@ -298,7 +298,7 @@ impl BlockCache {
     pub(crate) async fn get_or_read<F>(
         &self,
         key: BlockKey,
-        home: Option<Home<'_>>,
+        home: Option<FrameRef<'_>>,
         read: impl FnOnce() -> F,
     ) -> Result<Block>
     where
@@ -315,7 +315,7 @@ impl BlockCache {
                 return Ok(block);
             }
         }
-        let reading = Reading { cache: self, key };
+        let reading = BlockRead { cache: self, key };
         self.count_miss();
         let block = read().await?;
         self.insert(key, &block, home);
@@ -407,18 +407,18 @@ impl Drop for Reservation {
 }
 
 /// A read under way. However it ends, those who wait for it are woken.
-struct Reading<'a> {
+struct BlockRead<'a> {
     cache: &'a BlockCache,
     key: BlockKey,
 }
 
-impl Reading<'_> {
+impl BlockRead<'_> {
     fn waiters(self) -> Vec<oneshot::Sender<Block>> {
         self.cache.reading.borrow_mut().remove(&self.key).unwrap_or_default()
     }
 }
 
-impl Drop for Reading<'_> {
+impl Drop for BlockRead<'_> {
     fn drop(&mut self) {
         self.cache.reading.borrow_mut().remove(&self.key);
     }

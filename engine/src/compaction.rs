@@ -27,17 +27,17 @@ pub(crate) use self::reclaim::Reclaim;
 pub(crate) use self::tiers::CROWDED_SHARE;
 
 use self::merge::Merge;
-use self::output::Output;
-use self::pick::{Conditions, Plan};
-use self::survivors::{Filter, Older, Survivors};
+use self::output::LevelWriter;
+use self::pick::{CompactionPlan, Conditions};
+use self::survivors::{GarbageFilter, Older, Survivors};
 use crate::Error;
 use crate::manifest::TableRef;
 use crate::memtable::{FlushCursor, Memtable};
 use crate::table::{ReadOptions, ZstdUse};
-use crate::tombstones::{Layer, Span, TombstoneSet};
+use crate::tombstones::{Layer, TombstoneSet, TombstoneSpan};
 use crate::tree::{
-    LAST_LEVEL, Levels, Merging, Replacements, Source, TableHandle, Tables, TablesSource, Tree,
-    Turn, Version,
+    LAST_LEVEL, Levels, Merging, Replacements, Source, TableHandle, Tables, TablesSource,
+    TaskMutex, Tree, Version,
 };
 use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
@@ -62,8 +62,8 @@ pub(crate) struct Compactor {
     last_room: Cell<Option<u64>>,
     /// The last compaction failed because its output did not fit.
     pub(crate) found_no_room: Cell<bool>,
-    turn: Rc<Turn>,
-    job: RefCell<Option<Box<Job>>>,
+    turn: Rc<TaskMutex>,
+    job: RefCell<Option<Box<CompactionJob>>>,
     /// Tables that wait to replace damaged ones. Like a job's output, they end with it.
     pub(crate) replacements: RefCell<Option<Rc<Replacements>>>,
 }
@@ -78,8 +78,8 @@ impl Compactor {
 }
 
 /// A compaction that is under way.
-struct Job {
-    plan: Plan,
+struct CompactionJob {
+    plan: CompactionPlan,
     merge: Merge,
 }
 
@@ -140,7 +140,7 @@ impl Tree {
     async fn step_by(
         &self,
         budget: u64,
-        pick: impl FnOnce(&Version) -> Option<Plan>,
+        pick: impl FnOnce(&Version) -> Option<CompactionPlan>,
     ) -> Result<CompactionStep, Error> {
         let turn = self.0.compactor.turn.take().await;
         self.check_not_retired()?;
@@ -211,7 +211,7 @@ impl Tree {
     #[compiled_once(?Send)]
     async fn begin(
         &self,
-        plan: Plan,
+        plan: CompactionPlan,
         version: &Version,
         budget: u64,
     ) -> Result<CompactionStep, Error> {
@@ -220,11 +220,15 @@ impl Tree {
             return Ok(CompactionStep::Done(0));
         }
         let merge = self.merge_of(&plan, version).await;
-        self.go_on(Box::new(Job { plan, merge }), budget).await
+        self.go_on(Box::new(CompactionJob { plan, merge }), budget).await
     }
 
     #[compiled_once(?Send)]
-    async fn go_on(&self, mut job: Box<Job>, budget: u64) -> Result<CompactionStep, Error> {
+    async fn go_on(
+        &self,
+        mut job: Box<CompactionJob>,
+        budget: u64,
+    ) -> Result<CompactionStep, Error> {
         let before = job.merge.read_bytes();
         let is_done = job.merge.run(budget).await?;
         let read = job.merge.read_bytes() - before;
@@ -252,7 +256,7 @@ impl Tree {
     }
 
     /// Lets tables change levels as they are.
-    async fn move_tables(&self, plan: &Plan) -> Result<(), Error> {
+    async fn move_tables(&self, plan: &CompactionPlan) -> Result<(), Error> {
         let level = u8::try_from(plan.output_level).expect("levels are few");
         let moved: Vec<_> = plan
             .upper
@@ -267,7 +271,7 @@ impl Tree {
     }
 
     /// The pass of a compaction.
-    async fn merge_of(&self, plan: &Plan, version: &Version) -> Merge {
+    async fn merge_of(&self, plan: &CompactionPlan, version: &Version) -> Merge {
         let levels = version.family(plan.family);
         // No pause between the two: later marks could remove what a later snapshot still sees.
         let (snapshots, filter) = (self.snapshot_sequences(), self.filter());
@@ -299,7 +303,7 @@ impl Tree {
         let is_last = plan.output_level == LAST_LEVEL;
         let zstd = density::for_compaction(levels, &read);
         let limit = if plan.output_level == 0 { u64::MAX } else { self.0.env.options.table_bytes };
-        let output = Output::new(
+        let output = LevelWriter::new(
             self.clone(),
             plan.family,
             plan.output_level,
@@ -314,9 +318,9 @@ impl Tree {
     }
 
     /// The filter, at the present marks.
-    fn filter(&self) -> Option<Filter> {
+    fn filter(&self) -> Option<GarbageFilter> {
         let filter = self.0.env.filter.clone()?;
-        Some(Filter {
+        Some(GarbageFilter {
             rules: filter,
             marks: self.marks(),
             spares_snapshots: self.has_garbage_readers(),
@@ -366,7 +370,7 @@ impl Tree {
         // A table that overlaps nothing will move to the last level as it is.
         let is_last = !older.overlaps(&smallest, &largest);
         let survivors = Survivors::new(family, None, snapshots, tombstones, older);
-        let output = Output::new(
+        let output = LevelWriter::new(
             self.clone(),
             family,
             0,
@@ -413,7 +417,7 @@ fn no_tables() -> Tables {
 
 /// Whether one range tombstone deletes all of a table for everyone, so that it need not be read.
 fn is_deleted_whole(table: &TableHandle, tombstones: &TombstoneSet, snapshots: &[u64]) -> bool {
-    let Span { sequence, end, .. } = tombstones.span(&table.first, u64::MAX);
+    let TombstoneSpan { sequence, end, .. } = tombstones.span(&table.first, u64::MAX);
     let meta = &table.reference.meta;
     sequence > meta.largest_sequence
         && table.end.as_slice() <= end

@@ -34,7 +34,7 @@ mod window;
 
 pub(crate) use self::arena::WritePosition;
 pub(crate) use self::flush::FlushCursor;
-pub(crate) use self::many::{GROUP, Newest};
+pub(crate) use self::many::{GROUP, MemtableResult};
 pub(crate) use self::source::MemtableSource;
 pub(crate) use self::usage::add_usage;
 

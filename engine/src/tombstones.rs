@@ -1,8 +1,8 @@
 //! Range tombstones, as reads and compactions use them (decision 0074).
 //!
 //! Each memtable and each table answers one question by a binary search: which tombstone is the
-//! newest over a key for a reader, and for which [`Span`] of keys that holds. No reader copies or
-//! visits the others.
+//! newest over a key for a reader, and for which [`TombstoneSpan`] of keys that holds. No reader
+//! copies or visits the others.
 //!
 //! - [`set`]: the tombstones of a table or of a compaction; a memtable has its own structure;
 //! - [`cover`]: the answer of several memtables and tables together;
@@ -16,7 +16,7 @@ mod set;
 
 pub(crate) use self::cover::{Cover, Layer};
 pub(crate) use self::estimate::{deleted_bytes, table_bytes_within};
-pub(crate) use self::pending::{Pending, fit_one_table};
+pub(crate) use self::pending::{PendingTombstones, fit_one_table};
 pub(crate) use self::set::TombstoneSet;
 
 /// Tombstones that a flush or a compaction handles between two looks at the clock.
@@ -24,14 +24,14 @@ const TOMBSTONES_PER_LOOK: usize = 32;
 
 /// The tree keys `[start, end)`, which have the same newest tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span<'a> {
+pub(crate) struct TombstoneSpan<'a> {
     pub(crate) start: &'a [u8],
     pub(crate) end: &'a [u8],
     /// The tombstone's sequence; 0 for none.
     pub(crate) sequence: u64,
 }
 
-impl Span<'_> {
+impl TombstoneSpan<'_> {
     /// All tree keys, without a tombstone. A tree key begins with the byte of its family.
     pub(crate) const ALL: Self = Self { start: &[], end: &[u8::MAX], sequence: 0 };
 }

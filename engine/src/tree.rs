@@ -59,13 +59,13 @@ pub use self::space::TreeSize;
 pub use self::usage::{Amount, Samples};
 
 pub(crate) use self::files::Files;
-use self::gaps::{Finder, Gaps};
+use self::gaps::{GapFinder, KeyGaps};
 pub(crate) use self::mend::Replacements;
 pub(crate) use self::merging::Merging;
 use self::reads::Reads;
 use self::row_owners::RowOwners;
 pub(crate) use self::source::{Direction, Source, TablesSource};
-pub(crate) use self::turn::Turn;
+pub(crate) use self::turn::TaskMutex;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
 pub(crate) use self::waste::{Activity, Occasion, Waste};
 pub(crate) use self::watch::{Changed, Watch};
@@ -139,7 +139,7 @@ pub(crate) struct Inner {
     pub(crate) estimated: waste::Estimated,
     pub(crate) row_owners: RowOwners,
     pub(crate) env: Rc<TreeEnv>,
-    gaps: Gaps,
+    gaps: KeyGaps,
     reads: Reads,
     view: RefCell<Rc<View>>,
     sink: Rc<dyn EditSink>,
@@ -150,8 +150,8 @@ pub(crate) struct Inner {
     snapshots: RefCell<BTreeMap<u64, usize>>,
     /// How many of them need what the compaction filter would remove.
     garbage_readers: Cell<usize>,
-    committing: Rc<Turn>,
-    flushing: Rc<Turn>,
+    committing: Rc<TaskMutex>,
+    flushing: Rc<TaskMutex>,
     pub(crate) compactor: Compactor,
     /// The owner's mark when what is flushed was applied.
     pub(crate) flushed_mark: Cell<u64>,
@@ -235,7 +235,7 @@ impl Tree {
             files,
             view: RefCell::new(Rc::new(view)),
             row_owners: RowOwners::default(),
-            gaps: Gaps::default(),
+            gaps: KeyGaps::default(),
             reads: Reads::default(),
             state: RefCell::new(state),
             snapshots: RefCell::default(),
@@ -300,7 +300,7 @@ impl Tree {
         end: &[u8],
         options: IterOptions,
     ) -> TreeIterator {
-        let (at, finder) = (self.last_sequence(), Finder::new(self, family));
+        let (at, finder) = (self.last_sequence(), GapFinder::new(self, family));
         TreeIterator::new(self.view(), family, start..end, at, options, finder)
     }
 

@@ -50,14 +50,14 @@ impl Frames {
 
 /// One block's frame.
 #[derive(Clone, Copy)]
-pub(crate) struct Home<'a> {
+pub(crate) struct FrameRef<'a> {
     /// The frames of its partition.
     pub(crate) frames: &'a Rc<Frames>,
     /// Which of them.
     pub(crate) index: usize,
 }
 
-impl<'a> Home<'a> {
+impl<'a> FrameRef<'a> {
     /// The frame of a block, if its partition has frames.
     pub(crate) fn of(frames: Option<&'a Rc<Frames>>, index: usize) -> Option<Self> {
         frames.map(|frames| Self { frames, index })

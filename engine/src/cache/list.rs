@@ -4,18 +4,18 @@ const NONE: u32 = u32::MAX;
 
 /// The ends of a list.
 #[derive(Clone, Copy)]
-pub(super) struct List {
+pub(super) struct SlotList {
     first: u32,
     last: u32,
 }
 
-impl Default for List {
+impl Default for SlotList {
     fn default() -> Self {
         Self { first: NONE, last: NONE }
     }
 }
 
-impl List {
+impl SlotList {
     pub(super) fn first(self) -> Option<u32> {
         (self.first != NONE).then_some(self.first)
     }
@@ -23,20 +23,20 @@ impl List {
 
 /// The neighbours of all slots. A slot is in at most one of the lists that share them.
 #[derive(Default)]
-pub(super) struct Links(Vec<Link>);
+pub(super) struct ListNodes(Vec<ListNode>);
 
 #[derive(Clone, Copy, Default)]
-struct Link {
+struct ListNode {
     previous: u32,
     next: u32,
 }
 
-impl Links {
-    pub(super) fn push_back(&mut self, list: &mut List, slot: u32) {
+impl ListNodes {
+    pub(super) fn push_back(&mut self, list: &mut SlotList, slot: u32) {
         if self.0.len() <= slot as usize {
-            self.0.resize(slot as usize + 1, Link::default());
+            self.0.resize(slot as usize + 1, ListNode::default());
         }
-        self.0[slot as usize] = Link { previous: list.last, next: NONE };
+        self.0[slot as usize] = ListNode { previous: list.last, next: NONE };
         match list.last {
             NONE => list.first = slot,
             previous => self.0[previous as usize].next = slot,
@@ -45,8 +45,8 @@ impl Links {
     }
 
     /// Removes a slot that is in the list.
-    pub(super) fn remove(&mut self, list: &mut List, slot: u32) {
-        let Link { previous, next } = self.0[slot as usize];
+    pub(super) fn remove(&mut self, list: &mut SlotList, slot: u32) {
+        let ListNode { previous, next } = self.0[slot as usize];
         match previous {
             NONE => list.first = next,
             _ => self.0[previous as usize].next = next,

@@ -21,7 +21,7 @@ mod index;
 #[cfg(test)]
 mod tests;
 
-use self::index::Index;
+use self::index::RowIndex;
 use crate::table::hash_key;
 use pinion_runtime::prefetch;
 use std::collections::VecDeque;
@@ -62,7 +62,7 @@ impl<'a> RowKey<'a> {
 /// The cached rows of a core.
 #[derive(Default)]
 pub(crate) struct Rows {
-    index: Index,
+    index: RowIndex,
     /// The oldest comes first.
     chunks: VecDeque<Vec<u8>>,
     /// The position of the oldest chunk.

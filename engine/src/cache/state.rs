@@ -3,9 +3,9 @@
 #[cfg(test)]
 mod tests;
 
-use super::frame::{Frames, Home};
+use super::frame::{FrameRef, Frames};
 use super::ghost::Ghost;
-use super::list::{Links, List};
+use super::list::{ListNodes, SlotList};
 use super::{BlockKey, CacheStats, Heat, Rows};
 use crate::table::Block;
 use pinion_types::map::HashMap;
@@ -32,7 +32,7 @@ const ROWS_SHARE: usize = 8;
 
 /// The queue that a block is in.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Queue {
+enum CacheQueue {
     /// Blocks that entered when they were written. Those that nobody has used leave first of all.
     Written,
     Small,
@@ -40,17 +40,17 @@ enum Queue {
 }
 
 /// A block in the cache.
-struct Slot {
+struct CacheSlot {
     key: BlockKey,
     block: Option<Block>,
     /// The frame that has the block, too, as long as its table is open.
     frames: Weak<Frames>,
     frame: usize,
     uses: u8,
-    queue: Queue,
+    queue: CacheQueue,
 }
 
-impl Slot {
+impl CacheSlot {
     /// The bytes that it takes from the budget.
     fn charge(&self) -> usize {
         self.block.as_ref().map_or(0, Block::byte_len) + OVERHEAD
@@ -78,8 +78,8 @@ impl Slot {
     }
 
     /// Lets the frame have the block.
-    fn settle(&mut self, home: Option<Home<'_>>) {
-        if let (Some(Home { frames, index }), Some(block)) = (home, &self.block) {
+    fn settle(&mut self, home: Option<FrameRef<'_>>) {
+        if let (Some(FrameRef { frames, index }), Some(block)) = (home, &self.block) {
             frames.fill(index, block);
             frames.replace_uses(index, self.uses);
             self.uses = 0;
@@ -98,15 +98,15 @@ impl Slot {
 }
 
 /// Everything that the cache holds.
-pub(super) struct State {
-    slots: Vec<Slot>,
+pub(super) struct CacheState {
+    slots: Vec<CacheSlot>,
     free: Vec<u32>,
     index: HashMap<BlockKey, u32>,
-    queues: [List; 3],
-    queue_links: Links,
+    queues: [SlotList; 3],
+    queue_links: ListNodes,
     /// The slots of each table that has any.
-    tables: HashMap<u64, List>,
-    table_links: Links,
+    tables: HashMap<u64, SlotList>,
+    table_links: ListNodes,
     ghost: Ghost,
     small_bytes: usize,
     block_bytes: usize,
@@ -117,7 +117,7 @@ pub(super) struct State {
     removed: Vec<u64>,
 }
 
-impl State {
+impl CacheState {
     pub(super) fn new(budget: usize) -> Self {
         let ghost = Ghost::new(budget / GHOST_BYTES);
         Self {
@@ -125,9 +125,9 @@ impl State {
             free: Vec::new(),
             index: HashMap::default(),
             queues: Default::default(),
-            queue_links: Links::default(),
+            queue_links: ListNodes::default(),
             tables: HashMap::default(),
-            table_links: Links::default(),
+            table_links: ListNodes::default(),
             reserved: ghost.byte_len(),
             ghost,
             small_bytes: 0,
@@ -177,7 +177,7 @@ impl State {
 
     /// The block, when there is one; counts the use, and lets the block's frame have it from now
     /// on.
-    pub(super) fn get(&mut self, key: BlockKey, home: Option<Home<'_>>) -> Option<Block> {
+    pub(super) fn get(&mut self, key: BlockKey, home: Option<FrameRef<'_>>) -> Option<Block> {
         let index = *self.index.get(&key)?;
         let slot = &mut self.slots[index as usize];
         slot.uses = (slot.uses + 1).min(USES_MAX);
@@ -196,8 +196,8 @@ impl State {
         let slot = &self.slots[*index as usize];
         match (slot.queue, slot.uses()) {
             (_, 2..) => Heat::Hot,
-            (Queue::Main, _) | (Queue::Small, 1) => Heat::Kept,
-            (Queue::Written | Queue::Small, _) => Heat::Cached,
+            (CacheQueue::Main, _) | (CacheQueue::Small, 1) => Heat::Kept,
+            (CacheQueue::Written | CacheQueue::Small, _) => Heat::Cached,
         }
     }
 
@@ -207,12 +207,12 @@ impl State {
     }
 
     /// Takes a block, if it is admitted.
-    pub(super) fn insert(&mut self, key: BlockKey, block: &Block, home: Option<Home<'_>>) {
+    pub(super) fn insert(&mut self, key: BlockKey, block: &Block, home: Option<FrameRef<'_>>) {
         self.sweep(SWEEP_STEPS);
         if self.index.contains_key(&key) {
             return;
         }
-        let queue = if self.ghost.take(key) { Queue::Main } else { Queue::Small };
+        let queue = if self.ghost.take(key) { CacheQueue::Main } else { CacheQueue::Small };
         let bytes = block.byte_len();
         if self.takes(bytes) && self.make_room(bytes + OVERHEAD, EVICTION_STEPS_MAX) {
             self.add(key, block, home, queue);
@@ -221,7 +221,7 @@ impl State {
 
     /// Takes a block, if it fits as things are.
     pub(super) fn insert_written(&mut self, key: BlockKey, block: &Block, heat: Heat) {
-        let queue = if heat >= Heat::Kept { Queue::Main } else { Queue::Written };
+        let queue = if heat >= Heat::Kept { CacheQueue::Main } else { CacheQueue::Written };
         let fits = self.used() + block.byte_len() + OVERHEAD <= self.budget;
         if fits && !self.index.contains_key(&key) {
             self.add(key, block, None, queue);
@@ -238,7 +238,7 @@ impl State {
 
     /// See [`BlockCache::admits`](super::BlockCache::admits).
     pub(super) fn admits(&mut self, key: BlockKey, bytes: usize) -> bool {
-        let has_unwanted = !self.removed.is_empty() || self.first(Queue::Written).is_some();
+        let has_unwanted = !self.removed.is_empty() || self.first(CacheQueue::Written).is_some();
         if has_unwanted || self.used() + bytes + OVERHEAD <= self.budget {
             return true;
         }
@@ -247,9 +247,9 @@ impl State {
         was_missed
     }
 
-    fn add(&mut self, key: BlockKey, block: &Block, home: Option<Home<'_>>, queue: Queue) {
+    fn add(&mut self, key: BlockKey, block: &Block, home: Option<FrameRef<'_>>, queue: CacheQueue) {
         let block = Some(block.clone());
-        let mut slot = Slot { key, block, frames: Weak::new(), frame: 0, uses: 0, queue };
+        let mut slot = CacheSlot { key, block, frames: Weak::new(), frame: 0, uses: 0, queue };
         slot.settle(home);
         self.block_bytes += slot.charge();
         let index = self.place(slot);
@@ -258,7 +258,7 @@ impl State {
         self.enqueue(index, queue);
     }
 
-    fn place(&mut self, slot: Slot) -> u32 {
+    fn place(&mut self, slot: CacheSlot) -> u32 {
         if let Some(index) = self.free.pop() {
             self.slots[index as usize] = slot;
             return index;
@@ -268,15 +268,15 @@ impl State {
             .expect("each block takes more than its overhead of the budget")
     }
 
-    fn first(&self, queue: Queue) -> Option<u32> {
+    fn first(&self, queue: CacheQueue) -> Option<u32> {
         self.queues[queue as usize].first()
     }
 
-    fn enqueue(&mut self, index: u32, queue: Queue) {
+    fn enqueue(&mut self, index: u32, queue: CacheQueue) {
         let slot = &mut self.slots[index as usize];
         slot.queue = queue;
         self.queue_links.push_back(&mut self.queues[queue as usize], index);
-        if queue == Queue::Small {
+        if queue == CacheQueue::Small {
             self.small_bytes += slot.charge();
         }
     }
@@ -284,7 +284,7 @@ impl State {
     fn dequeue(&mut self, index: u32) {
         let slot = &self.slots[index as usize];
         self.queue_links.remove(&mut self.queues[slot.queue as usize], index);
-        if slot.queue == Queue::Small {
+        if slot.queue == CacheQueue::Small {
             self.small_bytes -= slot.charge();
         }
     }
@@ -299,9 +299,9 @@ impl State {
                 continue;
             }
             let small_max = self.budget.saturating_sub(self.reserved) / SMALL_SHARE;
-            let (small, main) = (self.first(Queue::Small), self.first(Queue::Main));
+            let (small, main) = (self.first(CacheQueue::Small), self.first(CacheQueue::Main));
             let used = if self.small_bytes > small_max { small } else { main.or(small) };
-            match self.first(Queue::Written).or(used) {
+            match self.first(CacheQueue::Written).or(used) {
                 Some(index) => self.consider(index),
                 None => break,
             }
@@ -314,7 +314,7 @@ impl State {
         let slot = &mut self.slots[index as usize];
         let (uses, queue) = (slot.replace_uses(0), slot.queue);
         if uses == 0 && !slot.is_held() {
-            if queue == Queue::Small {
+            if queue == CacheQueue::Small {
                 self.ghost.insert(slot.key);
             }
             return self.evict(index);
@@ -322,7 +322,10 @@ impl State {
         slot.replace_uses(uses.saturating_sub(1));
         self.dequeue(index);
         // The first use of a written block counts as the miss that it has saved.
-        self.enqueue(index, if queue == Queue::Written { Queue::Small } else { Queue::Main });
+        self.enqueue(
+            index,
+            if queue == CacheQueue::Written { CacheQueue::Small } else { CacheQueue::Main },
+        );
     }
 
     /// Frees a slot.
@@ -372,12 +375,15 @@ impl State {
         assert_eq!(used().count(), self.index.len(), "the index has each cached block");
         assert_eq!(self.index.len() + self.free.len(), self.slots.len(), "no slot is lost");
         assert_eq!(
-            used().map(Slot::charge).sum::<usize>(),
+            used().map(CacheSlot::charge).sum::<usize>(),
             self.block_bytes,
             "the cache counts the bytes of its blocks"
         );
         assert_eq!(
-            used().filter(|slot| slot.queue == Queue::Small).map(Slot::charge).sum::<usize>(),
+            used()
+                .filter(|slot| slot.queue == CacheQueue::Small)
+                .map(CacheSlot::charge)
+                .sum::<usize>(),
             self.small_bytes,
             "the cache counts the bytes of its small queue"
         );

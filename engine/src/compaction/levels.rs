@@ -16,14 +16,14 @@ const BASE_BYTES_MAX: u64 = 1 << 30;
 
 /// The sizes that a family's levels should have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct LevelSizes {
     /// The level into which level 0 is compacted.
     pub(super) base: usize,
     /// Bytes that a level may have; 0 for an unused level, no bound for the last.
     pub(super) targets: [u64; LAST_LEVEL + 1],
 }
 
-impl Shape {
+impl LevelSizes {
     pub(super) fn of(levels: &Levels, options: &TreeOptions) -> Self {
         let largest = (1..=LAST_LEVEL).map(|level| levels.bytes(level)).max().unwrap_or(0);
         Self::with_size(largest, options)
@@ -77,9 +77,9 @@ fn ratio(part: u64, whole: u64) -> f64 {
 mod tests {
     use super::*;
 
-    fn shape(largest: u64) -> Shape {
+    fn shape(largest: u64) -> LevelSizes {
         let options = TreeOptions { table_bytes: 16, level_ratio: 10, ..TreeOptions::default() };
-        Shape::with_size(largest, &options)
+        LevelSizes::with_size(largest, &options)
     }
 
     #[test]

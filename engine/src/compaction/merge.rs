@@ -1,6 +1,6 @@
 //! One pass of a flush or a compaction: sources in order, through the survivors' judge, to tables.
 
-use super::output::Output;
+use super::output::LevelWriter;
 use super::survivors::Survivors;
 use crate::Error;
 use crate::table::{Block, Demand, EntryKind, EntryRef, FRAMED_LEN_MIN, FramedValue, Refill};
@@ -17,7 +17,7 @@ const BYTES_PER_LOOK: u64 = 64 << 10;
 pub(super) struct Merge {
     merging: Merging,
     survivors: Survivors,
-    output: Output,
+    output: LevelWriter,
     started: bool,
     /// Bytes of keys and values that were read.
     read_bytes: u64,
@@ -26,7 +26,7 @@ pub(super) struct Merge {
 }
 
 /// Why the loop that does not wait has stopped.
-enum Stop {
+enum MergePause {
     /// All is done.
     End,
     /// Enough was done for now.
@@ -44,7 +44,7 @@ enum Stop {
 }
 
 impl Merge {
-    pub(super) fn new(merging: Merging, survivors: Survivors, output: Output) -> Self {
+    pub(super) fn new(merging: Merging, survivors: Survivors, output: LevelWriter) -> Self {
         Self {
             merging,
             survivors,
@@ -64,13 +64,13 @@ impl Merge {
         let end = self.read_bytes.saturating_add(budget);
         loop {
             match self.run_without_waiting(end) {
-                Stop::End => return Ok(true),
-                Stop::Budget => return Ok(false),
-                Stop::Prepare(verdict) => self.prepare_and_push(verdict).await?,
-                Stop::Large => self.pass_large().await?,
-                Stop::Drain => self.output.drain().await?,
-                Stop::Read => {}
-                Stop::Yield => {
+                MergePause::End => return Ok(true),
+                MergePause::Budget => return Ok(false),
+                MergePause::Prepare(verdict) => self.prepare_and_push(verdict).await?,
+                MergePause::Large => self.pass_large().await?,
+                MergePause::Drain => self.output.drain().await?,
+                MergePause::Read => {}
+                MergePause::Yield => {
                     yield_now().await;
                     continue;
                 }
@@ -79,40 +79,40 @@ impl Merge {
         }
     }
 
-    fn run_without_waiting(&mut self, end: u64) -> Stop {
+    fn run_without_waiting(&mut self, end: u64) -> MergePause {
         let mut looked = 0;
         loop {
-            let Some(entry) = self.merging.entry() else { return Stop::End };
+            let Some(entry) = self.merging.entry() else { return MergePause::End };
             if self.read_bytes >= end {
-                return Stop::Budget;
+                return MergePause::Budget;
             }
             if self.read_bytes >= self.next_look {
                 self.next_look = self.read_bytes + BYTES_PER_LOOK;
                 if is_overdue() {
-                    return Stop::Yield;
+                    return MergePause::Yield;
                 }
             }
             looked += 1;
             if looked == ENTRIES_PER_LOOK {
                 looked = 0;
                 if should_yield() {
-                    return Stop::Yield;
+                    return MergePause::Yield;
                 }
             }
             if entry.value.len() >= FRAMED_LEN_MIN || self.merging.framed(&entry).is_some() {
-                return Stop::Large;
+                return MergePause::Large;
             }
             self.read_bytes += (entry.key.len() + entry.value.len()) as u64;
             let verdict = self.survivors.judge(&entry);
             if verdict != Verdict::Drop {
                 match self.output.push(survivor(entry, verdict), self.survivors.begins_key()) {
-                    None => return Stop::Prepare(verdict),
-                    Some(true) => return Stop::Drain,
+                    None => return MergePause::Prepare(verdict),
+                    Some(true) => return MergePause::Drain,
                     Some(false) => {}
                 }
             }
             if !self.merging.try_step() {
-                return Stop::Read;
+                return MergePause::Read;
             }
         }
     }

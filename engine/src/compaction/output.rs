@@ -11,7 +11,7 @@ use crate::table::{
     Encoding, EntryKind, EntryRef, FramedValue, Predecessors, RangeTombstone, Refill, Table,
     TableId, TableOptions, TableWriter, Warming, ZstdUse,
 };
-use crate::tombstones::{Pending, Span};
+use crate::tombstones::{PendingTombstones, TombstoneSpan};
 use crate::tree::{TableHandle, Tables, Tree};
 use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
@@ -22,7 +22,7 @@ use std::rc::Rc;
 const OVERLAP_MAX: u64 = 10;
 
 /// Writes the tables of one family to one level.
-pub(super) struct Output {
+pub(super) struct LevelWriter {
     tree: Tree,
     family: ColumnFamily,
     level: u8,
@@ -34,7 +34,7 @@ pub(super) struct Output {
     below: Tables,
     below_next: usize,
     overlap: u64,
-    tombstones: Pending,
+    tombstones: PendingTombstones,
     writer: Option<TableWriter>,
     /// Files that were begun.
     files: Vec<u64>,
@@ -46,7 +46,7 @@ pub(super) struct Output {
     pub(super) refills: Vec<Refill>,
 }
 
-impl Output {
+impl LevelWriter {
     pub(super) fn new(
         tree: Tree,
         family: ColumnFamily,
@@ -58,7 +58,7 @@ impl Output {
     ) -> Self {
         let options = tree.0.env.options.table_options(is_last_level);
         Self {
-            tombstones: Pending::new(tombstones, &tree.0.env.options),
+            tombstones: PendingTombstones::new(tombstones, &tree.0.env.options),
             tree,
             family,
             level: u8::try_from(level).expect("levels are few"),
@@ -158,7 +158,7 @@ impl Output {
 
     /// Ends the last table, makes all of them durable with their names, and opens them.
     pub(super) async fn finish(&mut self) -> Result<Vec<Rc<TableHandle>>, Error> {
-        self.end_full_tables(Span::ALL.end).await?;
+        self.end_full_tables(TombstoneSpan::ALL.end).await?;
         self.end_table(None).await?;
         let inner = &self.tree.0;
         let mut tables = Vec::new();
@@ -256,7 +256,7 @@ impl Output {
     }
 }
 
-impl Drop for Output {
+impl Drop for LevelWriter {
     fn drop(&mut self) {
         self.discard();
     }

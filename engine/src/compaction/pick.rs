@@ -1,7 +1,7 @@
 //! What to compact next.
 
-use super::levels::Shape;
-use super::survivors::Filter;
+use super::levels::LevelSizes;
+use super::survivors::GarbageFilter;
 use super::tiers;
 use crate::tombstones::table_bytes_within;
 use crate::tree::{LAST_LEVEL, Levels, TableHandle, TreeOptions, Version};
@@ -17,7 +17,7 @@ const WIDEN_TABLES_MAX: u64 = 16;
 pub(super) const COST_OF_FREEING_MAX: u64 = 4;
 
 /// A compaction that is to be done.
-pub(super) struct Plan {
+pub(super) struct CompactionPlan {
     pub(super) family: ColumnFamily,
     /// The tables of the upper levels, from the top. Of level 0 the newest come first.
     pub(super) upper: Vec<Rc<TableHandle>>,
@@ -34,7 +34,7 @@ pub(super) struct Conditions<'a> {
     /// Sequences of the snapshots, ascending.
     pub(super) snapshots: Vec<u64>,
     /// Knows what is garbage.
-    pub(super) filter: Option<Filter>,
+    pub(super) filter: Option<GarbageFilter>,
     /// The free bytes of the disk, while it is full.
     pub(super) last_room: Option<u64>,
     /// The last compaction failed because its output did not fit.
@@ -53,7 +53,7 @@ impl Conditions<'_> {
 }
 
 /// The most urgent compaction, if one is due.
-pub(super) fn pick(version: &Version, conditions: &Conditions<'_>) -> Option<Plan> {
+pub(super) fn pick(version: &Version, conditions: &Conditions<'_>) -> Option<CompactionPlan> {
     let of_family = |family| most_urgent(family, version.family(family), conditions);
     let plans = ColumnFamily::ALL.into_iter().filter_map(of_family);
     plans.max_by(|(a, _), (b, _)| a.partial_cmp(b).unwrap_or(Ordering::Equal)).map(|(_, plan)| plan)
@@ -61,10 +61,10 @@ pub(super) fn pick(version: &Version, conditions: &Conditions<'_>) -> Option<Pla
 
 /// A compaction that frees space although none is due: level 0 and whatever is above the last
 /// level, when that is a quarter of it.
-pub(super) fn pick_tidying(version: &Version, options: &TreeOptions) -> Option<Plan> {
+pub(super) fn pick_tidying(version: &Version, options: &TreeOptions) -> Option<CompactionPlan> {
     ColumnFamily::ALL.into_iter().find_map(|family| {
         let levels = version.family(family);
-        let shape = Shape::of(levels, options);
+        let shape = LevelSizes::of(levels, options);
         let is_due = !levels.level(0).is_empty() && levels.bytes(0) > levels.bytes(LAST_LEVEL) / 8;
         is_due.then(|| plan_down(family, levels, shape.base))
     })
@@ -75,7 +75,7 @@ pub(super) fn debt(version: &Version, conditions: &Conditions<'_>) -> u64 {
     let options = conditions.options;
     let of_family = |family| {
         let levels = version.family(family);
-        Shape::of(levels, options).debt(levels, options)
+        LevelSizes::of(levels, options).debt(levels, options)
     };
     let debt: u64 = ColumnFamily::ALL.into_iter().map(of_family).sum();
     match pick(version, conditions) {
@@ -84,7 +84,7 @@ pub(super) fn debt(version: &Version, conditions: &Conditions<'_>) -> u64 {
     }
 }
 
-impl Plan {
+impl CompactionPlan {
     pub(super) fn inputs(&self) -> impl Iterator<Item = &Rc<TableHandle>> {
         self.upper.iter().chain(&self.lower)
     }
@@ -110,12 +110,12 @@ fn most_urgent(
     family: ColumnFamily,
     levels: &Levels,
     conditions: &Conditions<'_>,
-) -> Option<(f64, Plan)> {
+) -> Option<(f64, CompactionPlan)> {
     levels.tables().next()?;
     let options = conditions.options;
-    let shape = Shape::of(levels, options);
+    let shape = LevelSizes::of(levels, options);
     let newest = tiers::plan(family, levels, shape.base, conditions);
-    let newest = newest.map(|plan| (Shape::level0_score(levels, options), plan));
+    let newest = newest.map(|plan| (LevelSizes::level0_score(levels, options), plan));
     let scores = (shape.base..LAST_LEVEL).map(|level| (shape.score(levels, level), level));
     let highest = scores.max_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal));
     if let Some((score, level)) = highest
@@ -131,14 +131,18 @@ fn most_urgent(
     plan.or_else(|| plan_for_room(family, levels, conditions)).map(|plan| (1.0, plan))
 }
 
-pub(super) fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> Plan {
+pub(super) fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> CompactionPlan {
     // Newer entries must stay above older ones, so no level with tables is skipped.
     let output_level = (1..base).find(|level| !levels.level(*level).is_empty()).unwrap_or(base);
     plan_down(family, levels, output_level)
 }
 
 /// Merges level 0 and all other levels above `output_level` into it.
-pub(super) fn plan_down(family: ColumnFamily, levels: &Levels, output_level: usize) -> Plan {
+pub(super) fn plan_down(
+    family: ColumnFamily,
+    levels: &Levels,
+    output_level: usize,
+) -> CompactionPlan {
     let upper: Vec<_> =
         levels.tables().take_while(|table| table.level() < output_level).cloned().collect();
     let first = upper.iter().map(|table| &table.first).min().expect("level 0 has tables");
@@ -148,7 +152,13 @@ pub(super) fn plan_down(family: ColumnFamily, levels: &Levels, output_level: usi
     by_key.cold_sort_by(|a, b| a.first.cmp(&b.first));
     let is_move = upper.iter().all(|table| may_move(table, levels, output_level))
         && by_key.windows(2).all(|pair| pair[0].end <= pair[1].first);
-    Plan { family, lower: if is_move { Vec::new() } else { lower }, upper, output_level, is_move }
+    CompactionPlan {
+        family,
+        lower: if is_move { Vec::new() } else { lower },
+        upper,
+        output_level,
+        is_move,
+    }
 }
 
 /// The table of a level whose way down costs least for its size.
@@ -157,7 +167,7 @@ fn plan_level(
     levels: &Levels,
     level: usize,
     options: &TreeOptions,
-) -> Option<Plan> {
+) -> Option<CompactionPlan> {
     let cheapest = levels.level(level).iter().min_by(|a, b| {
         let cost =
             |table: &TableHandle| overlapping_bytes(levels, level + 1, &table.first, &table.end);
@@ -174,11 +184,11 @@ pub(super) fn plan_table(
     levels: &Levels,
     table: &Rc<TableHandle>,
     options: &TreeOptions,
-) -> Plan {
+) -> CompactionPlan {
     let level = table.level();
     let output_level = level + 1;
     if may_move(table, levels, output_level) {
-        return Plan {
+        return CompactionPlan {
             family,
             upper: vec![table.clone()],
             lower: Vec::new(),
@@ -188,7 +198,7 @@ pub(super) fn plan_table(
     }
     let lower = overlapping(levels, output_level, &table.first, &table.end);
     let upper = widened(levels, table, &lower, options);
-    Plan { family, upper, lower, output_level, is_move: false }
+    CompactionPlan { family, upper, lower, output_level, is_move: false }
 }
 
 /// The neighbours of `table` that lie within the range of `lower` come along at no cost but their
@@ -223,7 +233,7 @@ fn plan_deletion(
     family: ColumnFamily,
     levels: &Levels,
     conditions: &Conditions<'_>,
-) -> Option<Plan> {
+) -> Option<CompactionPlan> {
     let options = conditions.options;
     let frees_much = |table: &&Rc<TableHandle>| {
         let meta = &table.reference.meta;
@@ -260,7 +270,7 @@ fn plan_for_room(
     family: ColumnFamily,
     levels: &Levels,
     conditions: &Conditions<'_>,
-) -> Option<Plan> {
+) -> Option<CompactionPlan> {
     let room = conditions.last_room.filter(|_| conditions.snapshots.is_empty())?;
     let has_tombstones = |table: &&Rc<TableHandle>| table.reference.meta.tombstones > 0;
     let newest = levels
@@ -271,13 +281,17 @@ fn plan_for_room(
     let below = (1..LAST_LEVEL).flat_map(|level| levels.level(level).iter()).filter(has_tombstones);
     let below = below.map(|table| plan_table(family, levels, table, conditions.options));
     // Tombstones may delete less than it seems. After a failure, nothing counts as deleted.
-    let bytes = if conditions.found_no_room { Plan::input_bytes } else { Plan::output_bytes };
+    let bytes = if conditions.found_no_room {
+        CompactionPlan::input_bytes
+    } else {
+        CompactionPlan::output_bytes
+    };
     newest.into_iter().chain(below).find(|plan| plan.is_move || bytes(plan) <= room)
 }
 
 /// Writes a table anew in its level.
-pub(super) fn plan_anew(family: ColumnFamily, table: &Rc<TableHandle>) -> Plan {
-    Plan {
+pub(super) fn plan_anew(family: ColumnFamily, table: &Rc<TableHandle>) -> CompactionPlan {
+    CompactionPlan {
         family,
         upper: vec![table.clone()],
         lower: Vec::new(),

@@ -5,7 +5,7 @@
 //! quiet core spends more on value records and on replaced values.
 
 use super::CompactionStep;
-use super::pick::{COST_OF_FREEING_MAX, Plan, plan_anew, plan_level0, plan_table};
+use super::pick::{COST_OF_FREEING_MAX, CompactionPlan, plan_anew, plan_level0, plan_table};
 use crate::Error;
 use crate::tree::{
     Activity, LAST_LEVEL, Levels, Occasion, TableHandle, Tree, TreeOptions, Version, Waste,
@@ -156,7 +156,7 @@ impl Reclaim {
     }
 
     /// The next compaction. Levels are emptied from the top, so the last is rewritten once.
-    fn plan(&self, version: &Version, options: &TreeOptions) -> Option<Plan> {
+    fn plan(&self, version: &Version, options: &TreeOptions) -> Option<CompactionPlan> {
         ColumnFamily::ALL.into_iter().find_map(|family| {
             let levels = version.family(family);
             let chosen = levels.tables().find(|table| self.files.contains(&table.file()));
@@ -179,7 +179,7 @@ impl Reclaim {
     }
 }
 
-fn plan_whole(family: ColumnFamily, levels: &Levels) -> Plan {
+fn plan_whole(family: ColumnFamily, levels: &Levels) -> CompactionPlan {
     let (upper, lower) = levels.tables().cloned().partition(|table| table.level() < LAST_LEVEL);
-    Plan { family, upper, lower, output_level: LAST_LEVEL, is_move: false }
+    CompactionPlan { family, upper, lower, output_level: LAST_LEVEL, is_move: false }
 }

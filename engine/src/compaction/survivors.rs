@@ -13,14 +13,14 @@ use std::ops::Range;
 use std::rc::Rc;
 
 /// A compaction filter, with the marks by which it judges.
-pub(super) struct Filter {
+pub(super) struct GarbageFilter {
     pub(super) rules: Rc<dyn CompactionFilter>,
     pub(super) marks: Marks,
     /// Whether the versions that snapshots see are kept from it.
     pub(super) spares_snapshots: bool,
 }
 
-impl Filter {
+impl GarbageFilter {
     /// The mark that counts for the entries around a tree key.
     pub(super) fn mark(&self, key: &[u8]) -> u64 {
         self.rules.mark(key.get(1..).unwrap_or_default(), self.marks)
@@ -30,7 +30,7 @@ impl Filter {
 /// Judges entries in their order.
 pub(super) struct Survivors {
     family: ColumnFamily,
-    filter: Option<Filter>,
+    filter: Option<GarbageFilter>,
     /// Sequences of the snapshots, ascending.
     snapshots: Vec<u64>,
     tombstones: TombstoneSet,
@@ -49,7 +49,7 @@ pub(super) struct Survivors {
 impl Survivors {
     pub(super) fn new(
         family: ColumnFamily,
-        filter: Option<Filter>,
+        filter: Option<GarbageFilter>,
         snapshots: Vec<u64>,
         tombstones: TombstoneSet,
         older: Older,
@@ -102,7 +102,7 @@ impl Survivors {
             return Verdict::Drop;
         }
         let verdict = match (entry.kind, &self.filter) {
-            (EntryKind::Put, Some(Filter { rules, marks, spares_snapshots }))
+            (EntryKind::Put, Some(GarbageFilter { rules, marks, spares_snapshots }))
                 if !spares_snapshots || stripe == self.snapshots.len() =>
             {
                 let verdict = rules.judge(self.family, &entry.key[1..], entry.value, *marks);
@@ -144,11 +144,11 @@ impl Survivors {
 /// The tables that hold what is older than what is merged.
 #[derive(Default)]
 pub(super) struct Older {
-    lists: Vec<List>,
+    lists: Vec<SortedRun>,
 }
 
 /// Tables in order of their keys that do not overlap.
-struct List {
+struct SortedRun {
     tables: Tables,
     range: Range<usize>,
     /// No table before this one reaches to the keys that are still to come.
@@ -159,7 +159,7 @@ impl Older {
     pub(super) fn add(&mut self, tables: Tables, range: Range<usize>) {
         if !range.is_empty() {
             let next = range.start;
-            self.lists.push(List { tables, range, next });
+            self.lists.push(SortedRun { tables, range, next });
         }
     }
 

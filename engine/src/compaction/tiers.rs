@@ -4,7 +4,7 @@
 //! of them down would rewrite the region again and again. So they are merged with each other, until
 //! together they are worth the rewrite (lazy leveling: Dayan and Idreos, "Dostoevsky", 2018).
 
-use super::pick::{Conditions, Plan, plan_down};
+use super::pick::{CompactionPlan, Conditions, plan_down};
 use crate::tombstones::fit_one_table;
 use crate::tree::{Levels, TableHandle};
 use pinion_types::ColumnFamily;
@@ -28,7 +28,7 @@ pub(super) fn plan(
     levels: &Levels,
     base: usize,
     conditions: &Conditions<'_>,
-) -> Option<Plan> {
+) -> Option<CompactionPlan> {
     let (options, tables) = (conditions.options, levels.level(0));
     if tables.len() < options.level0_tables.max(1) {
         return None;
@@ -50,12 +50,12 @@ pub(super) fn plan(
         if !fit_one_table(&upper, options) {
             return down;
         }
-        Plan { family, upper, lower: Vec::new(), output_level: 0, is_move: false }
+        CompactionPlan { family, upper, lower: Vec::new(), output_level: 0, is_move: false }
     })
 }
 
 /// The bytes that go down. A tombstone counts as two entries below, because it is sure to free one.
-fn weight(plan: &Plan) -> u64 {
+fn weight(plan: &CompactionPlan) -> u64 {
     let keys: u64 = plan.lower.iter().map(|table| table.keys()).sum();
     let entry_bytes = plan.lower_bytes().checked_div(keys).unwrap_or(0);
     let of =

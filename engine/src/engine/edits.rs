@@ -15,7 +15,7 @@ use super::manifest_file::ManifestFile;
 use crate::Error;
 use crate::log::{Durability, Log, Record};
 use crate::manifest::{ManifestEdit, TreeState};
-use crate::tree::{EditSink, Turn};
+use crate::tree::{EditSink, TaskMutex};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use pinion_types::{ColumnFamily, RegionId};
@@ -43,7 +43,7 @@ pub(crate) struct ManifestLog {
     directory: PathBuf,
     edits_max: usize,
     meta: RefCell<Bytes>,
-    checkpointing: Rc<Turn>,
+    checkpointing: Rc<TaskMutex>,
     /// Edit records in the log since the manifest file was written.
     since_checkpoint: Cell<usize>,
     /// The log's sequence of the last record whose edit the tree's state has. Those behind it may

@@ -5,7 +5,7 @@ use super::manifest_file::FILE_NAME;
 use super::options::{core_directory, cores_directory, regions_directory};
 use super::stops::Stop;
 use crate::Error;
-use crate::log::{AtGap, Examined, ReadOnly};
+use crate::log::{AtGap, Examined, ReadOnlyLog};
 use crate::manifest::TreeState;
 use bytes::Bytes;
 use pinion_runtime::fs;
@@ -64,7 +64,7 @@ async fn examine_boxed(data_dir: &Path) -> Result<ExaminedStore, Error> {
         let Ok(number) = entry.name.parse() else { continue };
         let core = CoreId(number);
         let directory = core_directory(data_dir, core).join("log");
-        let log = ReadOnly::examine(&directory, core, AtGap::Skip).await.map(|(log, index)| {
+        let log = ReadOnlyLog::examine(&directory, core, AtGap::Skip).await.map(|(log, index)| {
             indexes.insert(core, index);
             log
         });
@@ -103,7 +103,7 @@ async fn examine_region(
     generation: u64,
     core: CoreId,
     log: &mut Examined,
-    index: &ReadOnly,
+    index: &ReadOnlyLog,
 ) -> Result<ExaminedRegion, Error> {
     let directory = regions_directory(data_dir).join(region.to_string());
     let stream = &log.recovered.streams[&region];

@@ -49,7 +49,7 @@ pub struct FileWatch {
 
 /// A region's files when they were last found in order.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Seen {
+pub(super) struct CheckedFiles {
     /// The folder, and the tree's last edit.
     folder: Option<(Stat, u64)>,
     manifest: Option<Stat>,

@@ -35,17 +35,17 @@ const SYNC_BYTES: u64 = 4 << 20;
 pub struct IncomingSnapshot {
     pub(super) description: SnapshotDescription,
     pub(super) directory: PathBuf,
-    files: Vec<Receiving>,
+    files: Vec<IncomingFile>,
     /// A write failed: what is on the disk behind the last sync is not known.
     is_broken: bool,
     is_verified: bool,
     /// The sender spares no callers, and so the checks do not pause either.
     is_hurried: bool,
-    receives: Rc<Receives>,
+    receives: Rc<ReceiveGuard>,
 }
 
 /// One file on its way in.
-struct Receiving {
+struct IncomingFile {
     file: SnapshotFile,
     /// Bytes that were given to the disk: whole blocks, until the file is whole.
     written: u64,
@@ -61,19 +61,19 @@ struct Receiving {
     verifying: Option<JoinHandle<Result<(), Error>>>,
 }
 
-impl Receiving {
+impl IncomingFile {
     fn received(&self) -> u64 {
         self.written + self.tail.len() as u64
     }
 }
 
 /// The right to receive a snapshot of a region, which one has at a time.
-struct Receives {
+struct ReceiveGuard {
     engine: Engine,
     region: RegionId,
 }
 
-impl Drop for Receives {
+impl Drop for ReceiveGuard {
     fn drop(&mut self) {
         self.engine.0.receiving.borrow_mut().remove(&self.region);
     }
@@ -111,7 +111,7 @@ impl Engine {
         if !self.0.receiving.borrow_mut().insert(region) {
             return Err(Error::SnapshotRefused { region, what: "one is being received already" });
         }
-        let receives = Rc::new(Receives { engine: self.clone(), region });
+        let receives = Rc::new(ReceiveGuard { engine: self.clone(), region });
         let directory = self.incoming_directory_of(region);
         if !matches!(read_description(&directory).await?, Some(there) if there == description) {
             removal::remove_directory(&directory).await?;
@@ -164,7 +164,7 @@ impl Engine {
             return;
         }
         // No try begins while the files are removed.
-        let _receives = Receives { engine: self.clone(), region };
+        let _receives = ReceiveGuard { engine: self.clone(), region };
         if let Err(error) = removal::remove_directory(&self.incoming_directory_of(region)).await {
             log::warn!("region {region}: a part of a snapshot stays on the disk: {error}");
         }
@@ -238,7 +238,7 @@ pub(super) async fn read_description(directory: &Path) -> Result<Option<Vec<u8>>
 async fn find_files(
     directory: &Path,
     description: &SnapshotDescription,
-) -> Result<Vec<Receiving>, Error> {
+) -> Result<Vec<IncomingFile>, Error> {
     let entries = remove_shared_parts(directory).await;
     let entries = entries.map_err(|source| Error::io(directory, source))?;
     let len_of = |name: &str| {
@@ -251,7 +251,7 @@ async fn find_files(
         // What is there behind a multiple says that all before it is durable.
         let certain = part.saturating_sub(1) / SYNC_BYTES * SYNC_BYTES;
         let written = if is_whole { file.bytes } else { certain };
-        Receiving {
+        IncomingFile {
             file,
             written,
             tail: Vec::new(),
@@ -293,7 +293,7 @@ impl IncomingSnapshot {
 
     /// Whether `offset` is within a file, and bytes before it have yet to come.
     pub fn lacks_bytes_before(&self, file: u64, offset: u64) -> bool {
-        let is_ahead = |it: &Receiving| it.received() < offset && offset < it.file.bytes;
+        let is_ahead = |it: &IncomingFile| it.received() < offset && offset < it.file.bytes;
         !self.is_broken && self.files.iter().any(|it| it.file.number == file && is_ahead(it))
     }
 
@@ -448,7 +448,7 @@ async fn sync_names(directory: &Path) -> Result<(), Error> {
     fs::sync_dir(directory).await.map_err(|source| Error::io(directory, source))
 }
 
-impl Receiving {
+impl IncomingFile {
     async fn await_write(&mut self) -> Result<(), Error> {
         match self.writing.take() {
             Some(writing) => writing.await,
@@ -457,7 +457,7 @@ impl Receiving {
     }
 
     /// Writes the rest of the file, makes it durable, and gives it a table's name, durably too.
-    async fn end(&mut self, directory: &Path, receives: &Rc<Receives>) -> Result<(), Error> {
+    async fn end(&mut self, directory: &Path, receives: &Rc<ReceiveGuard>) -> Result<(), Error> {
         let (path, whole) = (
             directory.join(part_name(self.file.number)),
             directory.join(table_file_name(self.file.number)),
@@ -481,7 +481,7 @@ impl Receiving {
         &mut self,
         directory: &Path,
         len: usize,
-        receives: &Rc<Receives>,
+        receives: &Rc<ReceiveGuard>,
     ) -> Result<(), Error> {
         let path = directory.join(part_name(self.file.number));
         let file = self.opened(&path).await?;

@@ -10,7 +10,7 @@ use super::edits::{LogSink, ManifestLog};
 use super::incoming::IncomingSnapshot;
 use super::region::OpenRegion;
 use super::statistics::count;
-use super::structure::Made;
+use super::structure::NewRegion;
 use super::{Engine, NewTree, RecoveredRegion, removal};
 use crate::Error;
 use crate::linker::Linker;
@@ -103,7 +103,7 @@ impl Engine {
             }
         };
         let position = state.applied();
-        let made = Made::new(new, state, position, hard_state);
+        let made = NewRegion::new(new, state, position, hard_state);
         let mut records = Vec::new();
         made.records(&mut records);
         let append = self.0.log.append(&records, Durability::Sync);

@@ -137,7 +137,7 @@ impl Leftovers {
         region: &RegionSurvey,
         lacking: Option<&RegionSurvey>,
     ) -> Result<(), Error> {
-        let links = Links::into(evidence, region.id, region.unflushed.has_merge).await?;
+        let links = PendingLinks::into(evidence, region.id, region.unflushed.has_merge).await?;
         let end = evidence.end_before_lost_merge(region);
         let is_foreign = |meta: &TableMeta| region.is_beyond(meta, &end);
         let is_explained = |table: &UnknownTable| {
@@ -199,7 +199,7 @@ impl Leftovers {
             }
             _ => false,
         };
-        let links = Links::into(evidence, id, false).await?;
+        let links = PendingLinks::into(evidence, id, false).await?;
         if is_removed || links.are_all_in(&directory).await? {
             self.explained.push(directory);
             return Ok(());
@@ -312,14 +312,14 @@ impl RegionSurvey {
 }
 
 /// The tables that an unfinished step links into a region's directory.
-struct Links<'a> {
+struct PendingLinks<'a> {
     /// The region whose log has yet to split this one off.
     parent: Option<&'a RegionSurvey>,
     /// The tables of an incoming snapshot, or of a merge.
     sources: Vec<TableRef>,
 }
 
-impl<'a> Links<'a> {
+impl<'a> PendingLinks<'a> {
     #[compiled_once(?Send)]
     async fn into(evidence: &Evidence<'a>, id: RegionId, has_merge: bool) -> Result<Self, Error> {
         let parent = evidence.regions.iter().find(|it| it.unflushed.children.contains(&id));

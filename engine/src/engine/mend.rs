@@ -1,7 +1,7 @@
 //! The steps with which a region gets rid of its damaged tables (decision 0091).
 
 use super::Engine;
-use super::region::Busy;
+use super::region::BusyGuard;
 use crate::Error;
 use crate::table::Hole;
 use crate::tree::{MendedView, Replacements};
@@ -14,7 +14,7 @@ use std::rc::Rc;
 /// A [`MendedView`] of a region that no structural step changes meanwhile.
 pub struct Mending {
     view: MendedView,
-    _busy: Busy,
+    _busy: BusyGuard,
 }
 
 impl Deref for Mending {

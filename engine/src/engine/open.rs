@@ -18,7 +18,7 @@ use super::survey::{ReadEntry, RegionSurvey};
 use super::{Engine, EngineOptions, Inner};
 use crate::Error;
 use crate::cache::BlockCache;
-use crate::log::{AtGap, Durability, Log, Record, Recovered, RecoveredStream, Unbegun};
+use crate::log::{AtGap, Durability, Log, PendingCleanup, Record, Recovered, RecoveredStream};
 use crate::manifest::{ManifestEdit, TreeState};
 use crate::patience::Patience;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
@@ -59,7 +59,7 @@ pub struct Opening {
     log: Log,
     recovered: Recovered,
     /// `None` once the log takes appends.
-    unbegun: Option<Unbegun>,
+    unbegun: Option<PendingCleanup>,
     /// The regions that were surveyed.
     checked: BTreeMap<RegionId, Checked>,
 }

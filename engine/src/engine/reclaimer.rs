@@ -53,7 +53,7 @@ impl Reclaimer {
         if !is_due || engine.0.closing.get() || self.is_running.replace(true) {
             return;
         }
-        let round = Round { engine: engine.clone() };
+        let round = ReclaimPass { engine: engine.clone() };
         engine.0.maintenance.begin_task();
         spawn_in(Lane::Throughput, async move {
             round.run().await;
@@ -66,11 +66,11 @@ impl Reclaimer {
 }
 
 /// One visit to the changed trees of a core.
-struct Round {
+struct ReclaimPass {
     engine: Engine,
 }
 
-impl Round {
+impl ReclaimPass {
     async fn run(&self) {
         let ids: Vec<_> = self.engine.needs().unexamined.iter().copied().collect();
         let (mut batch, mut bytes) = (Vec::new(), 0);

@@ -7,10 +7,10 @@
 
 use super::Engine;
 use super::edits::ManifestLog;
-use super::file_watch::Seen;
+use super::file_watch::CheckedFiles;
 use super::reclaimer::Schedule;
 use super::stops::Stop;
-use super::throttle::Queue;
+use super::throttle::LeakyBucket;
 use crate::Error;
 use crate::tree::Tree;
 use pinion_types::{LogIndex, RegionId, Term};
@@ -31,8 +31,8 @@ pub(crate) struct OpenRegion {
     pub(crate) compacted: Cell<(LogIndex, Term)>,
     pub(super) schedule: RefCell<Schedule>,
     /// The writers that wait for its compaction.
-    pub(super) writers: Rc<Queue>,
-    pub(super) files_seen: Cell<Seen>,
+    pub(super) writers: Rc<LeakyBucket>,
+    pub(super) files_seen: Cell<CheckedFiles>,
     /// The damage for which the start has stopped it.
     pub(super) stop: Cell<Option<Stop>>,
     /// How many occupy it.
@@ -79,10 +79,10 @@ impl OpenRegion {
     }
 
     /// Occupies it, which no structural step has.
-    pub(crate) fn occupy(self: &Rc<Self>) -> Busy {
+    pub(crate) fn occupy(self: &Rc<Self>) -> BusyGuard {
         assert!(!self.held.get(), "a structural step has the region");
         self.busy.set(self.busy.get() + 1);
-        Busy(self.clone())
+        BusyGuard(self.clone())
     }
 
     /// Removes a file that nobody reads any more, if there is one. Meanwhile the region can be
@@ -111,22 +111,22 @@ impl OpenRegion {
 }
 
 /// Something occupies a region, until this is dropped.
-pub(crate) struct Busy(Rc<OpenRegion>);
+pub(crate) struct BusyGuard(Rc<OpenRegion>);
 
-impl Drop for Busy {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         self.0.busy.set(self.0.busy.get() - 1);
     }
 }
 
 /// A structural step has a region, until this is dropped.
-pub(crate) struct Held {
+pub(crate) struct StructureGuard {
     engine: Engine,
     region: Rc<OpenRegion>,
     is_kept: bool,
 }
 
-impl Held {
+impl StructureGuard {
     /// The region.
     pub(crate) fn region(&self) -> &OpenRegion {
         &self.region
@@ -138,7 +138,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for StructureGuard {
     fn drop(&mut self) {
         if !self.is_kept {
             self.region.let_go();
@@ -152,7 +152,7 @@ impl Engine {
     ///
     /// # Errors
     /// When the region left this core meanwhile, or came back as another.
-    pub(crate) async fn hold(&self, region: &Rc<OpenRegion>) -> Result<Held, Error> {
+    pub(crate) async fn hold(&self, region: &Rc<OpenRegion>) -> Result<StructureGuard, Error> {
         let held = self.hold_for_split(region).await?;
         // After this step another file may have the name of the one that is being removed.
         while region.removing.get() {
@@ -166,10 +166,13 @@ impl Engine {
     ///
     /// # Errors
     /// As [`hold`](Self::hold).
-    pub(crate) async fn hold_for_split(&self, region: &Rc<OpenRegion>) -> Result<Held, Error> {
+    pub(crate) async fn hold_for_split(
+        &self,
+        region: &Rc<OpenRegion>,
+    ) -> Result<StructureGuard, Error> {
         self.wait_until_free(region).await?;
         region.held.set(true);
-        let held = Held { engine: self.clone(), region: region.clone(), is_kept: false };
+        let held = StructureGuard { engine: self.clone(), region: region.clone(), is_kept: false };
         while region.is_busy() {
             pinion_runtime::sleep(IDLE_WAIT).await;
         }
@@ -180,7 +183,7 @@ impl Engine {
     ///
     /// # Errors
     /// As [`hold`](Self::hold).
-    pub(crate) async fn occupy(&self, region: &Rc<OpenRegion>) -> Result<Busy, Error> {
+    pub(crate) async fn occupy(&self, region: &Rc<OpenRegion>) -> Result<BusyGuard, Error> {
         self.wait_until_free(region).await?;
         Ok(region.occupy())
     }

@@ -7,7 +7,7 @@
 //! from which the next start comes to the same end.
 
 use super::edits::{KIND_META, KIND_STATE, LogSink, ManifestLog, payload};
-use super::region::{Held, OpenRegion};
+use super::region::{OpenRegion, StructureGuard};
 use super::statistics::count;
 use super::{Engine, RecoveredRegion};
 use crate::Error;
@@ -139,12 +139,12 @@ impl Engine {
         new: NewTree,
         position: (LogIndex, Term),
         hard_state: (Term, u64, LogIndex),
-    ) -> Result<Made, Error> {
+    ) -> Result<NewRegion, Error> {
         self.make_directory(new.id).await?;
         let (index, term) = position;
         let state =
             TreeState { applied_index: index.0, applied_term: term.0, ..TreeState::default() };
-        Ok(Made::new(new, state, position, hard_state))
+        Ok(NewRegion::new(new, state, position, hard_state))
     }
 
     /// Splits a region whose entry at `position` says so: it keeps what is before `parent`'s new
@@ -195,7 +195,7 @@ impl Engine {
             let generation =
                 there.as_ref().map_or(child.generation, |there| there.region().generation);
             self.link_tables(region.id, child.id, &state, there.is_some()).await?;
-            made.push(Made::new(
+            made.push(NewRegion::new(
                 NewTree { generation, ..child },
                 state,
                 INITIAL_POSITION,
@@ -242,7 +242,7 @@ impl Engine {
     }
 
     /// Holds a child of a split that is on this core already.
-    async fn hold_awaited(&self, id: RegionId) -> Result<Option<Held>, Error> {
+    async fn hold_awaited(&self, id: RegionId) -> Result<Option<StructureGuard>, Error> {
         let Some(there) = self.region(id) else { return Ok(None) };
         let held = self.hold(&there).await?;
         let has_nothing =
@@ -404,7 +404,7 @@ impl Engine {
         fs::sync_dir(&target).await.map_err(|error| Error::io(&target, error))
     }
 
-    async fn open_made(&self, made: Vec<Made>) -> Result<Vec<RecoveredRegion>, Error> {
+    async fn open_made(&self, made: Vec<NewRegion>) -> Result<Vec<RecoveredRegion>, Error> {
         let mut opened = Vec::new();
         for region in made {
             opened.push(self.open_one(region).await?);
@@ -414,8 +414,8 @@ impl Engine {
 
     /// Opens the tree of a region that the log has been given. That cannot be taken back, so that
     /// a shortage is waited for.
-    async fn open_one(&self, made: Made) -> Result<RecoveredRegion, Error> {
-        let Made { new: NewTree { id, generation, meta, .. }, state, position, .. } = made;
+    async fn open_one(&self, made: NewRegion) -> Result<RecoveredRegion, Error> {
+        let NewRegion { new: NewTree { id, generation, meta, .. }, state, position, .. } = made;
         let open =
             async || self.open_region(id, generation, state.clone(), meta.clone(), position).await;
         let what = format_args!("region {id}: opening its tree");
@@ -450,7 +450,7 @@ impl Engine {
 }
 
 /// A region that a step makes, and what of it goes to the log.
-pub(super) struct Made {
+pub(super) struct NewRegion {
     pub(super) new: NewTree,
     state: TreeState,
     /// Behind it the region's log begins.
@@ -460,7 +460,7 @@ pub(super) struct Made {
     meta_payload: Vec<u8>,
 }
 
-impl Made {
+impl NewRegion {
     pub(super) fn new(
         new: NewTree,
         state: TreeState,

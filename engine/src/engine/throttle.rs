@@ -49,7 +49,7 @@ impl fmt::Display for Slowed {
 
 /// A leaky bucket.
 #[derive(Default)]
-pub(super) struct Queue {
+pub(super) struct LeakyBucket {
     /// Bytes of all writers that have joined, and how many of these the rate has let through.
     joined: Cell<f64>,
     passed: Cell<f64>,
@@ -58,7 +58,7 @@ pub(super) struct Queue {
     places: Cell<usize>,
 }
 
-impl Queue {
+impl LeakyBucket {
     /// The wait of a writer behind so many bytes. `None` if it is not worth a timer.
     fn delay(&self, position: f64, bytes_per_second: f64) -> Option<Duration> {
         self.advance(bytes_per_second);
@@ -81,7 +81,7 @@ impl Queue {
 
 /// The time in which at least one writer has waited.
 #[derive(Default)]
-struct Waited {
+struct WaitTime {
     total: Cell<Duration>,
     until: Cell<Instant>,
 }
@@ -89,15 +89,15 @@ struct Waited {
 /// A core's queue for its memtables, and the waits in all its queues.
 #[derive(Default)]
 pub(super) struct Throttle {
-    memtables: Rc<Queue>,
-    for_flushes: Waited,
-    for_compaction: Waited,
+    memtables: Rc<LeakyBucket>,
+    for_flushes: WaitTime,
+    for_compaction: WaitTime,
     last: Cell<Option<(Slowed, Instant)>>,
 }
 
 impl Throttle {
     fn note_wait(&self, cause: Slowed, time: Duration) {
-        let Waited { total, until } = match cause {
+        let WaitTime { total, until } = match cause {
             Slowed::Flushes => &self.for_flushes,
             Slowed::Compaction(_) => &self.for_compaction,
         };
@@ -114,7 +114,7 @@ impl Throttle {
 pub struct WriterPlace {
     engine: Engine,
     cause: Slowed,
-    queue: Rc<Queue>,
+    queue: Rc<LeakyBucket>,
     /// The bytes that have joined before this writer.
     position: f64,
     /// Its own, until its turn.
@@ -199,12 +199,12 @@ impl Engine {
     }
 
     /// The queues that limit the writers of a region now, each with its rate.
-    fn queues_of(&self, region: RegionId) -> impl Iterator<Item = (Rc<Queue>, f64)> {
+    fn queues_of(&self, region: RegionId) -> impl Iterator<Item = (Rc<LeakyBucket>, f64)> {
         let causes = [Slowed::Compaction(region), Slowed::Flushes];
         causes.into_iter().filter_map(|cause| self.limited_queue(cause))
     }
 
-    fn limited_queue(&self, cause: Slowed) -> Option<(Rc<Queue>, f64)> {
+    fn limited_queue(&self, cause: Slowed) -> Option<(Rc<LeakyBucket>, f64)> {
         let rate = self.write_rate(cause)?;
         let queue = match cause {
             Slowed::Flushes => self.0.maintenance.throttle.memtables.clone(),

@@ -13,10 +13,10 @@ mod select;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub(super) use select::{Known, Selection, select};
+pub(super) use select::{KnownHeaders, Selection, select};
 
 use super::format::{BLOCK, GROUP_MAGIC, GroupHeader, SegmentHeader, group_bytes};
-use records::Walk;
+use records::RecordWalk;
 
 /// The least step from one epoch to the next. The epochs last for two billion starts.
 const EPOCH_STEP_MIN: u64 = 1 << 32;
@@ -46,7 +46,7 @@ pub(super) struct Chain {
     follows_header: bool,
 }
 
-struct Finder<'a> {
+struct ChainFinder<'a> {
     bytes: &'a [u8],
     /// The bytes that may still be checksummed in vain.
     budget: usize,
@@ -65,7 +65,7 @@ pub(super) fn is_salted(epoch: u64) -> bool {
 /// All chains in a segment's bytes, whichever log has written them. `due` is the group that belongs
 /// at the start of `bytes`. Its chain is the first one, even if it has no group.
 pub(super) fn find(bytes: &[u8], due: Option<GroupId>) -> Vec<Chain> {
-    let mut finder = Finder { bytes, budget: bytes.len().saturating_mul(CHECKS_MAX) };
+    let mut finder = ChainFinder { bytes, budget: bytes.len().saturating_mul(CHECKS_MAX) };
     let mut chains: Vec<_> = due.map(|id| finder.chain(0, id)).into_iter().collect();
     let mut offset = chains.first().map_or(0, |front| front.end);
     while let Some(rest @ [_, ..]) = bytes.get(offset..) {
@@ -109,7 +109,7 @@ impl Chain {
     }
 }
 
-impl Finder<'_> {
+impl ChainFinder<'_> {
     fn chain(&mut self, start: usize, first: GroupId) -> Chain {
         let before = start.checked_sub(BLOCK).and_then(|offset| self.bytes.get(offset..));
         let follows_header = before.is_some_and(|block| SegmentHeader::decode(block).is_ok());
@@ -139,7 +139,7 @@ impl Finder<'_> {
         if let Some(len) = claimed.filter(|_| GroupHeader::decode(bytes).is_some()) {
             return (len, true);
         }
-        let walk = Walk::new(bytes);
+        let walk = RecordWalk::new(bytes);
         let checked = claimed.unwrap_or(0).max(walk.end()).min(bytes.len());
         self.budget = self.budget.saturating_sub(checked);
         let claimed = claimed.filter(|_| walk.fits_header(bytes));

@@ -6,10 +6,10 @@
 //! repairs it.
 
 use super::archive::{self, MARKER};
-use super::gaps::Gaps;
+use super::gaps::LogGaps;
 use super::slots::Slots;
 use super::stream::Stream;
-use super::{Log, LogEntry, State};
+use super::{Log, LogEntry, LogState};
 use crate::Error;
 use bytes::Bytes;
 use pinion_types::{LogIndex, RegionId, Term};
@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 /// What a log knows of its damage.
 #[derive(Default)]
 pub(super) struct Damage {
-    pub(super) gaps: Gaps,
+    pub(super) gaps: LogGaps,
     /// The slots of streams whose entries the start has found twice, until their runs are checked.
     pub(super) twins: BTreeMap<RegionId, Slots>,
     /// The streams whose last entries may have been in a new gap.
@@ -72,7 +72,7 @@ impl DamagedEntries {
 /// Checks the streams of a log, for a start or for its examination. It changes no file.
 pub(crate) struct Checker<'a> {
     pub(super) directory: &'a Path,
-    pub(super) state: &'a RefCell<State>,
+    pub(super) state: &'a RefCell<LogState>,
 }
 
 impl Checker<'_> {
@@ -252,7 +252,7 @@ impl Log {
     /// The streams in which a read or the scrub has met damage, each with a position behind it. The
     /// owner is to flush and compact them through there, and to give up what they retain.
     pub fn unreadable(&self) -> Vec<(RegionId, LogIndex)> {
-        let State { damage, streams, .. } = &mut *self.0.state.borrow_mut();
+        let LogState { damage, streams, .. } = &mut *self.0.state.borrow_mut();
         damage.unreadable.retain(|id, index| {
             streams.get(id).is_some_and(|it| it.entries_released.min(it.given_up) < *index)
         });

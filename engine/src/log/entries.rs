@@ -1,8 +1,8 @@
 //! Reading entries back: from memory, or from the segments, many with one read.
 
 use super::format::{ENTRY_HEADER, GROUP_HEADER, entry_crc};
-use super::slots::Place;
-use super::{Log, LogEntry, State};
+use super::slots::RecordLocation;
+use super::{Log, LogEntry, LogState};
 use crate::Error;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -24,15 +24,15 @@ const GAP_BYTES_MAX: u64 = 16 << 10;
 const READS_AT_START: usize = 8;
 
 /// An entry that is to be read, with its payload if that is cached.
-struct Slot {
+struct EntryToRead {
     term: Term,
     kind: u8,
-    place: Place,
+    place: RecordLocation,
     cached: Option<Bytes>,
 }
 
 /// Entries that lie near each other in one file.
-struct Span {
+struct EntrySpan {
     segment: u64,
     file: File,
     path: PathBuf,
@@ -42,7 +42,7 @@ struct Span {
     offsets: Vec<u64>,
 }
 
-impl Span {
+impl EntrySpan {
     /// Puts an entry in if it lies closely behind the last one.
     fn take(&mut self, segment: u64, start: u64, end: u64) -> bool {
         let is_near = segment == self.segment
@@ -173,7 +173,7 @@ impl Log {
     }
 
     /// How many of the slots from `first` on come with one read, and with the next, and so on.
-    fn pieces(&self, stream: RegionId, first: LogIndex, slots: &[Slot]) -> Vec<usize> {
+    fn pieces(&self, stream: RegionId, first: LogIndex, slots: &[EntryToRead]) -> Vec<usize> {
         let mut lengths = Vec::new();
         let mut at = 0;
         while at < slots.len() {
@@ -198,13 +198,13 @@ impl Log {
         &self,
         stream: RegionId,
         first: LogIndex,
-        mut slots: Vec<Slot>,
+        mut slots: Vec<EntryToRead>,
     ) -> Result<Vec<LogEntry>, Error> {
         let mut entries = Vec::with_capacity(slots.len());
         while entries.len() < slots.len() {
             let index = LogIndex(first.0 + entries.len() as u64);
             let rest = &mut slots[entries.len()..];
-            if let Slot { term, kind, cached: Some(payload), .. } = &rest[0] {
+            if let EntryToRead { term, kind, cached: Some(payload), .. } = &rest[0] {
                 entries.push(LogEntry {
                     index,
                     term: *term,
@@ -237,8 +237,8 @@ impl Log {
         low: LogIndex,
         high: LogIndex,
         bytes_max: usize,
-    ) -> Result<Vec<Slot>, Error> {
-        let mut slots: Vec<Slot> = Vec::new();
+    ) -> Result<Vec<EntryToRead>, Error> {
+        let mut slots: Vec<EntryToRead> = Vec::new();
         let mut bytes = 0;
         let mut index = low;
         while index < high {
@@ -253,10 +253,10 @@ impl Log {
         Ok(slots)
     }
 
-    fn slot(&self, stream: RegionId, index: LogIndex) -> Result<Slot, Error> {
+    fn slot(&self, stream: RegionId, index: LogIndex) -> Result<EntryToRead, Error> {
         let found = self.with(stream, |stream| {
             let (slot, cached) = (stream.slots.get(index)?, stream.payloads.get(index).cloned());
-            Some(Slot { term: slot.term, kind: slot.kind, place: slot.place, cached })
+            Some(EntryToRead { term: slot.term, kind: slot.kind, place: slot.place, cached })
         });
         found.flatten().ok_or_else(|| self.no_such_entry(stream, index))
     }
@@ -266,7 +266,7 @@ impl Log {
         &self,
         stream: RegionId,
         index: LogIndex,
-        slots: &mut [Slot],
+        slots: &mut [EntryToRead],
     ) -> Result<bool, Error> {
         let before = (slots[0].place, slots[0].term, slots[0].cached.is_some());
         for (behind, slot) in slots.iter_mut().enumerate() {
@@ -281,7 +281,7 @@ impl Log {
         &self,
         stream: RegionId,
         first: LogIndex,
-        slots: &[Slot],
+        slots: &[EntryToRead],
     ) -> Result<Vec<LogEntry>, Error> {
         let span = self.span_of(stream, first, slots)?;
         let len = usize::try_from(span.end - span.start).expect("a read fits into memory");
@@ -302,9 +302,14 @@ impl Log {
         Ok(entries)
     }
 
-    fn span_of(&self, stream: RegionId, first: LogIndex, slots: &[Slot]) -> Result<Span, Error> {
+    fn span_of(
+        &self,
+        stream: RegionId,
+        first: LogIndex,
+        slots: &[EntryToRead],
+    ) -> Result<EntrySpan, Error> {
         let segments = self.0.segments.borrow();
-        let locate = |Place { group, offset, len }: Place| {
+        let locate = |RecordLocation { group, offset, len }: RecordLocation| {
             let (segment, of_group) = segments.place_of(group)?;
             let start = of_group + (GROUP_HEADER + offset as usize - ENTRY_HEADER) as u64;
             let end = start + ENTRY_HEADER as u64 + u64::from(len);
@@ -314,7 +319,7 @@ impl Log {
             locate(slots[0].place).ok_or_else(|| self.no_such_entry(stream, first))?;
         let (number, file) = (segment.number, segment.file.clone());
         let path = segments.path_of(number);
-        let mut span = Span { segment: number, file, path, start, end, offsets: vec![start] };
+        let mut span = EntrySpan { segment: number, file, path, start, end, offsets: vec![start] };
         for slot in slots[1..].iter().take_while(|slot| slot.cached.is_none()) {
             let Some((segment, start, end)) = locate(slot.place) else { break };
             if !span.take(segment.number, start, end) {
@@ -339,7 +344,7 @@ impl Log {
         let entries = self.entries(stream, low, high, bytes_max).await?;
         let through = entries.last().map_or(low.previous(), |entry| entry.index);
         let mut state = self.0.state.borrow_mut();
-        let State { streams, cache, .. } = &mut *state;
+        let LogState { streams, cache, .. } = &mut *state;
         let Some(there) = streams.get_mut(&stream) else { return Ok(through) };
         for LogEntry { index, term, payload, .. } in entries {
             // What was replaced meanwhile is in memory already.
@@ -353,7 +358,7 @@ impl Log {
     }
 }
 
-impl Span {
+impl EntrySpan {
     /// The payload of the entry that begins at `offset`, once it is known to be that entry's.
     fn payload(
         &self,
@@ -361,7 +366,7 @@ impl Span {
         offset: u64,
         stream: RegionId,
         index: LogIndex,
-        slot: &Slot,
+        slot: &EntryToRead,
     ) -> Result<Bytes, Error> {
         let begin = usize::try_from(offset - self.start).expect("a read fits into memory");
         let end = begin + ENTRY_HEADER + slot.place.len as usize;

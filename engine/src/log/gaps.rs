@@ -7,7 +7,7 @@
 
 use super::Log;
 use super::format::{ReadBody, ReadRecord};
-use super::reading::{Reading, Scanned, Visitor, read_all, scan};
+use super::reading::{LogReader, Scanned, Visitor, read_all, scan};
 use crate::Error;
 use pinion_runtime::fs;
 use pinion_types::{CoreId, Term};
@@ -28,7 +28,7 @@ pub(crate) enum AtGap {
 }
 
 /// Lost groups, and where they began.
-pub(super) struct Gap {
+pub(super) struct LogGap {
     pub(super) file: PathBuf,
     pub(super) offset: u64,
     /// `0..0` if the end of the log is lost.
@@ -37,8 +37,8 @@ pub(super) struct Gap {
 
 /// The gaps of a log.
 #[derive(Default)]
-pub(super) struct Gaps {
-    pub(super) found: Vec<Gap>,
+pub(super) struct LogGaps {
+    pub(super) found: Vec<LogGap>,
     /// The note of each new gap, and the file to name for it.
     new: Vec<(PathBuf, PathBuf)>,
     /// The first group of each new gap; [`LOG_END`] if that is not known.
@@ -87,14 +87,14 @@ impl Trail {
     }
 
     /// Whether a new gap may have had the stream's last entries, or some that replaced others.
-    pub(super) fn may_end_in(&self, gaps: &Gaps) -> bool {
+    pub(super) fn may_end_in(&self, gaps: &LogGaps) -> bool {
         let breaks = || self.breaks.iter().chain(&self.between_terms);
         let is_hidden = |start: &u64| breaks().any(|groups| groups.contains(start));
         gaps.new_starts.iter().any(|start| *start > self.group || is_hidden(start))
     }
 }
 
-impl Gaps {
+impl LogGaps {
     pub(super) fn is_empty(&self) -> bool {
         self.found.is_empty() && self.new.is_empty()
     }
@@ -109,10 +109,10 @@ impl Gaps {
     }
 
     /// Compares the gaps with the notes of earlier starts. Outdated notes become useless files.
-    fn new(found: Vec<Gap>, scanned: &mut Scanned) -> Self {
+    fn new(found: Vec<LogGap>, scanned: &mut Scanned) -> Self {
         let (mut notes, mut new) = (std::mem::take(&mut scanned.notes), Vec::new());
         let mut new_starts = Vec::new();
-        for Gap { file, groups, .. } in &found {
+        for LogGap { file, groups, .. } in &found {
             let note = file.with_file_name(format!("{}-{}.{NEW}", groups.start, groups.end));
             let skipped = note.with_extension(SKIPPED);
             if groups.is_empty() || !notes.contains(&skipped) {
@@ -150,7 +150,7 @@ pub(super) async fn read(
     segment_bytes: Option<u64>,
     at_gap: AtGap,
     look: &mut Visitor<'_>,
-) -> Result<(Scanned, Reading, Gaps), Error> {
+) -> Result<(Scanned, LogReader, LogGaps), Error> {
     let mut scanned = scan(directory, core, segment_bytes).await?;
     let resumed: Vec<_> = scanned.notes.iter().filter_map(|note| resumed_at(note)).collect();
     let mut reading = read_all(&scanned.live, &resumed, at_gap, look).await?;
@@ -170,9 +170,13 @@ pub(super) async fn read(
     reading.check_oldest(directory, &scanned.live)?;
     let mut found = std::mem::take(&mut reading.gaps);
     if at_gap == AtGap::Skip && found.last().is_none_or(|gap| !gap.groups.is_empty()) {
-        found.extend(scanned.lost_newest.take().map(|file| Gap { file, offset: 0, groups: 0..0 }));
+        found.extend(scanned.lost_newest.take().map(|file| LogGap {
+            file,
+            offset: 0,
+            groups: 0..0,
+        }));
     }
-    for Gap { file, offset, groups } in &found {
+    for LogGap { file, offset, groups } in &found {
         let lost = if groups.is_empty() {
             "the end of the log is".to_owned()
         } else if scanned.live.iter().any(|it| it.path == *file && it.is_cut()) {
@@ -190,7 +194,7 @@ pub(super) async fn read(
     for (path, what) in &reading.mended {
         log::warn!("{}: {what}", path.display());
     }
-    let gaps = Gaps::new(found, &mut scanned);
+    let gaps = LogGaps::new(found, &mut scanned);
     Ok((scanned, reading, gaps))
 }
 
@@ -221,7 +225,7 @@ mod tests {
             let body = ReadBody::Entry { index, term, kind: 0, offset: 0, len: 0, is_whole: true };
             trail.add(&ReadRecord { stream: RegionId(7), sequence, body }, group);
         }
-        trail.may_end_in(&Gaps { new_starts: vec![3], ..Gaps::default() })
+        trail.may_end_in(&LogGaps { new_starts: vec![3], ..LogGaps::default() })
     }
 
     #[test]

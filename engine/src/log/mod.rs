@@ -62,7 +62,7 @@ pub(crate) use gaps::{AtGap, is_new_gap};
 pub use inspect::{GroupSummary, SegmentSummary, inspect};
 pub(crate) use mend::damaged_bytes;
 pub use recover::{Examined, Recovered, RecoveredStream, examine};
-pub(crate) use recover::{ReadOnly, Unbegun, open, read};
+pub(crate) use recover::{PendingCleanup, ReadOnlyLog, open, read};
 pub use ticket::Ticket;
 pub(crate) use watch::LogWatch;
 
@@ -76,7 +76,7 @@ use format::{ENTRY_HEADER, GROUP_HEADER, RECORD_HEADER};
 use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
 use segments::Segments;
-use slots::{Place, Slot};
+use slots::{RecordLocation, Slot};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -171,7 +171,7 @@ struct Inner {
     directory: PathBuf,
     config: LogConfig,
     epoch: u64,
-    state: RefCell<State>,
+    state: RefCell<LogState>,
     segments: RefCell<Segments>,
     writer: RefCell<Writer>,
     bounds: RefCell<Bounds>,
@@ -201,7 +201,7 @@ struct Inner {
 
 /// The index.
 #[derive(Default)]
-struct State {
+struct LogState {
     streams: HashMap<RegionId, Stream>,
     structures: Vec<(u64, u64, Bytes)>,
     structure_sequence: u64,
@@ -262,7 +262,7 @@ impl Log {
             state.appended_bytes += bytes as u64;
             let append = |record| state.append(record, group, writer.body());
             let count = records.iter().map(append).sum();
-            let State { cache, streams, applied, .. } = &mut *state;
+            let LogState { cache, streams, applied, .. } = &mut *state;
             cache.shrink(self.0.config.cache_bytes, streams, applied, writer.durable_through);
             writer.appended(count, durability)
         };
@@ -441,7 +441,7 @@ impl Log {
     }
 }
 
-impl State {
+impl LogState {
     /// Encodes a record into a group's body, and takes it into the index. Returns the number of
     /// records that it has encoded.
     fn append(&mut self, record: &Record<'_>, group: u64, body: &mut Vec<u8>) -> usize {
@@ -472,7 +472,7 @@ impl State {
                 let len = u32::try_from(payload.len()).expect("a record fits into a segment");
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
-                let place = Place { group, offset, len };
+                let place = RecordLocation { group, offset, len };
                 stream.slots.put(index, Slot { term, kind, sequence, place, is_whole: true });
                 if !stream.substitutes.is_empty() {
                     stream.substitutes.split_off(&index);

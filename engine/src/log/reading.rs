@@ -1,15 +1,15 @@
 //! Reading the groups of a log's files in their order, and telling damage from a torn tail.
 
-use super::chains::{self, GroupId, Known};
+use super::chains::{self, GroupId, KnownHeaders};
 use super::format::{
     BLOCK, BadHeader, GroupHeader, ReadRecord, SegmentHeader, VERSION, decode_records, group_bytes,
     segment_name, segment_number,
 };
-use super::gaps::{AtGap, Gap, is_note};
+use super::gaps::{AtGap, LogGap, is_note};
 use super::mend::{is_nearly_header, without_damaged_entries};
 use super::replay::Replay;
 use super::segments::PROVISIONAL;
-use super::window::Window;
+use super::window::SegmentWindow;
 use crate::Error;
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, File, OpenOptions};
@@ -18,7 +18,7 @@ use pinion_types::cold_sort::ColdSort as _;
 use std::path::{Path, PathBuf};
 
 /// A segment as its file's header describes it.
-pub(super) struct Found {
+pub(super) struct FoundSegment {
     pub(super) path: PathBuf,
     pub(super) header: SegmentHeader,
     /// The header is damaged, and known all the same.
@@ -27,7 +27,7 @@ pub(super) struct Found {
     pub(super) len: u64,
 }
 
-impl Found {
+impl FoundSegment {
     pub(super) fn is_cut(&self) -> bool {
         self.len < self.header.size
     }
@@ -49,15 +49,15 @@ pub(super) struct FoundGroup {
 /// that was durable, it begins again, and uses what it can of that group. `resumed` are the groups
 /// at which earlier starts have gone on behind a gap.
 pub(super) async fn read_all(
-    live: &[Found],
+    live: &[FoundSegment],
     resumed: &[u64],
     at_gap: AtGap,
     look: &mut Visitor<'_>,
-) -> Result<Reading, Error> {
+) -> Result<LogReader, Error> {
     let first = live.first().map_or(1, |first| first.header.first_group);
     let mut known_durable = 0;
     loop {
-        let mut reading = Reading::new(first, known_durable, at_gap);
+        let mut reading = LogReader::new(first, known_durable, at_gap);
         reading.resumed = resumed.to_vec();
         for segment in live.iter().filter(|segment| segment.is_mended) {
             let what = "the header is damaged, and follows from what is behind it";
@@ -75,7 +75,7 @@ pub(super) async fn read_all(
 /// What is in a log's directory.
 pub(super) struct Scanned {
     /// The live segments, oldest first.
-    pub(super) live: Vec<Found>,
+    pub(super) live: Vec<FoundSegment>,
     /// Whether the file that comes next is ready.
     pub(super) ready: bool,
     /// Files that are of no use.
@@ -96,7 +96,7 @@ pub(super) async fn scan(
     core: CoreId,
     segment_bytes: Option<u64>,
 ) -> Result<Scanned, Error> {
-    let mut found: Vec<Found> = Vec::new();
+    let mut found: Vec<FoundSegment> = Vec::new();
     let (mut free, mut useless, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for entry in crate::engine::entries(directory).await? {
         let path = directory.join(&entry.name);
@@ -108,13 +108,13 @@ pub(super) async fn scan(
         let Some(number) = segment_number(&entry.name) else { continue };
         match read_header(&path, number, core).await? {
             Some((header, is_mended)) => {
-                found.push(Found { path, header, is_mended, len: entry.len });
+                found.push(FoundSegment { path, header, is_mended, len: entry.len });
             }
             None => free.push((number, path, entry.len)),
         }
     }
     found.cold_sort_by_key(|segment| segment.header.number);
-    let breaks = |pair: &[Found]| pair[0].header.number + 1 != pair[1].header.number;
+    let breaks = |pair: &[FoundSegment]| pair[0].header.number + 1 != pair[1].header.number;
     // Files are used again oldest first, so that a hole among the numbers is a file that was lost.
     let mut missing = None;
     if let Some(position) = found.windows(2).rposition(breaks) {
@@ -151,7 +151,7 @@ pub(super) async fn scan(
 
 /// Whether a file without a header has a group of segment `number` that is known to be durable.
 async fn has_durable_group(path: &Path, number: u64) -> Result<bool, Error> {
-    let (mut window, mut offset, mut first) = (Window::open(path).await?, BLOCK, u64::MAX);
+    let (mut window, mut offset, mut first) = (SegmentWindow::open(path).await?, BLOCK, u64::MAX);
     while let bytes @ [_, ..] = window.group(offset, number).await? {
         if let Some((group, _)) = GroupHeader::decode(bytes).filter(|it| it.0.segment == number) {
             first = first.min(group.number);
@@ -230,7 +230,7 @@ async fn header_from_groups(
 }
 
 /// Reading groups in the order of their numbers.
-pub(super) struct Reading {
+pub(super) struct LogReader {
     pub(super) first: u64,
     /// The number of the next group.
     pub(super) next: u64,
@@ -244,7 +244,7 @@ pub(super) struct Reading {
     pub(super) oldest_when_idle: u64,
     at_gap: AtGap,
     resumed: Vec<u64>,
-    pub(super) gaps: Vec<Gap>,
+    pub(super) gaps: Vec<LogGap>,
     /// Groups behind the hole.
     pub(super) cut: u64,
     /// Up to here a group says that groups are durable.
@@ -255,7 +255,7 @@ pub(super) struct Reading {
     pub(super) mended: Vec<(PathBuf, String)>,
 }
 
-impl Reading {
+impl LogReader {
     fn new(first: u64, known_durable: u64, at_gap: AtGap) -> Self {
         Self {
             first,
@@ -274,7 +274,11 @@ impl Reading {
         }
     }
 
-    async fn read_segments(&mut self, live: &[Found], look: &mut Visitor<'_>) -> Result<(), Error> {
+    async fn read_segments(
+        &mut self,
+        live: &[FoundSegment],
+        look: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
         for position in 0..live.len() {
             self.read_segment(live, position, look).await?;
             let void_from = live[position + 1..].iter().map(|later| later.header.first_group).min();
@@ -293,12 +297,12 @@ impl Reading {
     /// Reads a segment, as much of it as counts.
     async fn read_segment(
         &mut self,
-        live: &[Found],
+        live: &[FoundSegment],
         position: usize,
         look: &mut Visitor<'_>,
     ) -> Result<(), Error> {
         let segment = &live[position];
-        let mut window = Window::open(&segment.path).await?;
+        let mut window = SegmentWindow::open(&segment.path).await?;
         let first_group = segment.header.first_group;
         let is_later_epoch = position > 0 && segment.header.epoch > live[position - 1].header.epoch;
         if first_group > self.next {
@@ -347,14 +351,14 @@ impl Reading {
     /// bytes. Returns how many bytes later the next group begins, if it is in this segment.
     fn skip_gap(
         &mut self,
-        live: &[Found],
+        live: &[FoundSegment],
         position: usize,
         offset: usize,
         rest: &[u8],
     ) -> Option<usize> {
         let (segment, offset, next) = (&live[position], offset as u64, self.next);
         let number = segment.header.number;
-        let gap = |groups| Gap { file: segment.path.clone(), offset, groups };
+        let gap = |groups| LogGap { file: segment.path.clone(), offset, groups };
         if self.at_gap == AtGap::Refuse {
             return None;
         }
@@ -381,7 +385,7 @@ impl Reading {
     /// The group that is due, if it begins at `offset`, from where `rest` has the bytes.
     fn group_at(
         &mut self,
-        live: &[Found],
+        live: &[FoundSegment],
         position: usize,
         offset: usize,
         rest: &[u8],
@@ -424,14 +428,15 @@ impl Reading {
     /// with its offset in `rest`. Other groups there are parts of values.
     fn groups_behind(
         &self,
-        live: &[Found],
+        live: &[FoundSegment],
         position: usize,
         rest: &[u8],
     ) -> Vec<(usize, GroupHeader)> {
         let SegmentHeader { epoch, number: segment, first_group, .. } = live[position].header;
         let due = GroupId { epoch, segment, number: self.next.max(first_group) };
         let later = live.get(position + 1).map(|later| GroupId::first_of(&later.header));
-        let known = Known { segment, epochs: Some(epoch..=epoch), later, resumed: &self.resumed };
+        let known =
+            KnownHeaders { segment, epochs: Some(epoch..=epoch), later, resumed: &self.resumed };
         let own = chains::select(&chains::find(rest, Some(due)), rest.len(), &known).chains;
         let offsets = own.into_iter().flat_map(|chain| chain.offsets);
         let sound = offsets.filter_map(|at| Some((at, GroupHeader::decode(&rest[at..])?.0)));
@@ -441,10 +446,10 @@ impl Reading {
     /// Looks behind the end for groups that say that what is missing was durable.
     async fn check_behind(
         &mut self,
-        live: &[Found],
+        live: &[FoundSegment],
         position: usize,
         from: usize,
-        window: &mut Window<'_>,
+        window: &mut SegmentWindow<'_>,
     ) -> Result<(), Error> {
         let segment = &live[position];
         let SegmentHeader { epoch, number, .. } = segment.header;
@@ -459,7 +464,7 @@ impl Reading {
                 _ => offset += BLOCK,
             }
         }
-        let mut window = Window::open(&segment.path).await?;
+        let mut window = SegmentWindow::open(&segment.path).await?;
         let behind = self.groups_behind(live, position, window.rest(from).await?);
         self.cut += behind.len() as u64;
         let proven = behind.iter().map(|(_, group)| group.durable_through).max().unwrap_or(0);
@@ -469,13 +474,17 @@ impl Reading {
         }
     }
 
-    fn damaged(&self, segment: &Found, offset: usize, durable_through: u64) -> Error {
+    fn damaged(&self, segment: &FoundSegment, offset: usize, durable_through: u64) -> Error {
         let file = segment.path.clone();
         Error::LogDamaged { file, offset: offset as u64, group: self.next, durable_through }
     }
 
     /// The last group names the oldest segment that was in use: it must be there.
-    pub(super) fn check_oldest(&self, directory: &Path, live: &[Found]) -> Result<(), Error> {
+    pub(super) fn check_oldest(
+        &self,
+        directory: &Path,
+        live: &[FoundSegment],
+    ) -> Result<(), Error> {
         match live.first() {
             Some(first) if self.oldest > 0 && first.header.number > self.oldest => {
                 Err(Error::SegmentMissing { directory: directory.to_owned(), number: self.oldest })

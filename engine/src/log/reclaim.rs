@@ -6,8 +6,8 @@
 //! flushed and their stream compacted (`oldest_unreleased`, `small_holder`).
 
 use super::format::{GROUP_HEADER, Record};
-use super::slots::{Place, Slot};
-use super::{Durability, Log, State};
+use super::slots::{RecordLocation, Slot};
+use super::{Durability, Log, LogState};
 use crate::Error;
 use bytes::Bytes;
 use pinion_types::{LogIndex, RegionId};
@@ -27,7 +27,7 @@ enum Rewrite {
     Anchor(RegionId),
     Edit(RegionId, u64),
     Structure(u64),
-    Entry(RegionId, LogIndex, Place),
+    Entry(RegionId, LogIndex, RecordLocation),
 }
 
 impl Log {
@@ -240,7 +240,7 @@ impl Log {
     }
 }
 
-impl State {
+impl LogState {
     /// Encodes a stream's anchor as a compact record, which the present one then supersedes again.
     /// Returns the number of records.
     fn write_anchor(&mut self, stream: RegionId, group: u64, body: &mut Vec<u8>) -> usize {
@@ -310,7 +310,7 @@ impl State {
                     .encode(sequence, body);
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
-                let place = Place { group, offset, len: place.len };
+                let place = RecordLocation { group, offset, len: place.len };
                 stream.slots.update(*index, |slot| slot.place = place);
                 // The disk does not have it at that place yet.
                 if stream.payloads.get(*index).is_none() {
@@ -339,7 +339,7 @@ mod tests {
         machine::block_on(async move {
             let config = LogConfig { segment_bytes: 64 << 10, ..LogConfig::default() };
             let (log, _) = Log::open(&directory, config).await.unwrap();
-            let elsewhere = Place { group: 1, offset: 0, len: 1 };
+            let elsewhere = RecordLocation { group: 1, offset: 0, len: 1 };
             let rewritten =
                 pin!(log.rewrite(vec![Rewrite::Entry(RegionId(1), LogIndex(1), elsewhere)]));
             let late = pin!(pinion_runtime::sleep(Duration::from_secs(5)));

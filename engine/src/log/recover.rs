@@ -22,7 +22,7 @@ use super::reading::{FoundGroup, Scanned};
 use super::segments::{Segment, Segments, Spare};
 use super::stream::Stream;
 use super::writer::Writer;
-use super::{Inner, Log, LogConfig, LogEntry, State};
+use super::{Inner, Log, LogConfig, LogEntry, LogState};
 use crate::Error;
 use bytes::Bytes;
 use pinion_runtime::compiled_once;
@@ -83,16 +83,16 @@ pub struct RecoveredStream {
 /// Whatever [`Log::open`] would refuse: damage below what was acknowledged, a missing segment,
 /// another format.
 pub async fn examine(directory: &Path, core: CoreId) -> Result<Examined, Error> {
-    Ok(ReadOnly::examine(directory, core, AtGap::Refuse).await?.0)
+    Ok(ReadOnlyLog::examine(directory, core, AtGap::Refuse).await?.0)
 }
 
 /// The index of a log that was read and not opened.
-pub(crate) struct ReadOnly {
+pub(crate) struct ReadOnlyLog {
     directory: PathBuf,
-    state: RefCell<State>,
+    state: RefCell<LogState>,
 }
 
-impl ReadOnly {
+impl ReadOnlyLog {
     pub(crate) fn checker(&self) -> Checker<'_> {
         Checker { directory: &self.directory, state: &self.state }
     }
@@ -147,7 +147,7 @@ pub(crate) async fn open(
 }
 
 /// What is to be done to the files of a log before anything is appended.
-pub(crate) struct Unbegun {
+pub(crate) struct PendingCleanup {
     useless: Vec<PathBuf>,
     /// Whether the file after the live segments is ready.
     is_spare_ready: bool,
@@ -156,14 +156,14 @@ pub(crate) struct Unbegun {
     next_group: u64,
 }
 
-/// Reads the log in `directory`, and changes nothing. Until [`Unbegun::begin`], entries can be read
-/// but not appended. A directory that is missing counts as empty.
+/// Reads the log in `directory`, and changes nothing. Until [`PendingCleanup::begin`], entries can
+/// be read but not appended. A directory that is missing counts as empty.
 #[compiled_once(?Send)]
 pub(crate) async fn read(
     directory: &Path,
     config: LogConfig,
     at_gap: AtGap,
-) -> Result<(Log, Recovered, Unbegun), Error> {
+) -> Result<(Log, Recovered, PendingCleanup), Error> {
     let (core, bytes) = (config.core, Some(config.segment_bytes));
     let (Scanned { live, ready, useless, .. }, reading, gaps) =
         gaps::read(directory, core, bytes, at_gap, &mut |_, _| {}).await?;
@@ -194,7 +194,7 @@ pub(crate) async fn read(
     }
     segments.last_number = live.last().map_or(0, |last| last.header.number);
     let next_group = reading.next;
-    let unbegun = Unbegun { useless, is_spare_ready: ready, needs_sync, next_group };
+    let unbegun = PendingCleanup { useless, is_spare_ready: ready, needs_sync, next_group };
     let mut state = reading.replay.finish(gaps);
     let (archive, _) = archive::load(directory, &mut state).await?;
     let recovered = state.recovered(reading.cut);
@@ -225,7 +225,7 @@ pub(crate) async fn read(
     Ok((log, recovered, unbegun))
 }
 
-impl Unbegun {
+impl PendingCleanup {
     /// Makes the log ready for appends.
     #[compiled_once(?Send)]
     pub(crate) async fn begin(self, log: &Log) -> Result<(), Error> {
@@ -315,7 +315,7 @@ async fn reopen(path: &Path, data_sync: bool) -> Result<File, Error> {
     options.open(path).await.map_err(|source| Error::io(path, source))
 }
 
-impl State {
+impl LogState {
     fn recovered(&self, cut_groups: u64) -> Recovered {
         let streams = self.streams.iter().map(|(id, stream)| (*id, stream.recovered()));
         let structures = self.structures.iter().map(|(_, _, payload)| payload.clone());

@@ -23,9 +23,9 @@ use super::{LogEntry, is_new_gap};
 use crate::engine::salvage::Flush;
 use crate::table::remains::ReadAt;
 use bytes::Bytes;
-use order::Order;
+use order::LogOrder;
 use pinion_types::{CoreId, LogIndex, RegionId};
-use segment::{EntryCopy, Group, Neighbours, Origin, Segment};
+use segment::{EntryCopy, Group, Neighbours, Origin, SegmentRemains};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -88,7 +88,7 @@ impl LogRemains {
             let read = || read_at(path, 0, usize::try_from(*len).map_err(io::Error::other)?);
             let mut corrections = Vec::new();
             if let Some(number) = segment_number(&name) {
-                match Segment::scan(&read()?, number, self.files.len(), &neighbours) {
+                match SegmentRemains::scan(&read()?, number, self.files.len(), &neighbours) {
                     Ok(segment) => {
                         corrections.extend(segment.groups.iter().filter_map(|it| it.correction));
                         segments.push(segment);
@@ -106,7 +106,7 @@ impl LogRemains {
             }
             self.files.push(LogFile { path: path.clone(), corrections });
         }
-        let order = Order::new(&segments, &passed_gaps, durable, losses);
+        let order = LogOrder::new(&segments, &passed_gaps, durable, losses);
         self.add_records(core, segments, &order);
         Ok(order.losses)
     }
@@ -124,7 +124,7 @@ impl LogRemains {
         Ok(neighbours)
     }
 
-    fn add_records(&mut self, core: CoreId, segments: Vec<Segment>, order: &Order) {
+    fn add_records(&mut self, core: CoreId, segments: Vec<SegmentRemains>, order: &LogOrder) {
         let mut live = BTreeMap::<RegionId, LiveRecords>::new();
         for segment in segments {
             for (stream, copy) in segment.loose {

@@ -3,10 +3,10 @@
 //! Records count in the order of their sequences, which is not that of the files. They are
 //! collected by stream, one segment at a time, without the hard states that are superseded.
 
-use super::State;
+use super::LogState;
 use super::format::{ReadBody, ReadRecord};
-use super::gaps::{Gaps, Trail};
-use super::slots::{Place, Slot, Slots};
+use super::gaps::{LogGaps, Trail};
+use super::slots::{RecordLocation, Slot, Slots};
 use super::stream::{Latest, Stream};
 use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{LogIndex, RegionId};
@@ -38,7 +38,7 @@ impl Replay {
         match body {
             ReadBody::Entry { index, term, kind, offset, len, is_whole } => {
                 let [offset, len] = [offset, len].map(|it| it.try_into().expect("a group fits"));
-                let place = Place { group, offset, len };
+                let place = RecordLocation { group, offset, len };
                 records.entries.push((index, Slot { term, kind, sequence, place, is_whole }));
             }
             ReadBody::HardState { .. } => {
@@ -50,8 +50,8 @@ impl Replay {
         }
     }
 
-    pub(super) fn finish(self, gaps: Gaps) -> State {
-        let mut state = State::default();
+    pub(super) fn finish(self, gaps: LogGaps) -> LogState {
+        let mut state = LogState::default();
         for (id, Records { mut entries, hard_state, mut others, trail }) in self.0 {
             if trail.may_end_in(&gaps) {
                 state.damage.open_ends.insert(id);
@@ -89,7 +89,7 @@ impl Replay {
 /// The entries that lead up to the last one without a hole. Those before a hole were released, and
 /// a later entry takes the place of all from its position on. In a log with gaps, a hole may be
 /// lost entries instead, and gets damaged slots.
-fn slots_of(mut entries: Vec<(LogIndex, Slot)>, gaps: &Gaps) -> Slots {
+fn slots_of(mut entries: Vec<(LogIndex, Slot)>, gaps: &LogGaps) -> Slots {
     let mut lowest = LogIndex(u64::MAX);
     entries.reverse();
     entries.retain(|(index, _)| {
@@ -108,7 +108,7 @@ fn slots_of(mut entries: Vec<(LogIndex, Slot)>, gaps: &Gaps) -> Slots {
     slots
 }
 
-impl State {
+impl LogState {
     fn replay(&mut self, id: RegionId, sequence: u64, group: u64, body: ReadBody) {
         if let ReadBody::Structure(payload) = body {
             self.structure_sequence = sequence;

@@ -4,7 +4,7 @@
 //! those are new, and then move to the archive. They are never a reason to flush, and they may be
 //! given up at any time: the member then gets a snapshot.
 
-use super::archive::Job;
+use super::archive::ArchiveJob;
 use super::stream::{Stream, UNTOLD};
 use super::{Log, LogEntry};
 use crate::Error;
@@ -153,7 +153,7 @@ impl Log {
     }
 
     /// The entries that others need, and that should leave their segments now.
-    pub(super) fn job_for_others(&self) -> Option<Job> {
+    pub(super) fn job_for_others(&self) -> Option<ArchiveJob> {
         // After a start it takes an election to learn that nobody needs them.
         let is_urgent = self.live_bytes() / 2 > self.0.bounds.borrow().replay_bytes_max;
         let counts = |stream: &Stream| is_urgent || stream.needed_from != UNTOLD;
@@ -169,7 +169,7 @@ impl Log {
     }
 
     /// The job for those streams that `counts`, if others need entries of them below a group.
-    fn job_of_needed(&self, end: u64, counts: impl Fn(&Stream) -> bool) -> Option<Job> {
+    fn job_of_needed(&self, end: u64, counts: impl Fn(&Stream) -> bool) -> Option<ArchiveJob> {
         let state = self.0.state.borrow();
         let streams = state.streams.iter().take_while(|_| self.0.retains.get());
         let needed = streams.filter(|(id, stream)| {
@@ -179,6 +179,6 @@ impl Log {
                 && from < state.archivable(**id, stream, end)
         });
         let streams: Vec<_> = needed.map(|(id, _)| *id).collect();
-        (!streams.is_empty()).then_some(Job { end, streams })
+        (!streams.is_empty()).then_some(ArchiveJob { end, streams })
     }
 }

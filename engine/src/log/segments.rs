@@ -70,7 +70,7 @@ pub(super) struct Spare {
 
 /// How fast a new segment is filled with zeros.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Pace {
+enum FillRate {
     /// With pauses, because groups are being written.
     Slow,
     /// Like any other large write.
@@ -90,7 +90,7 @@ pub(super) enum Shortage {
 
 /// A segment that is not needed, as far as memory knows.
 #[derive(Clone, Copy)]
-struct Dead {
+struct DeadSegment {
     number: u64,
     /// 0 if the file is lost, so that it is removed and not used again.
     size: u64,
@@ -125,7 +125,7 @@ pub(super) struct Segments {
     /// new ones have: an entry of a store with larger segments.
     needed: u64,
     /// Dead segments, whose files still have their old names.
-    dead: VecDeque<Dead>,
+    dead: VecDeque<DeadSegment>,
     /// The highest number that a file has.
     pub(super) last_number: u64,
     pub(super) preparing: bool,
@@ -296,7 +296,7 @@ impl Segments {
         let Some(segment) = self.live.pop_front() else { return };
         let Segment { number, size, .. } = segment;
         let size = if number <= self.losses.through { 0 } else { size };
-        self.dead.push_back(Dead { number, size, is_leaving: false, superseded_through });
+        self.dead.push_back(DeadSegment { number, size, is_leaving: false, superseded_through });
         let next = self.live.front().map_or(self.first_group, |segment| segment.first_group);
         while self.first_group < next && self.groups.pop_front().is_some() {
             self.first_group += 1;
@@ -306,14 +306,14 @@ impl Segments {
     /// How many of the dead segments, the oldest of them, can go or be used again: a durable group
     /// says that they are not needed, and what superseded their records is durable too.
     fn reusable(&self, durable: Durable) -> usize {
-        let is_reusable = |dead: &&Dead| {
+        let is_reusable = |dead: &&DeadSegment| {
             dead.number < durable.oldest && dead.superseded_through <= durable.through
         };
         self.dead.iter().take_while(is_reusable).count()
     }
 
     /// The oldest dead segment, if it is not needed any more.
-    fn next_free(&self, durable: Durable) -> Option<Dead> {
+    fn next_free(&self, durable: Durable) -> Option<DeadSegment> {
         self.dead.front().copied().filter(|_| self.reusable(durable) > 0)
     }
 
@@ -321,7 +321,7 @@ impl Segments {
     fn surplus(&self, durable: Durable) -> usize {
         let free = self.reusable(durable);
         // The setting has changed since they were made.
-        let has_size = |dead: &Dead| dead.size == self.segment_bytes;
+        let has_size = |dead: &DeadSegment| dead.size == self.segment_bytes;
         if let Some(last) = self.dead.iter().take(free).rposition(|dead| !has_size(dead)) {
             return last + 1;
         }
@@ -524,11 +524,11 @@ impl Log {
         }
     }
 
-    fn pace(&self) -> Pace {
+    fn pace(&self) -> FillRate {
         if self.0.segments.borrow().is_in_hurry() {
-            return Pace::Hurried;
+            return FillRate::Hurried;
         }
-        if self.0.writer.borrow().is_idle_for(IDLE_AFTER) { Pace::Free } else { Pace::Slow }
+        if self.0.writer.borrow().is_idle_for(IDLE_AFTER) { FillRate::Free } else { FillRate::Slow }
     }
 
     /// Removes dead segments that are not needed to be written again; one after the other, oldest
@@ -580,18 +580,18 @@ impl Log {
         file.allocate(bytes).await?;
         let (mut offset, mut zeros) = (0, None);
         while offset < bytes {
-            let len_max = if self.pace() == Pace::Slow { SLOW_FILL_BYTES } else { FILL_BYTES };
+            let len_max = if self.pace() == FillRate::Slow { SLOW_FILL_BYTES } else { FILL_BYTES };
             let len = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(len_max);
             let same = zeros.filter(|zeros: &Buffer| zeros.len() == len);
             zeros = Some(file.write_at(same.unwrap_or_else(|| Buffer::zeroed(len)), offset).await?);
             offset += len as u64;
             match self.pace() {
-                Pace::Slow => {
+                FillRate::Slow => {
                     let gap = self.wait_for_gap(now() + FILL_PAUSE);
                     select(pin!(gap), pin!(sleep(IDLE_AFTER))).await;
                 }
-                Pace::Free => {}
-                Pace::Hurried => fs::hurry_large_writes(),
+                FillRate::Free => {}
+                FillRate::Hurried => fs::hurry_large_writes(),
             }
         }
         file.sync_data().await

@@ -14,7 +14,7 @@ const DOUBLING_MAX: usize = 32;
 
 /// Where a record is: its group, and where in the group's body its payload begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RecordLocation {
     pub(super) group: u64,
     pub(super) offset: u32,
     pub(super) len: u32,
@@ -26,13 +26,13 @@ pub(super) struct Slot {
     pub(super) term: Term,
     pub(super) kind: u8,
     pub(super) sequence: u64,
-    pub(super) place: Place,
+    pub(super) place: RecordLocation,
     /// Whether the payload is undamaged, as far as the last start has seen.
     pub(super) is_whole: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Packed {
+struct PackedSlot {
     group: u64,
     offset: u32,
     len: u32,
@@ -44,7 +44,7 @@ struct Packed {
 
 /// What the entries from `first` to the next base have in common.
 #[derive(Clone, Copy, Debug)]
-struct Base {
+struct SlotBase {
     first: LogIndex,
     term: Term,
     sequence: u64,
@@ -55,8 +55,8 @@ struct Base {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
     first: LogIndex,
-    packed: VecDeque<Packed>,
-    bases: VecDeque<Base>,
+    packed: VecDeque<PackedSlot>,
+    bases: VecDeque<SlotBase>,
     /// Bytes of all payloads, counted from some slot on.
     bytes: u64,
     /// From this position on the groups ascend.
@@ -78,13 +78,15 @@ impl Slots {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.packed.capacity() * size_of::<Packed>() + self.bases.capacity() * size_of::<Base>()
+        self.packed.capacity() * size_of::<PackedSlot>()
+            + self.bases.capacity() * size_of::<SlotBase>()
     }
 
     pub(super) fn get(&self, index: LogIndex) -> Option<Slot> {
-        let (base, &Packed { group, offset, len, sequence, kind, is_whole, .. }) =
+        let (base, &PackedSlot { group, offset, len, sequence, kind, is_whole, .. }) =
             self.find(index)?;
-        let (sequence, place) = (base.sequence + u64::from(sequence), Place { group, offset, len });
+        let (sequence, place) =
+            (base.sequence + u64::from(sequence), RecordLocation { group, offset, len });
         Some(Slot { term: base.term, kind, sequence, place, is_whole })
     }
 
@@ -151,7 +153,8 @@ impl Slots {
             self.packed.truncate(self.count_before(index));
             self.bases.retain(|base| base.first < index);
         }
-        let Slot { term, kind, sequence, place: Place { group, offset, len }, is_whole } = slot;
+        let Slot { term, kind, sequence, place: RecordLocation { group, offset, len }, is_whole } =
+            slot;
         if self.packed.back().is_some_and(|before| before.group > group) {
             self.ordered_from = index;
         }
@@ -161,14 +164,19 @@ impl Slots {
         });
         if distances.is_none() {
             self.bases.reserve_exact(1);
-            self.bases.push_back(Base { first: index, term, sequence, bytes_before: self.bytes });
+            self.bases.push_back(SlotBase {
+                first: index,
+                term,
+                sequence,
+                bytes_before: self.bytes,
+            });
         }
         if self.packed.len() == self.packed.capacity() {
             let len = self.packed.len();
             self.packed.reserve_exact((len / GROWTH_PART).max(len.clamp(GROWTH_MIN, DOUBLING_MAX)));
         }
         let (sequence, bytes_before) = distances.unwrap_or_default();
-        self.packed.push_back(Packed {
+        self.packed.push_back(PackedSlot {
             group,
             offset,
             len,
@@ -187,7 +195,7 @@ impl Slots {
             && !self.is_empty()
             && let Some(last) = self.get(self.end().previous())
         {
-            let (sequence, place) = (last.sequence + 1, Place { len: 0, ..last.place });
+            let (sequence, place) = (last.sequence + 1, RecordLocation { len: 0, ..last.place });
             self.put(self.end(), Slot { kind: 0, sequence, place, is_whole: false, ..last });
         }
     }
@@ -196,12 +204,12 @@ impl Slots {
     pub(super) fn update(&mut self, index: LogIndex, change: impl FnOnce(&mut Slot)) {
         let Some(mut slot) = self.get(index) else { return };
         change(&mut slot);
-        let Slot { kind, place: Place { group, offset, len }, is_whole, .. } = slot;
+        let Slot { kind, place: RecordLocation { group, offset, len }, is_whole, .. } = slot;
         let at = self.count_before(index);
         if group != self.packed[at].group {
             self.ordered_from = self.ordered_from.max(index.next());
         }
-        self.packed[at] = Packed { group, offset, len, kind, is_whole, ..self.packed[at] };
+        self.packed[at] = PackedSlot { group, offset, len, kind, is_whole, ..self.packed[at] };
     }
 
     pub(super) fn set_all_whole(&mut self) {
@@ -233,7 +241,7 @@ impl Slots {
         found.map_or(self.bytes, |(base, slot)| base.bytes_before + u64::from(slot.bytes_before))
     }
 
-    fn find(&self, index: LogIndex) -> Option<(&Base, &Packed)> {
+    fn find(&self, index: LogIndex) -> Option<(&SlotBase, &PackedSlot)> {
         let packed = self.packed.get(usize::try_from(index.0.checked_sub(self.first.0)?).ok()?)?;
         let base = match self.bases.back()? {
             last if last.first <= index => last,
@@ -270,7 +278,8 @@ mod tests {
                     step => {
                         let index = if step == 2 { index } else { end };
                         sequence += 1 + random_u64() % 20_000;
-                        let place = Place { group, offset: 7, len: (random_u64() >> 34) as u32 };
+                        let place =
+                            RecordLocation { group, offset: 7, len: (random_u64() >> 34) as u32 };
                         let term = Term(group / 50);
                         let slot = Slot { term, kind: 1, sequence, place, is_whole: true };
                         slots.put(index, slot);

@@ -4,7 +4,7 @@
 //! archive the same entries leave room within the bound for many times as many.
 
 use super::Log;
-use super::archive::Job;
+use super::archive::ArchiveJob;
 
 /// A flush is small if its entries have less than one part in so many of a segment. Too small: the
 /// log is written twice for tables that would be large enough.
@@ -15,7 +15,7 @@ const SMALL_FLUSHES_MIN: usize = 16;
 impl Log {
     /// The entries of the oldest segment that is held, if the log is past its bound, most of them
     /// would go into small flushes, and the archive saves a third of the segment.
-    pub(super) fn job_instead_of_flushes(&self) -> Option<Job> {
+    pub(super) fn job_instead_of_flushes(&self) -> Option<ArchiveJob> {
         if self.replay_excess() == 0 {
             return None;
         }
@@ -42,6 +42,6 @@ impl Log {
         let is_worth = small_flushes >= SMALL_FLUSHES_MIN
             && 2 * small_bytes > bytes
             && 3 * bytes <= 2 * segment_bytes;
-        is_worth.then_some(Job { end, streams })
+        is_worth.then_some(ArchiveJob { end, streams })
     }
 }

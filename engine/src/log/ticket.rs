@@ -10,9 +10,9 @@ use std::task::{Context, Poll, Waker};
 
 /// Done when what was appended is as durable as it was asked to be.
 #[must_use = "an append is durable when its ticket is done"]
-pub struct Ticket(Inside);
+pub struct Ticket(TicketState);
 
-enum Inside {
+enum TicketState {
     Done,
     Refused(Option<Error>),
     Waiting(Rc<GroupState>),
@@ -20,23 +20,23 @@ enum Inside {
 
 impl Ticket {
     pub(super) fn done() -> Self {
-        Self(Inside::Done)
+        Self(TicketState::Done)
     }
 
     pub(super) fn refused(error: Error) -> Self {
-        Self(Inside::Refused(Some(error)))
+        Self(TicketState::Refused(Some(error)))
     }
 
     pub(super) fn waiting(group: Rc<GroupState>) -> Self {
-        Self(Inside::Waiting(group))
+        Self(TicketState::Waiting(group))
     }
 
     /// Why the append was refused, if it was: then nothing of it was taken, and of the entries of
     /// its streams the next would leave a hole.
     pub fn refusal(&mut self) -> Option<Error> {
         match &mut self.0 {
-            Inside::Refused(error) => error.take(),
-            Inside::Done | Inside::Waiting(_) => None,
+            TicketState::Refused(error) => error.take(),
+            TicketState::Done | TicketState::Waiting(_) => None,
         }
     }
 }
@@ -46,11 +46,11 @@ impl Future for Ticket {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.0 {
-            Inside::Done => Poll::Ready(Ok(())),
-            Inside::Refused(error) => Poll::Ready(Err(error
+            TicketState::Done => Poll::Ready(Ok(())),
+            TicketState::Refused(error) => Poll::Ready(Err(error
                 .take()
                 .expect("a ticket is not polled again after it was done"))),
-            Inside::Waiting(group) => match group.ended.get() {
+            TicketState::Waiting(group) => match group.ended.get() {
                 Some(true) => Poll::Ready(Ok(())),
                 Some(false) => Poll::Ready(Err(group.error())),
                 None => {

@@ -230,7 +230,7 @@ fn leave_lost_segments(log: &Log) -> bool {
     let end = sound.map_or(u64::MAX, |sound| sound.first_group);
     drop(segments);
     let mut state = log.0.state.borrow_mut();
-    let super::State { streams, applied, damage, .. } = &mut *state;
+    let super::LogState { streams, applied, damage, .. } = &mut *state;
     for (id, stream) in &*streams {
         let after = stream.slots.end_below(end);
         if let Some(applied) = applied.get(id).filter(|_| after > stream.slots.first()) {

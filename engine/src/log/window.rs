@@ -9,7 +9,7 @@ use std::path::Path;
 const READ_BYTES: usize = 1 << 20;
 
 /// A part of a segment's file. The offsets that are asked for must not decrease.
-pub(super) struct Window<'a> {
+pub(super) struct SegmentWindow<'a> {
     path: &'a Path,
     file: File,
     /// Only a short read sets it. A stale length from the file system would hide the log's end.
@@ -19,7 +19,7 @@ pub(super) struct Window<'a> {
     bytes: Vec<u8>,
 }
 
-impl<'a> Window<'a> {
+impl<'a> SegmentWindow<'a> {
     pub(super) async fn open(path: &'a Path) -> Result<Self, Error> {
         let file =
             OpenOptions::read().open(path).await.map_err(|source| Error::io(path, source))?;
@@ -65,7 +65,7 @@ mod tests {
     fn a_window_does_not_trust_the_length_of_its_file() {
         let test = async {
             // The files of /proc report a length of 0.
-            let mut window = Window::open(Path::new("/proc/version")).await.unwrap();
+            let mut window = SegmentWindow::open(Path::new("/proc/version")).await.unwrap();
             assert!(window.rest(0).await.unwrap().starts_with(b"Linux"));
         };
         pinion_runtime::machine::Io::Portable.block_on(test).unwrap();
@@ -77,7 +77,7 @@ mod tests {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
                 fs::write_atomically("/segment", &content).await.unwrap();
-                let mut window = Window::open("/segment".as_ref()).await.unwrap();
+                let mut window = SegmentWindow::open("/segment".as_ref()).await.unwrap();
                 for offset in (BLOCK..content.len() + READ_BYTES).step_by(75 * BLOCK) {
                     let rest = content.get(offset..).unwrap_or_default();
                     let bytes = window.at_least(offset, 100 * BLOCK).await.unwrap();

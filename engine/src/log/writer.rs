@@ -47,7 +47,7 @@ struct InFlight {
 }
 
 /// A group in the making.
-struct Pending {
+struct PendingGroup {
     /// Its body, behind room for its header.
     body: Vec<u8>,
     records: u32,
@@ -56,7 +56,7 @@ struct Pending {
     state: Rc<GroupState>,
 }
 
-impl Pending {
+impl PendingGroup {
     fn new(capacity: usize) -> Self {
         let mut body = Vec::with_capacity(capacity);
         body.resize(GROUP_HEADER, 0);
@@ -67,9 +67,9 @@ impl Pending {
 /// The groups in the making and on their way.
 pub(super) struct Writer {
     /// What records are appended to.
-    pending: Pending,
+    pending: PendingGroup,
     /// Full groups that wait for their turn, oldest first. Admission bounds them.
-    full: VecDeque<Pending>,
+    full: VecDeque<PendingGroup>,
     /// The number of the group that is written next.
     next_group: u64,
     in_flight: VecDeque<InFlight>,
@@ -98,7 +98,7 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(next_group: u64) -> Self {
         Self {
-            pending: Pending::new(0),
+            pending: PendingGroup::new(0),
             full: VecDeque::new(),
             next_group,
             in_flight: VecDeque::new(),
@@ -127,7 +127,7 @@ impl Writer {
     /// Makes room in the pending group for records of so many bytes; gives the group's number.
     pub(super) fn pending_group(&mut self, bytes: usize, group_bytes_max: usize) -> u64 {
         if self.pending.records > 0 && self.pending.body.len() + bytes > group_bytes_max {
-            let mut full = std::mem::replace(&mut self.pending, Pending::new(0));
+            let mut full = std::mem::replace(&mut self.pending, PendingGroup::new(0));
             full.wanted = true;
             self.full.push_back(full);
         }
@@ -184,7 +184,7 @@ impl Writer {
         for group in self.full.drain(..) {
             group.state.fail(directory, cause);
         }
-        std::mem::replace(&mut self.pending, Pending::new(0)).state.fail(directory, cause);
+        std::mem::replace(&mut self.pending, PendingGroup::new(0)).state.fail(directory, cause);
     }
 
     #[inline]
@@ -211,18 +211,18 @@ impl Writer {
     }
 
     /// The group that is written next.
-    fn next(&self) -> &Pending {
+    fn next(&self) -> &PendingGroup {
         self.full.front().unwrap_or(&self.pending)
     }
 
     /// Takes the group out that is written next.
-    fn take(&mut self) -> Pending {
+    fn take(&mut self) -> PendingGroup {
         self.next_group += 1;
         if let Some(full) = self.full.pop_front() {
             return full;
         }
         let capacity = self.pending.body.len().min(PENDING_BYTES_KEPT);
-        std::mem::replace(&mut self.pending, Pending::new(capacity))
+        std::mem::replace(&mut self.pending, PendingGroup::new(capacity))
     }
 
     /// Everything before the first group that is not written is durable.
@@ -424,7 +424,7 @@ impl Log {
             self.reclaim();
         }
         let (segment, file, offset) = place.expect("a group fits into an empty segment");
-        let (Pending { body: mut group, records, .. }, durable_through) = {
+        let (PendingGroup { body: mut group, records, .. }, durable_through) = {
             let mut writer = self.0.writer.borrow_mut();
             let oldest = self.0.segments.borrow().oldest();
             let pending = writer.take();

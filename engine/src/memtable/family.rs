@@ -4,7 +4,7 @@
 //! tail, and search a long one through its [summary](super::summary), which the writes extend.
 
 use super::arena::{Arena, Position, WritePosition};
-use super::index::Index;
+use super::index::MemtableIndex;
 use super::node::Access;
 use super::sort::{AHEAD, Sort};
 use super::summary::Summary;
@@ -56,7 +56,7 @@ pub(super) struct Family {
     /// The number of entries before the tail, and where it begins.
     indexed: usize,
     tail: WritePosition,
-    pub(super) index: Index,
+    pub(super) index: MemtableIndex,
     pub(super) tombstones: Option<Box<TombstoneHistory>>,
     sorted_tail: Option<Box<SortedTail>>,
     pub(super) summary: Summary,

@@ -5,7 +5,7 @@
 
 use super::Memtable;
 use super::arena::WritePosition;
-use super::index::Place;
+use super::index::LeafSlot;
 use super::sort::{AHEAD, Sort};
 use crate::table::{EntryKind, EntryRef};
 use crate::tree::Direction;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 pub(crate) struct FlushCursor {
     memtable: Rc<Memtable>,
     family: ColumnFamily,
-    order: Order,
+    order: FlushOrder,
     /// The key and the value.
     bytes: Vec<u8>,
     key_len: usize,
@@ -26,8 +26,8 @@ pub(crate) struct FlushCursor {
 }
 
 /// The order of the entries, and the next one in it.
-enum Order {
-    Indexed(Option<Place>),
+enum FlushOrder {
+    Indexed(Option<LeafSlot>),
     Sorted(Sort, usize),
     Ended,
 }
@@ -43,7 +43,7 @@ impl FlushCursor {
         let mut cursor = Self {
             memtable: memtable.clone(),
             family,
-            order: Order::Ended,
+            order: FlushOrder::Ended,
             bytes: Vec::new(),
             key_len: 0,
             sequence: 0,
@@ -59,12 +59,12 @@ impl FlushCursor {
                 }
             }
             let last = sort.get(count - 1)?;
-            cursor.order = Order::Sorted(sort, 0);
+            cursor.order = FlushOrder::Sorted(sort, 0);
             last
         } else {
             memtable.index_in_slices(family).await;
             let index = &cell.borrow().index;
-            cursor.order = Order::Indexed(index.first());
+            cursor.order = FlushOrder::Indexed(index.first());
             index.entry(index.last()?)
         };
         cursor.step();
@@ -78,7 +78,7 @@ impl FlushCursor {
 
     #[inline]
     pub(crate) fn is_valid(&self) -> bool {
-        !matches!(self.order, Order::Ended)
+        !matches!(self.order, FlushOrder::Ended)
     }
 
     /// The current entry.
@@ -93,21 +93,21 @@ impl FlushCursor {
         let family = self.memtable.family(self.family).borrow();
         let (arena, index) = (&family.arena, &family.index);
         let position = match &mut self.order {
-            Order::Indexed(next) => next.take().map(|place| {
+            FlushOrder::Indexed(next) => next.take().map(|place| {
                 index.touch_ahead(arena, place, Direction::Forward);
                 *next = index.next(place);
                 index.entry(place)
             }),
-            Order::Sorted(sort, next) => {
+            FlushOrder::Sorted(sort, next) => {
                 if let Some(later) = sort.get(*next + AHEAD) {
                     arena.touch(later);
                 }
                 sort.get(*next).inspect(|_| *next += 1)
             }
-            Order::Ended => None,
+            FlushOrder::Ended => None,
         };
         let Some(entry) = position.map(|position| arena.entry(position)) else {
-            self.order = Order::Ended;
+            self.order = FlushOrder::Ended;
             return;
         };
         self.bytes.clear();

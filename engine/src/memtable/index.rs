@@ -45,12 +45,12 @@ struct Leaf {
     next: u32,
 }
 
-struct Inner {
+struct InnerNode {
     node: Node,
     children: [u32; FANOUT + 1],
 }
 
-impl Inner {
+impl InnerNode {
     fn insert(&mut self, at: usize, prefix: u64, separator: Position, child: u32) {
         let len = self.node.len();
         self.children.copy_within(at + 1..=len, at + 2);
@@ -115,13 +115,13 @@ impl<T> Nodes<T> {
 
 /// A place in a leaf, good as long as the leaf's version is the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct LeafSlot {
     leaf: u32,
     slot: u32,
     version: u32,
 }
 
-impl Place {
+impl LeafSlot {
     pub(super) fn begins_leaf(self) -> bool {
         self.slot == 0
     }
@@ -134,9 +134,9 @@ struct Path {
 }
 
 #[derive(Default)]
-pub(super) struct Index {
+pub(super) struct MemtableIndex {
     leaves: Nodes<Leaf>,
-    inners: Nodes<Inner>,
+    inners: Nodes<InnerNode>,
     root: u32,
     /// Levels of inner nodes above the leaves.
     height: usize,
@@ -149,7 +149,7 @@ pub(super) struct Index {
     newest_sequence: u64,
 }
 
-impl Index {
+impl MemtableIndex {
     pub(super) fn allocated_bytes(&self) -> usize {
         self.leaves.allocated_bytes() + self.inners.allocated_bytes() + self.common.capacity()
     }
@@ -271,7 +271,7 @@ impl Index {
         let up = inner.node.entries[middle];
         let node = inner.node.split_off(middle + 1);
         inner.node.truncate(middle);
-        let mut right = Inner { node, children: [NONE; FANOUT + 1] };
+        let mut right = InnerNode { node, children: [NONE; FANOUT + 1] };
         right.children[..FANOUT - middle].copy_from_slice(&inner.children[middle + 1..]);
         let prefix = prefix_of(arena.key(separator).0, inner.node.skip);
         if at > middle {
@@ -287,7 +287,7 @@ impl Index {
     fn add_root(&mut self, arena: &Arena, separator: Position, child: u32) {
         assert!(self.height < HEIGHT_MAX, "a tree of all positions is lower");
         let skip = skip_of(self.common.len());
-        let mut root = Inner { node: Node::new(skip), children: [NONE; FANOUT + 1] };
+        let mut root = InnerNode { node: Node::new(skip), children: [NONE; FANOUT + 1] };
         root.children[0] = self.root;
         root.insert(0, prefix_of(arena.key(separator).0, skip), separator, child);
         self.root = self.inners.push(root);
@@ -334,7 +334,7 @@ impl Index {
     }
 
     /// The first entry that does not come before (`key`, `sequence`).
-    pub(super) fn seek(&self, arena: &Arena, key: &[u8], sequence: u64) -> Option<Place> {
+    pub(super) fn seek(&self, arena: &Arena, key: &[u8], sequence: u64) -> Option<LeafSlot> {
         if !key.starts_with(&self.common) {
             let before_all = key < self.common.as_slice();
             return if before_all { self.first() } else { None };
@@ -369,7 +369,7 @@ impl Index {
             let mut numbers = [self.root; TOUCHED_TOGETHER];
             for _ in 0..self.height {
                 for (number, key) in numbers.iter_mut().zip(keys) {
-                    let Inner { node, children } = self.inners.get(*number);
+                    let InnerNode { node, children } = self.inners.get(*number);
                     *number = children[node.first_from(prefix_in(node, key))];
                 }
             }
@@ -387,42 +387,42 @@ impl Index {
     }
 
     /// The last entry that comes before (`key`, `sequence`).
-    pub(super) fn seek_before(&self, arena: &Arena, key: &[u8], sequence: u64) -> Option<Place> {
+    pub(super) fn seek_before(&self, arena: &Arena, key: &[u8], sequence: u64) -> Option<LeafSlot> {
         match self.seek(arena, key, sequence) {
             Some(place) => self.previous(place),
             None => self.last(),
         }
     }
 
-    pub(super) fn first(&self) -> Option<Place> {
+    pub(super) fn first(&self) -> Option<LeafSlot> {
         self.last.and_then(|_| self.first_of(self.first_leaf))
     }
 
-    pub(super) fn last(&self) -> Option<Place> {
+    pub(super) fn last(&self) -> Option<LeafSlot> {
         self.last.and_then(|_| self.last_of(self.last_leaf))
     }
 
     /// Whether the entry that [`seek`](Self::seek) has found for `key` may have that key. Its
     /// number tells that, so the entry itself is not read.
     #[inline]
-    pub(super) fn may_have_key(&self, place: Place, key: &[u8]) -> bool {
+    pub(super) fn may_have_key(&self, place: LeafSlot, key: &[u8]) -> bool {
         let node = &self.leaves.get(place.leaf).node;
         node.prefixes[place.slot as usize] == prefix_of(key, node.skip)
     }
 
     /// Whether the leaf is as it was when the place was found.
     #[inline]
-    pub(super) fn is_current(&self, place: Place) -> bool {
+    pub(super) fn is_current(&self, place: LeafSlot) -> bool {
         self.leaves.get(place.leaf).node.version == place.version
     }
 
     /// The entry after a current place.
     #[inline]
-    pub(super) fn next(&self, place: Place) -> Option<Place> {
+    pub(super) fn next(&self, place: LeafSlot) -> Option<LeafSlot> {
         let leaf = self.leaves.get(place.leaf);
         let slot = place.slot + 1;
         if (slot as usize) < leaf.node.len() {
-            Some(Place { slot, ..place })
+            Some(LeafSlot { slot, ..place })
         } else {
             self.first_of(leaf.next)
         }
@@ -430,7 +430,7 @@ impl Index {
 
     /// The last version of `key` in the leaf of a current place, which has a version of it.
     #[inline]
-    pub(super) fn last_version(&self, arena: &Arena, place: Place, key: &[u8]) -> Place {
+    pub(super) fn last_version(&self, arena: &Arena, place: LeafSlot, key: &[u8]) -> LeafSlot {
         let (node, slot) = (&self.leaves.get(place.leaf).node, place.slot as usize);
         let later = &node.prefixes[slot + 1..node.len()];
         let tied = later.iter().take_while(|prefix| **prefix == node.prefixes[slot]).count();
@@ -440,38 +440,38 @@ impl Index {
             [.., last] if is_version(last) => tied,
             entries => entries.partition_point(is_version),
         };
-        Place { slot: count(slot + versions), ..place }
+        LeafSlot { slot: count(slot + versions), ..place }
     }
 
     /// The entry before a current place.
     #[inline]
-    pub(super) fn previous(&self, place: Place) -> Option<Place> {
+    pub(super) fn previous(&self, place: LeafSlot) -> Option<LeafSlot> {
         match place.slot.checked_sub(1) {
-            Some(slot) => Some(Place { slot, ..place }),
+            Some(slot) => Some(LeafSlot { slot, ..place }),
             None => self.last_of(self.leaves.get(place.leaf).previous),
         }
     }
 
     #[inline]
-    pub(super) fn entry(&self, place: Place) -> Position {
+    pub(super) fn entry(&self, place: LeafSlot) -> Position {
         self.leaves.get(place.leaf).node.entries[place.slot as usize]
     }
 
     /// Prefetches for a walk that has stepped to a current place. Entries that follow each other
     /// are anywhere in the arena, and the walk would wait for each.
     #[inline]
-    pub(super) fn touch_ahead(&self, arena: &Arena, place: Place, direction: Direction) {
+    pub(super) fn touch_ahead(&self, arena: &Arena, place: LeafSlot, direction: Direction) {
         self.touch_at(arena, place, direction, TOUCHED_AHEAD);
     }
 
     /// Prefetches what lies before the reach of [`Self::touch_ahead`], when a walk begins.
-    pub(super) fn touch_start(&self, arena: &Arena, place: Place, direction: Direction) {
+    pub(super) fn touch_start(&self, arena: &Arena, place: LeafSlot, direction: Direction) {
         (1..=TOUCHED_AHEAD).for_each(|steps| self.touch_at(arena, place, direction, steps));
     }
 
     /// Prefetches the entry so many steps away, and the next leaf shortly before that is needed.
     #[inline]
-    fn touch_at(&self, arena: &Arena, place: Place, direction: Direction, steps: usize) {
+    fn touch_at(&self, arena: &Arena, place: LeafSlot, direction: Direction, steps: usize) {
         let (leaf, slot) = (self.leaves.get(place.leaf), place.slot as usize);
         let (left, neighbour) = match direction {
             Direction::Forward => (leaf.node.len() - 1 - slot, leaf.next),
@@ -493,16 +493,16 @@ impl Index {
         }
     }
 
-    fn first_of(&self, leaf: u32) -> Option<Place> {
+    fn first_of(&self, leaf: u32) -> Option<LeafSlot> {
         (leaf != NONE).then(|| self.place(leaf, 0))
     }
 
-    fn last_of(&self, leaf: u32) -> Option<Place> {
+    fn last_of(&self, leaf: u32) -> Option<LeafSlot> {
         (leaf != NONE).then(|| self.place(leaf, self.leaves.get(leaf).node.len() - 1))
     }
 
-    fn place(&self, leaf: u32, slot: usize) -> Place {
-        Place { leaf, slot: count(slot), version: self.leaves.get(leaf).node.version }
+    fn place(&self, leaf: u32, slot: usize) -> LeafSlot {
+        LeafSlot { leaf, slot: count(slot), version: self.leaves.get(leaf).node.version }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Memtable;
 use super::arena::Position;
-use super::index::Place;
+use super::index::LeafSlot;
 use crate::table::{EntryKind, EntryRef};
 use crate::tree::Direction;
 use pinion_types::ColumnFamily;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 pub(super) struct MemtableIterator {
     memtable: Rc<Memtable>,
     family: ColumnFamily,
-    place: Option<Place>,
+    place: Option<LeafSlot>,
     is_valid: bool,
     /// Whether it has stepped since the last seek.
     is_walking: bool,

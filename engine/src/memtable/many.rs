@@ -12,7 +12,7 @@ use std::cell::Ref;
 pub(crate) const GROUP: usize = 32;
 
 /// The state of a key in a memtable that may have written or deleted it.
-pub(crate) enum Newest<'a> {
+pub(crate) enum MemtableResult<'a> {
     Value(Ref<'a, [u8]>),
     Deleted,
 }
@@ -36,7 +36,7 @@ impl Memtable {
 
     /// The state of a tree key now, without a copy of its value.
     #[inline]
-    pub(crate) fn newest(&self, family: ColumnFamily, key: &[u8]) -> Option<Newest<'_>> {
+    pub(crate) fn newest(&self, family: ColumnFamily, key: &[u8]) -> Option<MemtableResult<'_>> {
         self.try_catch_up(family, u64::MAX);
         let mut is_known = false;
         let value = Ref::filter_map(self.family(family).borrow(), |family: &Family| {
@@ -45,6 +45,6 @@ impl Memtable {
             let entry = entry?;
             (entry.kind == EntryKind::Put && entry.sequence > deleted).then_some(entry.value)
         });
-        is_known.then(|| value.map_or(Newest::Deleted, Newest::Value))
+        is_known.then(|| value.map_or(MemtableResult::Deleted, MemtableResult::Value))
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Sort {
     /// The end of the entries that have an item so far.
     collected: WritePosition,
     /// The ranges that are not in order yet. They do not overlap.
-    jobs: Vec<Job>,
+    jobs: Vec<SortJob>,
 }
 
 #[derive(Clone, Copy)]
@@ -44,17 +44,17 @@ struct Item {
 }
 
 /// A pass over a range of items.
-struct Job {
+struct SortJob {
     range: Range<usize>,
     /// The items that the pass has still to visit.
     left: Range<usize>,
     /// Bytes that the keys of the range are known to share. Their digits begin there.
     depth: usize,
-    pass: Pass,
+    pass: SortPass,
 }
 
 #[derive(Clone, Copy)]
-enum Pass {
+enum SortPass {
     /// Finds the bytes that the keys share, and reads the digits behind them. The items before
     /// `stale` were read when the keys seemed to share more.
     Read { shared: usize, stale: usize },
@@ -74,7 +74,7 @@ impl Sort {
     /// Begins to sort `count` entries from a position on. There must be at least one.
     pub(super) fn new(from: WritePosition, count: usize) -> Self {
         let mut sort = Self { items: Vec::with_capacity(count), collected: from, jobs: Vec::new() };
-        sort.begin(0..count, 0, Pass::Read { shared: usize::MAX, stale: 0 });
+        sort.begin(0..count, 0, SortPass::Read { shared: usize::MAX, stale: 0 });
         sort
     }
 
@@ -108,42 +108,42 @@ impl Sort {
                 continue;
             }
             work += match job.pass {
-                Pass::Read { .. } | Pass::Reread => self.read_digits(arena, &mut job),
-                Pass::Ties => self.find_ties(arena, &mut job),
+                SortPass::Read { .. } | SortPass::Reread => self.read_digits(arena, &mut job),
+                SortPass::Ties => self.find_ties(arena, &mut job),
                 _ => pass_digits(&mut self.items, &mut job),
             };
             self.jobs.push(job);
         }
     }
 
-    fn begin(&mut self, range: Range<usize>, depth: usize, pass: Pass) {
-        self.jobs.push(Job { left: range.clone(), range, depth, pass });
+    fn begin(&mut self, range: Range<usize>, depth: usize, pass: SortPass) {
+        self.jobs.push(SortJob { left: range.clone(), range, depth, pass });
     }
 
     /// Begins what follows a pass. This and the next functions return the work that they did.
-    fn end_pass(&mut self, arena: &Arena, Job { range, depth, pass, .. }: Job) -> usize {
+    fn end_pass(&mut self, arena: &Arena, SortJob { range, depth, pass, .. }: SortJob) -> usize {
         match pass {
-            Pass::Read { shared, stale } => {
+            SortPass::Read { shared, stale } => {
                 let left = range.start..stale;
-                self.jobs.push(Job { range, left, depth: shared, pass: Pass::Reread });
+                self.jobs.push(SortJob { range, left, depth: shared, pass: SortPass::Reread });
                 0
             }
-            Pass::Reread | Pass::Versions => self.order(arena, range, depth),
-            Pass::Bounds { low, high } if low == high => self.break_tie(arena, range, depth),
-            Pass::Bounds { low, high } => {
-                let pass = Pass::Partition { middle: low.midpoint(high), border: range.start };
+            SortPass::Reread | SortPass::Versions => self.order(arena, range, depth),
+            SortPass::Bounds { low, high } if low == high => self.break_tie(arena, range, depth),
+            SortPass::Bounds { low, high } => {
+                let pass = SortPass::Partition { middle: low.midpoint(high), border: range.start };
                 self.begin(range, depth, pass);
                 0
             }
-            Pass::Partition { border, .. } => {
+            SortPass::Partition { border, .. } => {
                 self.order(arena, border..range.end, depth)
                     + self.order(arena, range.start..border, depth)
             }
-            Pass::Ties => 0,
+            SortPass::Ties => 0,
         }
     }
 
-    fn read_digits(&mut self, arena: &Arena, job: &mut Job) -> usize {
+    fn read_digits(&mut self, arena: &Arena, job: &mut SortJob) -> usize {
         let (mut work, mut first) = (0, None);
         while work < STEP_WORK
             && let Some(at) = job.left.next()
@@ -155,7 +155,7 @@ impl Sort {
                 arena.touch_key(self.items[at + AHEAD].position);
             }
             let (key, mut depth) = (arena.key(self.items[at].position).0, job.depth);
-            if let Pass::Read { shared, stale } = &mut job.pass {
+            if let SortPass::Read { shared, stale } = &mut job.pass {
                 let first =
                     *first.get_or_insert_with(|| arena.key(self.items[job.range.start].position).0);
                 depth += common_len(&first[depth..first.len().min(*shared)], &key[depth..]);
@@ -172,7 +172,7 @@ impl Sort {
     /// Sorts a range by its digits, or begins to.
     fn order(&mut self, arena: &Arena, range: Range<usize>, depth: usize) -> usize {
         if range.len() > SORTED_AT_ONCE_MAX {
-            self.begin(range, depth, Pass::Bounds { low: u64::MAX, high: 0 });
+            self.begin(range, depth, SortPass::Bounds { low: u64::MAX, high: 0 });
             return 0;
         }
         let items = &mut self.items[range.clone()];
@@ -185,12 +185,12 @@ impl Sort {
             }
         }
         if has_ties {
-            self.begin(range.clone(), depth, Pass::Ties);
+            self.begin(range.clone(), depth, SortPass::Ties);
         }
         range.len()
     }
 
-    fn find_ties(&mut self, arena: &Arena, job: &mut Job) -> usize {
+    fn find_ties(&mut self, arena: &Arena, job: &mut SortJob) -> usize {
         let mut work = 0;
         while work < STEP_WORK && !job.left.is_empty() {
             let (start, items) = (job.left.start, &self.items[job.left.clone()]);
@@ -218,9 +218,13 @@ impl Sort {
                 });
                 return items.iter().map(|item| work_of(arena.key(item.position).0.len())).sum();
             }
-            true => self.begin(range, depth, Pass::Versions),
+            true => self.begin(range, depth, SortPass::Versions),
             false => {
-                self.begin(range, depth + DIGIT_LEN, Pass::Read { shared: usize::MAX, stale: 0 });
+                self.begin(
+                    range,
+                    depth + DIGIT_LEN,
+                    SortPass::Read { shared: usize::MAX, stale: 0 },
+                );
             }
         }
         0
@@ -228,32 +232,34 @@ impl Sort {
 }
 
 /// Goes on with a pass that reads no key.
-fn pass_digits(items: &mut [Item], job: &mut Job) -> usize {
+fn pass_digits(items: &mut [Item], job: &mut SortJob) -> usize {
     let part = job.left.start..job.left.end.min(job.left.start + STEP_WORK * DIGITS_PER_WORK);
     job.left.start = part.end;
     let work = part.len() / DIGITS_PER_WORK;
     match job.pass {
-        Pass::Versions => {
+        SortPass::Versions => {
             for item in &mut items[part] {
                 item.digit = u64::from(!item.position.0);
             }
         }
-        Pass::Bounds { mut low, mut high } => {
+        SortPass::Bounds { mut low, mut high } => {
             for item in &items[part] {
                 (low, high) = (low.min(item.digit), high.max(item.digit));
             }
-            job.pass = Pass::Bounds { low, high };
+            job.pass = SortPass::Bounds { low, high };
         }
-        Pass::Partition { middle, mut border } => {
+        SortPass::Partition { middle, mut border } => {
             // Every item is swapped, because a branch would be mispredicted half of the time.
             for at in part {
                 let is_low = items[at].digit <= middle;
                 items.swap(at, border);
                 border += usize::from(is_low);
             }
-            job.pass = Pass::Partition { middle, border };
+            job.pass = SortPass::Partition { middle, border };
         }
-        Pass::Read { .. } | Pass::Reread | Pass::Ties => unreachable!("these passes read keys"),
+        SortPass::Read { .. } | SortPass::Reread | SortPass::Ties => {
+            unreachable!("these passes read keys")
+        }
     }
     work
 }

@@ -4,7 +4,7 @@
 //! [windows](super::window) of growing length, until the index is there.
 
 use super::iterator::MemtableIterator;
-use super::window::{self, Window};
+use super::window::{self, KeyWindow};
 use super::{Memtable, count_search};
 use crate::table::EntryRef;
 use crate::tree::Direction;
@@ -29,7 +29,7 @@ pub(crate) struct MemtableSource {
     iterator: MemtableIterator,
     at: u64,
     /// `None` while the source follows the index.
-    window: Option<Box<Window>>,
+    window: Option<Box<KeyWindow>>,
     slot: usize,
     window_keys: usize,
     /// Windows leave out the keys that are not in this range.
@@ -152,7 +152,7 @@ impl MemtableSource {
         self.seek_in_windows(target, direction).await;
     }
 
-    /// Goes to the first key from a [target](Window) on.
+    /// Goes to the first key from a [target](KeyWindow) on.
     #[compiled_once(?Send)]
     async fn seek_in_windows(&mut self, mut target: Vec<u8>, direction: Direction) {
         loop {
@@ -162,7 +162,7 @@ impl MemtableSource {
                     Direction::Forward => bounds.end.as_slice(),
                     Direction::Backward => bounds.start.as_slice(),
                 });
-                let window = Window::find(family, from, end, self.at, self.window_keys).await;
+                let window = KeyWindow::find(family, from, end, self.at, self.window_keys).await;
                 self.window = Some(Box::new(window));
                 continue;
             };
@@ -179,7 +179,7 @@ impl MemtableSource {
     }
 
     /// The place of a target in the window, if that covers it.
-    fn slot_of(&self, target: &[u8], direction: Direction) -> Option<(&Window, usize)> {
+    fn slot_of(&self, target: &[u8], direction: Direction) -> Option<(&KeyWindow, usize)> {
         let (memtable, family) = self.iterator.family();
         let arena = &memtable.family(family).borrow().arena;
         let window = self.window.as_deref().filter(|it| it.covers(arena, target, direction))?;

@@ -29,7 +29,7 @@ const RANKS_TOGETHER: usize = 32;
 /// The segments of the entries from the start of the tail on. The first one may begin earlier.
 #[derive(Default)]
 pub(super) struct Summary {
-    segments: VecDeque<Segment>,
+    segments: VecDeque<TailSegment>,
     /// The number of the first segment. Numbers are not used again.
     first: usize,
     /// Where the entries begin that are neither in a segment nor in the index.
@@ -39,24 +39,24 @@ pub(super) struct Summary {
 }
 
 /// Entries that were written one after the other.
-pub(super) struct Segment {
+pub(super) struct TailSegment {
     first_sequence: u64,
-    table: Box<Table>,
+    table: Box<SegmentTable>,
 }
 
-struct Table {
+struct SegmentTable {
     len: usize,
     end: WritePosition,
     /// The lowest and the highest of its ranks.
     span: (u32, u32),
-    base: Base,
+    base: KeyPrefix,
     filter: [u64; FILTER_WORDS],
     ranks: [u32; SEGMENT_ENTRIES],
     positions: [Position; SEGMENT_ENTRIES],
 }
 
 /// The beginning of a segment's first key.
-struct Base {
+struct KeyPrefix {
     len: usize,
     words: [u64; BASE_WORDS_MAX],
 }
@@ -71,7 +71,8 @@ struct FilterBits {
 impl Summary {
     /// Bytes taken from the allocator.
     pub(super) fn allocated_bytes(&self) -> usize {
-        self.segments.len() * size_of::<Table>() + self.segments.capacity() * size_of::<Segment>()
+        self.segments.len() * size_of::<SegmentTable>()
+            + self.segments.capacity() * size_of::<TailSegment>()
     }
 
     /// Where the entries begin that are neither in a segment nor in the index.
@@ -85,14 +86,14 @@ impl Summary {
     }
 
     /// A segment, unless the index has all its entries by now.
-    pub(super) fn segment(&self, number: usize) -> Option<&Segment> {
+    pub(super) fn segment(&self, number: usize) -> Option<&TailSegment> {
         self.segments.get(number.checked_sub(self.first)?)
     }
 
     /// The segments that may have a tree key at the sequence `at`, the newest first.
-    pub(super) fn candidates(&self, key: &[u8], at: u64) -> impl Iterator<Item = &Segment> {
+    pub(super) fn candidates(&self, key: &[u8], at: u64) -> impl Iterator<Item = &TailSegment> {
         let FilterBits { word, mask } = FilterBits::of(key, self.seed);
-        let passes = move |segment: &&Segment| {
+        let passes = move |segment: &&TailSegment| {
             segment.table.filter[usize::from(word)] & mask == mask && segment.is_visible(at)
         };
         self.segments.iter().rev().filter(passes)
@@ -106,8 +107,8 @@ impl Summary {
                 self.seed = fold(next.sequence, MIXERS[0]);
             }
             if self.segments.back().is_none_or(|last| last.table.len == SEGMENT_ENTRIES) {
-                let table = Table::new(next.key, self.end);
-                self.segments.push_back(Segment { first_sequence: next.sequence, table });
+                let table = SegmentTable::new(next.key, self.end);
+                self.segments.push_back(TailSegment { first_sequence: next.sequence, table });
             }
             let table = &mut self.segments.back_mut().expect("a segment has room").table;
             table.fill(arena, self.seed);
@@ -126,7 +127,7 @@ impl Summary {
     }
 }
 
-impl Segment {
+impl TailSegment {
     /// Whether a reader at the sequence `at` sees any of its entries.
     pub(super) fn is_visible(&self, at: u64) -> bool {
         self.first_sequence <= at
@@ -150,7 +151,7 @@ impl Segment {
     ) -> impl DoubleEndedIterator<Item = Position> {
         let (low, width) = (*ranks.start(), ranks.end() - ranks.start());
         let is_wanted = move |rank: &u32| rank.wrapping_sub(low) <= width;
-        let Table { len, span, ranks, positions, .. } = &*self.table;
+        let SegmentTable { len, span, ranks, positions, .. } = &*self.table;
         let len = if low <= span.1 && span.0 <= low + width { *len } else { 0 };
         let groups = ranks.as_chunks::<RANKS_TOGETHER>().0.iter();
         groups
@@ -161,14 +162,14 @@ impl Segment {
     }
 }
 
-impl Table {
+impl SegmentTable {
     /// An empty table for the entries from `start` on, of which the first has this key.
     fn new(key: &[u8], start: WritePosition) -> Box<Self> {
         Box::new(Self {
             len: 0,
             end: start,
             span: (u32::MAX, 0),
-            base: Base::new(key),
+            base: KeyPrefix::new(key),
             filter: [0; FILTER_WORDS],
             ranks: [0; SEGMENT_ENTRIES],
             positions: [Position::default(); SEGMENT_ENTRIES],
@@ -195,7 +196,7 @@ impl Table {
     }
 }
 
-impl Base {
+impl KeyPrefix {
     fn new(key: &[u8]) -> Self {
         let words = std::array::from_fn(|word| prefix_at(key, 8 * word));
         Self { len: key.len().div_ceil(8).min(BASE_WORDS_MAX), words }

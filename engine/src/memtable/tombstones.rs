@@ -10,7 +10,7 @@
 //! Papers: Sarnak and Tarjan, "Planar Point Location Using Persistent Search Trees", 1986, for path
 //! copying; Blelloch et al., "Just Join for Parallel Ordered Sets", 2016.
 
-use crate::tombstones::{Span, count_visit, deleted_bytes};
+use crate::tombstones::{TombstoneSpan, count_visit, deleted_bytes};
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ const EMPTY: NodeId = 0;
 pub(crate) struct TombstoneHistory {
     /// The sequence of each deletion, ascending, and the tree after it.
     roots: Vec<(u64, NodeId)>,
-    nodes: Vec<Node>,
+    nodes: Vec<TombstoneNode>,
     /// So many nodes belong to earlier roots, and never change.
     frozen: usize,
     borders: Vec<Border>,
@@ -37,7 +37,7 @@ struct Border {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Node {
+struct TombstoneNode {
     border: u32,
     left: NodeId,
     right: NodeId,
@@ -48,7 +48,7 @@ struct Node {
 
 impl Default for TombstoneHistory {
     fn default() -> Self {
-        let (roots, nodes) = (vec![(0, EMPTY)], vec![Node::default()]);
+        let (roots, nodes) = (vec![(0, EMPTY)], vec![TombstoneNode::default()]);
         Self { roots, nodes, frozen: 1, borders: Vec::new(), keys: Vec::new() }
     }
 }
@@ -58,7 +58,7 @@ impl TombstoneHistory {
     pub(super) fn allocated_bytes(&self) -> usize {
         size_of::<Self>()
             + self.roots.capacity() * size_of::<(u64, NodeId)>()
-            + self.nodes.capacity() * size_of::<Node>()
+            + self.nodes.capacity() * size_of::<TombstoneNode>()
             + self.borders.capacity() * size_of::<Border>()
             + self.keys.capacity()
     }
@@ -75,8 +75,8 @@ impl TombstoneHistory {
     }
 
     /// The span around a tree key for a reader at `at`. Later deletions do not change it.
-    pub(crate) fn span(&self, key: &[u8], at: u64) -> Span<'_> {
-        let (mut span, mut id) = (Span::ALL, self.root_at(at));
+    pub(crate) fn span(&self, key: &[u8], at: u64) -> TombstoneSpan<'_> {
+        let (mut span, mut id) = (TombstoneSpan::ALL, self.root_at(at));
         while id != EMPTY {
             let (start, sequence) = self.border(id);
             if start <= key {
@@ -93,7 +93,7 @@ impl TombstoneHistory {
         let root = self.root_at(u64::MAX);
         let span = |index| {
             let (start, sequence) = self.nth_border(root, index);
-            Span { start, end: self.nth_border(root, index + 1).0, sequence }
+            TombstoneSpan { start, end: self.nth_border(root, index + 1).0, sequence }
         };
         deleted_bytes((self.node(root).count as usize).saturating_sub(1), &span, bytes_of)
     }
@@ -105,7 +105,7 @@ impl TombstoneHistory {
         }
     }
 
-    fn node(&self, id: NodeId) -> Node {
+    fn node(&self, id: NodeId) -> TombstoneNode {
         self.nodes[id as usize]
     }
 
@@ -120,7 +120,7 @@ impl TombstoneHistory {
     }
 
     fn nth_border(&self, tree: NodeId, index: usize) -> (&[u8], u64) {
-        let Node { left, right, .. } = self.node(tree);
+        let TombstoneNode { left, right, .. } = self.node(tree);
         let before = self.node(left).count as usize;
         match index.cmp(&before) {
             Ordering::Less => self.nth_border(left, index),
@@ -137,17 +137,17 @@ impl TombstoneHistory {
         let border = u32::try_from(self.borders.len()).expect("a memtable is bounded");
         self.borders.push(Border { key: self.keys.len()..self.keys.len() + key.len(), sequence });
         self.keys.extend_from_slice(key);
-        self.push(Node { border, ..Node::default() })
+        self.push(TombstoneNode { border, ..TombstoneNode::default() })
     }
 
-    fn push(&mut self, node: Node) -> NodeId {
+    fn push(&mut self, node: TombstoneNode) -> NodeId {
         self.nodes.push(node);
         NodeId::try_from(self.nodes.len() - 1).expect("a memtable is bounded")
     }
 
     /// The tree with the borders `first` and `last` in place of all from the one to the other.
     fn replace(&mut self, tree: NodeId, first: NodeId, last: NodeId) -> NodeId {
-        let Node { left, right, .. } = self.node(tree);
+        let TombstoneNode { left, right, .. } = self.node(tree);
         let (left, middle, right) = if tree != EMPTY && self.is_before(tree, first) {
             (left, tree, self.replace(right, first, last))
         } else if tree != EMPTY && self.is_before(last, tree) {
@@ -160,7 +160,7 @@ impl TombstoneHistory {
     }
 
     fn part_before(&mut self, tree: NodeId, bound: NodeId) -> NodeId {
-        let Node { left, right, .. } = self.node(tree);
+        let TombstoneNode { left, right, .. } = self.node(tree);
         if tree == EMPTY {
             EMPTY
         } else if self.is_before(tree, bound) {
@@ -172,7 +172,7 @@ impl TombstoneHistory {
     }
 
     fn part_behind(&mut self, tree: NodeId, bound: NodeId) -> NodeId {
-        let Node { left, right, .. } = self.node(tree);
+        let TombstoneNode { left, right, .. } = self.node(tree);
         if tree == EMPTY {
             EMPTY
         } else if self.is_before(bound, tree) {
@@ -227,7 +227,7 @@ impl TombstoneHistory {
         let (low, high) = (self.node(left), self.node(right));
         assert!(low.height.abs_diff(high.height) <= 1, "the tree is balanced");
         let (count, height) = (low.count + 1 + high.count, low.height.max(high.height) + 1);
-        let node = Node { border: self.node(middle).border, left, right, count, height };
+        let node = TombstoneNode { border: self.node(middle).border, left, right, count, height };
         if (middle as usize) < self.frozen {
             return self.push(node);
         }

@@ -44,7 +44,7 @@ struct Unchecked {
 }
 
 /// A pass over one family of a memtable.
-struct Pass<'a> {
+struct UsagePass<'a> {
     own: &'a Memtable,
     /// That memtable, and the newer ones of its tree.
     memtables: &'a [Rc<Memtable>],
@@ -98,7 +98,7 @@ async fn pass_over(
     samples: &mut Samples,
 ) {
     let Some(own) = memtables.last() else { return };
-    let mut pass = Pass {
+    let mut pass = UsagePass {
         own,
         memtables,
         family,
@@ -121,7 +121,7 @@ async fn pass_over(
     }
 }
 
-impl Pass<'_> {
+impl UsagePass<'_> {
     /// Goes on up to the next lookup, or for a few entries. `None` at the end.
     fn step(&mut self, amounts: &mut [Amount], samples: &mut Samples) -> Option<()> {
         let arena = &self.own.family(self.family).borrow().arena;

@@ -8,9 +8,9 @@
 use super::Memtable;
 use super::arena::{Arena, Position};
 use super::family::{Family, cost};
-use super::index::Place;
+use super::index::LeafSlot;
 use super::sort::AHEAD;
-use super::summary::{Segment, hash};
+use super::summary::{TailSegment, hash};
 use super::work_of;
 use crate::tree::Direction;
 use pinion_runtime::{compiled_once, is_overdue, should_yield, yield_now};
@@ -23,13 +23,13 @@ pub(super) const KEYS_MIN: usize = 16;
 pub(super) const KEYS_MAX: usize = 1024;
 /// The [cost] of a walk in the index after which it looks whether other tasks wait.
 const WALK_COST_MAX: usize = 1024;
-/// Slots of [`Search::taken`] for a key of the window. Too few: hot keys displace each other.
+/// Slots of [`WindowSearch::taken`] for a key of the window. Too few: hot keys displace each other.
 const TAKEN_PER_KEY: usize = 8;
 
 /// All keys from a target to a bound, each with its newest version that the reader sees.
 ///
 /// Forward, a target is the lowest key that is wanted. Backward, it is the lowest that is not.
-pub(super) struct Window {
+pub(super) struct KeyWindow {
     direction: Direction,
     target: Vec<u8>,
     /// In the order of the scan.
@@ -39,8 +39,8 @@ pub(super) struct Window {
 }
 
 /// A window that is being filled.
-struct Search<'a> {
-    window: Window,
+struct WindowSearch<'a> {
+    window: KeyWindow,
     /// The target of the first key behind the scan's end.
     end: Option<&'a [u8]>,
     at: u64,
@@ -57,7 +57,7 @@ struct Search<'a> {
     cost: usize,
 }
 
-impl Window {
+impl KeyWindow {
     /// Finds up to `keys_max` keys for a reader at the sequence `at`, and none from the target
     /// `end` on. The window is empty only if it is the last.
     #[compiled_once(?Send)]
@@ -69,7 +69,7 @@ impl Window {
         keys_max: usize,
     ) -> Self {
         let cell = memtable.family(family);
-        let mut search = Search::new(&cell.borrow(), (target, direction), end, at, keys_max);
+        let mut search = WindowSearch::new(&cell.borrow(), (target, direction), end, at, keys_max);
         search.take_unsummarized(&cell.borrow());
         let numbers = cell.borrow().summary.numbers();
         // A turn of a busy core may take longer than the whole search for a short scan.
@@ -181,7 +181,7 @@ impl Window {
     }
 }
 
-impl<'a> Search<'a> {
+impl<'a> WindowSearch<'a> {
     fn new(
         family: &Family,
         (target, direction): (Vec<u8>, Direction),
@@ -195,7 +195,7 @@ impl<'a> Search<'a> {
             Direction::Backward => (span.start.to_vec(), span.sequence),
         });
         let entries = Vec::with_capacity(keys_max + 1);
-        let window = Window { direction, target, entries, bound: None };
+        let window = KeyWindow { direction, target, entries, bound: None };
         let taken = vec![None; (TAKEN_PER_KEY * keys_max).next_power_of_two()];
         Self { window, end, at, keys_max, deleted, taken, hot: None, selected: Vec::new(), cost: 0 }
     }
@@ -207,7 +207,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn take_segment(&mut self, arena: &Arena, segment: &Segment) {
+    fn take_segment(&mut self, arena: &Arena, segment: &TailSegment) {
         if !segment.is_visible(self.at) {
             return;
         }
@@ -267,7 +267,7 @@ impl<'a> Search<'a> {
     }
 
     /// Takes the visible version of the key that begins at a place. Returns that of the next key.
-    fn take_versions(&mut self, family: &Family, place: Place) -> Option<Place> {
+    fn take_versions(&mut self, family: &Family, place: LeafSlot) -> Option<LeafSlot> {
         let (Family { arena, index, .. }, direction) = (family, self.window.direction);
         let key_at = |place| arena.key(index.entry(place)).0;
         index.touch_ahead(arena, place, direction);

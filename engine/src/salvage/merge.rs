@@ -7,7 +7,7 @@
 //! Memory: a block and an index for each table that has the present key in its range.
 
 use crate::table::SEQUENCE_MAX;
-use crate::table::remains::{Cursor, Held, Place, Remains};
+use crate::table::remains::{BlockHandle, EntryContent, Remains, RemainsCursor};
 use bytes::Bytes;
 use pinion_types::cold_sort::ColdSort as _;
 use std::cell::RefCell;
@@ -94,12 +94,12 @@ pub struct Sources {
     pub deleted: Vec<Span>,
     /// The lost blocks and tables.
     pub lost: Vec<Span>,
-    indexes: RefCell<VecDeque<Index>>,
+    indexes: RefCell<VecDeque<CachedIndex>>,
 }
 
-struct Index {
+struct CachedIndex {
     table: Rc<Remains>,
-    places: Rc<Vec<Place>>,
+    places: Rc<Vec<BlockHandle>>,
     bytes: usize,
 }
 
@@ -110,18 +110,18 @@ pub struct Merged<'a> {
     /// The runs that are not open yet, the first one last.
     waiting: Vec<&'a Run>,
     /// The open runs, the one with the lowest key last.
-    open: Vec<(Box<Cursor<'a>>, &'a Run)>,
+    open: Vec<(Box<RemainsCursor<'a>>, &'a Run)>,
     end: Vec<u8>,
     logged: &'a [Logged],
     deleted: Sweep<'a>,
     lost: Sweep<'a>,
-    versions: Vec<Version<'a>>,
+    versions: Vec<KeyVersion<'a>>,
 }
 
-struct Version<'a> {
+struct KeyVersion<'a> {
     rank: u64,
     doubt: Option<Doubt>,
-    held: Held<'a>,
+    held: EntryContent<'a>,
 }
 
 /// The spans over a key that only grows.
@@ -155,20 +155,21 @@ impl Sources {
         }
     }
 
-    fn places(&self, table: &Rc<Remains>) -> io::Result<Rc<Vec<Place>>> {
+    fn places(&self, table: &Rc<Remains>) -> io::Result<Rc<Vec<BlockHandle>>> {
         let mut indexes = self.indexes.borrow_mut();
         if let Some(index) = indexes.iter().find(|index| Rc::ptr_eq(&index.table, table)) {
             return Ok(index.places.clone());
         }
         let places = Rc::new(table.places()?);
-        let bytes = places.iter().map(|place| size_of::<Place>() + place.last_key.len()).sum();
+        let bytes =
+            places.iter().map(|place| size_of::<BlockHandle>() + place.last_key.len()).sum();
         let mut kept: usize = indexes.iter().map(|index| index.bytes).sum();
         while (kept > INDEX_BYTES_MAX || indexes.len() >= INDEXES_MAX)
             && let Some(oldest) = indexes.pop_front()
         {
             kept -= oldest.bytes;
         }
-        indexes.push_back(Index { table: table.clone(), places: places.clone(), bytes });
+        indexes.push_back(CachedIndex { table: table.clone(), places: places.clone(), bytes });
         Ok(places)
     }
 }
@@ -185,7 +186,8 @@ impl<'a> Merged<'a> {
             {
                 self.waiting.pop();
                 let (places, start) = (self.sources.places(&run.table)?, &run.range.start);
-                if let Some(cursor) = Cursor::at(&run.table, places, start.max(&self.start))? {
+                if let Some(cursor) = RemainsCursor::at(&run.table, places, start.max(&self.start))?
+                {
                     self.keep_open(Box::new(cursor), run);
                 }
             }
@@ -203,7 +205,7 @@ impl<'a> Merged<'a> {
         in_tables.into_iter().chain(self.logged.first().map(|write| &write.key)).min()
     }
 
-    fn keep_open(&mut self, cursor: Box<Cursor<'a>>, run: &'a Run) {
+    fn keep_open(&mut self, cursor: Box<RemainsCursor<'a>>, run: &'a Run) {
         if cursor.key < run.range.end && cursor.key < self.end {
             let place = self.open.partition_point(|(other, _)| other.key > cursor.key);
             self.open.insert(place, (cursor, run));
@@ -215,7 +217,7 @@ impl<'a> Merged<'a> {
         self.versions.clear();
         while let Some((mut cursor, run)) = self.open.pop_if(|(cursor, _)| cursor.key == key) {
             let (rank, doubt) = (Span::rank(cursor.sequence, run.doubt), run.doubt);
-            self.versions.push(Version { rank, doubt, held: std::mem::take(&mut cursor.held) });
+            self.versions.push(KeyVersion { rank, doubt, held: std::mem::take(&mut cursor.held) });
             if cursor.advance()? {
                 if cursor.key.as_slice() < key {
                     let path = run.table.path.display();
@@ -226,8 +228,8 @@ impl<'a> Merged<'a> {
         }
         if let Some((write, rest)) = self.logged.split_first().filter(|(it, _)| it.key == key) {
             let (rank, doubt) = (Span::rank(write.sequence, None), write.doubt);
-            let held = write.value.clone().map_or(Held::Tombstone, Held::Value);
-            self.versions.push(Version { rank, doubt, held });
+            let held = write.value.clone().map_or(EntryContent::Tombstone, EntryContent::Value);
+            self.versions.push(KeyVersion { rank, doubt, held });
             self.logged = rest;
         }
         if self.versions.len() > 1 {
@@ -240,16 +242,17 @@ impl<'a> Merged<'a> {
         let (deleted, lost) = (self.deleted.highest(&key), self.lost.highest(&key));
         let mut newest = Newest { key, rank: deleted, value: None, doubt: None };
         let mut unreadable = None;
-        for Version { rank, doubt, held } in self.versions.iter().filter(|it| it.rank >= deleted) {
+        for KeyVersion { rank, doubt, held } in self.versions.iter().filter(|it| it.rank >= deleted)
+        {
             newest.rank = *rank;
             newest.value = match held {
-                Held::Tombstone => {
+                EntryContent::Tombstone => {
                     newest.doubt =
                         doubt.filter(|it| matches!(it, Doubt::Uncommitted | Doubt::Guessed));
                     break;
                 }
-                Held::Value(value) => Some(value.clone()),
-                Held::Framed(framed) => framed.read()?,
+                EntryContent::Value(value) => Some(value.clone()),
+                EntryContent::Framed(framed) => framed.read()?,
             };
             if newest.value.is_some() {
                 newest.doubt = if *rank < lost { Some(Doubt::Beneath) } else { *doubt };
@@ -258,7 +261,7 @@ impl<'a> Merged<'a> {
             unreadable = unreadable.or(Some(*rank));
         }
         let is_later =
-            |it: &Version<'_>| it.rank <= SEQUENCE_MAX && it.rank > newest.rank & SEQUENCE_MAX;
+            |it: &KeyVersion<'_>| it.rank <= SEQUENCE_MAX && it.rank > newest.rank & SEQUENCE_MAX;
         if unreadable.is_some_and(|rank| rank > newest.rank || newest.value.is_none()) {
             newest.doubt = Some(Doubt::ValueLost);
         } else if self.versions.iter().any(is_later) {

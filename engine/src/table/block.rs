@@ -23,8 +23,8 @@
 //! So a search compares whole machine words that lie side by side (all their cache lines are
 //! fetched at once) and then looks at one record, and no key is put together to be compared.
 //!
-//! Invariant: a [`Block`] was checked by [`Layout::of`], every record of it. Later reads take what
-//! they find through checked slices that give empty bytes where there is nothing, and so cost
+//! Invariant: a [`Block`] was checked by [`BlockLayout::of`], every record of it. Later reads take
+//! what they find through checked slices that give empty bytes where there is nothing, and so cost
 //! neither a panic nor a second check.
 
 mod builder;
@@ -32,8 +32,8 @@ mod layout;
 mod varint;
 
 pub(crate) use self::builder::common_len;
-pub(super) use self::builder::{BlockBuilder, Shape};
-pub(super) use self::layout::{Layout, Record, Target, count_less};
+pub(super) use self::builder::{BlockBuilder, BlockShape};
+pub(super) use self::layout::{BlockLayout, BlockRecord, Target, count_less};
 
 use std::rc::Rc;
 
@@ -61,7 +61,7 @@ const LINE_LEN: usize = 64;
 pub(crate) struct Block(Rc<[u8]>);
 
 impl Block {
-    /// Takes bytes whose structure [`Layout::of`] has checked, or that are no entries at all.
+    /// Takes bytes whose structure [`BlockLayout::of`] has checked, or that are no entries at all.
     pub(super) fn new(bytes: Rc<[u8]>) -> Self {
         Self(bytes)
     }

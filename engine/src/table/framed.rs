@@ -15,11 +15,11 @@
 //! So the lookup of a small value has nothing more to test.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::block::Record;
+use super::block::BlockRecord;
 use super::codec::Stored;
 use super::footer::{Section, VERSION};
 use super::frame::{self, Salt, TRAILER_LEN};
-use super::iterator::Window;
+use super::iterator::ReadaheadWindow;
 use super::{EntryKind, VALUE_LEN_MAX};
 use crate::error::{Error, Result};
 use std::ops::Range;
@@ -46,7 +46,7 @@ pub(super) struct Reference {
 impl Reference {
     /// The reference in a record of a table of this version, if it has one.
     #[inline]
-    pub(super) fn of(record: &Record<'_>, version: u32) -> Option<Self> {
+    pub(super) fn of(record: &BlockRecord<'_>, version: u32) -> Option<Self> {
         if record.kind() == EntryKind::Put || version < VERSION {
             return None;
         }
@@ -93,7 +93,7 @@ impl Pieces {
     }
 
     /// What to read for the next piece; `None` if the window has it.
-    pub(super) fn lacks(&self, window: &Window) -> Option<Section> {
+    pub(super) fn lacks(&self, window: &ReadaheadWindow) -> Option<Section> {
         let Section { offset, len } = self.rest;
         let wanted = Section::between(offset, offset + READ_LEN_MAX.min(len.into()));
         self.frame(window).is_none().then_some(wanted)
@@ -101,7 +101,7 @@ impl Pieces {
 
     /// What to read when the pieces in the window are used; `None` if it has all of them. This
     /// trusts their lengths, so it is only a hint.
-    pub(super) fn lacks_later(&self, window: &Window) -> Option<Section> {
+    pub(super) fn lacks_later(&self, window: &ReadaheadWindow) -> Option<Section> {
         let mut later = Self { ..*self };
         while let Some((section, _)) = later.frame(window) {
             if section.end() >= self.rest.end() {
@@ -115,7 +115,7 @@ impl Pieces {
     /// Checks the next piece, after what it [lacks](Self::lacks) was read.
     pub(super) fn take<'a>(
         &mut self,
-        window: &'a Window,
+        window: &'a ReadaheadWindow,
         salt: Salt,
         file: &Path,
     ) -> Result<Piece<'a>> {
@@ -132,7 +132,7 @@ impl Pieces {
         Ok(Piece { stored, offset: section.offset })
     }
 
-    fn frame<'a>(&self, window: &'a Window) -> Option<(Section, &'a [u8])> {
+    fn frame<'a>(&self, window: &'a ReadaheadWindow) -> Option<(Section, &'a [u8])> {
         let front = Section { len: LEN_BYTES, ..self.rest };
         let len = u32::from_le_bytes(*window.get(front)?.first_chunk()?);
         let section = Section { offset: front.end(), len };

@@ -11,13 +11,13 @@
 
 mod packed;
 
-pub(super) use self::packed::Packed;
+pub(super) use self::packed::PackedPartition;
 
-use super::block::{Head, Layout, Target, common_len, count_less, head_of};
+use super::block::{BlockLayout, Head, Target, common_len, count_less, head_of};
 use super::footer::Section;
 use super::frame::{FRAME_LEN_MAX, TRAILER_LEN};
 use super::{Block, EntryKind};
-use crate::cache::{Frames, Home, allocated};
+use crate::cache::{FrameRef, Frames, allocated};
 use pinion_runtime::prefetch_all;
 use std::ops::Range;
 use std::rc::Rc;
@@ -29,16 +29,16 @@ const POINTER_LEN: usize = 12;
 
 /// A node that stays in memory, with a sample of its heads for the search, its pointers decoded,
 /// and frames for the blocks.
-pub(super) struct Node {
+pub(super) struct IndexNode {
     block: Block,
-    layout: Layout,
+    layout: BlockLayout,
     /// The last head of every group of heads.
     sample: Box<[Head]>,
     sections: Box<[Section]>,
     frames: Rc<Frames>,
 }
 
-impl Node {
+impl IndexNode {
     /// A node from its part; what it points to must lie in `within`.
     pub(super) fn new(block: Block, within: &Range<u64>) -> Result<Self, &'static str> {
         let layout = check(block.bytes(), within)?;
@@ -106,8 +106,8 @@ impl Node {
 
     /// The frame of what the pointer at `index` leads to.
     #[inline]
-    pub(super) fn home(&self, index: usize) -> Home<'_> {
-        Home { frames: &self.frames, index }
+    pub(super) fn home(&self, index: usize) -> FrameRef<'_> {
+        FrameRef { frames: &self.frames, index }
     }
 
     /// How many pointers there are.
@@ -131,8 +131,8 @@ impl Node {
 }
 
 /// Checks a node's structure and that each of its pointers lies in `within`, behind the one before.
-pub(super) fn check(bytes: &[u8], within: &Range<u64>) -> Result<Layout, &'static str> {
-    let layout = Layout::of(bytes)?;
+pub(super) fn check(bytes: &[u8], within: &Range<u64>) -> Result<BlockLayout, &'static str> {
+    let layout = BlockLayout::of(bytes)?;
     let mut end = within.start;
     for index in 0..layout.len() {
         let at =
@@ -152,7 +152,7 @@ pub(super) fn check(bytes: &[u8], within: &Range<u64>) -> Result<Layout, &'stati
 }
 
 /// What a node's entry points to.
-pub(super) fn pointer(bytes: &[u8], layout: &Layout, index: usize) -> Option<Section> {
+pub(super) fn pointer(bytes: &[u8], layout: &BlockLayout, index: usize) -> Option<Section> {
     if index >= layout.len() {
         return None;
     }

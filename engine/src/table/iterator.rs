@@ -17,15 +17,15 @@ pub(super) use self::ahead::{WINDOW_MAX, bulk_len};
 pub(crate) use self::fetch::Route;
 pub(super) use self::places::values_after;
 pub use self::whole::TableIterator;
-pub(super) use self::window::{Window, WindowRead};
+pub(super) use self::window::{ReadaheadWindow, WindowRead};
 
-use self::ahead::Pace;
+use self::ahead::Readahead;
 use self::fetch::Windows;
-use super::block::{Layout, Target};
+use super::block::{BlockLayout, Target};
 use super::footer::Section;
 use super::reader::{FramedValue, Partition, Table, ValueReader};
 use super::{Block, EntryKind, EntryRef, VALUE_HEAD_LEN};
-use crate::cache::Home;
+use crate::cache::FrameRef;
 use crate::error::Result;
 use std::ops::Range;
 use std::rc::Rc;
@@ -47,21 +47,21 @@ pub(crate) struct TableCursor {
     table: Table,
     options: ReadOptions,
     /// The partition that was last read through the cache.
-    partition: Option<(usize, Block, Layout)>,
+    partition: Option<(usize, Block, BlockLayout)>,
     /// The one before, until the movement ends. A step over their border needs both, and a full
     /// cache may keep neither.
-    partition_before: Option<(usize, Block, Layout)>,
+    partition_before: Option<(usize, Block, BlockLayout)>,
     /// The block that was last read.
     fetched: Option<(u64, Block)>,
-    pace: Pace,
+    pace: Readahead,
     windows: Windows,
     /// It is made at the first framed value.
     values: Option<Rc<ValueReader>>,
-    at: At,
+    at: BlockIndex,
     block: Option<Block>,
     /// Its place in the file.
     section: Section,
-    layout: Layout,
+    layout: BlockLayout,
     entry: usize,
     valid: bool,
     key: Vec<u8>,
@@ -74,7 +74,7 @@ pub(crate) struct TableCursor {
 
 /// A block's place in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct At {
+pub(super) struct BlockIndex {
     child: usize,
     index: usize,
 }
@@ -99,17 +99,17 @@ impl Movement<'_> {
 /// What a movement needs before it can be done.
 enum Need {
     Partition(usize),
-    Block(At, Section),
+    Block(BlockIndex, Section),
     /// Nothing is missing, but it is time to begin the read of the next window.
     EarlyRead,
 }
 
-type Step = std::result::Result<(), Need>;
+type CursorStep = std::result::Result<(), Need>;
 
 impl TableCursor {
     pub(super) fn new(table: Table, options: ReadOptions) -> Self {
         Self {
-            pace: Pace::new(options, &table),
+            pace: Readahead::new(options, &table),
             table,
             options,
             partition: None,
@@ -117,10 +117,10 @@ impl TableCursor {
             fetched: None,
             windows: Windows::default(),
             values: None,
-            at: At::default(),
+            at: BlockIndex::default(),
             block: None,
             section: Section::default(),
-            layout: Layout::default(),
+            layout: BlockLayout::default(),
             entry: 0,
             valid: false,
             key: Vec::new(),
@@ -241,7 +241,7 @@ impl TableCursor {
         Ok(())
     }
 
-    fn step(&mut self, movement: Movement<'_>) -> Step {
+    fn step(&mut self, movement: Movement<'_>) -> CursorStep {
         match movement {
             Movement::Seek(target) => self.step_seek(target),
             Movement::SeekForPrev(target) => self.step_seek_for_prev(target),
@@ -258,7 +258,7 @@ impl TableCursor {
         }
     }
 
-    fn step_seek(&mut self, target: Target<'_>) -> Step {
+    fn step_seek(&mut self, target: Target<'_>) -> CursorStep {
         match self.enter(target)? {
             None => self.stand_nowhere(),
             Some(entry) if entry < self.layout.len() => self.stand_at(entry),
@@ -268,7 +268,7 @@ impl TableCursor {
         Ok(())
     }
 
-    fn step_seek_for_prev(&mut self, target: Target<'_>) -> Step {
+    fn step_seek_for_prev(&mut self, target: Target<'_>) -> CursorStep {
         let Some(entry) = self.enter(target)? else {
             return self.enter_last(self.table.children());
         };
@@ -281,14 +281,14 @@ impl TableCursor {
         self.step_prev(entry)
     }
 
-    fn step_next(&mut self, entry: usize) -> Step {
+    fn step_next(&mut self, entry: usize) -> CursorStep {
         if entry + 1 < self.layout.len() {
             self.stand_at(entry + 1);
             return Ok(());
         }
-        let At { child, index } = self.at;
+        let BlockIndex { child, index } = self.at;
         if index + 1 < self.blocks_in(child)? {
-            self.load(At { child, index: index + 1 })?;
+            self.load(BlockIndex { child, index: index + 1 })?;
             self.prefetch(index + 2);
             self.stand_at(0);
             return Ok(());
@@ -296,14 +296,14 @@ impl TableCursor {
         self.enter_first(child + 1)
     }
 
-    fn step_prev(&mut self, entry: usize) -> Step {
+    fn step_prev(&mut self, entry: usize) -> CursorStep {
         if entry > 0 {
             self.stand_at(entry - 1);
             return Ok(());
         }
-        let At { child, index } = self.at;
+        let BlockIndex { child, index } = self.at;
         if index > 0 {
-            self.load(At { child, index: index - 1 })?;
+            self.load(BlockIndex { child, index: index - 1 })?;
             self.prefetch(index.wrapping_sub(2));
             self.stand_at(self.layout.len() - 1);
             return Ok(());
@@ -312,24 +312,24 @@ impl TableCursor {
     }
 
     /// Goes to the first entry of a partition, or nowhere when there is no such partition.
-    fn enter_first(&mut self, child: usize) -> Step {
+    fn enter_first(&mut self, child: usize) -> CursorStep {
         if child >= self.table.children() {
             self.stand_nowhere();
             return Ok(());
         }
-        self.load(At { child, index: 0 })?;
+        self.load(BlockIndex { child, index: 0 })?;
         self.stand_at(0);
         Ok(())
     }
 
     /// Goes to the last entry of the partition before `child`, or nowhere when there is none.
-    fn enter_last(&mut self, child: usize) -> Step {
+    fn enter_last(&mut self, child: usize) -> CursorStep {
         let Some(child) = child.checked_sub(1) else {
             self.stand_nowhere();
             return Ok(());
         };
         let blocks = self.blocks_in(child)?;
-        self.load(At { child, index: blocks - 1 })?;
+        self.load(BlockIndex { child, index: blocks - 1 })?;
         self.stand_at(self.layout.len() - 1);
         Ok(())
     }
@@ -341,7 +341,7 @@ impl TableCursor {
         let Some(index) = self.with_partition(child, |partition| partition.search(target))? else {
             return Ok(None);
         };
-        self.load(At { child, index })?;
+        self.load(BlockIndex { child, index })?;
         let bytes = self.block.as_ref().map_or(&[][..], Block::bytes);
         Ok(Some(self.layout.search(bytes, target).0))
     }
@@ -374,7 +374,7 @@ impl TableCursor {
     }
 
     /// Makes the block at `at` the current one.
-    fn load(&mut self, at: At) -> Step {
+    fn load(&mut self, at: BlockIndex) -> CursorStep {
         if self.block.is_some() && self.at == at {
             return Ok(());
         }
@@ -388,7 +388,7 @@ impl TableCursor {
             _ => self.cached(at, section),
         };
         let Some(block) = block else { return Err(Need::Block(at, section)) };
-        let Some(layout) = Layout::read(block.bytes()) else {
+        let Some(layout) = BlockLayout::read(block.bytes()) else {
             return Err(Need::Block(at, section));
         };
         self.fetched = None;
@@ -403,13 +403,13 @@ impl TableCursor {
 
     /// Prefetches the start of a block of the current partition, if it is cached.
     fn prefetch(&self, index: usize) {
-        if let Some(home) = Home::of(self.table.frames(self.at.child).as_ref(), index) {
+        if let Some(home) = FrameRef::of(self.table.frames(self.at.child).as_ref(), index) {
             home.touch_block();
         }
     }
 
     /// A block from what was read ahead, or from the cache.
-    fn cached(&mut self, at: At, section: Section) -> Option<Block> {
+    fn cached(&mut self, at: BlockIndex, section: Section) -> Option<Block> {
         // A damaged block is read again by itself, and that read tells.
         if let Ok(Some(block)) = self.block_ahead(at, section) {
             return Some(block);
@@ -418,19 +418,19 @@ impl TableCursor {
             ReadOptions::Bulk => self.table.cache().peek(self.table.block_key(section.offset)),
             ReadOptions::Scan => {
                 let frames = self.table.frames(at.child);
-                let home = Home::of(frames.as_ref(), at.index);
+                let home = FrameRef::of(frames.as_ref(), at.index);
                 self.table.cache().get(self.table.block_key(section.offset), home)
             }
         }
     }
 
     /// A block from what was read ahead; a scan's enters the cache when it is used.
-    fn block_ahead(&self, at: At, section: Section) -> Result<Option<Block>> {
+    fn block_ahead(&self, at: BlockIndex, section: Section) -> Result<Option<Block>> {
         let Some(frame) = self.windows.get(section) else { return Ok(None) };
         let block = self.table.unseal_block(frame, section.offset)?;
         if self.options == ReadOptions::Scan {
             let frames = self.table.frames(at.child);
-            let home = Home::of(frames.as_ref(), at.index);
+            let home = FrameRef::of(frames.as_ref(), at.index);
             self.table.cache().count_miss();
             self.table.cache().insert(self.table.block_key(section.offset), &block, home);
         }

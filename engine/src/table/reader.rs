@@ -20,11 +20,11 @@ mod warming;
 
 pub(crate) use self::balance::OpenTables;
 pub(crate) use self::hidden::HiddenSearch;
-pub(crate) use self::missing::{Missing, Shown, Wanted};
+pub(crate) use self::missing::{BlockLookup, LookupResult, MissingBlock};
 pub(crate) use self::refill::Refill;
 pub use self::rescue::Hole;
 pub(crate) use self::sample::Sampler;
-pub(crate) use self::search::Search;
+pub(crate) use self::search::TableSearch;
 pub use self::shared_reads::SharedReads;
 pub(crate) use self::values::FramedValue;
 pub(super) use self::values::ValueReader;
@@ -34,14 +34,14 @@ pub(crate) use self::warming::{Predecessors, Warming};
 
 use self::balance::Sizes;
 use self::resident::Resident;
-use super::block::{Layout, Record, Target};
+use super::block::{BlockLayout, BlockRecord, Target};
 use super::footer::{HEADER_LEN, Properties, Section, VERSION};
 use super::frame::{Salt, unseal};
 use super::framed::Reference;
-use super::index::{self, Node, Packed};
+use super::index::{self, IndexNode, PackedPartition};
 use super::iterator::{Demand, ReadOptions, TableCursor, TableIterator};
 use super::{Block, EntryKind, Found, Lookup, RangeTombstone, TableId, TableMeta, Value};
-use crate::cache::{BlockCache, BlockKey, Frames, Home, Reservation};
+use crate::cache::{BlockCache, BlockKey, FrameRef, Frames, Reservation};
 use crate::error::{Error, Result};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{File, ReadBuffer};
@@ -53,10 +53,10 @@ use std::rc::{Rc, Weak};
 
 /// An open table. Clones share it; with the last of them its blocks leave the cache.
 #[derive(Clone)]
-pub struct Table(Rc<Inner>, Rc<Link>);
+pub struct Table(Rc<Inner>, Rc<TableLink>);
 
 /// One name of a table's file. After a split, each region has its own.
-struct Link {
+struct TableLink {
     id: TableId,
     path: PathBuf,
     /// `None` if the table could not be opened.
@@ -67,7 +67,7 @@ struct Link {
 
 /// What is in memory of a table. All its links on a core share it.
 struct Inner {
-    links: RefCell<Vec<Weak<Link>>>,
+    links: RefCell<Vec<Weak<TableLink>>>,
     version: u32,
     salt: Salt,
     garbage_from: Option<u64>,
@@ -75,7 +75,7 @@ struct Inner {
     /// The table's number in the cache.
     cache_id: u64,
     properties: Properties,
-    top: Option<Node>,
+    top: Option<IndexNode>,
     resident: RefCell<Resident>,
     /// What decides the table's share of memory: see [`balance`].
     sizes: Cell<Sizes>,
@@ -87,7 +87,7 @@ struct Inner {
 }
 
 impl Inner {
-    fn links(&self) -> Vec<Rc<Link>> {
+    fn links(&self) -> Vec<Rc<TableLink>> {
         self.links.borrow().iter().filter_map(Weak::upgrade).collect()
     }
 
@@ -123,16 +123,16 @@ impl ReadPurpose {
 }
 
 /// What a lookup has found in memory, or the block that it lacks.
-type Cached<T> = std::result::Result<T, Missing>;
+type CachedLookup<T> = std::result::Result<T, MissingBlock>;
 
 /// A partition of the index, wherever it is.
 #[derive(Clone)]
 pub(super) enum Partition {
     /// One of those that stay in memory, by its number.
-    Decoded(Rc<[Node]>, usize),
-    Packed(Rc<[Packed]>, usize),
+    Decoded(Rc<[IndexNode]>, usize),
+    Packed(Rc<[PackedPartition]>, usize),
     /// One that was read through the cache.
-    Read(Block, Layout),
+    Read(Block, BlockLayout),
 }
 
 impl Partition {
@@ -164,7 +164,7 @@ impl Partition {
 
     /// The frame of a block.
     #[inline]
-    pub(super) fn home(&self, index: usize) -> Option<Home<'_>> {
+    pub(super) fn home(&self, index: usize) -> Option<FrameRef<'_>> {
         match self {
             Self::Decoded(all, child) => Some(all.get(*child)?.home(index)),
             Self::Packed(..) | Self::Read(..) => None,
@@ -174,8 +174,8 @@ impl Partition {
     /// How many blocks it points to.
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Decoded(all, child) => all.get(*child).map_or(0, Node::len),
-            Self::Packed(all, child) => all.get(*child).map_or(0, Packed::len),
+            Self::Decoded(all, child) => all.get(*child).map_or(0, IndexNode::len),
+            Self::Packed(all, child) => all.get(*child).map_or(0, PackedPartition::len),
             Self::Read(_, layout) => layout.len(),
         }
     }
@@ -258,18 +258,19 @@ impl Table {
     }
 
     /// The same for a key that has passed the filter. Fails with what has to be read.
-    pub(crate) fn search_cached(&self, key: &[u8], at: u64) -> Cached<Option<Found>> {
+    pub(crate) fn search_cached(&self, key: &[u8], at: u64) -> CachedLookup<Option<Found>> {
         let target = Target { key, sequence: at };
         let Some(child) = self.child_of(target) else { return Ok(None) };
         let Some(partition) = self.cached_partition(child) else {
             let section = self.0.top.as_ref().and_then(|top| top.section(child));
-            return Err(Missing { child, index: None, section: section.unwrap_or_default() });
+            return Err(MissingBlock { child, index: None, section: section.unwrap_or_default() });
         };
         if let Partition::Packed(all, _) = &partition {
             let found = all.get(child).and_then(|packed| packed.find(target));
             let Some((index, section)) = found else { return Ok(None) };
             let block = self.0.cache.get(self.block_key(section.offset), None);
-            return self.find(block.ok_or(Missing { child, index: Some(index), section })?, target);
+            return self
+                .find(block.ok_or(MissingBlock { child, index: Some(index), section })?, target);
         }
         let Some(index) = partition.search(target) else { return Ok(None) };
         let block = match partition.home(index).and_then(|home| self.0.cache.get_at(home)) {
@@ -281,10 +282,10 @@ impl Table {
 
     /// A block that is not in a frame.
     #[inline(never)]
-    fn look_up(&self, partition: &Partition, child: usize, index: usize) -> Cached<Block> {
+    fn look_up(&self, partition: &Partition, child: usize, index: usize) -> CachedLookup<Block> {
         let section = partition.section(index).unwrap_or_default();
         let block = self.0.cache.get(self.block_key(section.offset), partition.home(index));
-        block.ok_or(Missing { child, index: Some(index), section })
+        block.ok_or(MissingBlock { child, index: Some(index), section })
     }
 
     /// As [`get_cached`](Self::get_cached), and reads what is not in the cache.
@@ -312,7 +313,7 @@ impl Table {
     /// Reads the value that [`Self::find`] lacks.
     #[compiled_once(?Send)]
     async fn read_framed(&self, block: Block, key: &[u8], at: u64) -> Result<Option<Found>> {
-        let layout = Layout::read(block.bytes()).unwrap_or_default();
+        let layout = BlockLayout::read(block.bytes()).unwrap_or_default();
         let (entry, _) = layout.search(block.bytes(), Target { key, sequence: at });
         let record = layout.record(block.bytes(), entry);
         let what = "a lookup lacks a value that is not framed";
@@ -326,10 +327,10 @@ impl Table {
 
     /// The newest version of the target's key in the block that may hold it.
     #[inline]
-    fn find(&self, block: Block, target: Target<'_>) -> Cached<Option<Found>> {
+    fn find(&self, block: Block, target: Target<'_>) -> CachedLookup<Option<Found>> {
         block.touch();
         let bytes = block.bytes();
-        let Some(layout) = Layout::read(bytes) else { return Ok(None) };
+        let Some(layout) = BlockLayout::read(bytes) else { return Ok(None) };
         let (index, same_key) = layout.search(bytes, target);
         if !same_key {
             return Ok(None);
@@ -344,17 +345,22 @@ impl Table {
     }
 
     #[inline(never)]
-    fn tombstone_or_framed(&self, sequence: u64, reference: Option<Reference>) -> Cached<Found> {
+    fn tombstone_or_framed(
+        &self,
+        sequence: u64,
+        reference: Option<Reference>,
+    ) -> CachedLookup<Found> {
         let Some(Reference { section, .. }) = reference else {
             return Ok(Found { sequence, kind: EntryKind::Delete, value: Value::default() });
         };
-        let value = self.0.cache.get(self.block_key(section.offset), None).ok_or(Missing::VALUE)?;
+        let value =
+            self.0.cache.get(self.block_key(section.offset), None).ok_or(MissingBlock::VALUE)?;
         Ok(Found { sequence, kind: EntryKind::Put, value: Value::whole(value) })
     }
 
     /// Where a record's value is, if it is framed.
     #[inline]
-    pub(super) fn reference(&self, record: &Record<'_>) -> Option<Reference> {
+    pub(super) fn reference(&self, record: &BlockRecord<'_>) -> Option<Reference> {
         Reference::of(record, self.0.version)
     }
 
@@ -422,7 +428,7 @@ impl Table {
 
     /// How many partitions the index has.
     pub(super) fn children(&self) -> usize {
-        self.0.top.as_ref().map_or(usize::from(self.is_lost()), Node::len)
+        self.0.top.as_ref().map_or(usize::from(self.is_lost()), IndexNode::len)
     }
 
     fn is_lost(&self) -> bool {
@@ -438,7 +444,7 @@ impl Table {
         let top = self.0.top.as_ref()?;
         let block =
             self.0.cache.get(self.block_key(top.section(child)?.offset), Some(top.home(child)))?;
-        let layout = Layout::read(block.bytes())?;
+        let layout = BlockLayout::read(block.bytes())?;
         Some(Partition::Read(block, layout))
     }
 
@@ -454,7 +460,7 @@ impl Table {
         let read = || async { self.read_partition(section).await.map(|(block, _)| block) };
         let block =
             self.0.cache.get_or_read(self.block_key(section.offset), Some(home), read).await?;
-        let layout = Layout::read(block.bytes()).unwrap_or_default();
+        let layout = BlockLayout::read(block.bytes()).unwrap_or_default();
         Ok(Partition::Read(block, layout))
     }
 
@@ -484,12 +490,12 @@ impl Table {
     /// A data block from its frame.
     pub(super) fn unseal_block(&self, frame: &[u8], offset: u64) -> Result<Block> {
         let part = self.unseal(frame, offset)?;
-        Layout::of(&part).map_err(|what| self.corrupt(offset, what))?;
+        BlockLayout::of(&part).map_err(|what| self.corrupt(offset, what))?;
         Ok(Block::new(pinion_runtime::shared_copy(&part)))
     }
 
     #[compiled_once(?Send)]
-    async fn read_partition(&self, section: Section) -> Result<(Block, Layout)> {
+    async fn read_partition(&self, section: Section) -> Result<(Block, BlockLayout)> {
         let frame = self.read(section).await?;
         let part = self.unseal(&frame, section.offset)?;
         let within = self.0.data();

@@ -8,10 +8,10 @@
 mod cursor;
 mod scan;
 
-pub(crate) use self::cursor::{Cursor, Held};
+pub(crate) use self::cursor::{EntryContent, RemainsCursor};
 
 use self::cursor::Framed;
-use super::block::Layout;
+use super::block::BlockLayout;
 use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, VERSION, header};
 use super::frame::{FRAME_LEN_MAX, Salt, unseal};
 use super::framed::Reference;
@@ -49,14 +49,14 @@ pub struct Remains {
 }
 
 /// Where a block is, and a key that is not before its last one.
-pub(crate) struct Place {
+pub(crate) struct BlockHandle {
     section: Section,
     pub(crate) last_key: Vec<u8>,
 }
 
 /// The bytes of a file that were read last. It reads further ahead with each read.
 #[derive(Default)]
-struct Window {
+struct FileWindow {
     offset: u64,
     bytes: Vec<u8>,
     ahead: usize,
@@ -64,8 +64,8 @@ struct Window {
 
 /// The sound blocks of a table so far, and the gaps between them.
 #[derive(Default)]
-struct Walk {
-    places: Vec<Place>,
+struct BlockWalk {
+    places: Vec<BlockHandle>,
     gaps: Vec<Range<Vec<u8>>>,
     is_in_gap: bool,
     /// The keys with framed values.
@@ -90,9 +90,9 @@ impl Remains {
             properties: None,
             blocks: 0,
         };
-        let window = &mut Window::default();
+        let window = &mut FileWindow::default();
         table.read_properties(window)?;
-        let Walk { places, gaps, found, framed, .. } = table.walk()?;
+        let BlockWalk { places, gaps, found, framed, .. } = table.walk()?;
         for (key, reference) in framed {
             if Framed(&table, reference).read()?.is_none() {
                 table.lost_values.push(key);
@@ -117,7 +117,7 @@ impl Remains {
     }
 
     /// Takes the salt from the footer or else from the header, and reads the properties.
-    fn read_properties(&mut self, window: &mut Window) -> io::Result<()> {
+    fn read_properties(&mut self, window: &mut FileWindow) -> io::Result<()> {
         let file_len = self.meta.file_len;
         let first = window.get(self, 0, HEADER_LEN)?.to_vec();
         let footer_at = file_len.saturating_sub(FOOTER_LEN as u64);
@@ -150,7 +150,7 @@ impl Remains {
     }
 
     /// The sound blocks, in the order of their keys.
-    pub(crate) fn places(&self) -> io::Result<Vec<Place>> {
+    pub(crate) fn places(&self) -> io::Result<Vec<BlockHandle>> {
         let listed = if self.gaps.is_empty() { self.index()? } else { None };
         let places = match listed {
             Some(places) => places,
@@ -167,11 +167,11 @@ impl Remains {
     }
 
     /// Checks all blocks.
-    fn walk(&self) -> io::Result<Walk> {
-        let (mut walk, mut window) = (Walk::default(), Window::default());
+    fn walk(&self) -> io::Result<BlockWalk> {
+        let (mut walk, mut window) = (BlockWalk::default(), FileWindow::default());
         match self.index()? {
             Some(places) => {
-                for Place { section, .. } in places {
+                for BlockHandle { section, .. } in places {
                     walk.add(section, &self.part(&mut window, section)?.unwrap_or_default());
                 }
             }
@@ -184,19 +184,19 @@ impl Remains {
     }
 
     /// The blocks that the index lists; `None` if a part of it is lost.
-    fn index(&self) -> io::Result<Option<Vec<Place>>> {
+    fn index(&self) -> io::Result<Option<Vec<BlockHandle>>> {
         let Some(properties) = &self.properties else { return Ok(None) };
-        let (mut window, mut places) = (Window::default(), Vec::new());
+        let (mut window, mut places) = (FileWindow::default(), Vec::new());
         if properties.top.len > 0 {
-            places.push(Place { section: properties.top, last_key: Vec::new() });
+            places.push(BlockHandle { section: properties.top, last_key: Vec::new() });
         }
         for _level in 0..2 {
-            for Place { section, .. } in std::mem::take(&mut places) {
+            for BlockHandle { section, .. } in std::mem::take(&mut places) {
                 let Some(node) = self.part(&mut window, section)? else { return Ok(None) };
                 let Ok(layout) = index::check(&node, &(0..section.offset)) else { return Ok(None) };
                 for at in 0..layout.len() {
                     let section = index::pointer(&node, &layout, at).unwrap_or_default();
-                    places.push(Place { section, last_key: key_of(&node, &layout, at) });
+                    places.push(BlockHandle { section, last_key: key_of(&node, &layout, at) });
                 }
             }
         }
@@ -204,13 +204,13 @@ impl Remains {
     }
 
     /// The content of a frame; `None` if it is damaged.
-    fn part(&self, window: &mut Window, section: Section) -> io::Result<Option<Vec<u8>>> {
+    fn part(&self, window: &mut FileWindow, section: Section) -> io::Result<Option<Vec<u8>>> {
         let frame = window.get(self, section.offset, FRAME_LEN_MAX.min(section.len as usize))?;
         Ok(unseal(frame, self.salt, section.offset, Path::new("")).ok().map(Cow::into_owned))
     }
 }
 
-impl Window {
+impl FileWindow {
     /// The bytes at an offset. They are fewer at the end of the file.
     fn get(&mut self, table: &Remains, offset: u64, len: usize) -> io::Result<&[u8]> {
         let left =
@@ -233,10 +233,10 @@ impl Window {
     }
 }
 
-impl Walk {
+impl BlockWalk {
     /// Adds the next block, which is lost if these bytes are none.
     fn add(&mut self, section: Section, block: &[u8]) {
-        let Ok(layout) = Layout::of(block) else {
+        let Ok(layout) = BlockLayout::of(block) else {
             self.is_in_gap = true;
             return;
         };
@@ -260,7 +260,7 @@ impl Walk {
             self.found.largest_sequence = self.found.largest_sequence.max(sequence);
         }
         self.found.largest = key_of(block, &layout, layout.len() - 1);
-        self.places.push(Place { section, last_key: self.found.largest.clone() });
+        self.places.push(BlockHandle { section, last_key: self.found.largest.clone() });
     }
 
     fn end_gap(&mut self, end: Vec<u8>) {
@@ -270,7 +270,7 @@ impl Walk {
     }
 }
 
-fn key_of(block: &[u8], layout: &Layout, at: usize) -> Vec<u8> {
+fn key_of(block: &[u8], layout: &BlockLayout, at: usize) -> Vec<u8> {
     let mut key = Vec::new();
     layout.key_into(block, at, &layout.record(block, at), false, &mut key);
     key

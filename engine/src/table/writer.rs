@@ -9,9 +9,9 @@ mod output;
 mod values;
 
 use self::garbage::Garbage;
-use self::output::Output;
+use self::output::FrameWriter;
 use self::values::Values;
-use super::block::{BlockBuilder, Shape};
+use super::block::{BlockBuilder, BlockShape};
 use super::codec::{Compressor, Stored, ZstdUse};
 use super::filter::Filter;
 use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section};
@@ -77,7 +77,7 @@ pub(crate) struct Encoding {
 /// Writes one table.
 pub struct TableWriter {
     options: TableOptions,
-    output: Output,
+    output: FrameWriter,
     block: BlockBuilder,
     /// The length that the block is filled to.
     limit: usize,
@@ -100,7 +100,7 @@ impl TableWriter {
     pub async fn create(path: impl AsRef<Path>, options: TableOptions) -> Result<Self> {
         let [a, b, c, d, ..] = pinion_runtime::random_u64().to_le_bytes();
         let salt = Salt(u32::from_le_bytes([a, b, c, d]));
-        let output = Output::create(path.as_ref(), salt).await?;
+        let output = FrameWriter::create(path.as_ref(), salt).await?;
         let mut writer = Self {
             options,
             output,
@@ -155,7 +155,7 @@ impl TableWriter {
     /// Checks the next entry, and begins a block if it needs one. Returns that block's next shape.
     #[expect(clippy::inline_always, reason = "a call for each small entry would copy the shape")]
     #[inline(always)]
-    fn make_room(&mut self, entry: &EntryRef<'_>, value_len: usize) -> Shape {
+    fn make_room(&mut self, entry: &EntryRef<'_>, value_len: usize) -> BlockShape {
         assert!(
             entry.key.len() <= KEY_LEN_MAX,
             "a key of {} bytes is too long for a table",
@@ -356,7 +356,7 @@ impl TableWriter {
         self.index.end_partition();
         let mut top = IndexBuilder::default();
         let offset = self.output.position();
-        for Partition { last_key, last_sequence, block } in
+        for PendingPartition { last_key, last_sequence, block } in
             std::mem::take(&mut self.index.partitions)
         {
             let section = self.write_part(&block);
@@ -415,7 +415,7 @@ impl TableWriter {
 }
 
 /// A finished partition that waits to be written.
-struct Partition {
+struct PendingPartition {
     last_key: Vec<u8>,
     last_sequence: u64,
     block: Vec<u8>,
@@ -426,7 +426,7 @@ struct Partition {
 struct IndexBuilder {
     node: BlockBuilder,
     separator: Vec<u8>,
-    partitions: Vec<Partition>,
+    partitions: Vec<PendingPartition>,
     partition_bytes: usize,
 }
 
@@ -455,7 +455,7 @@ impl IndexBuilder {
         let mut block = Vec::new();
         self.node.finish(&mut block);
         self.partition_bytes += block.len() + TRAILER_LEN;
-        self.partitions.push(Partition { last_key, last_sequence, block });
+        self.partitions.push(PendingPartition { last_key, last_sequence, block });
     }
 
     fn byte_len(&self) -> usize {

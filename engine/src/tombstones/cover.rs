@@ -3,7 +3,7 @@
 //! Cost: two comparisons for a key in the same span as the last one. Otherwise one search in each
 //! layer whose span the key has left.
 
-use super::Span;
+use super::TombstoneSpan;
 use crate::memtable::Memtable;
 use crate::tree::{TableHandle, Tables};
 use pinion_types::ColumnFamily;
@@ -21,7 +21,7 @@ pub(crate) enum Layer {
 /// Finds the newest tombstones over keys, in any order.
 pub(crate) struct Cover {
     at: u64,
-    cursors: Vec<Cursor>,
+    cursors: Vec<LayerCursor>,
     /// The cursors with the highest sequence, with the last start and with the first end.
     newest: usize,
     last_start: usize,
@@ -29,7 +29,7 @@ pub(crate) struct Cover {
 }
 
 /// A layer, and its span around the last key. At first that is empty.
-struct Cursor {
+struct LayerCursor {
     layer: Layer,
     start: Vec<u8>,
     end: Vec<u8>,
@@ -63,7 +63,8 @@ impl Cover {
     #[inline]
     pub(crate) fn new(layers: &[Layer], at: u64) -> Option<Self> {
         (!layers.is_empty()).then(|| {
-            let cursor = |layer| Cursor { layer, start: Vec::new(), end: Vec::new(), sequence: 0 };
+            let cursor =
+                |layer| LayerCursor { layer, start: Vec::new(), end: Vec::new(), sequence: 0 };
             let cursors = layers.iter().cloned().map(cursor).collect();
             Self { at, cursors, newest: 0, last_start: 0, first_end: 0 }
         })
@@ -85,7 +86,7 @@ impl Cover {
 
     /// Keys that the last answer's tombstone deletes. Some of them may have newer ones too.
     pub(crate) fn deleted(&self) -> Range<&[u8]> {
-        let Cursor { start, end, .. } = &self.cursors[self.newest];
+        let LayerCursor { start, end, .. } = &self.cursors[self.newest];
         start.as_slice()..end.as_slice()
     }
 
@@ -95,7 +96,7 @@ impl Cover {
     }
 }
 
-impl Cursor {
+impl LayerCursor {
     fn seek(&mut self, key: &[u8], at: u64) {
         if *self.start <= *key && *key < *self.end {
             return;
@@ -115,16 +116,20 @@ impl Cursor {
 }
 
 /// The span around a key, clipped to the bounds of its table.
-fn span_in_run<'a>(tables: &'a [Rc<TableHandle>], key: &[u8], at: u64) -> Span<'a> {
+fn span_in_run<'a>(tables: &'a [Rc<TableHandle>], key: &[u8], at: u64) -> TombstoneSpan<'a> {
     let (before, behind) = tables.split_at(tables.partition_point(|table| *table.first <= *key));
     let span = match before.last() {
         Some(table) if table.contains(key) => {
             let span = table.tombstones.span(key, at);
-            Span { start: span.start.max(&table.first), end: span.end.min(&table.end), ..span }
+            TombstoneSpan {
+                start: span.start.max(&table.first),
+                end: span.end.min(&table.end),
+                ..span
+            }
         }
-        Some(table) => Span { start: &table.end, ..Span::ALL },
-        None => Span::ALL,
+        Some(table) => TombstoneSpan { start: &table.end, ..TombstoneSpan::ALL },
+        None => TombstoneSpan::ALL,
     };
     // Where a tombstone was cut, a table's range has the first key of the next one.
-    Span { end: behind.first().map_or(span.end, |next| span.end.min(&next.first)), ..span }
+    TombstoneSpan { end: behind.first().map_or(span.end, |next| span.end.min(&next.first)), ..span }
 }

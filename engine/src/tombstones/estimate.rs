@@ -3,7 +3,7 @@
 //! The spans are halved until a group lies over a small share of the bytes. Two of its spans then
 //! stand for all. So a large deletion among many small ones is always measured by itself.
 
-use super::Span;
+use super::TombstoneSpan;
 use crate::tree::TableHandle;
 use std::rc::Rc;
 
@@ -13,12 +13,12 @@ const GROUP_SHARE: u64 = 32;
 /// Estimates the bytes below those of `count` ascending spans that have a tombstone.
 pub(crate) fn deleted_bytes<'a>(
     count: usize,
-    span: &dyn Fn(usize) -> Span<'a>,
+    span: &dyn Fn(usize) -> TombstoneSpan<'a>,
     bytes_of: &dyn Fn(&[u8], &[u8]) -> u64,
 ) -> u64 {
     let deleted = |index| match span(index) {
-        Span { sequence: 0, .. } => 0,
-        Span { start, end, .. } => bytes_of(start, end),
+        TombstoneSpan { sequence: 0, .. } => 0,
+        TombstoneSpan { start, end, .. } => bytes_of(start, end),
     };
     let (mut sum, mut all_bytes, mut groups) = (0, None, vec![(0, count)]);
     while let Some((from, to)) = groups.pop() {
@@ -55,8 +55,11 @@ mod tests {
     /// Each number is a key of one byte, and every second span is deleted.
     fn estimate(borders: impl Iterator<Item = u64>) -> u64 {
         let keys: Vec<_> = borders.map(u64::to_be_bytes).collect();
-        let span =
-            |it: usize| Span { start: &keys[it], end: &keys[it + 1], sequence: it as u64 % 2 };
+        let span = |it: usize| TombstoneSpan {
+            start: &keys[it],
+            end: &keys[it + 1],
+            sequence: it as u64 % 2,
+        };
         let number = |key: &[u8]| u64::from_be_bytes(key.try_into().unwrap());
         deleted_bytes(keys.len() - 1, &span, &|start, end| number(end) - number(start))
     }

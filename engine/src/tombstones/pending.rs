@@ -15,14 +15,14 @@ const TABLE_BYTES_MIN: u64 = 512;
 const TABLE_BYTES_MAX: u64 = 8 << 20;
 
 /// Fragments in their order.
-pub(crate) struct Pending {
+pub(crate) struct PendingTombstones {
     fragments: VecDeque<RangeTombstone>,
     bytes_max: u64,
     /// The index of the first fragment for which the current table has no room.
     surplus: Option<usize>,
 }
 
-impl Pending {
+impl PendingTombstones {
     pub(crate) fn new(fragments: Vec<RangeTombstone>, options: &TreeOptions) -> Self {
         let (fragments, bytes_max) = (fragments.into(), bytes_max(options));
         Self { surplus: surplus(&fragments, bytes_max), fragments, bytes_max }

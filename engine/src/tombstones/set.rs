@@ -4,7 +4,7 @@
 //! ordered by range, then by sequence descending. Trees write their tables in that form, so a
 //! table's own list is searched, and shared by all regions that have the table.
 
-use super::{Cover, Layer, Span, count_visit, deleted_bytes, pace};
+use super::{Cover, Layer, TombstoneSpan, count_visit, deleted_bytes, pace};
 use crate::table::{RangeTombstone, Table};
 use std::cell::Cell;
 use std::ops::Range;
@@ -15,14 +15,14 @@ use std::rc::Rc;
 pub(crate) struct TombstoneSet {
     /// The part of the list that counts.
     part: Range<usize>,
-    list: Option<Rc<List>>,
+    list: Option<Rc<FragmentList>>,
     /// The mean of the bytes that a fragment takes in its table.
     mean_bytes: u64,
     /// Whether a compaction of the table pays, and the bytes below it when that was estimated.
     pub(crate) pays: Cell<Option<(bool, u64)>>,
 }
 
-enum List {
+enum FragmentList {
     Table(Table),
     Own(Vec<RangeTombstone>),
 }
@@ -38,7 +38,7 @@ impl TombstoneSet {
             a.end <= b.start || (a.start == b.start && a.end == b.end && a.sequence >= b.sequence)
         });
         let set = match are_fragments {
-            true => Self::new(all.len(), List::Table(table.clone())),
+            true => Self::new(all.len(), FragmentList::Table(table.clone())),
             false => Self::own(fragment(all)),
         };
         let bytes: u64 = all.iter().map(RangeTombstone::encoded_len).sum();
@@ -56,7 +56,7 @@ impl TombstoneSet {
             seen.extend(covers.iter_mut().map(|it| it.newest_over(&key)).filter(|it| *it > 0));
             seen.dedup();
             let end = covers.iter().map(Cover::holds_until).min();
-            let Some(end) = end.filter(|end| *end < Span::ALL.end) else { break };
+            let Some(end) = end.filter(|end| *end < TombstoneSpan::ALL.end) else { break };
             if seen == seen_before {
                 list.iter_mut().rev().take(seen.len()).for_each(|it| end.clone_into(&mut it.end));
             } else {
@@ -70,10 +70,10 @@ impl TombstoneSet {
     }
 
     fn own(list: Vec<RangeTombstone>) -> Self {
-        Self::new(list.len(), List::Own(list))
+        Self::new(list.len(), FragmentList::Own(list))
     }
 
-    fn new(len: usize, list: List) -> Self {
+    fn new(len: usize, list: FragmentList) -> Self {
         Self { part: 0..len, list: (len > 0).then(|| Rc::new(list)), ..Self::default() }
     }
 
@@ -96,18 +96,18 @@ impl TombstoneSet {
     }
 
     /// The same with the fragment of the key, or with the keys between two fragments.
-    pub(crate) fn span(&self, key: &[u8], at: u64) -> Span<'_> {
+    pub(crate) fn span(&self, key: &[u8], at: u64) -> TombstoneSpan<'_> {
         let all = self.fragments();
         let (before, rest) = all.split_at(search(all, |it| *it.end <= *key));
         match rest.first() {
             Some(RangeTombstone { start, end, .. }) if **start <= *key => {
                 let mut same = rest.iter().take_while(|it| it.start == *start);
                 let sequence = same.find(|it| it.sequence <= at).map_or(0, |it| it.sequence);
-                Span { start, end, sequence }
+                TombstoneSpan { start, end, sequence }
             }
-            next => Span {
-                start: before.last().map_or(Span::ALL.start, |it| &it.end),
-                end: next.map_or(Span::ALL.end, |it| &it.start),
+            next => TombstoneSpan {
+                start: before.last().map_or(TombstoneSpan::ALL.start, |it| &it.end),
+                end: next.map_or(TombstoneSpan::ALL.end, |it| &it.start),
                 sequence: 0,
             },
         }
@@ -121,7 +121,7 @@ impl TombstoneSet {
             let RangeTombstone { start, end, sequence } = &all[index];
             // A range counts once, however many sequences it has.
             let is_repeated = index > 0 && all[index - 1].start == *start;
-            Span { start: if is_repeated { end } else { start }, end, sequence: *sequence }
+            TombstoneSpan { start: if is_repeated { end } else { start }, end, sequence: *sequence }
         };
         deleted_bytes(all.len(), &span, bytes_of)
     }
@@ -154,8 +154,8 @@ impl TombstoneSet {
     fn whole_list(&self) -> &[RangeTombstone] {
         match self.list.as_deref() {
             None => &[],
-            Some(List::Table(table)) => table.range_tombstones(),
-            Some(List::Own(list)) => list,
+            Some(FragmentList::Table(table)) => table.range_tombstones(),
+            Some(FragmentList::Own(list)) => list,
         }
     }
 }

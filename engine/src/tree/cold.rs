@@ -8,7 +8,7 @@ mod key;
 use self::key::OwnKey;
 use super::lookup::{InCachedBlocks, search_cached_blocks};
 use super::{TableHandle, Tree, Version};
-use crate::table::{Block, Missing, SharedReads, Shown, Value, Wanted, hash_key};
+use crate::table::{Block, BlockLookup, LookupResult, MissingBlock, SharedReads, Value, hash_key};
 use futures_util::future::join_all;
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
@@ -32,7 +32,7 @@ pub enum Probe {
 pub struct Miss<'a> {
     pub(super) version: &'a Rc<Version>,
     pub(super) table: &'a Rc<TableHandle>,
-    pub(super) missing: Missing,
+    pub(super) missing: MissingBlock,
     pub(super) family: ColumnFamily,
     pub(super) tree_key: &'a [u8],
 }
@@ -42,7 +42,7 @@ pub struct Miss<'a> {
 pub struct SmallRead {
     version: Rc<Version>,
     table: Rc<TableHandle>,
-    missing: Missing,
+    missing: MissingBlock,
     family: ColumnFamily,
     tree_key: OwnKey,
     /// Whether no write will read the key again, as that of a transaction would. A full cache then
@@ -144,13 +144,13 @@ impl SmallRead {
             let deleted = tombstones.newest_over(key, u64::MAX);
             let mut take_entry =
                 |sequence, value: Option<&[u8]>| take(value.filter(|_| sequence > deleted));
-            let wanted = Wanted { key, is_single, shared, take: &mut take_entry };
+            let wanted = BlockLookup { key, is_single, shared, take: &mut take_entry };
             (handle, missing) = match missing.look_up(table, wanted).await {
-                Shown::Taken => return true,
-                Shown::Unknown => return false,
-                Shown::Next(block) => (handle, block),
-                Shown::Absent if deleted > 0 => return take(None),
-                Shown::Absent => match self.search_after(handle) {
+                LookupResult::Taken => return true,
+                LookupResult::Unknown => return false,
+                LookupResult::Next(block) => (handle, block),
+                LookupResult::Absent if deleted > 0 => return take(None),
+                LookupResult::Absent => match self.search_after(handle) {
                     Ok(value) => return take(value.as_deref()),
                     Err(next) => next,
                 },

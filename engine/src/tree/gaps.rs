@@ -11,30 +11,30 @@
 mod finder;
 mod list;
 
-pub(super) use self::finder::Finder;
-pub(super) use self::list::Gap;
+pub(super) use self::finder::GapFinder;
+pub(super) use self::list::KeyGap;
 
-use self::list::List;
+use self::list::GapList;
 use super::Tree;
 use crate::batch::{BatchView, Operation};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// The gaps that recent readers have found, and those of readers that the first list is ahead of.
-type Lists = [List; 2];
+type GapLists = [GapList; 2];
 
 /// The gaps of a tree.
 #[derive(Default)]
-pub(crate) struct Gaps {
+pub(crate) struct KeyGaps {
     /// Whether the lists may have gaps. It spares other writes a cache miss.
     has_any: Cell<bool>,
     /// An iterator keeps the lists that it began with, so a change may have to copy them.
-    lists: RefCell<Rc<Lists>>,
+    lists: RefCell<Rc<GapLists>>,
     /// See [`Tree::take_awaited_mark`].
     awaited_mark: Cell<Option<u64>>,
 }
 
-impl Gaps {
+impl KeyGaps {
     /// Cuts the keys that a batch puts out of the gaps.
     #[inline]
     pub(super) fn note_batch(&self, batch: BatchView<'_>) {
@@ -49,7 +49,7 @@ impl Gaps {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.lists.borrow().iter().map(List::count).sum()
+        self.lists.borrow().iter().map(GapList::count).sum()
     }
 
     /// Forgets all gaps.
@@ -60,12 +60,12 @@ impl Gaps {
 
     /// Forgets the gaps that no iterator has passed since the last call.
     pub(super) fn forget_unused(&self) {
-        Rc::make_mut(&mut self.lists.borrow_mut()).iter_mut().for_each(List::forget_unused);
+        Rc::make_mut(&mut self.lists.borrow_mut()).iter_mut().for_each(GapList::forget_unused);
         self.has_any.set(self.count() > 0);
     }
 
     /// Adds a gap to the list with this index.
-    fn add(&self, list: usize, gap: &Gap, tree_mark: u64) {
+    fn add(&self, list: usize, gap: &KeyGap, tree_mark: u64) {
         self.has_any.set(true);
         Rc::make_mut(&mut self.lists.borrow_mut())[list].add(gap, tree_mark);
     }

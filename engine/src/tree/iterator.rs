@@ -15,10 +15,10 @@
 mod page;
 mod parts;
 
-use self::page::{Large, Pace, Page};
+use self::page::{LargeValue, Page, YieldCheck};
 use self::parts::Parts;
 use super::View;
-use super::gaps::{Finder, Gap};
+use super::gaps::{GapFinder, KeyGap};
 use super::merging::Merging;
 use super::reads::PendingRead;
 use super::source::Direction;
@@ -61,20 +61,20 @@ pub struct TreeIterator {
     lower: Vec<u8>,
     upper: Vec<u8>,
     tombstones: Option<Cover>,
-    finder: Finder,
-    /// The gap that [`Todo::PassGap`] passes.
-    gap: Option<Rc<Gap>>,
-    state: State,
+    finder: GapFinder,
+    /// The gap that [`NextAction::PassGap`] passes.
+    gap: Option<Rc<KeyGap>>,
+    state: IteratorState,
     /// Forward: the last key that was looked at, whose other versions are passed. Backward: the key
     /// that is given.
     key: Vec<u8>,
     /// Backward: the value that is given.
     value: Vec<u8>,
     /// Set if the entry that is given has only the head of its value.
-    large: Option<Box<Large>>,
+    large: Option<Box<LargeValue>>,
     defers_large: bool,
     page: Page,
-    pace: Pace,
+    pace: YieldCheck,
     /// Whether `key` is what is said of it.
     key_is_known: bool,
     /// Backward: the newest visible version of `key` so far.
@@ -87,11 +87,11 @@ pub struct TreeIterator {
     entries_left: u64,
     /// The tree key that was next when none were left.
     stopped_at: Option<Vec<u8>>,
-    todo: Todo,
+    todo: NextAction,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum IteratorState {
     /// Nowhere.
     Nowhere,
     /// At a key; the direction in which it was found.
@@ -102,7 +102,7 @@ enum State {
 
 /// What must be done before the next entry is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Todo {
+enum NextAction {
     Nothing,
     /// The merge's entry is done with.
     Step,
@@ -127,7 +127,7 @@ impl TreeIterator {
         Range { start, end }: Range<&[u8]>,
         at: u64,
         options: IterOptions,
-        finder: Finder,
+        finder: GapFinder,
     ) -> Self {
         let byte = family.as_byte();
         let lower = [&[byte], start].concat();
@@ -144,20 +144,20 @@ impl TreeIterator {
             tombstones: Cover::new(&parts.layers, at),
             finder,
             gap: None,
-            state: State::Nowhere,
+            state: IteratorState::Nowhere,
             key: Vec::new(),
             value: Vec::new(),
             large: None,
             defers_large: false,
             page: Page::default(),
-            pace: Pace::default(),
+            pace: YieldCheck::default(),
             key_is_known: false,
             newest: None,
             hidden: 0,
             versions: 0,
             entries_left: options.entries_max.unwrap_or(u64::MAX),
             stopped_at: None,
-            todo: Todo::Nothing,
+            todo: NextAction::Nothing,
         }
     }
 
@@ -170,7 +170,7 @@ impl TreeIterator {
     /// Whether the iterator stands at a key.
     #[inline]
     pub fn is_valid(&self) -> bool {
-        matches!(self.state, State::At(_))
+        matches!(self.state, IteratorState::At(_))
     }
 
     /// The stored key that the iterator stands at.
@@ -188,16 +188,16 @@ impl TreeIterator {
     /// When the iterator stands nowhere.
     #[inline]
     pub fn value(&self) -> &[u8] {
-        if let Some(Large { whole: Some(whole), .. }) = self.large.as_deref()
+        if let Some(LargeValue { whole: Some(whole), .. }) = self.large.as_deref()
             && self.is_valid()
         {
             return whole.bytes();
         }
         match self.state {
-            State::At(Direction::Forward) => {
+            IteratorState::At(Direction::Forward) => {
                 self.merging.entry().expect("the merge stands at the key").value
             }
-            State::At(Direction::Backward) => &self.value,
+            IteratorState::At(Direction::Backward) => &self.value,
             _ => panic!("the iterator stands at a key"),
         }
     }
@@ -205,10 +205,10 @@ impl TreeIterator {
     #[inline]
     fn tree_key(&self) -> &[u8] {
         match self.state {
-            State::At(Direction::Forward) => {
+            IteratorState::At(Direction::Forward) => {
                 self.merging.entry().expect("the merge stands at the key").key
             }
-            State::At(Direction::Backward) => &self.key,
+            IteratorState::At(Direction::Backward) => &self.key,
             _ => panic!("the iterator stands at a key"),
         }
     }
@@ -222,7 +222,10 @@ impl TreeIterator {
     pub async fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
         let target = [&self.lower[..1], key].concat().max(self.lower.clone());
         self.start(Direction::Forward);
-        self.merging.seek(&target, u64::MAX).await.inspect_err(|_| self.state = State::Nowhere)?;
+        self.merging
+            .seek(&target, u64::MAX)
+            .await
+            .inspect_err(|_| self.state = IteratorState::Nowhere)?;
         self.finish().await
     }
 
@@ -237,7 +240,10 @@ impl TreeIterator {
     pub async fn seek_to_first(&mut self) -> Result<bool, Error> {
         self.start(Direction::Forward);
         let lower = self.lower.clone();
-        self.merging.seek(&lower, u64::MAX).await.inspect_err(|_| self.state = State::Nowhere)?;
+        self.merging
+            .seek(&lower, u64::MAX)
+            .await
+            .inspect_err(|_| self.state = IteratorState::Nowhere)?;
         self.finish().await
     }
 
@@ -250,16 +256,16 @@ impl TreeIterator {
     /// Goes to the next key; `false` when there is none, and the iterator then stands nowhere.
     pub async fn next(&mut self) -> Result<bool, Error> {
         match self.state {
-            State::Nowhere => return Ok(false),
-            State::At(Direction::Forward) => self.leave(),
-            State::At(Direction::Backward) => {
+            IteratorState::Nowhere => return Ok(false),
+            IteratorState::At(Direction::Forward) => self.leave(),
+            IteratorState::At(Direction::Backward) => {
                 self.start(Direction::Forward);
                 let key = std::mem::take(&mut self.key);
                 let sought = self.merging.seek(&key, 0).await;
                 self.key = key;
-                sought.inspect_err(|_| self.state = State::Nowhere)?;
+                sought.inspect_err(|_| self.state = IteratorState::Nowhere)?;
             }
-            State::Seeking(_) => {}
+            IteratorState::Seeking(_) => {}
         }
         self.finish().await
     }
@@ -267,13 +273,13 @@ impl TreeIterator {
     /// Goes to the key before; `false` when there is none, and the iterator then stands nowhere.
     pub async fn prev(&mut self) -> Result<bool, Error> {
         match self.state {
-            State::Nowhere => return Ok(false),
-            State::At(Direction::Backward) => self.leave(),
-            State::At(Direction::Forward) => {
+            IteratorState::Nowhere => return Ok(false),
+            IteratorState::At(Direction::Backward) => self.leave(),
+            IteratorState::At(Direction::Forward) => {
                 let key = self.tree_key().to_vec();
                 return self.seek_before(&key).await;
             }
-            State::Seeking(_) => {}
+            IteratorState::Seeking(_) => {}
         }
         self.finish().await
     }
@@ -283,10 +289,11 @@ impl TreeIterator {
     #[inline]
     pub fn try_next(&mut self) -> Option<bool> {
         match self.state {
-            State::Nowhere => return Some(false),
-            State::At(Direction::Forward) => self.leave(),
-            State::Seeking(Direction::Forward) => {}
-            State::At(Direction::Backward) | State::Seeking(Direction::Backward) => return None,
+            IteratorState::Nowhere => return Some(false),
+            IteratorState::At(Direction::Forward) => self.leave(),
+            IteratorState::Seeking(Direction::Forward) => {}
+            IteratorState::At(Direction::Backward)
+            | IteratorState::Seeking(Direction::Backward) => return None,
         }
         self.try_finish()
     }
@@ -296,23 +303,28 @@ impl TreeIterator {
     #[inline]
     pub fn try_prev(&mut self) -> Option<bool> {
         match self.state {
-            State::Nowhere => return Some(false),
-            State::At(Direction::Backward) => self.leave(),
-            State::Seeking(Direction::Backward) => {}
-            State::At(Direction::Forward) | State::Seeking(Direction::Forward) => return None,
+            IteratorState::Nowhere => return Some(false),
+            IteratorState::At(Direction::Backward) => self.leave(),
+            IteratorState::Seeking(Direction::Backward) => {}
+            IteratorState::At(Direction::Forward) | IteratorState::Seeking(Direction::Forward) => {
+                return None;
+            }
         }
         self.try_finish()
     }
 
     async fn seek_before(&mut self, target: &[u8]) -> Result<bool, Error> {
         self.start(Direction::Backward);
-        self.merging.seek_before(target).await.inspect_err(|_| self.state = State::Nowhere)?;
+        self.merging
+            .seek_before(target)
+            .await
+            .inspect_err(|_| self.state = IteratorState::Nowhere)?;
         self.finish().await
     }
 
     fn start(&mut self, direction: Direction) {
-        self.state = State::Seeking(direction);
-        self.todo = Todo::Nothing;
+        self.state = IteratorState::Seeking(direction);
+        self.todo = NextAction::Nothing;
         self.key_is_known = false;
         self.newest = None;
         self.hidden = 0;
@@ -322,16 +334,16 @@ impl TreeIterator {
     /// Leaves the key that the iterator stands at.
     #[inline]
     fn leave(&mut self) {
-        if let State::At(direction) = self.state {
+        if let IteratorState::At(direction) = self.state {
             if direction == Direction::Forward {
                 let entry = self.merging.entry().expect("the merge stands at the key");
                 self.key.clear();
                 self.key.extend_from_slice(entry.key);
                 self.key_is_known = true;
-                self.todo = Todo::Step;
+                self.todo = NextAction::Step;
             }
             self.hidden = 0;
-            self.state = State::Seeking(direction);
+            self.state = IteratorState::Seeking(direction);
         }
     }
 
@@ -345,21 +357,23 @@ impl TreeIterator {
                 yield_now().await;
             }
             let done = match self.todo {
-                Todo::Nothing => unreachable!("a search stops only where something is to be done"),
-                Todo::Step => {
+                NextAction::Nothing => {
+                    unreachable!("a search stops only where something is to be done")
+                }
+                NextAction::Step => {
                     let (direction, left) = (self.merging.direction(), self.entries_left);
                     let demand = self.page.demand(direction, left, &self.lower, &self.upper);
                     self.merging.step(&demand).await
                 }
-                Todo::ReadValue => self.read_value().await,
-                Todo::PassVersions(sequence) => self.merging.seek(&self.key, sequence).await,
-                Todo::PassDeleted(sequence) => self.pass_deleted(sequence).await,
-                Todo::PassGap => self.pass_gap().await,
-                Todo::TakeNewest => self.take_newest().await,
+                NextAction::ReadValue => self.read_value().await,
+                NextAction::PassVersions(sequence) => self.merging.seek(&self.key, sequence).await,
+                NextAction::PassDeleted(sequence) => self.pass_deleted(sequence).await,
+                NextAction::PassGap => self.pass_gap().await,
+                NextAction::TakeNewest => self.take_newest().await,
             };
-            done.inspect_err(|_| self.state = State::Nowhere)?;
-            if std::mem::replace(&mut self.todo, Todo::Nothing) == Todo::ReadValue {
-                self.state = State::At(self.merging.direction());
+            done.inspect_err(|_| self.state = IteratorState::Nowhere)?;
+            if std::mem::replace(&mut self.todo, NextAction::Nothing) == NextAction::ReadValue {
+                self.state = IteratorState::At(self.merging.direction());
                 return Ok(self.note_found(true));
             }
         }
@@ -394,7 +408,7 @@ impl TreeIterator {
         if let Some(entry) = self.merging.entry().filter(|entry| entry.key == self.key) {
             self.newest = Some((entry.kind, entry.sequence));
             entry.value.clone_into(&mut self.value);
-            self.large = self.merging.framed(&entry).map(Large::new);
+            self.large = self.merging.framed(&entry).map(LargeValue::new);
         }
         self.merging.seek_before(&self.key).await
     }
@@ -411,10 +425,10 @@ impl TreeIterator {
     #[inline]
     fn arrive(&mut self, direction: Direction) -> Option<bool> {
         if self.large.is_some() && !self.defers_large {
-            self.todo = Todo::ReadValue;
+            self.todo = NextAction::ReadValue;
             return None;
         }
-        self.state = State::At(direction);
+        self.state = IteratorState::At(direction);
         Some(true)
     }
 
@@ -422,9 +436,9 @@ impl TreeIterator {
     #[inline]
     fn try_todo(&mut self) -> bool {
         match self.todo {
-            Todo::Nothing => true,
-            Todo::Step if self.merging.try_step() => {
-                self.todo = Todo::Nothing;
+            NextAction::Nothing => true,
+            NextAction::Step if self.merging.try_step() => {
+                self.todo = NextAction::Nothing;
                 true
             }
             _ => false,
@@ -437,17 +451,17 @@ impl TreeIterator {
         while steps < STEPS_MAX && self.try_todo() {
             steps += 1;
             let Some(entry) = self.merging.entry().filter(|entry| *entry.key < *self.upper) else {
-                self.state = State::Nowhere;
+                self.state = IteratorState::Nowhere;
                 return Some(false);
             };
             if self.key_is_known && entry.key == self.key.as_slice() {
-                self.todo = hide(&mut self.hidden, Todo::PassVersions(0));
+                self.todo = hide(&mut self.hidden, NextAction::PassVersions(0));
                 self.entries_left = self.entries_left.saturating_sub(1);
                 continue;
             }
             if self.entries_left == 0 {
                 self.stopped_at = Some(entry.key.to_vec());
-                self.state = State::Nowhere;
+                self.state = IteratorState::Nowhere;
                 return Some(false);
             }
             self.entries_left -= 1;
@@ -459,7 +473,7 @@ impl TreeIterator {
             let has_value = !is_newer && entry.kind == EntryKind::Put && entry.sequence > deleted;
             let gap = match (has_value, is_newer) {
                 (true, _) => {
-                    self.large = self.merging.framed(&entry).map(Large::new);
+                    self.large = self.merging.framed(&entry).map(LargeValue::new);
                     let is_head = self.large.is_some();
                     self.finder.meet_value(entry.key, entry.value, is_head, Direction::Forward)
                 }
@@ -467,7 +481,7 @@ impl TreeIterator {
                 (false, true) => None,
             };
             if gap.is_some() {
-                (self.gap, self.todo) = (gap, Todo::PassGap);
+                (self.gap, self.todo) = (gap, NextAction::PassGap);
                 return None;
             }
             if has_value {
@@ -477,9 +491,9 @@ impl TreeIterator {
             self.key.extend_from_slice(entry.key);
             self.key_is_known = !is_newer;
             self.todo = match (is_newer, is_deleted) {
-                (true, _) => hide(&mut self.hidden, Todo::PassVersions(self.at)),
-                (false, true) => hide(&mut self.hidden, Todo::PassDeleted(deleted)),
-                (false, false) => Todo::Step,
+                (true, _) => hide(&mut self.hidden, NextAction::PassVersions(self.at)),
+                (false, true) => hide(&mut self.hidden, NextAction::PassDeleted(deleted)),
+                (false, false) => NextAction::Step,
             };
         }
         None
@@ -507,14 +521,14 @@ impl TreeIterator {
                     false => self.finder.meet_deleted(key, Direction::Backward),
                 };
                 if gap.is_some() {
-                    (self.gap, self.todo) = (gap, Todo::PassGap);
+                    (self.gap, self.todo) = (gap, NextAction::PassGap);
                     return None;
                 }
                 match newest {
                     _ if has_value => return self.arrive(Direction::Backward),
                     Some((_, sequence)) if sequence < deleted => {
-                        if let todo @ Todo::PassDeleted(_) =
-                            hide(&mut self.hidden, Todo::PassDeleted(deleted))
+                        if let todo @ NextAction::PassDeleted(_) =
+                            hide(&mut self.hidden, NextAction::PassDeleted(deleted))
                         {
                             self.todo = todo;
                             continue;
@@ -524,13 +538,13 @@ impl TreeIterator {
                 }
             }
             let Some(entry) = entry else {
-                self.state = State::Nowhere;
+                self.state = IteratorState::Nowhere;
                 return Some(false);
             };
             if !self.key_is_known {
                 if self.entries_left == 0 {
                     self.stopped_at = Some(entry.key.to_vec());
-                    self.state = State::Nowhere;
+                    self.state = IteratorState::Nowhere;
                     return Some(false);
                 }
                 (self.key_is_known, self.versions) = (true, 0);
@@ -543,19 +557,19 @@ impl TreeIterator {
                 self.newest = Some((entry.kind, entry.sequence));
                 self.value.clear();
                 self.value.extend_from_slice(entry.value);
-                self.large = self.merging.framed(&entry).map(Large::new);
+                self.large = self.merging.framed(&entry).map(LargeValue::new);
             }
-            self.todo = hide(&mut self.versions, Todo::TakeNewest);
+            self.todo = hide(&mut self.versions, NextAction::TakeNewest);
         }
         None
     }
 }
 
 /// Counts a hidden entry: a step passes it, or, when there are many in a row, `search`.
-fn hide(hidden: &mut u32, search: Todo) -> Todo {
+fn hide(hidden: &mut u32, search: NextAction) -> NextAction {
     *hidden += 1;
     if *hidden < HIDDEN_STEPS_MAX {
-        return Todo::Step;
+        return NextAction::Step;
     }
     *hidden = 0;
     search

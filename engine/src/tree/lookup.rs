@@ -2,7 +2,7 @@
 
 use super::{TableHandle, Tree, View};
 use crate::Error;
-use crate::table::{EntryKind, Found, Missing, Value, hash_key};
+use crate::table::{EntryKind, Found, MissingBlock, Value, hash_key};
 use pinion_types::ColumnFamily;
 use std::cell::RefMut;
 use std::rc::Rc;
@@ -120,7 +120,7 @@ impl View {
 }
 
 /// The value of a key in some tables, or the first block that must be read for it.
-pub(super) type InCachedBlocks<'a> = Result<Option<Value>, (&'a Rc<TableHandle>, Missing)>;
+pub(super) type InCachedBlocks<'a> = Result<Option<Value>, (&'a Rc<TableHandle>, MissingBlock)>;
 
 /// Looks for a tree key in these tables, the newest first.
 #[inline]

@@ -95,10 +95,10 @@ fn in_groups<'a>(gets: impl Iterator<Item = Get<'a>>, mut each: impl FnMut(&[Get
 }
 
 /// Receives the results of a group, in order.
-type Each<'a> = dyn FnMut(Cached<'_>) + 'a;
+type ResultSink<'a> = dyn FnMut(Cached<'_>) + 'a;
 type Views<'a> = [Option<Ref<'a, View>>; GROUP];
 
-fn get_group(gets: &[Get<'_>], each: &mut Each<'_>) {
+fn get_group(gets: &[Get<'_>], each: &mut ResultSink<'_>) {
     let cache: &BlockCache = &gets[0].tree.0.env.cache;
     let is_shared = gets.iter().all(|get| std::ptr::eq(&raw const *get.tree.0.env.cache, cache));
     let Some(mut rows) = cache.rows().filter(|_| is_shared) else {
@@ -146,7 +146,7 @@ fn get_group(gets: &[Get<'_>], each: &mut Each<'_>) {
 }
 
 #[cold]
-fn get_without_rows(gets: &[Get<'_>], each: &mut Each<'_>) {
+fn get_without_rows(gets: &[Get<'_>], each: &mut ResultSink<'_>) {
     let (tree_keys, views) = (TreeKeys::of(gets), views_of(gets));
     let mut outcomes = [const { Outcome::Absent }; GROUP];
     search(gets, &tree_keys, &views, &mut outcomes);

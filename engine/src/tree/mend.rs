@@ -4,7 +4,7 @@
 //! Before the replacements take the place of the damaged tables, the owner writes or deletes each
 //! key of which the tree is not sure. Otherwise an older value would return.
 
-use super::{Finder, IterOptions, TableHandle, Tree, TreeIterator, View};
+use super::{GapFinder, IterOptions, TableHandle, Tree, TreeIterator, View};
 use crate::Error;
 use crate::batch::{Operation, WriteBatch};
 use crate::manifest::TableRef;
@@ -118,7 +118,7 @@ impl MendedView {
         end: &[u8],
     ) -> Result<TreeIterator, Error> {
         let options = IterOptions { read: ReadOptions::Scan, entries_max: None };
-        let (view, finder) = (self.mended.clone(), Finder::disabled(family));
+        let (view, finder) = (self.mended.clone(), GapFinder::disabled(family));
         let mut keys = TreeIterator::new(view, family, start..end, self.at, options, finder);
         keys.defer_large_values();
         keys.seek_to_first().await?;

@@ -1,6 +1,6 @@
 //! A tree as it was at one moment.
 
-use super::{Finder, IterOptions, Tree, TreeIterator};
+use super::{GapFinder, IterOptions, Tree, TreeIterator};
 use crate::Error;
 use crate::table::Value;
 use pinion_types::ColumnFamily;
@@ -47,7 +47,7 @@ impl TreeSnapshot {
         end: &[u8],
         options: IterOptions,
     ) -> TreeIterator {
-        let finder = Finder::disabled(family);
+        let finder = GapFinder::disabled(family);
         let mut iterator =
             TreeIterator::new(self.tree.view(), family, start..end, self.at, options, finder);
         self.tree.note_scan(family, &mut iterator, options);

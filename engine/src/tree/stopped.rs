@@ -17,13 +17,13 @@ impl Tree {
     ) -> Result<Self, Error> {
         let env = Rc::new(TreeEnv::new(TreeOptions::default(), cache));
         let files = Rc::new(Files::new(directory.clone(), state.next_file));
-        Self::open_with(env, Rc::new(ReadOnly(directory)), files, state).await
+        Self::open_with(env, Rc::new(ReadOnlySink(directory)), files, state).await
     }
 }
 
-struct ReadOnly(PathBuf);
+struct ReadOnlySink(PathBuf);
 
-impl EditSink for ReadOnly {
+impl EditSink for ReadOnlySink {
     fn commit(&self, _: ManifestEdit) -> LocalBoxFuture<'_, Result<(), Error>> {
         Box::pin(async { Err(Error::io(&self.0, std::io::ErrorKind::ReadOnlyFilesystem.into())) })
     }

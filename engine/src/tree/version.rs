@@ -250,14 +250,14 @@ pub(crate) struct Version {
     /// What compaction is behind, once it was asked for.
     pub(crate) debt: Cell<Option<u64>>,
     /// What would be left after compaction, once it was asked for.
-    lasting: Cell<Option<Lasting>>,
+    lasting: Cell<Option<CompactedSize>>,
     /// The lowest mark from which on a table is mostly garbage; the highest number for never.
     pub(crate) next_garbage: u64,
 }
 
 /// About what is left of tables when compaction has done all it can.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lasting {
+pub(crate) struct CompactedSize {
     pub(crate) bytes: u64,
     pub(crate) keys: u64,
 }
@@ -328,25 +328,27 @@ impl Version {
     /// About what would be left after compaction: what is in a range that a lower level has tables
     /// for counts as newer versions of what is there, unless one table has more than that. Too
     /// little where much is new and compaction is behind, and never what is written over and over.
-    pub(crate) fn lasting(&self) -> Lasting {
+    pub(crate) fn lasting(&self) -> CompactedSize {
         if let Some(known) = self.lasting.get() {
             return known;
         }
-        let mut lasting = Lasting::default();
+        let mut lasting = CompactedSize::default();
         for levels in &self.families {
             // The counted ranges, which do not overlap: ends and contents by starts.
-            let mut counted: BTreeMap<&[u8], (&[u8], Lasting)> = BTreeMap::new();
+            let mut counted: BTreeMap<&[u8], (&[u8], CompactedSize)> = BTreeMap::new();
             for table in levels.0.iter().rev().flat_map(|tables| tables.iter()) {
                 let (mut first, mut end) = (table.first.as_slice(), table.end.as_slice());
                 let below = counted.range(..end).rev().take_while(|(_, (to, _))| *to > first);
-                let (mut starts, mut old) = (Vec::new(), Lasting::default());
+                let (mut starts, mut old) = (Vec::new(), CompactedSize::default());
                 for (start, (_, part)) in below {
                     starts.push(*start);
                     old.bytes += part.bytes;
                     old.keys += part.keys;
                 }
-                let new =
-                    Lasting { bytes: old.bytes.max(table.bytes), keys: old.keys.max(table.keys()) };
+                let new = CompactedSize {
+                    bytes: old.bytes.max(table.bytes),
+                    keys: old.keys.max(table.keys()),
+                };
                 if new == old {
                     continue;
                 }

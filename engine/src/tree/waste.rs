@@ -14,7 +14,7 @@ mod within;
 
 use self::drawing::Drawing;
 use self::replaced::{FREED_BYTES_MIN, Replaced};
-use self::sample::{ENTRIES_MAX, FIRST_ENTRIES, NEVER, Sample, USUAL_ENTRIES};
+use self::sample::{ENTRIES_MAX, FIRST_ENTRIES, NEVER, USUAL_ENTRIES, WasteSample};
 use super::{Levels, TableHandle, Tree, Version};
 use crate::Error;
 use crate::tombstones::table_bytes_within;
@@ -71,8 +71,8 @@ pub(crate) struct Estimated {
 /// The samples of a tree. They have no entries if there is nothing to find.
 #[derive(Default)]
 pub(crate) struct Waste {
-    pub(crate) memtables: Sample,
-    pub(crate) families: Vec<(ColumnFamily, Sample)>,
+    pub(crate) memtables: WasteSample,
+    pub(crate) families: Vec<(ColumnFamily, WasteSample)>,
     /// Bytes of tables below the range tombstones of the memtables.
     pub(crate) covered_bytes: u64,
     /// The tree's sequence when the samples were begun.
@@ -104,7 +104,7 @@ impl Waste {
         for family in ColumnFamily::ALL {
             let levels = view.version.family(family);
             let bytes = levels.tables().map(|table| room_of(table)).sum();
-            let mut sample = Sample { bytes, ..Sample::default() };
+            let mut sample = WasteSample { bytes, ..WasteSample::default() };
             if finds_gone || bytes > FREED_BYTES_MIN {
                 drawing.fill(&mut sample, Some(family), FIRST_ENTRIES).await?;
                 if !is_plain(&sample, tree, levels, occasion) {
@@ -132,7 +132,12 @@ impl Waste {
     }
 
     /// What a compaction at a mark would leave of a family, if it has replaced values.
-    pub(crate) fn replaced(&self, sample: &Sample, levels: &Levels, mark: u64) -> Option<Replaced> {
+    pub(crate) fn replaced(
+        &self,
+        sample: &WasteSample,
+        levels: &Levels,
+        mark: u64,
+    ) -> Option<Replaced> {
         // The memtables probably compress as the tables do.
         let live = u128::from(self.memtables.live_bytes(mark));
         let flush_bytes = live * u128::from(self.file_bytes) / u128::from(self.plain_bytes.max(1));
@@ -150,7 +155,7 @@ impl Waste {
 }
 
 /// Whether the first entries of a family's sample are enough.
-fn is_plain(sample: &Sample, tree: &Tree, levels: &Levels, occasion: Occasion) -> bool {
+fn is_plain(sample: &WasteSample, tree: &Tree, levels: &Levels, occasion: Occasion) -> bool {
     let has_tombstones = tree.0.estimated.has_deleted.get()
         || levels.tables().any(|table| table.reference.meta.tombstones > 0);
     let has_values = sample.fates.iter().any(|fate| fate.is_value_record);

@@ -13,7 +13,7 @@ const LOAD_MAX: usize = SLOTS / 2;
 /// The tag of an unused slot.
 const FREE: u32 = 0;
 
-pub(super) struct Index {
+pub(super) struct RowIndex {
     parts: Box<[Part]>,
     len: usize,
     buckets: usize,
@@ -33,13 +33,13 @@ struct Bucket {
     positions: [u32; SLOTS],
 }
 
-impl Default for Index {
+impl Default for RowIndex {
     fn default() -> Self {
         Self { parts: (0..PARTS).map(|_| Part::default()).collect(), len: 0, buckets: 0 }
     }
 }
 
-impl Index {
+impl RowIndex {
     pub(super) fn len(&self) -> usize {
         self.len
     }

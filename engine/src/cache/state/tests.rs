@@ -10,15 +10,15 @@ fn key(table: u64, offset: u64) -> BlockKey {
     BlockKey { table, offset }
 }
 
-fn slots_of<'a>(state: &'a State, links: &Links, list: List) -> Vec<&'a Slot> {
+fn slots_of<'a>(state: &'a CacheState, links: &ListNodes, list: SlotList) -> Vec<&'a CacheSlot> {
     let indexes = std::iter::successors(list.first(), |index| links.next(*index));
     indexes.map(|index| &state.slots[index as usize]).collect()
 }
 
-fn assert_consistent(state: &State) {
+fn assert_consistent(state: &CacheState) {
     let queues = state.queues.map(|list| slots_of(state, &state.queue_links, list));
     let bytes = queues.each_ref().map(|slots| slots.iter().map(|it| it.charge()).sum::<usize>());
-    assert_eq!(bytes[Queue::Small as usize], state.small_bytes);
+    assert_eq!(bytes[CacheQueue::Small as usize], state.small_bytes);
     assert_eq!(bytes.iter().sum::<usize>(), state.block_bytes);
     assert_eq!(queues.iter().map(Vec::len).sum::<usize>(), state.index.len());
     let mut listed = 0;
@@ -33,7 +33,7 @@ fn assert_consistent(state: &State) {
 
 #[test]
 fn lists_and_accounts_agree_after_any_steps() {
-    let mut state = State::new(BUDGET);
+    let mut state = CacheState::new(BUDGET);
     for step in 0..5000_u32 {
         let [action, table, offset, len, ..] = hash_key(&step.to_le_bytes()).to_le_bytes();
         let key = key(u64::from(step / 500) + u64::from(table % 4), u64::from(offset % 64));
@@ -52,8 +52,9 @@ fn lists_and_accounts_agree_after_any_steps() {
 
 #[test]
 fn a_miss_evicts_dead_blocks_first_and_then_written_ones_that_nobody_has_used() {
-    let (mut state, block) = (State::new(BUDGET), || block_of(4000));
-    let count = |state: &State, table| state.index.keys().filter(|it| it.table == table).count();
+    let (mut state, block) = (CacheState::new(BUDGET), || block_of(4000));
+    let count =
+        |state: &CacheState, table| state.index.keys().filter(|it| it.table == table).count();
     let [read, written, dead, missed] = [1, 2, 3, 4];
     (0..20).for_each(|offset| state.insert(key(read, offset), &block(), None));
     (0..20).for_each(|offset| state.insert_written(key(written, offset), &block(), Heat::Absent));

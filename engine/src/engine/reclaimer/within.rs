@@ -1,6 +1,6 @@
 //! Frees the room of one range of keys at once, for an owner that refuses writes because of it.
 
-use super::Round;
+use super::ReclaimPass;
 use crate::Error;
 use crate::compaction::Reclaim;
 use crate::engine::Engine;
@@ -38,7 +38,7 @@ impl Engine {
         id: RegionId,
         range: Range<Vec<u8>>,
     ) -> LocalBoxFuture<'static, Option<Reclaimed>> {
-        let round = Round { engine: self.clone() };
+        let round = ReclaimPass { engine: self.clone() };
         Box::pin(spawn_in(Lane::Throughput, async move {
             let region = round.engine.region(id)?;
             if round.should_stop(&region) || region.tree.is_damaged() {
@@ -56,7 +56,7 @@ impl Engine {
     }
 }
 
-impl Round {
+impl ReclaimPass {
     async fn reclaim_within(
         &self,
         region: &OpenRegion,

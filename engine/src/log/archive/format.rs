@@ -36,7 +36,7 @@ pub(super) const RUN_MAGIC: [u8; 4] = *b"PNAE";
 
 /// A run as the directory lists it: consecutive entries of one stream and one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct DirectoryRow {
     pub(super) stream: RegionId,
     /// The run is void if the stream was adopted again.
     pub(super) adoption: (u64, u64),
@@ -58,12 +58,12 @@ pub(super) fn file_number(name: &str) -> Option<u64> {
 
 /// The version of a file, and what follows from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Layout {
+pub(super) struct FileLayout {
     /// Version 1 has none.
     pub(super) salt: Option<u32>,
 }
 
-impl Layout {
+impl FileLayout {
     /// Bytes of the salt, and of each tag.
     pub(super) fn tag_bytes(self) -> usize {
         self.salt.map_or(0, |salt| size_of_val(&salt))
@@ -88,7 +88,7 @@ impl Layout {
     pub(super) fn encode_entry(
         self,
         mut to: &mut [u8],
-        row: &Row,
+        row: &DirectoryRow,
         index: LogIndex,
         kind: u8,
         payload: &[u8],
@@ -116,7 +116,7 @@ impl Layout {
     }
 
     /// Completes a file whose entries are in their places.
-    pub(super) fn finish(self, file: &mut [u8], rows: &[Row]) {
+    pub(super) fn finish(self, file: &mut [u8], rows: &[DirectoryRow]) {
         let (front, mut rest) = file.split_at_mut(self.runs_offset(rows.len()));
         let (header, directory) = front.split_at_mut(HEADER_BYTES);
         seal(header, HEADER_MAGIC, |mut body| {
@@ -127,7 +127,7 @@ impl Layout {
             if let Some(salt) = self.salt {
                 body.put_u32_le(salt);
             }
-            for Row { stream, adoption, first, term, term_before, count, len } in rows {
+            for DirectoryRow { stream, adoption, first, term, term_before, count, len } in rows {
                 for field in [stream.0, adoption.0, adoption.1, first.0, term.0, term_before.0] {
                     body.put_u64_le(field);
                 }
@@ -187,7 +187,7 @@ fn checked(stream: RegionId, (entry, crc): (LogEntry, u32)) -> Option<LogEntry> 
 
 /// Bytes of the directory of a file with this header.
 pub(super) fn directory_bytes(version: u32, rows: usize) -> usize {
-    Layout { salt: (version > 1).then_some(0) }.runs_offset(rows) - HEADER_BYTES
+    FileLayout { salt: (version > 1).then_some(0) }.runs_offset(rows) - HEADER_BYTES
 }
 
 fn seal(part: &mut [u8], magic: [u8; 4], fill: impl FnOnce(&mut [u8])) {
@@ -219,9 +219,13 @@ impl Decoder {
         })
     }
 
-    pub(super) fn directory(&mut self, part: &[u8], version: u32) -> Option<(Layout, Vec<Row>)> {
-        let row = |mut row: &[u8], layout: Layout| {
-            let row = Row {
+    pub(super) fn directory(
+        &mut self,
+        part: &[u8],
+        version: u32,
+    ) -> Option<(FileLayout, Vec<DirectoryRow>)> {
+        let row = |mut row: &[u8], layout: FileLayout| {
+            let row = DirectoryRow {
                 stream: RegionId(row.get_u64_le()),
                 adoption: (row.get_u64_le(), row.get_u64_le()),
                 first: LogIndex(row.get_u64_le()),
@@ -236,8 +240,8 @@ impl Decoder {
         };
         self.open(part, DIRECTORY_MAGIC, |mut body, _| {
             let salt = (version > 1).then(|| body.try_get_u32_le()).transpose().ok()?;
-            let rows = body.chunks_exact(ROW_BYTES).map(|bytes| row(bytes, Layout { salt }));
-            Some((Layout { salt }, rows.collect::<Option<_>>()?))
+            let rows = body.chunks_exact(ROW_BYTES).map(|bytes| row(bytes, FileLayout { salt }));
+            Some((FileLayout { salt }, rows.collect::<Option<_>>()?))
         })
     }
 
@@ -245,7 +249,7 @@ impl Decoder {
     pub(super) fn run(
         &mut self,
         part: &[u8],
-        layout: Layout,
+        layout: FileLayout,
         stream: RegionId,
         indexes: Range<u64>,
         term: Term,
@@ -302,7 +306,7 @@ mod tests {
     /// A file of version 1 with one run.
     const FIXTURE: &[u8] = include_bytes!("testdata/version-1.arc");
     const PAYLOADS: [&[u8]; 2] = [b"first", b""];
-    const ROW: Row = Row {
+    const ROW: DirectoryRow = DirectoryRow {
         stream: RegionId(9),
         adoption: (2, 3),
         first: LogIndex(6),
@@ -312,9 +316,9 @@ mod tests {
         len: 47,
     };
 
-    const SALTED: Layout = Layout { salt: Some(0x5a17_5a17) };
+    const SALTED: FileLayout = FileLayout { salt: Some(0x5a17_5a17) };
 
-    fn decode(file: &[u8]) -> Option<(Vec<Row>, Vec<LogEntry>)> {
+    fn decode(file: &[u8]) -> Option<(Vec<DirectoryRow>, Vec<LogEntry>)> {
         let mut decoder = Decoder::guessing();
         let (version, rows) = decoder.header(file.get(..HEADER_BYTES)?)?;
         let offset = HEADER_BYTES + directory_bytes(version, rows);
@@ -324,7 +328,7 @@ mod tests {
         (entries.len() == 2).then_some((rows, entries))
     }
 
-    fn encode(layout: Layout, row: Row, entries: &[LogEntry], len: usize) -> Vec<u8> {
+    fn encode(layout: FileLayout, row: DirectoryRow, entries: &[LogEntry], len: usize) -> Vec<u8> {
         let (mut file, mut at) = (vec![0; len], layout.runs_offset(1) + RUN_HEADER_BYTES);
         for LogEntry { index, kind, payload, .. } in entries {
             layout.encode_entry(&mut file[at..], &row, *index, *kind, payload);
@@ -337,9 +341,10 @@ mod tests {
     #[test]
     fn the_fixtures_are_read_and_written_to_the_byte() {
         let second = &include_bytes!("testdata/version-2.arc")[..];
-        for (fixture, layout, row) in
-            [(FIXTURE, Layout::default(), ROW), (second, SALTED, Row { len: 55, ..ROW })]
-        {
+        for (fixture, layout, row) in [
+            (FIXTURE, FileLayout::default(), ROW),
+            (second, SALTED, DirectoryRow { len: 55, ..ROW }),
+        ] {
             let (rows, entries) = decode(fixture).unwrap();
             assert_eq!(rows, [row]);
             assert!(entries.iter().map(|entry| &entry.payload[..]).eq(PAYLOADS));
@@ -354,7 +359,8 @@ mod tests {
             LogEntry { index: LogIndex(index.into()), term: ROW.term, kind: 0, payload }
         };
         let entries: Vec<_> = (6..26).map(entry).collect();
-        let file = encode(SALTED, Row { count: 20, len: 1024, ..ROW }, &entries, 2 * BLOCK);
+        let file =
+            encode(SALTED, DirectoryRow { count: 20, len: 1024, ..ROW }, &entries, 2 * BLOCK);
         let whole = &file[SALTED.runs_offset(1)..][..1024];
         for at in 0..whole.len() {
             let mut run = whole.to_vec();
@@ -380,7 +386,7 @@ mod tests {
             payload: vec![b'v'; len].into(),
         });
         let len = RUN_HEADER_BYTES + 2 * SALTED.entry_header_bytes() + 20_010;
-        let row = Row { len: len.try_into().unwrap(), ..ROW };
+        let row = DirectoryRow { len: len.try_into().unwrap(), ..ROW };
         let file = encode(SALTED, row, &entries, 8 * BLOCK);
         let read = |mut decoder: Decoder, damage: &[u8]| {
             let mut run = file[SALTED.runs_offset(1)..][..len].to_vec();

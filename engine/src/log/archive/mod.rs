@@ -17,7 +17,7 @@ mod write;
 
 pub(super) use read::{examine, find_damaged, load};
 pub(super) use runs::Runs;
-pub(super) use write::Job;
+pub(super) use write::ArchiveJob;
 
 use super::Log;
 use crate::Error;
@@ -34,7 +34,7 @@ pub(super) const PROVISIONAL: &str = "archive.tmp";
 pub(super) struct ArchiveFile {
     pub(super) number: u64,
     bytes: u64,
-    layout: format::Layout,
+    layout: format::FileLayout,
 }
 
 /// The files, and the work on them.
@@ -45,7 +45,7 @@ pub(super) struct Archive {
     last_number: u64,
     /// Whether files may be written; `None` until the owner has said so.
     pub(super) is_allowed: Option<bool>,
-    pub(super) job: Option<Job>,
+    pub(super) job: Option<ArchiveJob>,
     pub(super) is_removing: bool,
     /// Bytes of memory of the file that is being written.
     pub(super) buffer_bytes: usize,

@@ -1,13 +1,14 @@
 //! Reading the archive: the directories at a start, and runs when their entries are asked for.
 
 use super::format::{
-    Decoder, HEADER_BYTES, Layout, Row, VERSION, directory_bytes, file_name, file_number,
+    Decoder, DirectoryRow, FileLayout, HEADER_BYTES, VERSION, directory_bytes, file_name,
+    file_number,
 };
-use super::runs::Run;
+use super::runs::EntryRun;
 use super::{Archive, ArchiveFile, Runs};
 use crate::Error;
 use crate::log::damage::DamagedEntries;
-use crate::log::{Examined, Log, LogEntry, State};
+use crate::log::{Examined, Log, LogEntry, LogState};
 use futures_util::stream::{self, StreamExt};
 use pinion_runtime::cold::ColdBuffer as _;
 use pinion_runtime::compiled_once;
@@ -26,7 +27,7 @@ const MENDED: &str = "bytes are damaged, and no entry is lost";
 #[compiled_once(?Send)]
 pub(in crate::log) async fn load(
     directory: &Path,
-    state: &mut State,
+    state: &mut LogState,
 ) -> Result<(Archive, Vec<(PathBuf, String)>), Error> {
     let names = crate::engine::entries(directory).await?;
     let files = names.into_iter().filter_map(|it| Some((file_number(&it.name)?, it.len)));
@@ -69,7 +70,7 @@ pub(in crate::log) async fn load(
 /// gigabytes.
 pub(in crate::log) async fn examine(
     directory: &Path,
-    state: &State,
+    state: &LogState,
     examined: &mut Examined,
 ) -> Result<(), Error> {
     for (id, stream) in &state.streams {
@@ -95,12 +96,12 @@ pub(in crate::log) async fn examine(
 #[compiled_once(?Send)]
 pub(in crate::log) async fn find_damaged(
     directory: &Path,
-    state: &RefCell<State>,
+    state: &RefCell<LogState>,
     id: RegionId,
     flushed: (LogIndex, Term),
 ) -> Result<DamagedEntries, Error> {
     let mut twin = state.borrow_mut().damage.twins.remove(&id);
-    let is_unflushed = |run: &&Run| run.end() > flushed.0.next();
+    let is_unflushed = |run: &&EntryRun| run.end() > flushed.0.next();
     let runs: Vec<_> =
         state.borrow().streams[&id].runs.iter().filter(is_unflushed).cloned().collect();
     let reads = runs.into_iter().map(async |run| {
@@ -182,9 +183,9 @@ impl Log {
     }
 }
 
-impl State {
+impl LogState {
     /// Gives the streams the runs of a file. Their slots must then be joined to the runs.
-    pub(super) fn add_runs(&mut self, rows: &[Row], file: &Rc<ArchiveFile>) {
+    pub(super) fn add_runs(&mut self, rows: &[DirectoryRow], file: &Rc<ArchiveFile>) {
         let mut offset = file.layout.runs_offset(rows.len()) as u64;
         for row in rows {
             // The segments may come from an older copy than the file.
@@ -209,7 +210,7 @@ impl State {
     }
 }
 
-impl Run {
+impl EntryRun {
     /// The run's file; the log's directory for a hole.
     fn path(&self, directory: &Path) -> PathBuf {
         self.file.as_ref().map_or(directory.to_owned(), |it| directory.join(file_name(it.number)))
@@ -235,7 +236,7 @@ pub(super) async fn read_directory(
     path: &Path,
     file_bytes: u64,
     decoder: &mut Decoder,
-) -> Result<Option<(Layout, Vec<Row>)>, Error> {
+) -> Result<Option<(FileLayout, Vec<DirectoryRow>)>, Error> {
     let front = read_directory_at(path, file_bytes, false, decoder).await?;
     if front.as_ref().is_some_and(|(layout, _)| layout.salt.is_none()) {
         return Ok(front);
@@ -255,7 +256,7 @@ async fn read_directory_at(
     file_bytes: u64,
     is_copy: bool,
     decoder: &mut Decoder,
-) -> Result<Option<(Layout, Vec<Row>)>, Error> {
+) -> Result<Option<(FileLayout, Vec<DirectoryRow>)>, Error> {
     // The copy has the same parts, counted from the end.
     let read = async |offset: usize, len| match file_bytes.checked_sub((offset + len) as u64) {
         Some(rest) => read_part(path, if is_copy { rest } else { offset as u64 }, len).await,

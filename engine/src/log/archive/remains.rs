@@ -4,8 +4,8 @@
 //! shows that it is the file's own.
 
 use super::format::{
-    Decoder, HEADER_BYTES, Layout, RUN_HEADER_BYTES, RUN_MAGIC, Row, VERSION, directory_bytes,
-    file_number,
+    Decoder, DirectoryRow, FileLayout, HEADER_BYTES, RUN_HEADER_BYTES, RUN_MAGIC, VERSION,
+    directory_bytes, file_number,
 };
 use crate::log::LogEntry;
 use bytes::Buf as _;
@@ -20,7 +20,7 @@ pub(in crate::log) struct ArchivedRun {
     pub(in crate::log) offset: usize,
     pub(in crate::log) len: usize,
     count: u32,
-    layout: Layout,
+    layout: FileLayout,
 }
 
 pub(in crate::log) fn is_file_name(name: &str) -> bool {
@@ -34,7 +34,7 @@ pub(in crate::log) fn runs(file: &[u8]) -> Vec<ArchivedRun> {
     };
     let mut runs = Vec::new();
     let mut offset = layout.runs_offset(rows.len());
-    for Row { stream, first, term, count, len, .. } in rows {
+    for DirectoryRow { stream, first, term, count, len, .. } in rows {
         let len = (len as usize).min(file.len().saturating_sub(offset));
         runs.push(ArchivedRun { stream, first, term: Some(term), offset, len, count, layout });
         offset += len;
@@ -68,7 +68,7 @@ impl ArchivedRun {
     }
 }
 
-fn directory(file: &[u8], is_copy: bool) -> Option<(Layout, Vec<Row>)> {
+fn directory(file: &[u8], is_copy: bool) -> Option<(FileLayout, Vec<DirectoryRow>)> {
     // The copy has the same parts, counted from the end.
     let part = |offset: usize, len: usize| {
         let rest = file.len().checked_sub(offset.checked_add(len)?)?;
@@ -95,7 +95,7 @@ fn search(file: &[u8]) -> Vec<ArchivedRun> {
         let salt =
             file.get(offset + RUN_HEADER_BYTES..).and_then(|mut it| it.try_get_u32_le().ok());
         let run =
-            [salt, None].into_iter().find_map(|salt| sound_run(file, offset, Layout { salt }));
+            [salt, None].into_iter().find_map(|salt| sound_run(file, offset, FileLayout { salt }));
         offset += run.as_ref().map_or(1, |run| run.len);
         runs.extend(run);
     }
@@ -115,7 +115,7 @@ fn search(file: &[u8]) -> Vec<ArchivedRun> {
 }
 
 /// The run at an offset. It ends with the entry after which its checksum matches.
-fn sound_run(file: &[u8], offset: usize, layout: Layout) -> Option<ArchivedRun> {
+fn sound_run(file: &[u8], offset: usize, layout: FileLayout) -> Option<ArchivedRun> {
     let mut rest = file[offset..].strip_prefix(&RUN_MAGIC)?;
     let crc = rest.try_get_u32_le().ok()?;
     let mut hasher = crc32fast::Hasher::new();
@@ -154,9 +154,9 @@ mod tests {
 
     /// A file with one run, whose only entry has this payload.
     fn file_with(payload: &[u8]) -> Vec<u8> {
-        let layout = Layout { salt: Some(77) };
+        let layout = FileLayout { salt: Some(77) };
         let len = RUN_HEADER_BYTES + layout.entry_header_bytes() + payload.len();
-        let row = Row {
+        let row = DirectoryRow {
             stream: RegionId(9),
             adoption: (2, 3),
             first: LogIndex(1),

@@ -1,7 +1,7 @@
 //! The index of one stream's entries in the archive: one item for each run, and none for an entry.
 
 use super::ArchiveFile;
-use super::format::{RUN_HEADER_BYTES, Row};
+use super::format::{DirectoryRow, RUN_HEADER_BYTES};
 use pinion_types::{LogIndex, Term};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ const GROWTH_PART: usize = 8;
 
 /// Consecutive entries of one term, which are read together. Their file stays while this does.
 #[derive(Clone, Debug)]
-pub(in crate::log) struct Run {
+pub(in crate::log) struct EntryRun {
     pub(super) term: Term,
     /// `None` for a hole: entries that no file has.
     pub(in crate::log) file: Option<Rc<ArchiveFile>>,
@@ -23,7 +23,7 @@ pub(in crate::log) struct Run {
     bytes_before: u64,
 }
 
-impl Run {
+impl EntryRun {
     fn hole(first: LogIndex, end: LogIndex, term: Term, bytes_before: u64) -> Option<Self> {
         let count = u32::try_from(end.0.checked_sub(first.0)?).ok().filter(|count| *count > 0)?;
         Some(Self { term, file: None, first, offset: 0, len: 0, count, bytes_before })
@@ -43,7 +43,7 @@ impl Run {
 /// The runs of consecutive entries.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Runs {
-    list: VecDeque<Run>,
+    list: VecDeque<EntryRun>,
     /// The term of the entry before the first run; 0 if it is not known.
     term_before: Term,
 }
@@ -54,20 +54,20 @@ impl Runs {
     }
 
     pub(super) fn end(&self) -> Option<LogIndex> {
-        self.list.back().map(Run::end)
+        self.list.back().map(EntryRun::end)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Run> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &EntryRun> {
         self.list.iter()
     }
 
     /// The run that has an entry.
-    pub(in crate::log) fn get(&self, index: LogIndex) -> Option<&Run> {
+    pub(in crate::log) fn get(&self, index: LogIndex) -> Option<&EntryRun> {
         self.first_from(index).filter(|run| run.first <= index)
     }
 
     /// The first run that has an entry from a position on.
-    pub(in crate::log) fn first_from(&self, index: LogIndex) -> Option<&Run> {
+    pub(in crate::log) fn first_from(&self, index: LogIndex) -> Option<&EntryRun> {
         self.list.get(self.count_before(index))
     }
 
@@ -83,12 +83,12 @@ impl Runs {
     }
 
     pub(in crate::log) fn memory_bytes(&self) -> usize {
-        self.list.capacity() * size_of::<Run>()
+        self.list.capacity() * size_of::<EntryRun>()
     }
 
     /// Adds a run in the place of those from its position on.
-    pub(super) fn push(&mut self, row: &Row, file: Rc<ArchiveFile>, offset: u64) {
-        let &Row { first, term, count, len, .. } = row;
+    pub(super) fn push(&mut self, row: &DirectoryRow, file: Rc<ArchiveFile>, offset: u64) {
+        let &DirectoryRow { first, term, count, len, .. } = row;
         self.end_at(first, row.term_before);
         if self.list.is_empty() {
             self.term_before = row.term_before;
@@ -97,7 +97,7 @@ impl Runs {
             self.list.reserve_exact(1 + self.list.len() / GROWTH_PART);
         }
         let (file, bytes_before) = (Some(file), self.total_bytes());
-        self.list.push_back(Run { term, file, first, offset, len, count, bytes_before });
+        self.list.push_back(EntryRun { term, file, first, offset, len, count, bytes_before });
     }
 
     /// Drops the runs that reach past `end`, and adds a hole if the others end sooner. `term` is
@@ -105,7 +105,7 @@ impl Runs {
     pub(in crate::log) fn end_at(&mut self, end: LogIndex, term: Term) {
         self.list.truncate(self.count_before(end));
         let Some(first) = self.end().filter(|first| *first < end) else { return };
-        match Run::hole(first, end, term, self.total_bytes()) {
+        match EntryRun::hole(first, end, term, self.total_bytes()) {
             Some(hole) => self.list.push_back(hole),
             None => self.list.clear(),
         }
@@ -115,13 +115,13 @@ impl Runs {
     /// entries goes with all before it. Other holes get the term of a neighbour.
     pub(in crate::log) fn cover(&mut self, (flushed, mut term): (LogIndex, Term), end: LogIndex) {
         self.end_at(end, Term(0));
-        let is_flushed_hole = |run: &&Run| run.file.is_none() && run.first <= flushed;
-        if let Some(after) = self.list.iter().rfind(is_flushed_hole).map(Run::end) {
+        let is_flushed_hole = |run: &&EntryRun| run.file.is_none() && run.first <= flushed;
+        if let Some(after) = self.list.iter().rfind(is_flushed_hole).map(EntryRun::end) {
             self.forget_before(after);
         }
         let (end, bytes_before) =
             self.list.front().map_or((end, 0), |it| (it.first, it.bytes_before));
-        if let Some(hole) = Run::hole(flushed.next(), end, self.term_before, bytes_before) {
+        if let Some(hole) = EntryRun::hole(flushed.next(), end, self.term_before, bytes_before) {
             self.list.push_front(hole);
             self.term_before = term;
         }

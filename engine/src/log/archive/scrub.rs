@@ -2,7 +2,7 @@
 
 use super::format::{Decoder, file_name};
 use super::read::read_directory;
-use super::runs::Run;
+use super::runs::EntryRun;
 use super::{ArchiveFile, is_unused};
 use crate::Error;
 use crate::log::Log;
@@ -83,7 +83,7 @@ impl Log {
     ) -> Result<bool, Error> {
         let (path, mut decoder) =
             (self.0.directory.join(file_name(file.number)), Decoder::default());
-        let is_here = |run: &&Run| is_in(run, file);
+        let is_here = |run: &&EntryRun| is_in(run, file);
         let rows = read_directory(&path, file.bytes, &mut decoder).await?.map(|(_, rows)| rows);
         if rows.is_none() {
             // The next start would find none of its runs.
@@ -106,6 +106,6 @@ impl Log {
     }
 }
 
-fn is_in(run: &Run, file: &Rc<ArchiveFile>) -> bool {
+fn is_in(run: &EntryRun, file: &Rc<ArchiveFile>) -> bool {
     run.file.as_ref().is_some_and(|it| Rc::ptr_eq(it, file))
 }

@@ -3,14 +3,14 @@
 //! The index says where each entry will stand in the file. So the segments are read once, in their
 //! own order, and each entry is copied straight to its place.
 
-use super::format::{self, Layout, RUN_HEADER_BYTES, Row};
+use super::format::{self, DirectoryRow, FileLayout, RUN_HEADER_BYTES};
 use super::{ArchiveFile, MARKER, PROVISIONAL};
 use crate::Error;
 use crate::formats::Format;
 use crate::log::format::{ENTRY_HEADER, GROUP_HEADER};
-use crate::log::slots::Place;
+use crate::log::slots::RecordLocation;
 use crate::log::stream::Stream;
-use crate::log::{Durability, Log, Record, State};
+use crate::log::{Durability, Log, LogState, Record};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, Buffer};
 use pinion_types::{LogIndex, RegionId};
@@ -26,30 +26,30 @@ const RUN_BYTES: u32 = 128 << 10;
 const IO_BYTES: usize = 512 << 10;
 
 /// Entries that are to be archived: those of these streams in the groups below `end`.
-pub(in crate::log) struct Job {
+pub(in crate::log) struct ArchiveJob {
     pub(in crate::log) end: u64,
     pub(in crate::log) streams: Vec<RegionId>,
 }
 
 /// The content of one file.
 #[derive(Default)]
-struct Plan {
-    layout: Layout,
-    rows: Vec<Row>,
+struct ArchivePlan {
+    layout: FileLayout,
+    rows: Vec<DirectoryRow>,
     moves: Vec<Move>,
     runs_bytes: usize,
 }
 
 /// An entry, its row, and its offset among the runs.
 struct Move {
-    from: Place,
+    from: RecordLocation,
     index: LogIndex,
     to: usize,
     row: u32,
     kind: u8,
 }
 
-impl State {
+impl LogState {
     /// The position before which a stream's slots can be archived to empty the groups below `end`.
     pub(in crate::log) fn archivable(&self, id: RegionId, stream: &Stream, end: u64) -> LogIndex {
         let applied = self.applied.get(&id).copied().unwrap_or_default();
@@ -57,7 +57,7 @@ impl State {
     }
 
     /// Plans a file with the oldest entries of a job, of about `bytes` with the plan itself.
-    fn plan(&self, job: &Job, bytes: u64, layout: Layout) -> Plan {
+    fn plan(&self, job: &ArchiveJob, bytes: u64, layout: FileLayout) -> ArchivePlan {
         let streams = || job.streams.iter().filter_map(|id| Some((*id, self.streams.get(id)?)));
         let bytes_below = |group| -> u64 {
             let of_stream = |(id, stream): (RegionId, &Stream)| {
@@ -75,7 +75,7 @@ impl State {
                 false => high = middle,
             }
         }
-        let mut plan = Plan { layout, ..Plan::default() };
+        let mut plan = ArchivePlan { layout, ..ArchivePlan::default() };
         for (id, stream) in streams() {
             plan.add(id, stream, self.archivable(id, stream, high));
         }
@@ -83,13 +83,14 @@ impl State {
     }
 }
 
-impl Plan {
+impl ArchivePlan {
     fn add(&mut self, id: RegionId, stream: &Stream, end: LogIndex) {
         let slots = stream.slots.iter().take_while(|(index, slot)| *index < end && slot.is_whole);
         for (index, slot) in slots {
-            let goes_on =
-                |row: &mut Row| (row.stream, row.term) == (id, slot.term) && row.len < RUN_BYTES;
-            let mut row = self.rows.pop_if(goes_on).unwrap_or_else(|| Row {
+            let goes_on = |row: &mut DirectoryRow| {
+                (row.stream, row.term) == (id, slot.term) && row.len < RUN_BYTES
+            };
+            let mut row = self.rows.pop_if(goes_on).unwrap_or_else(|| DirectoryRow {
                 stream: id,
                 adoption: stream.adoption(),
                 first: index,
@@ -123,7 +124,7 @@ impl Log {
         let is_salted = self.formats().is_allowed(Format::ArchiveChecksums);
         let salt = is_salted.then(|| (pinion_runtime::random_u64() >> 32) as u32);
         let bytes = self.0.config.cache_bytes as u64 / FILE_PART;
-        let plan = self.0.state.borrow().plan(&job, bytes, Layout { salt });
+        let plan = self.0.state.borrow().plan(&job, bytes, FileLayout { salt });
         if plan.rows.is_empty() || !self.may_archive() {
             return;
         }
@@ -147,14 +148,14 @@ impl Log {
     }
 
     #[compiled_once(?Send)]
-    async fn write_file(&self, plan: Plan) -> Result<(), Error> {
+    async fn write_file(&self, plan: ArchivePlan) -> Result<(), Error> {
         self.check_segments()?;
         self.append_commits();
         if !self.has_had_archive() {
             drop(self.append(&[Record::Structure { payload: MARKER }], Durability::Buffered));
         }
         self.sync().await?;
-        let Plan { layout, rows, moves, runs_bytes } = plan;
+        let ArchivePlan { layout, rows, moves, runs_bytes } = plan;
         let offset = layout.runs_offset(rows.len());
         let mut content = vec![0; layout.file_bytes(rows.len(), runs_bytes)];
         self.0.archive.borrow_mut().buffer_bytes = content.len() + size_of_val(&moves[..]);
@@ -182,8 +183,8 @@ impl Log {
 
     async fn copy_entries(
         &self,
-        layout: Layout,
-        rows: &[Row],
+        layout: FileLayout,
+        rows: &[DirectoryRow],
         mut moves: Vec<Move>,
         runs: &mut [u8],
     ) -> Result<(), Error> {

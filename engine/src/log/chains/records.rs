@@ -18,7 +18,7 @@ const KINDS: RangeInclusive<u8> = 1..=7;
 const NUMBER_END: u64 = 1 << 56;
 
 /// The plausible records that follow a group's header.
-pub(in crate::log) struct Walk {
+pub(in crate::log) struct RecordWalk {
     records: Vec<Range<usize>>,
     /// How many of the first records have a length that is known to be right.
     proven: usize,
@@ -33,7 +33,7 @@ pub(in crate::log) struct EntryRecord {
     pub(in crate::log) is_sound: bool,
 }
 
-impl Walk {
+impl RecordWalk {
     /// Follows the lengths of the records in the group at the start of `bytes`.
     pub(in crate::log) fn new(bytes: &[u8]) -> Self {
         let header = GroupHeader::decode_unchecked(bytes);

@@ -14,7 +14,7 @@ use crate::log::format::BLOCK;
 use std::ops::{Range, RangeInclusive};
 
 /// What the headers of a log say of a segment.
-pub(in crate::log) struct Known<'a> {
+pub(in crate::log) struct KnownHeaders<'a> {
     pub(in crate::log) segment: u64,
     /// The epochs that the segment can have. `None` if it was never begun.
     pub(in crate::log) epochs: Option<RangeInclusive<u64>>,
@@ -37,16 +37,17 @@ pub(in crate::log) struct Selection {
 
 /// The end of the segment's first chain, and the group that must follow it.
 #[derive(Clone, Copy)]
-struct Hole {
+struct ChainBreak {
     start: usize,
     due: Option<u64>,
 }
 
 /// Selects among the chains that [`find`](super::find) has found in `len` bytes.
-pub(in crate::log) fn select(found: &[Chain], len: usize, known: &Known<'_>) -> Selection {
+pub(in crate::log) fn select(found: &[Chain], len: usize, known: &KnownHeaders<'_>) -> Selection {
     let front = found.first().filter(|it| it.start() == 0 && it.first.segment == known.segment);
     let Some((epoch, is_salt)) = known.epoch(front, found) else { return Selection::default() };
-    let hole = Hole { start: front.map_or(0, |it| it.end), due: front.map(|it| it.next().number) };
+    let hole =
+        ChainBreak { start: front.map_or(0, |it| it.end), due: front.map(|it| it.next().number) };
     let claimed_end = front.map_or(0, |front| front.claimed_end);
     let mut behind = found.iter().skip(usize::from(front.is_some())).collect::<Vec<_>>();
     behind.retain(|chain| {
@@ -69,7 +70,7 @@ pub(in crate::log) fn select(found: &[Chain], len: usize, known: &Known<'_>) -> 
     Selection { chains, is_last_guessed, has_refused_end }
 }
 
-impl Known<'_> {
+impl KnownHeaders<'_> {
     /// The segment's epoch, and whether no other log can have it.
     fn epoch(&self, front: Option<&Chain>, found: &[Chain]) -> Option<(u64, bool)> {
         if let Some(front) = front {
@@ -92,7 +93,7 @@ impl Known<'_> {
     }
 
     /// The part of a chain that can follow the front of the segment.
-    fn fitting(&self, chain: &Chain, hole: Hole) -> Option<Chain> {
+    fn fitting(&self, chain: &Chain, hole: ChainBreak) -> Option<Chain> {
         let is_copy = chain.follows_header || hole.due.is_some_and(|it| chain.first.number < it);
         if is_copy && !self.confirms(chain) {
             return None;
@@ -117,16 +118,16 @@ impl Known<'_> {
     }
 
     /// Drops the chains between two holes that may be parts of values.
-    fn keep_proven(&self, chains: &mut Vec<Chain>, mut hole: Hole, len: usize) {
+    fn keep_proven(&self, chains: &mut Vec<Chain>, mut hole: ChainBreak, len: usize) {
         // The blocks of the holes that the missing groups do not need.
         let mut spare = 0;
-        let mut pass = |hole: Hole, end: usize, number: u64| {
+        let mut pass = |hole: ChainBreak, end: usize, number: u64| {
             let missing = hole.due.map_or(1, |due| number.saturating_sub(due));
             spare += blocks(&(hole.start..end)).saturating_sub(missing);
         };
         for chain in chains.iter() {
             pass(hole, chain.start(), chain.first.number);
-            hole = Hole { start: chain.end, due: Some(chain.next().number) };
+            hole = ChainBreak { start: chain.end, due: Some(chain.next().number) };
         }
         let lost_end = self.later.filter(|later| hole.due < Some(later.number));
         if let Some(later) = lost_end {

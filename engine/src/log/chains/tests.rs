@@ -54,7 +54,7 @@ pub(in crate::log) fn carrier(epoch: u64, number: u64, stored: &[u8]) -> Vec<u8>
 fn own(epoch: u64, bytes: &[u8], later: Option<u64>, resumed: &[u64]) -> Vec<u64> {
     let due = GroupId { epoch, segment: 2, number: 1 };
     let later = later.map(|number| GroupId { epoch, segment: 3, number });
-    let known = Known { segment: 2, epochs: Some(epoch..=epoch), later, resumed };
+    let known = KnownHeaders { segment: 2, epochs: Some(epoch..=epoch), later, resumed };
     let chains = select(&find(bytes, Some(due)), bytes.len(), &known).chains;
     let offsets = chains.iter().flat_map(|chain| &chain.offsets);
     let sound = offsets.filter_map(|offset| GroupHeader::decode(&bytes[*offset..]));

@@ -3,11 +3,11 @@
 //! The last group names the oldest segment in use. From there on, groups have consecutive numbers.
 //! A missing one is lost if it is known to have been durable; otherwise a crash has torn it.
 
-use super::segment::Segment;
+use super::segment::SegmentRemains;
 use crate::log::format::{BLOCK, GROUP_HEADER, GroupHeader, segment_name};
 use pinion_types::cold_sort::ColdSort as _;
 
-pub(super) struct Order {
+pub(super) struct LogOrder {
     /// The epochs, each with its first group.
     epochs: Vec<(u64, u64)>,
     /// The oldest segment in use.
@@ -20,11 +20,11 @@ pub(super) struct Order {
     pub(super) losses: Vec<String>,
 }
 
-impl Order {
+impl LogOrder {
     /// `passed_gaps` are the gaps that a start has dealt with, as `FIRST-END`. `durable` is a group
     /// that the log is known to have had. `losses` are those that are known already.
     pub(super) fn new(
-        segments: &[Segment],
+        segments: &[SegmentRemains],
         passed_gaps: &[String],
         mut durable: u64,
         losses: Vec<String>,
@@ -36,7 +36,7 @@ impl Order {
         }
         let mut order = Self { epochs, oldest: 0, unbroken_from: 0, lacks_end: false, losses };
         let mut groups = Vec::new();
-        for group in segments.iter().flat_map(Segment::own_groups) {
+        for group in segments.iter().flat_map(SegmentRemains::own_groups) {
             groups.extend((!order.is_void(&group.header)).then_some(group.header));
             durable = durable.max(group.header.durable_through);
         }
@@ -66,7 +66,7 @@ impl Order {
 
     fn find_holes(
         &mut self,
-        segments: &[Segment],
+        segments: &[SegmentRemains],
         groups: &[GroupHeader],
         passed_gaps: &[String],
         durable: u64,
@@ -99,8 +99,9 @@ impl Order {
         }
     }
 
-    fn find_lost_end(&mut self, segments: &[Segment], last_group: u64, durable: u64) {
-        let is_begun = |it: &&Segment| it.header.is_some() || it.own_groups().next().is_some();
+    fn find_lost_end(&mut self, segments: &[SegmentRemains], last_group: u64, durable: u64) {
+        let is_begun =
+            |it: &&SegmentRemains| it.header.is_some() || it.own_groups().next().is_some();
         let Some(last) = segments.iter().filter(is_begun).max_by_key(|it| it.number) else {
             self.lacks_end = true;
             self.losses.push("it has no segment".to_owned());

@@ -4,8 +4,8 @@
 //! a damaged group, the sound entries count to which its records lead. Any other entry may be a
 //! part of a value, and is only a trace of what is lost.
 
-use crate::log::chains::records::{EntryRecord, Walk, record_at};
-use crate::log::chains::{self, CHECKS_MAX, Chain, GroupId, Known, Selection};
+use crate::log::chains::records::{EntryRecord, RecordWalk, record_at};
+use crate::log::chains::{self, CHECKS_MAX, Chain, GroupId, KnownHeaders, Selection};
 use crate::log::format::{
     BLOCK, BadHeader, ENTRY_HEADER, GROUP_HEADER, GroupHeader, RECORD_HEADER, ReadBody, ReadRecord,
     SegmentHeader, decode_records, group_bytes,
@@ -20,7 +20,7 @@ const BEFORE_PAYLOAD: usize = RECORD_HEADER + ENTRY_HEADER;
 
 /// The sound groups and entries of one file.
 #[derive(Default)]
-pub(super) struct Segment {
+pub(super) struct SegmentRemains {
     /// The number in the file's name.
     pub(super) number: u64,
     /// The file's position among all files.
@@ -91,7 +91,7 @@ impl Group {
     }
 }
 
-impl Segment {
+impl SegmentRemains {
     /// Fails with the reason if the file is not for this reader.
     pub(super) fn scan(
         bytes: &[u8],
@@ -167,7 +167,7 @@ impl Segment {
         if !is_linked && GroupId::at(bytes) != Some(id) {
             return offset;
         }
-        let walk = Walk::new(bytes);
+        let walk = RecordWalk::new(bytes);
         let origin = if is_guessed { Origin::Guess } else { Origin::DamagedGroup };
         for record in walk.own_records() {
             let Some(entry) = EntryRecord::decode(&bytes[record.clone()]) else { continue };
@@ -212,7 +212,7 @@ impl Segment {
 
 impl Neighbours {
     /// What is known of the segment with this number, whose file has this header.
-    fn known(&self, segment: u64, header: Option<SegmentHeader>) -> Known<'_> {
+    fn known(&self, segment: u64, header: Option<SegmentHeader>) -> KnownHeaders<'_> {
         let epochs = if let Some(header) = header {
             (header.number == segment).then_some(header.epoch..=header.epoch)
         } else {
@@ -221,7 +221,12 @@ impl Neighbours {
             Some(earlier.max().unwrap_or(0)..=later.min().unwrap_or(u64::MAX))
         };
         let later = self.headers.iter().find(|it| it.number.checked_sub(1) == Some(segment));
-        Known { segment, epochs, later: later.map(GroupId::first_of), resumed: &self.resumed }
+        KnownHeaders {
+            segment,
+            epochs,
+            later: later.map(GroupId::first_of),
+            resumed: &self.resumed,
+        }
     }
 
     /// Whether this log has written a chain before the file got this number.

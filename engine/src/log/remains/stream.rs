@@ -8,7 +8,7 @@
 //! decrease, so an entry is void if an earlier one has a higher term. And an entry is committed if
 //! a later one of its term is.
 
-use super::order::Order;
+use super::order::LogOrder;
 use super::segment::{EntryCopy, Origin};
 use crate::engine::salvage::{Flush, flush_in, meta_in};
 use crate::log::archive::remains::ArchivedRun;
@@ -19,7 +19,7 @@ use pinion_types::{CoreId, LogIndex, Term};
 use std::cmp::Reverse;
 
 /// An index, and the term of its entry.
-type Position = (LogIndex, Term);
+type EntryId = (LogIndex, Term);
 
 /// An entry that a salvage uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,9 +48,9 @@ pub struct StreamRemains {
     pub(super) runs: Vec<(usize, ArchivedRun)>,
     copies: Vec<EntryCopy>,
     /// Positions of the entries in damaged groups.
-    loose: Vec<Position>,
+    loose: Vec<EntryId>,
     /// Positions of entries that are committed.
-    committed: Vec<Position>,
+    committed: Vec<EntryId>,
     /// Terms, each with a commit index that was known in it.
     commits: Vec<(Term, LogIndex)>,
 }
@@ -70,7 +70,7 @@ pub struct Ownership {
     is_damaged: bool,
     commit: LogIndex,
     /// The entries, each with whether no group after it is lost.
-    entries: Vec<(Position, bool)>,
+    entries: Vec<(EntryId, bool)>,
 }
 
 /// The live records of a stream in one log, each with its sequence and its group.
@@ -83,7 +83,7 @@ impl LiveRecords {
     }
 
     /// `None` if the region has left this log.
-    pub(super) fn replay(mut self, core: CoreId, order: &Order) -> Option<Ownership> {
+    pub(super) fn replay(mut self, core: CoreId, order: &LogOrder) -> Option<Ownership> {
         self.0.cold_sort_by_key(|(sequence, group, _)| (*sequence, Reverse(*group)));
         self.0.dedup_by_key(|(sequence, ..)| *sequence);
         let is_damaged = !order.losses.is_empty();
@@ -178,7 +178,7 @@ impl StreamRemains {
         loose.cold_sort();
         for &((index, term), is_unbroken) in &own.entries {
             let is_sure = is_unbroken && index <= own.commit;
-            let is_below = |known: &[Position]| term < terms_around(known, index).0;
+            let is_below = |known: &[EntryId]| term < terms_around(known, index).0;
             let is_replaced =
                 own.is_damaged && !is_sure && (is_below(&committed) || is_below(&loose));
             live.extend((!is_replaced).then_some((index, term)));
@@ -192,10 +192,10 @@ impl StreamRemains {
         let mut copies: Vec<_> = self.copies.iter().filter(|copy| copy.index > after).collect();
         copies.cold_sort_by_key(|copy| (copy.index, Reverse(copy.term), copy.origin));
         let mut chosen = Vec::new();
-        let mut last = Position::default();
+        let mut last = EntryId::default();
         for copy in copies {
             let EntryCopy { index, term, origin, .. } = *copy;
-            let fits = |known: &[Position]| {
+            let fits = |known: &[EntryId]| {
                 let (lowest, highest) = terms_around(known, index);
                 (lowest..=highest).contains(&term)
             };
@@ -224,7 +224,7 @@ fn raise(commits: &mut Vec<(Term, LogIndex)>, term: Term, index: LogIndex) {
 }
 
 /// The lowest and the highest term that an entry can have among these ascending positions.
-fn terms_around(known: &[Position], index: LogIndex) -> (Term, Term) {
+fn terms_around(known: &[EntryId], index: LogIndex) -> (Term, Term) {
     let through = &known[..known.partition_point(|it| it.0 <= index)];
     let from = &known[known.partition_point(|it| it.0 < index)..];
     (through.last().map_or(Term(0), |it| it.1), from.first().map_or(Term(u64::MAX), |it| it.1))

@@ -1,16 +1,16 @@
 //! Prefetching for searches in the indexes of many memtables.
 //!
-//! Unlike in [`Index::touch`], the inner nodes are not in the processor's cache either. So all
-//! searches go down one level, and prefetch it, before any goes further.
+//! Unlike in [`MemtableIndex::touch`], the inner nodes are not in the processor's cache either. So
+//! all searches go down one level, and prefetch it, before any goes further.
 
-use super::{Access, Arena, Index, Node, prefix_of};
+use super::{Access, Arena, MemtableIndex, Node, prefix_of};
 use pinion_runtime::prefetch_all;
 
 /// The way of a key from the root to its entry. If numbers tie, the way is a guess; only the speed
 /// depends on it.
 #[derive(Clone, Copy)]
 pub(in crate::memtable) struct Descent<'a> {
-    index: &'a Index,
+    index: &'a MemtableIndex,
     arena: &'a Arena,
     /// The stored key. It lacks the family's byte, which all nodes skip.
     key: &'a [u8],
@@ -25,7 +25,7 @@ impl<'a> Descent<'a> {
     /// Begins at the root; `None` if the index is empty.
     #[inline]
     pub(in crate::memtable) fn new(
-        index: &'a Index,
+        index: &'a MemtableIndex,
         arena: &'a Arena,
         key: &'a [u8],
     ) -> Option<Self> {
@@ -64,7 +64,7 @@ impl<'a> Descent<'a> {
 
 /// Prefetches the header and the children of a node, and returns both.
 #[inline]
-fn touch_node(index: &Index, number: u32, height: usize) -> (&Node, &[u32]) {
+fn touch_node(index: &MemtableIndex, number: u32, height: usize) -> (&Node, &[u32]) {
     if height == 0 {
         let node = &index.leaves.get(number).node;
         node.touch_header();

@@ -14,13 +14,13 @@ const RECORD_START_MAX: usize = u16::MAX as usize;
 pub(crate) struct BlockBuilder {
     keys: Vec<u8>,
     values: Vec<u8>,
-    pending: Vec<Pending>,
-    shape: Shape,
+    pending: Vec<PendingEntry>,
+    shape: BlockShape,
 }
 
 /// What is remembered of an entry beside its bytes.
 #[derive(Clone, Copy)]
-struct Pending {
+struct PendingEntry {
     key_end: usize,
     value_end: usize,
     sequence: u64,
@@ -29,7 +29,7 @@ struct Pending {
 
 /// What decides a block's length.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Shape {
+pub(crate) struct BlockShape {
     prefix_len: usize,
     /// Bytes of all keys after prefix and head, and of the varints, were nothing shared.
     key_bytes: usize,
@@ -40,7 +40,7 @@ pub(crate) struct Shape {
     entries: usize,
 }
 
-impl Shape {
+impl BlockShape {
     /// Length of the block in bytes, at most: sharing makes it shorter.
     pub(crate) fn byte_len(&self) -> usize {
         HEADER_LEN
@@ -83,10 +83,10 @@ impl BlockBuilder {
     }
 
     /// The block's shape with one more entry; `None` when it takes no more.
-    pub(crate) fn shape_with(&self, entry: &EntryRef<'_>) -> Option<Shape> {
+    pub(crate) fn shape_with(&self, entry: &EntryRef<'_>) -> Option<BlockShape> {
         let shape = &self.shape;
         let Some(first) = self.pending.first() else {
-            return Some(Shape {
+            return Some(BlockShape {
                 prefix_len: entry.key.len(),
                 key_bytes: 1,
                 value_bytes: entry.value.len(),
@@ -103,7 +103,7 @@ impl BlockBuilder {
             let prefix_len = common_len(&self.keys[..first.key_end], entry.key);
             (prefix_len, self.key_bytes(prefix_len))
         };
-        let with = Shape {
+        let with = BlockShape {
             prefix_len,
             key_bytes: key_bytes + key_bytes_of(entry.key.len() - prefix_len),
             value_bytes: shape.value_bytes + entry.value.len(),
@@ -116,7 +116,7 @@ impl BlockBuilder {
     }
 
     /// Adds an entry, in order, of which `shape` was asked.
-    pub(crate) fn push(&mut self, entry: &EntryRef<'_>, shape: Shape) {
+    pub(crate) fn push(&mut self, entry: &EntryRef<'_>, shape: BlockShape) {
         debug_assert_eq!(
             shape.entries,
             self.pending.len() + 1,
@@ -124,7 +124,7 @@ impl BlockBuilder {
         );
         self.keys.extend_from_slice(entry.key);
         self.values.extend_from_slice(entry.value);
-        self.pending.push(Pending {
+        self.pending.push(PendingEntry {
             key_end: self.keys.len(),
             value_end: self.values.len(),
             sequence: entry.sequence,
@@ -137,7 +137,7 @@ impl BlockBuilder {
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
         assert!(!self.is_empty(), "a block has an entry");
         let entries = self.pending.len();
-        let Shape { prefix_len, lowest, highest, .. } = self.shape;
+        let BlockShape { prefix_len, lowest, highest, .. } = self.shape;
         let slot_len = self.shape.slot_len();
         let width = width_of(highest - lowest);
         out.reserve(self.shape.byte_len());
@@ -158,11 +158,11 @@ impl BlockBuilder {
         self.keys.clear();
         self.values.clear();
         self.pending.clear();
-        self.shape = Shape::default();
+        self.shape = BlockShape::default();
     }
 
     fn write_records(&self, slots_at: usize, slot_len: usize, width: usize, out: &mut Vec<u8>) {
-        let Shape { prefix_len, lowest, .. } = self.shape;
+        let BlockShape { prefix_len, lowest, .. } = self.shape;
         let records_at = out.len();
         let (mut key_start, mut value_start) = (0, 0);
         let mut restart: &[u8] = &[];

@@ -25,7 +25,7 @@ pub(in crate::table) struct Target<'a> {
 
 /// Where a block's parts are. Cheap to make from the header; made once by iterators.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::table) struct Layout {
+pub(in crate::table) struct BlockLayout {
     entries: usize,
     heads_at: usize,
     slots_at: usize,
@@ -38,7 +38,7 @@ pub(in crate::table) struct Layout {
 
 /// One record, taken apart.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::table) struct Record<'a> {
+pub(in crate::table) struct BlockRecord<'a> {
     /// Bytes of the key behind the block's prefix.
     pub(in crate::table) suffix_len: usize,
     shared: usize,
@@ -48,7 +48,7 @@ pub(in crate::table) struct Record<'a> {
     pub(in crate::table) value: &'a [u8],
 }
 
-impl Record<'_> {
+impl BlockRecord<'_> {
     /// Value or tombstone.
     #[inline]
     pub(in crate::table) fn kind(&self) -> EntryKind {
@@ -56,7 +56,7 @@ impl Record<'_> {
     }
 }
 
-impl Layout {
+impl BlockLayout {
     /// Where the parts are by the header of a block; `None` when they don't fit in it.
     #[inline]
     pub(in crate::table) fn read(bytes: &[u8]) -> Option<Self> {
@@ -82,7 +82,7 @@ impl Layout {
     /// Checks a block from disk, every record of it, and says what is wrong with it.
     pub(in crate::table) fn of(bytes: &[u8]) -> Result<Self, &'static str> {
         let layout = Self::read(bytes).ok_or("a block's header does not fit its length")?;
-        let (mut previous, mut restart) = (0, Record::default());
+        let (mut previous, mut restart) = (0, BlockRecord::default());
         for index in 0..layout.entries {
             let start = layout.slot(bytes, index);
             if (index == 0) != (start == 0) || start < previous {
@@ -157,13 +157,13 @@ impl Layout {
     }
 
     #[inline]
-    fn try_record<'a>(&self, bytes: &'a [u8], index: usize) -> Option<Record<'a>> {
+    fn try_record<'a>(&self, bytes: &'a [u8], index: usize) -> Option<BlockRecord<'a>> {
         self.take_apart(bytes.get(self.record_range(bytes, index))?)
     }
 
     #[expect(clippy::inline_always, reason = "a scan calls it for each entry")]
     #[inline(always)]
-    fn take_apart<'a>(&self, record: &'a [u8]) -> Option<Record<'a>> {
+    fn take_apart<'a>(&self, record: &'a [u8]) -> Option<BlockRecord<'a>> {
         let (lens, rest) = varint::read(record)?;
         let (shared, rest) = if lens & 1 == 0 { (0, rest) } else { varint::read(rest)? };
         let suffix_len = lens >> 1;
@@ -173,18 +173,18 @@ impl Layout {
             None => little_endian(rest.get(..self.width)?),
         };
         let (tail, value) = rest.get(self.width..)?.split_at_checked(own)?;
-        Some(Record { suffix_len, shared, packed, tail, value })
+        Some(BlockRecord { suffix_len, shared, packed, tail, value })
     }
 
     /// The record at `index`, which is below `len()`.
     #[inline]
-    pub(in crate::table) fn record<'a>(&self, bytes: &'a [u8], index: usize) -> Record<'a> {
+    pub(in crate::table) fn record<'a>(&self, bytes: &'a [u8], index: usize) -> BlockRecord<'a> {
         self.try_record(bytes, index).unwrap_or_default()
     }
 
     /// A record's sequence.
     #[inline]
-    pub(in crate::table) fn sequence(&self, record: &Record<'_>) -> u64 {
+    pub(in crate::table) fn sequence(&self, record: &BlockRecord<'_>) -> u64 {
         self.base.wrapping_add(record.packed >> 1)
     }
 
@@ -194,7 +194,7 @@ impl Layout {
         &self,
         bytes: &[u8],
         index: usize,
-        record: &Record<'_>,
+        record: &BlockRecord<'_>,
     ) -> Range<usize> {
         let end = self.record_range(bytes, index).end;
         end - record.value.len()..end
@@ -210,7 +210,7 @@ impl Layout {
         index: usize,
         within: bool,
         key: &mut Vec<u8>,
-    ) -> (Record<'a>, Range<usize>) {
+    ) -> (BlockRecord<'a>, Range<usize>) {
         let range = self.record_range(bytes, index);
         let record =
             bytes.get(range.clone()).and_then(|it| self.take_apart(it)).unwrap_or_default();
@@ -240,7 +240,7 @@ impl Layout {
         &self,
         bytes: &[u8],
         index: usize,
-        record: &Record<'_>,
+        record: &BlockRecord<'_>,
         within: bool,
         key: &mut Vec<u8>,
     ) {
@@ -256,7 +256,7 @@ impl Layout {
         &self,
         bytes: &[u8],
         index: usize,
-        record: &Record<'_>,
+        record: &BlockRecord<'_>,
         within: bool,
         key: &mut Vec<u8>,
     ) {
@@ -335,7 +335,7 @@ impl Layout {
         &self,
         bytes: &[u8],
         index: usize,
-        record: &Record<'_>,
+        record: &BlockRecord<'_>,
         suffix: &[u8],
     ) -> Ordering {
         if record.suffix_len <= HEAD_LEN || suffix.len() <= HEAD_LEN {

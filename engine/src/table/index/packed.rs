@@ -1,5 +1,5 @@
-//! An index partition in about a tenth of the memory of a [`Node`](super::Node). It is never
-//! written to disk.
+//! An index partition in about a tenth of the memory of a [`IndexNode`](super::IndexNode). It is
+//! never written to disk.
 //!
 //! The bytes begin with the prefix of all separators. Each entry then has only what differs from
 //! the entry before it; the first of a group follows an empty entry. All numbers are varints.
@@ -27,7 +27,7 @@ const HAS_GAP: u64 = 2;
 const FLAG_BITS: u32 = 2;
 
 /// A partition that is searched by a scan of one group of entries.
-pub(in crate::table) struct Packed {
+pub(in crate::table) struct PackedPartition {
     bytes: Box<[u8]>,
     /// The head of each group's first separator, and where the group begins.
     groups: Box<[(u64, usize)]>,
@@ -42,7 +42,7 @@ struct Entry<'a> {
     section: Section,
 }
 
-impl Packed {
+impl PackedPartition {
     /// Packs a partition; what it points to must lie in `within`.
     pub(in crate::table) fn new(part: &[u8], within: &Range<u64>) -> Result<Self, &'static str> {
         let layout = check(part, within)?;
@@ -223,7 +223,7 @@ fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Node, encode_pointer};
+    use super::super::{IndexNode, encode_pointer};
     use super::*;
     use crate::table::block::BlockBuilder;
     use crate::table::{Block, EntryKind, EntryRef, SEQUENCE_MAX};
@@ -262,8 +262,8 @@ mod tests {
                 end += gap + u64::from(len);
             }
             builder.finish(&mut part);
-            let packed = Packed::new(&part, &(0..end)).unwrap();
-            let node = Node::new(Block::new(part.into()), &(0..end)).unwrap();
+            let packed = PackedPartition::new(&part, &(0..end)).unwrap();
+            let node = IndexNode::new(Block::new(part.into()), &(0..end)).unwrap();
             for index in 0..=blocks.len() {
                 assert_eq!(packed.section(index), node.section(index));
                 assert_eq!(packed.separator(index), node.separator(index));

@@ -49,7 +49,7 @@ impl Demand<'_> {
 }
 
 /// Decides how many bytes of blocks a cursor reads at once.
-pub(super) struct Pace {
+pub(super) struct Readahead {
     options: ReadOptions,
     /// The next window of a scan of unknown length.
     next_len: usize,
@@ -75,7 +75,7 @@ pub(super) struct Unused {
     pub(super) of_window: usize,
 }
 
-impl Pace {
+impl Readahead {
     pub(super) fn new(options: ReadOptions, table: &Table) -> Self {
         let next_len = match options {
             ReadOptions::Scan => WINDOW_FIRST,

@@ -5,10 +5,10 @@
 //! - A window that is read early begins with a block that is not cached.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::ahead::{Demand, Pace, Unused};
-use super::places::{Place, first_of};
-use super::{At, Need, ReadOptions, TableCursor, Window, WindowRead};
-use crate::cache::Home;
+use super::ahead::{Demand, Readahead, Unused};
+use super::places::{BlockPosition, first_of};
+use super::{BlockIndex, Need, ReadOptions, ReadaheadWindow, TableCursor, WindowRead};
+use crate::cache::FrameRef;
 use crate::error::Result;
 use crate::table::footer::Section;
 use crate::table::reader::{Partition, Table};
@@ -33,17 +33,17 @@ pub(crate) struct Route<'a> {
 #[derive(Default)]
 pub(super) struct Windows {
     /// The blocks of the present window. If its read has failed, they are read one by one.
-    span: Span,
-    present: Window,
+    span: BlockSpan,
+    present: ReadaheadWindow,
     /// The next window, which may be of the following table.
-    early: Option<(Span, WindowRead)>,
+    early: Option<(BlockSpan, WindowRead)>,
     /// When the cursor has used so many bytes, it looks again whether to read early.
     second_look: Option<usize>,
 }
 
 /// Blocks of one partition that follow each other in the file.
 #[derive(Clone, Copy, Default)]
-struct Span {
+struct BlockSpan {
     section: Section,
     child: usize,
     first: usize,
@@ -56,13 +56,13 @@ impl Windows {
     }
 
     #[inline]
-    pub(super) fn is_early_read_due(&self, pace: &Pace) -> bool {
+    pub(super) fn is_early_read_due(&self, pace: &Readahead) -> bool {
         self.second_look.is_some_and(|used| pace.used >= used)
     }
 }
 
-impl Span {
-    fn of_block(at: At, section: Section) -> Self {
+impl BlockSpan {
+    fn of_block(at: BlockIndex, section: Section) -> Self {
         Self { section, child: at.child, first: at.index, last: at.index }
     }
 
@@ -89,8 +89,8 @@ impl Span {
     }
 
     /// The block that a scan uses last.
-    fn edge(self, is_backward: bool) -> At {
-        At { child: self.child, index: if is_backward { self.first } else { self.last } }
+    fn edge(self, is_backward: bool) -> BlockIndex {
+        BlockIndex { child: self.child, index: if is_backward { self.first } else { self.last } }
     }
 
     /// Its bytes that a scan uses after those of `block`, which is one of its own.
@@ -113,7 +113,7 @@ impl TableCursor {
     /// Begins to read the next window, if the scan is going to need it.
     pub(crate) fn read_early(&mut self, route: &Route<'_>) {
         let of_block = self.rest_of_block(route.is_backward);
-        self.begin_early(Span::of_block(self.at, self.section), of_block, route);
+        self.begin_early(BlockSpan::of_block(self.at, self.section), of_block, route);
     }
 
     /// Brings what a movement needs. A seek has no route.
@@ -130,7 +130,7 @@ impl TableCursor {
                 }
             }
             Need::Block(at, section) => {
-                let block = Span::of_block(at, section);
+                let block = BlockSpan::of_block(at, section);
                 match self.begin_window(block, is_backward, route) {
                     Some(read) => self.take_window(read, block, route).await,
                     None => self.fetch_alone(at, section).await?,
@@ -138,7 +138,7 @@ impl TableCursor {
             }
             Need::EarlyRead => {
                 self.windows.second_look = None;
-                let block = Span::of_block(self.at, self.section);
+                let block = BlockSpan::of_block(self.at, self.section);
                 if route.is_some_and(|route| self.begin_early(block, 0, route)) {
                     // The core submits reads between two tasks.
                     after_ready_tasks().await;
@@ -152,7 +152,7 @@ impl TableCursor {
     /// block is to be read alone.
     fn begin_window(
         &mut self,
-        block: Span,
+        block: BlockSpan,
         is_backward: bool,
         route: Option<&Route<'_>>,
     ) -> Option<WindowRead> {
@@ -179,7 +179,7 @@ impl TableCursor {
     }
 
     /// Waits for the window with `block`. The read of the next one begins before that.
-    async fn take_window(&mut self, read: WindowRead, block: Span, route: Option<&Route<'_>>) {
+    async fn take_window(&mut self, read: WindowRead, block: BlockSpan, route: Option<&Route<'_>>) {
         let len = read.part().len as usize;
         if route.is_some_and(|route| self.begin_early(block, 0, route)) {
             // This window may be there already, and the core submits reads between two tasks.
@@ -191,14 +191,14 @@ impl TableCursor {
         self.windows.present = read.finish().await.unwrap_or_default();
     }
 
-    async fn fetch_alone(&mut self, at: At, section: Section) -> Result<()> {
+    async fn fetch_alone(&mut self, at: BlockIndex, section: Section) -> Result<()> {
         let read = || self.table.read_block(section);
         let block = match self.options {
             ReadOptions::Bulk => read().await?,
             ReadOptions::Scan => {
                 let (key, frames) =
                     (self.table.block_key(section.offset), self.table.frames(at.child));
-                let home = Home::of(frames.as_ref(), at.index);
+                let home = FrameRef::of(frames.as_ref(), at.index);
                 self.table.cache().get_or_read(key, home, read).await?
             }
         };
@@ -207,7 +207,7 @@ impl TableCursor {
     }
 
     /// Returns whether a read has begun. The scan is at `block`, and has `of_block` of it left.
-    fn begin_early(&mut self, block: Span, of_block: usize, route: &Route<'_>) -> bool {
+    fn begin_early(&mut self, block: BlockSpan, of_block: usize, route: &Route<'_>) -> bool {
         if self.windows.early.is_some() {
             return false;
         }
@@ -227,24 +227,24 @@ impl TableCursor {
     /// Begins to read up to `len` bytes after the block at `edge`, if their index is in memory.
     fn read_after(
         &mut self,
-        edge: At,
+        edge: BlockIndex,
         len: usize,
         route: &Route<'_>,
-    ) -> Option<(Span, WindowRead)> {
+    ) -> Option<(BlockSpan, WindowRead)> {
         let partition = self.with_partition(edge.child, Partition::clone).ok()?;
-        let edge = Place { partition, at: edge };
+        let edge = BlockPosition { partition, at: edge };
         let (table, next) = match edge.is_last(&self.table, route) {
             false => (&self.table, edge.next(&self.table, route.is_backward)?),
             true => {
                 let (table, key) = route.following?;
-                (table, Place::of(table, first_of(key), route.is_backward)?)
+                (table, BlockPosition::of(table, first_of(key), route.is_backward)?)
             }
         };
         let section = next.section()?;
         if table.cache().peek(table.block_key(section.offset)).is_some() {
             return None;
         }
-        let span = Span::of_block(next.at, section).widen(&next.partition, len, route);
+        let span = BlockSpan::of_block(next.at, section).widen(&next.partition, len, route);
         Some((span, WindowRead::begin_early(table, span.section, self.options)?))
     }
 }

@@ -1,25 +1,25 @@
 //! Which blocks a scan comes to next, as far as the index is in memory.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::{At, Route};
+use super::{BlockIndex, Route};
 use crate::table::block::Target;
 use crate::table::footer::Section;
 use crate::table::reader::{Partition, Table};
 
 /// A data block, with the partition that points to it.
-pub(super) struct Place {
+pub(super) struct BlockPosition {
     pub(super) partition: Partition,
-    pub(super) at: At,
+    pub(super) at: BlockIndex,
 }
 
-impl Place {
+impl BlockPosition {
     /// The first block that a scan reads if it begins at `target`.
     pub(super) fn of(table: &Table, target: Target<'_>, is_backward: bool) -> Option<Self> {
         let last = table.children().checked_sub(1).filter(|_| is_backward);
         let child = table.child_of(target).or(last)?;
         let partition = table.cached_partition(child)?;
         let index = partition.search(target).or(partition.len().checked_sub(1))?;
-        Some(Self { partition, at: At { child, index } })
+        Some(Self { partition, at: BlockIndex { child, index } })
     }
 
     pub(super) fn section(&self) -> Option<Section> {
@@ -30,12 +30,12 @@ impl Place {
     pub(super) fn next(self, table: &Table, is_backward: bool) -> Option<Self> {
         let (Self { partition, at }, step) = (self, if is_backward { -1 } else { 1 });
         if let Some(index) = at.index.checked_add_signed(step).filter(|it| *it < partition.len()) {
-            return Some(Self { partition, at: At { index, ..at } });
+            return Some(Self { partition, at: BlockIndex { index, ..at } });
         }
         let child = at.child.checked_add_signed(step).filter(|it| *it < table.children())?;
         let partition = table.cached_partition(child)?;
         let index = if is_backward { partition.len().checked_sub(1)? } else { 0 };
-        Some(Self { partition, at: At { child, index } })
+        Some(Self { partition, at: BlockIndex { child, index } })
     }
 
     /// Whether a scan needs no block of the table after this one.
@@ -48,7 +48,7 @@ impl Place {
             if route.is_backward { order.is_le() } else { order.is_ge() }
         });
         let is_at_end = match route.is_backward {
-            true => *at == At::default(),
+            true => *at == BlockIndex::default(),
             false => at.child + 1 == table.children() && at.index + 1 == partition.len(),
         };
         is_at_bound || is_at_end
@@ -62,7 +62,8 @@ pub(in crate::table) fn values_after(
     entry: Target<'_>,
     route: &Route<'_>,
 ) -> Option<Section> {
-    let next = Place::of(table, entry, route.is_backward)?.next(table, route.is_backward)?;
+    let next =
+        BlockPosition::of(table, entry, route.is_backward)?.next(table, route.is_backward)?;
     let end = next.section().filter(|_| !next.is_last(table, route))?.offset;
     let start = next.next(table, true)?.section()?.end();
     (start < end).then(|| Section::between(start, end))

@@ -12,9 +12,9 @@ use pinion_runtime::fs::ReadBuffer;
 
 /// A part of the file that was read at once.
 #[derive(Default)]
-pub(in crate::table) struct Window(Option<(u64, ReadBuffer)>);
+pub(in crate::table) struct ReadaheadWindow(Option<(u64, ReadBuffer)>);
 
-impl Window {
+impl ReadaheadWindow {
     pub(in crate::table) fn new(offset: u64, bytes: ReadBuffer) -> Self {
         Self(Some((offset, bytes)))
     }
@@ -74,7 +74,7 @@ impl WindowRead {
     }
 
     /// Waits for the window.
-    pub(in crate::table) async fn finish(mut self) -> Result<Window> {
-        Ok(Window::new(self.part.offset, self.bytes.as_mut().await?))
+    pub(in crate::table) async fn finish(mut self) -> Result<ReadaheadWindow> {
+        Ok(ReadaheadWindow::new(self.part.offset, self.bytes.as_mut().await?))
     }
 }

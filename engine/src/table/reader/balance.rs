@@ -6,10 +6,10 @@
 
 mod plan;
 
-pub(super) use self::plan::{IndexForm, Shape, Sizes};
+pub(super) use self::plan::{IndexForm, Residency, Sizes};
 
-use self::plan::{Claim, Room};
-use super::open::Source;
+use self::plan::{Claim, MemoryBudget};
+use super::open::OpeningFile;
 use super::{Inner, Table};
 use crate::cache::BlockCache;
 use crate::table::footer::Properties;
@@ -80,7 +80,7 @@ impl OpenTables {
     pub(crate) fn missing_bytes(&self) -> usize {
         let missing = |Claim { sizes, present, .. }| match present.is_decoded() {
             true => 0,
-            false => sizes.bytes(Shape::PACKED) - sizes.bytes(present),
+            false => sizes.bytes(Residency::PACKED) - sizes.bytes(present),
         };
         self.list().iter().map(|table| missing(table.claim())).sum()
     }
@@ -104,13 +104,13 @@ impl BlockCache {
 }
 
 /// The shape of a table that opens now.
-pub(super) fn opening_shape(cache: &BlockCache, sizes: Sizes) -> Shape {
+pub(super) fn opening_shape(cache: &BlockCache, sizes: Sizes) -> Residency {
     let bytes_max = if cache.tables().is_starting.get() { START_BYTES_MAX } else { usize::MAX };
     let stats = cache.stats();
     let free = |share: usize| {
         bytes_max.min(stats.budget_bytes / 16 * share).saturating_sub(stats.reserved_bytes)
     };
-    sizes.shape_within(Room { all: free(OPENING_SHARE), decoded: free(DECODED_SHARE) })
+    sizes.shape_within(MemoryBudget { all: free(OPENING_SHARE), decoded: free(DECODED_SHARE) })
 }
 
 /// Starts the task, if the plan is outdated.
@@ -138,13 +138,13 @@ pub(super) fn start_if_due(cache: &Rc<BlockCache>) {
 }
 
 /// Makes a plan. Returns the tables whose shapes change, first those that free memory.
-fn changes(cache: &BlockCache) -> Vec<(Weak<Inner>, Shape)> {
+fn changes(cache: &BlockCache) -> Vec<(Weak<Inner>, Residency)> {
     let (tables, stats) = (cache.tables().list(), cache.stats());
     let claims: Vec<_> = tables.iter().map(|table| table.claim()).collect();
     let present: usize = claims.iter().map(|claim| claim.sizes.bytes(claim.present)).sum();
     let fixed = stats.reserved_bytes.saturating_sub(present);
     let room = |share: usize| (stats.budget_bytes / 16 * share).saturating_sub(fixed);
-    let room = Room { all: room(PLANNED_SHARE), decoded: room(DECODED_SHARE) };
+    let room = MemoryBudget { all: room(PLANNED_SHARE), decoded: room(DECODED_SHARE) };
     log_shortage(cache.tables(), &claims, room.all);
     let all = tables.iter().zip(&claims).zip(plan::plan(&claims, room));
     let mut changes: Vec<_> = all.filter(|((_, claim), shape)| claim.present != *shape).collect();
@@ -156,7 +156,7 @@ fn changes(cache: &BlockCache) -> Vec<(Weak<Inner>, Shape)> {
 
 /// Warns when memory is first short, and each time that the shortage has doubled.
 fn log_shortage(tables: &OpenTables, claims: &[Claim], room: usize) {
-    let wanted: usize = claims.iter().map(|claim| claim.sizes.bytes(Shape::PACKED)).sum();
+    let wanted: usize = claims.iter().map(|claim| claim.sizes.bytes(Residency::PACKED)).sum();
     let missing = wanted.saturating_sub(room);
     if missing > 2 * tables.logged_bytes.get() {
         tables.logged_bytes.set(missing.max(room / 8));
@@ -170,13 +170,13 @@ fn log_shortage(tables: &OpenTables, claims: &[Claim], room: usize) {
 }
 
 /// Gives a table a shape. A table that cannot be read keeps its own, unless it had to shrink.
-async fn reshape(inner: Rc<Inner>, shape: Shape) {
+async fn reshape(inner: Rc<Inner>, shape: Residency) {
     let Claim { sizes, present, .. } = inner.claim();
     let link = inner.links().into_iter().find(|link| !link.is_damaged.get());
     if let Some(link) = link
         && let Some(file) = &link.file
     {
-        match inner.load(&Source::new(&link.path, file, inner.salt), shape).await {
+        match inner.load(&OpeningFile::new(&link.path, file, inner.salt), shape).await {
             Ok(()) if inner.sizes.get().bytes(shape) == sizes.bytes(shape) => return,
             Ok(()) => return inner.cache.tables().outdate(),
             // A compaction has replaced the table meanwhile, and its file is being removed.

@@ -6,7 +6,7 @@
 
 use super::{Partition, Table};
 use crate::error::{Error, Result};
-use crate::table::block::{Layout, Target};
+use crate::table::block::{BlockLayout, Target};
 use crate::table::footer::{HEADER_LEN, Section};
 use crate::table::{Block, EntryKind};
 use crate::tree::Amount;
@@ -31,7 +31,7 @@ pub(crate) struct Extent {
 
 /// A place among the entries: in the file, and in the index.
 #[derive(Clone, Copy)]
-struct Place {
+struct EntryPosition {
     offset: u64,
     rank: u64,
 }
@@ -41,7 +41,7 @@ struct Stretch {
     partition: Partition,
     index: usize,
     section: Section,
-    start: Place,
+    start: EntryPosition,
     ranks: u64,
 }
 
@@ -61,8 +61,8 @@ impl Table {
     pub(crate) async fn extent(&self, start: &[u8], end: &[u8]) -> Result<Extent> {
         let (properties, meta) = (&self.0.properties, self.meta());
         let ranks = (u64::from(properties.partitions.len) * RANKS_PER_BYTE).max(1);
-        let first = Place { offset: HEADER_LEN as u64, rank: 0 };
-        let last = Place { offset: properties.data_end.max(first.offset), rank: ranks };
+        let first = EntryPosition { offset: HEADER_LEN as u64, rank: 0 };
+        let last = EntryPosition { offset: properties.data_end.max(first.offset), rank: ranks };
         let mut bounds = [(start, first, None), (end, last, None)];
         for (key, place, stretch) in &mut bounds {
             let target = Target { key, sequence: u64::MAX };
@@ -129,7 +129,7 @@ impl Table {
         }
         let block = self.block_of(&stretch).await?;
         let (ends, offset) = (self.entry_ends(&stretch, &block), offset - stretch.start.offset);
-        let layout = Layout::read(block.bytes()).ok_or(NO_BLOCK)?;
+        let layout = BlockLayout::read(block.bytes()).ok_or(NO_BLOCK)?;
         layout.key(block.bytes(), ends.partition_point(|end| *end <= offset)).ok_or(NO_BLOCK)
     }
 
@@ -145,7 +145,7 @@ impl Table {
         let node = self.0.top.as_ref().and_then(|top| top.section(child)).ok_or(NO_BLOCK)?;
         let ranks = u64::from(node.len) * RANKS_PER_BYTE / partition.len() as u64;
         let nodes_before = node.offset.saturating_sub(self.0.properties.partitions.offset);
-        let start = Place {
+        let start = EntryPosition {
             offset: before.map_or(HEADER_LEN as u64, Section::end),
             rank: nodes_before * RANKS_PER_BYTE + ranks * index as u64,
         };
@@ -153,16 +153,21 @@ impl Table {
     }
 
     /// Where a range of keys begins and ends in a block, and what lies between.
-    fn part_of(&self, stretch: &Stretch, block: &Block, keys: [&[u8]; 2]) -> ([Place; 2], Amount) {
+    fn part_of(
+        &self,
+        stretch: &Stretch,
+        block: &Block,
+        keys: [&[u8]; 2],
+    ) -> ([EntryPosition; 2], Amount) {
         let (ends, bytes) = (self.entry_ends(stretch, block), block.bytes());
-        let Some(layout) = Layout::read(bytes) else {
+        let Some(layout) = BlockLayout::read(bytes) else {
             return ([stretch.start; 2], Amount::default());
         };
         let [first, end] =
             keys.map(|key| layout.search(bytes, Target { key, sequence: u64::MAX }).0);
         let [from, to] = [first, end].map(|before| {
             let bytes = before.checked_sub(1).and_then(|last| ends.get(last));
-            Place {
+            EntryPosition {
                 offset: stretch.start.offset + bytes.unwrap_or(&0),
                 rank: stretch.start.rank + share(stretch.ranks, before as u64, ends.len() as u64),
             }
@@ -177,7 +182,7 @@ impl Table {
 
     /// For each entry of a block, the bytes of the stretch that it and the earlier ones have.
     fn entry_ends(&self, stretch: &Stretch, block: &Block) -> Vec<u64> {
-        let layout = Layout::read(block.bytes()).unwrap_or_default();
+        let layout = BlockLayout::read(block.bytes()).unwrap_or_default();
         let (mut sums, mut inline, mut framed) = (Vec::new(), 0, 0);
         for index in 0..layout.len() {
             let record = layout.record(block.bytes(), index);

@@ -6,7 +6,7 @@
 
 use super::Table;
 use crate::cache::BlockCache;
-use crate::table::block::{Layout, Target};
+use crate::table::block::{BlockLayout, Target};
 use crate::table::{Block, hash_key};
 use pinion_runtime::{should_yield, yield_now};
 
@@ -71,7 +71,7 @@ impl<'a> HiddenSearch<'a> {
     /// Evicts a block's hidden framed values. Returns whether the block itself should go.
     fn visit_block(&mut self, table: &Table, block: &Block, newer: &[Table]) -> Option<bool> {
         let (bytes, mut sampled, mut hidden) = (block.bytes(), 0, 0);
-        let layout = Layout::read(bytes)?;
+        let layout = BlockLayout::read(bytes)?;
         let (spacing, mut has_values) = (layout.len().div_ceil(SAMPLE_KEYS), false);
         for entry in 0..layout.len() {
             let record = layout.record(bytes, entry);

@@ -3,10 +3,10 @@
 //! Its size is known before it begins. Unless it is [shared](SharedReads), no other reader waits
 //! for it, so its owner may stop polling it for any time, and needs no task for it.
 
-use super::shared_reads::{Reading, SharedReads};
+use super::shared_reads::{SharedRead, SharedReads};
 use super::{Partition, Table};
-use crate::cache::{BlockKey, Home};
-use crate::table::block::{Layout, Target};
+use crate::cache::{BlockKey, FrameRef};
+use crate::table::block::{BlockLayout, Target};
 use crate::table::footer::Section;
 use crate::table::frame::claimed_len;
 use crate::table::{Block, EntryKind, index};
@@ -20,7 +20,7 @@ const SMALL_BYTES_MAX: usize = 20 << 10;
 
 /// Where a data block or an index partition is that is not in memory.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Missing {
+pub(crate) struct MissingBlock {
     pub(super) child: usize,
     /// The block's place in the partition; `None` for the partition itself.
     pub(super) index: Option<usize>,
@@ -28,7 +28,7 @@ pub(crate) struct Missing {
 }
 
 /// The lookup of a key's newest entry in a missing block.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct BlockLookup<'a> {
     pub(crate) key: &'a [u8],
     /// Whether a full cache takes the block only at its second miss.
     pub(crate) is_single: bool,
@@ -42,18 +42,18 @@ pub(crate) struct Wanted<'a> {
 pub(crate) type TakeEntry<'a> = dyn FnMut(u64, Option<&[u8]>) -> bool + 'a;
 
 /// What a missing block says of a key.
-pub(crate) enum Shown {
+pub(crate) enum LookupResult {
     /// It has an entry, which was taken.
     Taken,
     /// The table has no entry.
     Absent,
     /// It is a partition, and points to this block.
-    Next(Missing),
+    Next(MissingBlock),
     /// Only [`Table::get`] can go on: the value is large or was not taken, or there was an error.
     Unknown,
 }
 
-impl Missing {
+impl MissingBlock {
     /// Stands for any framed value. It is never small, so only [`Table::get`] reads it.
     pub(super) const VALUE: Self =
         Self { child: 0, index: None, section: Section { offset: 0, len: u32::MAX } };
@@ -76,7 +76,7 @@ impl Missing {
     }
 
     /// Reads the block, and searches it where the disk has put it. It is copied only for the cache.
-    pub(crate) async fn look_up(self, table: &Table, mut wanted: Wanted<'_>) -> Shown {
+    pub(crate) async fn look_up(self, table: &Table, mut wanted: BlockLookup<'_>) -> LookupResult {
         let (cache, name) = (table.cache(), self.key(table));
         if let Some(block) = cache.get(name, None) {
             return self.search_block(table, Some(block), &mut wanted);
@@ -84,7 +84,7 @@ impl Missing {
         let is_filling = self.index.is_some() && cache.is_filling();
         // Other readers may wait for a read with neighbours.
         if is_filling && wanted.shared.is_none() {
-            return Shown::Unknown;
+            return LookupResult::Unknown;
         }
         let reading = match wanted.shared.map(|shared| shared.join(name)).transpose() {
             Ok(reading) => reading,
@@ -92,13 +92,15 @@ impl Missing {
         };
         // The cache's reader of a block may be a call that its connection has paused.
         if is_filling && !cache.is_reading(name) && table.cached_partition(self.child).is_some() {
-            let Some(block) = self.read_with_neighbours(table).await else { return Shown::Unknown };
-            send(&block, reading.map(Reading::into_waiters).unwrap_or_default());
+            let Some(block) = self.read_with_neighbours(table).await else {
+                return LookupResult::Unknown;
+            };
+            send(&block, reading.map(SharedRead::into_waiters).unwrap_or_default());
             return self.search_block(table, Some(block), &mut wanted);
         }
-        let Some(frame) = self.read_frame(table).await else { return Shown::Unknown };
-        let Some(part) = self.open(table, &frame) else { return Shown::Unknown };
-        let waiters = reading.map(Reading::into_waiters).unwrap_or_default();
+        let Some(frame) = self.read_frame(table).await else { return LookupResult::Unknown };
+        let Some(part) = self.open(table, &frame) else { return LookupResult::Unknown };
+        let waiters = reading.map(SharedRead::into_waiters).unwrap_or_default();
         if self.index.is_none() || !wanted.is_single || !waiters.is_empty() {
             let block = self.cache(table, &part);
             send(&block, waiters);
@@ -106,7 +108,7 @@ impl Missing {
         }
         let shown = search_data(table, &part, &mut wanted);
         // A get without an answer comes back at once.
-        if matches!(shown, Shown::Unknown) || cache.admits(name, part.len()) {
+        if matches!(shown, LookupResult::Unknown) || cache.admits(name, part.len()) {
             self.cache(table, &part);
         }
         shown
@@ -133,7 +135,7 @@ impl Missing {
         let offset = self.section.offset;
         let part = table.unseal(frame, offset).ok()?;
         let checked = match self.index {
-            Some(_) => Layout::of(&part),
+            Some(_) => BlockLayout::of(&part),
             None => index::check(&part, &table.0.data()),
         };
         checked.map_err(|what| table.corrupt(offset, what)).ok()?;
@@ -144,24 +146,29 @@ impl Missing {
     fn cache(self, table: &Table, part: &[u8]) -> Block {
         let (block, frames) = (Block::new(shared_copy(part)), table.frames(self.child));
         let home = match self.index {
-            Some(index) => Home::of(frames.as_ref(), index),
+            Some(index) => FrameRef::of(frames.as_ref(), index),
             None => table.0.top.as_ref().map(|top| top.home(self.child)),
         };
         table.cache().insert(self.key(table), &block, home);
         block
     }
 
-    fn search_block(self, table: &Table, block: Option<Block>, wanted: &mut Wanted<'_>) -> Shown {
-        let Some(block) = block else { return Shown::Unknown };
+    fn search_block(
+        self,
+        table: &Table,
+        block: Option<Block>,
+        wanted: &mut BlockLookup<'_>,
+    ) -> LookupResult {
+        let Some(block) = block else { return LookupResult::Unknown };
         if self.index.is_some() {
             return search_data(table, block.bytes(), wanted);
         }
-        let layout = Layout::read(block.bytes()).unwrap_or_default();
+        let layout = BlockLayout::read(block.bytes()).unwrap_or_default();
         let partition = Partition::Read(block, layout);
         let index = partition.search(Target { key: wanted.key, sequence: u64::MAX });
         match index.and_then(|index| partition.section(index)) {
-            Some(section) => Shown::Next(Self { child: self.child, index, section }),
-            None => Shown::Absent,
+            Some(section) => LookupResult::Next(Self { child: self.child, index, section }),
+            None => LookupResult::Absent,
         }
     }
 }
@@ -174,11 +181,11 @@ fn send(block: &Block, waiters: Vec<oneshot::Sender<Block>>) {
 }
 
 /// Searches the checked bytes of a data block.
-fn search_data(table: &Table, bytes: &[u8], wanted: &mut Wanted<'_>) -> Shown {
-    let Some(layout) = Layout::read(bytes) else { return Shown::Absent };
+fn search_data(table: &Table, bytes: &[u8], wanted: &mut BlockLookup<'_>) -> LookupResult {
+    let Some(layout) = BlockLayout::read(bytes) else { return LookupResult::Absent };
     let (index, same_key) = layout.search(bytes, Target { key: wanted.key, sequence: u64::MAX });
     if !same_key {
-        return Shown::Absent;
+        return LookupResult::Absent;
     }
     let record = layout.record(bytes, index);
     let (sequence, take) = (layout.sequence(&record), &mut *wanted.take);
@@ -188,5 +195,5 @@ fn search_data(table: &Table, bytes: &[u8], wanted: &mut Wanted<'_>) -> Shown {
         let found = table.tombstone_or_framed(sequence, table.reference(&record));
         found.is_ok_and(|it| take(sequence, (it.kind == EntryKind::Put).then_some(&it.value)))
     };
-    if is_taken { Shown::Taken } else { Shown::Unknown }
+    if is_taken { LookupResult::Taken } else { LookupResult::Unknown }
 }

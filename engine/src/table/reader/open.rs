@@ -2,12 +2,12 @@
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 use super::balance::{self, Sizes};
-use super::{Inner, Link, Table};
+use super::{Inner, Table, TableLink};
 use crate::cache::{BlockCache, Purpose};
 use crate::error::{Error, Result, is_unreadable};
 use crate::table::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section};
 use crate::table::frame::{FRAME_LEN_MAX, Salt, TRAILER_LEN, unseal};
-use crate::table::index::Node;
+use crate::table::index::IndexNode;
 use crate::table::{Block, RangeTombstone, TableId, TableMeta, tombstones};
 use pinion_runtime::fs::{File, OpenOptions, ReadBuffer};
 use pinion_runtime::{compiled_once, should_yield, yield_now};
@@ -28,7 +28,7 @@ const KEY_COPIES: usize = 4;
 const SPAN_MAX: usize = 256 << 10;
 
 /// A file from which the parts of a table are loaded.
-pub(super) struct Source<'a> {
+pub(super) struct OpeningFile<'a> {
     path: &'a Path,
     file: &'a File,
     salt: Salt,
@@ -37,12 +37,12 @@ pub(super) struct Source<'a> {
 }
 
 /// Bytes of a file.
-pub(super) enum Piece<'a> {
+pub(super) enum FileBytes<'a> {
     InTail(&'a [u8]),
     Read(ReadBuffer),
 }
 
-impl Deref for Piece<'_> {
+impl Deref for FileBytes<'_> {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -69,7 +69,7 @@ pub(super) async fn open(
         None => read_parts(&source, &footer, properties, cache, cache_id).await?,
     };
     let (path, is_damaged) = (path.to_owned(), Cell::new(false));
-    let link = Rc::new(Link { id, path, file: Some(file), is_damaged });
+    let link = Rc::new(TableLink { id, path, file: Some(file), is_damaged });
     inner.links.borrow_mut().retain(|link| link.strong_count() > 0);
     inner.links.borrow_mut().push(Rc::downgrade(&link));
     balance::start_if_due(cache);
@@ -84,7 +84,7 @@ pub(super) async fn read_meta(path: &Path) -> Result<TableMeta> {
 }
 
 async fn read_parts(
-    source: &Source<'_>,
+    source: &OpeningFile<'_>,
     footer: &Footer,
     properties: Properties,
     cache: &Rc<BlockCache>,
@@ -114,7 +114,7 @@ impl Inner {
     fn new(
         footer: Option<&Footer>,
         properties: Properties,
-        top: Option<Node>,
+        top: Option<IndexNode>,
         tombstones: Vec<RangeTombstone>,
         cache: &Rc<BlockCache>,
         cache_id: u64,
@@ -122,7 +122,7 @@ impl Inner {
         let held = TABLE_BYTES
             + KEY_COPIES * (properties.meta.smallest.len() + properties.meta.largest.len())
             + properties.tombstones.len as usize * 2
-            + top.as_ref().map_or(0, Node::byte_len);
+            + top.as_ref().map_or(0, IndexNode::byte_len);
         Rc::new(Self {
             links: RefCell::default(),
             version: footer.map_or(0, |footer| footer.version),
@@ -153,11 +153,11 @@ pub(super) fn lost(path: &Path, id: TableId, meta: TableMeta, cache: &Rc<BlockCa
         filter: none,
         tombstones: none,
     };
-    let link = Link { id, path: path.to_owned(), file: None, is_damaged: Cell::new(true) };
+    let link = TableLink { id, path: path.to_owned(), file: None, is_damaged: Cell::new(true) };
     Table(Inner::new(None, properties, None, Vec::new(), cache, cache.add_table()), Rc::new(link))
 }
 
-async fn read_footer<'a>(path: &'a Path, file: &'a File) -> Result<(Source<'a>, Footer)> {
+async fn read_footer<'a>(path: &'a Path, file: &'a File) -> Result<(OpeningFile<'a>, Footer)> {
     let file_len = file.len().await.map_err(|source| Error::io(path, source))?;
     if file_len < (HEADER_LEN + FOOTER_LEN) as u64 {
         let what = "the file is too short for a table";
@@ -169,7 +169,7 @@ async fn read_footer<'a>(path: &'a Path, file: &'a File) -> Result<(Source<'a>, 
     let (_, last) =
         tail.split_at_checked(tail.len().saturating_sub(FOOTER_LEN)).unwrap_or_default();
     let footer = Footer::decode(last, file_len, path)?;
-    Ok((Source { path, file, salt: footer.salt, tail: Some((tail_at, tail)) }, footer))
+    Ok((OpeningFile { path, file, salt: footer.salt, tail: Some((tail_at, tail)) }, footer))
 }
 
 /// Reads a section whole.
@@ -187,7 +187,7 @@ pub(super) async fn read(file: &File, path: &Path, section: Section) -> Result<R
     Err(Error::Corrupt { file: path.to_owned(), offset, what: "the file ends within a block" })
 }
 
-impl<'a> Source<'a> {
+impl<'a> OpeningFile<'a> {
     pub(super) fn new(path: &'a Path, file: &'a File, salt: Salt) -> Self {
         Self { path, file, salt, tail: None }
     }
@@ -205,7 +205,7 @@ impl<'a> Source<'a> {
         unseal(frame, self.salt, offset, self.path)
     }
 
-    pub(super) async fn frame(&self, section: Section) -> Result<Piece<'_>> {
+    pub(super) async fn frame(&self, section: Section) -> Result<FileBytes<'_>> {
         if !(TRAILER_LEN..=FRAME_LEN_MAX).contains(&(section.len as usize)) {
             return Err(
                 self.corrupt(section.offset, "a part of the table has a length that cannot be")
@@ -214,14 +214,14 @@ impl<'a> Source<'a> {
         self.piece(section).await
     }
 
-    async fn piece(&self, section: Section) -> Result<Piece<'_>> {
+    async fn piece(&self, section: Section) -> Result<FileBytes<'_>> {
         let in_tail = self.tail.as_ref().and_then(|(tail_at, tail)| {
             let start = usize::try_from(section.offset.checked_sub(*tail_at)?).ok()?;
             tail.get(start..)?.get(..section.len as usize)
         });
         match in_tail {
-            Some(bytes) => Ok(Piece::InTail(bytes)),
-            None => read(self.file, self.path, section).await.map(Piece::Read),
+            Some(bytes) => Ok(FileBytes::InTail(bytes)),
+            None => read(self.file, self.path, section).await.map(FileBytes::Read),
         }
     }
 
@@ -244,12 +244,12 @@ impl<'a> Source<'a> {
         })
     }
 
-    async fn node(&self, section: Section, within: &Range<u64>) -> Result<Option<Node>> {
+    async fn node(&self, section: Section, within: &Range<u64>) -> Result<Option<IndexNode>> {
         if section.len == 0 {
             return Ok(None);
         }
         let block = Block::new(self.part(section).await?.into());
-        Node::new(block, within).map(Some).map_err(|what| self.corrupt(section.offset, what))
+        IndexNode::new(block, within).map(Some).map_err(|what| self.corrupt(section.offset, what))
     }
 
     /// The partitions at `sections`, in the form that `decode` gives them.

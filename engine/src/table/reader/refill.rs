@@ -11,7 +11,7 @@ use crate::cache::{BlockCache, Heat};
 use crate::table::Block;
 use crate::table::footer::Section;
 use crate::table::framed::{Pieces, Reference};
-use crate::table::iterator::Window;
+use crate::table::iterator::ReadaheadWindow;
 use pinion_runtime::{SharedCopy, compiled_once, should_yield, yield_now};
 use std::rc::Rc;
 
@@ -87,7 +87,7 @@ impl Refill {
     /// `promised` is the room that the kept parts from here on need.
     async fn read_run(&self, run: &[Skipped], promised: &mut usize) -> Option<()> {
         let (cache, end) = (self.table.cache(), run.last()?.section.end());
-        let mut window = Window::default();
+        let mut window = ReadaheadWindow::default();
         for part in run {
             let mut needed = BlockCache::charge(part.len);
             match part.heat >= Heat::Kept {
@@ -109,14 +109,19 @@ impl Refill {
         Some(())
     }
 
-    async fn block(&self, section: Section, window: &mut Window, end: u64) -> Option<Block> {
+    async fn block(
+        &self,
+        section: Section,
+        window: &mut ReadaheadWindow,
+        end: u64,
+    ) -> Option<Block> {
         if window.get(section).is_none() {
             *window = self.read(section, end).await?;
         }
         self.table.unseal_block(window.get(section)?, section.offset).ok()
     }
 
-    async fn value(&self, part: &Skipped, window: &mut Window, end: u64) -> Option<Block> {
+    async fn value(&self, part: &Skipped, window: &mut ReadaheadWindow, end: u64) -> Option<Block> {
         let reference = Reference { section: part.section, value_len: part.len.try_into().ok()? };
         let mut pieces = Pieces::new(reference, &self.table.0.data()).ok()?;
         let mut value = SharedCopy::new(part.len);
@@ -135,12 +140,12 @@ impl Refill {
 
     /// Reads `wanted`, and ahead towards `end`. The table may leave its tree meanwhile, and its
     /// file be cut. So a failure is not taken for damage.
-    async fn read(&self, wanted: Section, end: u64) -> Option<Window> {
+    async fn read(&self, wanted: Section, end: u64) -> Option<ReadaheadWindow> {
         let link = Some(&self.table.1).filter(|link| Rc::strong_count(link) > 1)?;
         let end = end.min(wanted.offset + READ_LEN_MAX).max(wanted.end());
         let span = Section::between(wanted.offset, end);
         let bytes = open::read(link.file.as_ref()?, &link.path, span).await.ok()?;
-        Some(Window::new(span.offset, bytes))
+        Some(ReadaheadWindow::new(span.offset, bytes))
     }
 }
 

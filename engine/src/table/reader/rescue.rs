@@ -7,11 +7,11 @@
 use super::open::read;
 use super::{FileCheck, Table};
 use crate::error::{Error, Result};
-use crate::table::block::Layout;
+use crate::table::block::BlockLayout;
 use crate::table::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, decode_header};
 use crate::table::frame::{EndSearch, FRAME_LEN_MAX, Salt, TRAILER_LEN, unseal};
 use crate::table::framed::{PIECE_LEN, Pieces, Reference};
-use crate::table::iterator::Window;
+use crate::table::iterator::ReadaheadWindow;
 use crate::table::writer::WASTE_SHARE;
 use crate::table::{EntryKind, EntryRef, RangeTombstone, TableMeta, TableWriter};
 use crate::table::{KEY_LEN_MAX, index, tombstones};
@@ -119,11 +119,12 @@ impl Table {
         within: Range<&[u8]>,
         writer: Option<&mut TableWriter>,
     ) -> Result<Rescued> {
-        let (source, properties) = match judge(Source::of(file, self.path(), self.meta()).await)? {
-            Ok(found) => found,
-            Err(error) => return Ok(Rescued::nothing(&error, &within)),
-        };
-        let mut walk = Walk {
+        let (source, properties) =
+            match judge(RescuedFile::of(file, self.path(), self.meta()).await)? {
+                Ok(found) => found,
+                Err(error) => return Ok(Rescued::nothing(&error, &within)),
+            };
+        let mut walk = RescueWalk {
             source,
             meta: self.meta(),
             within: within.clone(),
@@ -163,7 +164,7 @@ impl Rescued {
 }
 
 /// A table's file, with what is needed to check its frames.
-struct Source<'a> {
+struct RescuedFile<'a> {
     file: &'a File,
     path: &'a Path,
     len: u64,
@@ -171,7 +172,7 @@ struct Source<'a> {
     salt: Salt,
 }
 
-impl<'a> Source<'a> {
+impl<'a> RescuedFile<'a> {
     /// Also returns the properties if they are sound.
     async fn of(
         file: &'a File,
@@ -228,10 +229,13 @@ impl<'a> Source<'a> {
     async fn value(&self, reference: Reference, block: u64) -> Result<Vec<u8>> {
         let mut pieces =
             Pieces::new(reference, &(0..block)).map_err(|what| self.corrupt(block, what))?;
-        let (mut value, mut window) = (Vec::new(), Window::default());
+        let (mut value, mut window) = (Vec::new(), ReadaheadWindow::default());
         while !pieces.is_empty() {
             if let Some(section) = pieces.lacks(&window) {
-                window = Window::new(section.offset, read(self.file, self.path, section).await?);
+                window = ReadaheadWindow::new(
+                    section.offset,
+                    read(self.file, self.path, section).await?,
+                );
             }
             let piece = pieces.take(&window, self.salt, self.path)?;
             let plain = piece.stored.open().map_err(|what| self.corrupt(piece.offset, what))?;
@@ -295,8 +299,8 @@ impl<'a> Source<'a> {
 }
 
 /// A pass over the data blocks.
-struct Walk<'a, 'w> {
-    source: Source<'a>,
+struct RescueWalk<'a, 'w> {
+    source: RescuedFile<'a>,
     meta: &'a TableMeta,
     within: Range<&'a [u8]>,
     writer: Option<&'w mut TableWriter>,
@@ -313,7 +317,7 @@ struct Walk<'a, 'w> {
     rescued: Rescued,
 }
 
-impl Walk<'_, '_> {
+impl RescueWalk<'_, '_> {
     async fn follow_index(&mut self, properties: &Properties) -> Result<()> {
         let partitions = judge(self.source.pointers(properties.top).await)?;
         let mut has_gap = partitions.is_err();
@@ -360,7 +364,7 @@ impl Walk<'_, '_> {
                 return Ok(());
             }
         };
-        let (layout, mut key) = (Layout::of(&bytes).unwrap_or_default(), Vec::new());
+        let (layout, mut key) = (BlockLayout::of(&bytes).unwrap_or_default(), Vec::new());
         let mut is_valid = layout.len() > 0;
         for at in 0..layout.len() {
             let record = layout.record(&bytes, at);

@@ -1,14 +1,14 @@
 //! The part of a table's filter and index that is in memory, and how it is loaded.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::balance::{IndexForm, Shape, Sizes};
-use super::open::Source;
+use super::balance::{IndexForm, Residency, Sizes};
+use super::open::OpeningFile;
 use super::{Inner, Partition};
 use crate::cache::{Purpose, Reservation};
 use crate::error::Result;
 use crate::table::Block;
 use crate::table::filter::{Filter, Trimmed};
-use crate::table::index::{Node, Packed};
+use crate::table::index::{IndexNode, PackedPartition};
 use pinion_runtime::compiled_once;
 use std::rc::Rc;
 
@@ -16,8 +16,8 @@ use std::rc::Rc;
 #[derive(Default)]
 pub(super) struct Resident {
     filter: ResidentFilter,
-    index: Index,
-    pub(super) shape: Shape,
+    index: ResidentIndex,
+    pub(super) shape: Residency,
     filter_room: Option<Reservation>,
     index_room: Option<Reservation>,
 }
@@ -34,11 +34,11 @@ impl Default for ResidentFilter {
 }
 
 #[derive(Default)]
-enum Index {
+enum ResidentIndex {
     #[default]
     OnDisk,
-    Packed(Rc<[Packed]>),
-    Decoded(Rc<[Node]>),
+    Packed(Rc<[PackedPartition]>),
+    Decoded(Rc<[IndexNode]>),
 }
 
 impl Resident {
@@ -62,23 +62,23 @@ impl Resident {
     #[inline]
     pub(super) fn partition(&self, child: usize) -> Option<Partition> {
         match &self.index {
-            Index::OnDisk => None,
-            Index::Packed(all) => Some(Partition::Packed(all.clone(), child)),
-            Index::Decoded(all) => Some(Partition::Decoded(all.clone(), child)),
+            ResidentIndex::OnDisk => None,
+            ResidentIndex::Packed(all) => Some(Partition::Packed(all.clone(), child)),
+            ResidentIndex::Decoded(all) => Some(Partition::Decoded(all.clone(), child)),
         }
     }
 
     /// A partition, if the index is packed.
     #[inline]
-    pub(super) fn packed(&self, child: usize) -> Option<&Packed> {
-        let Index::Packed(all) = &self.index else { return None };
+    pub(super) fn packed(&self, child: usize) -> Option<&PackedPartition> {
+        let ResidentIndex::Packed(all) = &self.index else { return None };
         all.get(child)
     }
 
     /// A partition, if the index is decoded.
     #[inline]
-    pub(super) fn node(&self, child: usize) -> Option<&Node> {
-        let Index::Decoded(nodes) = &self.index else { return None };
+    pub(super) fn node(&self, child: usize) -> Option<&IndexNode> {
+        let ResidentIndex::Decoded(nodes) = &self.index else { return None };
         nodes.get(child)
     }
 }
@@ -86,7 +86,7 @@ impl Resident {
 impl Inner {
     /// Reads what the table lacks for a shape. Lookups use the present shape meanwhile.
     #[compiled_once(?Send)]
-    pub(super) async fn load(&self, source: &Source<'_>, shape: Shape) -> Result<()> {
+    pub(super) async fn load(&self, source: &OpeningFile<'_>, shape: Residency) -> Result<()> {
         let (before, sizes) = (self.resident.borrow().shape, self.sizes.get());
         let has_filter = (before.words, before.is_decoded()) == (shape.words, shape.is_decoded());
         // The room is taken before the first read, because several tables open at the same time.
@@ -110,7 +110,11 @@ impl Inner {
         Ok(())
     }
 
-    async fn read_filter(&self, source: &Source<'_>, shape: Shape) -> Result<ResidentFilter> {
+    async fn read_filter(
+        &self,
+        source: &OpeningFile<'_>,
+        shape: Residency,
+    ) -> Result<ResidentFilter> {
         let section = self.properties.filter;
         if section.len == 0 || shape.words == 0 {
             return Ok(ResidentFilter::default());
@@ -126,22 +130,24 @@ impl Inner {
     }
 
     /// Reads the index, and corrects the estimate of its size.
-    async fn read_index(&self, source: &Source<'_>, form: IndexForm) -> Result<Index> {
-        let (sections, within) = (self.top.as_ref().map_or(&[][..], Node::sections), self.data());
+    async fn read_index(&self, source: &OpeningFile<'_>, form: IndexForm) -> Result<ResidentIndex> {
+        let (sections, within) =
+            (self.top.as_ref().map_or(&[][..], IndexNode::sections), self.data());
         Ok(match form {
-            IndexForm::OnDisk => Index::OnDisk,
+            IndexForm::OnDisk => ResidentIndex::OnDisk,
             IndexForm::Packed => {
-                let all = source.partitions(sections, |part| Packed::new(part, &within)).await?;
-                let packed = all.iter().map(Packed::byte_len).sum();
+                let all =
+                    source.partitions(sections, |part| PackedPartition::new(part, &within)).await?;
+                let packed = all.iter().map(PackedPartition::byte_len).sum();
                 self.sizes.update(|sizes| Sizes { packed, ..sizes });
-                Index::Packed(all)
+                ResidentIndex::Packed(all)
             }
             IndexForm::Decoded => {
-                let decode = |part: &[u8]| Node::new(Block::new(part.into()), &within);
+                let decode = |part: &[u8]| IndexNode::new(Block::new(part.into()), &within);
                 let all = source.partitions(sections, decode).await?;
-                let decoded = all.iter().map(Node::byte_len).sum();
+                let decoded = all.iter().map(IndexNode::byte_len).sum();
                 self.sizes.update(|sizes| Sizes { decoded, ..sizes });
-                Index::Decoded(all)
+                ResidentIndex::Decoded(all)
             }
         })
     }

@@ -5,7 +5,7 @@
 use super::{Partition, Table};
 use crate::cache::BlockKey;
 use crate::error::Result;
-use crate::table::block::{Layout, Target};
+use crate::table::block::{BlockLayout, Target};
 use crate::table::footer::Section;
 use crate::table::{Block, EntryKind, Found, VALUE_HEAD_LEN, Value};
 use pinion_runtime::compiled_once;
@@ -91,7 +91,7 @@ impl Sampler {
         let section = table.0.top.as_ref().and_then(|top| top.section(child));
         let section = section.ok_or_else(|| table.corrupt(0, "the table could not be opened"))?;
         let block = self.read(table, section, true).await?;
-        let layout = Layout::read(block.bytes()).unwrap_or_default();
+        let layout = BlockLayout::read(block.bytes()).unwrap_or_default();
         Ok(Partition::Read(block, layout))
     }
 
@@ -128,7 +128,7 @@ impl Sampler {
 
 /// Draws one of a block's entries in `[first, end)`, by weighted reservoir sampling.
 fn draw(table: &Table, block: &[u8], first: &[u8], end: &[u8]) -> Option<(Vec<u8>, u64)> {
-    let layout = Layout::read(block)?;
+    let layout = BlockLayout::read(block)?;
     let (mut drawn, mut key, mut total) = (None, Vec::new(), 0);
     for index in 0..layout.len() {
         let record = layout.record(block, index);
@@ -148,7 +148,7 @@ fn draw(table: &Table, block: &[u8], first: &[u8], end: &[u8]) -> Option<(Vec<u8
 /// See [`Sampler::newest`].
 fn find(table: &Table, block: &Block, target: Target<'_>) -> Option<(Found, bool)> {
     let bytes = block.bytes();
-    let layout = Layout::read(bytes)?;
+    let layout = BlockLayout::read(bytes)?;
     let (index, true) = layout.search(bytes, target) else { return None };
     let record = layout.record(bytes, index);
     let (sequence, range) = (layout.sequence(&record), layout.value_range(bytes, index, &record));

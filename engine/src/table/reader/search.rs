@@ -1,26 +1,26 @@
 //! A lookup in steps. Each step prefetches what the next one reads, so lookups that take their
 //! steps in turn wait for the memory together.
 
-use super::{Cached, Table};
-use crate::table::block::{Layout, Target};
-use crate::table::index::Node;
+use super::{CachedLookup, Table};
+use crate::table::block::{BlockLayout, Target};
+use crate::table::index::IndexNode;
 use crate::table::{Block, Found};
 use pinion_runtime::prefetch_all;
 use std::cell::Ref;
 
 /// A lookup of the newest entry of a key. It takes steps as far as the index and the block are in
 /// memory.
-pub(crate) struct Search<'a> {
+pub(crate) struct TableSearch<'a> {
     table: &'a Table,
     key: &'a [u8],
     /// The key's partition, after the first step.
-    node: Option<Ref<'a, Node>>,
+    node: Option<Ref<'a, IndexNode>>,
     /// `None` if the search has given up.
-    next: Option<Step>,
+    next: Option<SearchStep>,
 }
 
 /// The memory that the next step reads.
-enum Step {
+enum SearchStep {
     Top,
     Packed(usize),
     PackedGroups(usize),
@@ -40,14 +40,14 @@ impl Table {
     }
 }
 
-impl<'a> Search<'a> {
+impl<'a> TableSearch<'a> {
     /// Calls of [`Self::step`] before [`Self::finish`].
     pub(crate) const STEPS: usize = 6;
 
     #[inline]
     pub(crate) fn new(table: &'a Table, key: &'a [u8]) -> Self {
-        table.0.top.iter().for_each(Node::touch);
-        Self { table, key, node: None, next: Some(Step::Top) }
+        table.0.top.iter().for_each(IndexNode::touch);
+        Self { table, key, node: None, next: Some(SearchStep::Top) }
     }
 
     #[inline]
@@ -57,60 +57,60 @@ impl<'a> Search<'a> {
 
     /// The entry, if the table has one.
     #[inline]
-    pub(crate) fn finish(self) -> Cached<Option<Found>> {
+    pub(crate) fn finish(self) -> CachedLookup<Option<Found>> {
         let target = self.target();
         match self.next {
-            Some(Step::Record(block)) => self.table.find(block, target),
+            Some(SearchStep::Record(block)) => self.table.find(block, target),
             _ => self.table.search_cached(target.key, target.sequence),
         }
     }
 
     #[inline]
-    fn after(&mut self, step: Step) -> Option<Step> {
+    fn after(&mut self, step: SearchStep) -> Option<SearchStep> {
         let node = self.node.as_deref();
         Some(match step {
-            Step::Top => {
+            SearchStep::Top => {
                 let child = self.table.child_of(self.target())?;
                 let resident = self.table.0.resident.borrow();
                 if let Some(packed) = resident.packed(child) {
                     prefetch_all(packed);
-                    return Some(Step::Packed(child));
+                    return Some(SearchStep::Packed(child));
                 }
                 self.node = Ref::filter_map(resident, |resident| resident.node(child)).ok();
                 prefetch_all(self.node.as_deref()?);
-                Step::Partition
+                SearchStep::Partition
             }
-            Step::Packed(child) => {
+            SearchStep::Packed(child) => {
                 self.table.0.resident.borrow().packed(child)?.touch();
-                Step::PackedGroups(child)
+                SearchStep::PackedGroups(child)
             }
-            Step::PackedGroups(child) => {
+            SearchStep::PackedGroups(child) => {
                 self.table.0.resident.borrow().packed(child)?.touch_group(self.key);
                 return None;
             }
-            Step::Partition => {
+            SearchStep::Partition => {
                 node?.touch();
-                Step::Sample
+                SearchStep::Sample
             }
-            Step::Sample => {
+            SearchStep::Sample => {
                 node?.touch_group(self.key);
-                Step::Heads
+                SearchStep::Heads
             }
-            Step::Heads => {
+            SearchStep::Heads => {
                 let index = node?.search(self.target())?;
                 node?.home(index).touch();
-                Step::Frame(index)
+                SearchStep::Frame(index)
             }
-            Step::Frame(index) => {
+            SearchStep::Frame(index) => {
                 node?.home(index).touch_block();
-                Step::Block(index)
+                SearchStep::Block(index)
             }
-            Step::Block(index) => {
+            SearchStep::Block(index) => {
                 let block = self.table.cache().get_at(node?.home(index))?;
-                Layout::read(block.bytes())?.touch_record(block.bytes(), self.key);
-                Step::Record(block)
+                BlockLayout::read(block.bytes())?.touch_record(block.bytes(), self.key);
+                SearchStep::Record(block)
             }
-            Step::Record(block) => Step::Record(block),
+            SearchStep::Record(block) => SearchStep::Record(block),
         })
     }
 

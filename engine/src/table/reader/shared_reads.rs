@@ -13,14 +13,14 @@ use std::cell::RefCell;
 pub struct SharedReads(RefCell<HashMap<BlockKey, Vec<oneshot::Sender<Block>>>>);
 
 /// A read that others may wait for. If it is dropped, they get no block.
-pub(super) struct Reading<'a> {
+pub(super) struct SharedRead<'a> {
     reads: &'a SharedReads,
     block: Option<BlockKey>,
 }
 
 impl SharedReads {
     /// Makes the caller the block's reader. Fails with the channel from its present reader.
-    pub(super) fn join(&self, block: BlockKey) -> Result<Reading<'_>, oneshot::Receiver<Block>> {
+    pub(super) fn join(&self, block: BlockKey) -> Result<SharedRead<'_>, oneshot::Receiver<Block>> {
         match self.0.borrow_mut().entry(block) {
             Entry::Occupied(mut waiters) => {
                 let (sender, receiver) = oneshot::channel();
@@ -29,13 +29,13 @@ impl SharedReads {
             }
             Entry::Vacant(entry) => {
                 entry.insert(Vec::new());
-                Ok(Reading { reads: self, block: Some(block) })
+                Ok(SharedRead { reads: self, block: Some(block) })
             }
         }
     }
 }
 
-impl Reading<'_> {
+impl SharedRead<'_> {
     /// Ends the read.
     pub(super) fn into_waiters(mut self) -> Vec<oneshot::Sender<Block>> {
         self.end().unwrap_or_default()
@@ -47,7 +47,7 @@ impl Reading<'_> {
     }
 }
 
-impl Drop for Reading<'_> {
+impl Drop for SharedRead<'_> {
     fn drop(&mut self) {
         self.end();
     }

@@ -6,10 +6,10 @@
 
 use super::Table;
 use crate::error::Result;
-use crate::table::block::{Layout, Target};
+use crate::table::block::{BlockLayout, Target};
 use crate::table::footer::Section;
 use crate::table::framed::{Piece, Pieces, READ_LEN_MAX, Reference};
-use crate::table::iterator::{WINDOW_MAX, Window, WindowRead, bulk_len, values_after};
+use crate::table::iterator::{ReadaheadWindow, WINDOW_MAX, WindowRead, bulk_len, values_after};
 use crate::table::{Block, Demand, FRAMED_LEN_MIN, ReadOptions, Route};
 use pinion_runtime::fs::ALIGNMENT;
 use pinion_runtime::{SharedCopy, after_ready_tasks, compiled_once, should_yield, yield_now};
@@ -33,7 +33,7 @@ pub(crate) struct FramedValue {
 pub(in crate::table) struct ValueReader {
     table: Table,
     options: ReadOptions,
-    window: Cell<Window>,
+    window: Cell<ReadaheadWindow>,
     early: Cell<Option<WindowRead>>,
     /// The latest window that could not be read. Its values are read one by one.
     failed: Cell<Section>,
@@ -46,7 +46,7 @@ pub(in crate::table) struct ValueReader {
 /// Reads the pieces of one value.
 pub(in crate::table) struct PieceReader<'a> {
     value: &'a FramedValue,
-    window: Window,
+    window: ReadaheadWindow,
     pieces: Pieces,
     reach: Reach,
 }
@@ -137,7 +137,7 @@ impl FramedValue {
     /// The first window of the values of the block that a scan uses next.
     fn next_block(&self, route: &Route<'_>) -> Option<Section> {
         let (bytes, mut key) = (self.block.bytes(), Vec::new());
-        let layout = Layout::read(bytes)?;
+        let layout = BlockLayout::read(bytes)?;
         let record = layout.record(bytes, self.entry);
         layout.key_into(bytes, self.entry, &record, false, &mut key);
         let entry = Target { key: &key, sequence: layout.sequence(&record) };
@@ -154,7 +154,7 @@ impl FramedValue {
     /// value, or with the first one after it that is not in `held`.
     fn row(&self, held: Section, len: usize, is_backward: bool) -> Option<Section> {
         let (bytes, mut entry) = (self.block.bytes(), self.entry);
-        let (layout, mut row) = (Layout::read(bytes)?, None::<Section>);
+        let (layout, mut row) = (BlockLayout::read(bytes)?, None::<Section>);
         while entry < layout.len() {
             let next = self.table().reference(&layout.record(bytes, entry));
             if let Some(next) = next.map(|it| it.section).filter(|it| !held.contains(*it)) {
@@ -201,7 +201,7 @@ impl PieceReader<'_> {
     #[compiled_once(?Send)]
     async fn fill(&mut self, wanted: Section) -> Result<()> {
         let ValueReader { table, options, early, failed, .. } = &*self.value.reader;
-        self.window = Window::default();
+        self.window = ReadaheadWindow::default();
         let early = early.take().filter(|read| read.has(table, wanted));
         if !failed.get().contains(wanted) {
             let read =

@@ -7,11 +7,11 @@
 use super::Table;
 use super::open::read;
 use crate::error::{Error, Result};
-use crate::table::block::Layout;
+use crate::table::block::BlockLayout;
 use crate::table::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, header};
 use crate::table::frame::{FRAME_LEN_MAX, unseal};
 use crate::table::framed::{Pieces, READ_LEN_MAX, Reference};
-use crate::table::iterator::Window;
+use crate::table::iterator::ReadaheadWindow;
 use crate::table::{KEY_LEN_MAX, RangeTombstone, TableMeta, index, tombstones};
 use pinion_runtime::fs::{File, ReadBuffer};
 use pinion_runtime::{compiled_once, should_yield, yield_now};
@@ -37,7 +37,7 @@ pub struct Verified {
 
 /// The entry before, which the next must follow.
 #[derive(Default)]
-struct Order {
+struct OrderCheck {
     last: Vec<u8>,
     last_sequence: u64,
     key: Vec<u8>,
@@ -94,7 +94,7 @@ impl Table {
 
 /// The check of a table's file, a piece at a time.
 pub(crate) struct FileCheck<'a> {
-    source: Source<'a>,
+    source: CountedFile<'a>,
     footer: Footer,
     properties: Properties,
     /// The partitions of the index that are left, and the blocks of the present one.
@@ -104,7 +104,7 @@ pub(crate) struct FileCheck<'a> {
     values: VecDeque<Pieces>,
     /// The other data before this offset is checked.
     position: u64,
-    order: Order,
+    order: OrderCheck,
     verified: Verified,
 }
 
@@ -112,7 +112,7 @@ impl<'a> FileCheck<'a> {
     /// Checks all but the data and the partitions of the index.
     #[compiled_once(?Send)]
     pub(crate) async fn begin(file: &'a File, path: &'a Path, meta: &TableMeta) -> Result<Self> {
-        let mut source = Source { file, path, read_bytes: 0 };
+        let mut source = CountedFile { file, path, read_bytes: 0 };
         let file_len = file.len().await.map_err(|error| Error::io(path, error))?;
         let last = source.read(file_len.saturating_sub(FOOTER_LEN as u64), FOOTER_LEN as u64).await;
         let footer = Footer::decode(&last?, file_len, path)?;
@@ -163,7 +163,8 @@ impl<'a> FileCheck<'a> {
     /// Checks the next data blocks or framed values. Returns false when the whole file is checked.
     #[compiled_once(?Send)]
     pub(crate) async fn next_piece(&mut self) -> Result<bool> {
-        if let Some(next) = self.values.front().and_then(|it| it.lacks(&Window::default())) {
+        if let Some(next) = self.values.front().and_then(|it| it.lacks(&ReadaheadWindow::default()))
+        {
             let end = self.position.min(next.offset + READ_LEN_MAX);
             let window = self.source.window(Section::between(next.offset, end)).await?;
             self.check_value_piece(&window)?;
@@ -194,7 +195,7 @@ impl<'a> FileCheck<'a> {
     }
 
     /// Checks the framed values as far as the window has them.
-    async fn check_values(&mut self, window: &Window) -> Result<()> {
+    async fn check_values(&mut self, window: &ReadaheadWindow) -> Result<()> {
         loop {
             if should_yield() {
                 yield_now().await;
@@ -206,7 +207,7 @@ impl<'a> FileCheck<'a> {
         }
     }
 
-    fn check_value_piece(&mut self, window: &Window) -> Result<()> {
+    fn check_value_piece(&mut self, window: &ReadaheadWindow) -> Result<()> {
         let Some(pieces) = self.values.front_mut() else { return Ok(()) };
         let piece = pieces.take(window, self.footer.salt, self.source.path)?;
         piece.stored.open().map_err(|what| Error::corrupt(self.source.path, piece.offset, what))?;
@@ -221,11 +222,11 @@ impl<'a> FileCheck<'a> {
             let what = "the file does not hold as many entries as it says";
             return Err(Error::corrupt(self.source.path, 0, what));
         }
-        self.check_padding(&Window::default(), self.properties.partitions.offset).await
+        self.check_padding(&ReadaheadWindow::default(), self.properties.partitions.offset).await
     }
 
     /// Checks the bytes up to `end`, and reads them if the window lacks them.
-    async fn check_padding(&mut self, window: &Window, end: u64) -> Result<()> {
+    async fn check_padding(&mut self, window: &ReadaheadWindow, end: u64) -> Result<()> {
         let section = Section::between(self.position, end.max(self.position));
         let are_zeros = |padding: &[u8]| padding.iter().all(|byte| *byte == 0);
         let is_sound = match window.get(section) {
@@ -244,7 +245,7 @@ impl<'a> FileCheck<'a> {
         let Self { source, footer, properties, values, position, order, verified, .. } = self;
         let corrupt = |what| Error::corrupt(source.path, offset, what);
         let bytes = &*unseal(frame, footer.salt, offset, source.path)?;
-        let layout = Layout::of(bytes).map_err(corrupt)?;
+        let layout = BlockLayout::of(bytes).map_err(corrupt)?;
         let (mut framed, apart) = (None, "values and their block do not follow each other");
         for index in 0..layout.len() {
             let record = layout.record(bytes, index);
@@ -279,13 +280,13 @@ impl<'a> FileCheck<'a> {
 }
 
 /// A file whose reads are counted.
-struct Source<'a> {
+struct CountedFile<'a> {
     file: &'a File,
     path: &'a Path,
     read_bytes: u64,
 }
 
-impl Source<'_> {
+impl CountedFile<'_> {
     async fn read(&mut self, offset: u64, len: u64) -> Result<ReadBuffer> {
         let what = "a part of the table has a length that cannot be";
         let can_be = (1..=FRAME_LEN_MAX as u64 + PIECE_LEN).contains(&len);
@@ -295,8 +296,11 @@ impl Source<'_> {
         read(self.file, self.path, Section { offset, len }).await
     }
 
-    async fn window(&mut self, section: Section) -> Result<Window> {
-        Ok(Window::new(section.offset, self.read(section.offset, section.len.into()).await?))
+    async fn window(&mut self, section: Section) -> Result<ReadaheadWindow> {
+        Ok(ReadaheadWindow::new(
+            section.offset,
+            self.read(section.offset, section.len.into()).await?,
+        ))
     }
 
     /// The content of a frame.

@@ -1,9 +1,9 @@
 //! Reads the entries of a table's sound blocks, in their order.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::{Place, Remains, Window};
+use super::{BlockHandle, FileWindow, Remains};
 use crate::table::EntryKind;
-use crate::table::block::{Layout, Target};
+use crate::table::block::{BlockLayout, Target};
 use crate::table::footer::{Section, VERSION};
 use crate::table::framed::Reference;
 use bytes::Bytes;
@@ -11,22 +11,22 @@ use std::io;
 use std::rc::Rc;
 
 /// An entry of a table.
-pub(crate) struct Cursor<'a> {
+pub(crate) struct RemainsCursor<'a> {
     table: &'a Remains,
-    places: Rc<Vec<Place>>,
+    places: Rc<Vec<BlockHandle>>,
     next_block: usize,
-    window: Window,
+    window: FileWindow,
     block: Bytes,
-    layout: Layout,
+    layout: BlockLayout,
     next_entry: usize,
     pub(crate) key: Vec<u8>,
     pub(crate) sequence: u64,
-    pub(crate) held: Held<'a>,
+    pub(crate) held: EntryContent<'a>,
 }
 
 /// What an entry has.
 #[derive(Clone, Default)]
-pub(crate) enum Held<'a> {
+pub(crate) enum EntryContent<'a> {
     #[default]
     Tombstone,
     Value(Bytes),
@@ -37,24 +37,24 @@ pub(crate) enum Held<'a> {
 #[derive(Clone)]
 pub(crate) struct Framed<'a>(pub(super) &'a Remains, pub(super) Reference);
 
-impl<'a> Cursor<'a> {
+impl<'a> RemainsCursor<'a> {
     /// The first entry from `start` on, if there is one.
     pub(crate) fn at(
         table: &'a Remains,
-        places: Rc<Vec<Place>>,
+        places: Rc<Vec<BlockHandle>>,
         start: &[u8],
     ) -> io::Result<Option<Self>> {
         let mut cursor = Self {
             table,
             next_block: places.partition_point(|place| place.last_key.as_slice() < start),
             places,
-            window: Window::default(),
+            window: FileWindow::default(),
             block: Bytes::new(),
-            layout: Layout::default(),
+            layout: BlockLayout::default(),
             next_entry: 0,
             key: Vec::new(),
             sequence: 0,
-            held: Held::Tombstone,
+            held: EntryContent::Tombstone,
         };
         if !cursor.read_block()? {
             return Ok(None);
@@ -75,9 +75,11 @@ impl<'a> Cursor<'a> {
         self.sequence = self.layout.sequence(&record);
         // In earlier versions a tombstone has no value, so it never looks like a reference.
         self.held = match (record.kind(), Reference::of(&record, VERSION)) {
-            (EntryKind::Put, _) => Held::Value(self.block.slice_ref(record.value)),
-            (EntryKind::Delete, Some(reference)) => Held::Framed(Framed(self.table, reference)),
-            (EntryKind::Delete, None) => Held::Tombstone,
+            (EntryKind::Put, _) => EntryContent::Value(self.block.slice_ref(record.value)),
+            (EntryKind::Delete, Some(reference)) => {
+                EntryContent::Framed(Framed(self.table, reference))
+            }
+            (EntryKind::Delete, None) => EntryContent::Tombstone,
         };
         Ok(true)
     }
@@ -85,7 +87,7 @@ impl<'a> Cursor<'a> {
     fn read_block(&mut self) -> io::Result<bool> {
         let Some(place) = self.places.get(self.next_block) else { return Ok(false) };
         let block = self.table.part(&mut self.window, place.section)?.unwrap_or_default();
-        self.layout = Layout::of(&block).map_err(|_| self.table.changed())?;
+        self.layout = BlockLayout::of(&block).map_err(|_| self.table.changed())?;
         self.block = block.into();
         (self.next_block, self.next_entry) = (self.next_block + 1, 0);
         Ok(true)
@@ -96,8 +98,10 @@ impl Framed<'_> {
     /// The value; `None` if a piece of it is damaged.
     pub(crate) fn read(&self) -> io::Result<Option<Bytes>> {
         let Self(table, Reference { section, value_len }) = *self;
-        let mut window =
-            Window { ahead: super::AHEAD_MAX.min(section.len as usize), ..Window::default() };
+        let mut window = FileWindow {
+            ahead: super::AHEAD_MAX.min(section.len as usize),
+            ..FileWindow::default()
+        };
         let (mut value, mut offset) = (Vec::new(), section.offset);
         while offset < section.end() && value.len() < value_len as usize {
             let len = window.get(table, offset, 4)?.first_chunk().copied().unwrap_or_default();

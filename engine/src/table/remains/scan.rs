@@ -5,7 +5,7 @@
 //! covers the offset, so a value that has the bytes of a block never passes for one.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::{Remains, Walk, Window};
+use super::{BlockWalk, FileWindow, Remains};
 use crate::table::footer::{HEADER_LEN, Section};
 use crate::table::frame::{self, EndSearch, FRAME_LEN_MAX, TRAILER_LEN};
 use crate::table::framed::PIECE_LEN;
@@ -26,15 +26,15 @@ const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 struct Scan<'a> {
     table: &'a Remains,
-    window: Window,
+    window: FileWindow,
     /// Bytes that were checksummed in vain.
     wasted: u64,
 }
 
 /// Adds all data blocks that are sound.
-pub(super) fn blocks(table: &Remains, walk: &mut Walk) -> io::Result<()> {
+pub(super) fn blocks(table: &Remains, walk: &mut BlockWalk) -> io::Result<()> {
     let end = table.properties.as_ref().map_or(table.meta.file_len, |it| it.data_end);
-    let mut scan = Scan { table, window: Window::default(), wasted: 0 };
+    let mut scan = Scan { table, window: FileWindow::default(), wasted: 0 };
     let (mut offset, mut padded_to) = (HEADER_LEN as u64, 0);
     while offset < end && scan.wasted / PASSES_MAX < end.max(SHARED_LEN_MAX as u64) {
         let mut head = [0; HEAD_LEN];

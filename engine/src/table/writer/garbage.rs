@@ -9,8 +9,8 @@ const NEVER: u64 = u64::MAX;
 /// The marks of a table's entries.
 #[derive(Default)]
 pub(super) struct Garbage {
-    by_bytes: Sample,
-    by_entries: Sample,
+    by_bytes: GarbageSample,
+    by_entries: GarbageSample,
 }
 
 impl Garbage {
@@ -38,7 +38,7 @@ impl Garbage {
 /// One mark for each step of weight. The place within a step is random, so that a pattern in the
 /// keys does not bias the sample.
 #[derive(Default)]
-struct Sample {
+struct GarbageSample {
     marks: Vec<u64>,
     /// The index of the last entry's first mark.
     last_from: usize,
@@ -50,7 +50,7 @@ struct Sample {
     random: u64,
 }
 
-impl Sample {
+impl GarbageSample {
     #[inline]
     fn count(&mut self, weight: u64) {
         self.weight += weight;

@@ -16,7 +16,7 @@ const CHUNK_LEN: usize = 256 << 10;
 const WRITES_MAX: usize = 2;
 
 /// Appends frames to a file, after its header.
-pub(super) struct Output {
+pub(super) struct FrameWriter {
     path: PathBuf,
     file: File,
     pub(super) salt: Salt,
@@ -33,7 +33,7 @@ pub(super) struct Output {
     spare: Vec<Buffer>,
 }
 
-impl Output {
+impl FrameWriter {
     pub(super) async fn create(path: &Path, salt: Salt) -> Result<Self> {
         let opened = OpenOptions::write().create_new().open(path).await;
         let file = opened.map_err(|source| Error::io(path, source))?;

@@ -1,6 +1,6 @@
 //! An iterator's part in the gaps: it passes the known ones, and reports new ones when it ends.
 
-use super::{Gap, Lists};
+use super::{GapLists, KeyGap};
 use crate::memtable::{Memtable, WritePosition};
 use crate::tree::source::Direction;
 use crate::tree::{CompactionFilter, Inner, Tree};
@@ -20,30 +20,30 @@ const FOUND_MAX: usize = 256;
 const WRITES_PER_STEP_MAX: u64 = 4;
 
 /// Follows the keys that an iterator meets.
-pub(in crate::tree) struct Finder {
+pub(in crate::tree) struct GapFinder {
     /// Leads nowhere for the iterator of a snapshot, which neither uses gaps nor reports any.
     tree: Weak<Inner>,
     family: ColumnFamily,
     filter: Option<Rc<dyn CompactionFilter>>,
     /// The gaps, the last sequence and the active memtable when the iterator began.
-    known: Option<Rc<Lists>>,
+    known: Option<Rc<GapLists>>,
     sequence: u64,
     memtable: Option<(Rc<Memtable>, WritePosition)>,
     /// The tree's mark when the iterator began, or the reader's own if that is later.
     mark: u64,
-    run: Run,
+    run: DeletedRun,
     /// Values that pass before the filter is asked again.
     unasked: u32,
     /// Whether the filter was asked before.
     has_asked: bool,
     awaited_mark: Option<u64>,
-    found: Vec<Rc<Gap>>,
+    found: Vec<Rc<KeyGap>>,
     found_steps: u64,
 }
 
 /// Deleted keys in a row: the tree keys `[start, end)`, if there are steps.
 #[derive(Default)]
-struct Run {
+struct DeletedRun {
     steps: u64,
     start: Vec<u8>,
     end: Vec<u8>,
@@ -51,7 +51,7 @@ struct Run {
     from: u64,
 }
 
-impl Finder {
+impl GapFinder {
     /// For an iterator over the tree as it is now.
     pub(in crate::tree) fn new(tree: &Tree, family: ColumnFamily) -> Self {
         let active = tree.0.view.borrow().active.clone();
@@ -75,7 +75,7 @@ impl Finder {
             sequence: 0,
             memtable: None,
             mark: 0,
-            run: Run::default(),
+            run: DeletedRun::default(),
             unasked: 0,
             has_asked: false,
             awaited_mark: None,
@@ -98,7 +98,7 @@ impl Finder {
         value: &[u8],
         is_head: bool,
         direction: Direction,
-    ) -> Option<Rc<Gap>> {
+    ) -> Option<Rc<KeyGap>> {
         if self.run.steps == 0 && self.unasked > 0 {
             self.unasked -= 1;
             return None;
@@ -118,7 +118,7 @@ impl Finder {
         &mut self,
         key: &[u8],
         direction: Direction,
-    ) -> Option<Rc<Gap>> {
+    ) -> Option<Rc<KeyGap>> {
         let known = self.known.as_ref()?;
         let own = self.own_list(known);
         let pass = |list: usize| known[list].pass(key, self.mark, direction);
@@ -133,7 +133,7 @@ impl Finder {
     }
 
     /// The index of the list that gets this reader's gaps.
-    fn own_list(&self, lists: &Lists) -> usize {
+    fn own_list(&self, lists: &GapLists) -> usize {
         usize::from(lists[0].is_ahead_of(self.mark))
     }
 
@@ -142,7 +142,7 @@ impl Finder {
         let steps = std::mem::take(&mut self.run.steps);
         let from = std::mem::take(&mut self.run.from);
         if steps >= RUN_STEPS_MIN && self.found.len() < FOUND_MAX {
-            self.found.extend(Gap::new(&self.run.start, &self.run.end, from));
+            self.found.extend(KeyGap::new(&self.run.start, &self.run.end, from));
             self.found_steps += steps;
         }
     }
@@ -180,7 +180,7 @@ impl Finder {
     }
 }
 
-impl Drop for Finder {
+impl Drop for GapFinder {
     fn drop(&mut self) {
         self.end_run();
         if (!self.found.is_empty() || self.awaited_mark.is_some())
@@ -191,7 +191,7 @@ impl Drop for Finder {
     }
 }
 
-impl Run {
+impl DeletedRun {
     /// Adds the next range of keys in a direction. Its end is given in two parts.
     fn extend(&mut self, start: &[u8], end: [&[u8]; 2], direction: Direction, steps: u64) {
         if self.steps == 0 || direction == Direction::Backward {

@@ -19,8 +19,8 @@ const UNITE_EVERY: usize = BORDERS_MAX / 4;
 
 /// Gaps in the order of their keys. They may touch, but do not overlap.
 #[derive(Clone, Default)]
-pub(super) struct List {
-    gaps: Vec<Rc<Gap>>,
+pub(super) struct GapList {
+    gaps: Vec<Rc<KeyGap>>,
     bytes: usize,
     /// New gaps since the older ones were last united.
     added: usize,
@@ -29,7 +29,7 @@ pub(super) struct List {
 }
 
 /// The tree keys `[start, end)`.
-pub(in crate::tree) struct Gap {
+pub(in crate::tree) struct KeyGap {
     pub(in crate::tree) start: Vec<u8>,
     pub(in crate::tree) end: Vec<u8>,
     /// The mark from which on all values in the range are absent.
@@ -38,7 +38,7 @@ pub(in crate::tree) struct Gap {
     is_used: Cell<bool>,
 }
 
-impl List {
+impl GapList {
     pub(super) fn count(&self) -> usize {
         self.gaps.len()
     }
@@ -49,7 +49,12 @@ impl List {
     }
 
     /// The touching gaps that a reader at `mark` can pass from a tree key on: at least one.
-    pub(super) fn pass(&self, key: &[u8], mark: u64, direction: Direction) -> Option<&[Rc<Gap>]> {
+    pub(super) fn pass(
+        &self,
+        key: &[u8],
+        mark: u64,
+        direction: Direction,
+    ) -> Option<&[Rc<KeyGap>]> {
         let is_passable = |index: &usize| self.gaps[*index].from <= mark;
         let first = self.find(key[0], &key[1..]).filter(is_passable)?;
         let passed = match direction {
@@ -78,21 +83,21 @@ impl List {
 
     /// Adds a gap. Where it overlaps another, the lower mark counts. No reader is below
     /// `tree_mark`, so marks up to that one are equal.
-    pub(super) fn add(&mut self, new: &Gap, tree_mark: u64) {
+    pub(super) fn add(&mut self, new: &KeyGap, tree_mark: u64) {
         let old = self.gaps.partition_point(|gap| gap.end < new.start)
             ..self.gaps.partition_point(|gap| gap.start <= new.end);
         let (mut parts, mut rest, mut after) = (Vec::new(), &new.start, None);
         for gap in &self.gaps[old.clone()] {
             if gap.from <= new.from {
-                parts.extend(Gap::new(rest, &gap.start, new.from));
+                parts.extend(KeyGap::new(rest, &gap.start, new.from));
                 parts.push(gap.clone());
                 rest = &gap.end;
             } else {
-                parts.extend(Gap::new(&gap.start, &new.start, gap.from));
-                after = Gap::new(&new.end, &gap.end, gap.from);
+                parts.extend(KeyGap::new(&gap.start, &new.start, gap.from));
+                after = KeyGap::new(&new.end, &gap.end, gap.from);
             }
         }
-        parts.extend(Gap::new(rest, &new.end, new.from).into_iter().chain(after));
+        parts.extend(KeyGap::new(rest, &new.end, new.from).into_iter().chain(after));
         unite(&mut parts, |one, other| one.max(tree_mark) == other.max(tree_mark));
         self.added += parts.len().saturating_sub(old.len());
         self.replace(old, parts);
@@ -104,8 +109,8 @@ impl List {
     /// Takes a tree key out of the gap at `index`.
     pub(super) fn cut(&mut self, index: usize, key: &[u8]) {
         let gap = &self.gaps[index];
-        let before = Gap::new(&gap.start, key, gap.from);
-        let after = Gap::new(&[key, &[0]].concat(), &gap.end, gap.from);
+        let before = KeyGap::new(&gap.start, key, gap.from);
+        let after = KeyGap::new(&[key, &[0]].concat(), &gap.end, gap.from);
         self.replace(index..index + 1, before.into_iter().chain(after).collect());
     }
 
@@ -120,7 +125,7 @@ impl List {
         self.gaps[index].end == self.gaps[index + 1].start
     }
 
-    fn replace(&mut self, old: Range<usize>, new: Vec<Rc<Gap>>) {
+    fn replace(&mut self, old: Range<usize>, new: Vec<Rc<KeyGap>>) {
         self.bytes = self.bytes + bytes(&new) - bytes(&self.gaps[old.clone()]);
         self.gaps.splice(old, new);
         if self.bytes <= BYTES_MAX {
@@ -149,7 +154,7 @@ impl List {
     }
 }
 
-impl Gap {
+impl KeyGap {
     /// `None` if the range is empty.
     pub(super) fn new(start: &[u8], end: &[u8], from: u64) -> Option<Rc<Self>> {
         let is_used = Cell::new(true);
@@ -158,19 +163,20 @@ impl Gap {
 }
 
 /// Unites the touching gaps whose marks `may_unite` accepts.
-fn unite(gaps: &mut Vec<Rc<Gap>>, may_unite: impl Fn(u64, u64) -> bool) {
+fn unite(gaps: &mut Vec<Rc<KeyGap>>, may_unite: impl Fn(u64, u64) -> bool) {
     gaps.dedup_by(|next, gap| {
         let unites = may_unite(gap.from, next.from) && gap.end == next.start;
         if unites {
             let from = gap.from.max(next.from);
-            *gap = Gap::new(&gap.start, &next.end, from).expect("gaps are in order and not empty");
+            *gap =
+                KeyGap::new(&gap.start, &next.end, from).expect("gaps are in order and not empty");
         }
         unites
     });
 }
 
-fn bytes(gaps: &[Rc<Gap>]) -> usize {
-    gaps.iter().map(|gap| size_of::<Gap>() + gap.start.len() + gap.end.len()).sum()
+fn bytes(gaps: &[Rc<KeyGap>]) -> usize {
+    gaps.iter().map(|gap| size_of::<KeyGap>() + gap.start.len() + gap.end.len()).sum()
 }
 
 #[cfg(test)]
@@ -191,7 +197,7 @@ mod tests {
         fn a_key_is_passed_only_from_a_reported_mark_on(
             steps in prop::collection::vec((0..8_u8, 0..32_u8, 1..8_u8, 0..16_u64), 1..32),
         ) {
-            let (mut list, mut model) = (List::default(), [u64::MAX; 40]);
+            let (mut list, mut model) = (GapList::default(), [u64::MAX; 40]);
             for (choice, key, len, from) in steps {
                 match (choice, list.find(0, &[key])) {
                     (0, _) => _ = list.unite_oldest(|borders| borders / 2),
@@ -200,7 +206,7 @@ mod tests {
                         model[usize::from(key)] = u64::MAX;
                     }
                     _ => {
-                        list.add(&Gap::new(&[0, key], &[0, key + len], from).unwrap(), 0);
+                        list.add(&KeyGap::new(&[0, key], &[0, key + len], from).unwrap(), 0);
                         for mark in &mut model[key.into()..usize::from(key + len)] {
                             *mark = from.min(*mark);
                         }

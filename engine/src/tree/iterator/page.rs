@@ -1,6 +1,6 @@
 //! How a scan tells its iterator what it needs, so that no more than that is read.
 
-use super::{Direction, State, TreeIterator};
+use super::{Direction, IteratorState, TreeIterator};
 use crate::Error;
 use crate::table::{Block, Demand, FramedValue};
 use pinion_runtime::ShortSteps;
@@ -10,7 +10,7 @@ const STEP_BYTES: usize = 256;
 
 /// The work of an iterator since it has last looked at the clock.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct YieldCheck {
     steps: ShortSteps,
     /// The iterator's `entries_left` when it was last asked.
     entries_left: u64,
@@ -48,12 +48,12 @@ impl Page {
 }
 
 /// The framed value of the key at hand, with its bytes once they are read.
-pub(super) struct Large {
+pub(super) struct LargeValue {
     framed: FramedValue,
     pub(super) whole: Option<Block>,
 }
 
-impl Large {
+impl LargeValue {
     #[cold]
     #[expect(clippy::unnecessary_box_returns, reason = "the allocation stays off the hot path")]
     pub(super) fn new(framed: FramedValue) -> Box<Self> {
@@ -94,7 +94,7 @@ impl TreeIterator {
     #[inline]
     pub fn pair(&self) -> (&[u8], &[u8]) {
         if self.large.is_none()
-            && self.state == State::At(Direction::Forward)
+            && self.state == IteratorState::At(Direction::Forward)
             && let Some(entry) = self.merging.entry()
         {
             return (&entry.key[1..], entry.value);
@@ -120,7 +120,7 @@ impl TreeIterator {
     /// # Errors
     /// When it cannot be read or is damaged.
     pub async fn read_value(&mut self) -> Result<(), Error> {
-        if let Some(Large { framed, whole: whole @ None }) = self.large.as_deref_mut() {
+        if let Some(LargeValue { framed, whole: whole @ None }) = self.large.as_deref_mut() {
             let direction = self.merging.direction();
             let demand = self.page.demand(direction, self.entries_left, &self.lower, &self.upper);
             *whole = Some(framed.read(&demand).await?);

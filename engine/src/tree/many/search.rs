@@ -1,9 +1,9 @@
 //! The lookup of a group of keys in memtables and tables. Its lists are on the stack, because a
 //! group often has only a few keys.
 
-use super::{Cached, Each, Get, Views, touch_memtables};
-use crate::memtable::{GROUP, Newest};
-use crate::table::{Search, Value, hash_key};
+use super::{Cached, Get, ResultSink, Views, touch_memtables};
+use crate::memtable::{GROUP, MemtableResult};
+use crate::table::{TableSearch, Value, hash_key};
 use crate::tree::lookup::{InCachedBlocks, visible};
 use crate::tree::{Miss, TableHandle, View};
 use pinion_runtime::prefetch_all;
@@ -41,7 +41,7 @@ struct TableLookup<'a> {
     hash: u64,
     /// Whether a table may have the key, or a range tombstone over it.
     has_table: bool,
-    search: Option<(Search<'a>, &'a Rc<TableHandle>)>,
+    search: Option<(TableSearch<'a>, &'a Rc<TableHandle>)>,
 }
 
 type TableLookups<'a> = [Option<TableLookup<'a>>];
@@ -57,7 +57,7 @@ impl Outcome<'_> {
     }
 
     #[inline]
-    pub(super) fn show(&self, each: &mut Each<'_>) {
+    pub(super) fn show(&self, each: &mut ResultSink<'_>) {
         each(match self {
             Self::Small(miss) => Cached::Small(miss),
             Self::Large => Cached::Large,
@@ -100,8 +100,8 @@ pub(super) fn search<'a>(
         let family = get.family;
         let key = tree_keys.split_off(..=get.key.len()).expect("each key was appended");
         match view.memtables().find_map(|memtable| memtable.newest(family, key)) {
-            Some(Newest::Value(value)) => outcomes[place] = Outcome::InMemtable(value),
-            Some(Newest::Deleted) => {}
+            Some(MemtableResult::Value(value)) => outcomes[place] = Outcome::InMemtable(value),
+            Some(MemtableResult::Deleted) => {}
             None => {
                 prefetch_all(view.version.family(family));
                 let (hash, has_table, search) = (hash_key(key), false, None);
@@ -121,7 +121,7 @@ fn search_tables<'a>(lookups: &mut TableLookups<'a>, outcomes: &mut [Outcome<'a>
         lookup.view.version.family(lookup.family).touch_newest_filters(lookup.hash);
     }
     find_first_tables(lookups);
-    for _ in 0..Search::STEPS {
+    for _ in 0..TableSearch::STEPS {
         for (search, _) in lookups.iter_mut().flatten().filter_map(|it| it.search.as_mut()) {
             search.step();
         }
@@ -170,7 +170,7 @@ fn ask_filters<'a>(
             lookup.has_table = true;
         } else if table.table.may_contain(lookup.hash) {
             lookup.has_table = true;
-            lookup.search = Some((Search::new(&table.table, lookup.key), table));
+            lookup.search = Some((TableSearch::new(&table.table, lookup.key), table));
         }
     }
 }

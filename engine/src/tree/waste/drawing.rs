@@ -1,7 +1,7 @@
 //! Draws entries from a tree, and looks up what has become of them.
 
 use super::room_of;
-use super::sample::{Fate, NEVER, Sample};
+use super::sample::{Fate, NEVER, WasteSample};
 use crate::Error;
 use crate::table::{FRAMED_LEN_MIN, Found, Sampler, hash_key};
 use crate::tree::lookup::visible;
@@ -24,12 +24,12 @@ pub(super) struct Drawing<'a> {
 }
 
 /// The last write of a key in the memtables, or in the tables.
-enum Newest {
+enum LastWrite {
     Put(Found),
     Deleted,
 }
 
-impl Newest {
+impl LastWrite {
     /// From a key's newest entry in one place, and the newest range tombstone over it there.
     fn of(found: Option<Found>, deleted: u64) -> Option<Self> {
         let Some(found) = found else { return (deleted > 0).then_some(Self::Deleted) };
@@ -70,7 +70,7 @@ impl<'a> Drawing<'a> {
     #[compiled_once(?Send)]
     pub(super) async fn fill(
         &mut self,
-        sample: &mut Sample,
+        sample: &mut WasteSample,
         family: Option<ColumnFamily>,
         entries: usize,
     ) -> Result<(), Error> {
@@ -133,10 +133,10 @@ impl<'a> Drawing<'a> {
         };
         let filter = self.tree.0.env.filter.as_ref().filter(|_| self.finds_gone);
         let gone_from = match &newest {
-            Newest::Put(found) => {
+            LastWrite::Put(found) => {
                 filter.and_then(|it| it.garbage_from(family, stored, &found.value)).unwrap_or(NEVER)
             }
-            Newest::Deleted => 0,
+            LastWrite::Deleted => 0,
         };
         Ok(Fate {
             gone_from,
@@ -152,11 +152,11 @@ impl<'a> Drawing<'a> {
         self.finds_gone && self.tree.0.env.filter.as_ref().is_some_and(|it| !it.judges_by_head())
     }
 
-    fn newest_in_memtables(&self, family: ColumnFamily, key: &[u8]) -> Option<Newest> {
+    fn newest_in_memtables(&self, family: ColumnFamily, key: &[u8]) -> Option<LastWrite> {
         let len_max = if self.needs_whole_values() { usize::MAX } else { FRAMED_LEN_MIN };
         self.view.memtables().find_map(|memtable| {
             let (found, deleted) = memtable.get_head(family, key, self.at, len_max);
-            Newest::of(found, deleted)
+            LastWrite::of(found, deleted)
         })
     }
 
@@ -164,7 +164,7 @@ impl<'a> Drawing<'a> {
         &mut self,
         family: ColumnFamily,
         key: &[u8],
-    ) -> Result<Option<Newest>, Error> {
+    ) -> Result<Option<LastWrite>, Error> {
         let (hash, needs_whole) = (hash_key(key), self.needs_whole_values());
         for handle in self.view.version.family(family).candidates(key) {
             let TableHandle { table, tombstones, .. } = &**handle;
@@ -176,7 +176,7 @@ impl<'a> Drawing<'a> {
                 Some((_, false)) if needs_whole => table.get(key, hash, self.at).await?,
                 found => found.map(|(found, _)| found),
             };
-            if let Some(newest) = Newest::of(found, tombstones.newest_over(key, self.at)) {
+            if let Some(newest) = LastWrite::of(found, tombstones.newest_over(key, self.at)) {
                 return Ok(Some(newest));
             }
         }

@@ -4,7 +4,7 @@
 //! compaction that frees the old ones. An earlier one would only write more. So on a core with
 //! writes, a family is compacted only if its data has shrunk.
 
-use super::sample::Sample;
+use super::sample::WasteSample;
 use crate::tree::Levels;
 
 /// Bytes that such a compaction frees at least. Smaller families are not sampled for it.
@@ -31,7 +31,7 @@ pub(crate) struct Replaced {
 impl Replaced {
     /// `None` if the sample has no replaced value. A flush would add `flush_bytes` of tables.
     pub(super) fn of(
-        sample: &Sample,
+        sample: &WasteSample,
         levels: &Levels,
         flush_bytes: u64,
         mark: u64,

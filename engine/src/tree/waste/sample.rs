@@ -29,12 +29,12 @@ impl Fate {
 
 /// A sample of the memtables, or of one family's tables.
 #[derive(Default)]
-pub(crate) struct Sample {
+pub(crate) struct WasteSample {
     pub(crate) bytes: u64,
     pub(super) fates: Vec<Fate>,
 }
 
-impl Sample {
+impl WasteSample {
     /// The bytes of the keys that are gone at a mark.
     pub(crate) fn gone_bytes(&self, mark: u64) -> u64 {
         self.bytes_of(|fate| fate.gone_from <= mark)

@@ -4,7 +4,7 @@
 
 use super::Waste;
 use super::drawing::{Drawing, locate};
-use super::sample::{ENTRIES_MAX, Fate, Sample};
+use super::sample::{ENTRIES_MAX, Fate, WasteSample};
 use crate::Error;
 use crate::memtable::WritePosition;
 use crate::table::Sampler;
@@ -80,7 +80,7 @@ impl Waste {
         let families = ColumnFamily::ALL.map(|it| (it, view.version.parts_within(it, range)));
         let bytes_of = |parts: &[TablePart<'_>]| parts.iter().map(|part| part.bytes).sum::<u64>();
         let all = waste.memtables.bytes + families.iter().map(|it| bytes_of(&it.1)).sum::<u64>();
-        let places = |sample: &Sample, entries_max: u64| {
+        let places = |sample: &WasteSample, entries_max: u64| {
             let entries = match spacing {
                 Some(spacing) => sample.bytes.div_ceil(spacing.max(1)).min(entries_max),
                 None => (sample.bytes * ENTRIES_MAX as u64).div_ceil(all.max(1)),
@@ -95,7 +95,7 @@ impl Waste {
         }
         let mut sampler = Sampler::default();
         for (family, parts) in &families {
-            let mut sample = Sample { bytes: bytes_of(parts), ..Sample::default() };
+            let mut sample = WasteSample { bytes: bytes_of(parts), ..WasteSample::default() };
             for place in places(&sample, TABLE_ENTRIES_MAX) {
                 if should_stop() {
                     return Ok(None);

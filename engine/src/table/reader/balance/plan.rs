@@ -26,7 +26,7 @@ const FORM_RATIO: usize = 3;
 
 /// How much of a table's filter and index is in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::table) struct Shape {
+pub(in crate::table) struct Residency {
     /// Words of each line of the filter.
     pub(in crate::table) words: usize,
     pub(in crate::table) index: IndexForm,
@@ -42,7 +42,7 @@ pub(in crate::table) enum IndexForm {
     Decoded,
 }
 
-impl Shape {
+impl Residency {
     /// The smallest shape that saves all the reads that can be saved.
     pub(super) const PACKED: Self = Self { words: WORDS, index: IndexForm::Packed };
     const DECODED: Self = Self { words: WORDS, index: IndexForm::Decoded };
@@ -66,14 +66,14 @@ impl Sizes {
         Self { filter, packed: index / FORM_RATIO, decoded: index * FORM_RATIO }
     }
 
-    pub(in crate::table) fn filter_bytes(self, shape: Shape) -> usize {
+    pub(in crate::table) fn filter_bytes(self, shape: Residency) -> usize {
         match shape.is_decoded() {
             true => allocated(self.filter),
             false => Trimmed::byte_len(self.filter, shape.words),
         }
     }
 
-    pub(in crate::table) fn index_bytes(self, shape: Shape) -> usize {
+    pub(in crate::table) fn index_bytes(self, shape: Residency) -> usize {
         match shape.index {
             IndexForm::OnDisk => 0,
             IndexForm::Packed => self.packed,
@@ -81,23 +81,23 @@ impl Sizes {
         }
     }
 
-    pub(super) fn bytes(self, shape: Shape) -> usize {
+    pub(super) fn bytes(self, shape: Residency) -> usize {
         self.filter_bytes(shape) + self.index_bytes(shape)
     }
 
     /// The best shape that fits.
-    pub(super) fn shape_within(self, room: Room) -> Shape {
-        if self.bytes(Shape::DECODED) <= room.decoded {
-            return Shape::DECODED;
+    pub(super) fn shape_within(self, room: MemoryBudget) -> Residency {
+        if self.bytes(Residency::DECODED) <= room.decoded {
+            return Residency::DECODED;
         }
-        let mut shapes = (0..=WORDS).rev().map(|words| Shape { words, ..Shape::PACKED });
+        let mut shapes = (0..=WORDS).rev().map(|words| Residency { words, ..Residency::PACKED });
         shapes.find(|shape| self.bytes(*shape) <= room.all).unwrap_or_default()
     }
 }
 
 /// Bytes that filters and indexes may have, and up to which indexes are decoded.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct MemoryBudget {
     pub(super) all: usize,
     pub(super) decoded: usize,
 }
@@ -105,7 +105,7 @@ pub(super) struct Room {
 /// What the plan knows of a table.
 pub(super) struct Claim {
     pub(super) sizes: Sizes,
-    pub(super) present: Shape,
+    pub(super) present: Residency,
     /// The binary logarithm of how many times its tree is larger than its sorted run.
     pub(super) smallness: usize,
     pub(super) is_read: bool,
@@ -113,16 +113,16 @@ pub(super) struct Claim {
 
 impl Claim {
     /// The shape with everything of this rank and higher ones.
-    fn down_to(&self, rank: usize) -> Shape {
+    fn down_to(&self, rank: usize) -> Residency {
         let gain = if self.is_read { READ_RANKS } else { 0 };
         let words = (WORDS + gain + self.smallness.min(SMALLNESS_MAX)).saturating_sub(rank);
         let index = if INDEX_RANK + gain >= rank { IndexForm::Packed } else { IndexForm::OnDisk };
-        Shape { words: words.min(WORDS), index }
+        Residency { words: words.min(WORDS), index }
     }
 }
 
 /// The shape that each table should have.
-pub(super) fn plan(claims: &[Claim], room: Room) -> Vec<Shape> {
+pub(super) fn plan(claims: &[Claim], room: MemoryBudget) -> Vec<Residency> {
     let total = |rank| claims.iter().map(|it| it.sizes.bytes(it.down_to(rank))).sum::<usize>();
     let rank = (0..RANKS).find(|rank| total(*rank) <= room.all).unwrap_or(RANKS);
     let mut shapes: Vec<_> = claims.iter().map(|claim| claim.down_to(rank)).collect();
@@ -133,7 +133,7 @@ pub(super) fn plan(claims: &[Claim], room: Room) -> Vec<Shape> {
     order.cold_sort_by_key(|(claim, _)| if rank == 0 { 0 } else { claim.smallness });
     for (keeps, limit) in [(true, limit), (false, limit - limit / SLACK_SHARE)] {
         for (claim, shape) in &mut order {
-            let next = rank.checked_sub(1).map_or(Shape::DECODED, |rank| claim.down_to(rank));
+            let next = rank.checked_sub(1).map_or(Residency::DECODED, |rank| claim.down_to(rank));
             let with_next = used + claim.sizes.bytes(next) - claim.sizes.bytes(**shape);
             if (claim.present == next) == keeps && with_next <= limit {
                 (**shape, used) = (next, with_next);
