@@ -62,7 +62,7 @@ pub(crate) struct Compactor {
     last_room: Cell<Option<u64>>,
     /// The last compaction failed because its output did not fit.
     pub(crate) found_no_room: Cell<bool>,
-    turn: Rc<TaskMutex>,
+    mutex: Rc<TaskMutex>,
     job: RefCell<Option<Box<CompactionJob>>>,
     /// Tables that wait to replace damaged ones. Like a job's output, they end with it.
     pub(crate) replacements: RefCell<Option<Rc<Replacements>>>,
@@ -71,7 +71,7 @@ pub(crate) struct Compactor {
 impl Compactor {
     /// Gives up the compaction that is under way; the tree is as if it had not begun.
     pub(crate) async fn abandon(&self) {
-        let _turn = self.turn.take().await;
+        let _guard = self.mutex.lock().await;
         self.job.take();
         self.replacements.take();
     }
@@ -142,7 +142,7 @@ impl Tree {
         budget: u64,
         pick: impl FnOnce(&Version) -> Option<CompactionPlan>,
     ) -> Result<CompactionStep, Error> {
-        let turn = self.0.compactor.turn.take().await;
+        let guard = self.0.compactor.mutex.lock().await;
         self.check_not_retired()?;
         let job = self.0.compactor.job.take();
         let version = self.version();
@@ -165,7 +165,7 @@ impl Tree {
             self.forget_debt();
         }
         drop(version);
-        drop(turn);
+        drop(guard);
         self.purge_after_step().await;
         step
     }
@@ -176,13 +176,13 @@ impl Tree {
     /// As [`compact_once`](Self::compact_once).
     pub async fn settle(&self) -> Result<(), Error> {
         while self.compact_once().await? {}
-        let turn = self.0.compactor.turn.take().await;
+        let guard = self.0.compactor.mutex.lock().await;
         let version = self.version();
         if let Some(plan) = pick::pick_tidying(&version, &self.0.env.options) {
             self.begin(plan, &version, u64::MAX).await?;
         }
         drop(version);
-        drop(turn);
+        drop(guard);
         while self.compact_once().await? {}
         Ok(())
     }

@@ -9,8 +9,8 @@
 //!
 //! Invariants:
 //! - sequences only grow: an entry that is written is newer than all that are there;
-//! - entries are never removed and never move, so that an iterator's place survives writes: it
-//!   remembers its entry, and finds its place in the order again when the leaf has changed;
+//! - entries are never removed and never move, so that an iterator's position survives writes: it
+//!   remembers its entry, and finds its position in the order again when the leaf has changed;
 //! - each entry is in the index, in the summary, or among a few entries behind the summary;
 //! - `allocated_bytes` is at least what entries, summaries, indexes and sorts have allocated.
 //!
@@ -273,7 +273,7 @@ impl Memtable {
             return Some((vec![family.as_byte()], vec![family.as_byte() + 1]));
         }
         let Family { arena, index, .. } = &*self.family(family).borrow();
-        let key_at = |place| arena.key(index.entry(place)).0.to_vec();
+        let key_at = |leaf_slot| arena.key(index.entry(leaf_slot)).0.to_vec();
         Some((key_at(index.first()?), key_at(index.last()?)))
     }
 
@@ -290,7 +290,7 @@ impl Memtable {
 
     #[inline]
     fn family(&self, family: ColumnFamily) -> &RefCell<Family> {
-        &self.families[place_of(family)]
+        &self.families[index_of(family)]
     }
 
     #[cold]
@@ -320,7 +320,7 @@ fn work_of(key_len: usize) -> usize {
     1 + key_len / KEY_BYTES_PER_WORK
 }
 
-fn place_of(family: ColumnFamily) -> usize {
+fn index_of(family: ColumnFamily) -> usize {
     usize::from(family.as_byte())
 }
 

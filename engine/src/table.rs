@@ -8,14 +8,14 @@
 //!
 //! Invariants:
 //! - Every byte that is read from the file lies under a checksum that covers the file's salt and
-//!   the place too, so that an old or misplaced block is never taken for the right one. A block is
-//!   checked once, when it is read; what is in memory is whole.
+//!   the position too, so that an old or misplaced block is never taken for the right one. A block
+//!   is checked once, when it is read; what is in memory is whole.
 //! - What the file says is checked before it is used: damage gives an error that names file and
 //!   offset, never wrong data.
 //! - All memory that stays (blocks, indexes, filters) counts in the cache's budget.
 //!
 //! Cost of a lookup: one cache line of the filter; when that says yes, a search of the top index
-//! and of one partition, and one data block. No allocation, no hashing of the block's place, no
+//! and of one partition, and one data block. No allocation, no hashing of the block's position, no
 //! copy of the value.
 //!
 //! The filter is a blocked Bloom filter (Putze, Sanders, Singler: "Cache-, Hash- and

@@ -5,19 +5,19 @@ use crate::table::Block;
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// A place for one block.
+/// Holds one block.
 #[derive(Default)]
 struct Frame {
     block: Cell<Option<Block>>,
     uses: Cell<u8>,
 }
 
-/// The places of all blocks of an index partition. The table owns them; the cache fills and clears
+/// The frames of all blocks of an index partition. The table owns them; the cache fills and clears
 /// them.
 pub(crate) struct Frames(Box<[Frame]>);
 
 impl Frames {
-    /// Empty places for `count` blocks.
+    /// Empty frames for `count` blocks.
     pub(crate) fn new(count: usize) -> Rc<Self> {
         Rc::new(Self((0..count).map(|_| Frame::default()).collect()))
     }

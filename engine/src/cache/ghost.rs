@@ -1,8 +1,8 @@
 //! The ghost: which blocks left the cache not long ago.
 //!
-//! A table of fingerprints, each at the one place that its key gives; a newer one takes the place
+//! A table of fingerprints, each at the one slot that its key gives; a newer one takes the place
 //! of an older. So old ones fade without a queue, and memory is fixed. A false memory costs one
-//! block a place in the wrong queue.
+//! block a slot in the wrong queue.
 
 use super::BlockKey;
 
@@ -19,13 +19,13 @@ impl Ghost {
 
     /// Remembers a block.
     pub(super) fn insert(&mut self, key: BlockKey) {
-        let (index, fingerprint) = self.place(key);
+        let (index, fingerprint) = self.slot_of(key);
         self.fingerprints[index] = fingerprint;
     }
 
     /// Whether the block left not long ago; forgets it.
     pub(super) fn take(&mut self, key: BlockKey) -> bool {
-        let (index, fingerprint) = self.place(key);
+        let (index, fingerprint) = self.slot_of(key);
         let found = self.fingerprints[index] == fingerprint;
         if found {
             self.fingerprints[index] = 0;
@@ -38,7 +38,7 @@ impl Ghost {
         size_of_val(&*self.fingerprints)
     }
 
-    fn place(&self, key: BlockKey) -> (usize, u32) {
+    fn slot_of(&self, key: BlockKey) -> (usize, u32) {
         let mixed = (key.table.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ key.offset)
             .wrapping_mul(0xd6e8_feb8_6659_fd93);
         let spread = mixed ^ mixed >> 32;

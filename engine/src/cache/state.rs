@@ -252,13 +252,13 @@ impl CacheState {
         let mut slot = CacheSlot { key, block, frames: Weak::new(), frame: 0, uses: 0, queue };
         slot.settle(home);
         self.block_bytes += slot.charge();
-        let index = self.place(slot);
+        let index = self.add_slot(slot);
         self.index.insert(key, index);
         self.table_links.push_back(self.tables.entry(key.table).or_default(), index);
         self.enqueue(index, queue);
     }
 
-    fn place(&mut self, slot: CacheSlot) -> u32 {
+    fn add_slot(&mut self, slot: CacheSlot) -> u32 {
         if let Some(index) = self.free.pop() {
             self.slots[index as usize] = slot;
             return index;

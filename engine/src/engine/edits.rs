@@ -113,7 +113,7 @@ impl ManifestLog {
     /// records that it has are then superfluous.
     pub(crate) async fn checkpoint(&self, state: impl FnOnce() -> TreeState) -> Result<(), Error> {
         // One at a time: they write the same file, and an older one must not come last.
-        let _turn = self.checkpointing.take().await;
+        let _guard = self.checkpointing.lock().await;
         let through = self.installed.get();
         let generation = self.log.generation(self.stream);
         let file =
@@ -135,7 +135,7 @@ impl ManifestLog {
 
     /// Whether the manifest file is missing, damaged, or older than it has been.
     pub(super) async fn is_file_lost(&self) -> Result<bool, Error> {
-        let _turn = self.checkpointing.take().await;
+        let _guard = self.checkpointing.lock().await;
         let found = match ManifestFile::read(&self.directory).await {
             Ok(Some(file)) => Some((file.generation, file.edits_through)),
             Ok(None) => return Ok(self.needs_file()),

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// The name of the file that says what is received.
 const DESCRIPTION: &str = "DESCRIPTION";
-/// Bytes that are gathered before they are written.
+/// Bytes that are buffered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
 /// A write of more bytes goes on while the next chunk comes. A sender that spares callers sends
 /// smaller chunks, and sets its pace by the time that their writes take.
@@ -242,8 +242,8 @@ async fn find_files(
     let entries = remove_shared_parts(directory).await;
     let entries = entries.map_err(|source| Error::io(directory, source))?;
     let len_of = |name: &str| {
-        let place = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).ok()?;
-        entries.get(place).map(|entry| entry.len)
+        let index = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).ok()?;
+        entries.get(index).map(|entry| entry.len)
     };
     let receiving = |file: SnapshotFile| {
         let is_whole = len_of(&table_file_name(file.number)) == Some(file.bytes);
@@ -503,12 +503,12 @@ impl IncomingFile {
             // No other try begins while this write is under way.
             let _receives = receives;
             let failed = |source| Error::io(&path, source);
-            for (buffer, place) in pieces {
-                file.write_at(buffer, place.start).await.map_err(failed)?;
-                if place.end.is_multiple_of(SYNC_BYTES) {
+            for (buffer, range) in pieces {
+                file.write_at(buffer, range.start).await.map_err(failed)?;
+                if range.end.is_multiple_of(SYNC_BYTES) {
                     file.sync_data().await.map_err(failed)?;
                 }
-                if place.end == SYNC_BYTES {
+                if range.end == SYNC_BYTES {
                     sync_names(&directory).await?;
                 }
             }

@@ -166,16 +166,16 @@ mod tests {
     fn one_damaged_byte_is_corrected_and_two_are_not() {
         let meta = Bytes::from_static(b"a region");
         let whole = ManifestFile { generation: 3, meta, ..ManifestFile::default() }.encode();
-        let mended = |places: &[usize]| {
+        let mended = |offsets: &[usize]| {
             let mut bytes = whole.clone();
-            for place in places {
-                bytes[*place] ^= 0x5a;
+            for offset in offsets {
+                bytes[*offset] ^= 0x5a;
             }
             ManifestFile::mend(Path::new(FILE_NAME), bytes).map(|file| file.encode())
         };
-        for place in 0..whole.len() {
-            let is_version = (4..8).contains(&place);
-            assert_eq!(mended(&[place]), (!is_version).then(|| whole.clone()), "byte {place}");
+        for offset in 0..whole.len() {
+            let is_version = (4..8).contains(&offset);
+            assert_eq!(mended(&[offset]), (!is_version).then(|| whole.clone()), "byte {offset}");
         }
         assert_eq!(mended(&[20, 44]), None);
     }

@@ -103,7 +103,7 @@ impl Engine {
             if let Err(error) = engine.clear(&files, directory.as_deref()).await {
                 log::warn!(
                     "{}: what was removed will go with the next start: {error}",
-                    error_place(directory)
+                    error_location(directory)
                 );
             }
             engine.0.maintenance.end_task();
@@ -126,7 +126,7 @@ impl Engine {
     }
 }
 
-fn error_place(directory: Option<PathBuf>) -> String {
+fn error_location(directory: Option<PathBuf>) -> String {
     directory.map_or_else(|| "a region".to_owned(), |directory| directory.display().to_string())
 }
 

@@ -3,7 +3,7 @@
 //! Making one flushes the memtable and links the tables into `snapshots/<region>-<number>/`: it
 //! costs links, not a scan, and what is written meanwhile is not in it. The tables are sent whole,
 //! and the description says which part of each counts. Nothing of it is made durable: a start
-//! removes what an earlier life left.
+//! removes what an earlier run of the store left.
 //!
 //! The description (numbers are little-endian):
 //!

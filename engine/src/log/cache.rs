@@ -6,7 +6,7 @@ use pinion_types::map::HashMap;
 use pinion_types::{LogIndex, RegionId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Memory that a cached payload takes beside its bytes: its places in two queues, and its count of
+/// Memory that a cached payload takes beside its bytes: its slots in two queues, and its count of
 /// references.
 const OVERHEAD_BYTES: usize = 112;
 /// Needed entries that an eviction may pass over, and one more for so many bytes that were added.
@@ -124,7 +124,7 @@ impl PayloadCache {
             if let Some(Stream { slots, payloads, .. }) = streams.get_mut(&id)
                 && let Some(slot) = slots.get(index)
             {
-                if slot.place.group > durable_through {
+                if slot.location.group > durable_through {
                     break;
                 }
                 let applied = applied.get(&id).copied().unwrap_or_default();

@@ -109,7 +109,8 @@ impl Checker<'_> {
         let state = self.state.borrow();
         let has_had_archive = state.structures.iter().any(|it| it.2 == MARKER);
         let slot = state.streams[&id].slots.get(index);
-        !state.damage.gaps.found.is_empty() && slot.map_or(!has_had_archive, |it| it.place.len == 0)
+        !state.damage.gaps.found.is_empty()
+            && slot.map_or(!has_had_archive, |it| it.location.len == 0)
     }
 
     /// Whether a stream has its adopt record and its hard state.
@@ -179,7 +180,7 @@ impl Stream {
             let (kind, payload) =
                 restored.as_ref().map(|it| (it.kind, it.payload.clone())).unwrap_or_default();
             let len = u32::try_from(payload.len()).expect("an entry fits into a message");
-            self.slots.update(index, |slot| (slot.place.len, slot.kind) = (len, kind));
+            self.slots.update(index, |slot| (slot.location.len, slot.kind) = (len, kind));
             // The cache does not count it, and so keeps it until it is released.
             self.payloads.insert(index, payload);
         }

@@ -27,7 +27,7 @@ const READS_AT_START: usize = 8;
 struct EntryToRead {
     term: Term,
     kind: u8,
-    place: RecordLocation,
+    location: RecordLocation,
     cached: Option<Bytes>,
 }
 
@@ -74,7 +74,7 @@ impl Log {
         let mut index = low;
         while index < high {
             let slot = stream.slots.get(index)?;
-            bytes += slot.place.len as usize;
+            bytes += slot.location.len as usize;
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
@@ -243,7 +243,7 @@ impl Log {
         let mut index = low;
         while index < high {
             let slot = self.slot(stream, index)?;
-            bytes += slot.place.len as usize;
+            bytes += slot.location.len as usize;
             if bytes > bytes_max && !slots.is_empty() {
                 break;
             }
@@ -256,7 +256,7 @@ impl Log {
     fn slot(&self, stream: RegionId, index: LogIndex) -> Result<EntryToRead, Error> {
         let found = self.with(stream, |stream| {
             let (slot, cached) = (stream.slots.get(index)?, stream.payloads.get(index).cloned());
-            Some(EntryToRead { term: slot.term, kind: slot.kind, place: slot.place, cached })
+            Some(EntryToRead { term: slot.term, kind: slot.kind, location: slot.location, cached })
         });
         found.flatten().ok_or_else(|| self.no_such_entry(stream, index))
     }
@@ -268,11 +268,11 @@ impl Log {
         index: LogIndex,
         slots: &mut [EntryToRead],
     ) -> Result<bool, Error> {
-        let before = (slots[0].place, slots[0].term, slots[0].cached.is_some());
+        let before = (slots[0].location, slots[0].term, slots[0].cached.is_some());
         for (behind, slot) in slots.iter_mut().enumerate() {
             *slot = self.slot(stream, LogIndex(index.0 + behind as u64))?;
         }
-        Ok(before != (slots[0].place, slots[0].term, slots[0].cached.is_some()))
+        Ok(before != (slots[0].location, slots[0].term, slots[0].cached.is_some()))
     }
 
     /// Reads the first entry of `slots` from disk, and what of the others comes with the same read,
@@ -310,18 +310,18 @@ impl Log {
     ) -> Result<EntrySpan, Error> {
         let segments = self.0.segments.borrow();
         let locate = |RecordLocation { group, offset, len }: RecordLocation| {
-            let (segment, of_group) = segments.place_of(group)?;
+            let (segment, of_group) = segments.locate(group)?;
             let start = of_group + (GROUP_HEADER + offset as usize - ENTRY_HEADER) as u64;
             let end = start + ENTRY_HEADER as u64 + u64::from(len);
             Some((segment, start, end))
         };
         let (segment, start, end) =
-            locate(slots[0].place).ok_or_else(|| self.no_such_entry(stream, first))?;
+            locate(slots[0].location).ok_or_else(|| self.no_such_entry(stream, first))?;
         let (number, file) = (segment.number, segment.file.clone());
         let path = segments.path_of(number);
         let mut span = EntrySpan { segment: number, file, path, start, end, offsets: vec![start] };
         for slot in slots[1..].iter().take_while(|slot| slot.cached.is_none()) {
-            let Some((segment, start, end)) = locate(slot.place) else { break };
+            let Some((segment, start, end)) = locate(slot.location) else { break };
             if !span.take(segment.number, start, end) {
                 break;
             }
@@ -369,7 +369,7 @@ impl EntrySpan {
         slot: &EntryToRead,
     ) -> Result<Bytes, Error> {
         let begin = usize::try_from(offset - self.start).expect("a read fits into memory");
-        let end = begin + ENTRY_HEADER + slot.place.len as usize;
+        let end = begin + ENTRY_HEADER + slot.location.len as usize;
         let entry = bytes
             .get(begin..end)
             .ok_or_else(|| Error::corrupt(&self.path, offset, "an entry is cut off"))?;

@@ -63,7 +63,7 @@ impl Stream {
             "region {id}: only compacted entries are released"
         );
         if let Some(last) = self.slots.get(self.slots.end().previous()) {
-            assert!(last.place.group <= last_group, "region {id}: an entry is in a known group");
+            assert!(last.location.group <= last_group, "region {id}: an entry is in a known group");
         }
         self.slots.check_invariants();
     }

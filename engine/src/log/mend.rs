@@ -276,9 +276,9 @@ mod tests {
     fn of_more_damage_the_entry_alone_is_lost_and_other_records_are_never_guessed() {
         let whole = group(100);
         // Each is where damage begins, and how long it is.
-        let damaged_at = |places: &[(usize, usize)]| {
+        let damaged_at = |ranges: &[(usize, usize)]| {
             let mut damaged = whole.clone();
-            for (from, len) in places {
+            for (from, len) in ranges {
                 damaged[*from..][..*len].fill(0xaa);
             }
             let mended = mend(&damaged, is_due)?;

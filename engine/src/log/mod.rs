@@ -21,8 +21,8 @@
 //!
 //! Segments are written once with zeros and then recycled under a new number; direct, synchronous
 //! writes to such files cost half of what writes to growing or merely allocated files do. A group
-//! is written as soon as there is a place for it, and what comes meanwhile makes the next group.
-//! There is one place, or several if the disk is slow or the groups are large. Nothing waits for a
+//! is written as soon as a write slot is free, and what comes meanwhile makes the next group.
+//! There is one slot, or several if the disk is slow or the groups are large. Nothing waits for a
 //! timer but the marker that is written when the log falls idle.
 
 mod archive;
@@ -183,7 +183,7 @@ struct Inner {
     is_reclaim_due: Cell<bool>,
     /// Nothing is freed or archived, because the engine starts or the log closes.
     is_paused: Cell<bool>,
-    waiting_for_place: RefCell<Vec<Waker>>,
+    waiting_for_write_slot: RefCell<Vec<Waker>>,
     waiting_for_failure: RefCell<Option<Waker>>,
     /// How many groups were written since this was last forgotten, and how long that took in all.
     write_times: Cell<(u32, Duration)>,
@@ -472,8 +472,8 @@ impl LogState {
                 let len = u32::try_from(payload.len()).expect("a record fits into a segment");
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
-                let place = RecordLocation { group, offset, len };
-                stream.slots.put(index, Slot { term, kind, sequence, place, is_whole: true });
+                let location = RecordLocation { group, offset, len };
+                stream.slots.put(index, Slot { term, kind, sequence, location, is_whole: true });
                 if !stream.substitutes.is_empty() {
                     stream.substitutes.split_off(&index);
                 }

@@ -110,7 +110,7 @@ impl Log {
             if stream.oldest_entry_group().is_some_and(|group| group < end) {
                 let before = left;
                 for (_, slot) in stream.slots.iter() {
-                    let bytes = u64::from(slot.place.len) + super::RECORD_OVERHEAD_BYTES as u64;
+                    let bytes = u64::from(slot.location.len) + super::RECORD_OVERHEAD_BYTES as u64;
                     left = left.checked_sub(bytes).filter(|_| slot.is_whole)?;
                 }
                 largest = largest.max(Some((before - left, *id)));
@@ -158,17 +158,17 @@ impl Log {
             rewrites.extend(old_edits.map(|(sequence, ..)| Rewrite::Edit(*id, *sequence)));
             let newer = stream.slots.end_below(end);
             let slots = stream.slots.iter().take_while(|(index, _)| *index < newer);
-            for (index, slot) in slots.filter(|(_, slot)| is_old(slot.place.group)) {
+            for (index, slot) in slots.filter(|(_, slot)| is_old(slot.location.group)) {
                 if !slot.is_whole || job.is_some_and(|job| job.streams.contains(id)) {
                     return None;
                 }
                 if applied.is_none_or(|applied| index <= *applied) {
-                    entry_bytes += slot.place.len as usize + super::RECORD_OVERHEAD_BYTES;
+                    entry_bytes += slot.location.len as usize + super::RECORD_OVERHEAD_BYTES;
                 }
                 if entry_bytes > REWRITE_BYTES_MAX.min(self.append_bytes_max() / 4) {
                     return None;
                 }
-                rewrites.push(Rewrite::Entry(*id, index, slot.place));
+                rewrites.push(Rewrite::Entry(*id, index, slot.location));
             }
         }
         let old = state.structures.iter().filter(|(_, group, _)| *group < end);
@@ -263,9 +263,9 @@ impl LogState {
     ) -> bool {
         if let Rewrite::Structure(sequence) = rewrite {
             let found = self.structures.iter_mut().find(|(there, ..)| there == sequence);
-            let Some((sequence, place, payload)) = found else { return false };
+            let Some((sequence, location, payload)) = found else { return false };
             Record::Structure { payload }.encode(*sequence, body);
-            *place = group;
+            *location = group;
             return true;
         }
         let id = match rewrite {
@@ -298,21 +298,21 @@ impl LogState {
             }
             Rewrite::Edit(_, sequence) => {
                 let found = stream.edits.iter_mut().find(|(there, ..)| there == sequence);
-                let Some((sequence, place, payload)) = found else { return false };
+                let Some((sequence, location, payload)) = found else { return false };
                 Record::Edit { stream: id, payload }.encode(*sequence, body);
-                *place = group;
+                *location = group;
             }
-            Rewrite::Entry(_, index, place) => {
-                let found = stream.slots.get(*index).filter(|slot| slot.place == *place);
+            Rewrite::Entry(_, index, location) => {
+                let found = stream.slots.get(*index).filter(|slot| slot.location == *location);
                 let (Some(slot), Some(payload)) = (found, payload) else { return false };
                 let Slot { term, kind, sequence, .. } = slot;
                 Record::Entry { stream: id, index: *index, term, kind, payload }
                     .encode(sequence, body);
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
-                let place = RecordLocation { group, offset, len: place.len };
-                stream.slots.update(*index, |slot| slot.place = place);
-                // The disk does not have it at that place yet.
+                let location = RecordLocation { group, offset, len: location.len };
+                stream.slots.update(*index, |slot| slot.location = location);
+                // The disk does not have it at that location yet.
                 if stream.payloads.get(*index).is_none() {
                     self.cache.note(id, *index, payload.len());
                 }

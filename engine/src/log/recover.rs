@@ -210,7 +210,7 @@ pub(crate) async fn read(
         is_reclaim_due: Cell::new(false),
         is_paused: Cell::new(false),
         formats: Rc::default(),
-        waiting_for_place: RefCell::default(),
+        waiting_for_write_slot: RefCell::default(),
         waiting_for_failure: RefCell::default(),
         write_times: Cell::default(),
         failure: RefCell::default(),

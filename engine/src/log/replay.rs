@@ -38,8 +38,8 @@ impl Replay {
         match body {
             ReadBody::Entry { index, term, kind, offset, len, is_whole } => {
                 let [offset, len] = [offset, len].map(|it| it.try_into().expect("a group fits"));
-                let place = RecordLocation { group, offset, len };
-                records.entries.push((index, Slot { term, kind, sequence, place, is_whole }));
+                let location = RecordLocation { group, offset, len };
+                records.entries.push((index, Slot { term, kind, sequence, location, is_whole }));
             }
             ReadBody::HardState { .. } => {
                 if records.hard_state.as_ref().is_none_or(|(there, ..)| *there <= sequence) {
@@ -56,12 +56,12 @@ impl Replay {
             if trail.may_end_in(&gaps) {
                 state.damage.open_ends.insert(id);
             }
-            // A record that was written again counts where it stands last: the place that is kept
-            // longest. A damaged entry counts only if there is no whole one.
+            // A record that was written again counts where it stands last: the location that is
+            // kept longest. A damaged entry counts only if there is no whole one.
             others.extend(hard_state);
             others.cold_sort_by_key(|(sequence, group, _)| (*sequence, Reverse(*group)));
             others.dedup_by_key(|(sequence, ..)| *sequence);
-            entries.sort_by_key(|(_, it)| (it.sequence, !it.is_whole, Reverse(it.place.group)));
+            entries.sort_by_key(|(_, it)| (it.sequence, !it.is_whole, Reverse(it.location.group)));
             entries.dedup_by_key(|(_, slot)| slot.sequence);
             let mut compactions = Vec::new();
             for (sequence, group, body) in others {

@@ -117,7 +117,7 @@ impl Log {
         let cause = error.to_string();
         self.0.writer.borrow_mut().fail(&self.0.directory, &cause);
         self.0.failure.borrow_mut().get_or_insert(cause);
-        self.announce_place();
+        self.announce_write_slot();
         if let Some(waiting) = self.0.waiting_for_failure.take() {
             waiting.wake();
         }

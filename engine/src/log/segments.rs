@@ -185,15 +185,15 @@ impl Segments {
     }
 
     /// The segment that holds a group, and the group's offset in it.
-    pub(super) fn place_of(&self, group: u64) -> Option<(&Segment, u64)> {
+    pub(super) fn locate(&self, group: u64) -> Option<(&Segment, u64)> {
         let index = usize::try_from(group.checked_sub(self.first_group)?).ok()?;
         let (number, offset) = *self.groups.get(index)?;
         let segment = self.live.iter().find(|segment| segment.number == number)?;
         Some((segment, offset))
     }
 
-    /// The place for a group of so many bytes in the present segment, if it fits.
-    pub(super) fn place_for(&mut self, bytes: usize) -> Option<(u64, File, u64)> {
+    /// The location for a group of so many bytes in the present segment, if it fits.
+    pub(super) fn allocate(&mut self, bytes: usize) -> Option<(u64, File, u64)> {
         let segment = self.live.back_mut()?;
         let offset = segment.end;
         if offset + bytes as u64 > segment.size {
@@ -257,7 +257,7 @@ impl Segments {
             || self.live.back().is_none_or(|segment| segment.end > segment.size / 2)
     }
 
-    /// Whether anything at all can be taken: what is appended now gets a place.
+    /// Whether anything at all can be taken: what is appended now will be written.
     pub(super) fn has_any_room(&self) -> bool {
         self.shortage.is_none()
             || self.spare.is_some()
@@ -285,7 +285,7 @@ impl Segments {
 
     /// Bytes in use from a group on.
     pub(super) fn bytes_from(&self, group: u64) -> u64 {
-        let from = self.place_of(group).map_or(0, |(segment, _)| segment.number);
+        let from = self.locate(group).map_or(0, |(segment, _)| segment.number);
         self.live.iter().filter(|segment| segment.number >= from).map(|segment| segment.end).sum()
     }
 
@@ -398,7 +398,7 @@ impl Log {
             }
             log.0.segments.borrow_mut().preparing = false;
             log.write_pending();
-            log.announce_place();
+            log.announce_write_slot();
         });
     }
 

@@ -26,7 +26,7 @@ pub(super) struct Slot {
     pub(super) term: Term,
     pub(super) kind: u8,
     pub(super) sequence: u64,
-    pub(super) place: RecordLocation,
+    pub(super) location: RecordLocation,
     /// Whether the payload is undamaged, as far as the last start has seen.
     pub(super) is_whole: bool,
 }
@@ -85,9 +85,9 @@ impl Slots {
     pub(super) fn get(&self, index: LogIndex) -> Option<Slot> {
         let (base, &PackedSlot { group, offset, len, sequence, kind, is_whole, .. }) =
             self.find(index)?;
-        let (sequence, place) =
+        let (sequence, location) =
             (base.sequence + u64::from(sequence), RecordLocation { group, offset, len });
-        Some(Slot { term: base.term, kind, sequence, place, is_whole })
+        Some(Slot { term: base.term, kind, sequence, location, is_whole })
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (LogIndex, Slot)> {
@@ -153,8 +153,13 @@ impl Slots {
             self.packed.truncate(self.count_before(index));
             self.bases.retain(|base| base.first < index);
         }
-        let Slot { term, kind, sequence, place: RecordLocation { group, offset, len }, is_whole } =
-            slot;
+        let Slot {
+            term,
+            kind,
+            sequence,
+            location: RecordLocation { group, offset, len },
+            is_whole,
+        } = slot;
         if self.packed.back().is_some_and(|before| before.group > group) {
             self.ordered_from = index;
         }
@@ -195,8 +200,9 @@ impl Slots {
             && !self.is_empty()
             && let Some(last) = self.get(self.end().previous())
         {
-            let (sequence, place) = (last.sequence + 1, RecordLocation { len: 0, ..last.place });
-            self.put(self.end(), Slot { kind: 0, sequence, place, is_whole: false, ..last });
+            let (sequence, location) =
+                (last.sequence + 1, RecordLocation { len: 0, ..last.location });
+            self.put(self.end(), Slot { kind: 0, sequence, location, is_whole: false, ..last });
         }
     }
 
@@ -204,7 +210,7 @@ impl Slots {
     pub(super) fn update(&mut self, index: LogIndex, change: impl FnOnce(&mut Slot)) {
         let Some(mut slot) = self.get(index) else { return };
         change(&mut slot);
-        let Slot { kind, place: RecordLocation { group, offset, len }, is_whole, .. } = slot;
+        let Slot { kind, location: RecordLocation { group, offset, len }, is_whole, .. } = slot;
         let at = self.count_before(index);
         if group != self.packed[at].group {
             self.ordered_from = self.ordered_from.max(index.next());
@@ -272,16 +278,16 @@ mod tests {
                         model = model.split_off(&index);
                     }
                     1 => {
-                        slots.update(index, |slot| slot.place.group = group);
-                        model.entry(index).and_modify(|slot| slot.place.group = group);
+                        slots.update(index, |slot| slot.location.group = group);
+                        model.entry(index).and_modify(|slot| slot.location.group = group);
                     }
                     step => {
                         let index = if step == 2 { index } else { end };
                         sequence += 1 + random_u64() % 20_000;
-                        let place =
+                        let location =
                             RecordLocation { group, offset: 7, len: (random_u64() >> 34) as u32 };
                         let term = Term(group / 50);
-                        let slot = Slot { term, kind: 1, sequence, place, is_whole: true };
+                        let slot = Slot { term, kind: 1, sequence, location, is_whole: true };
                         slots.put(index, slot);
                         model.split_off(&index);
                         model.insert(index, slot);
@@ -289,11 +295,14 @@ mod tests {
                 }
                 assert!(slots.iter().eq(model.clone()));
                 let (from, below) = (any(), group.saturating_sub(random_u64() % 30));
-                let places = || model.range(from..).map(|(_, slot)| slot.place);
-                let bytes: u64 = places().map(|place| u64::from(place.len)).sum();
+                let locations = || model.range(from..).map(|(_, slot)| slot.location);
+                let bytes: u64 = locations().map(|location| u64::from(location.len)).sum();
                 assert_eq!(slots.bytes(from, slots.end()), bytes);
-                assert_eq!(slots.oldest_group(from), places().map(|place| place.group).min());
-                let last = model.iter().rfind(|(_, slot)| slot.place.group < below);
+                assert_eq!(
+                    slots.oldest_group(from),
+                    locations().map(|location| location.group).min()
+                );
+                let last = model.iter().rfind(|(_, slot)| slot.location.group < below);
                 assert_eq!(slots.end_below(below), last.map_or(slots.first(), |it| it.0.next()));
             }
         };

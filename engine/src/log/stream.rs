@@ -1,4 +1,4 @@
-//! What the log holds of each stream, in memory: an index from positions to places, and what is
+//! What the log holds of each stream, in memory: an index from positions to locations, and what is
 //! still needed.
 
 use super::archive::Runs;

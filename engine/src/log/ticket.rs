@@ -62,7 +62,7 @@ impl Future for Ticket {
     }
 }
 
-/// A group on its way, or in the making.
+/// A group that is being written or filled.
 #[derive(Default)]
 pub(super) struct GroupState {
     ended: Cell<Option<bool>>,

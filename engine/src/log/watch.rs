@@ -204,19 +204,19 @@ fn release(log: &Log) {
 /// later. Its inode and its length are as before if an old copy was written over it, or if it was
 /// truncated and the log has since written to its end.
 async fn is_overwritten(log: &Log, number: u64, durable: u64) -> bool {
-    let place = || {
+    let location = || {
         let segments = log.0.segments.borrow();
         let next = segments.live.iter().find(|next| next.number == number + 1);
         let group = next.map_or(durable, |next| durable.min(next.first_group.saturating_sub(1)));
         let own = segments.live.iter().find(|own| own.number == number)?;
         let group = Some(group.max(own.first_group)).filter(|it| *it <= log.durable_through())?;
-        let (segment, offset) = segments.place_of(group).filter(|(it, _)| it.number == number)?;
+        let (segment, offset) = segments.locate(group).filter(|(it, _)| it.number == number)?;
         Some((group, segment.file.clone(), offset))
     };
-    let Some((group, file, offset)) = place() else { return false };
+    let Some((group, file, offset)) = location() else { return false };
     let Ok(block) = file.read_at(offset, BLOCK).await else { return false };
     // The log may have freed the segment meanwhile, and used its file again.
-    GroupHeader::decode_start(&block) != Some((group, number)) && place().is_some()
+    GroupHeader::decode_start(&block) != Some((group, number)) && location().is_some()
 }
 
 /// Takes a step towards the removal of the segments that were given up. Returns whether there are

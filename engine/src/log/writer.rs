@@ -46,7 +46,7 @@ struct InFlight {
     group: Rc<GroupState>,
 }
 
-/// A group in the making.
+/// A group that is being filled.
 struct PendingGroup {
     /// Its body, behind room for its header.
     body: Vec<u8>,
@@ -64,7 +64,7 @@ impl PendingGroup {
     }
 }
 
-/// The groups in the making and on their way.
+/// The groups that are being filled or written.
 pub(super) struct Writer {
     /// What records are appended to.
     pending: PendingGroup,
@@ -197,7 +197,7 @@ impl Writer {
     }
 
     /// Whether another group may go to the disk now.
-    fn has_place(&self, config: &LogConfig) -> bool {
+    fn has_write_slot(&self, config: &LogConfig) -> bool {
         let Some(last) = self.in_flight.back() else { return true };
         let is_slow = self.fastest.unwrap_or_default() >= config.overlap_from;
         self.in_flight.len() < config.groups_in_flight_max
@@ -285,15 +285,15 @@ impl Log {
         std::future::poll_fn(|cx| {
             let has_room = self.takes_records();
             let writer = self.0.writer.borrow();
-            let is_place = writer.has_place(&self.0.config);
-            if writer.failed || (is_place && has_room) {
+            let has_slot = writer.has_write_slot(&self.0.config);
+            if writer.failed || (has_slot && has_room) {
                 return Poll::Ready(());
             }
             drop(writer);
             if !has_room {
                 self.prepare_spare();
             }
-            self.0.waiting_for_place.borrow_mut().push(cx.waker().clone());
+            self.0.waiting_for_write_slot.borrow_mut().push(cx.waker().clone());
             Poll::Pending
         })
         .await;
@@ -349,22 +349,21 @@ impl Log {
         self.0.write_times.set((0, Duration::ZERO));
     }
 
-    /// Wakes those who wait for a place.
-    pub(super) fn announce_place(&self) {
-        self.0.waiting_for_place.borrow_mut().drain(..).for_each(Waker::wake);
+    /// Wakes the tasks that wait for a write slot.
+    pub(super) fn announce_write_slot(&self) {
+        self.0.waiting_for_write_slot.borrow_mut().drain(..).for_each(Waker::wake);
     }
 
     /// Gives the pending group to the disk when the tasks that can run now have had their turn:
     /// they may append to it, and of many that were woken by one group the first would otherwise
     /// write the next alone.
     pub(super) fn write_soon(&self) {
-        if self.is_place_for_wanted() && !self.0.writing_soon.replace(true) {
+        if self.can_write_pending() && !self.0.writing_soon.replace(true) {
             let log = self.clone();
             pinion_runtime::spawn(async move {
                 log.0.writing_soon.set(false);
                 // The first group needs no task besides this one.
-                if let Some(write) = log.is_place_for_wanted().then(|| log.begin_group()).flatten()
-                {
+                if let Some(write) = log.can_write_pending().then(|| log.begin_group()).flatten() {
                     log.write_pending();
                     write.await;
                 }
@@ -372,17 +371,17 @@ impl Log {
         }
     }
 
-    /// Whether the pending group is wanted and there is a place for it.
-    fn is_place_for_wanted(&self) -> bool {
+    /// Whether the pending group is wanted and a write slot is free.
+    fn can_write_pending(&self) -> bool {
         let writer = self.0.writer.borrow();
         !writer.failed
-            && writer.has_place(&self.0.config)
+            && writer.has_write_slot(&self.0.config)
             && writer.is_wanted(self.0.config.buffer_bytes_max)
     }
 
-    /// Gives the pending group to the disk, if it is wanted and there is a place for it.
+    /// Gives the pending group to the disk, if it is wanted and a write slot is free.
     pub(super) fn write_pending(&self) {
-        while self.is_place_for_wanted() && self.write_group() {}
+        while self.can_write_pending() && self.write_group() {}
     }
 
     /// Writes a group even if it is empty, unless one is on its way. Its header names the oldest
@@ -401,8 +400,8 @@ impl Log {
         self.begin_group().map(pinion_runtime::spawn).is_some()
     }
 
-    /// Gives the pending group its place in a segment, if there is one. Returns its write, which a
-    /// task must own: it runs to its end whoever gives up waiting.
+    /// Gives the pending group its location in a segment, if there is one. Returns its write, which
+    /// a task must own: it runs to its end whoever gives up waiting.
     fn begin_group(&self) -> Option<impl Future<Output = ()> + use<>> {
         if self.0.segments.borrow().losses.holds_groups {
             return None;
@@ -410,8 +409,8 @@ impl Log {
         let body_len = self.0.writer.borrow().next().body.len() - GROUP_HEADER;
         let bytes = group_bytes(body_len);
         let number = self.0.writer.borrow().next_group;
-        let mut place = self.0.segments.borrow_mut().place_for(bytes);
-        if place.is_none() {
+        let mut location = self.0.segments.borrow_mut().allocate(bytes);
+        if location.is_none() {
             let next = self.0.segments.borrow_mut().advance(number, bytes);
             let Some((segment, size, file)) = next else {
                 self.0.segments.borrow_mut().is_awaited = true;
@@ -419,11 +418,11 @@ impl Log {
                 return None;
             };
             self.write_segment_header(segment, size, file, number);
-            place = self.0.segments.borrow_mut().place_for(bytes);
+            location = self.0.segments.borrow_mut().allocate(bytes);
             self.prepare_spare();
             self.reclaim();
         }
-        let (segment, file, offset) = place.expect("a group fits into an empty segment");
+        let (segment, file, offset) = location.expect("a group fits into an empty segment");
         let (PendingGroup { body: mut group, records, .. }, durable_through) = {
             let mut writer = self.0.writer.borrow_mut();
             let oldest = self.0.segments.borrow().oldest();
@@ -539,7 +538,7 @@ impl Log {
             group.end(true);
         }
         // After the tickets: the log's owner answers its callers before it collects the next group.
-        self.announce_place();
+        self.announce_write_slot();
         // Callers that were woken together usually append again, so a small group waits for them.
         // Otherwise two sets of callers alternate, and each caller waits for two writes.
         let is_small = self.0.writer.borrow().next().body.len() <= OVERLAP_BYTES;

@@ -192,7 +192,7 @@ impl Arena {
     /// Asks the memory for an entry's first bytes.
     #[inline]
     pub(super) fn touch(&self, position: Position) {
-        let (chunk, offset) = place_of(position);
+        let (chunk, offset) = locate(position);
         let bytes = self.chunk(chunk);
         let lines = TOUCHED_LINES.map(|line| bytes.get(offset + line * CACHE_LINE_BYTES));
         lines.into_iter().flatten().for_each(pinion_runtime::prefetch);
@@ -201,7 +201,7 @@ impl Arena {
     /// Prefetches an entry's header and a short key, but not its value.
     #[inline]
     pub(super) fn touch_key(&self, position: Position) {
-        let (chunk, offset) = place_of(position);
+        let (chunk, offset) = locate(position);
         let ends = [0, CACHE_LINE_BYTES - UNIT].map(|end| self.chunk(chunk).get(offset + end));
         ends.into_iter().flatten().for_each(pinion_runtime::prefetch);
     }
@@ -215,7 +215,7 @@ impl Arena {
 
     #[inline]
     fn parts(&self, position: Position) -> (&[u8], u64, usize, usize) {
-        let (chunk, offset) = place_of(position);
+        let (chunk, offset) = locate(position);
         let bytes = &self.chunk(chunk)[offset..];
         let (header, rest) =
             bytes.split_first_chunk::<HEADER_LEN>().expect("positions are of entries");
@@ -254,7 +254,7 @@ fn position(chunk: usize, offset: usize) -> Position {
 
 /// The chunk and the offset that a position names.
 #[inline]
-fn place_of(position: Position) -> (usize, usize) {
+fn locate(position: Position) -> (usize, usize) {
     ((position.0 >> UNITS_BITS) as usize, (position.0 & ((1 << UNITS_BITS) - 1)) as usize * UNIT)
 }
 

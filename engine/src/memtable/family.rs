@@ -19,7 +19,7 @@ pub(super) mod cost {
     pub(in crate::memtable) const GET: usize = 4;
     /// A pass over the ranks of a segment.
     pub(in crate::memtable) const RANKS: usize = 32;
-    /// A search for the place of a key.
+    /// A search for the slot of a key.
     pub(in crate::memtable) const INSERT: usize = 32;
     /// A step to the next entry of the index.
     pub(in crate::memtable) const STEP: usize = 4;
@@ -186,8 +186,9 @@ impl Family {
     #[inline]
     pub(super) fn indexed_version(&self, key: &[u8], at: u64) -> Option<Position> {
         let Self { arena, index, .. } = self;
-        let place = index.seek(arena, key, at).filter(|place| index.may_have_key(*place, key))?;
-        Some(index.entry(place)).filter(|position| arena.key(*position).0 == key)
+        let leaf_slot =
+            index.seek(arena, key, at).filter(|leaf_slot| index.may_have_key(*leaf_slot, key))?;
+        Some(index.entry(leaf_slot)).filter(|position| arena.key(*position).0 == key)
     }
 
     /// The newest version of a tree key at `at`, if that is in the tail.
@@ -241,7 +242,7 @@ impl Family {
         }
     }
 
-    /// Inserts a group of entries, whose places in the index are prefetched together.
+    /// Inserts a group of entries, whose slots in the index are prefetched together.
     fn insert_oldest(&mut self) {
         let (mut positions, mut keys) = ([Position::default(); GROUP], [&[][..]; GROUP]);
         let (mut count, mut work, mut family) = (0, 0, 0);

@@ -93,10 +93,10 @@ impl FlushCursor {
         let family = self.memtable.family(self.family).borrow();
         let (arena, index) = (&family.arena, &family.index);
         let position = match &mut self.order {
-            FlushOrder::Indexed(next) => next.take().map(|place| {
-                index.touch_ahead(arena, place, Direction::Forward);
-                *next = index.next(place);
-                index.entry(place)
+            FlushOrder::Indexed(next) => next.take().map(|leaf_slot| {
+                index.touch_ahead(arena, leaf_slot, Direction::Forward);
+                *next = index.next(leaf_slot);
+                index.entry(leaf_slot)
             }),
             FlushOrder::Sorted(sort, next) => {
                 if let Some(later) = sort.get(*next + AHEAD) {

@@ -9,8 +9,8 @@
 //! Invariants:
 //! - entries are ordered by key ascending, then by sequence descending; no two are equal;
 //! - all keys that may come into a node share its first `skip` bytes;
-//! - entries are never removed, and a node keeps its number; whenever a leaf's entries change place
-//!   its `version` grows, so that who remembers a place in it can tell.
+//! - entries are never removed, and a node keeps its number; whenever a leaf's entries move
+//!   its `version` grows, so that an iterator notices that its slot is stale.
 //!
 //! Cost: at 500,000 entries four nodes deep. An entry that comes in at the end of the last node
 //! leaves the node full: ascending inserts fill nodes whole. All other nodes are split in halves.
@@ -86,17 +86,17 @@ impl<T> Nodes<T> {
 
     #[inline]
     fn get(&self, number: u32) -> &T {
-        let (chunk, place) = Self::place(number);
-        &self.chunks[chunk][place]
+        let (chunk, offset) = Self::locate(number);
+        &self.chunks[chunk][offset]
     }
 
     #[inline]
     fn get_mut(&mut self, number: u32) -> &mut T {
-        let (chunk, place) = Self::place(number);
-        &mut self.chunks[chunk][place]
+        let (chunk, offset) = Self::locate(number);
+        &mut self.chunks[chunk][offset]
     }
 
-    fn place(number: u32) -> (usize, usize) {
+    fn locate(number: u32) -> (usize, usize) {
         (
             (number >> NODES_PER_CHUNK_BITS) as usize,
             (number & ((1 << NODES_PER_CHUNK_BITS) - 1)) as usize,
@@ -113,7 +113,7 @@ impl<T> Nodes<T> {
     }
 }
 
-/// A place in a leaf, good as long as the leaf's version is the same.
+/// A slot of a leaf. It is valid as long as the leaf's version is the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LeafSlot {
     leaf: u32,
@@ -349,7 +349,7 @@ impl MemtableIndex {
         leaf.node.touch_runs(prefix_of(key, leaf.node.skip), Access::Read);
         let slot = leaf.node.search(arena, key, sequence);
         if slot < leaf.node.len() {
-            Some(self.place(number, slot))
+            Some(self.leaf_slot(number, slot))
         } else {
             self.first_of(leaf.next)
         }
@@ -389,7 +389,7 @@ impl MemtableIndex {
     /// The last entry that comes before (`key`, `sequence`).
     pub(super) fn seek_before(&self, arena: &Arena, key: &[u8], sequence: u64) -> Option<LeafSlot> {
         match self.seek(arena, key, sequence) {
-            Some(place) => self.previous(place),
+            Some(leaf_slot) => self.previous(leaf_slot),
             None => self.last(),
         }
     }
@@ -405,33 +405,33 @@ impl MemtableIndex {
     /// Whether the entry that [`seek`](Self::seek) has found for `key` may have that key. Its
     /// number tells that, so the entry itself is not read.
     #[inline]
-    pub(super) fn may_have_key(&self, place: LeafSlot, key: &[u8]) -> bool {
-        let node = &self.leaves.get(place.leaf).node;
-        node.prefixes[place.slot as usize] == prefix_of(key, node.skip)
+    pub(super) fn may_have_key(&self, leaf_slot: LeafSlot, key: &[u8]) -> bool {
+        let node = &self.leaves.get(leaf_slot.leaf).node;
+        node.prefixes[leaf_slot.slot as usize] == prefix_of(key, node.skip)
     }
 
-    /// Whether the leaf is as it was when the place was found.
+    /// Whether the leaf is as it was when the slot was found.
     #[inline]
-    pub(super) fn is_current(&self, place: LeafSlot) -> bool {
-        self.leaves.get(place.leaf).node.version == place.version
+    pub(super) fn is_current(&self, leaf_slot: LeafSlot) -> bool {
+        self.leaves.get(leaf_slot.leaf).node.version == leaf_slot.version
     }
 
-    /// The entry after a current place.
+    /// The entry after a current slot.
     #[inline]
-    pub(super) fn next(&self, place: LeafSlot) -> Option<LeafSlot> {
-        let leaf = self.leaves.get(place.leaf);
-        let slot = place.slot + 1;
+    pub(super) fn next(&self, leaf_slot: LeafSlot) -> Option<LeafSlot> {
+        let leaf = self.leaves.get(leaf_slot.leaf);
+        let slot = leaf_slot.slot + 1;
         if (slot as usize) < leaf.node.len() {
-            Some(LeafSlot { slot, ..place })
+            Some(LeafSlot { slot, ..leaf_slot })
         } else {
             self.first_of(leaf.next)
         }
     }
 
-    /// The last version of `key` in the leaf of a current place, which has a version of it.
+    /// The last version of `key` in the leaf of a current slot, which has a version of it.
     #[inline]
-    pub(super) fn last_version(&self, arena: &Arena, place: LeafSlot, key: &[u8]) -> LeafSlot {
-        let (node, slot) = (&self.leaves.get(place.leaf).node, place.slot as usize);
+    pub(super) fn last_version(&self, arena: &Arena, leaf_slot: LeafSlot, key: &[u8]) -> LeafSlot {
+        let (node, slot) = (&self.leaves.get(leaf_slot.leaf).node, leaf_slot.slot as usize);
         let later = &node.prefixes[slot + 1..node.len()];
         let tied = later.iter().take_while(|prefix| **prefix == node.prefixes[slot]).count();
         let is_version = |entry: &Position| arena.key(*entry).0 == key;
@@ -440,39 +440,39 @@ impl MemtableIndex {
             [.., last] if is_version(last) => tied,
             entries => entries.partition_point(is_version),
         };
-        LeafSlot { slot: count(slot + versions), ..place }
+        LeafSlot { slot: count(slot + versions), ..leaf_slot }
     }
 
-    /// The entry before a current place.
+    /// The entry before a current slot.
     #[inline]
-    pub(super) fn previous(&self, place: LeafSlot) -> Option<LeafSlot> {
-        match place.slot.checked_sub(1) {
-            Some(slot) => Some(LeafSlot { slot, ..place }),
-            None => self.last_of(self.leaves.get(place.leaf).previous),
+    pub(super) fn previous(&self, leaf_slot: LeafSlot) -> Option<LeafSlot> {
+        match leaf_slot.slot.checked_sub(1) {
+            Some(slot) => Some(LeafSlot { slot, ..leaf_slot }),
+            None => self.last_of(self.leaves.get(leaf_slot.leaf).previous),
         }
     }
 
     #[inline]
-    pub(super) fn entry(&self, place: LeafSlot) -> Position {
-        self.leaves.get(place.leaf).node.entries[place.slot as usize]
+    pub(super) fn entry(&self, leaf_slot: LeafSlot) -> Position {
+        self.leaves.get(leaf_slot.leaf).node.entries[leaf_slot.slot as usize]
     }
 
-    /// Prefetches for a walk that has stepped to a current place. Entries that follow each other
+    /// Prefetches for a walk that has stepped to a current slot. Entries that follow each other
     /// are anywhere in the arena, and the walk would wait for each.
     #[inline]
-    pub(super) fn touch_ahead(&self, arena: &Arena, place: LeafSlot, direction: Direction) {
-        self.touch_at(arena, place, direction, TOUCHED_AHEAD);
+    pub(super) fn touch_ahead(&self, arena: &Arena, leaf_slot: LeafSlot, direction: Direction) {
+        self.touch_at(arena, leaf_slot, direction, TOUCHED_AHEAD);
     }
 
     /// Prefetches what lies before the reach of [`Self::touch_ahead`], when a walk begins.
-    pub(super) fn touch_start(&self, arena: &Arena, place: LeafSlot, direction: Direction) {
-        (1..=TOUCHED_AHEAD).for_each(|steps| self.touch_at(arena, place, direction, steps));
+    pub(super) fn touch_start(&self, arena: &Arena, leaf_slot: LeafSlot, direction: Direction) {
+        (1..=TOUCHED_AHEAD).for_each(|steps| self.touch_at(arena, leaf_slot, direction, steps));
     }
 
     /// Prefetches the entry so many steps away, and the next leaf shortly before that is needed.
     #[inline]
-    fn touch_at(&self, arena: &Arena, place: LeafSlot, direction: Direction, steps: usize) {
-        let (leaf, slot) = (self.leaves.get(place.leaf), place.slot as usize);
+    fn touch_at(&self, arena: &Arena, leaf_slot: LeafSlot, direction: Direction, steps: usize) {
+        let (leaf, slot) = (self.leaves.get(leaf_slot.leaf), leaf_slot.slot as usize);
         let (left, neighbour) = match direction {
             Direction::Forward => (leaf.node.len() - 1 - slot, leaf.next),
             Direction::Backward => (slot, leaf.previous),
@@ -494,14 +494,14 @@ impl MemtableIndex {
     }
 
     fn first_of(&self, leaf: u32) -> Option<LeafSlot> {
-        (leaf != NONE).then(|| self.place(leaf, 0))
+        (leaf != NONE).then(|| self.leaf_slot(leaf, 0))
     }
 
     fn last_of(&self, leaf: u32) -> Option<LeafSlot> {
-        (leaf != NONE).then(|| self.place(leaf, self.leaves.get(leaf).node.len() - 1))
+        (leaf != NONE).then(|| self.leaf_slot(leaf, self.leaves.get(leaf).node.len() - 1))
     }
 
-    fn place(&self, leaf: u32, slot: usize) -> LeafSlot {
+    fn leaf_slot(&self, leaf: u32, slot: usize) -> LeafSlot {
         LeafSlot { leaf, slot: count(slot), version: self.leaves.get(leaf).node.version }
     }
 }

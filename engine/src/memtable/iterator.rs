@@ -13,7 +13,7 @@ use std::rc::Rc;
 pub(super) struct MemtableIterator {
     memtable: Rc<Memtable>,
     family: ColumnFamily,
-    place: Option<LeafSlot>,
+    leaf_slot: Option<LeafSlot>,
     is_valid: bool,
     /// Whether it has stepped since the last seek.
     is_walking: bool,
@@ -28,7 +28,7 @@ impl MemtableIterator {
         Self {
             memtable,
             family,
-            place: None,
+            leaf_slot: None,
             is_valid: false,
             is_walking: false,
             key: Vec::new(),
@@ -57,7 +57,7 @@ impl MemtableIterator {
     /// Goes to the first entry that does not come before (`key`, `sequence`).
     pub(super) fn seek(&mut self, key: &[u8], sequence: u64) {
         self.is_walking = false;
-        self.place = {
+        self.leaf_slot = {
             let content = self.memtable.family(self.family).borrow();
             content.index.seek(&content.arena, key, sequence)
         };
@@ -67,7 +67,7 @@ impl MemtableIterator {
     /// Goes to the last entry that comes before (`key`, `sequence`).
     pub(super) fn seek_before(&mut self, key: &[u8], sequence: u64) {
         self.is_walking = false;
-        self.place = {
+        self.leaf_slot = {
             let content = self.memtable.family(self.family).borrow();
             content.index.seek_before(&content.arena, key, sequence)
         };
@@ -77,14 +77,14 @@ impl MemtableIterator {
     /// Goes to the entry after the current one.
     #[inline]
     pub(super) fn next(&mut self) {
-        self.place = {
+        self.leaf_slot = {
             let content = self.memtable.family(self.family).borrow();
             let index = &content.index;
-            self.place.and_then(|place| match index.is_current(place) {
-                true => index.next(place),
+            self.leaf_slot.and_then(|leaf_slot| match index.is_current(leaf_slot) {
+                true => index.next(leaf_slot),
                 false => index
                     .seek(&content.arena, &self.key, self.sequence)
-                    .and_then(|place| index.next(place)),
+                    .and_then(|leaf_slot| index.next(leaf_slot)),
             })
         };
         self.load_step(Direction::Forward);
@@ -93,11 +93,11 @@ impl MemtableIterator {
     /// Goes to the first entry of the next key, without reading the current key's older versions.
     #[inline]
     pub(super) fn next_key(&mut self) {
-        self.place = self.place.and_then(|place| {
+        self.leaf_slot = self.leaf_slot.and_then(|leaf_slot| {
             let content = self.memtable.family(self.family).borrow();
             let (index, arena) = (&content.index, &content.arena);
-            if index.is_current(place) {
-                let next = index.next(index.last_version(arena, place, &self.key))?;
+            if index.is_current(leaf_slot) {
+                let next = index.next(index.last_version(arena, leaf_slot, &self.key))?;
                 // The versions may go on in the next leaf.
                 if !next.begins_leaf() || arena.key(index.entry(next)).0 != self.key {
                     return Some(next);
@@ -112,11 +112,11 @@ impl MemtableIterator {
     /// Goes to the entry before the current one.
     #[inline]
     pub(super) fn previous(&mut self) {
-        self.place = {
+        self.leaf_slot = {
             let content = self.memtable.family(self.family).borrow();
             let index = &content.index;
-            self.place.and_then(|place| match index.is_current(place) {
-                true => index.previous(place),
+            self.leaf_slot.and_then(|leaf_slot| match index.is_current(leaf_slot) {
+                true => index.previous(leaf_slot),
                 false => index.seek_before(&content.arena, &self.key, self.sequence),
             })
         };
@@ -125,18 +125,18 @@ impl MemtableIterator {
 
     /// Makes any entry the current one, or none. Only a seek leads back to the index.
     pub(super) fn show(&mut self, position: Option<Position>) {
-        self.place = None;
+        self.leaf_slot = None;
         self.copy(position);
     }
 
     /// Loads the entry that a step has led to, and prefetches for the next steps.
     #[inline]
     fn load_step(&mut self, direction: Direction) {
-        if let Some(place) = self.place {
+        if let Some(leaf_slot) = self.leaf_slot {
             let content = self.memtable.family(self.family).borrow();
             match std::mem::replace(&mut self.is_walking, true) {
-                true => content.index.touch_ahead(&content.arena, place, direction),
-                false => content.index.touch_start(&content.arena, place, direction),
+                true => content.index.touch_ahead(&content.arena, leaf_slot, direction),
+                false => content.index.touch_start(&content.arena, leaf_slot, direction),
             }
         }
         self.load();
@@ -145,7 +145,7 @@ impl MemtableIterator {
     #[inline]
     fn load(&mut self) {
         let family = self.memtable.family(self.family);
-        let position = self.place.map(|place| family.borrow().index.entry(place));
+        let position = self.leaf_slot.map(|leaf_slot| family.borrow().index.entry(leaf_slot));
         self.copy(position);
     }
 

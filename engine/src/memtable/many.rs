@@ -18,13 +18,13 @@ pub(crate) enum MemtableResult<'a> {
 }
 
 impl Memtable {
-    /// Prefetches the places of up to [`GROUP`] stored keys, each in its own memtable.
+    /// Prefetches the slots of up to [`GROUP`] stored keys, each in its own memtable.
     pub(crate) fn touch_many<'a>(keys: impl Iterator<Item = (&'a Self, ColumnFamily, &'a [u8])>) {
         let mut borrowed = [const { None }; GROUP];
         let mut count = 0;
-        for (place, (memtable, family, key)) in borrowed.iter_mut().zip(keys) {
+        for (target, (memtable, family, key)) in borrowed.iter_mut().zip(keys) {
             prefetch_all(memtable.family(family));
-            *place = Some((memtable.family(family).borrow(), key));
+            *target = Some((memtable.family(family).borrow(), key));
             count += 1;
         }
         let mut descents = [None; GROUP];

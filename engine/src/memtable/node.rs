@@ -40,7 +40,7 @@ pub(super) struct Node {
     len: u16,
     /// Bytes that all keys of the node have in common.
     pub(super) skip: u16,
-    /// Changes whenever entries change their place.
+    /// Changes whenever entries move.
     pub(super) version: u32,
     /// Numbers made of the keys' bytes from `skip` on ([`prefix_of`]); the highest behind the last
     /// entry. Only this module changes them.
@@ -109,7 +109,7 @@ impl Node {
         index(self.run_ends.iter().map(|end| is_below(*end, prefix)).sum())
     }
 
-    /// The place of the first entry whose number is not below `prefix`.
+    /// The index of the first entry whose number is not below `prefix`.
     #[inline]
     pub(super) fn first_from(&self, prefix: u64) -> usize {
         let (halves, _) = self.prefixes.as_chunks::<HALF_RUN>();
@@ -119,7 +119,7 @@ impl Node {
         (half * HALF_RUN + within).min(self.len())
     }
 
-    /// The place of the first entry that does not come before (`key`, `sequence`).
+    /// The index of the first entry that does not come before (`key`, `sequence`).
     #[inline]
     pub(super) fn search(&self, arena: &Arena, key: &[u8], sequence: u64) -> usize {
         let prefix = prefix_of(key, self.skip);

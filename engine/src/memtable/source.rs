@@ -178,7 +178,7 @@ impl MemtableSource {
         }
     }
 
-    /// The place of a target in the window, if that covers it.
+    /// The index of a target in the window, if that covers it.
     fn slot_of(&self, target: &[u8], direction: Direction) -> Option<(&KeyWindow, usize)> {
         let (memtable, family) = self.iterator.family();
         let arena = &memtable.family(family).borrow().arena;

@@ -125,7 +125,7 @@ fn entries_are_in_order_in_both_directions() {
 }
 
 #[test]
-fn seeks_find_their_place_whatever_the_key() {
+fn seeks_find_their_leaf_slot_whatever_the_key() {
     let (memtable, model) = filled(7, 5000, 5);
     let mut iterator = MemtableIterator::new(memtable, Default);
     let mut numbers = Numbers::new(8);
@@ -168,7 +168,7 @@ fn a_reader_sees_the_newest_version_at_its_moment() {
 }
 
 #[test]
-fn an_open_iterator_keeps_its_place_while_others_write() {
+fn an_open_iterator_keeps_its_leaf_slot_while_others_write() {
     for seed in 1..=10 {
         let (memtable, mut model) = filled(seed, 300, 4);
         let mut iterator = MemtableIterator::new(memtable.clone(), Default);

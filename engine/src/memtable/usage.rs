@@ -73,7 +73,7 @@ pub(crate) async fn add_usage(
     if samples.is_collecting() || family_bytes < KEPT_SHARE * ranges_bytes {
         return pass_over(memtables, family, ranges, amounts, samples).await;
     }
-    let kept = &own.last_usage[super::place_of(family)];
+    let kept = &own.last_usage[super::index_of(family)];
     let sequence = newest.last_sequence();
     let usage = match kept.take().filter(|it| it.sequence == sequence && it.ranges == ranges) {
         Some(usage) => usage,

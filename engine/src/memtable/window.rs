@@ -246,14 +246,14 @@ impl<'a> WindowSearch<'a> {
     fn take_indexed(&mut self, family: &Family, from: &[u8], cost_max: usize) -> Option<Vec<u8>> {
         let Family { arena, index, .. } = family;
         let pause = self.cost + WALK_COST_MAX;
-        let mut place = match self.window.direction {
+        let mut leaf_slot = match self.window.direction {
             Direction::Forward => index.seek(arena, from, u64::MAX),
             Direction::Backward => index.seek_before(arena, from, u64::MAX),
         }?;
         loop {
-            let position = index.entry(place);
+            let position = index.entry(leaf_slot);
             let key = Some(arena.key(position).0).filter(|key| self.is_wanted(arena, key))?;
-            place = self.take_versions(family, place)?;
+            leaf_slot = self.take_versions(family, leaf_slot)?;
             if self.cost >= cost_max
                 && self.window.is_within_bound(arena, key)
                 && self.window.try_end_at(arena, position)
@@ -266,19 +266,19 @@ impl<'a> WindowSearch<'a> {
         }
     }
 
-    /// Takes the visible version of the key that begins at a place. Returns that of the next key.
-    fn take_versions(&mut self, family: &Family, place: LeafSlot) -> Option<LeafSlot> {
+    /// Takes the visible version of the key that begins at a slot. Returns that of the next key.
+    fn take_versions(&mut self, family: &Family, leaf_slot: LeafSlot) -> Option<LeafSlot> {
         let (Family { arena, index, .. }, direction) = (family, self.window.direction);
-        let key_at = |place| arena.key(index.entry(place)).0;
-        index.touch_ahead(arena, place, direction);
+        let key_at = |leaf_slot| arena.key(index.entry(leaf_slot)).0;
+        index.touch_ahead(arena, leaf_slot, direction);
         let next = match direction {
-            Direction::Forward => index.next(place),
-            Direction::Backward => index.previous(place),
+            Direction::Forward => index.next(leaf_slot),
+            Direction::Backward => index.previous(leaf_slot),
         };
-        let key = key_at(place);
+        let key = key_at(leaf_slot);
         if next.is_none_or(|next| key_at(next) != key) {
             self.cost += cost::STEP;
-            self.take(arena, index.entry(place));
+            self.take(arena, index.entry(leaf_slot));
             return next;
         }
         self.cost += cost::INSERT;

@@ -99,7 +99,7 @@ pub struct Sources {
 
 struct CachedIndex {
     table: Rc<Remains>,
-    places: Rc<Vec<BlockHandle>>,
+    handles: Rc<Vec<BlockHandle>>,
     bytes: usize,
 }
 
@@ -155,22 +155,22 @@ impl Sources {
         }
     }
 
-    fn places(&self, table: &Rc<Remains>) -> io::Result<Rc<Vec<BlockHandle>>> {
+    fn handles(&self, table: &Rc<Remains>) -> io::Result<Rc<Vec<BlockHandle>>> {
         let mut indexes = self.indexes.borrow_mut();
         if let Some(index) = indexes.iter().find(|index| Rc::ptr_eq(&index.table, table)) {
-            return Ok(index.places.clone());
+            return Ok(index.handles.clone());
         }
-        let places = Rc::new(table.places()?);
+        let handles = Rc::new(table.handles()?);
         let bytes =
-            places.iter().map(|place| size_of::<BlockHandle>() + place.last_key.len()).sum();
+            handles.iter().map(|handle| size_of::<BlockHandle>() + handle.last_key.len()).sum();
         let mut kept: usize = indexes.iter().map(|index| index.bytes).sum();
         while (kept > INDEX_BYTES_MAX || indexes.len() >= INDEXES_MAX)
             && let Some(oldest) = indexes.pop_front()
         {
             kept -= oldest.bytes;
         }
-        indexes.push_back(CachedIndex { table: table.clone(), places: places.clone(), bytes });
-        Ok(places)
+        indexes.push_back(CachedIndex { table: table.clone(), handles: handles.clone(), bytes });
+        Ok(handles)
     }
 }
 
@@ -185,8 +185,9 @@ impl<'a> Merged<'a> {
                 && self.lowest().is_none_or(|key| run.range.start <= *key)
             {
                 self.waiting.pop();
-                let (places, start) = (self.sources.places(&run.table)?, &run.range.start);
-                if let Some(cursor) = RemainsCursor::at(&run.table, places, start.max(&self.start))?
+                let (handles, start) = (self.sources.handles(&run.table)?, &run.range.start);
+                if let Some(cursor) =
+                    RemainsCursor::at(&run.table, handles, start.max(&self.start))?
                 {
                     self.keep_open(Box::new(cursor), run);
                 }
@@ -207,8 +208,8 @@ impl<'a> Merged<'a> {
 
     fn keep_open(&mut self, cursor: Box<RemainsCursor<'a>>, run: &'a Run) {
         if cursor.key < run.range.end && cursor.key < self.end {
-            let place = self.open.partition_point(|(other, _)| other.key > cursor.key);
-            self.open.insert(place, (cursor, run));
+            let index = self.open.partition_point(|(other, _)| other.key > cursor.key);
+            self.open.insert(index, (cursor, run));
         }
     }
 

@@ -5,10 +5,10 @@
 //! 0        n       the part, as the next byte says
 //! n        1       compression: 0 none, 1 LZ4, 2 zstd
 //! n + 1    4       CRC-32 of the n + 1 bytes before, begun with the file's salt and the
-//!                  frame's place
+//!                  frame's offset
 //! ```
-//! The CRC's initial value depends on salt and place, so that a frame of another file or from
-//! another place never passes.
+//! The CRC's initial value depends on salt and offset, so that a frame of another file or from
+//! another offset never passes.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 use super::codec::{Codec, Stored};
@@ -38,8 +38,8 @@ pub(super) struct Salt(pub(super) u32);
 impl Salt {
     /// Begins the checksum of the frame at `offset`.
     fn hasher(self, offset: u64) -> crc32fast::Hasher {
-        let place = offset.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        crc32fast::Hasher::new_with_initial(self.0 ^ u32::try_from(place).unwrap_or(0))
+        let mixed = offset.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        crc32fast::Hasher::new_with_initial(self.0 ^ u32::try_from(mixed).unwrap_or(0))
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_another_place_or_file_does_not_pass() {
+    fn a_frame_of_another_offset_or_file_does_not_pass() {
         let frame = sealed(b"part", Compression::None);
         for (salt, offset) in [(Salt(8), 4096), (Salt(7), 8192)] {
             let error = unseal(&frame, salt, offset, Path::new("t")).unwrap_err();

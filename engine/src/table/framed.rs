@@ -36,7 +36,7 @@ const LEN_BYTES: u32 = 4;
 /// Bytes that are read at once: a whole number of pieces, if they are not compressed.
 pub(super) const READ_LEN_MAX: u64 = 7 * (LEN_BYTES as u64 + (PIECE_LEN + TRAILER_LEN) as u64);
 
-/// The place of a framed value in its table.
+/// The position of a framed value in its table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reference {
     pub(super) section: Section,

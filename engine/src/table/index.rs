@@ -1,4 +1,4 @@
-//! The index: which block holds a place among the entries.
+//! The index: which block holds a position among the entries.
 //!
 //! Two levels of the same kind. A node is a block whose keys are separators: its entry `i` has a
 //! key that is not before the last entry of what it points to and before the first entry of what

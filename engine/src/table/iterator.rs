@@ -8,14 +8,14 @@
 
 mod ahead;
 mod fetch;
-mod places;
+mod position;
 mod whole;
 mod window;
 
 pub(crate) use self::ahead::Demand;
 pub(super) use self::ahead::{WINDOW_MAX, bulk_len};
 pub(crate) use self::fetch::Route;
-pub(super) use self::places::values_after;
+pub(super) use self::position::values_after;
 pub use self::whole::TableIterator;
 pub(super) use self::window::{ReadaheadWindow, WindowRead};
 
@@ -59,7 +59,7 @@ pub(crate) struct TableCursor {
     values: Option<Rc<ValueReader>>,
     at: BlockIndex,
     block: Option<Block>,
-    /// Its place in the file.
+    /// Its position in the file.
     section: Section,
     layout: BlockLayout,
     entry: usize,
@@ -72,7 +72,7 @@ pub(crate) struct TableCursor {
     value: Range<usize>,
 }
 
-/// A block's place in the index.
+/// A block's position in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BlockIndex {
     child: usize,

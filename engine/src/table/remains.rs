@@ -65,7 +65,7 @@ struct FileWindow {
 /// The sound blocks of a table so far, and the gaps between them.
 #[derive(Default)]
 struct BlockWalk {
-    places: Vec<BlockHandle>,
+    handles: Vec<BlockHandle>,
     gaps: Vec<Range<Vec<u8>>>,
     is_in_gap: bool,
     /// The keys with framed values.
@@ -92,13 +92,13 @@ impl Remains {
         };
         let window = &mut FileWindow::default();
         table.read_properties(window)?;
-        let BlockWalk { places, gaps, found, framed, .. } = table.walk()?;
+        let BlockWalk { handles, gaps, found, framed, .. } = table.walk()?;
         for (key, reference) in framed {
             if Framed(&table, reference).read()?.is_none() {
                 table.lost_values.push(key);
             }
         }
-        (table.blocks, table.gaps) = (places.len(), gaps);
+        (table.blocks, table.gaps) = (handles.len(), gaps);
         let Some(properties) = &table.properties else {
             table.meta = TableMeta { file_len, ..found };
             return Ok(table);
@@ -150,13 +150,13 @@ impl Remains {
     }
 
     /// The sound blocks, in the order of their keys.
-    pub(crate) fn places(&self) -> io::Result<Vec<BlockHandle>> {
+    pub(crate) fn handles(&self) -> io::Result<Vec<BlockHandle>> {
         let listed = if self.gaps.is_empty() { self.index()? } else { None };
-        let places = match listed {
-            Some(places) => places,
-            None => self.walk()?.places,
+        let handles = match listed {
+            Some(handles) => handles,
+            None => self.walk()?.handles,
         };
-        if places.len() == self.blocks { Ok(places) } else { Err(self.changed()) }
+        if handles.len() == self.blocks { Ok(handles) } else { Err(self.changed()) }
     }
 
     fn changed(&self) -> io::Error {
@@ -170,8 +170,8 @@ impl Remains {
     fn walk(&self) -> io::Result<BlockWalk> {
         let (mut walk, mut window) = (BlockWalk::default(), FileWindow::default());
         match self.index()? {
-            Some(places) => {
-                for BlockHandle { section, .. } in places {
+            Some(handles) => {
+                for BlockHandle { section, .. } in handles {
                     walk.add(section, &self.part(&mut window, section)?.unwrap_or_default());
                 }
             }
@@ -186,21 +186,21 @@ impl Remains {
     /// The blocks that the index lists; `None` if a part of it is lost.
     fn index(&self) -> io::Result<Option<Vec<BlockHandle>>> {
         let Some(properties) = &self.properties else { return Ok(None) };
-        let (mut window, mut places) = (FileWindow::default(), Vec::new());
+        let (mut window, mut handles) = (FileWindow::default(), Vec::new());
         if properties.top.len > 0 {
-            places.push(BlockHandle { section: properties.top, last_key: Vec::new() });
+            handles.push(BlockHandle { section: properties.top, last_key: Vec::new() });
         }
         for _level in 0..2 {
-            for BlockHandle { section, .. } in std::mem::take(&mut places) {
+            for BlockHandle { section, .. } in std::mem::take(&mut handles) {
                 let Some(node) = self.part(&mut window, section)? else { return Ok(None) };
                 let Ok(layout) = index::check(&node, &(0..section.offset)) else { return Ok(None) };
                 for at in 0..layout.len() {
                     let section = index::pointer(&node, &layout, at).unwrap_or_default();
-                    places.push(BlockHandle { section, last_key: key_of(&node, &layout, at) });
+                    handles.push(BlockHandle { section, last_key: key_of(&node, &layout, at) });
                 }
             }
         }
-        Ok(Some(places))
+        Ok(Some(handles))
     }
 
     /// The content of a frame; `None` if it is damaged.
@@ -240,7 +240,7 @@ impl BlockWalk {
             self.is_in_gap = true;
             return;
         };
-        if self.places.is_empty() {
+        if self.handles.is_empty() {
             self.found.smallest = key_of(block, &layout, 0);
             self.found.smallest_sequence = u64::MAX;
         }
@@ -260,11 +260,11 @@ impl BlockWalk {
             self.found.largest_sequence = self.found.largest_sequence.max(sequence);
         }
         self.found.largest = key_of(block, &layout, layout.len() - 1);
-        self.places.push(BlockHandle { section, last_key: self.found.largest.clone() });
+        self.handles.push(BlockHandle { section, last_key: self.found.largest.clone() });
     }
 
     fn end_gap(&mut self, end: Vec<u8>) {
-        let start = self.places.last().map(|place| [&place.last_key[..], &[0]].concat());
+        let start = self.handles.last().map(|handle| [&handle.last_key[..], &[0]].concat());
         self.gaps.push(start.unwrap_or_default()..end);
         self.is_in_gap = false;
     }

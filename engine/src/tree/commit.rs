@@ -17,7 +17,7 @@ impl Tree {
         added: &[Rc<TableHandle>],
         flushed: Option<&Flushed>,
     ) -> Result<(), Error> {
-        let turn = self.0.committing.take().await;
+        let guard = self.0.committing.lock().await;
         self.check_not_retired()?;
         if self.0.uncertain.get() {
             return Err(Error::ManifestUncertain);
@@ -51,7 +51,7 @@ impl Tree {
                 .collect(),
             version: Rc::new(version),
         });
-        drop(turn);
+        drop(guard);
         Ok(())
     }
 

@@ -54,7 +54,7 @@ impl Tree {
         if let Some(log) = log {
             log.sync().await?;
         }
-        let turn = self.0.flushing.take().await;
+        let guard = self.0.flushing.lock().await;
         let view = self.view();
         let is_due = |memtable: &&Rc<Memtable>| memtable.last_sequence() <= last_sequence;
         let memtables: Vec<_> = view.rotated.iter().filter(is_due).cloned().collect();
@@ -68,7 +68,7 @@ impl Tree {
             self.0.flushed_mark.set(mark.max(self.0.flushed_mark.get()));
             self.judge_garbage_at(mark);
         }
-        drop(turn);
+        drop(guard);
         self.purge_after_step().await;
         flushed
     }

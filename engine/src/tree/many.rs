@@ -105,10 +105,10 @@ fn get_group(gets: &[Get<'_>], each: &mut ResultSink<'_>) {
         return get_without_rows(gets, each);
     };
     let mut keys = [None; GROUP];
-    for (place, get) in keys.iter_mut().zip(gets) {
+    for (slot, get) in keys.iter_mut().zip(gets) {
         let key = RowKey::new(get.tree.0.row_owners.of(get.family, &mut rows), get.key);
         rows.touch(key);
-        *place = Some(key);
+        *slot = Some(key);
     }
     let values = cached_values(&rows, &keys[..gets.len()]);
     let values = &values[..gets.len()];
@@ -118,8 +118,8 @@ fn get_group(gets: &[Get<'_>], each: &mut ResultSink<'_>) {
         return values.iter().for_each(|value| each(Cached::Known(*value)));
     }
     let (mut missed, mut count) = ([gets[0]; GROUP], 0);
-    for place in (0..gets.len()).filter(|place| values[*place].is_none()) {
-        (missed[count], keys[count]) = (gets[place], keys[place]);
+    for index in (0..gets.len()).filter(|index| values[*index].is_none()) {
+        (missed[count], keys[count]) = (gets[index], keys[index]);
         count += 1;
     }
     let missed = &missed[..count];
@@ -166,10 +166,10 @@ fn cached_values<'a>(rows: &'a Rows, keys: &[Option<RowKey<'_>>]) -> [Option<&'a
 
 fn views_of<'a>(gets: &[Get<'a>]) -> Views<'a> {
     let mut views = [const { None }; GROUP];
-    for (place, get) in views.iter_mut().zip(gets) {
+    for (slot, get) in views.iter_mut().zip(gets) {
         let view = Ref::map(get.tree.0.view.borrow(), |view| &**view);
         prefetch_all(&*view);
-        *place = Some(view);
+        *slot = Some(view);
     }
     views
 }

@@ -73,7 +73,7 @@ impl Samples {
         }
     }
 
-    /// Passes over `rest` as far as the next sample, and returns its place.
+    /// Passes over `rest` as far as the next sample, and returns its offset.
     #[inline]
     fn next_in(&mut self, rest: &mut Range<u64>) -> Option<u64> {
         let len = rest.end.saturating_sub(rest.start);

@@ -128,16 +128,16 @@ impl RowIndex {
 impl Part {
     #[inline]
     fn bucket(&self, tag: u32) -> Option<&Bucket> {
-        self.buckets.get(self.place_of(tag))
+        self.buckets.get(self.index_of(tag))
     }
 
     #[inline]
     fn bucket_mut(&mut self, tag: u32) -> Option<&mut Bucket> {
-        self.buckets.get_mut(self.place_of(tag))
+        self.buckets.get_mut(self.index_of(tag))
     }
 
     #[inline]
-    fn place_of(&self, tag: u32) -> usize {
+    fn index_of(&self, tag: u32) -> usize {
         (tag as usize * self.buckets.len()) >> u32::BITS
     }
 }

@@ -143,10 +143,10 @@ fn test_snap_gen_meta() {
             assert_eq!(described.bytes, sum, "all of it is this region's");
             // Whatever byte of it is damaged is found out.
             let bytes = snapshot.description();
-            for place in 0..bytes.len() {
+            for offset in 0..bytes.len() {
                 let mut damaged = bytes.clone();
-                damaged[place] ^= 0x10;
-                assert!(SnapshotDescription::decode(&damaged).is_err(), "byte {place}");
+                damaged[offset] ^= 0x10;
+                assert!(SnapshotDescription::decode(&damaged).is_err(), "byte {offset}");
             }
         });
     }

@@ -310,8 +310,8 @@ fn an_identical_snapshot_goes_on_and_another_begins_anew() {
 }
 
 /// A byte of a file that is sent.
-fn byte(place: u64) -> u8 {
-    u8::try_from((place / 7 + place / 4096) % 251).unwrap()
+fn byte(offset: u64) -> u8 {
+    u8::try_from((offset / 7 + offset / 4096) % 251).unwrap()
 }
 
 /// Sends a file of 13 MiB; the power goes at operation `at`, and it is sent to its end after a
@@ -360,7 +360,7 @@ fn send_with_cut(at: u64) -> bool {
             let path = format!("/store/incoming/{region}/{number:010}.sst");
             let file = fs::read(path).await.unwrap();
             assert_eq!(file.len() as u64, FILE_BYTES);
-            let differs = (0u64..).zip(&file).find(|(place, there)| byte(*place) != **there);
+            let differs = (0u64..).zip(&file).find(|(offset, there)| byte(*offset) != **there);
             assert_eq!(differs, None, "from {begin} on it was sent again");
             begin > 0
         });

@@ -115,7 +115,7 @@ impl FileLayout {
         Some((LogEntry { index: LogIndex(index), term, kind, payload }, crc))
     }
 
-    /// Completes a file whose entries are in their places.
+    /// Completes a file whose entries are in their locations.
     pub(super) fn finish(self, file: &mut [u8], rows: &[DirectoryRow]) {
         let (front, mut rest) = file.split_at_mut(self.runs_offset(rows.len()));
         let (header, directory) = front.split_at_mut(HEADER_BYTES);

@@ -11,7 +11,7 @@ use crate::log::LogEntry;
 use bytes::Buf as _;
 use pinion_types::{LogIndex, RegionId, Term};
 
-/// A run, and its place in its file.
+/// A run, and its location in its file.
 pub(in crate::log) struct ArchivedRun {
     pub(in crate::log) stream: RegionId,
     pub(in crate::log) first: LogIndex,

@@ -1,7 +1,7 @@
 //! Moving entries from the segments to the archive, one file at a time.
 //!
 //! The index says where each entry will stand in the file. So the segments are read once, in their
-//! own order, and each entry is copied straight to its place.
+//! own order, and each entry is copied straight to its location.
 
 use super::format::{self, DirectoryRow, FileLayout, RUN_HEADER_BYTES};
 use super::{ArchiveFile, MARKER, PROVISIONAL};
@@ -100,9 +100,9 @@ impl ArchivePlan {
                 len: 0,
             });
             let header = if row.count == 0 { RUN_HEADER_BYTES } else { 0 };
-            let bytes = header + self.layout.entry_header_bytes() + slot.place.len as usize;
+            let bytes = header + self.layout.entry_header_bytes() + slot.location.len as usize;
             self.moves.push(Move {
-                from: slot.place,
+                from: slot.location,
                 index,
                 to: self.runs_bytes + header,
                 row: u32::try_from(self.rows.len()).expect("a file has few runs"),
@@ -118,7 +118,7 @@ impl ArchivePlan {
 
 impl Log {
     /// Starts to write the next file of the job. Ends the job if nothing is left of it. No segment
-    /// is freed meanwhile, and no entry changes its place.
+    /// is freed meanwhile, and no entry changes its location.
     pub(in crate::log) fn continue_job(&self) {
         let Some(job) = self.0.archive.borrow_mut().job.take() else { return };
         let is_salted = self.formats().is_allowed(Format::ArchiveChecksums);
@@ -194,7 +194,7 @@ impl Log {
         };
         moves.retain(|entry| {
             let cached = self.with(rows[entry.row as usize].stream, |stream| {
-                stream.slots.get(entry.index).filter(|slot| slot.place == entry.from)?;
+                stream.slots.get(entry.index).filter(|slot| slot.location == entry.from)?;
                 Some(copy(entry, stream.payloads.get(entry.index)?))
             });
             cached.flatten().is_none()
@@ -228,7 +228,7 @@ impl Log {
     fn next_read(&self, moves: &[Move]) -> (fs::File, std::path::PathBuf, Vec<u64>) {
         let segments = self.0.segments.borrow();
         let locate = |entry: &Move| {
-            let (segment, group) = segments.place_of(entry.from.group).expect("the group stays");
+            let (segment, group) = segments.locate(entry.from.group).expect("the group stays");
             (segment, group + (GROUP_HEADER + entry.from.offset as usize - ENTRY_HEADER) as u64)
         };
         let (first, begin) = locate(&moves[0]);

@@ -113,19 +113,20 @@ fn damage(files: &mut Files) {
 }
 
 /// The file and the offset of each copy of a payload, by its first bytes, which are random.
-fn places(files: &Files, models: &[Model; 2]) -> BTreeMap<Vec<u8>, Vec<(PathBuf, usize)>> {
+fn locations(files: &Files, models: &[Model; 2]) -> BTreeMap<Vec<u8>, Vec<(PathBuf, usize)>> {
     let entries = models.iter().flat_map(|model| &model.entries);
-    let mut places: BTreeMap<_, _> = entries.map(|it| (it.payload[..8].to_vec(), vec![])).collect();
+    let mut locations: BTreeMap<_, _> =
+        entries.map(|it| (it.payload[..8].to_vec(), vec![])).collect();
     for (path, bytes) in files {
         for (offset, start) in bytes.windows(8).enumerate() {
             if !matches!(start, [0, 0, 0, ..] | [b'v', b'v', b'v', ..])
-                && let Some(copies) = places.get_mut(start)
+                && let Some(copies) = locations.get_mut(start)
             {
                 copies.push((path.clone(), offset));
             }
         }
     }
-    places
+    locations
 }
 
 /// Whether a copy of a payload is in a sound group, which cannot be a part of a value: a header
@@ -184,9 +185,9 @@ fn every_sound_entry_is_found_and_no_replaced_one_counts_as_committed() {
             simulation.block_on(async {
                 let mut models = <[Model; 2]>::default();
                 let (whole, last_group) = write(&mut models).await;
-                let places = places(&whole, &models);
+                let locations = locations(&whole, &models);
                 let is_sound = |files: &Files, entry: &LogEntry| {
-                    let mut copies = places[&entry.payload[..8]].iter();
+                    let mut copies = locations[&entry.payload[..8]].iter();
                     copies.any(|(path, at)| is_provable(&whole, files, path, *at, &entry.payload))
                 };
                 assert_eq!(check(&whole, last_group, &models, &is_sound), [""; 0]);

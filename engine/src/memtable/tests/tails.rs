@@ -60,8 +60,9 @@ fn a_tail_is_indexed_while_it_grows() {
                 write();
             }
             let Family { arena, index, .. } = &*family.borrow();
-            let places = std::iter::successors(index.first(), |place| index.next(*place));
-            let indexed = places.map(|place| arena.key(index.entry(place)));
+            let leaf_slots =
+                std::iter::successors(index.first(), |leaf_slot| index.next(*leaf_slot));
+            let indexed = leaf_slots.map(|leaf_slot| arena.key(index.entry(leaf_slot)));
             let expected = expected_order(arena).into_iter().filter(|entry| entry.1 <= at);
             assert!(indexed.filter(|entry| entry.1 <= at).eq(expected), "shape {shape}");
         }

@@ -14,12 +14,12 @@ const LINEAR_MAX: usize = 64;
 /// Up to so many bytes of a key's end are copied with the bytes that follow them.
 const SHORT_TAIL_MAX: usize = 16;
 
-/// A place among a table's entries: key ascending, then sequence descending.
+/// A position among a table's entries: key ascending, then sequence descending.
 #[derive(Clone, Copy)]
 pub(in crate::table) struct Target<'a> {
     /// The tree key.
     pub(in crate::table) key: &'a [u8],
-    /// Versions with a higher sequence stand before the place.
+    /// Versions with a higher sequence stand before the position.
     pub(in crate::table) sequence: u64,
 }
 

@@ -30,7 +30,7 @@ pub(super) fn has_few_bytes(part: &[u8]) -> bool {
     }
     let mut seen = [0_u8; 256];
     for number in 0..SAMPLE_LEN {
-        let byte = part.get(place(number, part));
+        let byte = part.get(offset(number, part));
         if let Some(seen) = byte.and_then(|byte| seen.get_mut(usize::from(*byte))) {
             *seen = 1;
         }
@@ -40,12 +40,12 @@ pub(super) fn has_few_bytes(part: &[u8]) -> bool {
 
 /// Whether the part looks like text. This test is cheap enough for each part of a pause.
 pub(super) fn is_mostly_ascii(part: &[u8]) -> bool {
-    let bytes = (0..GLANCE_LEN).filter_map(|number| part.get(place(number, part)));
+    let bytes = (0..GLANCE_LEN).filter_map(|number| part.get(offset(number, part)));
     bytes.filter(|byte| !byte.is_ascii()).count() <= OTHERS_MAX
 }
 
 /// Where a sample's byte is.
-fn place(number: u64, part: &[u8]) -> usize {
+fn offset(number: u64, part: &[u8]) -> usize {
     let fraction = (number * GOLDEN) & u64::from(u32::MAX);
     usize::try_from((fraction * part.len() as u64) >> u32::BITS).unwrap_or(0)
 }

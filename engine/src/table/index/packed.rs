@@ -107,7 +107,7 @@ impl PackedPartition {
         let Some(group) = before.checked_sub(1) else { return at(0) };
         let found = first_from(self.entries(self.groups.get(group)?.1), target);
         found
-            .map(|(place, section)| (group * GROUP + place, section))
+            .map(|(position, section)| (group * GROUP + position, section))
             .or_else(|| at(before * GROUP))
     }
 
@@ -166,7 +166,7 @@ fn first_from<'a>(
     entries
         .enumerate()
         .find(|(_, entry)| !is_before(entry))
-        .map(|(place, entry)| (place, entry.section))
+        .map(|(position, entry)| (position, entry.section))
 }
 
 impl<'a> Entry<'a> {
@@ -234,7 +234,7 @@ mod tests {
     use std::cmp::Reverse;
 
     /// Many of these keys are equal, begin each other, or have the same head.
-    fn place() -> impl Strategy<Value = (Vec<u8>, Reverse<u64>)> {
+    fn position() -> impl Strategy<Value = (Vec<u8>, Reverse<u64>)> {
         let pieces = vec(select(vec![&b"\0"[..], b"a", b"\xff", &[b'a'; 70]]), 0..5);
         (pieces, select(vec![0, 1, 300, SEQUENCE_MAX]))
             .prop_map(|(pieces, sequence)| (pieces.concat(), Reverse(sequence)))
@@ -250,8 +250,12 @@ mod tests {
         #[test]
         fn a_packed_partition_answers_as_a_decoded_one(
             prefix in select(vec![&b""[..], b"aa"]),
-            blocks in btree_map(place(), (select(vec![0, 9, 1_u64 << 33]), 5..70_000_u32), 1..90),
-            probes in vec(place(), 40),
+            blocks in btree_map(
+                position(),
+                (select(vec![0, 9, 1_u64 << 33]), 5..70_000_u32),
+                1..90,
+            ),
+            probes in vec(position(), 40),
         ) {
             let (mut builder, mut part, mut end) = (BlockBuilder::default(), Vec::new(), 0);
             for ((key, Reverse(sequence)), &(gap, len)) in &blocks {

@@ -6,7 +6,7 @@
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 use super::ahead::{Demand, Readahead, Unused};
-use super::places::{BlockPosition, first_of};
+use super::position::{BlockPosition, first_of};
 use super::{BlockIndex, Need, ReadOptions, ReadaheadWindow, TableCursor, WindowRead};
 use crate::cache::FrameRef;
 use crate::error::Result;

@@ -29,7 +29,7 @@ pub(crate) struct Extent {
     pub(crate) puts: u64,
 }
 
-/// A place among the entries: in the file, and in the index.
+/// A position among the entries: in the file, and in the index.
 #[derive(Clone, Copy)]
 struct EntryPosition {
     offset: u64,
@@ -64,28 +64,28 @@ impl Table {
         let first = EntryPosition { offset: HEADER_LEN as u64, rank: 0 };
         let last = EntryPosition { offset: properties.data_end.max(first.offset), rank: ranks };
         let mut bounds = [(start, first, None), (end, last, None)];
-        for (key, place, stretch) in &mut bounds {
+        for (key, position, stretch) in &mut bounds {
             let target = Target { key, sequence: u64::MAX };
             if **key <= *meta.smallest {
-                *place = first;
+                *position = first;
             } else if **key <= *meta.largest
                 && let Some(child) = self.child_of(target)
                 && let Some(index) = self.partition_once(child).await?.search(target)
             {
-                *place = stretch.insert(self.stretch(child, index).await?).start;
+                *position = stretch.insert(self.stretch(child, index).await?).start;
             } else {
-                *place = last;
+                *position = last;
             }
         }
         let [(_, from, _), (_, to, _)] = bounds;
         let rough_bytes = to.offset.saturating_sub(from.offset);
         // The entries of the range in the blocks that are read.
         let mut seen = Amount::default();
-        for (side, (_, place, stretch)) in bounds.iter_mut().enumerate() {
+        for (side, (_, position, stretch)) in bounds.iter_mut().enumerate() {
             if let Some(stretch) = stretch.take_if(|it| it.is_large_part_of(rough_bytes)) {
                 let block = self.block_of(&stretch).await?;
-                let (places, amount) = self.part_of(&stretch, &block, [start, end]);
-                *place = places.get(side).copied().unwrap_or(*place);
+                let (positions, amount) = self.part_of(&stretch, &block, [start, end]);
+                *position = positions.get(side).copied().unwrap_or(*position);
                 seen += amount;
             }
         }

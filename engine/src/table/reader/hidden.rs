@@ -33,12 +33,12 @@ impl<'a> HiddenSearch<'a> {
         let steps_left = wanted / STEP_BYTES;
         let mut search = Self { tables, wanted, freed: 0, steps_left, key: Vec::new() };
         let target = Target { key: first, sequence: u64::MAX };
-        for (place, table) in tables.iter().enumerate().skip(1).rev() {
+        for (newer_count, table) in tables.iter().enumerate().skip(1).rev() {
             for child in table.child_of(target).unwrap_or(usize::MAX)..table.children() {
                 if search.is_done() || !table.has_cached_blocks() {
                     break;
                 }
-                search.visit_partition(place, child, target);
+                search.visit_partition(newer_count, child, target);
                 if should_yield() {
                     yield_now().await;
                 }
@@ -51,8 +51,13 @@ impl<'a> HiddenSearch<'a> {
         self.freed >= self.wanted || self.steps_left == 0
     }
 
-    fn visit_partition(&mut self, place: usize, child: usize, from: Target<'_>) -> Option<()> {
-        let (newer, [table, ..]) = self.tables.split_at_checked(place)? else { return None };
+    fn visit_partition(
+        &mut self,
+        newer_count: usize,
+        child: usize,
+        from: Target<'_>,
+    ) -> Option<()> {
+        let (newer, [table, ..]) = self.tables.split_at_checked(newer_count)? else { return None };
         let partition = table.0.resident.borrow().partition(child)?;
         for index in partition.search(from)?..partition.len() {
             if self.is_done() {

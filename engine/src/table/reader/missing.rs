@@ -22,7 +22,7 @@ const SMALL_BYTES_MAX: usize = 20 << 10;
 #[derive(Clone, Copy, Default)]
 pub(crate) struct MissingBlock {
     pub(super) child: usize,
-    /// The block's place in the partition; `None` for the partition itself.
+    /// The block's position in the partition; `None` for the partition itself.
     pub(super) index: Option<usize>,
     pub(super) section: Section,
 }

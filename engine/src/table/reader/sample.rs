@@ -33,7 +33,7 @@ impl Sampler {
         (first, end): (&[u8], &[u8]),
         offset: u64,
     ) -> Result<Option<(Vec<u8>, u64)>> {
-        // Without its partition, only a rough place of the key is known.
+        // Without its partition, only a rough position of the key is known.
         let target = Target { key: first, sequence: u64::MAX };
         let Some(child) = table.child_of(target) else { return Ok(None) };
         let partition = self.partition(table, child).await?;
@@ -102,8 +102,8 @@ impl Sampler {
         if let Some(block) = table.cache().peek(key) {
             return Ok(block);
         }
-        let place = self.kept.iter().position(|(kept, _)| *kept == key);
-        let block = match place.and_then(|place| self.remove(place)) {
+        let position = self.kept.iter().position(|(kept, _)| *kept == key);
+        let block = match position.and_then(|position| self.remove(position)) {
             Some(block) => block,
             None if is_index => table.read_partition(section).await?.0,
             None => {
@@ -119,8 +119,8 @@ impl Sampler {
         Ok(block)
     }
 
-    fn remove(&mut self, place: usize) -> Option<Block> {
-        let (_, block) = self.kept.remove(place)?;
+    fn remove(&mut self, position: usize) -> Option<Block> {
+        let (_, block) = self.kept.remove(position)?;
         self.kept_bytes -= block.byte_len();
         Some(block)
     }

@@ -24,7 +24,7 @@ const BLOCK_VALUES_MAX: u32 = 1 << 20;
 pub(crate) struct FramedValue {
     pub(in crate::table) reader: Rc<ValueReader>,
     pub(in crate::table) reference: Reference,
-    /// The block with its entry, and the entry's place there.
+    /// The block with its entry, and the entry's index there.
     pub(in crate::table) block: Block,
     pub(in crate::table) entry: usize,
 }

@@ -13,7 +13,7 @@ use std::rc::Rc;
 /// An entry of a table.
 pub(crate) struct RemainsCursor<'a> {
     table: &'a Remains,
-    places: Rc<Vec<BlockHandle>>,
+    handles: Rc<Vec<BlockHandle>>,
     next_block: usize,
     window: FileWindow,
     block: Bytes,
@@ -41,13 +41,13 @@ impl<'a> RemainsCursor<'a> {
     /// The first entry from `start` on, if there is one.
     pub(crate) fn at(
         table: &'a Remains,
-        places: Rc<Vec<BlockHandle>>,
+        handles: Rc<Vec<BlockHandle>>,
         start: &[u8],
     ) -> io::Result<Option<Self>> {
         let mut cursor = Self {
             table,
-            next_block: places.partition_point(|place| place.last_key.as_slice() < start),
-            places,
+            next_block: handles.partition_point(|handle| handle.last_key.as_slice() < start),
+            handles,
             window: FileWindow::default(),
             block: Bytes::new(),
             layout: BlockLayout::default(),
@@ -85,8 +85,8 @@ impl<'a> RemainsCursor<'a> {
     }
 
     fn read_block(&mut self) -> io::Result<bool> {
-        let Some(place) = self.places.get(self.next_block) else { return Ok(false) };
-        let block = self.table.part(&mut self.window, place.section)?.unwrap_or_default();
+        let Some(handle) = self.handles.get(self.next_block) else { return Ok(false) };
+        let block = self.table.part(&mut self.window, handle.section)?.unwrap_or_default();
         self.layout = BlockLayout::of(&block).map_err(|_| self.table.changed())?;
         self.block = block.into();
         (self.next_block, self.next_entry) = (self.next_block + 1, 0);

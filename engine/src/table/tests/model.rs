@@ -91,9 +91,9 @@ async fn check_lookups(table: &Table, entries: &[Entry], probes: &[(Vec<u8>, u64
 async fn check_seeks(table: &Table, entries: &[Entry], probes: &[(Vec<u8>, u64)]) {
     let mut iterator = table.iter(ReadOptions::Scan);
     for (key, at) in probes {
-        let place = (key.clone(), Reverse(*at));
-        let first =
-            entries.partition_point(|entry| (entry.key.clone(), Reverse(entry.sequence)) < place);
+        let position = (key.clone(), Reverse(*at));
+        let first = entries
+            .partition_point(|entry| (entry.key.clone(), Reverse(entry.sequence)) < position);
         iterator.seek(key, *at).await.unwrap();
         assert_eq!(iterator.valid().then(|| owned(iterator.entry())).as_ref(), entries.get(first));
         if iterator.valid() {
@@ -103,8 +103,8 @@ async fn check_seeks(table: &Table, entries: &[Entry], probes: &[(Vec<u8>, u64)]
                 entries.get(first + 1)
             );
         }
-        let behind =
-            entries.partition_point(|entry| (entry.key.clone(), Reverse(entry.sequence)) <= place);
+        let behind = entries
+            .partition_point(|entry| (entry.key.clone(), Reverse(entry.sequence)) <= position);
         let last = behind.checked_sub(1);
         iterator.seek_for_prev(key, *at).await.unwrap();
         assert_eq!(

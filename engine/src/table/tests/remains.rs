@@ -71,9 +71,9 @@ fn damage_costs_only_the_blocks_that_it_touches() {
             assert_eq!(table.tombstones.as_ref().map(Vec::len), Some(usize::from(!is_new)));
             assert!(table.gaps.is_empty());
             assert_eq!(check(whole[..len - 300].to_vec(), &written, "no properties"), all);
-            let places =
+            let offsets =
                 (16..len - 64).step_by(len / 12).chain((len - 1200..len - 64).step_by(150));
-            for at in places {
+            for at in offsets {
                 let what = format!("table {number}, byte {at} of {len}");
                 let mut damaged = whole.clone();
                 damaged[at..at + 16].fill(0);

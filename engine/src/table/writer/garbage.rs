@@ -35,7 +35,7 @@ impl Garbage {
     }
 }
 
-/// One mark for each step of weight. The place within a step is random, so that a pattern in the
+/// One mark for each step of weight. The offset within a step is random, so that a pattern in the
 /// keys does not bias the sample.
 #[derive(Default)]
 struct GarbageSample {

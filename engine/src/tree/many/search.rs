@@ -33,8 +33,8 @@ pub(super) struct TreeKeys<'a> {
 
 /// A key that the memtables do not know.
 struct TableLookup<'a> {
-    /// Its place among the outcomes.
-    place: usize,
+    /// Its index among the outcomes.
+    index: usize,
     view: &'a View,
     family: ColumnFamily,
     key: &'a [u8],
@@ -96,17 +96,17 @@ pub(super) fn search<'a>(
     touch_memtables(gets, views);
     let mut tree_keys = tree_keys.bytes.as_slice();
     let (mut lookups, mut count) = ([const { None }; GROUP], 0);
-    for (place, (get, view)) in gets.iter().zip(views.iter().flatten()).enumerate() {
+    for (index, (get, view)) in gets.iter().zip(views.iter().flatten()).enumerate() {
         let family = get.family;
         let key = tree_keys.split_off(..=get.key.len()).expect("each key was appended");
         match view.memtables().find_map(|memtable| memtable.newest(family, key)) {
-            Some(MemtableResult::Value(value)) => outcomes[place] = Outcome::InMemtable(value),
+            Some(MemtableResult::Value(value)) => outcomes[index] = Outcome::InMemtable(value),
             Some(MemtableResult::Deleted) => {}
             None => {
                 prefetch_all(view.version.family(family));
                 let (hash, has_table, search) = (hash_key(key), false, None);
                 lookups[count] =
-                    Some(TableLookup { place, view, family, key, hash, has_table, search });
+                    Some(TableLookup { index, view, family, key, hash, has_table, search });
                 count += 1;
             }
         }
@@ -127,8 +127,8 @@ fn search_tables<'a>(lookups: &mut TableLookups<'a>, outcomes: &mut [Outcome<'a>
         }
     }
     for lookup in lookups.iter_mut().flatten().filter(|lookup| lookup.has_table) {
-        let TableLookup { place, view, family, key, .. } = *lookup;
-        outcomes[place] = match lookup.finish() {
+        let TableLookup { index, view, family, key, .. } = *lookup;
+        outcomes[index] = match lookup.finish() {
             Ok(value) => value.map_or(Outcome::Absent, Outcome::InTable),
             Err((table, missing)) if missing.is_small() => {
                 let version = &view.version;

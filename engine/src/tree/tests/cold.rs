@@ -185,9 +185,9 @@ fn a_full_cache_takes_the_block_of_a_single_get_at_its_second_miss() {
 /// The reads that a lookup of these keys has left open.
 fn misses(fixture: &Fixture, keys: &[Vec<u8>]) -> Vec<(usize, SmallRead)> {
     let mut reads = Vec::new();
-    get_many(keys.iter().map(|key| Get::new(&fixture.tree, Values, key)), |place, cached| {
+    get_many(keys.iter().map(|key| Get::new(&fixture.tree, Values, key)), |index, cached| {
         if let Cached::Small(miss) = cached {
-            reads.push((place, miss.read(true)));
+            reads.push((index, miss.read(true)));
         }
     });
     reads
@@ -219,8 +219,8 @@ fn a_small_read_goes_through_all_runs_of_its_lookup_without_filters_and_indexes(
         }
         fixture.flush().await;
         let (shared, before) = (SharedReads::default(), host.io_counts().reads);
-        for (place, read) in &reads {
-            assert_eq!(is_present(read, &shared).await, place * 50 < 2000, "{place}");
+        for (index, read) in &reads {
+            assert_eq!(is_present(read, &shared).await, index * 50 < 2000, "{index}");
         }
         assert!(host.io_counts().reads - before > 3 * keys.len() as u64);
     });

@@ -287,8 +287,8 @@ fn overwritten_data_gives_its_room_to_a_flush_and_other_data_does_not() {
             core.load(&mut fixture, all.clone()).await;
             core.reads(&fixture, all.clone()).await;
             for third in 0..6 {
-                let places = third * changed / 3..(third + 1) * changed / 3;
-                core.put(&mut fixture, places.map(|place| place * step % changed));
+                let positions = third * changed / 3..(third + 1) * changed / 3;
+                core.put(&mut fixture, positions.map(|position| position * step % changed));
                 fixture.flush().await;
                 sleep(Duration::from_secs(1)).await;
                 core.assert_bound();

@@ -30,7 +30,7 @@ enum LastWrite {
 }
 
 impl LastWrite {
-    /// From a key's newest entry in one place, and the newest range tombstone over it there.
+    /// From a key's newest entry in one source, and the newest range tombstone over it there.
     fn of(found: Option<Found>, deleted: u64) -> Option<Self> {
         let Some(found) = found else { return (deleted > 0).then_some(Self::Deleted) };
         let is_put = visible(found.clone(), deleted).is_some();
@@ -75,7 +75,7 @@ impl<'a> Drawing<'a> {
         entries: usize,
     ) -> Result<(), Error> {
         let view = self.view();
-        for place in sample.places_up_to(entries) {
+        for position in sample.offsets_up_to(entries) {
             if should_yield() {
                 yield_now().await;
             }
@@ -85,11 +85,11 @@ impl<'a> Drawing<'a> {
             }
             let (entry, file) = if let Some(family) = family {
                 let tables = view.version.family(family).tables().map(|it| (it, room_of(it)));
-                let (handle, offset) = locate(tables, place);
+                let (handle, offset) = locate(tables, position);
                 (self.draw(handle, offset).await?, handle.file())
             } else {
                 let memtables = view.memtables().map(|it| (it, it.entry_bytes()));
-                let (memtable, offset) = locate(memtables, place);
+                let (memtable, offset) = locate(memtables, position);
                 (memtable.key_at(offset), 0)
             };
             // Bytes without an entry are gone already.
@@ -184,13 +184,13 @@ impl<'a> Drawing<'a> {
     }
 }
 
-/// The part that has the byte `place` of parts with these lengths, and the offset in it.
-pub(super) fn locate<T>(parts: impl Iterator<Item = (T, u64)>, mut place: u64) -> (T, u64) {
+/// The part that has the byte `position` of parts with these lengths, and the offset in it.
+pub(super) fn locate<T>(parts: impl Iterator<Item = (T, u64)>, mut position: u64) -> (T, u64) {
     for (part, bytes) in parts {
-        if place < bytes {
-            return (part, place);
+        if position < bytes {
+            return (part, position);
         }
-        place -= bytes;
+        position -= bytes;
     }
-    unreachable!("a place is below the sum of the lengths")
+    unreachable!("a position is below the sum of the lengths")
 }

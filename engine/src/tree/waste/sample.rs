@@ -70,7 +70,7 @@ impl WasteSample {
     }
 
     /// The bytes whose entries make the sample so large: a random one of each equal part, in order.
-    pub(super) fn places_up_to(&self, entries: usize) -> impl Iterator<Item = u64> + use<> {
+    pub(super) fn offsets_up_to(&self, entries: usize) -> impl Iterator<Item = u64> + use<> {
         let (bytes, missing) = (self.bytes, entries.saturating_sub(self.fates.len()) as u64);
         let parts = 0..if bytes == 0 { 0 } else { missing };
         parts.map(move |part| (part * bytes + pinion_runtime::random_u64() % bytes) / missing)

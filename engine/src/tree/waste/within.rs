@@ -80,14 +80,14 @@ impl Waste {
         let families = ColumnFamily::ALL.map(|it| (it, view.version.parts_within(it, range)));
         let bytes_of = |parts: &[TablePart<'_>]| parts.iter().map(|part| part.bytes).sum::<u64>();
         let all = waste.memtables.bytes + families.iter().map(|it| bytes_of(&it.1)).sum::<u64>();
-        let places = |sample: &WasteSample, entries_max: u64| {
+        let offsets = |sample: &WasteSample, entries_max: u64| {
             let entries = match spacing {
                 Some(spacing) => sample.bytes.div_ceil(spacing.max(1)).min(entries_max),
                 None => (sample.bytes * ENTRIES_MAX as u64).div_ceil(all.max(1)),
             };
-            sample.places_up_to(usize::try_from(entries).unwrap_or(ENTRIES_MAX))
+            sample.offsets_up_to(usize::try_from(entries).unwrap_or(ENTRIES_MAX))
         };
-        let in_memtables = places(&waste.memtables, MEMTABLE_ENTRIES_MAX).collect();
+        let in_memtables = offsets(&waste.memtables, MEMTABLE_ENTRIES_MAX).collect();
         let drawn = draw_from_memtables(&view, range, in_memtables).await;
         for (key, sequence) in drawn {
             waste.memtables.fates.push(drawing.fate(&key, sequence, false).await?);
@@ -96,11 +96,11 @@ impl Waste {
         let mut sampler = Sampler::default();
         for (family, parts) in &families {
             let mut sample = WasteSample { bytes: bytes_of(parts), ..WasteSample::default() };
-            for place in places(&sample, TABLE_ENTRIES_MAX) {
+            for position in offsets(&sample, TABLE_ENTRIES_MAX) {
                 if should_stop() {
                     return Ok(None);
                 }
-                let (part, offset) = locate(parts.iter().map(|part| (part, part.bytes)), place);
+                let (part, offset) = locate(parts.iter().map(|part| (part, part.bytes)), position);
                 let TablePart { handle, keys, .. } = part;
                 let entry = sampler.draw(&handle.table, (&keys.start, &keys.end), offset).await?;
                 if let Some((key, sequence)) = entry {
@@ -119,16 +119,16 @@ impl Waste {
 async fn draw_from_memtables(
     view: &View,
     range: &Range<Vec<u8>>,
-    places: Vec<u64>,
+    offsets: Vec<u64>,
 ) -> Vec<(Vec<u8>, u64)> {
     let (mut drawn, mut passed) = (Vec::new(), 0);
     let mut draw = |key: &[u8], sequence, bytes| {
         passed += bytes;
-        while places.get(drawn.len()).is_some_and(|place| *place < passed) {
+        while offsets.get(drawn.len()).is_some_and(|offset| *offset < passed) {
             drawn.push((key.to_vec(), sequence));
         }
     };
-    if !places.is_empty() {
+    if !offsets.is_empty() {
         walk(view, range, &mut draw).await;
     }
     drawn

@@ -163,8 +163,8 @@ impl Operations {
     }
 
     fn cancel_poll(&mut self, id: Id) {
-        if matches!(self.open.get(id.key), Some((OperationKind::Poll, number, _)) if *number == id.number)
-        {
+        let open = self.open.get(id.key);
+        if matches!(open, Some((OperationKind::Poll, number, _)) if *number == id.number) {
             let cancel = opcode::AsyncCancel::new(TAG | id.key as u64);
             self.begin(OperationKind::Other, cancel.build(), Taker::Callback(Box::new(drop)));
         }

@@ -69,7 +69,7 @@ pub(in crate::table) fn values_after(
     (start < end).then(|| Section::between(start, end))
 }
 
-/// The place before all versions of a key.
+/// The position before all versions of a key.
 pub(super) fn first_of(key: &[u8]) -> Target<'_> {
     Target { key, sequence: u64::MAX }
 }

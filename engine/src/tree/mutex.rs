@@ -1,23 +1,23 @@
-//! Taking turns: one task at a time does what must not be done twice at once.
+//! An asynchronous mutex for the tasks of one core.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// A right that one task of the core has at a time. Who waits is served in order.
+/// A mutex without data. Waiters are woken in the order of their arrival.
 #[derive(Default)]
 pub(crate) struct TaskMutex {
     taken: Cell<bool>,
     waiting: RefCell<VecDeque<Waker>>,
 }
 
-/// The right, until it is dropped.
+/// Holds the mutex until it is dropped.
 pub(crate) struct TaskMutexGuard(Rc<TaskMutex>);
 
 impl TaskMutex {
-    /// Waits for the turn.
-    pub(crate) async fn take(self: &Rc<Self>) -> TaskMutexGuard {
+    /// Waits until the mutex is free, and takes it.
+    pub(crate) async fn lock(self: &Rc<Self>) -> TaskMutexGuard {
         std::future::poll_fn(|cx| {
             if self.taken.replace(true) {
                 // Bounded by the tasks that exist; each waits with the waker of its last poll.
@@ -35,7 +35,7 @@ impl Drop for TaskMutexGuard {
     fn drop(&mut self) {
         self.0.taken.set(false);
         // All are woken and the first to come takes it: one that is gone would otherwise lose the
-        // turn for all.
+        // mutex for all.
         let waiting = self.0.waiting.take();
         waiting.into_iter().for_each(Waker::wake);
     }
