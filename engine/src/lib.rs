@@ -22,15 +22,14 @@ pub mod tree;
 pub mod volume;
 
 pub use compaction::CompactionStep;
-pub use engine::Reclaimed;
 pub use engine::{
-    Engine, EngineOptions, ExaminedRegion, ExaminedStore, IncomingSnapshot, NewTree, Opening,
-    PackedRegion, RecoveredRegion, RegionSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotDescription,
-    SnapshotFile, StagedMerge, Statistics, core_directory, cores_directory, examine,
-    regions_directory, remove_strays,
+    Engine, EngineOptions, Evidence, ExaminedRegion, ExaminedStore, FileWatch, IncomingSnapshot,
+    Leftovers, Mending, NewTree, Opening, PackedRegion, ReadEntry, Reclaimed, RecoveredRegion,
+    RegionSnapshot, RegionSurvey, SNAPSHOT_CHUNK_BYTES_MAX, Scrubbed, SetAside, Slowed,
+    SnapshotDescription, SnapshotFile, StagedMerge, Statistics, Stop, TableScrub, Unexplained,
+    Unflushed, WriterPlace, core_directory, cores_directory, examine, regions_directory,
+    remove_strays,
 };
-pub use engine::{Evidence, Leftovers, ReadEntry, RegionSurvey, SetAside, Unexplained, Unflushed};
-pub use engine::{FileWatch, Mending, Scrubbed, Slowed, Stop, TableScrub, WriterPlace};
 pub use error::{Error, Result};
 pub use memtable::index_inserts;
 pub use patience::{Patience, WaitingStep};

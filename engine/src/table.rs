@@ -45,8 +45,7 @@ pub(crate) use self::hash::fold;
 pub use self::hash::hash_key;
 pub use self::iterator::{ReadOptions, TableIterator};
 pub use self::meta::{EntryKind, EntryRef, Found, Lookup, RangeTombstone, TableId, TableMeta};
-pub use self::reader::{Hole, SharedReads};
-pub use self::reader::{Table, Verified};
+pub use self::reader::{Hole, SharedReads, Table, Verified};
 pub use self::value::Value;
 pub use self::writer::{TableOptions, TableWriter};
 

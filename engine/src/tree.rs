@@ -50,8 +50,7 @@ mod watch;
 pub use self::cold::{HeldBlocks, Miss, Probe, SmallRead};
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
 pub use self::iterator::{IterOptions, TreeIterator};
-pub use self::many::{Cached, get_many};
-pub use self::many::{Get, get_many_cached, touch_gets, touch_writes};
+pub use self::many::{Cached, Get, get_many, touch_gets};
 pub use self::mend::MendedView;
 pub use self::options::TreeOptions;
 pub use self::snapshot::TreeSnapshot;
@@ -272,9 +271,6 @@ impl Tree {
             self.rotate();
         }
     }
-
-    /// A hint that these batches are written next. It does nothing: a write searches nothing.
-    pub fn touch_batches(&self, _batches: &[BatchView<'_>]) {}
 
     /// An iterator over the keys of a family in `[start, end)`, stored keys, as they are now. An
     /// empty `end` is the family's end. It may leave out values that are

@@ -63,10 +63,9 @@ pub use pipeline::pipeline;
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
 pub use sync::{Notify, Semaphore, SemaphorePermit};
-pub use task::ShortSteps;
 pub use task::{
-    JoinHandle, Lane, TimeSlice, after_ready_tasks, is_overdue, should_yield, spawn, spawn_in,
-    yield_now,
+    JoinHandle, Lane, ShortSteps, TimeSlice, after_ready_tasks, is_overdue, should_yield, spawn,
+    spawn_in, yield_now,
 };
 pub use time::{Instant, now, pause, processor_time, sleep, wall_clock};
 pub use watch::Watch;

@@ -38,16 +38,11 @@ pub async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// The first address of each of these names, in their order. A host that several of them have is
-/// looked up once.
+/// All addresses of each of these names, in their order. A host that several of them have is looked
+/// up once.
 ///
 /// # Errors
 /// Those of [`resolve`], for the first name that has one.
-pub async fn resolve_all(names: &[String]) -> io::Result<Vec<SocketAddr>> {
-    Ok(resolve_each(names).await?.iter().filter_map(|found| found.first().copied()).collect())
-}
-
-/// The same with all addresses of each name.
 pub async fn resolve_each(names: &[String]) -> io::Result<Vec<Vec<SocketAddr>>> {
     fn parts(name: &str) -> Option<(&str, u16)> {
         let (host, port) = name.rsplit_once(':')?;

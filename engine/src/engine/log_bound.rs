@@ -11,13 +11,8 @@ use std::rc::Rc;
 
 impl Engine {
     /// Waits until the log is over its bound, or is held by a small region, because of entries that
-    /// are flushed; gives the region whose log is to be compacted. `None` when the engine closes.
-    pub async fn log_past_bound(&self) -> Option<RegionId> {
-        self.logs_past_bound().await.first().copied()
-    }
-
-    /// The same with all such regions, the one with the oldest entry first. The list is empty when
-    /// the engine closes.
+    /// are flushed. Returns the regions whose logs are to be compacted, the one with the oldest
+    /// entry first. The list is empty when the engine closes.
     pub async fn logs_past_bound(&self) -> Vec<RegionId> {
         while !self.0.closing.get() {
             let mut holders = self.0.log.holders();

@@ -305,7 +305,7 @@ fn a_small_region_that_holds_the_oldest_segment_is_flushed_before_the_log_reache
         engine.log().remove_stream(LARGE);
         engine.after_writes();
         assert_eq!(engine.log().small_holder(), Some(FIRST));
-        assert_eq!(engine.log_past_bound().await, Some(FIRST));
+        assert_eq!(engine.logs_past_bound().await.first(), Some(&FIRST));
         let (applied, term) = engine.tree(FIRST).unwrap().applied();
         engine.compact_log(FIRST, applied, term, new_tree(FIRST).meta);
         pinion_runtime::sleep(std::time::Duration::from_secs(1)).await;

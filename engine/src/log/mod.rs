@@ -407,18 +407,6 @@ impl Log {
         self.reclaim();
     }
 
-    /// The stream whose entries are the oldest that are needed, with the bytes of log from there
-    /// on.
-    pub fn oldest_unreleased(&self) -> Option<(RegionId, u64)> {
-        let state = self.0.state.borrow();
-        let (stream, group) = state
-            .streams
-            .iter()
-            .filter_map(|(id, stream)| Some((*id, stream.oldest_entry_group()?)))
-            .min_by_key(|(id, group)| (*group, *id))?;
-        Some((stream, self.0.segments.borrow().bytes_from(group)))
-    }
-
     /// Bytes of memory of the cached entries: within `LogConfig::cache_bytes`, but for those that
     /// are not applied or not durable yet.
     pub fn cached_bytes(&self) -> usize {

@@ -3,7 +3,7 @@
 //! A segment may go when nothing in it is needed. What is small and needed (hard states,
 //! compactions, adoptions, edits, a few entries) is written again with the sequence that it has,
 //! synced, and then the segment goes. Many entries that are needed pin it: their tree is to be
-//! flushed and their stream compacted (`oldest_unreleased`, `small_holder`).
+//! flushed and their stream compacted (`holders`, `small_holder`).
 
 use super::format::{GROUP_HEADER, Record};
 use super::slots::{RecordLocation, Slot};

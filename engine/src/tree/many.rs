@@ -8,14 +8,13 @@ mod search;
 
 use self::search::{Outcome, TreeKeys, search};
 use super::{Miss, Tree, View};
-use crate::batch::BatchView;
 use crate::cache::{BlockCache, RowKey, Rows};
 use crate::memtable::{GROUP, Memtable};
 use pinion_runtime::prefetch_all;
 use pinion_types::ColumnFamily;
 use std::cell::Ref;
 
-/// A key to look up with [`get_many_cached`].
+/// A key to look up with [`get_many`].
 #[derive(Clone, Copy)]
 pub struct Get<'a> {
     tree: &'a Tree,
@@ -43,22 +42,11 @@ pub enum Cached<'a> {
 }
 
 /// Looks up keys of any trees, several times as fast as one by one. Calls `each` for every key, in
-/// order, with its position and with what [`Tree::get_cached`] returns for it. The row cache may
-/// also know a value whose block is no longer cached.
+/// order, with its position and with its value or the read that it needs. The row cache may also
+/// know a value whose block is no longer cached.
 ///
 /// # Panics
 /// `each` may read trees. If it writes to one, that may panic.
-pub fn get_many_cached<'a>(
-    gets: impl IntoIterator<Item = Get<'a>>,
-    mut each: impl FnMut(usize, Option<Option<&[u8]>>),
-) {
-    get_many(gets, |position, cached| match cached {
-        Cached::Known(value) => each(position, Some(value)),
-        Cached::Small(_) | Cached::Large => each(position, None),
-    });
-}
-
-/// The same, and says what has to be read.
 pub fn get_many<'a>(
     gets: impl IntoIterator<Item = Get<'a>>,
     mut each: impl FnMut(usize, Cached<'_>),
@@ -71,9 +59,6 @@ pub fn get_many<'a>(
         });
     });
 }
-
-/// A hint that these batches are written next. It does nothing: a write searches nothing.
-pub fn touch_writes<'a>(_writes: impl IntoIterator<Item = (&'a Tree, BatchView<'a>)>) {}
 
 /// Prefetches what [`Tree::get_cached`] of these keys looks at in the newest memtables.
 pub fn touch_gets<'a>(gets: impl IntoIterator<Item = Get<'a>>) {

@@ -17,7 +17,7 @@ mod usage;
 mod warm;
 
 use super::{
-    EditSink, Get, IterOptions, Tree, TreeEnv, TreeIterator, TreeOptions, get_many_cached,
+    Cached, EditSink, Get, IterOptions, Tree, TreeEnv, TreeIterator, TreeOptions, get_many,
 };
 use crate::Error;
 use crate::batch::WriteBatch;
@@ -188,4 +188,15 @@ fn key(number: u64) -> Vec<u8> {
 async fn waste_of(tree: &Tree) -> super::Waste {
     let occasion = super::Occasion { activity: super::Activity::Calm, has_ebbed: true };
     super::Waste::of(tree, occasion, &|| false).await.unwrap().unwrap()
+}
+
+/// Calls `each` with the value of every key, or with `None` if it would have to be read.
+fn get_many_cached<'a>(
+    gets: impl IntoIterator<Item = Get<'a>>,
+    mut each: impl FnMut(usize, Option<Option<&[u8]>>),
+) {
+    get_many(gets, |position, cached| match cached {
+        Cached::Known(value) => each(position, Some(value)),
+        Cached::Small(_) | Cached::Large => each(position, None),
+    });
 }

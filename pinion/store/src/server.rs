@@ -36,6 +36,5 @@ mod status;
 mod temporary;
 mod topology;
 
-pub use run::Process;
-pub use run::{found, run, run_with_reloads};
+pub use run::{Process, found, run, run_with_reloads};
 pub use temporary::TemporaryStore;

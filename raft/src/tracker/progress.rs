@@ -159,11 +159,6 @@ impl Progress {
         self.append_paused || self.state == ProgressState::Snapshot
     }
 
-    /// The number of messages in flight.
-    pub fn inflight_messages(&self) -> usize {
-        self.inflights.len()
-    }
-
     /// `last` is the last entry of the leader's log.
     #[inline]
     pub(crate) fn check_invariants(&self, last: LogIndex) {

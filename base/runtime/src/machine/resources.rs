@@ -46,12 +46,6 @@ pub fn processor_quota_millis() -> Option<usize> {
     Cgroups::own().processor_quota_millis()
 }
 
-/// Returns the free memory of the C library's allocator to the operating system. Takes some
-/// milliseconds at most. It has no effect on another global allocator, such as mimalloc.
-pub fn release_freed_memory() {
-    memory::release_freed();
-}
-
 /// The processors that this process may run on; none where the system does not tell.
 pub fn allowed_processors() -> Vec<usize> {
     process::allowed_processors().unwrap_or_default()

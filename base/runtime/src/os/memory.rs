@@ -8,12 +8,3 @@ pub(crate) fn available_bytes() -> u64 {
     let installed = machine.totalram.saturating_mul(u64::from(machine.mem_unit.max(1)));
     Cgroups::own().memory_bytes().map_or(installed, |limit| limit.min(installed))
 }
-
-/// Returns the free memory of the C library's allocator to the operating system.
-pub(crate) fn release_freed() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: the allocator releases only what nobody uses, and any thread may ask for it.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}

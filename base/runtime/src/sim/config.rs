@@ -32,8 +32,6 @@ pub struct Config {
     pub crash: CrashOdds,
     /// Virtual time after which the run is given up, with a panic; one day by default.
     pub time_max: Duration,
-    /// How many of the last events are kept as text; none by default. It costs most of the speed.
-    pub trace_lines_max: usize,
 }
 
 impl Config {
@@ -51,7 +49,6 @@ impl Config {
             connect_timeout: Duration::from_secs(10),
             crash: CrashOdds::default(),
             time_max: Duration::from_hours(24),
-            trace_lines_max: 0,
         }
     }
 }
@@ -86,15 +83,4 @@ impl Default for CrashOdds {
     }
 }
 
-impl CrashOdds {
-    /// All that was not synced is lost.
-    pub fn lose_everything() -> Self {
-        Self {
-            lost_percent: 100,
-            torn_percent: 0,
-            length_lost_percent: 100,
-            entry_lost_percent: 100,
-            in_flight_lost_percent: 100,
-        }
-    }
-}
+impl CrashOdds {}

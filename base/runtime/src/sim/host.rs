@@ -161,21 +161,6 @@ impl Host {
         CoreHandle(handle)
     }
 
-    /// Starts `cores` cores, as [`crate::machine::run`] does on a real backend.
-    pub fn spawn_cores<T, F, G>(&self, cores: u16, main: G) -> Vec<CoreHandle<T>>
-    where
-        T: 'static,
-        F: Future<Output = T> + 'static,
-        G: FnOnce(CoreId) -> F + Clone + 'static,
-    {
-        (0..cores)
-            .map(|core| {
-                let main = main.clone();
-                self.spawn_core(CoreId(core), async move { main(CoreId(core)).await })
-            })
-            .collect()
-    }
-
     /// Whether its power is on and its process lives.
     pub fn is_up(&self) -> bool {
         self.node.power() == Power::Up

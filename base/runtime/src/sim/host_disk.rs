@@ -81,12 +81,7 @@ impl Host {
 
     /// A planted bug: synchronous writes (O_DSYNC) complete before they are durable.
     pub fn ignore_data_sync(&self, ignore: bool) {
-        self.node.disk.set_lies(Some(ignore), None);
-    }
-
-    /// A planted bug: syncs of files and directories do nothing.
-    pub fn ignore_sync(&self, ignore: bool) {
-        self.node.disk.set_lies(None, Some(ignore));
+        self.node.disk.ignore_data_sync(ignore);
     }
 
     /// Its files with their lengths, sorted by path.

@@ -190,11 +190,6 @@ impl Simulation {
         self.world.trace.events()
     }
 
-    /// The last events as text, at most [`Config::trace_lines_max`].
-    pub fn trace_lines(&self) -> Vec<String> {
-        self.world.trace.lines()
-    }
-
     /// A random number from the seed, for the test's own choices.
     pub fn random_u64(&self) -> u64 {
         self.world.numbers.next()

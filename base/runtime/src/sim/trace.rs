@@ -1,8 +1,7 @@
-//! What happened, as a hash that two runs can compare, and on demand as text.
+//! What happened, as a hash that two runs can compare.
 
 use super::random::mix;
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::cell::Cell;
 
 /// What an event was.
 #[derive(Clone, Copy, Debug)]
@@ -24,19 +23,14 @@ pub(super) enum EventKind {
     Fault,
 }
 
-/// The running hash of all events; the last of them as text.
+/// The running hash of all events.
+#[derive(Default)]
 pub(super) struct Trace {
     hash: Cell<u64>,
     events: Cell<u64>,
-    lines_max: usize,
-    lines: RefCell<VecDeque<String>>,
 }
 
 impl Trace {
-    pub(super) fn new(lines_max: usize) -> Self {
-        Self { hash: Cell::new(0), events: Cell::new(0), lines_max, lines: RefCell::default() }
-    }
-
     /// An event at virtual time `now`. What the numbers mean is the event's business.
     pub(super) fn event(&self, now: u64, kind: EventKind, numbers: [u64; 3]) {
         let mut hash = self.hash.get() ^ now;
@@ -45,24 +39,6 @@ impl Trace {
         }
         self.hash.set(hash);
         self.events.set(self.events.get() + 1);
-        if self.lines_max > 0 {
-            self.line(now, &format!("{kind:?} {:x} {:x} {:x}", numbers[0], numbers[1], numbers[2]));
-        }
-    }
-
-    /// Text alone, for whoever reads: the hash has it in numbers.
-    pub(super) fn note(&self, now: u64, text: impl FnOnce() -> String) {
-        if self.lines_max > 0 {
-            self.line(now, &text());
-        }
-    }
-
-    fn line(&self, now: u64, text: &str) {
-        let mut lines = self.lines.borrow_mut();
-        if lines.len() == self.lines_max {
-            lines.pop_front();
-        }
-        lines.push_back(format!("{:>6}.{:09} {text}", now / 1_000_000_000, now % 1_000_000_000));
     }
 
     pub(super) fn hash(&self) -> u64 {
@@ -71,10 +47,6 @@ impl Trace {
 
     pub(super) fn events(&self) -> u64 {
         self.events.get()
-    }
-
-    pub(super) fn lines(&self) -> Vec<String> {
-        self.lines.borrow().iter().cloned().collect()
     }
 }
 

@@ -114,7 +114,7 @@ impl World {
     pub(super) fn new(config: Config) -> Rc<Self> {
         let seed = config.seed;
         Rc::new(Self {
-            trace: Trace::new(config.trace_lines_max),
+            trace: Trace::default(),
             tasks: Tasks::new(),
             network: Network::new(seed),
             numbers: Random::new(seed, 1),

@@ -10,7 +10,7 @@ async fn with_regions(count: u64, options: EngineOptions) -> Engine {
     engine.bootstrap(Bytes::from_static(b"identity"), trees).await.unwrap();
     let owner = engine.clone();
     pinion_runtime::spawn(async move {
-        while let Some(id) = owner.log_past_bound().await {
+        while let Some(id) = owner.logs_past_bound().await.first().copied() {
             compact(&owner, id);
         }
     });

@@ -70,7 +70,6 @@ pub(super) struct Faults {
     pub(super) failing_syncs: Vec<Failing>,
     pub(super) power_cut_at: Option<u64>,
     pub(super) ignores_data_sync: bool,
-    pub(super) ignores_sync: bool,
     pub(super) latency: Range<Duration>,
 }
 
@@ -81,7 +80,6 @@ impl Faults {
             failing_syncs: Vec::new(),
             power_cut_at: None,
             ignores_data_sync: false,
-            ignores_sync: false,
             latency,
         }
     }

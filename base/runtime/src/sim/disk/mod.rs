@@ -106,7 +106,6 @@ impl Disk {
         let fault = faults.strike(number, operation.takes_space(&self.contents.borrow()), sync);
         let [what, digest] = operation.trace();
         world.event(EventKind::Submit, [self.host as u64, what, digest]);
-        world.trace.note(world.now(), || format!("  {operation}"));
         if faults.power_cut_at.is_some_and(|at| number >= at) {
             world.schedule_after(0, Event::PowerCut { host: self.host });
         }
@@ -313,10 +312,8 @@ impl Disk {
         self.faults.borrow_mut().latency = latency;
     }
 
-    pub(super) fn set_lies(&self, data_sync: Option<bool>, sync: Option<bool>) {
-        let mut faults = self.faults.borrow_mut();
-        faults.ignores_data_sync = data_sync.unwrap_or(faults.ignores_data_sync);
-        faults.ignores_sync = sync.unwrap_or(faults.ignores_sync);
+    pub(super) fn ignore_data_sync(&self, ignore: bool) {
+        self.faults.borrow_mut().ignores_data_sync = ignore;
     }
 
     pub(super) fn set_budget(&self, bytes: Option<u64>) {

@@ -51,7 +51,7 @@ impl Operation {
     pub(super) fn begin(&mut self, sequence: u64, faults: &Faults) {
         match self {
             Self::SyncData { upto, .. } | Self::SyncDir { upto, .. } => {
-                *upto = if faults.ignores_sync { 0 } else { sequence };
+                *upto = sequence;
             }
             Self::Write { durable, .. } => *durable &= !faults.ignores_data_sync,
             _ => {}
@@ -153,39 +153,6 @@ impl Operation {
 }
 
 /// For the trace's text: without the data.
-impl std::fmt::Display for Operation {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Open { path, create, create_new, truncate } => {
-                write!(
-                    f,
-                    "open {} create={create} new={create_new} truncate={truncate}",
-                    path.display()
-                )
-            }
-            Self::Read { file, first, count } => write!(f, "read #{file} blocks {first}+{count}"),
-            Self::Write { file, first, data, durable } => {
-                write!(f, "write #{file} blocks {first}+{} durable={durable}", data.len() / BLOCK)
-            }
-            Self::SyncData { file, upto } => write!(f, "sync #{file} up to {upto}"),
-            Self::Length { file } => write!(f, "length of #{file}"),
-            Self::SetLength { file, len } => write!(f, "set length of #{file} to {len}"),
-            Self::Allocate { file, len } => write!(f, "allocate {len} for #{file}"),
-            Self::ReadDir { path } => write!(f, "list {}", path.display()),
-            Self::CreateDirAll { path } => write!(f, "make {}", path.display()),
-            Self::Rename { from, to } => write!(f, "rename {} to {}", from.display(), to.display()),
-            Self::HardLink { from, to } => write!(f, "link {} as {}", from.display(), to.display()),
-            Self::RemoveFile { path } => write!(f, "remove {}", path.display()),
-            Self::RemoveDirAll { path } => write!(f, "remove all of {}", path.display()),
-            Self::Exists { path } => write!(f, "look for {}", path.display()),
-            Self::SyncDir { path, upto } => write!(f, "sync {} up to {upto}", path.display()),
-            Self::Available => write!(f, "ask for room"),
-            Self::Lock { path } => write!(f, "lock {}", path.display()),
-            Self::Stat { paths } => write!(f, "look up {} names", paths.len()),
-        }
-    }
-}
-
 impl Contents {
     /// Does an operation, or fails it.
     pub(super) fn apply(
