@@ -47,7 +47,7 @@ use std::future::Future;
 use std::rc::Rc;
 
 /// The least budget in bytes: below it, a single reader could hold everything.
-pub const BUDGET_MIN: usize = 256 << 10;
+pub(crate) const BUDGET_MIN: usize = 256 << 10;
 /// With so many reads under way, further ones take only their own block. This bounds their memory.
 const FILLING_READS_MAX: usize = 32;
 /// Windows that are read before they are needed take one part in so many of the budget at most.
@@ -95,7 +95,7 @@ pub struct BlockCache {
 }
 
 impl BlockCache {
-    /// An empty cache of `budget_bytes` bytes, or of [`BUDGET_MIN`] when that is more.
+    /// An empty cache of `budget_bytes` bytes, or of `BUDGET_MIN` when that is more.
     pub fn new(budget_bytes: usize) -> Rc<Self> {
         Rc::new(Self {
             state: RefCell::new(CacheState::new(budget_bytes.max(BUDGET_MIN))),

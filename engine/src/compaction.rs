@@ -46,7 +46,7 @@ use std::rc::Rc;
 
 /// What a step of compaction did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CompactionStep {
+pub(crate) enum CompactionStep {
     /// There is nothing to compact.
     Idle,
     /// A part of a compaction was done: so many bytes of keys and values were read.
@@ -122,7 +122,7 @@ impl Tree {
     ///
     /// # Errors
     /// As [`compact_once`](Self::compact_once).
-    pub async fn compact_step(&self, budget: u64) -> Result<CompactionStep, Error> {
+    pub(crate) async fn compact_step(&self, budget: u64) -> Result<CompactionStep, Error> {
         self.compact_step_of_core(budget, false).await
     }
 

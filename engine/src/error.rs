@@ -303,7 +303,7 @@ impl Error {
     }
 
     /// Bytes of `file` make no sense.
-    pub fn corrupt(file: &Path, offset: u64, what: &'static str) -> Self {
+    pub(crate) fn corrupt(file: &Path, offset: u64, what: &'static str) -> Self {
         Self::Corrupt { file: file.to_owned(), offset, what }
     }
 

@@ -21,14 +21,12 @@ mod tombstones;
 pub mod tree;
 pub mod volume;
 
-pub use compaction::CompactionStep;
 pub use engine::{
     Engine, EngineOptions, Evidence, ExaminedRegion, ExaminedStore, FileWatch, IncomingSnapshot,
     Leftovers, Mending, NewTree, Opening, PackedRegion, ReadEntry, Reclaimed, RecoveredRegion,
-    RegionSnapshot, RegionSurvey, SNAPSHOT_CHUNK_BYTES_MAX, Scrubbed, SetAside, Slowed,
-    SnapshotDescription, SnapshotFile, StagedMerge, Statistics, Stop, TableScrub, Unexplained,
-    Unflushed, WriterPlace, core_directory, cores_directory, examine, regions_directory,
-    remove_strays,
+    RegionSnapshot, RegionSurvey, Scrubbed, SetAside, Slowed, SnapshotDescription, SnapshotFile,
+    StagedMerge, Statistics, Stop, TableScrub, Unexplained, Unflushed, WriterPlace, core_directory,
+    cores_directory, examine, regions_directory,
 };
 pub use error::{Error, Result};
 pub use memtable::index_inserts;

@@ -118,7 +118,7 @@ impl TableRef {
 }
 
 /// The name of the file with this number.
-pub fn table_file_name(file: u64) -> String {
+pub(crate) fn table_file_name(file: u64) -> String {
     format!("{file:010}.sst")
 }
 

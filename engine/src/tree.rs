@@ -337,20 +337,20 @@ impl Tree {
     }
 
     /// Whether a memtable is full or waits to be flushed.
-    pub fn wants_flush(&self) -> bool {
+    pub(crate) fn wants_flush(&self) -> bool {
         let view = self.0.view.borrow();
         !view.rotated.is_empty()
             || view.active.allocated_bytes() >= self.0.env.options.memtable_bytes
     }
 
-    /// Whether the last [look](Self::look_for_damage) has found damage.
+    /// Whether the last `look_for_damage` has found damage.
     pub fn is_damaged(&self) -> bool {
         self.0.is_damaged.get()
     }
 
     /// Whether a table is damaged or missing, as far as it was read. Then the tree is not compacted
     /// any more, and reads of the keys that are concerned are errors.
-    pub fn look_for_damage(&self) -> bool {
+    pub(crate) fn look_for_damage(&self) -> bool {
         let version = self.0.view.borrow().version.clone();
         let is_damaged = version.tables().any(|table| table.table.is_damaged());
         self.0.is_damaged.set(is_damaged);

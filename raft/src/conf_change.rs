@@ -131,7 +131,7 @@ impl ConfChange {
     }
 
     /// Whether it leaves a joint configuration.
-    pub fn leaves_joint(&self) -> bool {
+    pub(crate) fn leaves_joint(&self) -> bool {
         self.transition == ConfChangeTransition::Auto && self.changes.is_empty()
     }
 
@@ -140,7 +140,7 @@ impl ConfChange {
     ///
     /// In automatic mode a change of one peer is simple. Whether it really changes only one voter
     /// is checked when it is applied.
-    pub fn enters_joint(&self) -> Option<bool> {
+    pub(crate) fn enters_joint(&self) -> Option<bool> {
         if self.transition == ConfChangeTransition::Auto && self.changes.len() <= 1 {
             return None;
         }

@@ -68,7 +68,7 @@ pub struct Config {
     /// `max_size_per_message`. etcd: `MaxCommittedSizePerReady`.
     pub max_committed_size_per_ready: u64,
     /// Bytes of payload that a leader accepts before they are committed. Above this it drops
-    /// proposals. An empty entry counts [`crate::Entry::OVERHEAD_BYTES`], except the first entry of
+    /// proposals. An empty entry counts `Entry::OVERHEAD_BYTES`, except the first entry of
     /// a term. Default 64 MiB. Too small: it limits the throughput per round trip. Too large:
     /// memory when there is no quorum. 0: no limit. etcd: `MaxUncommittedEntriesSize`, which does
     /// not count empty entries.

@@ -50,7 +50,7 @@ pub struct Entry {
 
 impl Entry {
     /// Bytes that an entry is taken to need beside its data, wherever a limit counts bytes.
-    pub const OVERHEAD_BYTES: u64 = 12;
+    pub(crate) const OVERHEAD_BYTES: u64 = 12;
 
     /// The size that the limits on messages and on applied batches count.
     pub fn size_bytes(&self) -> u64 {
@@ -58,7 +58,7 @@ impl Entry {
     }
 
     /// The size that the limit on bytes in flight counts: an empty entry costs nothing.
-    pub fn payload_bytes(&self) -> u64 {
+    pub(crate) fn payload_bytes(&self) -> u64 {
         // A length always fits: usize is at most 64 bits wide on every target.
         u64::try_from(self.data.len()).unwrap_or(u64::MAX)
     }
@@ -242,7 +242,7 @@ impl MessageKind {
     }
 
     /// Whether the message goes between a node and its own storage, and never over the network.
-    pub fn is_storage(self) -> bool {
+    pub(crate) fn is_storage(self) -> bool {
         matches!(
             self,
             Self::StorageAppend

@@ -4,11 +4,6 @@ use pinion_types::{LogIndex, PeerId, Term};
 
 use crate::{Entry, Message, RaftError, RawNode, Storage};
 
-/// The election timeout in force, in ticks.
-pub fn randomized_election_timeout<S: Storage>(node: &RawNode<S>) -> usize {
-    node.raft().randomized_election_timeout
-}
-
 /// Replaces the election timeout until the node's next change of role.
 pub fn set_randomized_election_timeout<S: Storage>(node: &mut RawNode<S>, ticks: usize) {
     node.raft_mut().randomized_election_timeout = ticks;
@@ -49,11 +44,6 @@ pub fn become_follower<S: Storage>(node: &mut RawNode<S>, term: Term, leader: Pe
 /// Makes the node a candidate.
 pub fn become_candidate<S: Storage>(node: &mut RawNode<S>) {
     node.raft_mut().become_candidate();
-}
-
-/// Makes the node a pre-candidate.
-pub fn become_pre_candidate<S: Storage>(node: &mut RawNode<S>) {
-    node.raft_mut().become_pre_candidate();
 }
 
 /// Makes the node a leader.

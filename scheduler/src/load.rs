@@ -18,7 +18,7 @@ pub mod tracker;
 use pinion_types::RegionId;
 
 /// The load that one core can carry.
-pub const CORE_US: u64 = 1_000_000;
+pub(crate) const CORE_US: u64 = 1_000_000;
 
 /// What a replica or a region does in a second, averaged with a half-life of 2 s.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

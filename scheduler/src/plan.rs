@@ -33,7 +33,7 @@ mod targets;
 pub use explain::Explanation;
 pub use foresee::Change;
 pub(crate) use scatter::Groups;
-pub use scatter::{SCATTER_REGIONS_MAX, ScatterError, Share, Spread};
+pub use scatter::{ScatterError, Share, Spread};
 pub use targets::Rejection;
 
 use crate::rules::Wanted;

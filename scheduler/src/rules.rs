@@ -175,7 +175,7 @@ impl ClusterView {
     }
 
     /// The rule that a region follows.
-    pub fn rule_of(&self, region: RegionId) -> Option<&Rule> {
+    pub(crate) fn rule_of(&self, region: RegionId) -> Option<&Rule> {
         self.rules.get(self.wanted(region).rule?)
     }
 

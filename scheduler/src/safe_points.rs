@@ -11,7 +11,7 @@ use pinion_types::Timestamp;
 use std::collections::BTreeMap;
 
 /// The longest name of a barrier's owner, in bytes.
-pub const OWNER_BYTES_MAX: usize = 256;
+pub(crate) const OWNER_BYTES_MAX: usize = 256;
 
 /// Keeps the versions that are visible at a timestamp, for as long as its owner renews it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ pub(crate) const CORRECTION_SHARE: i64 = 10;
 
 /// Milliseconds since the Unix epoch, as monotonic time goes on.
 #[derive(Clone, Debug)]
-pub struct SteadyClock {
+pub(crate) struct SteadyClock {
     /// When the clock showed `base_us`.
     base: Duration,
     base_us: i64,
@@ -25,17 +25,17 @@ pub struct SteadyClock {
 
 impl SteadyClock {
     /// A clock that shows `ms` at `now`.
-    pub fn new(ms: u64, now: Duration) -> Self {
+    pub(crate) fn new(ms: u64, now: Duration) -> Self {
         Self { base: now, base_us: signed(ms).saturating_mul(1000), offset_us: 0 }
     }
 
     /// What the clock shows, in milliseconds since the Unix epoch.
-    pub fn ms(&self, now: Duration) -> u64 {
+    pub(crate) fn ms(&self, now: Duration) -> u64 {
         u64::try_from(self.us(now) / 1000).unwrap_or_default()
     }
 
     /// Draws the clock towards a time, from now on.
-    pub fn approach(&mut self, ms: u64, now: Duration) {
+    pub(crate) fn approach(&mut self, ms: u64, now: Duration) {
         let base_us = self.us(now);
         let offset_us = signed(ms).saturating_mul(1000).saturating_sub(base_us);
         *self = Self { base: now, base_us, offset_us };

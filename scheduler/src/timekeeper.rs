@@ -17,10 +17,10 @@ mod tests;
 pub const JUMP_MS_MIN: u64 = 30_000;
 
 /// How long the clocks have to stay far ahead until the oracle follows.
-pub const CONFIRMATION: Duration = Duration::from_mins(1);
+pub(crate) const CONFIRMATION: Duration = Duration::from_mins(1);
 
 /// The most jumps that are remembered.
-pub const JUMPS_MAX: usize = 4;
+pub(crate) const JUMPS_MAX: usize = 4;
 
 /// How long a jump is remembered, in uptime: a day.
 const JUMP_KEPT_MS: u64 = 86_400_000;

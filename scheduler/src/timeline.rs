@@ -15,7 +15,7 @@
 use crate::steady_clock::CORRECTION_SHARE;
 
 /// The most marks of a timeline. A change of the oracle adds about four.
-pub const MARKS_MAX: usize = 64;
+pub(crate) const MARKS_MAX: usize = 64;
 
 /// How far a mark may be from a line that stands for it.
 const ERROR_MS_MAX: u64 = 50;
@@ -100,7 +100,7 @@ impl Timeline {
 
     /// Notes that `pause_ms` passed between an oracle's last mark and the start of the next oracle
     /// at `start_ms`. The earlier one may have run on for that long, up to `start_ms`.
-    pub fn insert_pause(&mut self, start_ms: u64, pause_ms: u64) {
+    pub(crate) fn insert_pause(&mut self, start_ms: u64, pause_ms: u64) {
         let at = self.0.partition_point(|mark| mark.oracle_ms < start_ms);
         if at == 0 || at == self.0.len() {
             return;
@@ -114,12 +114,12 @@ impl Timeline {
     }
 
     /// The oracle's time `ms` of uptime before the last mark.
-    pub fn before_uptime(&self, ms: u64) -> u64 {
+    pub(crate) fn before_uptime(&self, ms: u64) -> u64 {
         self.before(ms, |mark| mark.uptime_ms)
     }
 
     /// The oracle's time `ms` of real time before the last mark.
-    pub fn before_real(&self, ms: u64) -> u64 {
+    pub(crate) fn before_real(&self, ms: u64) -> u64 {
         self.before(ms, |mark| mark.real_ms)
     }
 
@@ -137,7 +137,7 @@ impl Timeline {
         self.0.drain(..older.saturating_sub(1));
     }
 
-    /// Removes the marks that matter least, until [`MARKS_MAX`] are left. Returns the oracle's time
+    /// Removes the marks that matter least, until `MARKS_MAX` are left. Returns the oracle's time
     /// before which that has made the timeline wrong by more than `error_ms_max`, or 0.
     pub fn thin_out(&mut self, error_ms_max: u64) -> u64 {
         let error = |three: &[Mark]| {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// How far ahead of the present time the upper bound is set, in milliseconds. After a fail-over,
 /// timestamps are ahead of real time by as much at most.
-pub const BOUND_AHEAD_MS: u64 = 1000;
+pub(crate) const BOUND_AHEAD_MS: u64 = 1000;
 
 /// The bound is set anew when less than this is left, in milliseconds: so it is written at most
 /// four times a second.
@@ -23,7 +23,7 @@ const BOUND_LEFT_MS: u64 = 750;
 const NAMED_MS: u64 = 5000;
 
 /// The most timestamps of one call.
-pub const COUNT_MAX: u32 = 1 << 16;
+pub(crate) const COUNT_MAX: u32 = 1 << 16;
 
 /// Issues timestamps.
 #[derive(Clone, Debug)]
@@ -92,7 +92,7 @@ impl TimestampOracle {
     /// system region. Only then the timestamps follow those that others have issued.
     ///
     /// # Panics
-    /// If `count` is 0 or over [`COUNT_MAX`].
+    /// If `count` is 0 or over `COUNT_MAX`.
     pub fn allocate(&mut self, count: u32, now: Duration) -> Option<Timestamp> {
         assert!((1..=COUNT_MAX).contains(&count), "{count} timestamps in one call");
         let of_clock = Timestamp::from_ms(self.clock.ms(now));
@@ -152,7 +152,7 @@ impl TimestampOracle {
 
     /// Draws the oracle's time towards the one that most stores agree about. The first time it
     /// jumps forward to it: the cluster may have stood still for long.
-    pub fn approach(&mut self, wall_ms: u64, now: Duration) {
+    pub(crate) fn approach(&mut self, wall_ms: u64, now: Duration) {
         if !self.is_set {
             if wall_ms > self.clock.ms(now) {
                 self.clock = SteadyClock::new(wall_ms, now);
@@ -164,7 +164,7 @@ impl TimestampOracle {
     }
 
     /// Sets the oracle's time forward at once. It never goes back.
-    pub fn jump_to(&mut self, wall_ms: u64, now: Duration) {
+    pub(crate) fn jump_to(&mut self, wall_ms: u64, now: Duration) {
         self.is_set = false;
         self.approach(wall_ms, now);
     }

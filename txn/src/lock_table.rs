@@ -160,7 +160,7 @@ impl LockTable {
 
     /// Whether a transaction may have an outcome record on any key. Most transactions that ask are
     /// recent, and need no lookup.
-    pub fn may_have_outcome(&self, start_ts: Timestamp) -> bool {
+    pub(crate) fn may_have_outcome(&self, start_ts: Timestamp) -> bool {
         start_ts <= self.latest_outcomes[0] || self.latest_outcomes.contains(&start_ts)
     }
 

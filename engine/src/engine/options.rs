@@ -35,7 +35,7 @@ impl EngineOptions {
     /// Bytes of the index of the log's entries. Past it the regions with the most entries are
     /// flushed, and their logs compacted. An eighth of the memtables indexes about as many single
     /// small puts as they hold.
-    pub fn log_index_bytes_max(&self) -> usize {
+    pub(crate) fn log_index_bytes_max(&self) -> usize {
         self.log.cache_bytes.max(self.memtables_bytes_max / 8)
     }
 

@@ -5,9 +5,9 @@
 //! what is in it goes in the background, each table when nobody reads it any more. What a crash
 //! leaves of it is in a directory without a record, or under that other name: a start removes both.
 
+use super::Engine;
 use super::region::OpenRegion;
 use super::statistics::count;
-use super::{Engine, Evidence, Leftovers};
 use crate::Error;
 use crate::log::{Durability, Record};
 use crate::tree::Files;
@@ -168,32 +168,6 @@ pub(crate) async fn remove_directory(directory: &Path) -> Result<(), Error> {
         }
     }
     fs::remove_dir_all(directory).await.map_err(failed)
-}
-
-/// Removes the directories below `data_dir` that belong to no region that a log holds. To be called
-/// when all logs are open and before any region is made.
-///
-/// The caller vouches that the other regions were removed, or never made. A store cannot, and
-/// therefore asks [`Leftovers`].
-///
-/// # Errors
-/// When a directory cannot be read or removed.
-pub async fn remove_strays(
-    data_dir: &Path,
-    is_owned: impl Fn(RegionId) -> bool,
-) -> Result<(), Error> {
-    let evidence = Evidence {
-        data_dir,
-        regions: &[],
-        is_owned: &is_owned,
-        removed_in: &|_| Some(u64::MAX),
-        range_of: |_| Vec::new()..Vec::new(),
-        gap: None,
-        may_be_behind: false,
-        has_merged: false,
-        is_alone: false,
-    };
-    Leftovers::find(&evidence).await?.clear(data_dir).await
 }
 
 /// The entries of a directory; none when it is not there.

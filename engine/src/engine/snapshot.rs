@@ -38,7 +38,7 @@ const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 32;
 
 /// Bytes of a file that are read or written at a time at most.
-pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 4 << 20;
+pub(crate) const SNAPSHOT_CHUNK_BYTES_MAX: usize = 4 << 20;
 /// Bytes of a description at most: some hundred thousand tables.
 const DESCRIPTION_BYTES_MAX: usize = 64 << 20;
 /// Bytes of a table at most. Compaction ends one at a thousandth of that.
@@ -181,7 +181,7 @@ impl RegionSnapshot {
             .encode()
     }
 
-    /// A part of a file: up to `bytes_max` bytes, and not more than [`SNAPSHOT_CHUNK_BYTES_MAX`],
+    /// A part of a file: up to `bytes_max` bytes, and not more than `SNAPSHOT_CHUNK_BYTES_MAX`,
     /// from `offset` on; nothing at its end.
     ///
     /// # Errors

@@ -14,7 +14,8 @@ mod warm;
 mod writers;
 
 use super::{
-    Engine, EngineOptions, NewTree, Opening, RecoveredRegion, regions_directory, remove_strays,
+    Engine, EngineOptions, Evidence, Leftovers, NewTree, Opening, RecoveredRegion,
+    regions_directory,
 };
 use crate::batch::WriteBatch;
 use crate::log::{Durability, LogConfig, Record, Ticket};
@@ -63,6 +64,22 @@ impl Started {
     }
 }
 
+/// Removes the directories of the regions that no log holds.
+async fn remove_strays(data_dir: &std::path::Path, is_owned: impl Fn(RegionId) -> bool) {
+    let evidence = Evidence {
+        data_dir,
+        regions: &[],
+        is_owned: &is_owned,
+        removed_in: &|_| Some(u64::MAX),
+        range_of: |_| Vec::new()..Vec::new(),
+        gap: None,
+        may_be_behind: false,
+        has_merged: false,
+        is_alone: false,
+    };
+    Leftovers::find(&evidence).await.unwrap().clear(data_dir).await.unwrap();
+}
+
 /// Starts as a store does, and applies again what the log holds and the trees do not.
 async fn start() -> Started {
     fs::create_dir_durably("/", "store").await.unwrap();
@@ -70,7 +87,7 @@ async fn start() -> Started {
     let structures = opening.structures().to_vec();
     let owned = opening.streams();
     let is_owned = |id| owned.iter().any(|(owned, _)| *owned == id);
-    remove_strays("/store".as_ref(), is_owned).await.unwrap();
+    remove_strays("/store".as_ref(), is_owned).await;
     let (engine, regions) = opening.finish(|_| true).await.unwrap();
     for region in &regions {
         replay(&engine, region).await;

@@ -371,7 +371,7 @@ impl Log {
 
     /// Segments made of files that had been segments before, and records written again, since the
     /// log was opened.
-    pub fn reuse(&self) -> (u64, u64) {
+    pub(crate) fn reuse(&self) -> (u64, u64) {
         (self.0.segments_reused.get(), self.0.records_rewritten.get())
     }
 
@@ -493,4 +493,4 @@ impl LogState {
 }
 
 /// Bytes that a record takes beside its payload.
-pub const RECORD_OVERHEAD_BYTES: usize = RECORD_HEADER + ENTRY_HEADER;
+pub(crate) const RECORD_OVERHEAD_BYTES: usize = RECORD_HEADER + ENTRY_HEADER;

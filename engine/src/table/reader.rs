@@ -240,7 +240,7 @@ impl Table {
     /// Whether an entry of a key may be there, by the key's hash ([`hash_key`](super::hash_key)).
     /// Range tombstones don't count.
     #[inline]
-    pub fn may_contain(&self, hash: u64) -> bool {
+    pub(crate) fn may_contain(&self, hash: u64) -> bool {
         self.0.resident.borrow().may_contain(hash)
     }
 

@@ -180,7 +180,7 @@ impl TableWriter {
     }
 
     /// Notes that the entry that was added last becomes garbage, and from which mark on.
-    pub fn note_garbage(&mut self, from: u64) {
+    pub(crate) fn note_garbage(&mut self, from: u64) {
         self.garbage.mark_last(from);
     }
 
@@ -197,7 +197,7 @@ impl TableWriter {
     ///
     /// # Panics
     /// When the range is empty or its keys are too long.
-    pub fn add_range_tombstone(&mut self, tombstone: RangeTombstone) {
+    pub(crate) fn add_range_tombstone(&mut self, tombstone: RangeTombstone) {
         assert!(tombstone.start < tombstone.end, "a range tombstone deletes something");
         assert!(
             tombstone.end.len().max(tombstone.start.len()) <= KEY_LEN_MAX,
@@ -207,7 +207,7 @@ impl TableWriter {
     }
 
     /// About how long the file would be if it were finished now.
-    pub fn estimated_len(&self) -> u64 {
+    pub(crate) fn estimated_len(&self) -> u64 {
         let filter = self.hashes.len() * self.options.filter_bits_per_key / 8;
         self.output.position() + (self.block.byte_len() + self.index.byte_len() + filter) as u64
     }

@@ -149,14 +149,15 @@ impl Tree {
     ///
     /// # Errors
     /// When a file could not be removed; it is tried again the next time.
-    pub async fn purge_obsolete(&self) -> Result<(), Error> {
+    #[cfg(test)]
+    pub(crate) async fn purge_obsolete(&self) -> Result<(), Error> {
         self.0.files.purge().await
     }
 
     /// Removes the file that has waited longest for it. A large one takes a second or so.
     ///
     /// # Errors
-    /// As [`purge_obsolete`](Self::purge_obsolete).
+    /// When the file could not be removed; it is tried again the next time.
     #[compiled_once(?Send)]
     pub(crate) async fn purge_next(&self) -> Result<(), Error> {
         self.0.files.purge_next().await
@@ -180,8 +181,8 @@ impl Tree {
         self.0.files.obsolete_count()
     }
 
-    /// Whether there are files for [`purge_obsolete`](Self::purge_obsolete).
-    pub fn has_obsolete(&self) -> bool {
+    /// Whether there are files that nobody reads any more.
+    pub(crate) fn has_obsolete(&self) -> bool {
         self.0.files.has_obsolete()
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct Flushed {
 impl Tree {
     /// Makes the active memtable wait for a flush and begins a new one. Nothing happens when it
     /// holds nothing.
-    pub fn rotate(&self) {
+    pub(crate) fn rotate(&self) {
         let view = self.view();
         if view.active.is_empty() {
             return;

@@ -230,7 +230,8 @@ impl TreeIterator {
     }
 
     /// Goes to the last key at or before the stored key `key`.
-    pub async fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, Error> {
+    #[cfg(test)]
+    pub(crate) async fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, Error> {
         // The successor of a key is the key and a zero byte.
         let target = [&self.lower[..1], key, &[0]].concat().min(self.upper.clone());
         self.seek_before(&target).await

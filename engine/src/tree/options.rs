@@ -5,7 +5,7 @@ use crate::table::{Compression, TableOptions};
 /// Settings of a tree. The defaults suit regions of some hundred megabytes to some gigabytes.
 #[derive(Clone, Debug)]
 pub struct TreeOptions {
-    /// Bytes of a memtable at which [`Tree::wants_flush`](super::Tree::wants_flush) says so.
+    /// Bytes of a memtable at which its tree wants a flush.
     /// Default 64 MiB. Too small: many small tables, more compaction; too large: memory, and a long
     /// replay after a crash. RocksDB: `write_buffer_size`, 64 MiB.
     pub memtable_bytes: usize,

@@ -201,7 +201,7 @@ impl Tree {
     ///
     /// # Errors
     /// When a table can be neither linked nor copied.
-    pub async fn checkpoint(&self, directory: &Path) -> Result<TreeState, Error> {
+    pub(crate) async fn checkpoint(&self, directory: &Path) -> Result<TreeState, Error> {
         self.checkpoint_counted(directory).await.map(|(state, _)| state)
     }
 

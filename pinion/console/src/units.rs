@@ -4,7 +4,7 @@ use crate::size::Size;
 use std::time::Duration;
 
 /// A cluster's id: up to 16 hexadecimal digits.
-pub fn cluster_id(text: &str) -> Result<u64, String> {
+pub(crate) fn cluster_id(text: &str) -> Result<u64, String> {
     match text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         true => u64::from_str_radix(text, 16).ok(),
         false => None,

@@ -22,7 +22,8 @@ mod round;
 mod summary;
 mod survey;
 
-pub use history::{History, WINDOW};
+pub use history::History;
+pub(crate) use history::WINDOW;
 pub use keys::Keys;
 pub use observer::Observer;
 pub use summary::Summary;

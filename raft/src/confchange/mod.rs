@@ -12,7 +12,7 @@ mod tests;
 
 use pinion_types::{LogIndex, PeerId};
 
-pub use restore::restore;
+pub(crate) use restore::restore;
 
 use crate::tracker::{Configuration, Progress, ProgressMap, Tracker};
 use crate::{ConfChange, ConfChangeError, ConfChangeKind, ConfChangeSingle};

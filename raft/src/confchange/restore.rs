@@ -11,7 +11,7 @@ use crate::{ConfChangeError, ConfChangeKind, ConfChangeSingle, ConfState};
 /// `tracker` must be empty; it sets the bounds of the followers' windows.
 ///
 /// Returns [`ConfChangeError::Invariant`] if `state` contradicts itself.
-pub fn restore(tracker: &Tracker, last_index: LogIndex, state: &ConfState) -> Changed {
+pub(crate) fn restore(tracker: &Tracker, last_index: LogIndex, state: &ConfState) -> Changed {
     let mut changer = Changer::new(tracker, last_index);
     for id in &state.voters_outgoing {
         changer.simple_step(&[single(ConfChangeKind::AddVoter, *id)])?;

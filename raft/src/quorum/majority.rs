@@ -7,7 +7,7 @@ use pinion_types::{LogIndex, PeerId};
 use super::{EVERYTHING, VoteResult};
 
 /// Up to this many voters, decisions need no allocation.
-pub const STACK_VOTERS_MAX: usize = 16;
+pub(crate) const STACK_VOTERS_MAX: usize = 16;
 
 /// A set of voters, kept sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

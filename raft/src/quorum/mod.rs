@@ -2,7 +2,7 @@
 //!
 //! These are pure functions over sorted lists of ids. A joint configuration decides only what both
 //! of its halves decide; see §4.3 of Ongaro's thesis. Cost: one lookup for each voter, and a sort
-//! of at most [`STACK_VOTERS_MAX`] numbers on the stack.
+//! of at most `STACK_VOTERS_MAX` numbers on the stack.
 
 mod joint;
 mod majority;
@@ -10,7 +10,7 @@ mod majority;
 use pinion_types::LogIndex;
 
 pub use joint::JointConfig;
-pub use majority::{MajorityConfig, STACK_VOTERS_MAX};
+pub use majority::MajorityConfig;
 
 /// The committed index of an empty configuration. It agrees with everything, so that in a joint
 /// configuration the other half decides.

@@ -10,7 +10,7 @@ const CAPACITY_KEPT: usize = 64;
 /// A sliding window over the append messages without an answer. Both their number and their bytes
 /// are bounded.
 #[derive(Clone, Debug, Default)]
-pub struct Inflights {
+pub(crate) struct Inflights {
     /// The last index and the bytes of each message, in the order of sending.
     window: VecDeque<(LogIndex, u64)>,
     bytes: u64,
@@ -20,19 +20,19 @@ pub struct Inflights {
 
 impl Inflights {
     /// An empty window with these bounds.
-    pub fn new(messages_max: usize, bytes_max: u64) -> Self {
+    pub(crate) fn new(messages_max: usize, bytes_max: u64) -> Self {
         Self { window: VecDeque::new(), bytes: 0, messages_max, bytes_max }
     }
 
     /// Adds a message whose last entry is `index`. The window must not be full.
-    pub fn add(&mut self, index: LogIndex, bytes: u64) {
+    pub(crate) fn add(&mut self, index: LogIndex, bytes: u64) {
         assert!(!self.is_full(), "an append was sent past a full window");
         self.window.push_back((index, bytes));
         self.bytes += bytes;
     }
 
     /// Removes all messages that end at or before `index`.
-    pub fn free_through(&mut self, index: LogIndex) {
+    pub(crate) fn free_through(&mut self, index: LogIndex) {
         while let Some((_, bytes)) = self.window.pop_front_if(|(last, _)| *last <= index) {
             self.bytes -= bytes;
         }
@@ -42,17 +42,17 @@ impl Inflights {
     }
 
     /// Whether no more messages may be sent.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.window.len() >= self.messages_max || self.bytes >= self.bytes_max
     }
 
     /// The number of messages in flight.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.window.len()
     }
 
     /// Whether no message is in flight.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.window.is_empty()
     }
 
@@ -71,7 +71,7 @@ impl Inflights {
     }
 
     /// Removes all messages.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.window.clear();
         self.window.shrink_to(CAPACITY_KEPT);
         self.bytes = 0;

@@ -8,7 +8,7 @@ use std::fmt;
 
 use pinion_types::{LogIndex, PeerId};
 
-pub use inflights::Inflights;
+pub(crate) use inflights::Inflights;
 pub use progress::{Progress, ProgressMap, ProgressState};
 
 use crate::ConfState;

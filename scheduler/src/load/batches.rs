@@ -31,7 +31,7 @@ impl AtomicBatches {
     }
 
     /// Whether a region that begins at this stored key might divide one of the batches.
-    pub fn may_span(&self, border: &[u8]) -> bool {
+    pub(crate) fn may_span(&self, border: &[u8]) -> bool {
         border.len() > self.shared_bytes && *self.first < *border && *border <= *self.last
     }
 }

@@ -21,7 +21,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 /// Regions of one group at most.
-pub const SCATTER_REGIONS_MAX: usize = 10_000;
+pub(crate) const SCATTER_REGIONS_MAX: usize = 10_000;
 /// Groups at the same time at most.
 const GROUPS_MAX: usize = 16;
 /// Small regions that a store moves at the same time, for each snapshot that it can send.

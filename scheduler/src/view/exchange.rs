@@ -65,7 +65,7 @@ impl ClusterView {
     }
 
     /// Asks a store to report often for a moment, because steps or their results are expected.
-    pub fn hurry(&mut self, store: StoreId, now: Duration) {
+    pub(crate) fn hurry(&mut self, store: StoreId, now: Duration) {
         if let Some(store) = self.stores.get_mut(&store) {
             store.hurries_until = now + HURRY_FOR;
         }

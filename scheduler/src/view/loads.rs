@@ -74,7 +74,7 @@ impl ClusterView {
 
     /// The load of a region: the calls on all its replicas, and the work of one replica. It stays
     /// the same while the leadership moves. A region that no store reports has little or none.
-    pub fn region_load(&self, region: RegionId) -> Load {
+    pub(crate) fn region_load(&self, region: RegionId) -> Load {
         let peers = self.region(region).into_iter().flat_map(|report| &report.region.peers);
         let stores = peers.filter_map(|peer| self.stores.get(&peer.store));
         let loads =

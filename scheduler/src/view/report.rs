@@ -39,7 +39,7 @@ impl HasRegion for RegionReport {
 /// A report that is older than what the scheduler knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the report of region {0} is outdated")]
-pub struct StaleRegion(pub RegionId);
+pub(crate) struct StaleRegion(pub RegionId);
 
 /// What a store sends once a second, and when something has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -217,7 +217,7 @@ impl ClusterView {
     /// # Errors
     /// If something newer is known of the region or of a part of its range, or if the range has no
     /// keys. Nothing has changed then.
-    pub fn report_region(
+    pub(crate) fn report_region(
         &mut self,
         report: RegionReport,
         now: Duration,

@@ -1,5 +1,6 @@
 //! What is taken in and what is refused. The names ending in `_3c` are rows of the TinyKV course.
 
+use super::report::StaleRegion;
 use super::*;
 use crate::model::{GIB, Model};
 use pinion_types::{Epoch, Peer, PeerId, Term};

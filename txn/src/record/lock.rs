@@ -71,7 +71,7 @@ impl LockSummary {
     }
 
     /// Whether the transaction changes the key, so that readers may have to wait for it.
-    pub fn is_change(&self) -> bool {
+    pub(crate) fn is_change(&self) -> bool {
         self.kind != LockKind::Check
     }
 }

@@ -108,7 +108,7 @@ fn limits_and_quotas_that_make_no_sense_are_refused() {
 #[test]
 fn prefixes_may_overlap_and_the_last_quota_can_still_be_changed() {
     let nested = |length| quota(&format!("q{length}"), &"a".repeat(length), 1);
-    let table = after(&(0..crate::QUOTAS_MAX).map(nested).collect::<Vec<_>>()).unwrap();
+    let table = after(&(0..crate::limits::QUOTAS_MAX).map(nested).collect::<Vec<_>>()).unwrap();
     let error = table.changed(&quota("more", "b", 1), HOUR).unwrap_err();
     assert!(error.to_string().contains("256 quotas at most"), "{error}");
     assert_eq!(table.changed(&quota("q0", "", 2), HOUR).unwrap().quotas["q0"].bytes_max, 2);

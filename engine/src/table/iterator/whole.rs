@@ -57,7 +57,8 @@ impl TableIterator {
     /// Goes to the last entry that does not stand behind `key` with `sequence`. `(key, u64::MAX)`
     /// finds the last entry before all of the key's, `(key, 0)` the key's oldest version, if it has
     /// one.
-    pub async fn seek_for_prev(&mut self, key: &[u8], sequence: u64) -> Result<()> {
+    #[cfg(test)]
+    pub(crate) async fn seek_for_prev(&mut self, key: &[u8], sequence: u64) -> Result<()> {
         self.run(Movement::SeekForPrev(Target { key, sequence })).await
     }
 
@@ -106,14 +107,6 @@ impl TableIterator {
     pub fn try_seek(&mut self, key: &[u8], sequence: u64) -> bool {
         let is_done = self.cursor.try_seek(key, sequence);
         self.cursor.note_seek(false);
-        is_done && self.arrive()
-    }
-
-    /// [`seek_for_prev`](Self::seek_for_prev) without waiting; `false` when something must be read,
-    /// and the iterator then stands nowhere.
-    pub fn try_seek_for_prev(&mut self, key: &[u8], sequence: u64) -> bool {
-        let is_done = self.cursor.try_seek_for_prev(key, sequence);
-        self.cursor.note_seek(true);
         is_done && self.arrive()
     }
 

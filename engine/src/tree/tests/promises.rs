@@ -271,7 +271,7 @@ fn a_compaction_goes_on_where_its_budget_ended_and_can_be_given_up() {
         let before = fixture.tree.state();
         assert!(fixture.tree.compaction_debt() > 0);
         let mut steps = 0;
-        while let crate::CompactionStep::Progress(bytes) =
+        while let crate::compaction::CompactionStep::Progress(bytes) =
             fixture.tree.compact_step(1000).await.unwrap()
         {
             assert!((1000..2000).contains(&bytes), "about as much as was allowed: {bytes}");

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How long a sample is kept.
-pub const WINDOW: Duration = Duration::from_mins(2);
+pub(crate) const WINDOW: Duration = Duration::from_mins(2);
 /// The time axis grows with the history, from this length to [`WINDOW`].
 const SPAN_MIN: Duration = Duration::from_secs(15);
 
