@@ -16,7 +16,6 @@ use pinion_types::Timestamp;
 
 /// A transaction that has no locks, and has only read, put, deleted and checked a few keys. Any
 /// thread may have it.
-#[doc(hidden)]
 pub struct Draft {
     start_ts: Timestamp,
     begun: Instant,
@@ -145,9 +144,9 @@ impl Draft {
     }
 }
 
+#[doc(hidden)]
 impl Cluster {
     /// The draft of a transaction whose timestamp was asked for at `begun`, and is issued.
-    #[doc(hidden)]
     pub fn draft(
         &self,
         (start_ts, begun): (Timestamp, Instant),
@@ -170,7 +169,6 @@ impl Cluster {
     }
 
     /// The transaction that has done the steps of a draft.
-    #[doc(hidden)]
     pub fn transaction_of(&self, draft: Draft) -> Box<Transaction> {
         let mut transaction: Transaction = self.transaction_at(draft.start_ts, draft.options);
         transaction.begun = draft.begun;
@@ -184,7 +182,6 @@ impl Cluster {
 
     /// Commits a draft in lists. Unless that succeeds, `end` gets a transaction to commit instead.
     /// If that [is committing](Transaction::is_committing), nothing may come before its commit.
-    #[doc(hidden)]
     pub fn commit_draft(
         &self,
         mut draft: Draft,
@@ -250,27 +247,24 @@ impl Cluster {
     }
 }
 
+#[doc(hidden)]
 impl Transaction {
     /// Whether a list has sent its prewrites. Only its commit can tell what they came to.
-    #[doc(hidden)]
     pub fn is_committing(&self) -> bool {
         self.unfinished.borrow().is_some()
     }
 
     /// Lets its next read make calls of its own, because a list has skipped that read.
-    #[doc(hidden)]
     pub fn read_next_alone(&self) {
         self.snapshot.read_next_alone();
     }
 
     /// Counts keys as read that its caller has read from the same snapshot.
-    #[doc(hidden)]
     pub fn note_read(&self, keys: Vec<Key>) {
         self.seen.borrow_mut().keys.extend(keys);
     }
 
     /// Lets its commit follow one that its caller names.
-    #[doc(hidden)]
     pub fn follow_commit(&mut self, commit_ts: Timestamp) {
         self.options.strict |= !self.snapshot.cluster().try_observe(commit_ts);
     }
