@@ -109,6 +109,7 @@ impl Certificate {
 
     /// When it ceases to work. That of [`Credentials`](crate::Credentials::certificate) does so
     /// with the first certificate of its chain.
+    #[doc(hidden)]
     pub fn chain_expires(&self) -> Duration {
         self.chain_expires
     }

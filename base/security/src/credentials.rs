@@ -96,14 +96,6 @@ impl Credentials {
         Self::of_store_at(folder, None)
     }
 
-    /// The same for a store that advertises this host.
-    #[doc(hidden)]
-    pub fn of_store_at(folder: Folder, host: Option<String>) -> Result<Self, Error> {
-        let shared = Shared { folder: Some(folder), is_store: true, host, ..Shared::default() };
-        let credentials = Self::new(shared, State::Plain);
-        credentials.reload().map(|_| credentials)
-    }
-
     /// Those of a new store, which trusts the authority with this fingerprint.
     pub fn pinned(authority: Digest) -> Self {
         Self::new(Shared::default(), State::Pinned(tls::pinned(authority)))
@@ -133,50 +125,6 @@ impl Credentials {
     #[must_use]
     pub fn with_low_priority(self, is_low_priority: bool) -> Self {
         Self { is_low_priority, ..self }
-    }
-
-    /// The name, and whether the priority is low. `None` if a store need not be told.
-    #[doc(hidden)]
-    pub fn description(&self) -> Option<(&str, bool)> {
-        let name = self.name.as_deref().unwrap_or_default();
-        (self.is_low_priority || !name.is_empty()).then_some((name, self.is_low_priority))
-    }
-
-    /// The same for a client that chooses a core by its port, and wants to stay there.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn routing(self) -> Self {
-        Self { routes: true, ..self }
-    }
-
-    /// The same for connections through a relay, which takes these bytes and passes on the rest.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_preamble(self, preamble: &[u8]) -> Self {
-        Self { preamble: Some(preamble.into()), ..self }
-    }
-
-    /// The same with a limit on each round trip of connecting. A limit on their sum would
-    /// either fail over a long distance, or wait long for a store that is silent.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_step_max(self, step_max: Duration) -> Self {
-        Self { step_max: Some(step_max), ..self }
-    }
-
-    /// Waits for a step of connecting, which may take as long as so many round trips.
-    #[doc(hidden)]
-    pub async fn step<T>(&self, trips: u32, step: impl Future<Output = T>) -> io::Result<T> {
-        let step = std::pin::pin!(step);
-        let Some(time) = self.step_max.map(|each| each * trips) else { return Ok(step.await) };
-        let late = || io::Error::new(ErrorKind::TimedOut, format!("no answer within {time:?}"));
-        timeout(time, step).await.ok_or_else(late)
-    }
-
-    /// What the first message of a connection carries: see [`opening`](crate::opening).
-    #[doc(hidden)]
-    pub fn mark(&self) -> Option<&'static [u8]> {
-        self.routes.then_some(crate::opening::ROUTES)
     }
 
     fn new(shared: Shared, state: State) -> Self {
@@ -231,27 +179,12 @@ impl Credentials {
         self.fault_of(next).filter(|_| self.fault_of(&present).is_none())
     }
 
-    /// Why others must refuse the own certificate now, as the rest of a sentence about it.
-    #[doc(hidden)]
-    pub fn fault(&self) -> Option<String> {
-        self.fault_of(&self.state())
-    }
-
     fn fault_of(&self, state: &State) -> Option<String> {
         let tls = state.tls()?;
         if self.is_revoked(&tls.own.as_ref()?.key_id) {
             return Some("has a key that was revoked: renew it with --new-key".to_owned());
         }
         tls.chain.as_ref()?.fault(pinion_runtime::wall_clock())
-    }
-
-    /// Notes that a store refuses this store's certificate after the handshake, as it does a
-    /// revoked one. A client's credentials ignore it.
-    #[doc(hidden)]
-    pub fn note_refusal(&self, why: &str) {
-        if self.shared.is_store {
-            self.shared.discord.note(why.to_owned(), true, pinion_runtime::now());
-        }
     }
 
     /// Notes the failure of a connection that this store has made, if certificates are its cause.
@@ -269,12 +202,6 @@ impl Credentials {
 
     pub(crate) fn discord(&self) -> &Discord {
         &self.shared.discord
-    }
-
-    /// When the first authority above the own certificate expires, intermediates among them.
-    #[doc(hidden)]
-    pub fn authority_expires(&self) -> Option<Duration> {
-        self.state().tls()?.chain.as_ref()?.authority_expires()
     }
 
     /// Fails unless the certificate is for this store. Later ones must be too.
@@ -416,6 +343,72 @@ impl Credentials {
     pub fn server(&self) -> Result<ServerConnection, Error> {
         let config = self.state().tls().and_then(|tls| tls.server.clone()).ok_or(Error::NoTls)?;
         ServerConnection::new(config).map_err(|error| tls::explain(&error, "client"))
+    }
+}
+
+#[doc(hidden)]
+impl Credentials {
+    /// The same for a store that advertises this host.
+    pub fn of_store_at(folder: Folder, host: Option<String>) -> Result<Self, Error> {
+        let shared = Shared { folder: Some(folder), is_store: true, host, ..Shared::default() };
+        let credentials = Self::new(shared, State::Plain);
+        credentials.reload().map(|_| credentials)
+    }
+
+    /// The name, and whether the priority is low. `None` if a store need not be told.
+    pub fn description(&self) -> Option<(&str, bool)> {
+        let name = self.name.as_deref().unwrap_or_default();
+        (self.is_low_priority || !name.is_empty()).then_some((name, self.is_low_priority))
+    }
+
+    /// The same for a client that chooses a core by its port, and wants to stay there.
+    #[must_use]
+    pub fn routing(self) -> Self {
+        Self { routes: true, ..self }
+    }
+
+    /// The same for connections through a relay, which takes these bytes and passes on the rest.
+    #[must_use]
+    pub fn with_preamble(self, preamble: &[u8]) -> Self {
+        Self { preamble: Some(preamble.into()), ..self }
+    }
+
+    /// The same with a limit on each round trip of connecting. A limit on their sum would
+    /// either fail over a long distance, or wait long for a store that is silent.
+    #[must_use]
+    pub fn with_step_max(self, step_max: Duration) -> Self {
+        Self { step_max: Some(step_max), ..self }
+    }
+
+    /// Waits for a step of connecting, which may take as long as so many round trips.
+    pub async fn step<T>(&self, trips: u32, step: impl Future<Output = T>) -> io::Result<T> {
+        let step = std::pin::pin!(step);
+        let Some(time) = self.step_max.map(|each| each * trips) else { return Ok(step.await) };
+        let late = || io::Error::new(ErrorKind::TimedOut, format!("no answer within {time:?}"));
+        timeout(time, step).await.ok_or_else(late)
+    }
+
+    /// What the first message of a connection carries: see [`opening`](crate::opening).
+    pub fn mark(&self) -> Option<&'static [u8]> {
+        self.routes.then_some(crate::opening::ROUTES)
+    }
+
+    /// Why others must refuse the own certificate now, as the rest of a sentence about it.
+    pub fn fault(&self) -> Option<String> {
+        self.fault_of(&self.state())
+    }
+
+    /// Notes that a store refuses this store's certificate after the handshake, as it does a
+    /// revoked one. A client's credentials ignore it.
+    pub fn note_refusal(&self, why: &str) {
+        if self.shared.is_store {
+            self.shared.discord.note(why.to_owned(), true, pinion_runtime::now());
+        }
+    }
+
+    /// When the first authority above the own certificate expires, intermediates among them.
+    pub fn authority_expires(&self) -> Option<Duration> {
+        self.state().tls()?.chain.as_ref()?.authority_expires()
     }
 }
 

@@ -30,6 +30,7 @@ pub struct ExceededQuotas {
 impl Table {
     /// Notes the verdicts of measurements. A lower bound can find a quota exceeded, but never lifts
     /// one. Returns whether the table has changed.
+    #[doc(hidden)]
     pub fn judge_quotas(&mut self, measured: &[QuotaUse]) -> bool {
         let mut has_changed = false;
         for QuotaUse { name, quota, bytes, is_complete } in measured {

@@ -61,6 +61,7 @@ impl Table {
     }
 
     /// Whether there is a limit or a quota. Release 0.3.0 would ignore them.
+    #[doc(hidden)]
     pub fn has_limits(&self) -> bool {
         !self.limits.is_empty() || !self.quotas.is_empty()
     }
