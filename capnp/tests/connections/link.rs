@@ -85,8 +85,7 @@ fn calls_between_stores_do_what_they_say() {
         let batch =
             vec![append(1, b"one"), append(2, b""), RegionMessage { gone: true, ..append(3, b"") }];
         link.ask(&link::Frame { messages: batch.clone(), liveness: None }).await.unwrap();
-        let gone = RegionMessage { message: Message::default(), ..batch[2].clone() };
-        assert_eq!(receiver.take_messages(), [batch[0].clone(), batch[1].clone(), gone]);
+        assert_eq!(receiver.take_messages(), batch);
 
         assert_eq!(link.ask(&offer()).await.unwrap(), [(1, 500), (5, 0)]);
         let key = offer().key().unwrap();
