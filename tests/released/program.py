@@ -27,7 +27,8 @@ limits.value_max = "1M"
 
 def run(*command, env=ENVIRONMENT, **options):
     """Returns the output of a command that must succeed."""
-    options = {"input": "", "capture_output": True, "text": True} | options
+    options |= {"capture_output": True, "text": True}
+    options["stdin"] = None if "input" in options else subprocess.DEVNULL
     result = subprocess.run(command, env=env, timeout=PATIENCE_SECONDS, check=False, **options)
     assert result.returncode == 0, (
         f"exit status {result.returncode}\n{result.stdout}{result.stderr}"
