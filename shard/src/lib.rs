@@ -51,7 +51,6 @@ pub use core::mailbox::{CorePort, mailbox_bytes, ports};
 pub use core::memory::MemoryLimit;
 pub use core::transfer_limits::{NetworkMemory, SharedRate, TransferLimits};
 pub use error::ShardError;
-pub use gateway::Gateway;
 pub use lifecycle::found::found;
 #[doc(hidden)]
 pub use lifecycle::found::found_after;

@@ -5,122 +5,23 @@ use crate::core::admission::{Admission, Admitted};
 use crate::core::metrics::CallKind;
 use crate::core::propose::RETRY_AFTER;
 use crate::core::waits::Waits;
+use crate::gateway::Gateway;
 use crate::options::AdmissionLimits;
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::interface::AnswerOf;
-use pinion_capnp::server::{AnswerRoom, PlainCalls, TakenRoom};
-use pinion_capnp::txn::hosted::Host;
-use pinion_capnp::txn::{
-    FlatPage, FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks,
-    TxnCommand, convert_page,
-};
-use pinion_capnp::watch::Next;
-use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
+use pinion_capnp::server::PlainCalls;
+use pinion_capnp::{Limits, Refusal};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, JoinHandle, SemaphorePermit, boxed, spawn};
-use pinion_txn::command::{
-    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
-    Heartbeat, LockKeys, Prewrite,
-};
 use pinion_types::{RegionId, StoreId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The room that [`room_for_answer`] takes.
-const ANSWER_BYTES_EXPECTED: usize = 16 << 10;
-
 /// How long a store that stops goes on serving its own forwarded calls, and how often it looks.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
-
-/// Does calls without a context wherever their regions are led. The core owns it, so it must not
-/// keep the [`Shard`] beyond a call.
-pub trait Forwarder:
-    Forward<GetKeys>
-    + Forward<KeysAt>
-    + Forward<ScanKeys>
-    + Forward<ScanLocks>
-    + Forward<RefreshKeys>
-    + Forward<Prewrite>
-    + Forward<Commit>
-    + Forward<BatchRollback>
-    + Forward<CheckTxnStatus>
-    + Forward<CheckSecondaryLocks>
-    + Forward<Heartbeat>
-    + Forward<AtomicWrite>
-    + Forward<ComputedPrewrite>
-    + Forward<LockKeys>
-    + Forward<HeldLocks<false>>
-    + Forward<HeldLocks<true>>
-{
-    /// Does a raw call.
-    fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer>;
-
-    /// Admits and does a raw call of the connection that has this room.
-    #[doc(hidden)]
-    fn raw_for(
-        &self,
-        shard: Shard,
-        request: RawRequest,
-        room: &AnswerRoom,
-    ) -> LocalBoxFuture<'static, RawAnswer> {
-        let _ = room;
-        match admit(&shard, 0) {
-            Ok(permit) => self.raw(shard, request).inspect(move |_| drop(permit)).boxed_local(),
-            Err(refusal) => std::future::ready(Err(refusal)).boxed_local(),
-        }
-    }
-
-    /// Admits and does a transactional scan.
-    #[doc(hidden)]
-    fn scan_flat(
-        &self,
-        shard: Shard,
-        InRegion { header, command: FlatScan(command) }: InRegion<FlatScan>,
-        room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'_, TxnAnswer<FlatPage>> {
-        self.forward(shard, InRegion { header, command }, room).map(convert_page).boxed_local()
-    }
-
-    /// Bytes of the room that large answers have taken.
-    #[doc(hidden)]
-    fn answer_bytes(&self) -> usize {
-        0
-    }
-
-    /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
-    /// to be an ordinary call.
-    #[doc(hidden)]
-    fn enlist(&self, shard: &Shard, calls: &PlainCalls, index: usize, key: &[u8]) -> bool {
-        let _ = (shard, calls, index, key);
-        false
-    }
-
-    /// Runs the hosted transactions of the connection that has this room.
-    fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host>;
-
-    /// Reads the next changes of a watch, for the connection that has this room.
-    fn watch(
-        &self,
-        shard: Shard,
-        next: Next,
-        room: AnswerRoom,
-    ) -> LocalBoxFuture<'_, AnswerOf<Next>>;
-}
-
-/// Does a call of `TxnKv` wherever its region is led.
-pub trait Forward<C: TxnCommand> {
-    /// Admits and does the call. `room` is for its answer.
-    fn forward(
-        &self,
-        shard: Shard,
-        call: InRegion<C>,
-        room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>;
-}
 
 /// A forwarded call in progress, until this is dropped. A core that stops waits for it.
 pub struct Permit {
@@ -208,12 +109,6 @@ pub fn admit_step(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit
     Permit::new(shard, bytes, waits_for).inspect(|_| count(shard))
 }
 
-/// The same for a call in a list. It may be handed back, so only [`count_listed`] counts it.
-#[doc(hidden)]
-pub fn admit_listed(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
-    Permit::new(shard, bytes, WaitsFor::Other)
-}
-
 /// Counts a forwarded call.
 #[doc(hidden)]
 pub fn count(shard: &Shard) {
@@ -297,20 +192,9 @@ pub fn bytes_max(shard: &Shard) -> usize {
     shard.0.forwarding.admission.limits().bytes_max
 }
 
-/// Waits until a connection has room for a small answer.
-pub async fn room_for_answer(room: &AnswerRoom) -> TakenRoom {
-    room.take(ANSWER_BYTES_EXPECTED).await
-}
-
-/// Lets a core forward calls. Without a forwarder it answers them with `notLeader`. A core keeps
-/// its first one.
-pub fn install(shard: &Shard, forwarder: Box<dyn Forwarder>) {
-    shard.0.forwarding.forwarder.get_or_init(|| forwarder);
-}
-
-/// The forwarder, and the calls that it has in progress.
+/// The gateway, and the calls that it has in progress.
 pub(crate) struct Forwarding {
-    forwarder: OnceCell<Box<dyn Forwarder>>,
+    gateway: OnceCell<Gateway>,
     /// Separate from that of the core's own calls. Otherwise two cores that are full of calls for
     /// each other would refuse them all.
     admission: Rc<Admission>,
@@ -327,7 +211,7 @@ fn forwarded_limits(own: AdmissionLimits) -> AdmissionLimits {
 impl Forwarding {
     pub(crate) fn new(own: AdmissionLimits) -> Self {
         Self {
-            forwarder: OnceCell::new(),
+            gateway: OnceCell::new(),
             admission: Admission::new(forwarded_limits(own)),
             classes: RefCell::default(),
             is_closed: Cell::new(false),
@@ -348,15 +232,20 @@ impl Forwarding {
     }
 
     pub(crate) fn answer_bytes(&self) -> usize {
-        self.forwarder().map_or(0, Forwarder::answer_bytes)
+        self.gateway().map_or(0, Gateway::answer_bytes)
     }
 
     fn count(&self, calls: usize) {
         self.forwarded.update(|count| count + calls as u64);
     }
 
-    pub(crate) fn forwarder(&self) -> Option<&(dyn Forwarder + 'static)> {
-        self.forwarder.get().map(Box::as_ref)
+    /// Lets the core forward calls. Until then it answers them with `notLeader`.
+    pub(crate) fn start(&self, limits: &Limits) {
+        self.gateway.get_or_init(|| Gateway::new(limits));
+    }
+
+    pub(crate) fn gateway(&self) -> Option<&Gateway> {
+        self.gateway.get()
     }
 
     /// How many calls were forwarded since the core began.

@@ -27,18 +27,18 @@ mod room;
 mod txn_kv;
 mod watch;
 
+pub(crate) use txn_kv::Command;
+
 use crate::Shard;
-use crate::core::forwarding::{self, Forward as _, Forwarder};
+use crate::core::forwarding;
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::client::scope::Lane;
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::overload::Window;
-use pinion_capnp::server::{AnswerRoom, PlainCalls, TakenRoom};
+use pinion_capnp::server::{AnswerRoom, PlainCalls};
 use pinion_capnp::txn::hosted::Host;
-use pinion_capnp::txn::{FlatPage, FlatScan, InRegion};
 use pinion_capnp::watch::Next;
-use pinion_capnp::{Limits, RawAnswer, RawRequest, TxnAnswer};
+use pinion_capnp::{Limits, RawAnswer, RawRequest};
 use pinion_runtime::Watch;
 use pinion_types::RegionId;
 use read::Leaders;
@@ -46,9 +46,10 @@ use room::CoreRoom;
 use std::cell::OnceCell;
 use std::rc::Rc;
 
-/// One core's way to the leaders of all regions.
+/// One core's way to the leaders of all regions. The core owns it, so it must not keep the core
+/// beyond a call.
 #[derive(Clone)]
-pub struct Gateway {
+pub(crate) struct Gateway {
     client: Rc<LazyClient>,
     lists: Rc<lists::Lists>,
     leaders: Rc<Leaders>,
@@ -66,8 +67,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Lets a core forward calls from now on. `limits` are those of its connections.
-    pub fn attach(shard: &Shard, limits: &Limits) {
+    /// `limits` are those of the core's connections.
+    pub(crate) fn new(limits: &Limits) -> Self {
         let gateway = Self {
             client: Rc::default(),
             lists: Rc::default(),
@@ -87,7 +88,7 @@ impl Gateway {
             snapshots: Rc::default(),
             ..gateway.clone()
         }));
-        forwarding::install(shard, Box::new(Self { low, ..gateway }));
+        Self { low, ..gateway }
     }
 
     /// The gateway for the calls of the connection that has this room.
@@ -110,15 +111,9 @@ impl Gateway {
     fn core_room(&self, shard: &Shard) -> &CoreRoom {
         self.room.get_or_init(|| CoreRoom::new(forwarding::connections_bytes_max(shard)))
     }
-}
 
-impl Forwarder for Gateway {
-    fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer> {
-        let gateway = self.clone();
-        Box::pin(async move { raw::send(&gateway, &shard, request, Lane::Shared).await })
-    }
-
-    fn raw_for(
+    /// Admits and does a raw call of the connection that has this room.
+    pub(crate) fn raw(
         &self,
         shard: Shard,
         request: RawRequest,
@@ -131,29 +126,31 @@ impl Forwarder for Gateway {
         raw::start(gateway.clone(), shard, request, room.clone())
     }
 
-    fn scan_flat(
-        &self,
-        shard: Shard,
-        call: InRegion<FlatScan>,
-        room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'_, TxnAnswer<FlatPage>> {
-        self.forward(shard, call, room)
-    }
-
-    fn answer_bytes(&self) -> usize {
+    /// Bytes of the room that large answers have taken.
+    pub(crate) fn answer_bytes(&self) -> usize {
         self.room.get().map_or(0, CoreRoom::taken_bytes)
     }
 
-    fn enlist(&self, shard: &Shard, calls: &PlainCalls, index: usize, key: &[u8]) -> bool {
+    /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
+    /// to be an ordinary call.
+    pub(crate) fn enlist(
+        &self,
+        shard: &Shard,
+        calls: &PlainCalls,
+        index: usize,
+        key: &[u8],
+    ) -> bool {
         let gateway = calls.with_room(index, |room| self.of(room));
         lists::enlist(gateway, shard, calls, index, key).is_some()
     }
 
-    fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {
+    /// Runs the hosted transactions of the connection that has this room.
+    pub(crate) fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {
         Rc::new(hosted::Session::new(self.clone(), shard, room))
     }
 
-    fn watch(
+    /// Reads the next changes of a watch, for the connection that has this room.
+    pub(crate) fn watch(
         &self,
         shard: Shard,
         next: Next,

@@ -1,7 +1,7 @@
 //! Forwarding a call of `TxnKv`.
 
 use crate::Shard;
-use crate::core::forwarding::{self, Forward, Permit, WaitsFor};
+use crate::core::forwarding::{self, Permit, WaitsFor};
 use crate::core::slow_calls::ForwardTimer;
 use crate::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::gateway::origin::commit_lane;
@@ -13,8 +13,8 @@ use pinion_capnp::client::scope::Scope;
 use pinion_capnp::interface::{Answer, Call, Method};
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{
-    FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanKeys, ScanLocks,
-    TxnCommand, TxnKv, TxnPage, answer_of, convert_page,
+    FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanLocks, TxnCommand,
+    TxnKv, answer_of,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
@@ -111,17 +111,18 @@ impl Command for AtomicWrite {
     }
 }
 
-impl<C: Command> Forward<C> for Gateway
-where
-    InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
-    Result<C::Answer, TxnRefusal>: Answer,
-{
-    fn forward(
+impl Gateway {
+    /// Admits a call of `TxnKv`, and does it wherever its region is led. `room` is for its answer.
+    pub(crate) fn forward<C: Command>(
         &self,
         shard: Shard,
         call: InRegion<C>,
         room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>> {
+    ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+        Result<C::Answer, TxnRefusal>: Answer,
+    {
         Box::pin(async move {
             let bytes = call.size_bytes() + ENVELOPE_BYTES;
             refusal::check_size(bytes, self.message_bytes_max)?;
@@ -161,18 +162,6 @@ where
                 Err(other) => Err(refusal::of_forwarded(other, C::KIND != Relayed::Read).into()),
             })
         })
-    }
-}
-
-impl Forward<ScanKeys> for Gateway {
-    fn forward(
-        &self,
-        shard: Shard,
-        call: InRegion<ScanKeys>,
-        room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'_, TxnAnswer<TxnPage>> {
-        let page = Forward::<FlatScan>::forward(self, shard, call.into(), room);
-        Box::pin(async { convert_page(page.await) })
     }
 }
 

@@ -26,7 +26,7 @@ use crate::replica::{Past, Peer};
 use crate::services::admin::StoreAdmin;
 use crate::services::server::CoreServer;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::StoreRecord;
+use pinion_capnp::{Limits, StoreRecord};
 use pinion_engine::{EngineOptions, Opening, RecoveredRegion, StagedMerge};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{compiled_once, mailbox};
@@ -159,6 +159,12 @@ impl Shard {
             shard.0.regions.count_recovered_core();
         });
         self.0.regions.count_recovered_core();
+    }
+
+    /// Lets the core forward the calls whose regions other cores lead. `limits` are those of its
+    /// connections.
+    pub fn start_gateway(&self, limits: &Limits) {
+        self.0.forwarding.start(limits);
     }
 
     /// Begins to serve connections, and to keep the store's place in its cluster. `addresses` are

@@ -39,7 +39,7 @@ pub(super) trait Batch {
     /// Moves a part to the end of a list, where it has this context.
     fn move_to(&mut self, part: Part, list: &mut Self::List, context: Context);
 
-    /// Gives the operation to the core's forwarder. Returns `false` if that does not take it.
+    /// Gives the operation to the core's gateway. Returns `false` if that does not take it.
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool;
 
     /// Sends a part to the single route.

@@ -8,7 +8,7 @@ use super::batch::{Batch, Part, Responder};
 use super::local::Reads;
 use super::lookup::Lookup;
 use super::remote;
-use super::route::{self, forwarder};
+use super::route::{self, gateway};
 use super::single::ROOM_AT_FIRST;
 use crate::core::Shard;
 use crate::core::admission::Admitted;
@@ -124,7 +124,7 @@ impl Batch for Queue<'_> {
 
     #[inline]
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool {
-        forwarder(self.shard).is_some_and(|it| it.enlist(self.shard, self.calls, index, stored_key))
+        gateway(self.shard).is_some_and(|it| it.enlist(self.shard, self.calls, index, stored_key))
     }
 
     fn fall_back(&mut self, part: Part, why: Detour) {

@@ -6,7 +6,7 @@ use super::remote::CoreLists;
 use crate::core::Shard;
 use crate::core::admission::Admitted;
 use crate::core::checks;
-use crate::core::forwarding::Forwarder;
+use crate::gateway::Gateway;
 use crate::replica::Peer;
 use pinion_capnp::raw::Each;
 use pinion_capnp::server::Detour;
@@ -32,7 +32,7 @@ enum Target<'a> {
     Local(&'a mut Leader),
     /// Another core of this store has the region with this context.
     Core(CoreId, Context),
-    /// The forwarder finds the leader of this stored key.
+    /// The gateway finds the leader of this stored key.
     Store(&'a [u8]),
     Single,
 }
@@ -108,7 +108,7 @@ impl Finder<'_> {
         match &mut self.last {
             Some((_, leader)) => Target::Local(leader),
             None if has_context => other_core_named(shard, context, &mut self.cores),
-            None if forwarder(shard).is_some() => Target::Store(&self.stored_key),
+            None if gateway(shard).is_some() => Target::Store(&self.stored_key),
             None => other_core_of(shard, &self.stored_key),
         }
     }
@@ -151,9 +151,9 @@ pub(super) fn has_raw_key(region: &Region, key: &[u8]) -> bool {
     is_above_key(&region.start) != Some(true) && is_above_key(&region.end) != Some(false)
 }
 
-/// The core's forwarder, unless the store has never had another store in its cluster.
-pub(crate) fn forwarder(shard: &Shard) -> Option<&(dyn Forwarder + 'static)> {
-    shard.0.forwarding.forwarder().filter(|_| !shard.0.transport.stores().is_alone())
+/// The core's gateway, unless the store has never had another store in its cluster.
+pub(crate) fn gateway(shard: &Shard) -> Option<&Gateway> {
+    shard.0.forwarding.gateway().filter(|_| !shard.0.transport.stores().is_alone())
 }
 
 /// This core's peer of a region, if it may execute a call with this context now.

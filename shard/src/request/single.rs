@@ -1,6 +1,6 @@
 //! The single route: one call with a future of its own. It may wait, read from disk, and refuse.
 //!
-//! - This file finds the core that does a call, or gives the call to the forwarder.
+//! - This file finds the core that does a call, or gives the call to the gateway.
 //! - `execute` does a call in one region, and `swap` and `batch` have two such calls.
 //! - `task` runs a call on another core or with reads from disk, and takes room for its answer.
 //! - `ranges` and `batch` divide a call without a context among the regions of a lone store.
@@ -20,7 +20,7 @@ use super::route::{
 };
 use crate::core::Shard;
 use crate::core::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
-use crate::core::forwarding::Forwarder;
+use crate::gateway::Gateway;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
 use pinion_types::key::Zone;
@@ -37,8 +37,8 @@ pub(crate) async fn serve(shard: &Shard, request: RawRequest, mut room: AnswerRo
     let has_context = request.context.is_some();
     if !has_context {
         room = room_without_context(shard, &room);
-        if let Some(forwarder) = route::forwarder(shard) {
-            return Box::pin(serve_anywhere(shard, forwarder, request, &room)).await;
+        if let Some(gateway) = route::gateway(shard) {
+            return Box::pin(serve_anywhere(shard, gateway, request, &room)).await;
         }
     }
     let _admitted = shard.admit(request_bytes(&request.call))?;
@@ -61,17 +61,17 @@ pub(crate) async fn serve(shard: &Shard, request: RawRequest, mut room: AnswerRo
 }
 
 /// The room of a read that names no region. If the core's connections are short of memory, a store
-/// that forwards calls limits its own answers. A larger one then comes through the forwarder, which
+/// that forwards calls limits its own answers. A larger one then comes through the gateway, which
 /// waits for room.
 pub(crate) fn room_without_context(shard: &Shard, room: &AnswerRoom) -> AnswerRoom {
-    let is_limited = room.presence().is_memory_short() && route::forwarder(shard).is_some();
+    let is_limited = room.presence().is_memory_short() && route::gateway(shard).is_some();
     room.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
 }
 
 /// Does a call here if this core leads all of its keys in one region, and otherwise forwards it.
 async fn serve_anywhere(
     shard: &Shard,
-    forwarder: &dyn Forwarder,
+    gateway: &Gateway,
     request: RawRequest,
     room: &AnswerRoom,
 ) -> RawAnswer {
@@ -82,7 +82,7 @@ async fn serve_anywhere(
             answer => return answer,
         }
     }
-    forwarder.raw_for(shard.clone(), request, room).await
+    gateway.raw(shard.clone(), request, room).await
 }
 
 fn is_led_here(shard: &Shard, call: &RawCall) -> bool {

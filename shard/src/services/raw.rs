@@ -40,7 +40,7 @@ impl RawService for Shard {
     }
 
     fn forwards(&self) -> bool {
-        route::forwarder(self).is_some()
+        route::gateway(self).is_some()
     }
 
     fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {

@@ -100,7 +100,7 @@ impl TxnService for Shard {
     }
 
     fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn Host>> {
-        Some(self.0.forwarding.forwarder()?.host(self.clone(), room.clone()))
+        Some(self.0.forwarding.gateway()?.host(self.clone(), room.clone()))
     }
 
     fn watches(&self) -> impl WatchService {

@@ -36,10 +36,9 @@ type Outcome = Result<Advanced, Stop>;
 
 impl WatchService for Watches {
     async fn next(&self, next: Next, room: &AnswerRoom) -> AnswerOf<Next> {
-        let forwarder = self.0.0.forwarding.forwarder();
-        let forwarder =
-            forwarder.ok_or_else(|| Refusal::invalid("this store forwards no calls"))?;
-        forwarder.watch(self.0.clone(), next, room.clone()).await
+        let gateway = self.0.0.forwarding.gateway();
+        let gateway = gateway.ok_or_else(|| Refusal::invalid("this store forwards no calls"))?;
+        gateway.watch(self.0.clone(), next, room.clone()).await
     }
 
     async fn read(&self, call: ReadPieces, room: &AnswerRoom) -> AnswerOf<ReadPieces> {

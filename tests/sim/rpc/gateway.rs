@@ -25,7 +25,6 @@ use pinion_capnp::{Client as Connection, ClientError, Context, Limits, RawReques
 use pinion_client::{OperationResult, Operations, RawCall, RawReply, Refusal, Remaining, Scan};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
-use pinion_shard::Gateway;
 use pinion_shard::{AdmissionLimits, ShardLimits, testing};
 use std::cell::Cell;
 use std::time::Duration;
@@ -71,7 +70,7 @@ fn with_reads(
         let cluster = Cluster::start_with(simulation, &[2; 3], limits);
         cluster.wait_for_voters(3);
         for shard in cluster.stores.iter().flat_map(Store::shards) {
-            Gateway::attach(&shard, &Limits::default());
+            shard.start_gateway(&Limits::default());
         }
         simulation.block_on(async {
             let client = connect(&cluster).await;

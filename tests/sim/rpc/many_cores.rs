@@ -11,7 +11,6 @@ use pinion_client::OperationResult;
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::sim::{Config, run, set_work_cost};
 use pinion_runtime::{now, sleep};
-use pinion_shard::Gateway;
 use pinion_shard::{Shard, testing};
 use pinion_types::CoreId;
 use std::collections::BTreeMap;
@@ -30,7 +29,7 @@ fn with_cores<T: Send>(
         let cluster = Cluster::start(simulation, cores);
         cluster.wait_for_voters(cores.len());
         for shard in cluster.stores.iter().flat_map(Store::shards) {
-            Gateway::attach(&shard, &Limits::default());
+            shard.start_gateway(&Limits::default());
         }
         simulation.block_on(async {
             let client = connect(&cluster).await;

@@ -222,7 +222,7 @@ impl Life {
                             testing::hide_clock(&shard);
                         }
                         if WITH_GATEWAYS.get() {
-                            pinion_shard::Gateway::attach(&shard, &accept_limits().connection);
+                            shard.start_gateway(&accept_limits().connection);
                         }
                         if let Some(scrub) = SCRUB.get() {
                             scrub.start(&shard);

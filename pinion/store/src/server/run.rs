@@ -18,7 +18,6 @@ use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{machine, spawn};
-use pinion_shard::Gateway;
 use pinion_shard::{CorePort, Join, Places, Shard, ShardError, TransferLimits, ports};
 use pinion_types::CoreId;
 use std::future::Future;
@@ -463,7 +462,7 @@ fn accept(
     transfers.attach(shard);
     host.attach(shard);
     plan::memory(config).attach(shard);
-    Gateway::attach(shard, &limits.connection);
+    shard.start_gateway(&limits.connection);
     let interval = Duration::from_secs(config.scrub.interval_seconds);
     pinion_shard::ScrubOptions { bytes_per_second: config.scrub.rate.0, interval }.start(shard);
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);

@@ -1,60 +1,26 @@
-//! Calls of `TxnKv` without a context, on a store that has a forwarder.
+//! Calls of `TxnKv` without a context, on a store that has a gateway.
 //!
 //! The store tries a call itself if the core leads the region of its first key, or if the store is
-//! alone. The forwarder gets all others, and those that meet a lock or keys of another region.
+//! alone. The gateway gets all others, and those that meet a lock or keys of another region.
 
 use super::LOCK_WAIT_MAX;
 use super::room::Read;
 use crate::core::Shard;
-use crate::core::forwarding::{Forward, Forwarder};
+use crate::gateway::Command;
 use crate::request::route::{has_moved, serving_peer_of};
 use crate::request::single::room_without_context;
 use futures_util::future::{Either, LocalBoxFuture};
 use pinion_capnp::TxnAnswer;
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
-use pinion_capnp::txn::{FlatPage, FlatScan, InRegion, Place, TxnCommand};
+use pinion_capnp::interface::{Answer, Call, Method};
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::txn::{InRegion, Place, TxnKv};
 use pinion_runtime::{boxed, now};
 use pinion_types::TxnRefusal;
 use std::time::Duration;
 
-/// How long the store's own try waits for a lock. The forwarder waits the rest of the time, and
+/// How long the store's own try waits for a lock. The gateway waits the rest of the time, and
 /// finds out meanwhile whether the lock's client is gone.
 const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
-
-/// A command that a forwarder takes. The released [`Forwarder`] can get no further supertrait.
-pub(super) trait Forwardable: TxnCommand {
-    fn forward<'a>(
-        forwarder: &'a (dyn Forwarder + 'static),
-        shard: Shard,
-        call: InRegion<Self>,
-        room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'a, TxnAnswer<Self::Answer>>;
-}
-
-impl<C: TxnCommand> Forwardable for C
-where
-    dyn Forwarder: Forward<C>,
-{
-    fn forward<'a>(
-        forwarder: &'a (dyn Forwarder + 'static),
-        shard: Shard,
-        call: InRegion<C>,
-        room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'a, TxnAnswer<C::Answer>> {
-        forwarder.forward(shard, call, room)
-    }
-}
-
-impl Forwardable for FlatScan {
-    fn forward<'a>(
-        forwarder: &'a (dyn Forwarder + 'static),
-        shard: Shard,
-        call: InRegion<Self>,
-        room: Option<TakenRoom>,
-    ) -> LocalBoxFuture<'a, TxnAnswer<FlatPage>> {
-        forwarder.scan_flat(shard, call, room)
-    }
-}
 
 /// Does a call wherever its region is led. `here` does it on this store. A call whose answer may
 /// be large needs `room`.
@@ -65,12 +31,13 @@ pub(super) fn anywhere<'a, C, F>(
     here: impl FnOnce(InRegion<C>) -> F + 'a,
 ) -> Either<F, LocalBoxFuture<'a, TxnAnswer<C::Answer>>>
 where
-    C: Forwardable + Clone,
+    C: Command,
+    InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+    Result<C::Answer, TxnRefusal>: Answer,
     F: Future<Output = TxnAnswer<C::Answer>> + 'a,
 {
-    let forwarder = shard.0.forwarding.forwarder().filter(|_| call.header.context.is_none());
-    let Some((forwarder, place)) = forwarder.and_then(|it| Some((it, call.command.place()?)))
-    else {
+    let gateway = shard.0.forwarding.gateway().filter(|_| call.header.context.is_none());
+    let Some((gateway, place)) = gateway.and_then(|it| Some((it, call.command.place()?))) else {
         return Either::Left(here(call));
     };
     Either::Right(boxed(|| async move {
@@ -85,20 +52,24 @@ where
                 answer => return answer,
             }
         }
-        // The forwarder takes room when it knows the size of the answer.
+        // The gateway takes room when it knows the size of the answer.
         let taken = room.map(|room| room.charge(0));
         call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
         call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));
-        C::forward(forwarder, shard.clone(), call, taken).await
+        gateway.forward(shard.clone(), call, taken).await
     }))
 }
 
 /// The same for a read whose answer may be large.
-pub(super) async fn read_anywhere<C: Read + Forwardable>(
+pub(super) async fn read_anywhere<C: Read + Command>(
     shard: &Shard,
     call: InRegion<C>,
     room: &AnswerRoom,
-) -> TxnAnswer<C::Answer> {
+) -> TxnAnswer<C::Answer>
+where
+    InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+    Result<C::Answer, TxnRefusal>: Answer,
+{
     let own = call.header.context.is_none().then(|| room_without_context(shard, room));
     let room = own.as_ref().unwrap_or(room);
     anywhere(shard, call, Some(room), |call| shard.read_with_room(call, room)).await

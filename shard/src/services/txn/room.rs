@@ -151,7 +151,7 @@ impl Shard {
     }
 }
 
-/// Takes spare room for a first attempt. Also returns how large its answer may be. A forwarder
+/// Takes spare room for a first attempt. Also returns how large its answer may be. A gateway
 /// raises its limit on answers only when it expects a large one, which is then read only once.
 fn first_room(room: &AnswerRoom, bytes_bound: usize) -> (Option<TakenRoom>, usize) {
     let limit = room.answer_limit().filter(|_| !room.presence().is_memory_short());
