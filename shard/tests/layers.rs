@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-const LAYERS: [&str; 16] = [
+const LAYERS: [&str; 14] = [
     "records",
     "replica",
     "transport",
@@ -15,12 +15,10 @@ const LAYERS: [&str; 16] = [
     "cluster",
     "region_changes",
     "driver",
-    "system",
+    "agent",
     "repair",
-    "request",
-    "gateway",
-    "services",
-    "probes",
+    "frontend",
+    "monitor",
     "lifecycle",
 ];
 /// The folders that own the state of a role (decision 0080).

@@ -12,8 +12,8 @@ use pinion_engine::Opening;
 use pinion_engine::log::{Durability, Log, LogConfig, Record, Released};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{fs, machine, sim};
+use pinion_shard::frontend::services::checks;
 use pinion_shard::records::command::{Body, MEMBERS_EPOCH_CHECK};
-use pinion_shard::services::checks;
 use pinion_shard::{Join, Shard, ShardLimits, StoreAdmin, ports};
 use pinion_types::key::Zone;
 use pinion_types::{

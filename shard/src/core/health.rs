@@ -1,7 +1,7 @@
 //! The health of the cluster as one store sees it.
 //!
 //! A store applies the [judgement](pinion_types::health) to its own replicas and to the answers to
-//! its [probes](crate::probes). It needs neither a quorum nor the scheduler for that.
+//! its [probes](crate::monitor::probes). It needs neither a quorum nor the scheduler for that.
 //!
 //! Cost: one pass over a core's replicas for each [`CoreHealth::of`]. Calls pay nothing.
 

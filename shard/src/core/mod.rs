@@ -13,7 +13,6 @@
 //! - `survey`: facts about the peers, for periodic work;
 //! - [`admission`], [`checks`]: which calls may run;
 //! - `quotas`: which writes an exceeded quota refuses;
-//! - [`forwarding`]: the way of calls whose regions other cores lead;
 //! - `disk_reads`: which calls may read from disk; `cold_gets`: the gets that read small blocks;
 //! - `read_rounds`: the reads that wait for a quorum together;
 //! - `raw_cursors`: the views of regions that backups read;
@@ -45,7 +44,6 @@ mod events;
 mod expected_keys;
 mod failure;
 pub(crate) mod formats;
-pub mod forwarding;
 mod group_commit;
 pub mod health;
 mod id_floor;

@@ -8,3 +8,4 @@ pub mod start;
 pub(crate) mod stop;
 pub(crate) mod survey;
 mod tasks;
+pub mod testing;

@@ -5,9 +5,10 @@
 //! A write in progress needs messages from other stores. They may arrive at any core, and may need
 //! a new connection. So every core listens until no core has a call in progress.
 
+use crate::core::Shard;
 use crate::core::shutdown::Phase;
-use crate::core::{Shard, forwarding};
 use crate::error::ShardError;
+use crate::frontend::forwarding;
 use crate::repair::log_positions;
 use futures_util::future::{LocalBoxFuture, join};
 use pinion_runtime::time::timeout;

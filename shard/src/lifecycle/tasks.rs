@@ -3,18 +3,18 @@
 //! A task is an endless loop. It is not polled again once the core has reached the task's last
 //! phase. Tasks that may be in the middle of the engine's work run until the engine is closed.
 
+use crate::agent::{access, quotas, region};
 use crate::cluster::read_rounds;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, cold_gets, load};
 use crate::driver::{archive, turn};
+use crate::monitor::probes;
 use crate::places::Places;
-use crate::probes;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::files;
 use crate::repair::scrub::{Scrub, ScrubOptions};
-use crate::system::{access, quotas, region};
 use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;

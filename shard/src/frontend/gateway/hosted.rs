@@ -1,0 +1,438 @@
+//! Hosted transactions: the interface `Txn` for one connection.
+//!
+//! - `handle`: the connection's end of a transaction;
+//! - `plain`: its usual steps as rows of lists; `expiries`: its deadline meanwhile;
+//! - `transaction`: the task that runs all other steps in their order;
+//! - `gets`: its small reads; `snapshots`: those without a transaction;
+//! - `scans`: its scans that go on after a write;
+//! - `responder`: the way back to a call's connection;
+//! - `beginning`: when it begins on an overloaded core;
+//! - `caller`: whether its caller is silent, crowded or gone;
+//! - `reserved`: timestamps for the starts of later transactions; `reservations`: those of reads;
+//! - `timing`: the lines about slow calls;
+//! - `holding`: the bound on the memory of open transactions; `large`: who gets it first.
+//!
+//! No work runs in a call's future. A connection does not poll its calls while its peer takes no
+//! answers, and a commit must neither pause with its locks nor end with its connection.
+
+mod beginning;
+mod caller;
+mod expiries;
+mod gets;
+mod handle;
+mod holding;
+mod large;
+mod plain;
+mod reservations;
+mod reserved;
+mod responder;
+mod scans;
+mod snapshots;
+mod timing;
+mod transaction;
+
+pub(crate) use reservations::Reservations;
+pub(crate) use snapshots::Snapshots;
+
+use crate::Shard;
+use crate::core::slow_calls::ForwardTimer;
+use crate::frontend::forwarding::{self, Permit, WaitsFor};
+use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::origin::{commit_lane, read_lane};
+use crate::frontend::gateway::read::{Attempt, Read, Shape};
+use crate::frontend::gateway::{Gateway, refusal};
+use caller::Remote;
+use expiries::Expiries;
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, select};
+use holding::Holdings;
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::txn::hosted::{Answer, Begin, Host, Promise, Reply, Single, Source, Transaction};
+use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
+use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
+use pinion_runtime::{Instant, now, spawn};
+use pinion_security::Rights;
+use pinion_txn::compute::Edit;
+use pinion_txn::lease::line::LineCall;
+use pinion_txn::lease::{LeaseAction, LeaseCall};
+use pinion_txn::{Key, Mutation};
+use reserved::Reserved;
+use responder::Responder;
+use snapshots::Terms;
+use std::cell::Cell;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a transaction may take, whatever its caller asks for.
+const TIMEOUT_MAX: Duration = Duration::from_mins(10);
+/// Bytes that the deletion of a page of keys is admitted with.
+const PAGE_BYTES_EXPECTED: usize = 64 << 10;
+/// Bytes of a page of leased keys at most. The records that are read for it take as many.
+const LEASED_KEYS_BYTES_MAX: usize = 1 << 20;
+/// Bytes that a call about leases or about a name is admitted with.
+const QUESTION_BYTES: usize = 1 << 10;
+
+/// What the calls of one connection share.
+pub(crate) struct Session(Rc<Shared>);
+
+struct Shared {
+    gateway: Gateway,
+    shard: Shard,
+    room: AnswerRoom,
+    holdings: Holdings,
+    reserved: Reserved,
+    /// How many tries of its transactions have ended.
+    ends: Cell<u64>,
+    /// How many transactions and atomic writes it has had.
+    callers: Cell<u64>,
+    expiries: Rc<Expiries>,
+}
+
+/// When a read ends.
+#[derive(Clone, Copy)]
+struct Limit {
+    deadline: Instant,
+    /// See [`Read::extension`].
+    extension: Duration,
+}
+
+impl Session {
+    pub(crate) fn new(gateway: Gateway, shard: Shard, room: AnswerRoom) -> Self {
+        let holdings = Holdings::new(gateway.message_bytes_max);
+        Self(Rc::new(Shared {
+            gateway,
+            shard,
+            room,
+            holdings,
+            reserved: Reserved::default(),
+            ends: Cell::new(0),
+            callers: Cell::new(0),
+            expiries: Rc::default(),
+        }))
+    }
+}
+
+impl Host for Session {
+    fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise) {
+        let (handle, begun) = self.0.clone().begin((options, rights), Vec::new());
+        (Rc::new(handle), begun)
+    }
+
+    fn call(&self, call: Single, timeout: Option<Duration>) -> Promise {
+        self.call_for(call, timeout, &Rights::Anonymous)
+    }
+
+    fn call_for(&self, call: Single, timeout: Option<Duration>, rights: &Rights) -> Promise {
+        let (session, own) = (self.0.clone(), || Rc::new(rights.clone()));
+        match call {
+            Single::FirstGet(keys, mut options) => {
+                options.timeout = timeout;
+                session.first_get((options, own()), keys)
+            }
+            Single::Commit(mut commit) => {
+                commit.options.timeout = timeout;
+                session.commit_reserved(*commit, own())
+            }
+            call => self.start(call, timeout, rights.has_all_keys()),
+        }
+    }
+}
+
+impl Session {
+    /// Starts a call that is no part of a transaction.
+    fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
+        let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
+        let session: Rc<Shared> = self.0.clone();
+        let deadline: Instant = ForwardTimer::arrival(&session.shard) + time_for(timeout);
+        let limit = Limit { deadline, extension: extension_of(timeout) };
+        if let Single::Get(keys, at, source) = call {
+            return session.get(keys, Terms { at, source, has_all_keys, limit });
+        }
+        let (responder, promise) = Responder::new(self.0.time_single(&call));
+        match call {
+            Single::Scan(scan, source) => drop(spawn(async move {
+                let page = async |deadline| {
+                    let snapshot =
+                        session.snapshot(scan.read_ts, source, has_all_keys, deadline).await?;
+                    let page = snapshot.scan_flat(&range_of(&scan)).await?;
+                    Ok(Reply::FlatPage(Box::new(page), snapshot.read_ts()))
+                };
+                let start = Key::new(&scan.start);
+                session.read(responder, shape_of_scan(&start, &scan), limit, page).await;
+            })),
+            Single::LeasedKeys(scan) => {
+                drop(spawn(session.list_leased_keys(scan, has_all_keys, responder, limit)));
+            }
+            Single::AtomicWrite(mutations) => {
+                session.write(edits_of(mutations), String::new(), responder, deadline);
+            }
+            Single::AtomicEdit(edits) => {
+                session.write(without_leases(edits), String::new(), responder, deadline);
+            }
+            Single::AtomicLeased(edits, user) => session.write(edits, user, responder, deadline),
+            Single::DeleteRange(start, end) => drop(spawn(async move {
+                responder.send(session.delete_page(&start, &end, has_all_keys, deadline).await);
+            })),
+            Single::Lease(
+                call @ LeaseCall {
+                    action: LeaseAction::Describe(_) | LeaseAction::ListAfter(_),
+                    ..
+                },
+            ) => drop(spawn(async move {
+                let ask = async |deadline| session.ask(Single::Lease(call.clone()), deadline).await;
+                session.read(responder, Shape::of_scan(&[], 0, QUESTION_BYTES), limit, ask).await;
+            })),
+            Single::Line(call) => {
+                drop(spawn(session.stand_in_line(*call, responder, deadline)));
+            }
+            // These have small answers, and must not wait for the room of slow reads.
+            _ => drop(spawn(async move {
+                let is_keep_alive = matches!(
+                    call,
+                    Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. })
+                );
+                let lane =
+                    if is_keep_alive { Lane::Light } else { commit_lane(Some(&session.room), 0) };
+                let mut ask = Box::pin(async {
+                    // Like the step of a lock's owner, a keep-alive must get past waiters that
+                    // fill the core.
+                    let _permit =
+                        forwarding::admit_step(&session.shard, QUESTION_BYTES, is_keep_alive)?;
+                    session.ask(call, deadline).await
+                });
+                let ask = Scope::new(lane).run(ask.as_mut());
+                let answer = session.gateway.watch.until(deadline, ask).await;
+                responder.send(
+                    answer.unwrap_or(Err(Refusal::TimedOut.into())).map_err(refusal::of_hosted),
+                );
+            })),
+        }
+        promise
+    }
+}
+
+impl Shared {
+    async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
+        self.gateway.of(&self.room).client.get(&self.shard, Some(deadline)).await
+    }
+
+    async fn snapshot(
+        &self,
+        ts: Timestamp,
+        source: Source,
+        has_all_keys: bool,
+        deadline: Instant,
+    ) -> Result<Snapshot, Error> {
+        let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
+        let snapshot = match ts {
+            Timestamp::ZERO if self.needs_newest(source) => cluster.snapshot(At::Now).await?,
+            Timestamp::ZERO => cluster.snapshot_within(source.age_max).await?,
+            ts => cluster.snapshot(At::Timestamp(ts)).await?,
+        };
+        snapshot.set_from_replicas(source.from_replica);
+        Ok(snapshot.with_deadline(deadline))
+    }
+
+    /// Whether a snapshot of now needs a timestamp of its own.
+    fn needs_newest(&self, source: Source) -> bool {
+        // A clock that has stopped understates the age of a shared timestamp.
+        source.age_max.is_zero() || forwarding::has_quorum_reads(&self.shard)
+    }
+
+    /// Starts an atomic write.
+    fn write(
+        self: Rc<Self>,
+        edits: Vec<LeasedEdit>,
+        user: String,
+        responder: Responder,
+        deadline: Instant,
+    ) {
+        let write = async move {
+            let bytes = edits.iter().map(holding::of_edit).sum();
+            self.holdings.check_size(bytes)?;
+            let client = &self.gateway.of(&self.room).client;
+            let leader = first_key(&edits).and_then(|key| client.known_leader(key));
+            let _permit = Permit::new(&self.shard, bytes, WaitsFor::Leader(leader))?;
+            forwarding::count(&self.shard);
+            let cluster = self.cluster(deadline).await?;
+            let scope = Scope::new(commit_lane(Some(&self.room), bytes));
+            let caller = Remote::new(self, false);
+            let writing = pin!(cluster.edit_for(
+                (Some(caller), &user),
+                &edits,
+                deadline.since(now()),
+                TIMEOUT
+            ));
+            let written = scope.run(writing).await;
+            written.map(Reply::Committed).map_err(refusal::of_hosted).map_err(refusal::of_commit)
+        };
+        drop(spawn(write.map(|answer| responder.send(answer))));
+    }
+
+    /// Does a call that its caller may send again.
+    async fn ask(self: &Rc<Self>, call: Single, deadline: Instant) -> Result<Reply, Error> {
+        let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
+        match call {
+            Single::Reserve => self.reserved.issue(&cluster).await.map(Reply::Reserved),
+            Single::Lease(call) => {
+                let caller = Remote::new(self.clone(), false);
+                cluster.lease_call(Some(caller), call).await.map(Leases).map(Reply::Leases)
+            }
+            Single::Outcome(start_ts, key) => {
+                let outcome = cluster.commit_outcome(start_ts, &key.caller_key()).await?;
+                outcome.map(Reply::Committed).ok_or(Error::Txn(TxnRefusal::RolledBack))
+            }
+            _ => Err(unknown_call().into()),
+        }
+    }
+
+    /// Asks for the waiters of a lock. A call that waits holds nothing that other calls need.
+    async fn stand_in_line(
+        self: Rc<Self>,
+        mut call: LineCall,
+        mut responder: Responder,
+        deadline: Instant,
+    ) {
+        call.wait = call.wait.min(deadline.since(now()) * 3 / 4);
+        let ask = Box::pin(async {
+            drop(forwarding::admit(&self.shard, 0)?);
+            let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
+            cluster.line_call(call).await.map(Leases).map(Reply::Leases)
+        });
+        let answer = self.while_wanted(&mut responder, deadline, ask).await;
+        responder.send(answer);
+    }
+
+    /// Answers with a page of leased keys. It is made before it asks for room: a try of a read
+    /// must have room for all that leaders send, and they send the keys of all leases.
+    async fn list_leased_keys(
+        self: Rc<Self>,
+        mut scan: ScanKeys,
+        has_all_keys: bool,
+        mut responder: Responder,
+        limit: Limit,
+    ) {
+        scan.bytes_max = scan.bytes_max.min(LEASED_KEYS_BYTES_MAX);
+        let list = Box::pin(async {
+            let _permit = forwarding::admit(&self.shard, 2 * LEASED_KEYS_BYTES_MAX)?;
+            let source = Source::default();
+            let snapshot =
+                self.snapshot(scan.read_ts, source, has_all_keys, limit.deadline).await?;
+            let page = snapshot.leased_keys(&range_of(&scan)).await?;
+            Ok(Reply::Page(page, snapshot.read_ts()))
+        });
+        let reply = match self.while_wanted(&mut responder, limit.deadline, list).await {
+            Ok(reply) => reply,
+            Err(failure) => return responder.send(Err(failure)),
+        };
+        // The page counts as the call's bytes while it waits.
+        let shape = Shape::of_scan(&[], scan.bytes_max, reply.size_bytes());
+        self.read(responder, shape, limit, async |_| Ok(reply.clone())).await;
+    }
+
+    async fn delete_page(
+        self: Rc<Self>,
+        start: &[u8],
+        end: &[u8],
+        has_all_keys: bool,
+        deadline: Instant,
+    ) -> Answer {
+        let _permit = forwarding::admit(&self.shard, PAGE_BYTES_EXPECTED)?;
+        let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
+        let caller = Remote::new(self, false);
+        let page =
+            cluster.delete_txn_page_for(Some(caller), start, end, deadline.since(now())).await;
+        let (deleted, resume) = page.map_err(refusal::of_hosted).map_err(refusal::of_commit)?;
+        Ok(Reply::Deleted(deleted, resume))
+    }
+
+    /// Answers a read that may be repeated, once its answer has room. Returns its error.
+    async fn read(
+        &self,
+        mut responder: Responder,
+        shape: Shape<'_>,
+        Limit { deadline, extension }: Limit,
+        make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
+    ) -> Option<Failure> {
+        let Self { gateway, shard, room, .. } = self;
+        let gateway = gateway.of(room);
+        let read = Read { gateway, shard, room, shape, deadline, extension, wanted: None };
+        let make_try = async |Attempt { deadline, .. }| {
+            let reply = gateway.watch.until(deadline, make_try(deadline)).await;
+            reply.ok_or(Refusal::TimedOut)?
+        };
+        let reading = pin!(read.run(make_try, Reply::size_bytes));
+        match self.while_wanted(&mut responder, deadline + extension, reading).await {
+            Ok((reply, kept)) => {
+                responder.send_with(reply, Some(kept), room);
+                None
+            }
+            Err(failure) => {
+                responder.send(Err(failure.clone()));
+                Some(failure)
+            }
+        }
+    }
+
+    /// The scope of a step that takes locks, and may bring small values.
+    fn lock_scope(&self, request_bytes: usize) -> Scope {
+        Scope::new(read_lane(&self.room, request_bytes))
+    }
+
+    /// Runs work that changes nothing, until the deadline or the end of the connection.
+    async fn while_wanted<T>(
+        &self,
+        responder: &mut Responder,
+        deadline: Instant,
+        work: impl Future<Output = Result<T, Error>> + Unpin,
+    ) -> Result<T, Failure> {
+        match self.gateway.watch.until(deadline, select(work, responder.cancellation())).await {
+            Some(Either::Left((outcome, _))) => outcome.map_err(refusal::of_hosted),
+            Some(Either::Right(_)) => Err(TxnRefusal::RolledBack.into()),
+            None => Err(Refusal::TimedOut.into()),
+        }
+    }
+}
+
+/// The client that reads ranges for a caller.
+pub(crate) fn for_caller(cluster: Cluster, has_all_keys: bool) -> Cluster {
+    if has_all_keys { cluster } else { cluster.without_lease_prefix() }
+}
+
+fn shape_of_keys(keys: &[Key]) -> Shape<'_> {
+    Shape::of_keys(keys.first().map_or(&[], Key::stored), keys.len(), holding::of_keys(keys))
+}
+
+fn shape_of_scan<'a>(start: &'a Key, scan: &ScanKeys) -> Shape<'a> {
+    Shape::of_scan(start.stored(), scan.bytes_max, holding::of_range(scan))
+}
+
+/// The stored key of the first edit.
+fn first_key(edits: &[LeasedEdit]) -> Option<&[u8]> {
+    let (Edit::Given(Mutation { key, .. }) | Edit::Computed(key, ..)) =
+        edits.first()?.edit.as_ref()?;
+    Some(key.stored())
+}
+
+fn time_for(timeout: Option<Duration>) -> Duration {
+    timeout.unwrap_or(TIMEOUT).min(TIMEOUT_MAX)
+}
+
+fn range_of(scan: &ScanKeys) -> TxnRange {
+    let range = TxnRange::new(&scan.start, &scan.end).limit(scan.limit).bytes_max(scan.bytes_max);
+    range.reverse(scan.is_reverse).keys_only(scan.keys_only)
+}
+
+fn edits_of(mutations: Vec<Mutation>) -> Vec<LeasedEdit> {
+    without_leases(mutations.into_iter().map(Edit::Given))
+}
+
+fn without_leases(edits: impl IntoIterator<Item = Edit>) -> Vec<LeasedEdit> {
+    edits.into_iter().map(LeasedEdit::from).collect()
+}
+
+fn unknown_call() -> Refusal {
+    Refusal::invalid("this store does not know the call")
+}

@@ -1,0 +1,60 @@
+//! What a transaction's task and its connection know of each other.
+
+use super::Shared;
+use super::beginning::Beginning;
+use crate::frontend::forwarding;
+use pinion_client::{Caller, Timestamp};
+use pinion_runtime::Instant;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The caller of one transaction or atomic write.
+pub(super) struct Remote {
+    pub(super) session: Rc<Shared>,
+    has_signs_of_life: bool,
+    pub(super) has_given_up: Cell<bool>,
+    /// See [`pinion_capnp::txn::hosted::Transaction::ended_as`].
+    pub(super) ended_as: Cell<Option<u64>>,
+    pub(super) beginning: Beginning,
+    /// See [`pinion_capnp::txn::hosted::Transaction::observe`].
+    pub(super) observed_ts: Cell<Timestamp>,
+    /// How many callers its connection has had before.
+    pub(super) age: u64,
+}
+
+impl Remote {
+    pub(super) fn new(session: Rc<Shared>, has_signs_of_life: bool) -> Rc<Self> {
+        Rc::new(Self {
+            age: session.callers.replace(session.callers.get() + 1),
+            observed_ts: Cell::default(),
+            session,
+            has_signs_of_life,
+            has_given_up: Cell::new(false),
+            ended_as: Cell::new(None),
+            beginning: Beginning::default(),
+        })
+    }
+
+    /// Notes the end of a try.
+    pub(super) fn note_end(&self) {
+        self.ended_as.set(Some(self.session.ends.replace(self.session.ends.get() + 1)));
+    }
+}
+
+impl Caller for Remote {
+    fn silence(&self) -> Option<Duration> {
+        let presence = self.session.room.presence();
+        // A connection that does not read hears nothing.
+        let heard = presence.heard().filter(|_| !presence.is_crowded());
+        self.has_signs_of_life.then(|| heard.map_or(Duration::ZERO, Instant::elapsed))
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.session.room.presence().is_crowded() || forwarding::is_half_full(&self.session.shard)
+    }
+
+    fn has_given_up(&self) -> bool {
+        self.has_given_up.get()
+    }
+}

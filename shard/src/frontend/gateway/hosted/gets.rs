@@ -1,0 +1,70 @@
+//! Gets of a few keys as rows of lists, and the room for their answers.
+
+use super::{Responder, Shared, holding};
+use crate::frontend::forwarding::{self, Permit, WaitsFor};
+use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
+use crate::frontend::gateway::room::{FREE_BYTES_MAX, Kept};
+use pinion_capnp::client::scope::Scope;
+use pinion_capnp::txn::Found;
+use pinion_capnp::txn::hosted::Reply;
+use pinion_client::{Cluster, Read, Timestamp};
+use std::rc::Rc;
+
+impl Shared {
+    /// Whether the connection's last answer for so many keys would have fitted a list.
+    pub(super) fn expects_small_answer(&self, keys: usize) -> bool {
+        Origin::of(&self.room).last_answer_bytes(Kind::of_keys(keys)) <= SMALL_BYTES_MAX
+    }
+
+    /// Answers a read from lists. `end` gets what is left to do, if anything.
+    pub(super) fn list_read(
+        self: &Rc<Self>,
+        cluster: &Cluster,
+        read: Read,
+        responder: Responder,
+        end: impl FnOnce(Option<(Read, Responder)>) + 'static,
+    ) {
+        let bytes: usize = read.keys().map(holding::of_key).sum();
+        let leader = read.keys().next().and_then(|key| cluster.known_leader(key.stored()));
+        let waits_for: WaitsFor = WaitsFor::Leader(leader.map(|(store, _)| store));
+        let Ok(permit) = Permit::new(&self.shard, bytes, waits_for) else {
+            return end(Some((read, responder)));
+        };
+        let session: Rc<Self> = self.clone();
+        let answer = move |mut read: Read, _| {
+            drop(permit);
+            let count: usize = read.keys().len();
+            let answered =
+                session.answer_found(read.take_found_in(0..count), read.read_ts(), responder);
+            end(answered.err().map(|responder| (read, responder)));
+        };
+        Scope::new(read_lane(&self.room, bytes)).enter(|| cluster.list_read(read, answer));
+    }
+
+    /// Answers a read that has found all versions, if there is room for them now.
+    pub(super) fn answer_found(
+        &self,
+        found: Option<Vec<Found>>,
+        read_ts: Timestamp,
+        responder: Responder,
+    ) -> Result<(), Responder> {
+        let Some(found) = found else { return Err(responder) };
+        let kind: Kind = Kind::of_keys(found.len());
+        let reply: Reply = Reply::Found(found, read_ts);
+        let bytes: usize = reply.size_bytes();
+        let origin: Rc<Origin> = Origin::of(&self.room);
+        origin.note_answer(kind, bytes);
+        let mut kept: Option<Kept> = None;
+        if bytes > FREE_BYTES_MAX {
+            let core = self.gateway.core_room(&self.shard);
+            let mut reservation = core.reserve(&origin.room, &self.room);
+            if !reservation.try_grow(bytes) {
+                return Err(responder);
+            }
+            kept = Some(reservation.keep(bytes, origin.room.clone(), &self.room));
+        }
+        forwarding::count(&self.shard);
+        responder.send_with(reply, kept, &self.room);
+        Ok(())
+    }
+}

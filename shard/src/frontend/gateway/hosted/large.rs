@@ -1,0 +1,208 @@
+//! The order in which the large transactions of a connection get its memory: the oldest goes on.
+//!
+//! A write without room waits, but only while another large transaction makes progress: that one
+//! may be waiting for this one, in a caller that nests them.
+
+use super::holding::{BUSY, Holding};
+use crate::frontend::forwarding::{self, Permit};
+use futures_channel::oneshot;
+use pinion_client::{Refusal, TxnRefusal};
+use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, now, sleep};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A transaction is large beyond so many bytes.
+pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
+/// A transaction makes progress for so long after a step. Shorter: waiters are refused beside a
+/// caller who computes between writes. Longer: a nested one waits longer for its refusal.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a transaction with locks waits at most. The commit of another one may wait for those.
+const HOLDER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often the first waiter looks at the others.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// The large transactions by their age, the oldest first.
+#[derive(Default)]
+pub(super) struct Line(RefCell<BTreeMap<u64, Place>>);
+
+struct Place {
+    /// When it last got memory. `None` while it commits, and when it is about to end.
+    moved: Option<Instant>,
+    /// Since when it has left free room to an older one.
+    yields_since: Option<Instant>,
+    has_bytes: bool,
+    is_waiting: bool,
+    is_refused: bool,
+    /// Dropping it wakes the waiter.
+    wake: Option<oneshot::Sender<()>>,
+}
+
+enum Turn {
+    Go,
+    Refused,
+    Wait(Duration, oneshot::Receiver<()>),
+}
+
+impl Line {
+    /// Notes that a large transaction has got memory.
+    pub(super) fn note_progress(&self, age: u64) {
+        let mut places = self.0.borrow_mut();
+        let place: &mut Place = places.entry(age).or_insert_with(Place::new);
+        place.moved = Some(now());
+        place.has_bytes = true;
+    }
+
+    /// Notes that a transaction ends without its caller's help.
+    pub(super) fn note_commit(&self, age: u64) {
+        if let Some(place) = self.0.borrow_mut().get_mut(&age) {
+            place.moved = None;
+        }
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        self.0.borrow().values().any(|place| place.is_waiting)
+    }
+
+    pub(super) fn leave(&self, age: u64) {
+        if self.0.borrow_mut().remove(&age).is_some() {
+            self.wake_first();
+        }
+    }
+
+    fn wake_first(&self) {
+        if let Some(first) = self.0.borrow_mut().values_mut().find(|place| place.is_waiting) {
+            first.wake = None;
+        }
+    }
+
+    /// `is_full` says that the connection reads no further calls.
+    fn look(&self, age: u64, has_room: bool, is_full: bool) -> Turn {
+        let mut places = self.0.borrow_mut();
+        let own: &mut Place = places.entry(age).or_insert_with(Place::new);
+        if own.is_refused {
+            return Turn::Refused;
+        }
+        own.is_waiting = true;
+        let is_first: bool = !places.range(..age).any(|(_, place)| place.is_waiting);
+        if is_first && has_room {
+            // If all grew in step, the oldest would soon need the memory of the others again.
+            let is_writing = |it: &Place| it.moved.is_some() && it.makes_progress();
+            let is_behind: bool = places.range(..age).any(|(_, place)| is_writing(place));
+            let own: &mut Place = places.entry(age).or_insert_with(Place::new);
+            if !is_behind || own.yields_since.get_or_insert_with(now).elapsed() >= PATIENCE {
+                return Turn::Go;
+            }
+        } else if is_first {
+            let is_behind: bool = places.range(..age).any(|(_, place)| place.makes_progress());
+            let is_room_coming: bool = places.values().any(|place| place.moved.is_none());
+            // The writes of waiters keep the connection from reading those that could end.
+            let is_in_way =
+                |it: &Place| !is_room_coming && (is_full || (it.has_bytes && !is_behind));
+            let has_progress: bool = places.values().any(Place::makes_progress);
+            let mut younger = places.range_mut(age + 1..).rev().map(|(_, place)| place);
+            match younger.find(|place| place.is_waiting && is_in_way(place)) {
+                Some(youngest) => youngest.refuse(),
+                None if has_progress => {}
+                // Its write decides: that may replace what it holds.
+                None => return Turn::Go,
+            }
+        }
+        let (wake, woken) = oneshot::channel();
+        places.entry(age).or_insert_with(Place::new).wake = Some(wake);
+        Turn::Wait(if is_first { LOOK_EVERY } else { PATIENCE }, woken)
+    }
+
+    fn stop_waiting(&self, age: u64) {
+        if let Some(place) = self.0.borrow_mut().get_mut(&age) {
+            place.is_waiting = false;
+            place.moved = Some(now());
+        }
+        self.wake_first();
+    }
+}
+
+impl Place {
+    fn new() -> Self {
+        Self {
+            moved: Some(now()),
+            yields_since: None,
+            has_bytes: false,
+            is_waiting: false,
+            is_refused: false,
+            wake: None,
+        }
+    }
+
+    fn makes_progress(&self) -> bool {
+        !self.is_waiting && self.moved.is_none_or(|moved| moved.elapsed() < PATIENCE)
+    }
+
+    fn refuse(&mut self) {
+        self.is_refused = true;
+        self.is_waiting = false;
+        self.moved = None;
+        self.wake = None;
+    }
+}
+
+impl Holding {
+    /// Whether a write of so many bytes has to [wait for its turn](Self::wait_for_turn).
+    pub(super) fn needs_turn(&self, bytes: usize) -> bool {
+        self.bytes() + bytes > SMALL_BYTES_MAX
+            && self.all().check_size(self.bytes() + bytes).is_ok()
+            && (!self.has_room(bytes) || self.all().line.has_waiters())
+    }
+
+    /// Admits the commit. Without room in the core it waits while another large commit of the
+    /// connection is under way, because a refusal would cost all of its writes again.
+    pub(super) async fn admit_commit(
+        &self,
+        has_locks: bool,
+        deadline: Instant,
+    ) -> Result<Permit, Refusal> {
+        let has_commit = || self.all().line.0.borrow().values().any(|place| place.moved.is_none());
+        loop {
+            match forwarding::admit_step(&self.caller.session.shard, self.bytes(), has_locks) {
+                Err(_) if !has_locks && now() < deadline && has_commit() => sleep(LOOK_EVERY).await,
+                admitted => return admitted,
+            }
+        }
+    }
+
+    /// Waits until there is room for so many bytes, or until none is to be expected. The
+    /// transaction must end after an error.
+    pub(super) async fn wait_for_turn(
+        &self,
+        bytes: usize,
+        has_locks: bool,
+        deadline: Instant,
+    ) -> Result<(), TxnRefusal> {
+        let line: &Line = &self.all().line;
+        let age: u64 = self.caller.age;
+        let end: Instant = if has_locks { deadline.min(now() + HOLDER_WAIT_MAX) } else { deadline };
+        loop {
+            if now() >= deadline {
+                return Err(Refusal::TimedOut.into());
+            }
+            if self.caller.has_given_up.get() {
+                return Err(TxnRefusal::RolledBack);
+            }
+            match line.look(
+                age,
+                self.has_room(bytes),
+                self.caller.session.room.presence().is_full(),
+            ) {
+                Turn::Refused => return Err(BUSY.into()),
+                Turn::Wait(time, woken) if now() < end => {
+                    timeout(time.min(end.since(now())), woken).await;
+                }
+                Turn::Go | Turn::Wait(..) => {
+                    line.stop_waiting(age);
+                    return Ok(());
+                }
+            }
+        }
+    }
+}

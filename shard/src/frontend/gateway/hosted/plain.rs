@@ -1,0 +1,370 @@
+//! A hosted transaction is plain state until it must wait (decision 0106).
+//!
+//! Its beginning, its small reads and its commit are rows of the client's lists, and whatever ends
+//! a row goes on with the next steps. Only the core's window refuses anything here. For
+//! all else the transaction gets its [task](super::transaction), which takes the step anew.
+
+use super::caller::Remote;
+use super::holding::{self, Holding};
+use super::transaction::{self, First, Queued, Setting, TASK_BYTES, answer_after};
+use super::{Responder, Shared, for_caller};
+use crate::frontend::forwarding::{self, Permit};
+use crate::frontend::gateway::origin::commit_lane;
+use futures_channel::mpsc::UnboundedSender;
+use pinion_capnp::client::scope::Scope;
+use pinion_capnp::server::TakenRoom;
+use pinion_capnp::txn::Failure;
+use pinion_capnp::txn::hosted::{Reply, Step, is_retryable};
+use pinion_client::{Cluster, Draft, Read, Timestamp, Transaction, TxnOptions, TxnRefusal};
+use pinion_runtime::{Instant, now, spawn};
+use pinion_txn::{Key, Mutation};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::rc::Rc;
+
+/// The way that the steps of one transaction take.
+pub(super) struct Route {
+    pub(super) setting: Setting,
+    state: RefCell<State>,
+    /// A step may end while it starts, and a long pipeline of those must not fill the stack.
+    is_advancing: Cell<bool>,
+}
+
+struct State {
+    stage: Stage,
+    /// The steps that have not started.
+    steps: VecDeque<Queued>,
+}
+
+#[expect(clippy::large_enum_variant, reason = "most transactions are open for most of their time")]
+enum Stage {
+    /// It waits for its timestamp, or for the end of its commit.
+    Waiting,
+    Open(Open),
+    /// It has the answer to later steps.
+    Ended(Failure),
+    /// A task takes its steps.
+    Running(UnboundedSender<Queued>),
+}
+
+struct Open {
+    cluster: Cluster,
+    draft: Draft,
+    holding: Holding,
+    /// Reads that are under way. Any other step waits for them.
+    reads: usize,
+    /// Whether it gets its task when those have ended.
+    needs_task: bool,
+    /// Whether a list has skipped the next read.
+    was_skipped: bool,
+    _charge: TakenRoom,
+}
+
+/// A transaction that has no timestamp yet.
+struct Opening {
+    begun: Responder,
+    /// The keys that count as read.
+    read_keys: Vec<Key>,
+    has_waited: bool,
+}
+
+/// A step that must start without a borrow of the state, because it may end at once.
+#[expect(clippy::large_enum_variant, reason = "it is only returned")]
+enum Start {
+    Read(Cluster, Read, Responder),
+    Commit(Open, Permit, Responder),
+}
+
+impl Route {
+    /// Begins a transaction that has read these keys. `begun` gets its answer when the transaction
+    /// has its snapshot, or has failed.
+    pub(super) fn begin(setting: Setting, begun: Responder, read_keys: Vec<Key>) -> Rc<Self> {
+        let state = RefCell::new(State { stage: Stage::Waiting, steps: VecDeque::new() });
+        let route: Rc<Self> = Rc::new(Self { setting, state, is_advancing: Cell::new(false) });
+        let Setting { caller, options, deadline, .. } = &route.setting;
+        let is_plain: bool = !options.is_pessimistic
+            && !options.from_replica
+            && (options.start_ts.is_none() || options.reservation.is_some())
+            && read_keys.len() <= Draft::KEYS_MAX
+            && now() < *deadline;
+        if !is_plain {
+            route.start_task(First::Begin(begun, read_keys));
+        } else if caller.beginning.must_wait() {
+            spawn(route.clone().wait_for_turn(begun));
+        } else {
+            route.take_start(Opening { begun, read_keys, has_waited: false });
+        }
+        route
+    }
+
+    /// Waits in the core's window. Under overload most transactions do, and many are refused, so
+    /// neither may cost the task of a transaction.
+    async fn wait_for_turn(self: Rc<Self>, mut begun: Responder) {
+        let Setting { caller, deadline, .. } = &self.setting;
+        let waiting = pin!(async { Ok(caller.beginning.wait(&caller.session).await?) });
+        match caller.session.while_wanted(&mut begun, *deadline, waiting).await {
+            Ok(has_waited) => self.take_start(Opening { begun, read_keys: Vec::new(), has_waited }),
+            Err(end) => {
+                caller.beginning.end(&caller.session, false);
+                begun.send(Ok(Reply::Done));
+                self.end(end);
+            }
+        }
+    }
+
+    fn take_start(self: &Rc<Self>, opening: Opening) {
+        let Setting { caller, options, deadline, .. } = &self.setting;
+        let session: &Shared = &caller.session;
+        let cluster = session.gateway.of(&session.room).client.connected(&session.shard);
+        let admit = |cluster| Some((cluster, forwarding::admit(&session.shard, TASK_BYTES).ok()?));
+        let Some((cluster, permit)) = cluster.and_then(admit) else {
+            return self.open(None, opening);
+        };
+        if options.reservation.is_some() {
+            return self.open(session.redeem(options).map(|start| (cluster, start)), opening);
+        }
+        let route: Rc<Self> = self.clone();
+        let asked: Instant = now();
+        cluster.clone().list_timestamp(*deadline, move |issued| {
+            drop(permit);
+            route.open(issued.and_then(Result::ok).map(|ts| (cluster, (ts, asked))), opening);
+        });
+    }
+
+    /// Takes a step, after all earlier ones.
+    pub(super) fn push(self: &Rc<Self>, step: Queued) {
+        let mut state = self.state.borrow_mut();
+        if let Stage::Running(task) = &state.stage {
+            return drop(task.unbounded_send(step));
+        }
+        state.steps.push_back(step);
+        drop(state);
+        self.advance();
+    }
+
+    /// Gives a transaction its task if its time is over, and returns whether it may need one later.
+    pub(super) fn end_if_late(self: &Rc<Self>, now: Instant) -> bool {
+        match &mut self.state.borrow_mut().stage {
+            Stage::Open(open) if now >= self.setting.deadline => open.needs_task = true,
+            stage => return matches!(stage, Stage::Open(_)),
+        }
+        self.advance();
+        false
+    }
+
+    /// Opens the transaction with its start. Without one, its task begins it.
+    fn open(self: &Rc<Self>, start: Option<(Cluster, (Timestamp, Instant))>, opening: Opening) {
+        let Opening { begun, read_keys, has_waited } = opening;
+        let Some((cluster, start)) = start else {
+            return self.start_task(First::Begin(begun, read_keys));
+        };
+        let Setting { caller, options, rights, deadline } = &self.setting;
+        let session: &Shared = &caller.session;
+        caller.beginning.end(session, true);
+        let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
+        let mut draft: Draft = cluster.draft(start, strict, Some(*deadline));
+        draft.set_serializable(options.is_serializable);
+        let holding: Holding = Holding::new(caller);
+        if !read_keys.is_empty() {
+            holding.count(holding::of_keys(&read_keys));
+            for key in &read_keys {
+                draft.note_read(key);
+            }
+        }
+        if has_waited || !read_keys.is_empty() {
+            draft.wait_in_no_window();
+        }
+        self.state.borrow_mut().stage = Stage::Open(Open {
+            cluster: for_caller(cluster, rights.has_all_keys()),
+            draft,
+            holding,
+            reads: 0,
+            needs_task: false,
+            was_skipped: false,
+            _charge: session.room.charge(TASK_BYTES),
+        });
+        session.expiries.add(self);
+        begun.send(Ok(Reply::Done));
+        self.advance();
+    }
+
+    /// Starts steps until one has to wait.
+    fn advance(self: &Rc<Self>) {
+        if self.is_advancing.replace(true) {
+            return;
+        }
+        loop {
+            let next: Option<Start> = self.next_start(&mut self.state.borrow_mut());
+            match next {
+                Some(Start::Read(cluster, read, responder)) => self.read(&cluster, read, responder),
+                Some(Start::Commit(open, permit, responder)) => {
+                    self.commit(open, permit, responder);
+                }
+                None => return self.is_advancing.set(false),
+            }
+        }
+    }
+
+    /// Does the steps that need no list.
+    fn next_start(&self, state: &mut State) -> Option<Start> {
+        let session: &Shared = &self.setting.caller.session;
+        loop {
+            let open: &mut Open = match &mut state.stage {
+                Stage::Open(open) => open,
+                Stage::Ended(end) => {
+                    match state.steps.pop_front()? {
+                        Ok((Step::Restart, responder)) if is_retryable(end) => {
+                            self.setting.caller.ended_as.set(None);
+                            state.start_task(&self.setting, First::Again(responder));
+                        }
+                        Ok((step, responder)) => responder.send(answer_after(end, &step)),
+                        Err(_) => {}
+                    }
+                    continue;
+                }
+                Stage::Waiting | Stage::Running(_) => return None,
+            };
+            if open.needs_task {
+                if open.reads == 0 {
+                    self.hand_over(state);
+                }
+                return None;
+            }
+            let is_read = |next: &Queued| matches!(next, Ok((Step::Get(_), _)));
+            let next: Queued = state.steps.pop_front_if(|next| open.reads == 0 || is_read(next))?;
+            let left: Queued = match next {
+                late if now() >= self.setting.deadline => late,
+                Ok((Step::Get(keys), responder)) => match open.begin_read(session, &keys) {
+                    Some(read) => return Some(Start::Read(open.cluster.clone(), read, responder)),
+                    None => Ok((Step::Get(keys), responder)),
+                },
+                Ok((Step::Write(mutations), responder)) if open.takes(&mutations) => {
+                    open.write(mutations);
+                    responder.send(Ok(Reply::Done));
+                    continue;
+                }
+                Ok((step @ (Step::Commit | Step::CommitSerializable), responder)) => {
+                    if let Ok(permit) = forwarding::admit(&session.shard, open.holding.bytes()) {
+                        if step == Step::CommitSerializable {
+                            open.draft.set_serializable(true);
+                        }
+                        return Some(Start::Commit(state.stage.take_open(), permit, responder));
+                    }
+                    Ok((step, responder))
+                }
+                other => other,
+            };
+            open.needs_task = true;
+            state.steps.push_front(left);
+        }
+    }
+
+    fn read(self: &Rc<Self>, cluster: &Cluster, read: Read, responder: Responder) {
+        let route: Rc<Self> = self.clone();
+        self.setting.caller.session.list_read(cluster, read, responder, move |left| {
+            let mut state = route.state.borrow_mut();
+            let State { stage: Stage::Open(open), steps } = &mut *state else {
+                unreachable!("a transaction stays open while it reads")
+            };
+            open.reads -= 1;
+            match left {
+                None => open.draft.note_answer(),
+                Some((read, responder)) => {
+                    open.needs_task = true;
+                    open.was_skipped |= read.was_listed();
+                    let keys: Vec<Key> = read.into_keys();
+                    open.holding.release(holding::of_keys(&keys));
+                    steps.push_front(Ok((Step::Get(keys), responder)));
+                }
+            }
+            drop(state);
+            route.advance();
+        });
+    }
+
+    fn commit(self: &Rc<Self>, open: Open, permit: Permit, responder: Responder) {
+        let Open { cluster, mut draft, holding, .. } = open;
+        let caller: &Rc<Remote> = &self.setting.caller;
+        if !cluster.try_observe(caller.observed_ts.get()) {
+            draft.make_strict();
+        }
+        let scope: Scope = Scope::new(commit_lane(Some(&caller.session.room), holding.bytes()));
+        let route: Rc<Self> = self.clone();
+        let end = move |end: Result<Timestamp, Box<Transaction>>| match end {
+            Ok(commit_ts) => {
+                responder.send(Ok(Reply::Committed(commit_ts)));
+                route.end(TxnRefusal::Committed(commit_ts).into());
+            }
+            Err(it) => route.start_task(First::Commit(it, holding, permit, responder)),
+        };
+        scope.enter(|| cluster.commit_draft(draft, end));
+    }
+
+    fn end(self: &Rc<Self>, end: Failure) {
+        self.setting.caller.note_end();
+        self.state.borrow_mut().stage = Stage::Ended(end);
+        self.advance();
+    }
+
+    fn hand_over(&self, state: &mut State) {
+        let Open { cluster, draft, holding, was_skipped, .. } = state.stage.take_open();
+        let transaction: Box<Transaction> = cluster.transaction_of(draft);
+        if was_skipped {
+            transaction.read_next_alone();
+        }
+        state.start_task(&self.setting, First::Open(transaction, holding));
+    }
+
+    fn start_task(&self, first: First) {
+        self.state.borrow_mut().start_task(&self.setting, first);
+    }
+}
+
+impl State {
+    fn start_task(&mut self, setting: &Setting, first: First) {
+        let task: UnboundedSender<Queued> = transaction::spawn_task(setting.clone(), first);
+        for step in std::mem::take(&mut self.steps) {
+            drop(task.unbounded_send(step));
+        }
+        self.stage = Stage::Running(task);
+    }
+}
+
+impl Stage {
+    fn take_open(&mut self) -> Open {
+        match std::mem::replace(self, Self::Waiting) {
+            Self::Open(open) => open,
+            _ => unreachable!("the transaction is open"),
+        }
+    }
+}
+
+impl Open {
+    fn begin_read(&mut self, session: &Shared, keys: &[Key]) -> Option<Read> {
+        let bytes: usize = holding::of_keys(keys);
+        let may_list: bool =
+            self.holding.has_room(bytes) && session.expects_small_answer(keys.len());
+        let read: Read = may_list.then(|| self.draft.read(keys.iter().cloned()))??;
+        self.holding.count(bytes);
+        self.reads += 1;
+        Some(read)
+    }
+
+    fn takes(&self, mutations: &[Mutation]) -> bool {
+        self.draft.takes(mutations)
+            && self.holding.has_room(mutations.iter().map(holding::of_mutation).sum())
+    }
+
+    fn write(&mut self, mutations: Vec<Mutation>) {
+        let mut bytes: usize = 0;
+        let mut replaced: usize = 0;
+        for mutation in mutations {
+            replaced += holding::replaced_by(&mutation, self.draft.written_bytes(&mutation.key));
+            bytes += holding::of_mutation(&mutation);
+            self.draft.write(mutation);
+        }
+        self.holding.count(bytes);
+        self.holding.release(replaced);
+    }
+}

@@ -1,0 +1,88 @@
+//! The way back to a call's connection. Both ends are on one core, so it needs no atomics.
+
+use crate::core::slow_calls::ForwardTimer;
+use crate::frontend::gateway::room::Kept;
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::txn::hosted::{Answer, Promise, Reply};
+use pinion_client::Refusal;
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+pub(super) struct Responder(Rc<Slot>);
+
+/// The connection has it until the call is answered.
+struct Awaited {
+    slot: Rc<Slot>,
+    _timer: Option<ForwardTimer>,
+}
+
+#[derive(Default)]
+struct Slot {
+    answer: Cell<Option<Answer>>,
+    /// A large answer keeps its room until it is written.
+    kept: Cell<Option<Box<(Kept, AnswerRoom)>>>,
+    /// Each end wakes the other when it is dropped.
+    connection: Cell<Option<Waker>>,
+    worker: Cell<Option<Waker>>,
+}
+
+impl Responder {
+    /// The timer ends with the promise.
+    pub(super) fn new(timer: Option<ForwardTimer>) -> (Self, Promise) {
+        let slot: Rc<Slot> = Rc::default();
+        (Self(slot.clone()), Box::pin(Awaited { slot, _timer: timer }))
+    }
+
+    pub(super) fn send(self, answer: Answer) {
+        self.0.answer.set(Some(answer));
+    }
+
+    /// Sends a reply with the room that it has.
+    pub(super) fn send_with(self, reply: Reply, kept: Option<Kept>, room: &AnswerRoom) {
+        self.0.kept.set(kept.map(|kept| Box::new((kept, room.clone()))));
+        self.send(Ok(reply));
+    }
+
+    /// Ends when the connection has dropped the promise.
+    pub(super) fn cancellation(&mut self) -> impl Future<Output = ()> + Unpin {
+        poll_fn(|context| {
+            if Rc::strong_count(&self.0) == 1 {
+                return Poll::Ready(());
+            }
+            self.0.worker.set(Some(context.waker().clone()));
+            Poll::Pending
+        })
+    }
+}
+
+impl Future for Awaited {
+    type Output = Answer;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+        if Rc::strong_count(&self.slot) > 1 {
+            self.slot.connection.set(Some(context.waker().clone()));
+            return Poll::Pending;
+        }
+        if let Some(both) = self.slot.kept.take() {
+            Kept::hand_over(both.0, &both.1);
+        }
+        // Work ends without an answer only with its core.
+        Poll::Ready(self.slot.answer.take().unwrap_or_else(|| Err(Refusal::Undetermined.into())))
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        self.0.worker.take();
+        self.0.connection.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Drop for Awaited {
+    fn drop(&mut self) {
+        self.slot.worker.take().into_iter().for_each(Waker::wake);
+    }
+}

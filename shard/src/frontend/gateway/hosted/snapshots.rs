@@ -1,0 +1,187 @@
+//! `Txn.get`. The small gets of one turn for one store are one read, of one snapshot that is taken
+//! after all of them have arrived. A get that it does not answer takes the way of all
+//! [reads](crate::frontend::gateway::read).
+
+use super::{Limit, Responder, Shared, holding, shape_of_keys};
+use crate::frontend::forwarding::{Permit, WaitsFor};
+use crate::frontend::gateway::origin::read_lane;
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::txn::hosted::{Promise, Reply, Source};
+use pinion_capnp::txn::{Found, KeysAt};
+use pinion_client::{Cluster, Error, Read, Snapshot, StoreId, Timestamp};
+use pinion_runtime::{Instant, spawn};
+use pinion_txn::Key;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// The groups of a gateway that still take gets, the oldest first.
+#[derive(Default)]
+pub(crate) struct Snapshots(RefCell<Vec<Group>>);
+
+/// A call of `Txn.get`, without its keys.
+#[derive(Clone, Copy)]
+pub(super) struct Terms {
+    /// 0 is the snapshot of now.
+    pub(super) at: Timestamp,
+    pub(super) source: Source,
+    pub(super) has_all_keys: bool,
+    pub(super) limit: Limit,
+}
+
+struct Get {
+    session: Rc<Shared>,
+    terms: Terms,
+    /// How many of its group's keys are its own.
+    count: usize,
+    responder: Responder,
+}
+
+struct Group {
+    cluster: Cluster,
+    /// The leader of all keys, and the lane. `None` if no other get may join.
+    to: Option<(StoreId, Lane)>,
+    lane: Lane,
+    keys: Vec<Key>,
+    gets: Vec<Get>,
+    /// The first deadline of the gets. The others go on alone then.
+    deadline: Instant,
+    permit: Permit,
+}
+
+/// The snapshot that a group has taken, and whether a list has skipped the get.
+type Taken = Option<(Timestamp, bool)>;
+
+impl Shared {
+    /// Starts a get.
+    pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, terms: Terms) -> Promise {
+        let gateway = self.gateway.of(&self.room);
+        let known = |key: &Key| gateway.client.known_region(&self.shard, key.stored());
+        let first = keys.first().and_then(known);
+        let region = first.map_or_else(|| self.region_of(keys.first()), |(_, it)| it.region);
+        let (responder, promise) = Responder::new(Some(self.timer(false, region)));
+        let leader: Option<StoreId> = first.map(|(store, _)| store);
+        let is_newest: bool = terms.at == Timestamp::ZERO;
+        let may_list: bool = keys.len() <= Read::KEYS_MAX
+            && !terms.source.from_replica
+            && (!is_newest || self.needs_newest(terms.source))
+            && self.expects_small_answer(keys.len());
+        // A get must not wait for the leader of another one.
+        let has_one_leader = || keys.iter().skip(1).all(|key| known(key).map(|it| it.0) == leader);
+        let shared: Option<StoreId> = leader.filter(|_| may_list && is_newest && has_one_leader());
+        let get = Get { session: self.clone(), terms, count: keys.len(), responder };
+        match may_list {
+            true => gateway.snapshots.add(keys, get, (leader, shared)),
+            false => get.start_alone(keys, None),
+        }
+        promise
+    }
+}
+
+impl Snapshots {
+    fn add(
+        self: &Rc<Self>,
+        keys: Vec<Key>,
+        get: Get,
+        (leader, shared): (Option<StoreId>, Option<StoreId>),
+    ) {
+        let Shared { gateway, shard, room, .. } = &*get.session;
+        let bytes: usize = holding::of_keys(&keys);
+        let lane: Lane = read_lane(room, bytes);
+        let to: Option<(StoreId, Lane)> = shared.map(|store| (store, lane));
+        let mut groups = self.0.borrow_mut();
+        let takes =
+            |it: &&mut Group| it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX;
+        if let Some(group) = to.and_then(|_| groups.iter_mut().rev().find(takes))
+            && group.permit.add(shard, bytes)
+        {
+            group.deadline = group.deadline.min(get.terms.limit.deadline);
+            group.keys.extend(keys);
+            return group.gets.push(get);
+        }
+        let admit =
+            |cluster| Some((cluster, Permit::new(shard, bytes, WaitsFor::Leader(leader)).ok()?));
+        let Some((cluster, permit)) = gateway.of(room).client.connected(shard).and_then(admit)
+        else {
+            return get.start_alone(keys, None);
+        };
+        let deadline: Instant = get.terms.limit.deadline;
+        let group = Group { cluster, to, lane, keys, gets: vec![get], deadline, permit };
+        if to.is_none() {
+            drop(groups);
+            return group.take_snapshot();
+        }
+        groups.push(group);
+        let all: Rc<Self> = self.clone();
+        spawn(async move {
+            let oldest: Group = all.0.borrow_mut().remove(0);
+            oldest.take_snapshot();
+        });
+    }
+}
+
+impl Group {
+    /// All of its gets have asked for the same snapshot.
+    fn take_snapshot(self) {
+        let at: Timestamp = self.gets[0].terms.at;
+        if at != Timestamp::ZERO && self.cluster.knows_as_issued(at) {
+            return self.read(at);
+        }
+        self.cluster.clone().list_timestamp(self.deadline, move |now| match now {
+            Some(Ok(now)) if at == Timestamp::ZERO => self.read(now),
+            Some(Ok(now)) if at <= now => self.read(at),
+            _ => {
+                let mut keys = self.keys.into_iter();
+                for get in self.gets {
+                    let own: Vec<Key> = keys.by_ref().take(get.count).collect();
+                    get.start_alone(own, None);
+                }
+            }
+        });
+    }
+
+    fn read(self, issued: Timestamp) {
+        let Self { cluster, lane, keys, gets, deadline, permit, .. } = self;
+        // Later commits of the connections follow the snapshot.
+        cluster.try_observe(issued);
+        let answer = move |mut read: Read, _| {
+            drop(permit);
+            let mut first: usize = 0;
+            for get in gets {
+                let own = first..first + get.count;
+                first = own.end;
+                let found: Option<Vec<Found>> = read.take_found_in(own.clone());
+                let Get { session, terms, count, responder } = get;
+                let Err(responder) = session.answer_found(found, issued, responder) else {
+                    continue;
+                };
+                let keys: Vec<Key> = read.keys().skip(own.start).take(count).cloned().collect();
+                Get { session, terms, count, responder }
+                    .start_alone(keys, Some((issued, read.was_listed())));
+            }
+        };
+        Scope::new(lane).enter(|| cluster.list_read(Read::new(keys, issued, deadline), answer));
+    }
+}
+
+impl Get {
+    fn start_alone(self, keys: Vec<Key>, taken: Taken) {
+        let Self { session, terms: Terms { at, source, has_all_keys, limit }, responder, .. } =
+            self;
+        spawn(async move {
+            let get = async |deadline: Instant| {
+                let snapshot: Snapshot = match taken {
+                    None => session.snapshot(at, source, has_all_keys, deadline).await?,
+                    Some((at, was_skipped)) => {
+                        let snapshot = session.cluster(deadline).await?.snapshot_at_issued(at);
+                        if was_skipped {
+                            snapshot.read_next_alone();
+                        }
+                        snapshot.with_deadline(deadline)
+                    }
+                };
+                Ok::<_, Error>(Reply::Found(snapshot.versions(&keys).await?, snapshot.read_ts()))
+            };
+            session.read(responder, shape_of_keys(&keys), limit, get).await;
+        });
+    }
+}

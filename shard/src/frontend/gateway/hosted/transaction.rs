@@ -1,0 +1,500 @@
+//! The task of a hosted transaction that is not [plain](super::plain). It takes steps from a queue.
+//!
+//! Reads run side by side. Any other step waits for the reads before it, so that they do not see
+//! its writes, and so that the commit knows what was read. Nothing reaches a region's log before
+//! the commit, so dropping the transaction is all that a rollback takes.
+//!
+//! After an error that is retryable, the task keeps the transaction's footprint for a restart.
+//!
+//! The queue is bounded by the connection: each step in it is a call in flight.
+
+use super::caller::Remote;
+use super::holding::{self, Holding};
+use super::scans::Scans;
+use super::{
+    Limit, Responder, Shared, edits_of, for_caller, range_of, shape_of_keys, shape_of_scan,
+    unknown_call, without_leases,
+};
+use crate::frontend::forwarding::{self, Permit};
+use crate::frontend::gateway::origin::commit_lane;
+use crate::frontend::gateway::read::Shape;
+use crate::frontend::gateway::refusal;
+use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use pinion_capnp::client::scope::Scope;
+use pinion_capnp::txn::hosted::{self, Answer, Begin, Reply, Step};
+use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage, TxnPair};
+use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
+use pinion_runtime::{Instant, boxed, now, spawn};
+use pinion_security::Rights;
+use pinion_txn::Key;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// Bytes that the connection is charged for a transaction.
+pub(super) const TASK_BYTES: usize = 4 << 10;
+
+/// A step, or the error of a write that could not be read.
+pub(super) type Queued = Result<(Step, Responder), Refusal>;
+
+/// What holds for all tries of a transaction.
+#[derive(Clone)]
+pub(super) struct Setting {
+    pub(super) caller: Rc<Remote>,
+    pub(super) options: Begin,
+    pub(super) rights: Rc<Rights>,
+    pub(super) deadline: Instant,
+}
+
+/// How far the first try has come without a task.
+pub(super) enum First {
+    /// It has no timestamp yet. The keys count as read.
+    Begin(Responder, Vec<Key>),
+    /// It was refused before it had one, and is restarted.
+    Again(Responder),
+    Open(Box<Transaction>, Holding),
+    /// Its commit is admitted, and may be under way.
+    Commit(Box<Transaction>, Holding, Permit, Responder),
+}
+
+/// A transaction that has begun and not ended.
+struct Open<'a> {
+    session: &'a Shared,
+    transaction: Transaction,
+    holding: Holding,
+    scans: Scans,
+    deadline: Instant,
+    is_pessimistic: bool,
+}
+
+/// How a try has ended.
+struct Ended {
+    /// The answer to later steps: [`TxnRefusal::Committed`] if all went well.
+    end: Failure,
+    /// What a restart needs.
+    footprint: Option<Footprint>,
+    /// The caller of a restart that has ended the try.
+    restart: Option<Responder>,
+}
+
+/// Starts the task, and returns its queue.
+pub(super) fn spawn_task(setting: Setting, first: First) -> UnboundedSender<Queued> {
+    let (queue, mut steps) = unbounded();
+    drop(spawn(async move {
+        let Setting { caller, .. } = &setting;
+        let session = &*caller.session;
+        let _charge = session.room.charge(TASK_BYTES);
+        let mut next = Some((first, None));
+        while let Some((first, footprint)) = next {
+            caller.ended_as.set(None);
+            let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
+            let opened = match first {
+                First::Begin(begun, read) => Open::begin(&setting, begun, read, footprint).await,
+                First::Again(begun) => {
+                    let footprint = Some(Footprint::default());
+                    boxed(|| Open::begin(&setting, begun, Vec::new(), footprint)).await
+                }
+                First::Open(transaction, holding) => Ok(Open::new(&setting, *transaction, holding)),
+                First::Commit(transaction, holding, permit, responder) => {
+                    let open = Open::new(&setting, *transaction, holding);
+                    let ended = boxed(|| open.commit_admitted(permit)).await;
+                    responder.send(answer_after(&ended.end, &Step::Commit));
+                    Err(ended)
+                }
+            };
+            let ended = match opened {
+                Ok(open) => open.run(&mut steps).await,
+                Err(ended) => ended,
+            };
+            caller.note_end();
+            let restart = ended.answer_until_restart(session, &mut steps).await;
+            next = restart.map(|(begun, footprint)| (First::Begin(begun, Vec::new()), footprint));
+        }
+    }));
+    queue
+}
+
+impl Ended {
+    fn new(end: Failure, footprint: impl FnOnce() -> Footprint) -> Self {
+        Self { footprint: hosted::is_retryable(&end).then(footprint), end, restart: None }
+    }
+
+    /// Answers steps until the transaction is dropped, or until one begins the next try.
+    async fn answer_until_restart(
+        mut self,
+        session: &Shared,
+        steps: &mut UnboundedReceiver<Queued>,
+    ) -> Option<(Responder, Option<Footprint>)> {
+        let _charge = self.footprint.as_ref().map(|kept| session.room.charge(kept.byte_len()));
+        while self.restart.is_none() {
+            match steps.next().await? {
+                Ok((Step::Restart, responder)) if self.footprint.is_some() => {
+                    self.restart = Some(responder);
+                }
+                Ok((step, responder)) => responder.send(answer_after(&self.end, &step)),
+                Err(_) => {}
+            }
+        }
+        Some((self.restart?, self.footprint))
+    }
+}
+
+impl<'a> Open<'a> {
+    /// Goes on with a try that has its snapshot.
+    fn new(setting: &'a Setting, mut transaction: Transaction, holding: Holding) -> Self {
+        let Setting { caller, options, rights, deadline } = setting;
+        transaction.serve(caller.clone(), None);
+        transaction.act_for(rights.clone());
+        let is_pessimistic = options.is_pessimistic;
+        Self {
+            session: &caller.session,
+            transaction,
+            holding,
+            scans: Scans::default(),
+            deadline: *deadline,
+            is_pessimistic,
+        }
+    }
+
+    /// Begins a try. All but the first have a footprint, and wait in line for its keys.
+    async fn begin(
+        setting: &'a Setting,
+        mut begun: Responder,
+        read_keys: Vec<Key>,
+        footprint: Option<Footprint>,
+    ) -> Result<Self, Ended> {
+        let &Setting { ref caller, options, ref rights, deadline } = setting;
+        let (mut transaction, is_first) = (None, footprint.is_none());
+        let session = &*caller.session;
+        let holding = Holding::new(caller);
+        let opened = {
+            let opening = pin!(async {
+                let has_waited = caller.beginning.wait(session).await?;
+                let permit = forwarding::admit(&session.shard, TASK_BYTES)?;
+                let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
+                let cluster = for_caller(session.cluster(deadline).await?, rights.has_all_keys());
+                let new = if is_first && options.reservation.is_some() {
+                    let start =
+                        session.redeem(&options).ok_or(Error::Txn(TxnRefusal::RolledBack))?;
+                    *cluster.transaction_of(cluster.draft(start, strict, None))
+                } else {
+                    cluster.begin(strict).await?
+                };
+                caller.beginning.end(session, true);
+                let new = transaction.insert(new.with_deadline(deadline));
+                if has_waited || !read_keys.is_empty() {
+                    new.wait_in_no_window();
+                }
+                let reserved =
+                    options.start_ts.filter(|_| is_first && options.reservation.is_none());
+                new.serve(
+                    caller.clone(),
+                    reserved.map(|ts| session.reserved.take(ts)).transpose()?,
+                );
+                new.set_serializable(options.is_serializable);
+                new.set_pessimistic(options.is_pessimistic);
+                new.act_for(rights.clone());
+                new.set_from_replicas(options.from_replica);
+                holding.add(holding::of_keys(&read_keys)).map_err(Error::Txn)?;
+                new.note_read(read_keys);
+                let Some(footprint) = footprint else { return Ok(()) };
+                // Like any wait in line, this one counts only against its own connection.
+                drop(permit);
+                boxed(|| new.follow(footprint)).await?;
+                holding.add(new.kept_bytes()).map_err(Error::Txn)
+            });
+            match now() < deadline {
+                true => session.while_wanted(&mut begun, deadline, opening).await,
+                false => Err(Refusal::TimedOut.into()),
+            }
+        };
+        caller.beginning.end(session, false);
+        begun.send(if is_first { Ok(Reply::Done) } else { opened.clone().map(|()| Reply::Done) });
+        match (opened, transaction) {
+            (Ok(()), Some(transaction)) => Ok(Self::new(setting, transaction, holding)),
+            (opened, transaction) => {
+                let end = opened.expect_err("a transaction has begun");
+                Err(Ended::new(end, || {
+                    transaction.map(Transaction::into_footprint).unwrap_or_default()
+                }))
+            }
+        }
+    }
+
+    /// Does steps until one ends the try.
+    async fn run(self, steps: &mut UnboundedReceiver<Queued>) -> Ended {
+        loop {
+            let (step, responder) = match self.read_until_other_step(steps).await {
+                Ok(other) => other,
+                Err(end) => return self.end(end),
+            };
+            let (edits, user) = match step {
+                _ if now() >= self.deadline => {
+                    return self.answer_last(Refusal::TimedOut.into(), &step, responder);
+                }
+                Step::Write(mutations) => (edits_of(mutations), String::new()),
+                Step::Edit(edits) => (without_leases(edits), String::new()),
+                Step::EditLeased(edits, user) => (edits, user),
+                Step::LockFree(scan) => match boxed(|| self.lock_free(&scan, responder)).await {
+                    Some(end) => return self.end(end),
+                    None => continue,
+                },
+                Step::Get(_) | Step::Lock(_) => match boxed(|| self.read(step, responder)).await {
+                    Some(end) => return self.end(end),
+                    None => continue,
+                },
+                Step::BeginScan(id, ref start, ref end) => {
+                    let range = (&start[..], &end[..]);
+                    let begun = self.scans.begin(&self.transaction, &self.holding, id, range);
+                    if let Err(refusal) = begun {
+                        return self.answer_last(refusal.into(), &step, responder);
+                    }
+                    responder.send(Ok(Reply::Done));
+                    continue;
+                }
+                Step::EndScan(id) => {
+                    self.scans.end(&self.holding, id);
+                    responder.send(Ok(Reply::Done));
+                    continue;
+                }
+                Step::Commit | Step::CommitSerializable => {
+                    if step == Step::CommitSerializable {
+                        self.transaction.set_serializable(true);
+                    }
+                    let ended = boxed(|| self.commit()).await;
+                    responder.send(answer_after(&ended.end, &step));
+                    return ended;
+                }
+                Step::Rollback => {
+                    return self.answer_last(TxnRefusal::RolledBack.into(), &step, responder);
+                }
+                Step::Restart => {
+                    let ended = self.end(TxnRefusal::RolledBack.into());
+                    return Ended { restart: Some(responder), ..ended };
+                }
+                _ => return self.answer_last(unknown_call().into(), &step, responder),
+            };
+            if let Err(end) = self.write(edits, &user).await {
+                responder.send(Err(end.clone()));
+                return self.end(end);
+            }
+            responder.send(Ok(Reply::Done));
+        }
+    }
+
+    fn end(self, end: Failure) -> Ended {
+        Ended::new(end, || self.transaction.into_footprint())
+    }
+
+    fn answer_last(self, end: Failure, step: &Step, responder: Responder) -> Ended {
+        responder.send(answer_after(&end, step));
+        self.end(end)
+    }
+
+    /// Answers all reads before the next other step, and returns that. An error ends the
+    /// transaction.
+    async fn read_until_other_step(
+        &self,
+        steps: &mut UnboundedReceiver<Queued>,
+    ) -> Result<(Step, Responder), Failure> {
+        let mut reads = FuturesUnordered::new();
+        let other = poll_fn(|context| {
+            while let Poll::Ready(queued) = steps.poll_next_unpin(context) {
+                match queued {
+                    Some(Ok((step, responder))) if self.is_plain_read(&step) => {
+                        reads.push(boxed(|| self.read(step, responder)));
+                    }
+                    Some(other) => return Poll::Ready(other.map_err(Failure::from)),
+                    None => return Poll::Ready(Err(TxnRefusal::RolledBack.into())),
+                }
+            }
+            while let Poll::Ready(Some(_)) = reads.poll_next_unpin(context) {}
+            Poll::Pending
+        });
+        let other = self.session.gateway.watch.until(self.deadline, other).await;
+        while reads.next().await.is_some() {}
+        other.unwrap_or(Err(Refusal::TimedOut.into()))
+    }
+
+    fn is_plain_read(&self, step: &Step) -> bool {
+        matches!(step, Step::Scan(_) | Step::ContinueScan(..))
+            || (matches!(step, Step::Get(_)) && !self.is_pessimistic)
+    }
+
+    fn keys_to_lock(&self, step: &Step) -> Option<Vec<Key>> {
+        match step {
+            Step::Lock(keys) => Some(keys.clone()),
+            Step::Get(keys) if self.is_pessimistic => Some(self.transaction.writable(keys.clone())),
+            _ => None,
+        }
+    }
+
+    /// Answers a read or a lock request, and returns its error.
+    async fn read(&self, step: Step, mut responder: Responder) -> Option<Failure> {
+        let (step, scan_id) = match step {
+            Step::ContinueScan(id, scan) => (Step::Scan(*scan), Some(id)),
+            step => (step, None),
+        };
+        let bytes = match &step {
+            Step::Get(keys) if !self.is_pessimistic => holding::of_keys(keys),
+            // The transaction keeps a lock and a check for each key.
+            Step::Get(keys) | Step::Lock(keys) => 3 * holding::of_keys(keys),
+            Step::Scan(scan) => holding::of_range(scan),
+            _ => unreachable!("the step is a read"),
+        };
+        self.scans.count(&self.transaction, &self.holding, bytes);
+        if let Err(refusal) = self.holding.add(bytes) {
+            responder.send(Err(refusal.clone().into()));
+            return Some(refusal.into());
+        }
+        // Without room for the answer: the key's owner may need that to go on.
+        if let Some(keys) = self.keys_to_lock(&step) {
+            let mut locking = boxed(|| async {
+                let before = self.transaction.kept_bytes();
+                self.transaction.wait_for_locks(keys).await?;
+                self.holding.add(self.transaction.kept_bytes() - before).map_err(Error::Txn)
+            });
+            let locking = pin!(self.session.lock_scope(bytes).run(locking.as_mut()));
+            let locked = self.session.while_wanted(&mut responder, self.deadline, locking).await;
+            if let Err(failure) = locked {
+                responder.send(Err(failure.clone()));
+                return Some(failure);
+            }
+        }
+        let start;
+        let shape = match &step {
+            Step::Get(keys) | Step::Lock(keys) => shape_of_keys(keys),
+            Step::Scan(scan) => {
+                start = Key::new(&scan.start);
+                shape_of_scan(&start, scan)
+            }
+            _ => unreachable!("the step is a read"),
+        };
+        let shape = Shape { has_locks: self.transaction.has_locks(), ..shape };
+        let make_try = async |_| {
+            let transaction = &self.transaction;
+            let found = match &step {
+                Step::Get(keys) | Step::Lock(keys) => transaction.versions(keys.clone()).await?,
+                Step::Scan(scan) => return boxed(|| self.page(scan, scan_id)).await,
+                _ => unreachable!("the step is a read"),
+            };
+            Ok(self.reply(|read_ts| Reply::Found(found, read_ts)))
+        };
+        self.session.read(responder, shape, self.limit(), make_try).await
+    }
+
+    async fn page(&self, scan: &ScanKeys, scan_id: Option<u32>) -> Result<Reply, Error> {
+        let begun = scan_id.map(|id| self.scans.get(id)).transpose()?;
+        let page = self.transaction.scan_flat(&range_of(scan), begun.as_ref()).await?;
+        // The transaction remembers where the page has ended.
+        self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
+        Ok(self.reply(|read_ts| Reply::FlatPage(Box::new(page), read_ts)))
+    }
+
+    fn limit(&self) -> Limit {
+        Limit { deadline: self.deadline, extension: Duration::ZERO }
+    }
+
+    /// Answers a request for the free keys of a range, and returns its error.
+    async fn lock_free(&self, scan: &ScanKeys, mut responder: Responder) -> Option<Failure> {
+        let mut locking = boxed(|| async {
+            let _permit = forwarding::admit(&self.session.shard, holding::of_range(scan))?;
+            let before = self.transaction.kept_bytes();
+            let keys = self.transaction.lock_free_keys(&range_of(scan)).await?;
+            let kept = 3 * holding::of_keys(&keys) + self.transaction.kept_bytes() - before;
+            self.holding.add(kept).map_err(Error::Txn)?;
+            Ok(keys)
+        });
+        let locking = pin!(self.session.lock_scope(0).run(locking.as_mut()));
+        let keys = match self.session.while_wanted(&mut responder, self.deadline, locking).await {
+            Ok(locked) => locked,
+            Err(failure) => {
+                responder.send(Err(failure.clone()));
+                return Some(failure);
+            }
+        };
+        // The values are read apart from the locks, because a read may be repeated.
+        let make_try = async |_| {
+            let versions = self.transaction.versions(keys.clone()).await?;
+            let pairs = keys.iter().zip(versions).filter_map(|(key, found)| {
+                let value =
+                    found.value.map(|it| if scan.keys_only { <_>::default() } else { it })?;
+                Some(TxnPair { key: key.caller_key(), value, commit_ts: found.commit_ts })
+            });
+            let pairs = pairs.collect();
+            Ok(self.reply(|read_ts| Reply::Page(TxnPage { pairs, resume: None }, read_ts)))
+        };
+        let shape = Shape { has_locks: self.transaction.has_locks(), ..shape_of_keys(&keys) };
+        self.session.read(responder, shape, self.limit(), make_try).await
+    }
+
+    /// The reply to a read, with the transaction's timestamps.
+    fn reply(&self, read: impl FnOnce(Timestamp) -> Reply) -> Reply {
+        match (self.transaction.start_ts(), self.transaction.read_ts()) {
+            (start_ts, read_ts) if start_ts == read_ts => read(read_ts),
+            (start_ts, read_ts) => Reply::Started(start_ts, Box::new(read(read_ts))),
+        }
+    }
+
+    /// Takes changes one by one, so that it does not matter how they are packed into calls.
+    async fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
+        let bytes: usize = edits.iter().map(holding::of_edit).sum();
+        self.scans.count(&self.transaction, &self.holding, bytes);
+        if self.holding.needs_turn(bytes) {
+            boxed(|| {
+                self.holding.wait_for_turn(bytes, self.transaction.has_locks(), self.deadline)
+            })
+            .await?;
+        }
+        edits.into_iter().try_for_each(|edit| {
+            self.holding.add_edit(&self.transaction, &edit)?;
+            self.transaction.edit_leased(edit, user).map_err(refusal::of_hosted)
+        })?;
+        self.scans.count(&self.transaction, &self.holding, 0);
+        Ok(())
+    }
+
+    async fn commit(self) -> Ended {
+        match self.holding.admit_commit(self.transaction.has_locks(), self.deadline).await {
+            Ok(permit) => self.commit_admitted(permit).await,
+            Err(refusal) => self.end(refusal.into()),
+        }
+    }
+
+    async fn commit_admitted(mut self, _permit: Permit) -> Ended {
+        if now() >= self.deadline && !self.transaction.is_committing() {
+            return self.end(Refusal::TimedOut.into());
+        }
+        let caller: &Remote = &self.holding.caller;
+        self.transaction.follow_commit(caller.observed_ts.get());
+        self.session.holdings.line.note_commit(caller.age);
+        let scope = Scope::new(commit_lane(Some(&self.session.room), self.holding.bytes()));
+        match scope.run(pin!(self.transaction.commit_or_footprint())).await {
+            Ok(commit_ts) => {
+                Ended::new(TxnRefusal::Committed(commit_ts).into(), Footprint::default)
+            }
+            Err((error, footprint)) => Ended::new(refusal::of_hosted(error), || footprint),
+        }
+    }
+}
+
+/// The answer to a step of a transaction that has ended.
+pub(super) fn answer_after(end: &Failure, step: &Step) -> Answer {
+    match (step, end) {
+        (
+            Step::Commit | Step::CommitSerializable,
+            Failure::Refused(TxnRefusal::Committed(commit_ts)),
+        ) => Ok(Reply::Committed(*commit_ts)),
+        (
+            _,
+            Failure::Refused(TxnRefusal::Committed(_) | TxnRefusal::Store(Refusal::Undetermined)),
+        ) => Err(end.clone()),
+        (Step::Rollback, _) => Ok(Reply::Done),
+        (Step::Commit | Step::CommitSerializable, _) => Err(refusal::of_commit(end.clone())),
+        _ => Err(end.clone()),
+    }
+}

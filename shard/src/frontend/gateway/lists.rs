@@ -1,0 +1,260 @@
+//! The remote route to other stores: plain gets, puts and deletes travel in lists (decision 0060).
+//!
+//! The calls of all ready connections gather in lists, by store and lane. One task then sends each
+//! list as a `Raw.each`. Gets and writes have separate lists, because only a get may be sent twice.
+//!
+//! A leader skips the gets that need its disk, if many others do not. They are sent once more as a
+//! list of their own. A get that is still open then falls back to the single route. A write that
+//! has surely changed nothing is sent again at once, ahead of later writes.
+
+use crate::Shard;
+use crate::frontend::forwarding::{self, Permit, WaitsFor, spawn_in_order};
+use crate::frontend::gateway::client::TIMEOUT;
+use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};
+use crate::frontend::gateway::{Gateway, raw, refusal};
+use crate::frontend::request::remote::{Unfinished, deliver_plain, take_skipped_gets};
+use futures_util::future::join_all;
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
+use pinion_capnp::server::{AnswerRoom, Detour, PlainCalls};
+use pinion_capnp::{Client as Connection, Operation, OperationKind, RawRequest};
+use pinion_client::{ClientError, Cluster, Error, Refusal, StoreId};
+use pinion_runtime::{Instant, now, spawn};
+use std::cell::RefCell;
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+
+/// Calls of a list at most. More would save little, and the first would wait for the last.
+const CALLS_MAX: usize = 256;
+
+/// The lists that have not left yet. The task that will send them owns them.
+#[derive(Default)]
+pub(crate) struct Lists(RefCell<Weak<RefCell<Vec<List>>>>);
+
+struct List {
+    sender: Sender,
+    calls: PlainCalls,
+    permit: Permit,
+    /// See [`WriteLane`].
+    in_flight: Vec<Rc<()>>,
+}
+
+/// The calls of a list have the same destination.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Destination {
+    store: StoreId,
+    lane: Lane,
+    is_write: bool,
+}
+
+/// Sends a list, and the writes that it leaves unfinished.
+#[derive(Clone)]
+struct Sender {
+    gateway: Gateway,
+    shard: Shard,
+    cluster: Cluster,
+    to: Destination,
+    begun: Instant,
+}
+
+impl Lists {
+    /// Sends the lists now, so that a later write does not overtake them.
+    pub(crate) fn send_now(&self) {
+        let unsent = self.0.borrow().upgrade();
+        for list in unsent.map(|lists| lists.take()).unwrap_or_default() {
+            spawn_in_order(list.run());
+        }
+    }
+
+    fn unsent(&self) -> Rc<RefCell<Vec<List>>> {
+        let known = self.0.borrow().upgrade();
+        known.unwrap_or_else(|| {
+            let unsent = Rc::<RefCell<Vec<List>>>::default();
+            self.0.replace(Rc::downgrade(&unsent));
+            let owned = unsent.clone();
+            spawn(async move {
+                let lists = owned.take();
+                drop(owned);
+                join_all(lists.into_iter().map(List::run)).await;
+            });
+            unsent
+        })
+    }
+}
+
+/// Moves a call to the list of its leader, if that is known and the call is admitted.
+pub(crate) fn enlist(
+    gateway: &Gateway,
+    shard: &Shard,
+    calls: &PlainCalls,
+    index: usize,
+    stored_key: &[u8],
+) -> Option<()> {
+    let (store, context) = gateway.client.known_region(shard, stored_key)?;
+    let operation = calls.operation(index);
+    let WriteLane { lane, in_flight } = calls.with_room(index, |room| lane_of(operation, room))?;
+    let to = Destination { store, lane, is_write: operation.kind != OperationKind::Get };
+    let bytes = operation.size_bytes();
+    let unsent = gateway.lists.unsent();
+    let mut lists = unsent.borrow_mut();
+    let newest = lists.iter().rposition(|list| list.sender.to == to);
+    let list = match newest.filter(|at| lists[*at].takes(calls, index)) {
+        Some(at) => lists[at].permit.add(shard, bytes).then(|| &mut lists[at])?,
+        None => {
+            let permit = Permit::new(shard, bytes, WaitsFor::Leader(Some(store))).ok()?;
+            let cluster = gateway.client.connected(shard)?;
+            let sender = Sender {
+                gateway: gateway.clone(),
+                shard: shard.clone(),
+                cluster,
+                to,
+                begun: now(),
+            };
+            let calls = calls.sized_for_rest(index);
+            lists.push_mut(List { sender, calls, permit, in_flight: Vec::new() })
+        }
+    };
+    calls.forward_to(index, &mut list.calls, context);
+    list.in_flight.extend(in_flight);
+    Some(())
+}
+
+/// `None` for a get whose value is likely too large for a list.
+#[inline]
+fn lane_of(operation: Operation<'_>, room: &AnswerRoom) -> Option<WriteLane> {
+    if operation.kind != OperationKind::Get {
+        let is_its_key = |key: &[u8]| key == operation.key;
+        return Some(Origin::of(room).write_lane(room, Some(operation.key), is_its_key));
+    }
+    let lane = read_lane(room, 0);
+    if lane == Lane::Bulk && Origin::of(room).last_answer_bytes(Kind::Key) > SMALL_BYTES_MAX {
+        return None;
+    }
+    Some(WriteLane { lane, in_flight: None })
+}
+
+impl List {
+    /// A list waits until its last deadline. Only a call with a deadline of its own ends earlier,
+    /// so the two kinds do not share a list.
+    fn takes(&self, calls: &PlainCalls, index: usize) -> bool {
+        let bytes = RegionOperations::message_bytes_of(calls.operation(index));
+        self.calls.count() < CALLS_MAX
+            && self.calls.each().operations.message_bytes() + bytes <= Each::BYTES_MAX
+            && self.calls.deadline(0).is_some() == calls.deadline(index).is_some()
+    }
+
+    async fn run(mut self) {
+        let Self { sender, calls, .. } = &self;
+        // A call of its own is never skipped, so a lone caller needs one round trip.
+        if calls.count() == 1 && sender.to.is_write {
+            return sender.write_alone(calls).await;
+        }
+        if calls.count() == 1 && calls.with_room(0, |room| room.presence().has_lone_call()) {
+            return calls.hand_back(0, Detour::Remote);
+        }
+        for may_repeat in [true, false] {
+            let Some(skipped) = self.send(may_repeat).await else { return };
+            self.calls = skipped;
+        }
+    }
+
+    /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
+    async fn send(&mut self, may_repeat: bool) -> Option<PlainCalls> {
+        let Self { sender, calls, .. } = &*self;
+        let mut first = sender.deadline(calls, 0);
+        let mut last = first;
+        for deadline in (1..calls.count()).filter_map(|index| calls.deadline(index)) {
+            first = first.min(deadline);
+            last = last.max(deadline);
+        }
+        let sent = {
+            let sending =
+                pin!(sender.cluster.try_list(sender.to.store, calls.each(), first..=last));
+            // The leader skips the gets of larger values.
+            Scope::new(sender.to.lane).with_limit(SMALL_BYTES_MAX).run(sending).await
+        };
+        match sent {
+            Ok(Some((answer, connection))) => {
+                let skipped = may_repeat.then(|| take_skipped_gets(calls, &answer)).flatten();
+                self.deliver(&answer, Some(&connection));
+                return skipped;
+            }
+            Ok(None) => {
+                let skipped = EachAnswer::skipped(calls.count());
+                self.deliver(&skipped, None);
+            }
+            Err(error) => sender.refuse(calls, &refusal::of_forwarded(error, true)),
+        }
+        None
+    }
+
+    /// Answers the finished calls. Each other write goes on in a task of its own.
+    fn deliver(&mut self, answer: &EachAnswer, connection: Option<&Connection>) {
+        let Self { sender, calls, permit, .. } = self;
+        let answered = deliver_plain(calls, answer, &mut |index, unfinished| {
+            let permit = permit.split_off(&sender.shard, calls.operation(index).size_bytes());
+            let write = calls.split_off(index);
+            let finishing = sender.clone().finish_write(write, unfinished, connection.cloned());
+            spawn_in_order(async move {
+                finishing.await;
+                drop(permit);
+            });
+        });
+        sender.count(calls, answered, None);
+    }
+}
+
+impl Sender {
+    fn deadline(&self, calls: &PlainCalls, index: usize) -> Instant {
+        calls.deadline(index).unwrap_or(self.begun + TIMEOUT)
+    }
+
+    async fn finish_write(
+        self,
+        call: PlainCalls,
+        unfinished: Unfinished,
+        connection: Option<Connection>,
+    ) {
+        let outcome = match (unfinished, connection) {
+            (Unfinished::Skipped, _) => return self.write_alone(&call).await,
+            (Unfinished::Refused(refusal), _) => Err(ClientError::Refused(refusal)),
+            (Unfinished::Pending(ticket), Some(connection)) => {
+                let at = (self.to.store, call.context(0).region);
+                let deadline = self.deadline(&call, 0);
+                let outcome = pin!(self.cluster.pending_outcome(at, &connection, ticket, deadline));
+                Scope::new(self.to.lane).run(outcome).await
+            }
+            _ => Err(Refusal::Undetermined.into()),
+        };
+        match outcome {
+            Ok(()) => self.acknowledge(&call),
+            Err(error) if error.may_be_done() => {
+                self.refuse(&call, &refusal::of_forwarded(Error::Undetermined(error), true));
+            }
+            Err(_) => self.write_alone(&call).await,
+        }
+    }
+
+    /// Forwards the only write of a list, with all its tries.
+    async fn write_alone(&self, call: &PlainCalls) {
+        let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
+        match raw::send(&self.gateway, &self.shard, request, self.to.lane).await {
+            Ok(_) => self.acknowledge(call),
+            Err(refusal) => self.refuse(call, &refusal),
+        }
+    }
+
+    fn acknowledge(&self, call: &PlainCalls) {
+        call.acknowledge(0);
+        self.count(call, 1, None);
+    }
+
+    fn refuse(&self, calls: &PlainCalls, refusal: &Refusal) {
+        (0..calls.count()).for_each(|index| calls.refuse(index, refusal.clone()));
+        self.count(calls, calls.count(), Some(refusal));
+    }
+
+    fn count(&self, list: &PlainCalls, calls: usize, refusal: Option<&Refusal>) {
+        forwarding::count_listed(&self.shard, self.to.is_write, (list, calls), self.begun, refusal);
+    }
+}

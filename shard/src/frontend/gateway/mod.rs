@@ -1,0 +1,161 @@
+//! Serves callers who do not know where regions are.
+//!
+//! A core answers a call without a context itself if it leads the call's region. It gives the
+//! others to its gateway, which is an ordinary client of the cluster. So forwarded calls find
+//! leaders, are divided by region and share calls as those of `pinion-client` do. The gateway also
+//! runs the transactions of the interface `Txn` with that client.
+//!
+//! Invariants:
+//! - A forwarded call has a context, so no store forwards it again.
+//! - A write whose outcome is unknown is answered with `undetermined`, and is not sent again.
+//! - While the store is cut off, a call that lacks a leader is refused, and does not wait.
+//! - No write or commit begins after the caller's deadline.
+//! - An answer has room before it is read from the leader's socket, and a call that waits
+//!   for a leader holds none (`room`, `read`).
+//! - A small message does not travel behind large ones (`origin`).
+//! - The calls of a connection of low priority go through a second client, whose connections have
+//!   a low priority too.
+
+mod client;
+mod hosted;
+mod lists;
+mod origin;
+mod raw;
+mod read;
+mod refusal;
+mod room;
+mod txn_kv;
+mod watch;
+
+pub(crate) use txn_kv::Command;
+
+use crate::Shard;
+use crate::frontend::forwarding;
+use client::LazyClient;
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::interface::AnswerOf;
+use pinion_capnp::overload::Window;
+use pinion_capnp::server::{AnswerRoom, PlainCalls};
+use pinion_capnp::txn::hosted::Host;
+use pinion_capnp::watch::Next;
+use pinion_capnp::{Limits, RawAnswer, RawRequest};
+use pinion_runtime::Watch;
+use pinion_types::RegionId;
+use read::Leaders;
+use room::CoreRoom;
+use std::cell::OnceCell;
+use std::rc::Rc;
+
+/// One core's way to the leaders of all regions. The core owns it, so it must not keep the core
+/// beyond a call.
+#[derive(Clone)]
+pub(crate) struct Gateway {
+    client: Rc<LazyClient>,
+    lists: Rc<lists::Lists>,
+    leaders: Rc<Leaders>,
+    /// It is made for the first read, when the core has accepted connections.
+    room: Rc<OnceCell<CoreRoom>>,
+    /// Decides when hosted transactions begin.
+    beginnings: Rc<Window>,
+    reservations: Rc<hosted::Reservations>,
+    snapshots: Rc<hosted::Snapshots>,
+    watch: Watch,
+    /// The largest message that the other stores are expected to take, in bytes.
+    message_bytes_max: usize,
+    /// The same with another client and other lists, for calls of low priority.
+    low: Option<Rc<Self>>,
+}
+
+impl Gateway {
+    /// `limits` are those of the core's connections.
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let gateway = Self {
+            client: Rc::default(),
+            lists: Rc::default(),
+            leaders: Rc::default(),
+            room: Rc::default(),
+            beginnings: Rc::default(),
+            reservations: Rc::default(),
+            snapshots: Rc::default(),
+            watch: Watch::default(),
+            message_bytes_max: limits.message_bytes_max,
+            low: None,
+        };
+        let client = Rc::new(LazyClient::of_low_priority());
+        let low = Some(Rc::new(Self {
+            client,
+            lists: Rc::default(),
+            snapshots: Rc::default(),
+            ..gateway.clone()
+        }));
+        Self { low, ..gateway }
+    }
+
+    /// The gateway for the calls of the connection that has this room.
+    #[inline]
+    fn of(&self, room: &AnswerRoom) -> &Self {
+        self.with_priority(room.presence().forwards_as_low())
+    }
+
+    #[inline]
+    fn with_priority(&self, is_low: bool) -> &Self {
+        self.low.as_deref().filter(|_| is_low).unwrap_or(self)
+    }
+
+    /// The region of a stored key, for the log. It is 0 if neither the client nor the store knows.
+    fn region_of(&self, shard: &Shard, stored_key: &[u8]) -> RegionId {
+        let known = self.client.known_region(shard, stored_key).map(|(_, context)| context.region);
+        known.or_else(|| Some(shard.router().find(stored_key)?.region.id)).unwrap_or_default()
+    }
+
+    fn core_room(&self, shard: &Shard) -> &CoreRoom {
+        self.room.get_or_init(|| CoreRoom::new(forwarding::connections_bytes_max(shard)))
+    }
+
+    /// Admits and does a raw call of the connection that has this room.
+    pub(crate) fn raw(
+        &self,
+        shard: Shard,
+        request: RawRequest,
+        room: &AnswerRoom,
+    ) -> LocalBoxFuture<'static, RawAnswer> {
+        let gateway = self.of(room);
+        if request.call.is_write() {
+            gateway.lists.send_now();
+        }
+        raw::start(gateway.clone(), shard, request, room.clone())
+    }
+
+    /// Bytes of the room that large answers have taken.
+    pub(crate) fn answer_bytes(&self) -> usize {
+        self.room.get().map_or(0, CoreRoom::taken_bytes)
+    }
+
+    /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
+    /// to be an ordinary call.
+    pub(crate) fn enlist(
+        &self,
+        shard: &Shard,
+        calls: &PlainCalls,
+        index: usize,
+        key: &[u8],
+    ) -> bool {
+        let gateway = calls.with_room(index, |room| self.of(room));
+        lists::enlist(gateway, shard, calls, index, key).is_some()
+    }
+
+    /// Runs the hosted transactions of the connection that has this room.
+    pub(crate) fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {
+        Rc::new(hosted::Session::new(self.clone(), shard, room))
+    }
+
+    /// Reads the next changes of a watch, for the connection that has this room.
+    pub(crate) fn watch(
+        &self,
+        shard: Shard,
+        next: Next,
+        room: AnswerRoom,
+    ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
+        Box::pin(watch::next(self.of(&room), shard, next, room))
+    }
+}

@@ -1,0 +1,112 @@
+//! The gateway's state for a connection whose calls it forwards, and the lanes of those calls.
+//!
+//! The core has a connection to each leader for each [`Lane`], so a small message never waits
+//! behind large ones. The leader sees the lanes as connections, and lets the light one go first.
+
+use crate::frontend::gateway::room::ConnectionRoom;
+use pinion_capnp::client::scope::Lane;
+use pinion_capnp::server::{AnswerRoom, Weight};
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+
+/// Bytes of the keys and values of a small message.
+pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// Reads whose answers are likely to have similar sizes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Key,
+    Keys,
+    Scan,
+    Watch,
+}
+
+impl Kind {
+    pub(crate) fn of_keys(count: usize) -> Self {
+        if count > 1 { Self::Keys } else { Self::Key }
+    }
+}
+
+/// A connection whose calls are forwarded.
+#[derive(Default)]
+pub(crate) struct Origin {
+    pub(crate) room: Rc<ConnectionRoom>,
+    /// Bytes of the last answer of each kind.
+    answer_bytes: [Cell<usize>; 4],
+    lone_write: RefCell<LoneWrite>,
+}
+
+/// The last write that was sent on a lane of small messages.
+#[derive(Default)]
+struct LoneWrite {
+    key: Vec<u8>,
+    lane: Lane,
+    in_flight: Weak<()>,
+}
+
+/// The lane of a raw write. It must live until the leader has answered.
+pub(crate) struct WriteLane {
+    pub(crate) lane: Lane,
+    pub(crate) in_flight: Option<Rc<()>>,
+}
+
+impl Origin {
+    pub(crate) fn of(room: &AnswerRoom) -> Rc<Self> {
+        room.caller(Self::default)
+    }
+
+    pub(crate) fn last_answer_bytes(&self, kind: Kind) -> usize {
+        self.answer_bytes[kind as usize].get()
+    }
+
+    pub(crate) fn note_answer(&self, kind: Kind, bytes: usize) {
+        self.answer_bytes[kind as usize].set(bytes);
+    }
+
+    /// Finds the lane of a raw write. `small_key` is its key, if it has one key and is small.
+    ///
+    /// Writes of one key keep their order only within a lane. So all writes take [`Lane::Writes`],
+    /// but for a small one whose connection has no other call in flight. Later writes of its key
+    /// follow it.
+    #[inline]
+    pub(crate) fn write_lane(
+        &self,
+        room: &AnswerRoom,
+        small_key: Option<&[u8]>,
+        writes_key: impl FnOnce(&[u8]) -> bool,
+    ) -> WriteLane {
+        let mut lone = self.lone_write.borrow_mut();
+        if lone.in_flight.strong_count() > 0 && writes_key(&lone.key) {
+            return WriteLane { lane: lone.lane, in_flight: lone.in_flight.upgrade() };
+        }
+        let presence = room.presence();
+        let Some(key) = small_key.filter(|_| presence.has_lone_call()) else {
+            return WriteLane { lane: Lane::Writes, in_flight: None };
+        };
+        let in_flight = Rc::new(());
+        key.clone_into(&mut lone.key);
+        lone.lane = if presence.weight() == Weight::Light { Lane::Light } else { Lane::Shared };
+        lone.in_flight = Rc::downgrade(&in_flight);
+        WriteLane { lane: lone.lane, in_flight: Some(in_flight) }
+    }
+}
+
+/// The lane of a read of `request_bytes` that expects a small answer.
+#[inline]
+pub(crate) fn read_lane(room: &AnswerRoom, request_bytes: usize) -> Lane {
+    match room.presence().weight() {
+        _ if request_bytes > SMALL_BYTES_MAX => Lane::Bulk,
+        Weight::Light => Lane::Light,
+        Weight::Bulky => Lane::Bulk,
+        _ => Lane::Shared,
+    }
+}
+
+/// The lane of the calls with which a transaction writes `bytes`. They need no order.
+pub(crate) fn commit_lane(room: Option<&AnswerRoom>, bytes: usize) -> Lane {
+    match room.map(|room| room.presence().weight()) {
+        _ if bytes > SMALL_BYTES_MAX => Lane::Writes,
+        Some(Weight::Light) => Lane::Light,
+        _ => Lane::Shared,
+    }
+}

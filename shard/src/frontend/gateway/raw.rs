@@ -1,0 +1,251 @@
+//! Forwarding a raw call on the single route.
+
+mod batch;
+
+use self::batch::BatchTries;
+use crate::Shard;
+use crate::frontend::forwarding::{self, Permit, WaitsFor, spawn_in_order};
+use crate::frontend::gateway::client::{NO_WAY, TIMEOUT, extension_of};
+use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteLane};
+use crate::frontend::gateway::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
+use crate::frontend::gateway::room::Kept;
+use crate::frontend::gateway::{Gateway, refusal};
+use crate::frontend::request::single::{first_key, request_bytes};
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::raw::RegionOperations;
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::{
+    OperationKind, OperationResult, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Results,
+};
+use pinion_client::{Cluster, Error};
+use pinion_runtime::{Instant, boxed, now};
+use pinion_types::key::Zone;
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+/// How long a read without a deadline waits for room at most. Those ahead of it may each keep
+/// their room until the write timeout.
+const ROOM_WAIT_MAX: Duration = Duration::from_hours(1);
+
+/// Forwards a call of the connection that has this room. A write is sent before this returns, if
+/// its leader is known.
+pub(crate) fn start(
+    gateway: Gateway,
+    shard: Shard,
+    request: RawRequest,
+    room: AnswerRoom,
+) -> LocalBoxFuture<'static, RawAnswer> {
+    let write = request.call.is_write().then(|| write_lane(&request.call, &room));
+    let stored_key = Zone::Raw.stored(first_key(&request.call));
+    forwarding::note_region(&shard, gateway.region_of(&shard, &stored_key));
+    let wanted = Rc::new(());
+    let call = Call { gateway, shard, room: room.clone(), write, wanted: Rc::downgrade(&wanted) };
+    let task = spawn_in_order(call.run(request, stored_key));
+    Box::pin(async move {
+        let outcome = task.await;
+        drop(wanted);
+        let (reply, kept) = outcome?;
+        if let Some(kept) = kept {
+            kept.hand_over(&room);
+        }
+        Ok(reply)
+    })
+}
+
+fn write_lane(call: &RawCall, room: &AnswerRoom) -> WriteLane {
+    let has_one_key = !matches!(call, RawCall::Batch { .. } | RawCall::DeleteRange { .. });
+    let is_small = has_one_key && request_bytes(call) <= SMALL_BYTES_MAX;
+    let writes_key = |key: &[u8]| match call {
+        RawCall::Batch { operations, .. } => operations.iter().any(|it| it.key == key),
+        RawCall::DeleteRange { start, end, .. } => {
+            start.as_slice() <= key && (end.is_empty() || key < end.as_slice())
+        }
+        _ => first_key(call) == key,
+    };
+    Origin::of(room).write_lane(room, is_small.then(|| first_key(call)), writes_key)
+}
+
+struct Call {
+    gateway: Gateway,
+    shard: Shard,
+    room: AnswerRoom,
+    write: Option<WriteLane>,
+    wanted: Weak<()>,
+}
+
+impl Call {
+    async fn run(
+        self,
+        request: RawRequest,
+        stored_key: Vec<u8>,
+    ) -> Result<(RawReply, Option<Kept>), Refusal> {
+        if let RawCall::Batch { operations, .. } = &request.call {
+            let bytes = operations.iter().map(RegionOperations::message_bytes_of).sum();
+            refusal::check_size(bytes, self.gateway.message_bytes_max)?;
+        }
+        if has_values(&request.call) {
+            return self.read(&request, &stored_key).await;
+        }
+        let leader = self.gateway.client.known_leader(&stored_key);
+        let bytes = request_bytes(&request.call);
+        let _permit = Permit::new(&self.shard, bytes, WaitsFor::Leader(leader))?;
+        forwarding::count(&self.shard);
+        let lane = self.write.as_ref().map(|write| write.lane);
+        let lane =
+            lane.unwrap_or_else(|| crate::frontend::gateway::origin::read_lane(&self.room, bytes));
+        Ok((send(&self.gateway, &self.shard, request, lane).await?, None))
+    }
+
+    async fn read(
+        &self,
+        request: &RawRequest,
+        stored_key: &[u8],
+    ) -> Result<(RawReply, Option<Kept>), Refusal> {
+        let Self { gateway, shard, room, .. } = self;
+        let is_write = self.write.is_some();
+        let bytes = request_bytes(&request.call);
+        let (shape, batch) = match &request.call {
+            RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => {
+                (Shape::of_scan(stored_key, scan.bytes_max, bytes), None)
+            }
+            RawCall::Batch { operations, atomicity } => (
+                Shape::of_keys(stored_key, operations.len(), bytes),
+                Some(BatchTries::new(operations, *atomicity, is_write, room)),
+            ),
+            _ => (Shape::of_keys(stored_key, 1, bytes), None),
+        };
+        let read = Read {
+            gateway,
+            shard,
+            room,
+            shape: Shape { write_lane: self.write.as_ref().map(|write| write.lane), ..shape },
+            deadline: request.deadline.unwrap_or_else(|| now() + TIMEOUT),
+            extension: match request.deadline {
+                Some(_) => Duration::ZERO,
+                None if is_write => extension_of(None),
+                None => ROOM_WAIT_MAX,
+            },
+            wanted: Some(self.wanted.clone()),
+        };
+        let make_try = async |attempt: Attempt| {
+            let deadline = if attempt.is_first { request.deadline } else { Some(attempt.deadline) };
+            let cluster = client_until(gateway, shard, deadline, is_write).await?;
+            match &batch {
+                Some(batch) => boxed(|| batch.run(&cluster, attempt)).await.map(RawReply::Results),
+                None => call(&cluster, request.call.clone()).await,
+            }
+        };
+        match (read.run(make_try, message_bytes).await, &batch) {
+            (Ok((reply, kept)), _) => Ok((for_caller(reply), Some(kept))),
+            (Err(error), None) => Err(refusal::of_forwarded(error, is_write)),
+            (Err(error), Some(batch)) => {
+                let results = batch.fail(refusal::of_forwarded(error, is_write))?;
+                Ok((for_caller(RawReply::Results(results)), None))
+            }
+        }
+    }
+}
+
+fn has_values(call: &RawCall) -> bool {
+    match call {
+        RawCall::Get { .. }
+        | RawCall::Scan(_)
+        | RawCall::ScanWithTtls(_)
+        | RawCall::CompareAndSwap { .. } => true,
+        RawCall::Batch { operations, .. } => {
+            operations.iter().any(|it| it.kind == OperationKind::Get)
+        }
+        _ => false,
+    }
+}
+
+/// Bytes that a reply takes in a message, roughly.
+fn message_bytes(reply: &RawReply) -> usize {
+    match reply {
+        RawReply::Value(value) | RawReply::Swap { previous: value, .. } => {
+            value.as_deref().map_or(0, <[u8]>::len)
+        }
+        RawReply::Results(results) => results.size_bytes() + results.len() * KEY_OVERHEAD_BYTES,
+        RawReply::Page(page) => page.pairs.size_bytes() + page.pairs.len() * KEY_OVERHEAD_BYTES,
+        RawReply::Done | RawReply::TimeToLive(_) => 0,
+    }
+}
+
+/// Forwards an admitted call without a bound on its answer.
+pub(crate) async fn send(
+    gateway: &Gateway,
+    shard: &Shard,
+    request: RawRequest,
+    lane: Lane,
+) -> RawAnswer {
+    let is_write = request.call.is_write();
+    let cluster = client_until(gateway, shard, request.deadline, is_write).await?;
+    if let RawCall::DeleteRange { family, start, end } = &request.call {
+        let mut regions_done: usize = 0;
+        let deleting =
+            boxed(|| cluster.delete_range_counting(*family, start, end, &mut regions_done));
+        let outcome: Result<(), Error> = Scope::new(lane).run(pin!(deleting)).await;
+        return match outcome {
+            Ok(()) => Ok(RawReply::Done),
+            Err(error) => Err(refusal::of_range_deletion(error, regions_done)),
+        };
+    }
+    match Scope::new(lane).run(pin!(call(&cluster, request.call))).await {
+        Ok(reply) => Ok(for_caller(reply)),
+        Err(error) => Err(refusal::of_forwarded(error, is_write)),
+    }
+}
+
+fn call(cluster: &Cluster, call: RawCall) -> LocalBoxFuture<'_, Result<RawReply, Error>> {
+    boxed(|| cluster.call(call))
+}
+
+/// The gateway's client, with calls that end at the deadline.
+async fn client_until(
+    gateway: &Gateway,
+    shard: &Shard,
+    deadline: Option<Instant>,
+    is_write: bool,
+) -> Result<Cluster, Refusal> {
+    let cluster = gateway.client.get(shard, deadline).await?;
+    match deadline.map(|deadline| deadline.since(now())) {
+        None => Ok(cluster),
+        Some(Duration::ZERO) if is_write => Err(NO_WAY),
+        Some(Duration::ZERO) => Err(Refusal::TimedOut),
+        Some(left) => Ok(cluster.with_timeout(left)),
+    }
+}
+
+fn for_caller(reply: RawReply) -> RawReply {
+    match reply {
+        RawReply::Results(results) => RawReply::Results(results_for_caller(results)),
+        other => other,
+    }
+}
+
+/// Replaces the refusals that the caller would take for this store's.
+fn results_for_caller(mut results: Results) -> Results {
+    for index in 0..results.len() {
+        if matches!(results.at(index), OperationResult::Error(it) if refusal::is_about_the_way(it))
+        {
+            results.set_error(index, NO_WAY);
+        }
+    }
+    results
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_does_not_say_that_this_store_stops_when_another_does() {
+        let mut results = Results::done(2);
+        results.set_error(0, Refusal::ShuttingDown);
+        results.set_error(1, Refusal::Undetermined);
+        let expected = [&NO_WAY, &Refusal::Undetermined].map(OperationResult::Error);
+        assert!(results_for_caller(results).iter().eq(expected));
+    }
+}

@@ -1,0 +1,308 @@
+//! A forwarded call whose answer may be large. Every kind of read takes this way (decision 0082).
+//!
+//! 1. The call asks its leaders, and holds no room while it waits for them. It accepts small
+//!    answers. If the connection's last answer was large and room is free, it accepts large ones.
+//! 2. When an answer begins to arrive, it takes [room](crate::frontend::gateway::room) without waiting.
+//! 3. If there is none, or a leader has said "too large: N", the call waits for room, and asks
+//!    again. The leaders have just answered, so it holds that room only briefly.
+//! 4. If they fall silent after all, the call gives the room back after [`PATIENCE`], and begins
+//!    anew. So do the calls that wait for room for the same leader.
+
+mod budget;
+mod leaders;
+mod shape;
+
+pub(crate) use self::leaders::Leaders;
+pub(crate) use self::shape::{KEY_OVERHEAD_BYTES, Shape};
+
+use self::budget::Budget;
+use self::shape::RESERVED_BYTES_MAX;
+use crate::Shard;
+use crate::frontend::forwarding::{self, Permit, WaitsFor};
+use crate::frontend::gateway::Gateway;
+use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
+use crate::frontend::gateway::room::{FREE_BYTES_MAX, Kept, Reservation};
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::client::scope::{Lane, Scope};
+use pinion_capnp::raw::VALUES_BYTES_MAX;
+use pinion_capnp::server::AnswerRoom;
+use pinion_client::{ClientError, Error, Refusal, StoreId};
+use pinion_runtime::{Instant, boxed, now};
+use pinion_types::Oversized;
+use std::cell::Cell;
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+/// How long a try holds room while no answer begins. The client doubts a silent leader after a
+/// second, and must get to do that. It doubles each time that it runs out.
+const PATIENCE: Duration = Duration::from_millis(1100);
+
+/// After a slow first try it is twice that try's time, up to so many times the usual one.
+const PATIENCE_TIMES_MAX: u32 = 4;
+
+/// The time that a try with room has at least, unless the caller has set the deadline. The first
+/// try may have waited for a stuck region until the end.
+const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
+
+/// A call, before its first try.
+pub(crate) struct Read<'a> {
+    pub(crate) gateway: &'a Gateway,
+    pub(crate) shard: &'a Shard,
+    pub(crate) room: &'a AnswerRoom,
+    pub(crate) shape: Shape<'a>,
+    pub(crate) deadline: Instant,
+    /// How far the deadline may move for the time in which the call waits for room.
+    pub(crate) extension: Duration,
+    /// The call stops waiting for room when this has no owner.
+    pub(crate) wanted: Option<Weak<()>>,
+}
+
+/// [`Read::run`] passes this to the function that makes a try.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt {
+    pub(crate) deadline: Instant,
+    pub(crate) is_first: bool,
+    /// No later try gets more room.
+    pub(crate) is_last: bool,
+}
+
+/// How the next try begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Plan {
+    First,
+    /// It takes none of the core's room, because an earlier try has held that in vain.
+    Small,
+    /// It waits for room for so many bytes.
+    Reserve {
+        bytes: usize,
+        is_last: bool,
+    },
+}
+
+/// A try that has what it needs.
+struct Try {
+    budget: Rc<Budget>,
+    /// The leader of the first key when the try began.
+    leader: Option<StoreId>,
+    begun: Instant,
+    lane: Lane,
+    limit: usize,
+    is_reserved: bool,
+    is_last: bool,
+    _permit: Permit,
+}
+
+/// The tries of a call, without the type of its answer. A try returns the bytes of the answer.
+struct Tries<'a> {
+    start: &'a dyn Fn(Attempt) -> LocalBoxFuture<'a, Result<usize, Error>>,
+    discard_answer: &'a dyn Fn(),
+}
+
+impl Read<'_> {
+    /// Makes tries until an answer has room. `bytes_of` says how large an answer is in a message.
+    /// It must run in a task: a connection does not poll its calls while its peer reads nothing.
+    pub(crate) async fn run<T>(
+        self,
+        make_try: impl AsyncFn(Attempt) -> Result<T, Error>,
+        bytes_of: impl Fn(&T) -> usize,
+    ) -> Result<(T, Kept), Error> {
+        let answer = Cell::new(None);
+        let one_try = async |attempt| {
+            let found = make_try(attempt).await?;
+            let bytes = bytes_of(&found);
+            answer.set(Some(found));
+            Ok(bytes)
+        };
+        let start = |attempt| boxed(|| one_try(attempt)) as LocalBoxFuture<'_, _>;
+        let tries = Tries { start: &start, discard_answer: &|| drop(answer.take()) };
+        let kept = boxed(|| self.run_tries(&tries)).await?;
+        Ok((answer.take().expect("the last try has succeeded"), kept))
+    }
+
+    async fn run_tries(mut self, tries: &Tries<'_>) -> Result<Kept, Error> {
+        let origin = Origin::of(self.room);
+        let mut plan = Plan::First;
+        let mut patience = PATIENCE;
+        loop {
+            let current = self.begin(&origin, plan).await?;
+            let is_first = plan == Plan::First && !current.is_reserved;
+            if plan == Plan::First {
+                forwarding::count(self.shard);
+            }
+            let attempt = Attempt { deadline: self.deadline, is_first, is_last: current.is_last };
+            let outcome = self.drive(&current, (tries.start)(attempt), patience).await;
+            let budget = &current.budget;
+            let mut reservation = budget.take_reservation();
+            let needed = match outcome {
+                None => {
+                    plan = Plan::Small;
+                    patience *= 2;
+                    continue;
+                }
+                Some(Ok(bytes)) if self.accepts(&current, &mut reservation, bytes) => {
+                    origin.note_answer(self.shape.kind, bytes);
+                    return Ok(reservation.keep(bytes, origin.room.clone(), self.room));
+                }
+                Some(Ok(bytes)) => bytes.max(budget.used()),
+                Some(Err(Error::Failed(ClientError::NoRoom(_)))) if budget.missed() > 0 => {
+                    budget.used()
+                }
+                Some(Err(error)) => return Err(error),
+            };
+            (tries.discard_answer)();
+            let needed = needed.saturating_add(budget.missed());
+            if current.is_last {
+                return Err(too_many_bytes(needed).into());
+            }
+            origin.note_answer(self.shape.kind, needed.min(RESERVED_BYTES_MAX));
+            plan = self.plan_to_reserve(needed, budget.largest_missed());
+            patience =
+                patience.max((2 * current.begun.elapsed()).min(PATIENCE_TIMES_MAX * PATIENCE));
+        }
+    }
+
+    /// Whether the answer of a try is delivered. If so, the reservation has room for it.
+    fn accepts(&self, current: &Try, reservation: &mut Reservation, bytes: usize) -> bool {
+        // A watch goes on without the regions whose events had no room. Those must get their turn.
+        let is_partial = self.shape.kind == Kind::Watch && current.budget.missed() > 0;
+        if is_partial && !current.is_reserved {
+            return false;
+        }
+        // The leaders' messages had room, and the answer has the same values.
+        bytes <= 2 * current.budget.used()
+            || current.is_last
+            || self.shape.write_lane.is_some()
+            || reservation.try_grow(bytes)
+    }
+
+    fn plan_to_reserve(&self, needed: usize, largest: usize) -> Plan {
+        let (bytes, is_last) = self.shape.room_for(needed, largest);
+        Plan::Reserve { bytes, is_last }
+    }
+
+    fn leader(&self) -> Option<StoreId> {
+        self.gateway.client.known_leader(self.shape.stored_key)
+    }
+
+    fn admit(&self, waits_for: WaitsFor) -> Result<Permit, Refusal> {
+        let waits_for = if self.shape.has_locks { WaitsFor::Urgent } else { waits_for };
+        Permit::new(self.shard, self.shape.request_bytes, waits_for)
+    }
+
+    /// Admits a try, and gives it its room. A first try waits for nothing.
+    async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<Try, Error> {
+        let core = self.gateway.core_room(self.shard);
+        let mut reservation = core.reserve(&origin.room, self.room);
+        let expected = origin.last_answer_bytes(self.shape.kind);
+        let mut expectation = None;
+        if plan == Plan::First && self.shape.write_lane.is_none() && expected > SMALL_BYTES_MAX {
+            expectation = core.expect(&origin.room, &reservation, expected);
+        }
+        let mut accepted = expectation.as_ref().map(|_| expected);
+        if let Plan::Reserve { bytes, .. } = plan {
+            if Box::pin(self.wait_for_room(origin, &mut reservation, bytes)).await? {
+                accepted = Some(bytes);
+            } else {
+                reservation = core.reserve(&origin.room, self.room);
+                plan = Plan::Small;
+            }
+        }
+        let (lane, limit) = match (accepted, self.shape.write_lane) {
+            // Its answer cannot be discarded, so the limit must be what it can count on.
+            (None, Some(lane)) => {
+                expectation = origin.room.expect_small(SMALL_BYTES_MAX);
+                (lane, if expectation.is_some() { SMALL_BYTES_MAX } else { FREE_BYTES_MAX })
+            }
+            (None, None) => (read_lane(self.room, self.shape.request_bytes), SMALL_BYTES_MAX),
+            (Some(bytes), Some(_)) => (Lane::Bulk, bytes),
+            (Some(bytes), None) if bytes <= SMALL_BYTES_MAX => {
+                (read_lane(self.room, self.shape.request_bytes), SMALL_BYTES_MAX)
+            }
+            // The answer may have grown. Few different limits need few messages.
+            (Some(bytes), None) => (Lane::Bulk, (2 * bytes).next_power_of_two()),
+        };
+        let leader = self.leader();
+        Ok(Try {
+            leader,
+            begun: now(),
+            budget: Rc::new(Budget::new(
+                reservation,
+                expectation,
+                self.room.clone(),
+                plan != Plan::Small,
+            )),
+            lane,
+            limit,
+            is_reserved: matches!(plan, Plan::Reserve { .. }),
+            is_last: matches!(plan, Plan::Reserve { is_last: true, .. }),
+            _permit: self.admit(WaitsFor::Leader(leader))?,
+        })
+    }
+
+    /// Returns `false` if the call's leader has fallen silent in the meantime.
+    async fn wait_for_room(
+        &mut self,
+        origin: &Origin,
+        reservation: &mut Reservation,
+        bytes: usize,
+    ) -> Result<bool, Refusal> {
+        let _permit = self.admit(WaitsFor::Room)?;
+        let leader = self.leader();
+        let begun = now();
+        let is_gone = || self.wanted.as_ref().is_some_and(|it| it.strong_count() == 0);
+        let is_wanted = || !is_gone() && !self.gateway.leaders.was_silent_since(leader, begun);
+        let waiting = reservation.wait_for(&origin.room, bytes, &is_wanted);
+        let has_room = self.gateway.watch.until(self.deadline + self.extension, waiting).await;
+        let has_room = has_room.filter(|_| !is_gone()).ok_or(Refusal::TimedOut)?;
+        let later = (self.deadline + begun.elapsed()).max(now() + RESERVED_TRY_MIN);
+        let more = later.since(self.deadline).min(self.extension);
+        self.extension = self.extension.saturating_sub(more);
+        self.deadline = self.deadline + more;
+        Ok(has_room)
+    }
+
+    /// Runs a try. `None` if it was given up.
+    async fn drive(
+        &self,
+        current: &Try,
+        mut work: LocalBoxFuture<'_, Result<usize, Error>>,
+        patience: Duration,
+    ) -> Option<Result<usize, Error>> {
+        let Try { budget, lane, limit, .. } = current;
+        let scope = Scope::new(*lane).with_limit(*limit).with_budget(budget.clone());
+        let mut work = pin!(scope.run(work.as_mut()));
+        let may_give_up = self.shape.write_lane.is_none();
+        let mut is_first_silence = true;
+        let mut since = current.begun;
+        loop {
+            if let Some(outcome) = self.gateway.watch.until(since + patience, work.as_mut()).await {
+                return Some(outcome);
+            }
+            if budget.heard_at() > since {
+                since = budget.heard_at();
+                continue;
+            }
+            since = now();
+            // The silent region may also be one that the call reads later.
+            let is_leader_silent = budget.used() == 0 || self.leader() != current.leader;
+            if std::mem::take(&mut is_first_silence) && current.is_reserved && is_leader_silent {
+                self.gateway.leaders.note_silence(current.leader);
+            }
+            if !may_give_up {
+                // If the answer comes after all, its connection is charged for it.
+                budget.release();
+                continue;
+            }
+            budget.stop_expecting();
+            if current.is_reserved || budget.has_core_room() {
+                return None;
+            }
+        }
+    }
+}
+
+pub(crate) fn too_many_bytes(got: usize) -> Refusal {
+    let what = Oversized::other("the bytes of the values of one call");
+    Refusal::TooLarge { what, limit: VALUES_BYTES_MAX as u64, got: got as u64 }
+}

@@ -1,0 +1,247 @@
+//! Forwarding a call of `TxnKv`.
+
+use crate::Shard;
+use crate::core::slow_calls::ForwardTimer;
+use crate::frontend::forwarding::{self, Permit, WaitsFor};
+use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::origin::commit_lane;
+use crate::frontend::gateway::read::{Attempt, Read, Shape};
+use crate::frontend::gateway::room::Kept;
+use crate::frontend::gateway::{Gateway, refusal};
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::client::scope::Scope;
+use pinion_capnp::interface::{Answer, Call, Method};
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::txn::{
+    FlatScan, GetKeys, HeldLocks, InRegion, KeysAt, Place, RefreshKeys, ScanLocks, TxnCommand,
+    TxnKv, answer_of,
+};
+use pinion_capnp::{Refusal, TxnAnswer};
+use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
+use pinion_runtime::{Instant, boxed, now, spawn};
+use pinion_txn::command::{
+    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
+    Heartbeat, LockKeys, Prewrite,
+};
+use std::rc::{Rc, Weak};
+
+/// Bytes that the context and the frame add to a call's parameters, at most.
+const ENVELOPE_BYTES: usize = 512;
+
+type Outcome<'a, T> = LocalBoxFuture<'a, Result<T, Error>>;
+
+/// When a call ends, and when its waiting for locks does.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadlines {
+    call: Instant,
+    locks: Instant,
+}
+
+/// How a command is forwarded.
+pub(crate) trait Command: TxnCommand + Clone {
+    const KIND: Relayed;
+
+    /// What a read of `bytes` from this stored key on asks for.
+    fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
+        Shape::of_keys(stored_key, 1, bytes)
+    }
+
+    /// Does the command for keys of several regions, if it can be divided.
+    fn over_regions<'a>(
+        &'a self,
+        _: &'a Cluster,
+        _: Deadlines,
+    ) -> Option<Outcome<'a, Self::Answer>> {
+        None
+    }
+}
+
+macro_rules! for_one_region {
+    ($kind:ident: $($command:ty),*) => {
+        $(impl Command for $command {
+            const KIND: Relayed = Relayed::$kind;
+        })*
+    };
+}
+
+for_one_region!(Read: KeysAt, ScanLocks, RefreshKeys);
+for_one_region!(Write: Prewrite, Commit, CheckTxnStatus, CheckSecondaryLocks, Heartbeat);
+for_one_region!(Write: ComputedPrewrite, LockKeys, HeldLocks<false>, HeldLocks<true>);
+for_one_region!(Rollback: BatchRollback);
+
+impl Command for FlatScan {
+    const KIND: Relayed = Relayed::Read;
+
+    fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
+        Shape::of_scan(stored_key, self.0.bytes_max, bytes)
+    }
+}
+
+impl Command for GetKeys {
+    const KIND: Relayed = Relayed::Read;
+
+    fn shape<'a>(&self, stored_key: &'a [u8], bytes: usize) -> Shape<'a> {
+        Shape::of_keys(stored_key, self.keys.len(), bytes)
+    }
+
+    fn over_regions<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        deadlines: Deadlines,
+    ) -> Option<Outcome<'a, Self::Answer>> {
+        Some(Box::pin(async move {
+            let snapshot = cluster.snapshot(self.read_ts.map_or(At::Now, At::Timestamp)).await?;
+            snapshot.with_deadline(deadlines.call).versions(&self.keys).await
+        }))
+    }
+}
+
+impl Command for AtomicWrite {
+    const KIND: Relayed = Relayed::Write;
+
+    fn over_regions<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        deadlines: Deadlines,
+    ) -> Option<Outcome<'a, Self::Answer>> {
+        let [timeout, lock_wait] = [deadlines.call, deadlines.locks].map(|it| it.since(now()));
+        // `TxnKv` takes the records of leases, in one region or in several.
+        let cluster = cluster.with_lease_records();
+        Some(Box::pin(async move { cluster.write_all(&self.mutations, timeout, lock_wait).await }))
+    }
+}
+
+impl Gateway {
+    /// Admits a call of `TxnKv`, and does it wherever its region is led. `room` is for its answer.
+    pub(crate) fn forward<C: Command>(
+        &self,
+        shard: Shard,
+        call: InRegion<C>,
+        room: Option<TakenRoom>,
+    ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+        Result<C::Answer, TxnRefusal>: Answer,
+    {
+        Box::pin(async move {
+            let bytes = call.size_bytes() + ENVELOPE_BYTES;
+            refusal::check_size(bytes, self.message_bytes_max)?;
+            let has_timeout = call.header.timeout.is_some();
+            let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
+            let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
+            let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
+            let room = room.map(|taken| taken.room().clone());
+            let gateway = match &room {
+                Some(room) => self.of(room).clone(),
+                None => self.with_priority(Scope::is_low_priority()).clone(),
+            };
+            let stored_key = stored_key(call.command.place());
+            let region = gateway.region_of(&shard, &stored_key);
+            let _timer = ForwardTimer::begin(&shard, C::KIND != Relayed::Read, region);
+            let cluster = gateway.client.get(&shard, Some(deadline)).await?;
+            let wanted = Rc::new(());
+            let forwarded = Forwarded { gateway, shard, cluster, stored_key, bytes, deadlines };
+            // In a task: a commit must end even if its connection does, or is not polled.
+            let task = match room.clone().filter(|_| C::KIND == Relayed::Read) {
+                Some(room) => spawn(forwarded.read(call, room, Rc::downgrade(&wanted))),
+                None => spawn(forwarded.send(call)),
+            };
+            let outcome = if has_timeout {
+                self.watch.until(deadline, task).await.ok_or(Refusal::TimedOut)?
+            } else {
+                task.await
+            };
+            answer_of(match outcome {
+                Ok((answer, kept)) => {
+                    if let Some((kept, room)) = kept.zip(room) {
+                        kept.hand_over(&room);
+                    }
+                    Ok(answer)
+                }
+                Err(Error::Txn(refusal)) => Err(refusal),
+                Err(other) => Err(refusal::of_forwarded(other, C::KIND != Relayed::Read).into()),
+            })
+        })
+    }
+}
+
+/// A call of `bytes` that is being forwarded.
+struct Forwarded {
+    gateway: Gateway,
+    shard: Shard,
+    cluster: Cluster,
+    stored_key: Vec<u8>,
+    bytes: usize,
+    deadlines: Deadlines,
+}
+
+impl Forwarded {
+    /// Forwards a call with a small answer.
+    async fn send<C: Command>(self, call: InRegion<C>) -> Result<(C::Answer, Option<Kept>), Error>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+    {
+        let leader = self.gateway.client.known_leader(&self.stored_key);
+        let _permit = Permit::new(&self.shard, self.bytes, WaitsFor::Leader(leader))?;
+        forwarding::count(&self.shard);
+        let mut sending = relay(&self.cluster, call, self.deadlines);
+        Ok((Scope::new(commit_lane(None, self.bytes)).run(sending.as_mut()).await?, None))
+    }
+
+    /// Forwards a read whose answer needs room.
+    async fn read<C: Command>(
+        self,
+        call: InRegion<C>,
+        room: AnswerRoom,
+        wanted: Weak<()>,
+    ) -> Result<(C::Answer, Option<Kept>), Error>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+        Result<C::Answer, TxnRefusal>: Answer,
+    {
+        let read = Read {
+            gateway: &self.gateway,
+            shard: &self.shard,
+            room: &room,
+            shape: call.command.shape(&self.stored_key, self.bytes),
+            deadline: self.deadlines.call,
+            extension: extension_of(call.header.timeout),
+            wanted: Some(wanted),
+        };
+        let make_try = async |attempt: Attempt| {
+            let deadlines = Deadlines { call: attempt.deadline, ..self.deadlines };
+            let mut call = call.clone();
+            call.header.lock_wait = deadlines.locks.since(now());
+            relay(&self.cluster, call, deadlines).await.map(Ok::<_, TxnRefusal>)
+        };
+        let (answer, kept) = read.run(make_try, |answer| answer.words() * 8).await?;
+        Ok((answer.map_err(Error::Txn)?, Some(kept)))
+    }
+}
+
+fn stored_key(place: Option<Place>) -> Vec<u8> {
+    match place {
+        Some(Place::Of(key) | Place::Before(key)) => key,
+        None => Vec::new(),
+    }
+}
+
+/// Sends a call to its leader, or divides it if its keys are in several regions.
+fn relay<C: Command>(
+    cluster: &Cluster,
+    mut call: InRegion<C>,
+    deadlines: Deadlines,
+) -> Outcome<'_, C::Answer>
+where
+    InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+{
+    boxed(|| async move {
+        let outcome = cluster.relay(&mut call, C::KIND, deadlines.call).await;
+        if let Err(Error::Refused(Refusal::KeyNotInRegion { .. })) = outcome
+            && let Some(divided) = call.command.over_regions(cluster, deadlines)
+        {
+            return divided.await;
+        }
+        outcome
+    })
+}

@@ -1,0 +1,116 @@
+//! The call `next` of a watch: the gateway's client goes on from the caller's position, once.
+
+use crate::Shard;
+use crate::frontend::forwarding;
+use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
+use crate::frontend::gateway::hosted::for_caller;
+use crate::frontend::gateway::origin::Kind;
+use crate::frontend::gateway::read::{Attempt, KEY_OVERHEAD_BYTES, Read, Shape};
+use crate::frontend::gateway::room::Kept;
+use crate::frontend::gateway::{Gateway, refusal};
+use pinion_capnp::interface::AnswerOf;
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
+use pinion_client::{Error, Refusal, Watcher};
+use pinion_runtime::{Instant, now, spawn, time};
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+/// Bytes that a read is admitted with.
+const REQUEST_BYTES: usize = 4 << 10;
+
+pub(crate) async fn next(
+    gateway: &Gateway,
+    shard: Shard,
+    next: Next,
+    room: AnswerRoom,
+) -> AnswerOf<Next> {
+    let timeout = next.timeout.unwrap_or(TIMEOUT).min(CALL_TIMEOUT_MAX);
+    let deadline = now() + timeout + next.wait;
+    let cluster = gateway.client.get(&shard, Some(deadline)).await?.with_timeout(timeout);
+    let cluster = for_caller(cluster, !next.hides_bounds);
+    drop(forwarding::admit(&shard, 0)?);
+    // A call that waits holds nothing that other calls need.
+    let waiting = pin!(async {
+        let goes_on = matches!(next.from, WatchFrom::Position(_));
+        let mut watcher = cluster.watch(&next.range, next.from).await?;
+        watcher.set_bytes_max(next.bytes_max);
+        if next.hides_bounds && goes_on {
+            watcher.restore_bounds().await?;
+        }
+        let is_due = goes_on && watcher.wait(next.wait).await;
+        Ok((watcher, is_due))
+    });
+    let batch = match time::timeout(deadline.since(now()), waiting).await {
+        None => return Err(Refusal::TimedOut),
+        Some(Err(error)) => Err(error),
+        Some(Ok((watcher, false))) => {
+            let batch = WatchBatch::new(Vec::new(), watcher.mark(), watcher.position());
+            Ok(as_shown(batch, &watcher, next.hides_bounds))
+        }
+        Some(Ok((watcher, true))) => {
+            let wanted = Rc::new(());
+            let read = WatchRead {
+                gateway: gateway.clone(),
+                shard,
+                room: room.clone(),
+                watcher,
+                hides_bounds: next.hides_bounds,
+            };
+            let reading = read.run(deadline, extension_of(next.timeout), Rc::downgrade(&wanted));
+            spawn(reading).await.map(|(batch, kept)| {
+                kept.hand_over(&room);
+                batch
+            })
+        }
+    };
+    match batch {
+        Ok(batch) => Ok(Ok(batch)),
+        Err(Error::WatchLost | Error::OtherCluster { .. }) => Ok(Err(Stop::Lost)),
+        Err(Error::Txn(refusal)) => Ok(Err(refusal.into())),
+        Err(error) => Err(refusal::of_forwarded(error, false)),
+    }
+}
+
+/// The read of a watch that has something to read.
+struct WatchRead {
+    gateway: Gateway,
+    shard: Shard,
+    room: AnswerRoom,
+    watcher: Watcher,
+    hides_bounds: bool,
+}
+
+impl WatchRead {
+    async fn run(
+        self,
+        deadline: Instant,
+        extension: Duration,
+        wanted: Weak<()>,
+    ) -> Result<(WatchBatch, Kept), Error> {
+        let Self { gateway, shard, room, watcher, hides_bounds } = &self;
+        let shape = Shape::of_keys(watcher.first_key(), 1, REQUEST_BYTES);
+        let shape = Shape { kind: Kind::Watch, ..shape };
+        let read = Read { gateway, shard, room, shape, deadline, extension, wanted: Some(wanted) };
+        let make_try = async |attempt: Attempt| {
+            // A try whose answer is discarded must not move the position.
+            let mut watcher = watcher.duplicate();
+            let batch = gateway.watch.until(attempt.deadline, watcher.read()).await;
+            Ok(as_shown(batch.ok_or(Refusal::TimedOut)??, &watcher, *hides_bounds))
+        };
+        read.run(make_try, message_bytes).await
+    }
+}
+
+fn as_shown(mut batch: WatchBatch, watcher: &Watcher, hides_bounds: bool) -> WatchBatch {
+    if hides_bounds {
+        batch.position = watcher.position_within_range();
+    }
+    batch
+}
+
+fn message_bytes(batch: &WatchBatch) -> usize {
+    let events = batch.events.iter().map(|event| event.byte_len() + KEY_OVERHEAD_BYTES);
+    events.sum::<usize>() + batch.position.len()
+}

@@ -1,0 +1,142 @@
+//! The plain puts and deletes that wait for their entries. Each is answered when its entry ends.
+//!
+//! The callers own the list of these writes, and the peers only refer to it. So a write that waits
+//! for a lost quorum does not stay admitted after its caller has gone.
+
+use crate::core::Shard;
+use crate::core::admission::Admitted;
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
+use crate::core::writers::SlowedWrite;
+use crate::frontend::request::route::has_moved;
+use crate::replica::{Ending, EndingSender, EndingSink};
+use pinion_capnp::server::{Detour, PlainCalls};
+use pinion_runtime::Instant;
+use pinion_types::{Outcome, Refusal, RegionId};
+use std::cell::{OnceCell, RefCell};
+use std::rc::{Rc, Weak};
+
+/// Bytes of ended writes that a list may keep beyond the bytes of its open ones.
+const ENDED_BYTES_MAX: usize = 8 << 10;
+
+/// The writes of one run of the queue. Those with a deadline have a list of their own, or a write
+/// without one would keep them admitted.
+#[derive(Default)]
+pub(super) struct WriteLists {
+    lists: [Option<OpenList>; 2],
+    /// Whether the core is behind. It cannot fall behind during the run.
+    slowed: OnceCell<Option<SlowedWrite>>,
+}
+
+/// A list that still takes writes.
+struct OpenList {
+    writes: Rc<RefCell<Writes>>,
+    sink: Rc<dyn EndingSink>,
+}
+
+struct Writes {
+    shard: Shard,
+    begun: Instant,
+    calls: PlainCalls,
+    /// One for each call, until it ends.
+    open: Vec<Option<(RegionId, Admitted)>>,
+    open_bytes: usize,
+    /// Writes that are done, and not in the metrics yet.
+    uncounted: usize,
+}
+
+impl WriteLists {
+    /// Moves a write to a list, unless it would wait or be refused.
+    #[inline]
+    pub(super) fn admit(
+        &mut self,
+        shard: &Shard,
+        calls: &PlainCalls,
+        index: usize,
+        region: RegionId,
+    ) -> Result<EndingSender, Detour> {
+        let bytes = calls.operation(index).size_bytes();
+        let slowed = self.slowed.get_or_init(|| SlowedWrite::of(shard));
+        if slowed.as_ref().is_some_and(|write| !write.try_pass(&[(region, bytes)])) {
+            return Err(Detour::Slowed);
+        }
+        let admitted = shard.admit(bytes).map_err(|_| Detour::Busy)?;
+        let list = self.lists[usize::from(calls.deadline(index).is_some())]
+            .get_or_insert_with(|| OpenList::new(shard, calls, index));
+        calls.keep_with(index, list.writes.clone());
+        let mut writes = list.writes.borrow_mut();
+        calls.move_to(index, &mut writes.calls, *calls.context(index));
+        writes.open_bytes += bytes;
+        writes.open.push(Some((region, admitted)));
+        Ok(EndingSender::new(list.sink.clone(), writes.open.len() - 1))
+    }
+}
+
+impl OpenList {
+    fn new(shard: &Shard, calls: &PlainCalls, first: usize) -> Self {
+        let writes = Rc::new(RefCell::new(Writes {
+            shard: shard.clone(),
+            begun: shard.0.metrics.arrived(),
+            calls: calls.sized_for_rest(first),
+            open: Vec::with_capacity(calls.count() - first),
+            open_bytes: 0,
+            uncounted: 0,
+        }));
+        let sink = Rc::new(Rc::downgrade(&writes));
+        Self { writes, sink }
+    }
+}
+
+impl EndingSink for Weak<RefCell<Writes>> {
+    fn end(&self, number: usize, ending: Ending) {
+        if let Some(writes) = self.upgrade() {
+            writes.borrow_mut().end(number, ending);
+        }
+    }
+}
+
+impl Writes {
+    fn end(&mut self, number: usize, Ending { outcome, times }: Ending) {
+        let (region, _admitted) = self.open[number].take().expect("a write ends once");
+        self.open_bytes -= self.calls.operation(number).size_bytes();
+        let metrics = &self.shard.0.metrics;
+        let begun = self.begun;
+        let calls = &self.calls;
+        let waits = || Waits::for_entry(region, begun, times.as_ref()).by(calls.caller_id(number));
+        match outcome {
+            Outcome::Refused(refusal) if has_moved(&refusal) => {
+                self.calls.hand_back(number, Detour::Leader);
+            }
+            Outcome::Refused(refusal) => {
+                let failure = self.shard.failure().filter(|_| refusal == Refusal::Undetermined);
+                let refusal = failure.map_or(refusal, Refusal::Internal);
+                metrics.called(CallKind::RawWrite, begun, Some(&refusal), waits());
+                self.calls.refuse(number, refusal);
+            }
+            _ => {
+                self.calls.acknowledge(number);
+                self.uncounted += 1;
+            }
+        }
+        // Adjacent writes of one region end together, and share a look at the clock.
+        if matches!(self.open.get(number + 1), Some(Some((next, _))) if *next == region) {
+            return;
+        }
+        let count = std::mem::take(&mut self.uncounted);
+        metrics.called_together(CallKind::RawWrite, count, begun, None, waits());
+        let kept_bytes = self.calls.each().operations.operations().size_bytes();
+        if self.open_bytes > 0 && kept_bytes > 2 * self.open_bytes + ENDED_BYTES_MAX {
+            self.calls.shrink();
+        }
+    }
+}
+
+impl Drop for Writes {
+    fn drop(&mut self) {
+        if self.uncounted > 0 {
+            let metrics = &self.shard.0.metrics;
+            let waits = Waits::default();
+            metrics.called_together(CallKind::RawWrite, self.uncounted, self.begun, None, waits);
+        }
+    }
+}

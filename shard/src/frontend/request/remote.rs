@@ -1,0 +1,277 @@
+//! The remote route: operations that another core or store leads. Each destination gets its gets
+//! in one list and its writes in another, and runs each list as a `Raw.each`.
+//!
+//! This file sends the lists for other cores. The gateway sends those for other stores, and
+//! delivers their answers with [`deliver_plain`].
+
+use super::batch::{Access, Batch, Part, Responder, is_get, operations_of};
+use super::shared::{self, Bounds};
+use crate::core::Shard;
+use crate::core::admission::Admitted;
+use crate::core::mailbox::NoAnswer;
+use crate::core::writers::SlowedWrite;
+use crate::frontend::forwarding::spawn_in_order;
+use pinion_capnp::raw::{Each, EachAnswer, Progress};
+use pinion_capnp::server::{AnswerRoom, CallerId, PlainCalls, Ticket};
+use pinion_capnp::{Context, OperationResult, RawService};
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{Instant, compiled_once, spawn};
+use pinion_types::{CoreId, Refusal};
+use std::collections::BTreeMap;
+
+/// What the answer to a list says of a write that is not done.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Unfinished {
+    /// It has changed nothing.
+    Skipped,
+    /// It is under way.
+    Pending(Ticket),
+    /// It has failed, or its outcome is unknown.
+    Refused(Refusal),
+}
+
+/// Answers the finished calls of a list, and returns their number. The other gets fall back, and
+/// `unfinished` must end each of the other writes.
+pub fn deliver_plain(
+    calls: &PlainCalls,
+    answer: &EachAnswer,
+    unfinished: &mut dyn FnMut(usize, Unfinished),
+) -> usize {
+    deliver(calls, answer, unfinished)
+}
+
+/// Moves the gets that an answer has skipped to a list of their own, unless it has skipped all of
+/// them or only one. A list whose other values are in memory does not wait for the disk, but the
+/// new one does. Call this before the answer is delivered.
+#[doc(hidden)]
+pub fn take_skipped_gets(calls: &PlainCalls, answer: &EachAnswer) -> Option<PlainCalls> {
+    let skipped = || (0..calls.count()).filter(|it| answer.progress[*it] == Progress::Skipped);
+    let count = skipped().count();
+    if !is_get(calls.operation(0)) || !(2..calls.count()).contains(&count) {
+        return None;
+    }
+    let mut rest = calls.sized_for_rest(calls.count() - count);
+    skipped().for_each(|index| calls.move_to(index, &mut rest, *calls.context(index)));
+    Some(rest)
+}
+
+fn deliver(
+    list: &impl Responder,
+    answer: &EachAnswer,
+    unfinished: &mut dyn FnMut(usize, Unfinished),
+) -> usize {
+    let mut answered = 0;
+    // A list has only gets or only writes.
+    let has_gets = is_get(list.operations().operations.operations().at(0));
+    for (index, outcome) in answer.progress.iter().zip(answer.results.iter()).enumerate() {
+        if has_gets {
+            let is_answered = match outcome {
+                (Progress::Finished, OperationResult::Value(it)) => list.value(index, Some(it)),
+                (Progress::Finished, OperationResult::NotFound) => list.value(index, None),
+                _ => false,
+            };
+            if is_answered {
+                answered += 1;
+            } else {
+                list.fall_back(index);
+            }
+            continue;
+        }
+        match outcome {
+            (Progress::Finished, OperationResult::Done) => {
+                list.done(index);
+                answered += 1;
+            }
+            (Progress::Skipped, _) => unfinished(index, Unfinished::Skipped),
+            (Progress::Pending(ticket), _) => unfinished(index, Unfinished::Pending(*ticket)),
+            (_, OperationResult::Error(it)) => unfinished(index, Unfinished::Refused(it.clone())),
+            _ => unfinished(index, Unfinished::Refused(Refusal::Undetermined)),
+        }
+    }
+    answered
+}
+
+/// The lists of one batch for the other cores of this store.
+pub(super) struct CoreLists<R>(Vec<CoreList<R>>);
+
+struct CoreList<R> {
+    core: CoreId,
+    is_write: bool,
+    calls: R,
+    /// It bounds what waits for a stalled core.
+    admitted: Admitted,
+    origin: Origin,
+}
+
+/// The connection of a list's first call, and when that came.
+type Origin = (CallerId, Instant);
+
+impl<R> Default for CoreLists<R> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<R: Responder> CoreLists<R> {
+    /// Moves a part to the list of a core. Returns `false` if it must fall back.
+    pub(super) fn add(
+        &mut self,
+        shard: &Shard,
+        (call, batch): (&Each, &mut impl Batch<List = R>),
+        (part, access): (Part, Access),
+        (core, context): (CoreId, Context),
+    ) -> bool {
+        // If the part were slow, its ticket could not bring the values of its gets.
+        if access == Access::Both {
+            return false;
+        }
+        let is_write = access == Access::Writes;
+        let bytes = operations_of(call, part.clone()).map(|it| it.size_bytes()).sum();
+        let known = self.0.iter_mut().find(|it| (it.core, it.is_write) == (core, is_write));
+        let Some(list) = known else {
+            let Some(mut calls) = batch.new_list(part.start, is_write) else { return false };
+            let Ok(admitted) = shard.admit(bytes) else { return false };
+            let (mut caller, begun) = batch.origin(part.start);
+            caller.core.get_or_insert(shard.core());
+            batch.move_to(part, &mut calls, context);
+            self.0.push(CoreList { core, is_write, calls, admitted, origin: (caller, begun) });
+            return true;
+        };
+        // Two adjacent parts with one context would become one part.
+        let previous = list.calls.operations().operations.contexts().last();
+        let is_taken =
+            !(call.is_batch && previous == Some(&context)) && list.admitted.add(bytes, 1);
+        if is_taken {
+            batch.move_to(part, &mut list.calls, context);
+        }
+        is_taken
+    }
+
+    pub(super) fn send(self, shard: &Shard) {
+        for list in self.0 {
+            spawn_in_order(list.run(shard.clone()));
+        }
+    }
+}
+
+impl<R: Responder> CoreList<R> {
+    async fn run(self, shard: Shard) {
+        let mut list = self;
+        for may_repeat in [true, false] {
+            let Some(skipped) = list.send(&shard, may_repeat).await else { return };
+            list.calls = skipped;
+        }
+    }
+
+    /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
+    async fn send(&mut self, shard: &Shard, may_repeat: bool) -> Option<R> {
+        let Self { core, is_write, calls, admitted, origin } = self;
+        let call = calls.operations();
+        let count = call.operations.len();
+        let bounds = Bounds {
+            values_bytes_max: calls.values_bytes_max(),
+            may_wait_for_disk: calls.may_wait_for_disk(),
+        };
+        let mut reply = match ask(shard, *core, call.clone(), bounds, *origin).await {
+            Ok(reply) => reply,
+            Err(NoAnswer::Lost) if *is_write => {
+                (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
+                return None;
+            }
+            Err(_) => Reply::skipped(count),
+        };
+        let skipped = may_repeat.then(|| calls.take_skipped_gets(&reply.answer)).flatten();
+        deliver(calls, &reply.answer, &mut |index, unfinished| match unfinished {
+            Unfinished::Skipped => calls.fall_back(index),
+            Unfinished::Refused(refusal) => calls.refuse(index, refusal),
+            Unfinished::Pending(ticket) => {
+                // The first write of a part stands for all of them.
+                let Some(outcome) = reply.pending.remove(&ticket) else { return };
+                let part = operations_of(call, super::batch::part_at(call, index));
+                let admitted = admitted.split_off(part.map(|it| it.size_bytes()).sum());
+                let write = calls.split_off(index);
+                spawn(async move {
+                    match outcome.await.unwrap_or(Err(Refusal::Undetermined)) {
+                        Ok(()) => write.done(0),
+                        Err(refusal) => write.refuse(0, refusal),
+                    }
+                    drop(admitted);
+                });
+            }
+        });
+        skipped
+    }
+}
+
+/// A core's answer to a list.
+struct Reply {
+    answer: EachAnswer,
+    /// The outcomes of that core's tickets.
+    pending: BTreeMap<Ticket, oneshot::Receiver<Result<(), Refusal>>>,
+}
+
+impl Reply {
+    fn skipped(count: usize) -> Self {
+        Self { answer: EachAnswer::skipped(count), pending: BTreeMap::new() }
+    }
+}
+
+#[compiled_once(?Send)]
+async fn ask(
+    shard: &Shard,
+    core: CoreId,
+    call: Each,
+    bounds: Bounds,
+    origin: Origin,
+) -> Result<Reply, NoAnswer> {
+    let run = async move |shard: Shard| {
+        if !call.is_batch && call.is_write() && must_wait(&shard, &call) {
+            return start_single_writes(&shard, &call, origin.0);
+        }
+        run_list(&shard, &call, bounds, origin).await
+    };
+    shard.call(core, run).await
+}
+
+fn must_wait(shard: &Shard, call: &Each) -> bool {
+    let Some(write) = SlowedWrite::of(shard) else { return false };
+    call.operations.contexts().chunk_by(|a, b| a == b).any(|same| write.must_wait(same[0].region))
+}
+
+/// Runs a list that another core has sent.
+async fn run_list(shard: &Shard, call: &Each, bounds: Bounds, (caller, begun): Origin) -> Reply {
+    let room = AnswerRoom::new(bounds.values_bytes_max);
+    room.presence().caller().set_id(caller);
+    let Ok(answer) = shared::run(shard, call, &room, begun, bounds).await else {
+        return Reply::skipped(call.operations.len());
+    };
+    let mut pending = BTreeMap::new();
+    for progress in &answer.progress {
+        let Progress::Pending(ticket) = *progress else { continue };
+        pending.entry(ticket).or_insert_with(|| {
+            let (sender, outcome) = oneshot::channel();
+            let room = room.clone();
+            spawn(async move { drop(sender.send(room.tickets().redeem(ticket).await.flatten())) });
+            outcome
+        });
+    }
+    Reply { answer, pending }
+}
+
+/// Starts each write on the single route. A list would skip the writes of a slowed region, and
+/// later writes could overtake them.
+fn start_single_writes(shard: &Shard, call: &Each, caller: CallerId) -> Reply {
+    let mut reply = Reply::skipped(call.operations.len());
+    let room = AnswerRoom::new(0);
+    room.presence().caller().set_id(caller);
+    for (index, progress) in reply.answer.progress.iter_mut().enumerate() {
+        let (sender, outcome) = oneshot::channel();
+        let ticket = Ticket(index as u64);
+        let write = RawService::call(shard, call.operations.request(index), room.clone());
+        spawn_in_order(async move { drop(sender.send(write.await.map(drop))) });
+        *progress = Progress::Pending(ticket);
+        reply.pending.insert(ticket, outcome);
+    }
+    reply
+}

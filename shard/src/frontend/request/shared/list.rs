@@ -1,0 +1,130 @@
+//! The operations of a `Raw.each` that another core runs.
+
+use crate::frontend::request::batch::Responder;
+use crate::frontend::request::collected::Collected;
+use crate::frontend::request::route::RETRY_AFTER;
+use crate::replica::{Ending, EndingSender};
+use pinion_capnp::raw::{Each, EachAnswer};
+use pinion_capnp::{Context, Operation};
+use pinion_types::{Outcome, Refusal};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// The outcome of a write that another core has skipped. `Raw.outcome` says it in the same way.
+const SKIPPED: Refusal = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+
+/// Whether one core's part of a list of single gets may wait for the disk, although the other parts
+/// then wait too. A client sends skipped gets to their own cores, but a forwarding store cannot. A
+/// part of one get says too little about the rest of the list.
+pub(super) fn may_wait_as_part(is_forwarded: bool, gets: usize) -> bool {
+    is_forwarded && gets > 1
+}
+
+/// Some parts of a call. The call waits for one ending for each part that writes, or for one that
+/// stands for all gets.
+pub(in crate::frontend::request) struct SharedList {
+    call: Each,
+    /// The index of each get in the whole call.
+    indexes: Vec<usize>,
+    /// The ending of the part that begins at each write. A list of gets has one, which ends when
+    /// the list is dropped.
+    endings: RefCell<Vec<Option<EndingSender>>>,
+    collected: Rc<Collected>,
+    /// The list's share of the answer's bytes, for each operation.
+    bytes_each: usize,
+    is_forwarded: bool,
+}
+
+impl SharedList {
+    pub(super) fn new(
+        whole: &Each,
+        collected: Rc<Collected>,
+        bytes_each: usize,
+        is_forwarded: bool,
+    ) -> Self {
+        let mut call = Each::default();
+        call.is_batch = whole.is_batch;
+        call.patience = whole.patience;
+        Self {
+            call,
+            indexes: Vec::new(),
+            endings: RefCell::default(),
+            collected,
+            bytes_each,
+            is_forwarded,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.call.operations.is_empty()
+    }
+
+    pub(super) fn push_get(&mut self, index: usize, context: Context, get: Operation<'_>) {
+        self.call.operations.push(context, get);
+        self.indexes.push(index);
+    }
+
+    pub(super) fn push_write(&mut self, context: Context, write: Operation<'_>) {
+        self.call.operations.push(context, write);
+    }
+
+    /// Adds the ending of the operations that are pushed next.
+    pub(super) fn expect(&mut self, ending: EndingSender) {
+        let endings = self.endings.get_mut();
+        endings.resize_with(self.call.operations.len(), || None);
+        endings.push(Some(ending));
+    }
+
+    fn take_ending(&self, index: usize) -> Option<EndingSender> {
+        self.endings.borrow_mut().get_mut(index)?.take()
+    }
+
+    fn end(&self, index: usize, outcome: Outcome) {
+        if let Some(mut ending) = self.take_ending(index) {
+            ending.send(Ending { outcome, times: None });
+        }
+    }
+}
+
+impl Responder for SharedList {
+    fn operations(&self) -> &Each {
+        &self.call
+    }
+
+    fn values_bytes_max(&self) -> usize {
+        self.bytes_each * self.call.operations.len()
+    }
+
+    fn may_wait_for_disk(&self) -> bool {
+        self.call.is_batch || may_wait_as_part(self.is_forwarded, self.call.operations.len())
+    }
+
+    fn take_skipped_gets(&self, _: &EachAnswer) -> Option<Self> {
+        None
+    }
+
+    #[inline]
+    fn value(&self, index: usize, value: Option<&[u8]>) -> bool {
+        self.collected.add(self.indexes[index], value)
+    }
+
+    fn done(&self, index: usize) {
+        self.end(index, Outcome::Done);
+    }
+
+    fn refuse(&self, index: usize, refusal: Refusal) {
+        self.end(index, Outcome::Refused(refusal));
+    }
+
+    fn fall_back(&self, index: usize) {
+        if self.indexes.is_empty() {
+            self.refuse(index, SKIPPED);
+        }
+    }
+
+    fn split_off(&self, index: usize) -> Self {
+        let mut alone = Self::new(&self.call, self.collected.clone(), 0, false);
+        alone.endings.get_mut().push(self.take_ending(index));
+        alone
+    }
+}

@@ -1,0 +1,223 @@
+//! The single route: one call with a future of its own. It may wait, read from disk, and refuse.
+//!
+//! - This file finds the core that does a call, or gives the call to the gateway.
+//! - `execute` does a call in one region, and `swap` and `batch` have two such calls.
+//! - `task` runs a call on another core or with reads from disk, and takes room for its answer.
+//! - `ranges` and `batch` divide a call without a context among the regions of a lone store.
+
+mod batch;
+mod execute;
+mod ranges;
+mod swap;
+mod task;
+
+pub(crate) use task::ROOM_AT_FIRST;
+
+use super::from_disk::get_all;
+use super::route::{
+    self, RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, has_moved,
+    has_raw_key, serving_peer_of,
+};
+use crate::core::Shard;
+use crate::core::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
+use crate::frontend::gateway::Gateway;
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
+use pinion_types::key::Zone;
+use pinion_types::{CoreId, Refusal, RegionId};
+
+/// The region is no longer on the core that was asked.
+#[derive(Clone, Copy, Debug)]
+struct Moved;
+
+/// Does a call.
+pub(crate) async fn serve(shard: &Shard, request: RawRequest, mut room: AnswerRoom) -> RawAnswer {
+    // Each call in flight takes as much memory as the largest future that is not boxed. So all
+    // that is rarer or larger than a call for one key has a box.
+    let has_context = request.context.is_some();
+    if !has_context {
+        room = room_without_context(shard, &room);
+        if let Some(gateway) = route::gateway(shard) {
+            return Box::pin(serve_anywhere(shard, gateway, request, &room)).await;
+        }
+    }
+    let _admitted = shard.admit(request_bytes(&request.call))?;
+    match request.call {
+        RawCall::Scan(_) | RawCall::ScanWithTtls(_)
+            if has_context && room.answer_limit().is_some() =>
+        {
+            Box::pin(ranges::scan_within_limit(shard, request, &room)).await
+        }
+        _ if has_context => in_region(shard, &request, &room, Answer::Sent).await,
+        RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
+            Box::pin(ranges::scan(shard, request, &room)).await
+        }
+        RawCall::DeleteRange { family, start, end } => {
+            Box::pin(ranges::delete(shard, family, start, end, &room)).await
+        }
+        RawCall::Batch { .. } => Box::pin(shard.batch(request, &room)).await,
+        _ => in_region(shard, &request, &room, Answer::Sent).await,
+    }
+}
+
+/// The room of a read that names no region. If the core's connections are short of memory, a store
+/// that forwards calls limits its own answers. A larger one then comes through the gateway, which
+/// waits for room.
+pub(crate) fn room_without_context(shard: &Shard, room: &AnswerRoom) -> AnswerRoom {
+    let is_limited = room.presence().is_memory_short() && route::gateway(shard).is_some();
+    room.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
+}
+
+/// Does a call here if this core leads all of its keys in one region, and otherwise forwards it.
+async fn serve_anywhere(
+    shard: &Shard,
+    gateway: &Gateway,
+    request: RawRequest,
+    room: &AnswerRoom,
+) -> RawAnswer {
+    if is_led_here(shard, &request.call) {
+        let _admitted = shard.admit(request_bytes(&request.call))?;
+        match Box::pin(in_region(shard, &request, room, Answer::Sent)).await {
+            Err(refusal) if has_moved(&refusal) || room.is_over_limit(&refusal) => {}
+            answer => return answer,
+        }
+    }
+    gateway.raw(shard.clone(), request, room).await
+}
+
+fn is_led_here(shard: &Shard, call: &RawCall) -> bool {
+    if matches!(call, RawCall::Scan(_) | RawCall::ScanWithTtls(_) | RawCall::DeleteRange { .. }) {
+        return false;
+    }
+    let Some(peer) = serving_peer_of(shard, &Zone::Raw.stored(first_key(call))) else {
+        return false;
+    };
+    let RawCall::Batch { operations, .. } = call else { return true };
+    operations.iter().all(|operation| has_raw_key(&peer.region(), operation.key))
+}
+
+/// Does a call whose keys are in one region of this store. Tries again if the region moves to
+/// another core or is split in the meantime.
+async fn in_region(
+    shard: &Shard,
+    request: &RawRequest,
+    room: &AnswerRoom,
+    answer: Answer,
+) -> RawAnswer {
+    for _ in 0..ROUTE_ATTEMPTS_MAX {
+        let (region, core) = locate(shard, request)?;
+        if (answer, core) == (Answer::Sent, shard.core())
+            && let Some(gets) = batch::gets_for_leader(request)
+            && let Some(results) = get_all(shard, gets, request.context.as_deref(), room).await
+        {
+            return check_limit(request, Ok(RawReply::Results(results)), room);
+        }
+        let execution = Execution::in_connection(answer, room.answer_limit());
+        let mut outcome = None;
+        if core == shard.core() {
+            let executed = shard.execute_for(region, request, &execution).await;
+            match execution.given_up() {
+                Some(bytes) => room.check_answer(bytes)?,
+                None => outcome = Some(executed),
+            }
+        }
+        let outcome = match outcome {
+            Some(outcome) => outcome,
+            None => Box::pin(task::execute(shard, core, region, request, room)).await?,
+        };
+        match outcome {
+            Ok(Err(refusal)) if finds_new_region(request, &refusal) => {}
+            Ok(answer) => return check_limit(request, answer, room),
+            Err(Moved) => {}
+        }
+        check_may_settle(shard, region)?;
+        pinion_runtime::sleep(ROUTE_WAIT).await;
+    }
+    Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+}
+
+/// The region that a call is for, and the core that has it.
+fn locate(shard: &Shard, request: &RawRequest) -> Result<(RegionId, CoreId), Refusal> {
+    let router = shard.router();
+    let route = match &request.context {
+        Some(context) if shard.peer(context.region).is_some_and(|peer| peer.serves()) => {
+            return Ok((context.region, shard.core()));
+        }
+        Some(context) => router.get(context.region).ok_or(Refusal::RegionNotFound(context.region)),
+        None => {
+            let key = Zone::Raw.stored(first_key(&request.call));
+            router.find(&key).ok_or(Refusal::NoRegionForKey)
+        }
+    }?;
+    Ok((route.region.id, route.core))
+}
+
+/// Whether a call that has met a split is routed again here. A caller that has named a region gets
+/// the refusal. So does the function that has divided a range or a batch at the old border.
+fn finds_new_region(request: &RawRequest, refusal: &Refusal) -> bool {
+    let has_many_keys = matches!(
+        request.call,
+        RawCall::Batch { .. }
+            | RawCall::DeleteRange { .. }
+            | RawCall::Scan(_)
+            | RawCall::ScanWithTtls(_)
+    );
+    request.context.is_none()
+        && Reroute::of(refusal) == Some(Reroute::Range)
+        && !(has_many_keys && matches!(refusal, Refusal::KeyNotInRegion { .. }))
+}
+
+/// Refuses an answer over the call's limit. A batch that writes has checked that before it wrote.
+fn check_limit(request: &RawRequest, answer: RawAnswer, room: &AnswerRoom) -> RawAnswer {
+    if room.answer_limit().is_some()
+        && !(matches!(request.call, RawCall::Batch { .. }) && request.call.is_write())
+    {
+        room.check_answer(answer_bytes(&answer))?;
+    }
+    answer
+}
+
+/// Bytes of the values in an answer. The previous value of a successful swap does not count: it is
+/// the expected one, for which the connection was charged.
+fn answer_bytes(answer: &RawAnswer) -> usize {
+    match answer {
+        Ok(
+            RawReply::Value(Some(value)) | RawReply::Swap { swapped: false, previous: Some(value) },
+        ) => value.len(),
+        Ok(RawReply::Page(page)) => page.pairs.size_bytes(),
+        Ok(RawReply::Results(results)) => results.size_bytes(),
+        _ => 0,
+    }
+}
+
+/// A key of the call. A call that is routed by this key has all its keys in one region.
+pub fn first_key(call: &RawCall) -> &[u8] {
+    match call {
+        RawCall::Get { key, .. }
+        | RawCall::Put { key, .. }
+        | RawCall::Delete { key, .. }
+        | RawCall::CompareAndSwap { key, .. }
+        | RawCall::TimeToLive { key, .. } => key,
+        RawCall::DeleteRange { start, .. } => start,
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => &scan.start,
+        RawCall::Batch { operations, .. } => {
+            operations.iter().next().map_or(&[], |first| first.key)
+        }
+    }
+}
+
+/// Bytes of the keys and values of a call.
+pub fn request_bytes(call: &RawCall) -> usize {
+    match call {
+        RawCall::Get { key, .. }
+        | RawCall::Delete { key, .. }
+        | RawCall::TimeToLive { key, .. } => key.len(),
+        RawCall::Put { key, value, .. } => key.len() + value.len(),
+        RawCall::CompareAndSwap { key, expected, value, .. } => {
+            key.len() + value.len() + expected.as_ref().map_or(0, Vec::len)
+        }
+        RawCall::DeleteRange { start, end, .. } => start.len() + end.len(),
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => scan.start.len() + scan.end.len(),
+        RawCall::Batch { operations, .. } => operations.size_bytes(),
+    }
+}

@@ -1,0 +1,79 @@
+//! Raw calls that run in a task: those of regions on other cores, and those that read from disk.
+//! Their answers need room in the connection.
+
+use super::{Moved, answer_bytes, request_bytes};
+use crate::core::Shard;
+use crate::core::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
+use crate::core::mailbox::NoAnswer;
+use crate::frontend::request::route::RETRY_AFTER;
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::{RawAnswer, RawCall, RawRequest};
+use pinion_types::{CoreId, Refusal, RegionId};
+
+/// Room for an answer of unknown size that is taken if it is spare.
+pub(crate) const ROOM_AT_FIRST: usize = 64 << 10;
+
+/// The message in which the core of a region answers a call.
+enum Sent {
+    Answer(Result<RawAnswer, Moved>),
+    /// The answer is not sent, because the connection has no room for so many bytes yet.
+    TooLarge(usize),
+}
+
+/// Lets a core execute a call in a task. Only that core learns the size of the answer. A large
+/// answer is read again when the connection has room for it.
+pub(super) async fn execute(
+    shard: &Shard,
+    core: CoreId,
+    region: RegionId,
+    request: &RawRequest,
+    room: &AnswerRoom,
+) -> Result<Result<RawAnswer, Moved>, Refusal> {
+    let is_write = request.call.is_write();
+    let (mut taken, charged) = match &request.call {
+        // The connection was charged when the scan came. Its one last pair may be larger.
+        RawCall::Scan(scan) | RawCall::ScanWithTtls(scan) => (None, scan.bytes_max),
+        RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::DeleteRange { .. } => (None, 0),
+        _ => (room.try_take_spare(ROOM_AT_FIRST), 0),
+    };
+    let room_bytes = if taken.is_some() { ROOM_AT_FIRST } else { charged + SMALL_ANSWER_BYTES_MAX };
+    let mut bytes_max = room_bytes.min(room.answer_limit().unwrap_or(usize::MAX));
+    // The other core admits a write too. Otherwise only the number of cores would bound the writes
+    // that wait there.
+    let needs_admission = is_write && core != shard.core();
+    loop {
+        let request = request.clone();
+        let sent = shard.call(core, async move |shard| {
+            let _under_way = shard.0.calls_of_others.enter();
+            let admitted =
+                needs_admission.then(|| shard.0.admission.admit(request_bytes(&request.call)));
+            if matches!(admitted, Some(None)) {
+                return Sent::Answer(Ok(Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })));
+            }
+            // A canceled call frees its room in the connection, but this task keeps the answer
+            // until the write is done. So the core bounds such answers too.
+            let mut _held = None;
+            if is_write && bytes_max > ROOM_AT_FIRST {
+                _held = Some(shard.0.budgets.hold_answer(bytes_max).await);
+            }
+            let execution = Execution::in_task(request.deadline, bytes_max);
+            let answer = shard.execute_for(region, &request, &execution).await;
+            match execution.given_up().unwrap_or_else(|| answer.as_ref().map_or(0, answer_bytes)) {
+                bytes if bytes > bytes_max => Sent::TooLarge(bytes),
+                _ => Sent::Answer(answer),
+            }
+        });
+        // `shuttingDown` means that nothing was done. A core that has stopped may have proposed
+        // the write.
+        let refusal = if is_write { NoAnswer::for_write } else { NoAnswer::for_read };
+        match sent.await.map_err(refusal)? {
+            Sent::Answer(answer) => return Ok(answer),
+            Sent::TooLarge(bytes) => {
+                room.check_answer(bytes)?;
+                drop(taken.take());
+                taken = Some(room.take_for_ready(bytes).await);
+                bytes_max = bytes;
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Connections of clients and of other stores.
+
+use crate::core::Shard;
+use crate::core::closes::{Reason, Remote};
+use crate::core::connections::Server;
+use crate::frontend::services::server::CoreServer;
+use crate::frontend::services::spread::Spreader;
+use crate::frontend::services::tunnel;
+use crate::places::{Place, Places};
+use futures_util::future::{Either, select};
+use pinion_capnp::server::Pool;
+use pinion_engine::{Patience, WaitingStep};
+use pinion_runtime::net::{TcpListener, TcpStream};
+use pinion_runtime::time::timeout;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a listener rests after a connection found no place, at first and at most.
+const REST: Duration = Duration::from_millis(20);
+const REST_MAX: Duration = Duration::from_secs(1);
+/// How often a listener looks whether a connection that has to leave has left.
+const LEAVE_WAIT: Duration = Duration::from_millis(1);
+
+/// A core's listener and its connections.
+struct Door {
+    shard: Shard,
+    server: Rc<CoreServer>,
+    places: Places,
+    /// How many connections in a row found no place, and how many in all.
+    in_a_row: u32,
+    refused: u64,
+    /// Lets `cluster status` name the shortage.
+    patience: Patience,
+    waiting: Option<WaitingStep>,
+}
+
+impl Door {
+    /// The place of a connection that was accepted. If none is free, another connection that is
+    /// silent gives its own: one of this core, or else one of another core.
+    async fn place(&self) -> Option<Place> {
+        if let Some(place) = self.free_place() {
+            return Some(place);
+        }
+        if self.server.has_room() && self.server.end_handshake() {
+            pinion_runtime::sleep(LEAVE_WAIT).await;
+            if let Some(place) = self.free_place() {
+                return Some(place);
+            }
+        }
+        // A pipe that ends frees no place.
+        while self.end_silent().await {
+            if let Some(place) = self.free_place() {
+                return Some(place);
+            }
+        }
+        None
+    }
+
+    async fn end_silent(&self) -> bool {
+        make_room(&self.server.pool).await || self.make_room_elsewhere().await
+    }
+
+    fn free_place(&self) -> Option<Place> {
+        if self.server.has_room() { self.places.take() } else { None }
+    }
+
+    /// Asks the other cores in turn to end a silent connection. Returns whether one did.
+    async fn make_room_elsewhere(&self) -> bool {
+        if !self.server.has_room() {
+            return false;
+        }
+        for core in self.shard.other_cores() {
+            let asked = self.shard.call(core, async |shard| {
+                let connections = &shard.0.connections;
+                if connections.server().is_some_and(|server| server.end_handshake()) {
+                    pinion_runtime::sleep(LEAVE_WAIT).await;
+                    return true;
+                }
+                let Some(pool) = connections.pool.get() else { return false };
+                make_room(pool).await
+            });
+            if matches!(timeout(REST_MAX, asked).await, Some(Ok(true))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A connection found no place. Says so, and rests the longer the more did.
+    async fn rest(&mut self, why: &io::Error) {
+        self.in_a_row = self.in_a_row.saturating_add(1);
+        self.refused += 1;
+        let text = format!(
+            "{} connections found no place since the start; {} are open on this core: {why}",
+            self.refused,
+            self.server.pool.len()
+        );
+        if self.refused.is_power_of_two() {
+            log::warn!("{text}");
+        }
+        self.waiting = Some(self.patience.note(text));
+        pinion_runtime::sleep((REST * self.in_a_row).min(REST_MAX)).await;
+    }
+}
+
+/// Gives each connection that has a place to whoever serves it.
+struct Entrance {
+    shard: Shard,
+    server: Rc<CoreServer>,
+    spreader: Option<Rc<Spreader>>,
+    places: Places,
+    /// Each connection whose first bytes are waited for holds a clone.
+    waiting: Rc<()>,
+}
+
+impl Entrance {
+    fn let_in(&self, stream: TcpStream, place: Place) {
+        match self.spreader.clone() {
+            Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, place))),
+            None => self.server.clone().take(stream, self.shard.core(), Box::new(place)),
+        }
+    }
+
+    /// The same while other stores may open tunnels through this one.
+    async fn sort(self: Rc<Self>, stream: TcpStream, place: Place) {
+        let waiting = self.waiting.clone();
+        let preamble = tunnel::preamble_of(&stream, Rc::strong_count(&waiting)).await;
+        drop(waiting);
+        match preamble {
+            Some(preamble) => tunnel::serve(&self.shard, preamble, stream, &self.places).await,
+            None => self.let_in(stream, place),
+        }
+    }
+}
+
+/// Lets a silent connection give its place, and waits until it has.
+async fn make_room(pool: &Pool) -> bool {
+    let Some(leaving) = pool.make_room() else { return false };
+    let begun = pinion_runtime::now();
+    while pool.has(leaving) && begun.elapsed() < REST_MAX {
+        pinion_runtime::sleep(LEAVE_WAIT).await;
+    }
+    true
+}
+
+impl Shard {
+    pub(crate) async fn accept_all(
+        self,
+        listener: TcpListener,
+        server: Rc<CoreServer>,
+        places: Places,
+    ) {
+        let entrance = Entrance {
+            shard: self.clone(),
+            server: server.clone(),
+            spreader: Spreader::new(&self, server.clone()),
+            places: places.clone(),
+            waiting: Rc::default(),
+        };
+        let entrance = Rc::new(entrance);
+        let patience = self.0.engine.patience().clone();
+        let shard = self.clone();
+        let mut door =
+            Door { shard, server, places, in_a_row: 0, refused: 0, patience, waiting: None };
+        let mut closing = std::pin::pin!(self.0.shutdown.until_closing());
+        loop {
+            let accepted = {
+                let accept = std::pin::pin!(listener.accept());
+                match select(accept, &mut closing).await {
+                    Either::Left((accepted, _)) => accepted,
+                    Either::Right(_) => return,
+                }
+            };
+            let (stream, place) = match accepted {
+                Ok(stream) => {
+                    let Some(place) = door.place().await else {
+                        let why = io::Error::other("the store has no place for more");
+                        let closes = &self.0.connections.closes;
+                        closes.note(Remote::of(&stream), Reason::Descriptors, &why);
+                        drop(stream);
+                        door.rest(&why).await;
+                        continue;
+                    };
+                    (stream, place)
+                }
+                Err(error) => {
+                    door.end_silent().await;
+                    door.rest(&error).await;
+                    continue;
+                }
+            };
+            door.in_a_row = 0;
+            door.waiting = None;
+            match self.0.transport.ticket() {
+                Some(_) => drop(pinion_runtime::spawn(entrance.clone().sort(stream, place))),
+                None => entrance.let_in(stream, place),
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The calls that open and read cursors over raw keys. The cursors are in `core::raw_cursors`.
+
+use crate::core::mailbox::NoAnswer;
+use crate::core::raw_cursors::PageLimits;
+use crate::core::{Shard, checks};
+use crate::frontend::request::route::RETRY_AFTER;
+use pinion_capnp::admin::{
+    OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
+};
+use pinion_capnp::server::AnswerRoom;
+use pinion_types::key::Zone;
+use pinion_types::{Refusal, RegionId};
+
+/// Bytes of a page's keys and values at most, unless its only pair has more.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// Entries that one page looks at at most.
+const PAGE_ENTRIES_MAX: u64 = 32 << 10;
+
+/// Opens a cursor on the core that has the region of the range's start.
+pub(super) async fn open(shard: &Shard, call: OpenRawCursor) -> Result<OpenedRawCursor, Refusal> {
+    let start = Zone::Raw.stored(&call.start);
+    let route = shard.router().find(&start).map(|route| (route.core, route.region.id));
+    let (core, region) = route.ok_or(Refusal::NoRegionForKey)?;
+    let open = async move |shard: Shard| open_here(&shard, region, start, call.end).await;
+    shard.call(core, open).await.map_err(NoAnswer::for_read)?
+}
+
+async fn open_here(
+    shard: &Shard,
+    region: RegionId,
+    start: Vec<u8>,
+    mut end: Vec<u8>,
+) -> Result<OpenedRawCursor, Refusal> {
+    let busy = || Refusal::ServerBusy { retry_after: RETRY_AFTER };
+    let _admitted = shard.admit(start.len() + end.len())?;
+    let peer = shard.peer(region).ok_or(Refusal::RegionNotFound(region))?;
+    shard.check_failure()?;
+    checks::context(&peer, shard.0.store, None)?;
+    if !peer.serves() {
+        return Err(busy());
+    }
+    shard.wait_until_readable(&peer).await?;
+    if !peer.serves() {
+        return Err(busy());
+    }
+    checks::key_in_region(&peer.region(), &start)?;
+    if let Some(border) = Zone::Raw.caller_key(&peer.region().end)
+        && (end.is_empty() || border < end.as_slice())
+    {
+        end = border.to_vec();
+    }
+    let stored_end = if end.is_empty() { Zone::Raw.end().to_vec() } else { Zone::Raw.stored(&end) };
+    let number = shard.0.budgets.cursors().open(&peer, start..stored_end).ok_or_else(busy)?;
+    Ok(OpenedRawCursor::new(RawCursorId::new(shard.0.core, number), end))
+}
+
+/// Reads a cursor's next page, when the connection has room for it.
+pub(super) async fn read(
+    shard: &Shard,
+    call: ReadRawCursor,
+    room: &AnswerRoom,
+) -> Result<RawCursorPage, Refusal> {
+    if usize::from(call.cursor.core.0) >= shard.0.mailbox.cores() {
+        return Err(Refusal::StaleCommand);
+    }
+    let bytes = match call.bytes_max as usize {
+        0 => PAGE_BYTES_MAX,
+        bytes => bytes.min(PAGE_BYTES_MAX),
+    };
+    let _taken = room.take(bytes).await;
+    let read = async move |shard: Shard| {
+        let _admitted = shard.admit(0)?;
+        let limits = PageLimits { bytes, entries: PAGE_ENTRIES_MAX };
+        let page = shard.0.budgets.cursors().read(call.cursor.number, call.page, limits).await;
+        page.ok_or(Refusal::StaleCommand)?.map_err(|error| error.refusal())
+    };
+    shard.call(call.cursor.core, read).await.map_err(NoAnswer::for_read)?
+}

@@ -1,0 +1,81 @@
+//! Passes on the tunnels of other stores.
+
+use crate::core::Shard;
+use crate::core::closes::{Reason, Remote};
+use crate::frontend::services::spread::peek_until;
+use crate::places::Places;
+use crate::transport::Dialer;
+use futures_util::future::select;
+use futures_util::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use pinion_capnp::ClientError;
+use pinion_capnp::tunnel::Preamble;
+use pinion_runtime::net::TcpStream;
+use pinion_types::CoreId;
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+/// How long a preamble is waited for. A store sends it at once.
+const PREAMBLE_MAX: Duration = Duration::from_secs(1);
+/// Connections that are waited for at a time. They cannot give their places to others yet.
+const WAITING_MAX: usize = 64;
+/// The buffer of each direction.
+const BUFFER_BYTES: usize = 32 << 10;
+
+/// Returns the ticket that other stores need for tunnels through this one, and lets all cores take
+/// it.
+pub(super) async fn give_ticket(shard: &Shard) -> Option<u128> {
+    shard.call(CoreId(0), async |shard| shard.0.transport.issue_ticket()).await.ok()
+}
+
+/// The preamble of a connection that is a tunnel. Nothing is taken from the socket. So many
+/// connections are `waiting` for theirs already.
+pub(super) async fn preamble_of(socket: &TcpStream, waiting: usize) -> Option<Preamble> {
+    let judge = |first: &[u8]| {
+        let has_magic = first.iter().zip(Preamble::MAGIC).all(|(got, magic)| got == magic);
+        if has_magic { first.get(..Preamble::BYTES).map(Preamble::decode) } else { Some(None) }
+    };
+    let patience = if waiting > WAITING_MAX { Duration::ZERO } else { PREAMBLE_MAX };
+    peek_until(socket, patience, judge).await.flatten()
+}
+
+/// Serves a tunnel until one of its ends closes it. It leads only to a store of the cluster.
+pub(super) async fn serve(shard: &Shard, preamble: Preamble, near: TcpStream, places: &Places) {
+    let closes = &shard.0.connections.closes;
+    if shard.0.transport.ticket() != Some(preamble.ticket) {
+        return closes.note(Remote::of(&near), Reason::Refused, &"a tunnel with a wrong ticket");
+    }
+    let Some(_place) = places.take() else {
+        let detail = "the store has no descriptor for a tunnel";
+        return closes.note(Remote::of(&near), Reason::Descriptors, &detail);
+    };
+    if let Err(error) = pass_on(shard, preamble, near).await {
+        log::debug!("a tunnel to store {} has ended: {error}", preamble.store);
+    }
+}
+
+async fn pass_on(shard: &Shard, to: Preamble, mut near: TcpStream) -> Result<(), ClientError> {
+    near.read_exact(&mut [0; Preamble::BYTES]).await?;
+    let dialer = Dialer::direct(&shard.0.transport, to.store);
+    let far = dialer.open(to.core, |address, credentials| {
+        Box::pin(async move { Ok(credentials.step(1, TcpStream::connect(address)).await??) })
+    });
+    let ((from_near, to_near), (from_far, to_far)) = (near.split(), far.await?.split());
+    let (there, back) = (pin!(copy(from_near, to_far)), pin!(copy(from_far, to_near)));
+    Ok(select(there, back).await.factor_first().0?)
+}
+
+/// Unlike the library's, this flushes after each read.
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        match from.read(&mut buffer).await? {
+            0 => return to.close().await,
+            count => to.write_all(&buffer[..count]).await?,
+        }
+        to.flush().await?;
+        if pinion_runtime::should_yield() {
+            pinion_runtime::yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The call that carries commands of many regions. Each is admitted, run and counted like a call of
+//! its own, but waits for no lock: the lock's transaction may need this call's answer to end.
+//!
+//! Most commands are [proposed at once](super::at_once), and the call waits for their entries
+//! together. The others get a future each, as do those whose entries take long.
+
+use super::at_once::{Proposed, Starter};
+use crate::core::Shard;
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
+use crate::frontend::request::pending::{SlowWrite, wait_with_patience};
+use crate::replica::{Ending, Endings};
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::TxnService as _;
+use pinion_capnp::server::{AnswerRoom, CallerId, Detour};
+use pinion_capnp::txn::{CommandResult, Commands, SharedCommand};
+use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
+use pinion_txn::command::Command as _;
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
+use pinion_types::{Outcome, TxnRefusal};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+enum Part {
+    Proposed(Proposed),
+    Running(LocalBoxFuture<'static, CommandResult>),
+    Done(CommandResult),
+}
+
+struct SharedCall<'a> {
+    shard: &'a Shard,
+    begun: Instant,
+    parts: Vec<Part>,
+    endings: Endings,
+}
+
+/// Runs the commands. Those that are much slower than the first get tickets.
+pub(super) async fn run(shard: &Shard, call: Commands, room: &AnswerRoom) -> Vec<CommandResult> {
+    let (metrics, count) = (&shard.0.metrics, call.commands.len());
+    let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
+    let mut running = SharedCall { shard, begun, parts, endings: Endings::default() };
+    let waiting = async {
+        running.start_all(call.commands).await;
+        let deadline = running.parts.iter().filter_map(Part::deadline).min();
+        let wait = async |open_max| running.wait(open_max).await;
+        let has_ended = wait_with_patience(shard, count, call.patience, deadline, wait).await;
+        metrics.proposed(Ending { outcome: Outcome::Done, times: running.endings.times() });
+        has_ended
+    };
+    let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
+    running.take_outcomes(waits, room.presence().caller().id());
+    // A store that stops may be gone before the caller uses its tickets.
+    if !has_ended && (shard.0.shutdown.is_draining() || !room.tickets().make_room(count)) {
+        running.wait(0).await;
+    }
+    let result = |part| match part {
+        Part::Done(result) => result,
+        Part::Running(rest) => CommandResult::Pending(room.tickets().issue(rest)),
+        Part::Proposed(_) => unreachable!("the outcomes were taken"),
+    };
+    running.parts.into_iter().map(result).collect()
+}
+
+impl Part {
+    fn deadline(&self) -> Option<Instant> {
+        if let Self::Proposed(proposed) = self { proposed.deadline } else { None }
+    }
+
+    /// Polls the part's future, if it has one.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Self::Running(rest) = self {
+            *self = Self::Done(std::task::ready!(rest.as_mut().poll(context)));
+        }
+        Poll::Ready(())
+    }
+}
+
+impl SharedCall<'_> {
+    async fn start_all(&mut self, commands: Vec<SharedCommand>) {
+        for command in &commands {
+            if let SharedCommand::Prewrite(call) = command {
+                call.command.keys().for_each(|key| self.shard.expect_read(&call.header, key));
+            }
+        }
+        self.shard.prefetch_expected();
+        let mut starter = Starter::new(self.shard, &self.endings, self.begun);
+        let mut slice = TimeSlice::begin(now());
+        for command in commands {
+            if slice.is_over() {
+                yield_now().await;
+                slice = TimeSlice::begin(now());
+            }
+            let why: Detour = match starter.start(&command) {
+                Ok(proposed) => {
+                    self.parts.push(Part::Proposed(proposed));
+                    continue;
+                }
+                Err(why) => why,
+            };
+            self.shard.0.metrics.detours.count(why, 1);
+            let mut part = Part::Running(start(self.shard.clone(), command));
+            let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
+            self.parts.push(part);
+        }
+    }
+
+    /// Runs all commands until at most `open_max` of them have not ended.
+    async fn wait(&mut self, open_max: usize) {
+        poll_fn(|context| {
+            let polled = self.parts.iter_mut().map(|part| part.poll(context));
+            match open_max.checked_sub(polled.filter(Poll::is_pending).count()) {
+                Some(left) => pin!(self.endings.wait(left)).poll(context),
+                None => Poll::Pending,
+            }
+        })
+        .await;
+    }
+
+    /// Counts the proposed commands that have ended, and gives each of the others a future.
+    fn take_outcomes(&mut self, waits: Waits, caller: CallerId) {
+        let waits = waits.by(caller);
+        let (metrics, mut done) = (&self.shard.0.metrics, 0);
+        for part in &mut self.parts {
+            *part = match std::mem::replace(part, Part::Done(CommandResult::Skipped)) {
+                Part::Proposed(proposed) => match proposed.outcome(&self.endings) {
+                    Some(Ok(())) => {
+                        done += 1;
+                        Part::Done(proposed.result)
+                    }
+                    Some(Err(refusal)) => {
+                        metrics.called(CallKind::TxnWrite, self.begun, Some(&refusal), waits);
+                        Part::Done(CommandResult::Refused(refusal))
+                    }
+                    None => Part::Running(finish(
+                        self.shard.clone(),
+                        (self.begun, caller),
+                        proposed,
+                        &self.endings,
+                    )),
+                },
+                other => other,
+            };
+        }
+        metrics.called_together(CallKind::TxnWrite, done, self.begun, None, waits);
+        if self.endings.open() > 0 {
+            // The futures wait for these endings now, each until its own deadline.
+            self.endings = Endings::default();
+        }
+    }
+}
+
+/// Runs a command like a call of its own.
+fn start(shard: Shard, command: SharedCommand) -> LocalBoxFuture<'static, CommandResult> {
+    match command {
+        SharedCommand::Prewrite(mut call) => boxed(|| async move {
+            let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
+            let waits_in_line = call.command.writer().is_some_and(|writer| writer.may_wait);
+            match shard.prewrite(call).await {
+                Ok(Err(TxnRefusal::Locked(lock)))
+                    if would_wait && (waits_in_line || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
+                {
+                    CommandResult::Skipped
+                }
+                answer => answer.map_or_else(CommandResult::Refused, CommandResult::Prewrite),
+            }
+        }),
+        SharedCommand::ResolveLock(call) => boxed(|| async move {
+            let answer = shard.resolve_lock(call).await;
+            answer.map_or_else(CommandResult::Refused, CommandResult::ResolveLock)
+        }),
+        _ => Box::pin(std::future::ready(CommandResult::Skipped)),
+    }
+}
+
+/// Lets a command whose entry takes long go on like a call of its own.
+fn finish(
+    shard: Shard,
+    (begun, caller): (Instant, CallerId),
+    proposed: Proposed,
+    endings: &Endings,
+) -> LocalBoxFuture<'static, CommandResult> {
+    let Proposed { result, number, region, deadline, admitted } = proposed;
+    let counted_as = Some((CallKind::TxnWrite, region));
+    let write = SlowWrite { ending: endings.forward(number), begun, caller, deadline, counted_as };
+    Box::pin(async move {
+        let outcome = write.finish(&shard).await;
+        drop(admitted);
+        outcome.map_or_else(CommandResult::Refused, |()| result)
+    })
+}

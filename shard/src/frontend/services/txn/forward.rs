@@ -1,0 +1,81 @@
+//! Calls of `TxnKv` without a context, on a store that has a gateway.
+//!
+//! The store tries a call itself if the core leads the region of its first key, or if the store is
+//! alone. The gateway gets all others, and those that meet a lock or keys of another region.
+
+use super::LOCK_WAIT_MAX;
+use super::room::Read;
+use crate::core::Shard;
+use crate::frontend::gateway::Command;
+use crate::frontend::request::route::{has_moved, serving_peer_of};
+use crate::frontend::request::single::room_without_context;
+use futures_util::future::{Either, LocalBoxFuture};
+use pinion_capnp::TxnAnswer;
+use pinion_capnp::interface::{Answer, Call, Method};
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::txn::{InRegion, Place, TxnKv};
+use pinion_runtime::{boxed, now};
+use pinion_types::TxnRefusal;
+use std::time::Duration;
+
+/// How long the store's own try waits for a lock. The gateway waits the rest of the time, and
+/// finds out meanwhile whether the lock's client is gone.
+const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// Does a call wherever its region is led. `here` does it on this store. A call whose answer may
+/// be large needs `room`.
+pub(super) fn anywhere<'a, C, F>(
+    shard: &'a Shard,
+    call: InRegion<C>,
+    room: Option<&'a AnswerRoom>,
+    here: impl FnOnce(InRegion<C>) -> F + 'a,
+) -> Either<F, LocalBoxFuture<'a, TxnAnswer<C::Answer>>>
+where
+    C: Command,
+    InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+    Result<C::Answer, TxnRefusal>: Answer,
+    F: Future<Output = TxnAnswer<C::Answer>> + 'a,
+{
+    let gateway = shard.0.forwarding.gateway().filter(|_| call.header.context.is_none());
+    let Some((gateway, place)) = gateway.and_then(|it| Some((it, call.command.place()?))) else {
+        return Either::Left(here(call));
+    };
+    Either::Right(boxed(|| async move {
+        let (mut call, begun) = (call, now());
+        let lock_wait = call.header.lock_wait.min(LOCK_WAIT_MAX);
+        if may_be_led_here(shard, &place) {
+            call.header.lock_wait = lock_wait.min(OWN_LOCK_WAIT_MAX);
+            match here(call.clone()).await {
+                Ok(Err(TxnRefusal::Locked(_))) => {}
+                Err(refusal) if has_moved(&refusal) => {}
+                Err(refusal) if room.is_some_and(|room| room.is_over_limit(&refusal)) => {}
+                answer => return answer,
+            }
+        }
+        // The gateway takes room when it knows the size of the answer.
+        let taken = room.map(|room| room.charge(0));
+        call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
+        call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));
+        gateway.forward(shard.clone(), call, taken).await
+    }))
+}
+
+/// The same for a read whose answer may be large.
+pub(super) async fn read_anywhere<C: Read + Command>(
+    shard: &Shard,
+    call: InRegion<C>,
+    room: &AnswerRoom,
+) -> TxnAnswer<C::Answer>
+where
+    InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
+    Result<C::Answer, TxnRefusal>: Answer,
+{
+    let own = call.header.context.is_none().then(|| room_without_context(shard, room));
+    let room = own.as_ref().unwrap_or(room);
+    anywhere(shard, call, Some(room), |call| shard.read_with_room(call, room)).await
+}
+
+fn may_be_led_here(shard: &Shard, place: &Place) -> bool {
+    shard.0.transport.stores().is_alone()
+        || matches!(place, Place::Of(key) if serving_peer_of(shard, key).is_some())
+}

@@ -1,0 +1,282 @@
+//! How a command runs: latch its keys, read, decide, propose, answer.
+//!
+//! What the read phase has found is still true when the entry is applied:
+//! - The leader has applied an entry of its own term before it serves, so the tree has every
+//!   earlier entry.
+//! - The latches are taken before the read phase, and the proposal holds them until it is applied
+//!   or refused.
+//! - Between the check of term and range and the proposal there is no `await`; an entry that is
+//!   proposed in a lost term is refused, and one that meets a split changes nothing.
+//! - A one-phase commit may rest on earlier ones that are still in flight. They have its term and
+//!   range, and come before it in the log. If Raft refuses one of them, the successor is refused
+//!   too. The same holds for a command that rests on a cleanup in flight.
+
+use super::proposal::{Attempt, Decision, Proposer, Reason};
+use super::reader::Batch;
+use super::{RETRY_AFTER, pessimistic};
+use crate::core::Shard;
+use crate::core::waits::Stage;
+use crate::core::writers::SlowedWrite;
+use crate::frontend::services::checks;
+use crate::replica::{Ending, Leadership, Peer, Proposal};
+use pinion_capnp::server::TakenRoom;
+use pinion_capnp::txn::Header;
+use pinion_runtime::Instant;
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::time::timeout;
+use pinion_txn::Key;
+use pinion_txn::command::{Command, Facts, Undecided};
+use pinion_txn::latches::LatchGuard;
+use pinion_txn::lock_queue::Turn;
+use pinion_types::{LockInfo, Outcome, Refusal, TxnRefusal};
+use std::future::poll_fn;
+use std::ops::Deref;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How old what a core knows of the oracle's time may be where it commits something.
+pub(super) const TIME_AGE_MAX: Duration = Duration::from_secs(1);
+/// Timestamps that a command asks for at most. One is enough, unless others name timestamps that
+/// are ahead of the oracle.
+const QUESTIONS_MAX: usize = 3;
+/// Bytes that a batch has room for at first, for each key: two versions with small values.
+pub(super) const KEY_BYTES_EXPECTED: usize = 384;
+
+/// A call that is done, or only waits for its entry.
+pub(super) enum Started<A> {
+    Done(A),
+    Proposed {
+        /// The answer if the entry is applied.
+        answer: A,
+        ending: oneshot::Receiver<Ending>,
+        /// The room of the values that were read. The entry has a copy of them.
+        room: Option<TakenRoom>,
+    },
+}
+
+impl<A> Started<A> {
+    pub(super) fn map<B>(self, change: impl FnOnce(A) -> B) -> Started<B> {
+        match self {
+            Self::Done(answer) => Started::Done(change(answer)),
+            Self::Proposed { answer, ending, room } => {
+                Started::Proposed { answer: change(answer), ending, room }
+            }
+        }
+    }
+}
+
+/// What became of a try.
+enum Tried<A> {
+    /// The command is done.
+    Done(A),
+    /// Its writes are proposed. It has this answer if they are applied.
+    Proposed(A, oneshot::Receiver<Ending>),
+    /// A pessimistic lock is in the way.
+    Queued(LockInfo),
+    /// The term or the range has changed, or a predecessor has failed: look at the region anew.
+    Changed,
+    /// Another transaction's lock is in the way.
+    Blocked(LockInfo),
+}
+
+/// Proposes a command of any size. Its outcome arrives on a channel of its own.
+struct OrdinaryProposer<'a>(Batch<'a>);
+
+impl<'a> Proposer<'a> for OrdinaryProposer<'a> {
+    type Permit = ();
+    type Receipt = oneshot::Receiver<Ending>;
+
+    fn batch(&mut self) -> &mut Batch<'a> {
+        &mut self.0
+    }
+
+    /// An ordinary call was admitted when it arrived.
+    fn admit(&self, _: &Peer) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn submit(self, peer: &Peer, latches: LatchGuard, (): ()) -> Self::Receipt {
+        let Self(batch) = self;
+        peer.propose_latched(Proposal::Write(batch.0.into_bytes()), Some(latches))
+    }
+}
+
+impl Shard {
+    /// Waits for the entry of a call, if it has one.
+    pub(super) async fn finish<A>(
+        &self,
+        started: Result<Started<A>, TxnRefusal>,
+    ) -> Result<A, TxnRefusal> {
+        let (answer, ending, _room) = match started? {
+            Started::Done(answer) => return Ok(answer),
+            Started::Proposed { answer, ending, room } => (answer, ending, room),
+        };
+        match ending.await.map(|ending| self.0.metrics.proposed(ending)) {
+            Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
+            Ok(_) => Ok(answer),
+            Err(_) => Err(Refusal::Undetermined.into()),
+        }
+    }
+
+    /// Runs a command on the region of a call, up to its proposal. Waits for other transactions'
+    /// locks for as long as the call says.
+    pub(super) async fn start_command<C: Command>(
+        &self,
+        header: &Header,
+        command: &C,
+    ) -> Result<Started<C::Answer>, TxnRefusal> {
+        self.check_header(header, command.latest_ts()).await?;
+        if let Some(write) = SlowedWrite::of(self) {
+            let region = self.txn_peer(header)?.id();
+            let bytes = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
+            write.wait(region, bytes).await?;
+        }
+        let patience_ends = patience_ends(header);
+        let mut turn = None;
+        loop {
+            let peer = self.txn_peer(header)?;
+            for key in command.keys() {
+                checks::key_in_region(&peer.region(), key.stored())?;
+                peer.count_write(key.stored());
+            }
+            let leadership = peer.leadership();
+            leadership.clock.borrow_mut().learn_issued(header.issued_ts);
+            if command.adds_data() || !leadership.clock.borrow().is_started() {
+                self.learn_time(&leadership).await?;
+            }
+            let latches = self.past_deferred(&peer, leadership.latches.acquire(command)).await;
+            let (mut facts, room) = self.read_facts(&peer, command).await?;
+            latches.add_versions_in_flight(&mut facts);
+            match self.decide(&peer, &leadership, latches, command, &facts, turn.take()).await? {
+                Tried::Queued(lock) => {
+                    drop((facts, room));
+                    let (at, writer) = ((&*peer, &*leadership), command.writer());
+                    let come = pessimistic::wait_for_turn(self, at, writer, lock, patience_ends);
+                    turn = Some(Box::pin(come).await?);
+                }
+                Tried::Done(answer) => return Ok(Started::Done(answer)),
+                Tried::Proposed(answer, ending) => {
+                    return Ok(Started::Proposed { answer, ending, room });
+                }
+                Tried::Changed => {}
+                Tried::Blocked(lock) => {
+                    drop((facts, room));
+                    let released = wait_for_lock(&peer, &lock, patience_ends);
+                    if !Box::pin(self.0.metrics.wait(Stage::Lock, released)).await {
+                        return Err(TxnRefusal::Locked(lock));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Decides a command whose facts are known, and proposes its writes.
+    async fn decide<C: Command, V: Deref<Target = [u8]>>(
+        &self,
+        peer: &Rc<Peer>,
+        leadership: &Rc<Leadership>,
+        mut latches: LatchGuard,
+        command: &C,
+        facts: &[Facts<V>],
+        turn: Option<Turn>,
+    ) -> Result<Tried<C::Answer>, TxnRefusal> {
+        let mut questions = 0;
+        loop {
+            if !peer.is_led_by(leadership) || latches.is_outdated() {
+                return Ok(Tried::Changed);
+            }
+            let attempt = Attempt { shard: self, peer, leadership, command, facts };
+            let proposer = OrdinaryProposer(Batch::new(self, facts.len() * KEY_BYTES_EXPECTED));
+            let reason = match attempt.propose(latches, turn.as_ref(), proposer) {
+                Decision::Proposed(answer, ending) => return Ok(Tried::Proposed(answer, ending)),
+                Decision::NotProposed(reason, returned) => {
+                    latches = returned;
+                    reason
+                }
+            };
+            let refused = match reason {
+                // The answer rests on what is here, like that of a read.
+                Reason::NoWrites(answer) => Ok(answer),
+                Reason::Queued(lock) => return Ok(Tried::Queued(lock)),
+                Reason::CoreRefuses(refusal) => return Err(refusal),
+                Reason::Undecided(Undecided::Refused(refusal)) => Err(refusal),
+                Reason::Undecided(Undecided::Blocked(lock)) => return Ok(Tried::Blocked(lock)),
+                Reason::Undecided(Undecided::NeedsTimestamp) if questions == QUESTIONS_MAX => {
+                    let issued_ts = leadership.clock.borrow().issued_ts();
+                    return Err(match command.latest_ts() > issued_ts.next() {
+                        // The caller has named a timestamp of the next second.
+                        true => TxnRefusal::FromFuture(issued_ts),
+                        // Others have.
+                        false => Refusal::ServerBusy { retry_after: RETRY_AFTER }.into(),
+                    });
+                }
+                Reason::Undecided(Undecided::NeedsTimestamp) => {
+                    leadership.hear(self.timestamp().await?);
+                    questions += 1;
+                    continue;
+                }
+            };
+            drop(turn);
+            if !latches.release().await {
+                return Ok(Tried::Changed);
+            }
+            self.wait_until_readable(peer).await?;
+            // A split in the meantime may have taken keys away, and another leader changed them.
+            if !peer.is_led_by(leadership) {
+                return Ok(Tried::Changed);
+            }
+            return refused.map(Tried::Done);
+        }
+    }
+}
+
+impl Shard {
+    /// Waits for latches or locks that a deferred command may hold. If they are not free, that
+    /// command is proposed at once.
+    pub(super) async fn past_deferred<T>(
+        &self,
+        peer: &Rc<Peer>,
+        free: impl Future<Output = T>,
+    ) -> T {
+        let mut free = pin!(free);
+        poll_fn(|context| {
+            let polled = free.as_mut().poll(context);
+            if polled.is_pending() {
+                self.enqueue_deferred(peer);
+            }
+            polled
+        })
+        .await
+    }
+
+    /// Makes sure that a region's clock is near the oracle's. What it commits without a timestamp
+    /// of the client's would otherwise seem to be as old as the last call that had one. A new
+    /// leader does not know either up to when records of transactions are removed.
+    async fn learn_time(&self, leadership: &Leadership) -> Result<(), Refusal> {
+        let is_started = leadership.clock.borrow().is_started();
+        match self.0.timestamps.latest.get().filter(|(_, at)| at.elapsed() < TIME_AGE_MAX) {
+            Some((latest, _)) if is_started => {
+                leadership.clock.borrow_mut().learn_issued(latest);
+            }
+            _ => leadership.hear(self.timestamp().await?),
+        }
+        Ok(())
+    }
+}
+
+/// Until when a call waits for other transactions' locks.
+pub(super) fn patience_ends(header: &Header) -> Instant {
+    let wait = header.timeout.map_or(header.lock_wait, |timeout| header.lock_wait.min(timeout));
+    pinion_runtime::now() + wait
+}
+
+/// Waits until a lock is gone. Returns `false` if the caller's patience ends first.
+pub(super) async fn wait_for_lock(peer: &Peer, lock: &LockInfo, patience_ends: Instant) -> bool {
+    let patience = patience_ends.since(pinion_runtime::now());
+    // The client of an expired lock is probably gone, so the caller has to resolve the lock.
+    let is_expired = lock.is_expired(peer.leadership().clock.borrow().issued_ts());
+    !patience.is_zero()
+        && !is_expired
+        && timeout(patience, peer.wait_for_lock(&Key::new(&lock.key))).await == Some(true)
+}

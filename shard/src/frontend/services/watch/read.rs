@@ -1,0 +1,184 @@
+//! The call `read`: the next changes of some pieces, and new marks for transactional ones.
+
+use super::events::Events;
+use super::history::History;
+use super::log::{End, LogReader, after_split};
+use super::{Outcome, advanced, is_within, leader_of};
+use crate::core::Shard;
+use crate::core::propose::RETRY_AFTER;
+use crate::frontend::services::txn::{Mark, read_versions};
+use crate::replica::Peer;
+use futures_util::future::join_all;
+use pinion_capnp::watch::{CatchUp, Keys, Piece, PieceResults, ReadPieces, Stop};
+use pinion_runtime::now;
+use pinion_txn::LockTable;
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a call waits for the oracle and for quorums. One region must not hold up the others.
+const PATIENCE: Duration = Duration::from_millis(700);
+const BUSY: Refusal = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+
+/// What has become of a piece after all that needs other stores.
+enum Prepared {
+    /// Its changes can be read.
+    Ready(Ready),
+    /// It has got its first place, or lost its place. That is the answer.
+    Changed(Piece),
+    /// Its place is in the log of a region that was merged.
+    Merged(Rc<Peer>, Piece),
+}
+
+struct Ready {
+    peer: Rc<Peer>,
+    piece: Piece,
+    mark: Option<Mark>,
+}
+
+pub(super) async fn read(
+    shard: &Shard,
+    ReadPieces(keys, pieces, bytes_max): ReadPieces,
+) -> PieceResults {
+    let history = History::of(shard, &pieces).await;
+    let deadline = now() + PATIENCE;
+    let issued = match pieces.iter().any(|(_, piece)| has_marks(keys, piece)) {
+        true => shard.0.watch.until(deadline, shard.timestamp()).await.unwrap_or(Err(BUSY)),
+        false => Err(BUSY),
+    };
+    // The oracle's refusals say nothing about the pieces' regions.
+    let at = issued.ok().map(|issued| issued.first);
+    let preparations = pieces.into_iter().map(async |(region, piece)| {
+        let reader = LogReader { shard, peer: &leader_of(shard, region, &piece)?, keys };
+        history.check(reader.peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
+        let ready = shard.0.watch.until(deadline, prepare(&reader, piece, at)).await;
+        ready.unwrap_or(Err(Refusal::TimedOut.into())).map_err(|stop| Box::new(Err(stop)))
+    });
+    let (mut events, mut outcomes) = (Events::new(bytes_max), Vec::new());
+    for ready in join_all(preparations).await {
+        outcomes.push(match ready {
+            Ok(Prepared::Changed(piece)) => Ok(advanced(shard, vec![piece], true)),
+            Ok(Prepared::Merged(peer, piece)) => {
+                read_tail(&LogReader { shard, peer: &peer, keys }, piece, &mut events).await
+            }
+            Ok(Prepared::Ready(ready)) => {
+                let is_fenced = ready.mark.is_some();
+                read_piece(shard, keys, ready, &mut events).await.map(|mut advanced| {
+                    advanced.is_fenced = is_fenced;
+                    advanced
+                })
+            }
+            Err(outcome) => *outcome,
+        });
+    }
+    PieceResults(history.witnessed(outcomes), events.finish())
+}
+
+/// A transactional watch first gets its places in the logs, and then its first mark.
+fn has_marks(keys: Keys, piece: &Piece) -> bool {
+    keys == Keys::Transactional && piece.mark > Timestamp::ZERO
+}
+
+/// Gives a piece a place in the peer's log, and takes a mark at `at` if the piece can have one.
+async fn prepare(
+    reader: &LogReader<'_>,
+    mut piece: Piece,
+    at: Option<Timestamp>,
+) -> Result<Prepared, Stop> {
+    let LogReader { shard, peer, keys } = *reader;
+    let has_marks = has_marks(keys, &piece);
+    if piece.log.is_some() {
+        let is_moved = piece.log.as_ref().is_some_and(|place| place.region != peer.id());
+        let restarts = piece.catch_up.is_some() && (is_moved || !is_within(&piece, peer));
+        match reader.enter(&mut piece).await {
+            // The log has fewer entries than the reader has seen.
+            Err(Stop::Lost) if !is_moved => return Err(Stop::Lost),
+            Err(Stop::Lost) if keys != Keys::Transactional => {
+                return Ok(Prepared::Merged(peer.clone(), piece));
+            }
+            Err(Stop::Lost) if has_marks => return Ok(Prepared::Changed(unplaced(&piece))),
+            _ if restarts => return Ok(Prepared::Changed(unplaced(&piece))),
+            entered => entered?,
+        }
+    }
+    let needs_tree = piece.log.is_none() || piece.catch_up.is_some();
+    let mut mark = None;
+    match (is_within(&piece, peer), peer.serves()) {
+        (false, _) if needs_tree => return Err(peer.epoch_not_match().into()),
+        (_, false) if needs_tree => return Err(BUSY.into()),
+        (true, true) if has_marks => {
+            mark = Some(Mark::take(shard, peer, &piece, at.ok_or(BUSY)?).await?);
+        }
+        _ => {}
+    }
+    match (&piece.log, &mark) {
+        (Some(_), _) => {}
+        (None, Some(mark)) => {
+            let mut catch_up = CatchUp::default();
+            (catch_up.key, catch_up.mark) = (piece.start.clone(), mark.ts);
+            (piece.log, piece.catch_up) = (Some(mark.place.clone()), Some(catch_up));
+        }
+        (None, None) => {
+            shard.wait_until_readable(peer).await?;
+            if !is_within(&piece, peer) {
+                return Err(peer.epoch_not_match().into());
+            }
+            piece.log = Some(peer.log_end());
+            return Ok(Prepared::Changed(piece));
+        }
+    }
+    Ok(Prepared::Ready(Ready { peer: peer.clone(), piece, mark }))
+}
+
+/// A transactional piece whose changes after its mark must come from the versions.
+fn unplaced(piece: &Piece) -> Piece {
+    Piece::new(&piece.start, &piece.end, piece.mark)
+}
+
+async fn read_piece(shard: &Shard, keys: Keys, ready: Ready, events: &mut Events) -> Outcome {
+    let Ready { peer, mut piece, mark } = ready;
+    let lost_at = peer.with_locks(LockTable::lost_at);
+    if has_marks(keys, &piece) && piece.mark < lost_at {
+        return Err(TxnRefusal::TooOld(lost_at).into());
+    }
+    if let (Some(from), Some(now)) = (piece.catch_up.take(), &mark) {
+        let complete = from.mark;
+        piece.catch_up = read_versions(&peer, (&piece, from), now, events).await?;
+        if piece.catch_up.is_some() {
+            return Ok(advanced(shard, vec![piece], true));
+        }
+        piece.mark = piece.mark.max(complete);
+    }
+    let count = events.count();
+    let reader = LogReader { shard, peer: &peer, keys };
+    let ended = reader.follow(&mut piece, events).await;
+    let (pieces, has_more) = match ended {
+        Ok(End::Split(parts)) => (after_split(piece, parts), true),
+        Ok(end) => {
+            let index = piece.log.as_ref().map(|place| place.entry.0);
+            if let Some(mark) = mark.as_ref().filter(|mark| Some(mark.place.entry.0) <= index) {
+                piece.mark = piece.mark.max(mark.ts);
+            }
+            (vec![piece], matches!(end, End::Paused))
+        }
+        Err(Stop::Lost) if keys == Keys::Transactional => (vec![unplaced(&piece)], true),
+        // The reader gets the events first, and the error with its next call.
+        Err(_) if events.count() > count => (vec![piece], true),
+        Err(Stop::Lost) => return read_tail(&reader, piece, events).await,
+        Err(stop) => return Err(stop),
+    };
+    let mut advanced = advanced(shard, pieces, has_more);
+    advanced.expired_lock = mark.and_then(|mark| mark.expired_lock);
+    Ok(advanced)
+}
+
+/// Reads a raw piece whose place is in no log any more.
+async fn read_tail(reader: &LogReader<'_>, mut piece: Piece, events: &mut Events) -> Outcome {
+    let count = events.count();
+    let pieces = match reader.follow_tail(&mut piece, events).await {
+        Ok(End::Split(parts)) => after_split(piece, parts),
+        Err(stop) if events.count() == count => return Err(stop),
+        _ => vec![piece],
+    };
+    Ok(advanced(reader.shard, pieces, true))
+}

@@ -1,0 +1,3 @@
+//! The reports of a store about itself.
+
+pub mod probes;
