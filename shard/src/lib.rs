@@ -1,61 +1,66 @@
-//! A core at work: its regions' peers, propose, persist, apply, answer; routing between cores.
+//! One core of a store: its regions' peers, the loop that drives them, and the calls that it
+//! serves. This crate is internal to Pinion, and its interface is unstable.
 //!
-//! Each folder calls only those before it in this list.
+//! [`Shard`] assembles the parts of a core. Each part has a folder, owns its state, and uses only
+//! the folders before it in this list. `tests/layers.rs` checks that.
 //!
-//! - [`records`]: what is written to disk;
+//! - [`records`]: the formats on disk;
 //! - `replica`: one region's Raft peer: propose, apply, read;
 //! - `transport`: connections to the other stores, and whether these are up;
 //! - `repair::state`: doubted peers, log positions, the progress of the scrub;
 //! - `coordinator`: timestamp oracle, safe points, scheduler, leases and deadlock detector;
-//! - [`core`]: one core's state, and the regions on it;
-//! - [`cluster`]: other stores, and who keeps which region;
-//! - [`region_changes`]: splits, moves between cores, snapshots;
+//! - `core`: the regions on the core, and the messages between cores;
+//! - `reads`: read budgets and quorum reads;
+//! - `proposals`: the way of a command to the core's loop;
+//! - `cluster`: other stores, the members of regions, and the way to the coordinator;
+//! - `region_changes`: splits, merges, moves between cores, snapshots;
 //! - `driver`: the core's loop;
-//! - `agent`: each store's side of the coordinator's services;
+//! - `agent`: heartbeats, placement steps and garbage collection;
 //! - `repair`: lost logs, damage and lost majorities;
-//! - [`frontend`]: the RPC interfaces, the routes of a request, and the gateway;
-//! - [`monitor`]: the reports of a store about itself;
-//! - [`lifecycle`]: start and stop.
+//! - `frontend`: the RPC interfaces, the routes of a request, and the gateway;
+//! - `monitor`: metrics, health, probes and the shares of memory;
+//! - `lifecycle`: start and stop.
 //!
-//! What is public and waits returns a boxed future. An `async fn` would be compiled again in every
-//! crate that awaits it, with all that it calls.
+//! A public function that waits returns a boxed future. An `async fn` would be compiled again in
+//! every crate that awaits it, with all that it calls.
 //!
-//! Never here: an answer before the entry is applied; a call that waits for another core's lock; a
-//! queue without a bound.
+//! No answer leaves before its entry is applied, no call waits for another core's lock, and every
+//! queue has a bound.
 
 mod agent;
-pub mod cluster;
+mod cluster;
 mod coordinator;
-pub mod core;
+mod core;
 mod driver;
-pub mod error;
-pub mod frontend;
-pub mod lifecycle;
-pub mod monitor;
-pub mod options;
+mod error;
+mod frontend;
+mod lifecycle;
+mod monitor;
+mod options;
 mod places;
+mod proposals;
+mod reads;
 pub mod records;
-pub mod region_changes;
+mod region_changes;
 mod repair;
 mod replica;
 mod transport;
 
-pub use core::Shard;
+pub use core::live::LiveLimits;
 pub use core::mailbox::{CorePort, mailbox_bytes, ports};
-pub use core::memory::MemoryLimit;
-pub use core::transfer_limits::{NetworkMemory, SharedRate, TransferLimits};
+pub use core::metrics::{CallKind, Measured, Metrics, Sample, bucket_ends};
 pub use error::ShardError;
-pub use frontend::services::admin::StoreAdmin;
-pub use lifecycle::found::found;
-#[doc(hidden)]
-pub use lifecycle::found::found_after;
+pub use frontend::counters::HostLines;
+pub use frontend::services::admin::SettingsSource;
+pub use lifecycle::found::{found, found_after};
 pub use lifecycle::join::Join;
-#[doc(hidden)]
 pub use lifecycle::survey::foresee_start;
-pub use lifecycle::testing;
-pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, ShardLimits};
+pub use lifecycle::{Shard, testing};
+pub use monitor::health::StoreHealth;
+pub use monitor::memory::MemoryLimit;
+pub use monitor::report::CoreReport;
+pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, Retention, ShardLimits};
 pub use places::Places;
-#[doc(hidden)]
+pub use region_changes::transfer_limits::{SharedRate, TransferLimits};
 pub use repair::log_positions::{check_logs_exist, recorded as recorded_log_positions};
-#[doc(hidden)]
 pub use repair::scrub::ScrubOptions;

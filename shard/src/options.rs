@@ -72,7 +72,6 @@ impl ShardLimits {
 }
 
 /// How much of its log a core keeps for stores that are behind, beyond the log's other bounds.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// Bytes for all regions together; 0 keeps nothing.

@@ -1,37 +1,64 @@
-//! The folders of this crate are layers. `Shard` has methods in all of them, so the compiler would
-//! allow a call from a lower folder to a higher one. These tests read the source and refuse it.
+//! The folders of this crate are layers, and each owns its state. The compiler keeps private fields
+//! private, but would allow an import from a higher folder or an open cell. These tests read the
+//! source and refuse both.
 
 #![expect(clippy::disallowed_methods, reason = "the tests read source files")]
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-const LAYERS: [&str; 14] = [
-    "records",
-    "replica",
-    "transport",
-    "repair/state",
-    "coordinator",
-    "core",
-    "cluster",
-    "region_changes",
-    "driver",
-    "agent",
-    "repair",
-    "frontend",
-    "monitor",
-    "lifecycle",
+/// The folders from the lowest to the highest, each with the type that owns its state.
+const LAYERS: [(&str, Option<&str>); 16] = [
+    ("records", None),
+    ("replica", Some("Peer")),
+    ("transport", Some("Transport")),
+    ("repair/state", Some("Repair")),
+    ("coordinator", Some("Coordinator")),
+    ("core", Some("Core")),
+    ("reads", Some("Reads")),
+    ("proposals", Some("Proposer")),
+    ("cluster", Some("ClusterState")),
+    ("region_changes", Some("RegionChanges")),
+    ("driver", Some("Driver")),
+    ("agent", Some("ClusterAgent")),
+    ("repair", Some("Repairer")),
+    ("frontend", Some("Frontend")),
+    ("monitor", Some("Monitor")),
+    ("lifecycle", Some("Shard")),
 ];
-/// The folders that own the state of a role (decision 0080).
-const OWNERS: [&str; 3] = ["transport", "repair/state", "coordinator"];
+/// The files outside of the folders, except `lib.rs`. They belong to the lowest layer.
+const FILES: [&str; 3] = ["error.rs", "options.rs", "places.rs"];
+/// In these folders no type has an open field, not even one of plain data.
+const CLOSED: [&str; 3] = ["transport", "repair/state", "coordinator"];
+/// Whoever reaches a value of one of these types can change it.
+const CELLS: [&str; 7] = ["Cell", "RefCell", "OnceCell", "RefMut", "Mutex", "Notify", "Semaphore"];
+const SHARD_METHODS_MAX: usize = 25;
 
-/// The code in a file or folder, without comments.
-fn code(path: &Path) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(path);
-    if let Ok(entries) = std::fs::read_dir(&path) {
-        return entries.map(|entry| code(&entry.expect("an entry").path())).collect();
+fn source(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(path)
+}
+
+/// The code in a file or folder, without comments, and without the other layers within it.
+fn code(path: &str) -> String {
+    if let Ok(entries) = std::fs::read_dir(source(path)) {
+        let names = entries.map(|entry| entry.expect("an entry").file_name());
+        let paths = names.map(|name| format!("{path}/{}", name.display()));
+        return paths.filter(|path| !is_layer(path)).map(|path| code(&path)).collect();
     }
-    let text = std::fs::read_to_string(path).expect("a source file");
+    let text = std::fs::read_to_string(source(path)).expect("a source file");
     text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")).collect()
+}
+
+fn is_layer(path: &str) -> bool {
+    LAYERS.iter().any(|(folder, _)| *folder == path)
+}
+
+/// The loose files and the folders, from the lowest to the highest.
+fn paths() -> impl Iterator<Item = &'static str> {
+    FILES.into_iter().chain(LAYERS.map(|(folder, _)| folder))
+}
+
+fn words(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|it: char| !it.is_alphanumeric() && it != '_')
 }
 
 /// The lines of all top-level blocks that begin with `head`.
@@ -39,30 +66,49 @@ fn blocks<'a>(code: &'a str, head: &'a str) -> impl Iterator<Item = &'a str> {
     code.split(head).skip(1).flat_map(|rest| rest.lines().take_while(|line| *line != "}"))
 }
 
-fn shard_methods(code: &str) -> Vec<&str> {
-    let heads = blocks(code, "\nimpl Shard {\n").filter(|line| line.starts_with("    pub"));
-    heads.filter_map(|line| line.split_once("fn ")?.1.split(['(', '<']).next()).collect()
+/// The declarations that other folders can see, each from the end of its visibility.
+fn open_declarations(folder: &str) -> Vec<String> {
+    let all = code(folder);
+    // In a folder's mod.rs, `pub(super)` also reaches outside of the folder.
+    let root = code(&format!("{folder}/mod.rs"));
+    let mut declarations = Vec::new();
+    for (code, visibility) in [(&all, "pub "), (&all, "pub(crate) "), (&root, "pub(super) ")] {
+        for (start, _) in code.match_indices(visibility) {
+            let rest = &code[start + visibility.len()..];
+            let end = if is_field(rest) { ['\n', '\n'] } else { ['{', ';'] };
+            let text = rest.split(end).next().unwrap_or_default();
+            // A field of a tuple struct has no name.
+            let name = if code[..start].ends_with('(') { "0: " } else { "" };
+            declarations.push(format!("{name}{text}"));
+        }
+    }
+    declarations
+}
+
+fn is_field(declaration: &str) -> bool {
+    declaration.split(' ').next().is_some_and(|name| name.ends_with(':'))
 }
 
 #[test]
-fn no_folder_imports_or_calls_a_higher_one() {
-    let codes = LAYERS.map(|layer| code(Path::new(layer)).replace("repair::state", "repair/state"));
-    assert!(shard_methods(&code(Path::new("core"))).contains(&"enqueue"));
+fn every_folder_is_a_layer() {
+    for entry in std::fs::read_dir(source("")).expect("the sources") {
+        let name = entry.expect("an entry").file_name();
+        assert!(name == "lib.rs" || paths().any(|path| name == path), "{}", name.display());
+    }
+}
+
+#[test]
+fn no_folder_imports_a_higher_one() {
     let mut upward = Vec::new();
-    for (low, code) in codes.iter().enumerate() {
-        let all: String = code.split_whitespace().collect();
-        let in_shard: String = blocks(code, " Shard {\n").flat_map(str::split_whitespace).collect();
-        for high in low + 1..LAYERS.len() {
-            if all.contains(&format!("crate::{}::", LAYERS[high])) {
-                upward.push(format!("{} imports {}", LAYERS[low], LAYERS[high]));
-            }
-            for method in shard_methods(&codes[high]) {
-                let calls = |code: &str, on: &str| {
-                    [".", ".clone()."].iter().any(|by| code.contains(&format!("{on}{by}{method}(")))
-                };
-                if calls(&all, "shard") || calls(&in_shard, "self") {
-                    upward.push(format!("{} calls {method} of {}", LAYERS[low], LAYERS[high]));
-                }
+    for (position, path) in paths().enumerate() {
+        let code = code(path).replace("repair::state", "repair/state");
+        assert!(!code.contains("super::super::super"), "{path} must name other folders in full");
+        for used in code.split("crate::").skip(1) {
+            let name = used.split(|it: char| !it.is_alphanumeric() && !"_/".contains(it)).next();
+            // The crate's root exports items of all layers, so its names do not count as lower.
+            let is_named = |lower: &str| Some(lower.trim_end_matches(".rs")) == name;
+            if !paths().take(position.max(FILES.len()) + 1).any(is_named) {
+                upward.push(format!("{path} imports {}", used.lines().next().unwrap_or_default()));
             }
         }
     }
@@ -70,26 +116,63 @@ fn no_folder_imports_or_calls_a_higher_one() {
 }
 
 #[test]
-fn owners_of_state_do_not_name_the_shard() {
-    for owner in OWNERS {
-        let code = code(Path::new(owner));
-        let mut words = code.split(|it: char| !it.is_alphanumeric());
-        assert_eq!(words.find(|word| ["Shard", "shard", "Inner"].contains(word)), None, "{owner}");
+fn only_lifecycle_names_the_shard() {
+    for path in paths().filter(|path| *path != "lifecycle") {
+        assert!(!words(&code(path)).any(|word| ["Shard", "shard"].contains(&word)), "{path}");
     }
 }
 
 #[test]
-fn owners_of_state_have_private_fields() {
-    for owner in OWNERS {
-        let code = code(Path::new(owner));
-        let is_field = |rest: &&str| rest.split(' ').next().is_some_and(|it| it.ends_with(':'));
-        // In a folder's mod.rs, `pub(super)` also reaches outside of the folder.
-        let root = self::code(&Path::new(owner).join("mod.rs"));
-        for (code, visibility) in [(&code, "pub "), (&code, "pub(crate) "), (&root, "pub(super) ")]
-        {
-            let open = code.split(visibility).skip(1).find(is_field);
-            assert_eq!(open.and_then(|rest| rest.lines().next()), None, "{owner}");
-            assert!(!code.contains(&format!("({visibility}")), "{owner} has an open tuple struct");
+fn the_shard_has_few_methods() {
+    let code = code("lifecycle");
+    let is_method = |line: &&str| words(line).any(|word| word == "fn");
+    let methods: Vec<_> = blocks(&code, "\nimpl Shard {\n").filter(is_method).collect();
+    assert!((1..=SHARD_METHODS_MAX).contains(&methods.len()), "{methods:#?}");
+}
+
+#[test]
+fn an_owner_has_its_methods_in_its_folder() {
+    for path in paths() {
+        let code = code(path);
+        for (folder, owner) in LAYERS {
+            let Some(owner) = owner else { continue };
+            let heads = code.lines().filter(|line| line.starts_with("impl"));
+            let mut inherent = heads.filter(|head| !head.contains(" for "));
+            let has_methods = inherent.any(|head| words(head).any(|word| word == owner));
+            assert_eq!(has_methods, path == folder, "methods of {owner} in {path}");
         }
     }
+}
+
+#[test]
+fn an_owner_has_private_fields() {
+    for (folder, _) in LAYERS.iter().skip_while(|(folder, _)| *folder != "core") {
+        let root = code(&format!("{folder}/mod.rs"));
+        let head = if *folder == "lifecycle" { "struct Parts {\n" } else { "struct Inner {\n" };
+        let fields: Vec<_> = blocks(&root, head).collect();
+        assert!(!fields.is_empty(), "{folder} has no state");
+        assert_eq!(fields.iter().find(|field| field.contains("pub")), None, "{folder}");
+        assert!(!root.contains("(pub"), "{folder} has an open tuple struct");
+    }
+    for folder in CLOSED {
+        let open = open_declarations(folder);
+        assert_eq!(open.iter().find(|declaration| is_field(declaration)), None, "{folder}");
+    }
+}
+
+/// `replica` is exempt: the parts that drive a peer work on its state.
+#[test]
+fn no_folder_hands_out_a_cell() {
+    let mut open = Vec::new();
+    for (folder, _) in LAYERS.iter().filter(|(folder, _)| *folder != "replica") {
+        for declaration in open_declarations(folder) {
+            let result = declaration.split_once(") -> ").map(|(_, result)| result);
+            let handed_out = if is_field(&declaration) { Some(&declaration[..]) } else { result };
+            if handed_out.is_some_and(|text| words(text).any(|word| CELLS.contains(&word))) {
+                open.push(format!("{folder}: {declaration}"));
+            }
+        }
+    }
+    // The store's own clients watch this counter, and the crate client defines its type.
+    assert_eq!(open, ["transport: fn route_changes(&self) -> Rc<Cell<u64>> "]);
 }

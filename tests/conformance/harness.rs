@@ -66,12 +66,14 @@ pub(crate) fn with_store_of<F: Future<Output = ()> + 'static>(
 
 impl Store {
     pub(crate) async fn call(&self, call: RawCall) -> RawAnswer {
-        self.shard.call(RawRequest::new(call), AnswerRoom::new(usize::MAX)).await
+        testing::raw_service(&self.shard)
+            .call(RawRequest::new(call), AnswerRoom::new(usize::MAX))
+            .await
     }
 
     pub(crate) async fn call_in(&self, context: Context, call: RawCall) -> RawAnswer {
         let request = RawRequest { context: Some(Box::new(context)), ..RawRequest::new(call) };
-        self.shard.call(request, AnswerRoom::new(usize::MAX)).await
+        testing::raw_service(&self.shard).call(request, AnswerRoom::new(usize::MAX)).await
     }
 
     pub(crate) async fn put(&self, family: ColumnFamily, key: &[u8], value: &[u8]) {

@@ -5,7 +5,7 @@ use futures_util::future::{Either, select};
 use pinion_capnp::admin::{AdminService, Regions, Split};
 use pinion_capnp::{Atomicity, Operations, RawCall, RawReply, Refusal};
 use pinion_runtime::sim;
-use pinion_shard::{Join, StoreAdmin, ports, testing};
+use pinion_shard::{Join, ports, testing};
 use pinion_types::ColumnFamily::Default as Values;
 use pinion_types::CoreId;
 use std::cell::Cell;
@@ -64,8 +64,8 @@ async fn check(store: &Store, count: u32) {
     assert_eq!(scanned.len(), usize::try_from(count).unwrap());
 }
 
-fn admin(store: &Store) -> StoreAdmin {
-    StoreAdmin::new(store.shard.clone(), "test", std::rc::Rc::from([]))
+fn admin(store: &Store) -> impl AdminService + use<> {
+    testing::admin_service(&store.shard)
 }
 
 /// The cores of the raw regions, in the order of their keys.

@@ -12,9 +12,9 @@ use pinion_engine::Opening;
 use pinion_engine::log::{Durability, Log, LogConfig, Record, Released};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{fs, machine, sim};
-use pinion_shard::frontend::services::checks;
 use pinion_shard::records::command::{Body, MEMBERS_EPOCH_CHECK};
-use pinion_shard::{Join, Shard, ShardLimits, StoreAdmin, ports};
+use pinion_shard::testing::checks;
+use pinion_shard::{Join, Shard, ShardLimits, ports, testing};
 use pinion_types::key::Zone;
 use pinion_types::{
     ColumnFamily, CoreId, Epoch, LogIndex, Peer, PeerId, Region, RegionId, StoreId, Term,
@@ -454,7 +454,7 @@ fn what_has_expired_gives_its_room_back() {
             assert_eq!(store.call(call).await, Ok(RawReply::Done));
         }
         engine.flush_region(route.region.id).await.unwrap();
-        let admin = StoreAdmin::new(store.shard.clone(), "test", Rc::from([]));
+        let admin = testing::admin_service(&store.shard);
         let bytes = async || {
             let regions = admin.regions(Regions::default()).await.unwrap().regions;
             regions

@@ -12,10 +12,10 @@
 
 mod values;
 
+use crate::agent::ClusterAgent;
 use crate::cluster::own_client;
 use crate::cluster::quiet_leaders::Confirmations;
 use crate::cluster::system_region::ClusterCall;
-use crate::core::Shard;
 use crate::replica::stamp::wall_ms;
 use crate::replica::{Peer, is_transactional};
 use pinion_capnp::link::{CLEAN_RANGES_MAX, CleanReport};
@@ -43,7 +43,7 @@ struct Round {
     old: Vec<LockInfo>,
 }
 
-impl Shard {
+impl ClusterAgent {
     /// Removes garbage again and again, until the core stops.
     pub(crate) async fn collect_garbage(self) {
         let mut points = SafePointsReport::default();
@@ -62,7 +62,7 @@ impl Shard {
     /// Waits until the next round is due: sooner if another store leads the system region now. Its
     /// timestamp oracle needs the wall clocks of most stores, which the reports carry.
     async fn wait_for_next_round(&self) {
-        let due = now() + self.0.limits.collect_every();
+        let due = now() + self.core.limits().collect_every();
         let term = self.system_term();
         while now() < due && self.system_term() == term {
             pause(LOOK_EVERY.min(due.since(now()))).await;
@@ -71,16 +71,16 @@ impl Shard {
 
     /// The term of the system region, if this core has a peer of it.
     fn system_term(&self) -> Option<Term> {
-        let router = self.router();
+        let router = self.core.router();
         let route = router.find(&[Zone::System.prefix()])?;
-        Some(self.peer(route.region.id)?.term())
+        Some(self.core.peer(route.region.id)?.term())
     }
 
     /// Removes expired values from regions that nobody writes to. Compaction judges them by the
     /// stamp of the last entry that is in tables. So the leader proposes an entry that changes
     /// nothing, and each replica flushes. Scans pass expired values as soon as it is applied.
     async fn collect_expired(&self) {
-        for peer in self.peers() {
+        for peer in self.core.peers() {
             let tree = peer.tree();
             if is_transactional(&peer.region()) {
                 continue;
@@ -90,17 +90,17 @@ impl Shard {
             if let Some(awaited) = awaited.chain(tree.take_awaited_mark()).min()
                 && peer.serves()
                 && peer.stamp_ms() >= awaited
-                && let Err(refusal) = self.wait_for_entries(&peer).await
+                && let Err(refusal) = self.proposer.wait_for_entries(&peer).await
             {
                 log::debug!("region {}: expired values stay for now: {refusal}", peer.id());
             }
             if due.is_some_and(|due| tree.mark() >= due)
-                && let Err(error) = self.0.engine.flush_region(peer.id()).await
+                && let Err(error) = self.core.engine().flush_region(peer.id()).await
             {
                 log::debug!("region {}: expired values stay for now: {error}", peer.id());
             }
         }
-        self.0.engine.after_mark();
+        self.core.engine().after_mark();
     }
 
     /// One round with the safe points that are known. Returns the new ones.
@@ -108,8 +108,8 @@ impl Shard {
         let mut round = Round::default();
         if points.txn > Timestamp::ZERO {
             let has_versions = |peer: &Rc<Peer>| is_transactional(&peer.region());
-            let peers: Vec<_> = self.peers().into_iter().filter(has_versions).collect();
-            let quiet = Confirmations::ask(self, &peers).await;
+            let peers: Vec<_> = self.core.peers().into_iter().filter(has_versions).collect();
+            let quiet = Confirmations::ask(&self.core, &peers).await;
             for some in peers.chunks(REGIONS_AT_ONCE) {
                 let cleaned = some.iter().map(|peer| self.clean(peer, points, &quiet));
                 for Round { clean, old } in join_all(cleaned).await.into_iter().flatten() {
@@ -121,7 +121,7 @@ impl Shard {
                     pinion_runtime::yield_now().await;
                 }
             }
-            self.0.engine.after_mark();
+            self.core.engine().after_mark();
         }
         let ranges = united(round.clean);
         let mut reports: Vec<_> = ranges.chunks(CLEAN_RANGES_MAX).map(<[_]>::to_vec).collect();
@@ -131,9 +131,13 @@ impl Shard {
         }
         let mut new = points.clone();
         for ranges in reports {
-            let clock = Some((self.0.store, wall_ms()));
+            let clock = Some((self.core.store(), wall_ms()));
             let report = CleanReport { up_to: points.txn, ranges, clock };
-            new = self.ask_system_region(ClusterCall::ReportClean(report)).await?.safe_points()?;
+            new = self
+                .cluster
+                .ask_system_region(ClusterCall::ReportClean(report))
+                .await?
+                .safe_points()?;
         }
         self.roll_back_old(round.old).await;
         Ok(new)
@@ -156,7 +160,7 @@ impl Shard {
         }
         let leadership = peer.leadership();
         if !leadership.clock.borrow().is_started() && peer.tree().last_sequence() > 0 {
-            leadership.hear(self.timestamp().await?);
+            leadership.hear(self.cluster.timestamp().await?);
         }
         if !peer.is_led_by(&leadership) {
             return Err(peer.not_leader());
@@ -168,8 +172,8 @@ impl Shard {
         match leadership.latches.is_idle() {
             // Whoever leads later learns the txn safe point first.
             true if peer.is_readable() || quiet.confirm(peer) => {}
-            true => self.wait_until_readable(peer).await?,
-            false => self.wait_for_entries(peer).await?,
+            true => self.reads.wait_until_readable(peer).await?,
+            false => self.proposer.wait_for_entries(peer).await?,
         }
         if !peer.is_led_by(&leadership) {
             return Err(peer.not_leader());
@@ -185,7 +189,7 @@ impl Shard {
         if locks.is_empty() {
             return;
         }
-        let cluster = match own_client::connect(self).await {
+        let cluster = match own_client::connect(&self.cluster).await {
             Ok(cluster) => cluster,
             Err(error) => return log::warn!("old locks stay for now: {error}"),
         };

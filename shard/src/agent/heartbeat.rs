@@ -5,13 +5,14 @@
 //! lost, the next one tells everything again. While the scheduler expects steps or their results,
 //! it asks for heartbeats many times a second.
 
+use crate::agent::ClusterAgent;
+use crate::agent::placement::{PeerSummary, StepUnderWay};
 use crate::cluster::system_region::ClusterCall;
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
-use crate::core::placement::{PeerSummary, StepUnderWay};
 use crate::core::survey::Survey;
-use crate::core::transfers::{RECEIVING_MAX, SENDING_MAX};
 use crate::options::ShardLimits;
+use crate::region_changes::transfers::{RECEIVING_MAX, SENDING_MAX};
 use crate::replica::{PENDING_LAG, Peer};
 use futures_util::future::{Either, select};
 use pinion_capnp::link::HEARTBEAT_REGIONS_MAX;
@@ -21,7 +22,7 @@ use pinion_runtime::time::timeout;
 use pinion_scheduler::view::{Digest, Heard, RegionReport, SLOW_WRITE, StoreStatus};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, Step, StepKind, StoreReport};
 use pinion_types::small_map::SmallSet;
-use pinion_types::{CoreId, Refusal, RegionId};
+use pinion_types::{Refusal, RegionId};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -66,12 +67,12 @@ impl News {
     }
 }
 
-impl Shard {
+impl ClusterAgent {
     /// Reports to the scheduler and executes its steps, until the core stops.
     pub(crate) async fn report_to_scheduler(self) {
         // The number of the last heartbeat that was answered; 0 if everything is to be told.
         let mut answered = 0;
-        while !self.has_failed() {
+        while !self.core.has_failed() {
             answered = match timeout(ANSWERED_WITHIN, self.send_heartbeat(answered)).await {
                 Some(Ok(answered)) => answered,
                 Some(Err(refusal)) => {
@@ -93,21 +94,21 @@ impl Shard {
 
     /// Whether this core's disk is so slow that another store may have to lead.
     fn has_slow_disk(&self) -> bool {
-        self.0.engine.log().write_time().is_some_and(|time| time >= SLOW_WRITE)
+        self.core.engine().log().write_time().is_some_and(|time| time >= SLOW_WRITE)
     }
 
     /// Waits until the next heartbeat is due, or the scheduler should hear something at once.
     async fn wait_for_news(&self) {
-        if self.0.placement.is_hurried.get() {
-            timeout(HURRIED_WAIT, self.0.placement.news.wait()).await;
+        if self.placement.is_hurried.get() {
+            timeout(HURRIED_WAIT, self.cluster.until_news()).await;
             return;
         }
-        let (begun, was_fit) = (pinion_runtime::now(), self.is_fit_to_lead());
+        let (begun, was_fit) = (pinion_runtime::now(), self.core.is_fit_to_lead());
         // A pause may end a little early.
         let is_due = || begun.elapsed() + LOOK_EVERY / 2 >= HEARTBEAT_EVERY;
-        while !is_due() && self.is_fit_to_lead() == was_fit {
+        while !is_due() && self.core.is_fit_to_lead() == was_fit {
             let look = pinion_runtime::pause(LOOK_EVERY);
-            let news = pin!(self.0.placement.news.wait());
+            let news = pin!(self.cluster.until_news());
             if let Either::Left(_) = select(news, pin!(look)).await {
                 return;
             }
@@ -121,9 +122,9 @@ impl Shard {
     /// 0 if the scheduler asks for everything.
     async fn send_heartbeat(&self, answered: u64) -> Result<u64, Refusal> {
         let is_first = answered == 0;
-        let cores = self
-            .all_cores()
-            .map(|core| self.call(core, async move |shard: Self| shard.news_of_regions(is_first)));
+        let cores = self.core.all_cores().map(|core| {
+            self.core.call(core, async move |agent: ClusterAgent| agent.news_of_regions(is_first))
+        });
         let of_cores: Result<Vec<News>, NoAnswer> = join_all(cores).await.into_iter().collect();
         let of_cores = of_cores.map_err(NoAnswer::for_read)?;
         let mut news = News::default();
@@ -141,7 +142,7 @@ impl Shard {
         loop {
             let rest = news.changed.split_off(news.changed.len().min(HEARTBEAT_REGIONS_MAX));
             let heartbeat = Heartbeat {
-                store: self.0.store,
+                store: self.core.store(),
                 status: status.clone(),
                 sequence: pinion_runtime::now().as_nanos().max(previous + 1),
                 previous,
@@ -152,21 +153,23 @@ impl Shard {
             };
             let (sequence, has_more) = (heartbeat.sequence, heartbeat.has_more);
             let mut report = Box::new(StoreReport::from(heartbeat));
-            report.load = self.0.placement.load.take_report();
-            let reply = self.ask_system_region(ClusterCall::Heartbeat(report)).await?;
+            report.load = self.changes.load().take_report();
+            let reply = self.cluster.ask_system_region(ClusterCall::Heartbeat(report)).await?;
             let Directions { reply, is_hurried, policy, down, .. } = reply.heartbeat()?;
-            self.0.catch_up.learn_down(self, down);
+            self.cluster.catch_up().learn_down(&self.core, down);
             // One long write must not fill so many heartbeats that the disk counts as slow.
-            self.0.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
-            self.0.placement.load.policy.replace(policy);
+            self.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
+            self.changes.load().set_policy(policy);
             let HeartbeatReply { heard, steps, slow_call_after } = reply;
-            if self.0.metrics.slow_log.set_bound(slow_call_after) {
-                self.tell_others(move |shard| {
-                    shard.0.metrics.slow_log.set_bound(slow_call_after);
+            if self.core.metrics().set_slow_call_bound(slow_call_after) {
+                self.core.tell_others(move |core: &Core| {
+                    core.metrics().set_slow_call_bound(slow_call_after);
                 });
             }
             for step in steps {
-                self.tell(self.core_of(step.region), move |shard| shard.begin_step(step));
+                self.core.tell(self.core.core_of(step.region), move |agent: &ClusterAgent| {
+                    agent.begin_step(step)
+                });
             }
             if heard == Heard::TellAll {
                 return Ok(0);
@@ -180,10 +183,11 @@ impl Shard {
 
     /// The state of the whole store, from the news of all its cores. It takes their shortages.
     fn store_status(&self, news: &mut News) -> StoreStatus {
-        let free = self.0.engine.available_bytes();
-        let cores = u32::try_from(self.all_cores().count()).unwrap_or(u32::MAX);
+        let free = self.core.engine().available_bytes();
+        let cores = u32::try_from(self.core.all_cores().count()).unwrap_or(u32::MAX);
         let times = |each: usize| cores.saturating_mul(u32::try_from(each).unwrap_or(u32::MAX));
-        let useful_sends = self.0.snapshots.useful_sends(self.0.live.snapshot_bytes_per_second());
+        let useful_sends =
+            self.changes.snapshots().useful_sends(self.core.live().snapshot_bytes_per_second());
         StoreStatus {
             capacity_bytes: news.bytes + free,
             cores,
@@ -192,7 +196,7 @@ impl Shard {
             refuses_writes: news.refuses_writes,
             has_wrong_clock: false,
             write_time: news.write_time,
-            replicas: Some(self.0.limits.replicas),
+            replicas: Some(self.core.limits().replicas),
             shortages: std::mem::take(&mut news.shortages).into_iter().collect(),
         }
     }
@@ -200,20 +204,22 @@ impl Shard {
     /// What has changed in the regions that this core leads since it was last asked, or all of
     /// them.
     fn news_of_regions(&self, all: bool) -> News {
-        let (mut news, mut told) = (News::default(), self.0.placement.told.borrow_mut());
-        news.refuses_writes = !self.is_fit_to_lead();
-        news.write_time = self.0.engine.log().write_time();
-        self.0.engine.log().forget_write_time();
-        news.shortages.extend(self.0.engine.shortages());
-        let mut summaries = self.0.placement.summaries.borrow_mut();
+        let (mut news, mut told) = (News::default(), self.placement.told.borrow_mut());
+        news.refuses_writes = !self.core.is_fit_to_lead();
+        news.write_time = self.core.engine().log().write_time();
+        self.core.engine().log().forget_write_time();
+        news.shortages.extend(self.core.engine().shortages());
+        let mut summaries = self.placement.summaries.borrow_mut();
         if all {
             told.clear();
             *summaries = Survey::default();
         }
-        let has_seen_all = summaries.update(&self.0.regions, |peer| {
+        let has_seen_all = summaries.update(self.core.regions(), |peer| {
             if !peer.serves() {
                 news.no_longer_led.extend(told.remove(&peer.id()).map(|_| peer.id()));
-            } else if told.get(&peer.id()).is_none_or(|there| is_news(there, peer, &self.0.limits))
+            } else if told
+                .get(&peer.id())
+                .is_none_or(|there| is_news(there, peer, self.core.limits()))
             {
                 let report = report_of(peer);
                 news.changed.push(report.clone());
@@ -237,47 +243,49 @@ impl Shard {
 
     /// Ends a step of the scheduler: an administrator changes the region.
     pub(crate) fn end_step(&self, region: RegionId) {
-        self.0.placement.steps.borrow_mut().remove(&region);
+        self.placement.steps.borrow_mut().remove(&region);
     }
 
     /// Begins a step of the scheduler, unless it is under way. It takes the place of another step
     /// for the same region.
     fn begin_step(&self, step: Step) {
-        let mut steps = self.0.placement.steps.borrow_mut();
+        let mut steps = self.placement.steps.borrow_mut();
         if steps.get(&step.region).is_some_and(|there| there.kind == step.kind) {
             return;
         }
         let (canceled, is_canceled) = oneshot::channel();
         let under_way = StepUnderWay { kind: step.kind.clone(), _canceled: canceled };
         steps.insert(step.region, under_way);
-        let shard = self.clone();
+        let agent = self.clone();
         pinion_runtime::spawn(async move {
-            let execution = pin!(shard.execute_step(&step));
+            let execution = pin!(agent.execute_step(&step));
             let Either::Left((outcome, _)) = select(execution, is_canceled).await else { return };
             if let Err(refusal) = outcome {
                 log::debug!("region {}: {:?} is not done: {refusal}", step.region, step.kind);
             }
-            shard.0.placement.steps.borrow_mut().remove(&step.region);
-            shard.tell(CoreId(0), |shard| shard.0.placement.news.notify());
+            agent.placement.steps.borrow_mut().remove(&step.region);
+            agent.cluster.report_news();
         });
     }
 
     async fn execute_step(&self, step: &Step) -> Result<(), Refusal> {
-        let peer = self.leading(step.region)?;
+        let peer = self.cluster.leading(step.region)?;
         let epoch = peer.region().epoch;
         if epoch != step.epoch {
             let text = format!("the step is for epoch {:?}, not {epoch:?}", step.epoch);
             return Err(Refusal::invalid(text));
         }
         match &step.kind {
-            StepKind::ChangePeers(changes) => self.change_members(step.region, changes).await,
+            StepKind::ChangePeers(changes) => {
+                self.cluster.change_members(step.region, changes).await
+            }
             StepKind::TransferLeader(to) => {
                 // A new voter ignores a transfer that overtakes the commit of its promotion. Raft
                 // waits until it has this entry, which carries the commit index.
-                if self.is_fit_to_lead() && !self.has_slow_disk() {
-                    timeout(LOOK_EVERY, self.wait_for_entries(&peer)).await;
+                if self.core.is_fit_to_lead() && !self.has_slow_disk() {
+                    timeout(LOOK_EVERY, self.proposer.wait_for_entries(&peer)).await;
                 }
-                self.transfer_leader(step.region, *to).await
+                self.cluster.transfer_leader(step.region, *to).await
             }
         }
     }

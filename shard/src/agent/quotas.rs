@@ -4,7 +4,7 @@
 //! writes that are refused, or for a share of the region that a small prefix never has. Each
 //! replica works by itself.
 
-use crate::core::Shard;
+use crate::agent::ClusterAgent;
 use crate::core::quotas::QuotaCheck;
 use crate::replica::{Peer, is_transactional};
 use pinion_engine::Reclaimed;
@@ -29,12 +29,12 @@ const ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 type Visits = HashMap<(usize, RegionId), Reclaimed>;
 
 /// Runs on each core, until it stops.
-pub(crate) async fn reclaim(shard: Shard) {
+pub(crate) async fn reclaim(agent: ClusterAgent) {
     let (mut prefixes, mut visits, mut took) = (Vec::new(), Visits::default(), Duration::ZERO);
     loop {
         pause((took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         let begun = now();
-        let exceeded = QuotaCheck::of(&shard).map(QuotaCheck::prefixes).unwrap_or_default();
+        let exceeded = QuotaCheck::of(&agent.core).map(QuotaCheck::prefixes).unwrap_or_default();
         let mut earlier = std::mem::take(&mut visits);
         if exceeded != prefixes {
             prefixes = exceeded;
@@ -42,11 +42,11 @@ pub(crate) async fn reclaim(shard: Shard) {
         }
         for (number, prefix) in prefixes.iter().enumerate() {
             let [raw, txn] = [Zone::Raw, Zone::Transactional].map(|zone| range_of(zone, prefix));
-            for peer in shard.peers() {
+            for peer in agent.core.peers() {
                 let range = if is_transactional(&peer.region()) { &txn } else { &raw };
                 let last = earlier.get(&(number, peer.id())).copied();
                 if overlaps(&peer, range)
-                    && let Some(visited) = visit(&shard, &peer, range, last).await
+                    && let Some(visited) = visit(&agent, &peer, range, last).await
                 {
                     visits.insert((number, peer.id()), visited);
                 }
@@ -59,7 +59,7 @@ pub(crate) async fn reclaim(shard: Shard) {
 
 /// Frees what can be freed, unless nothing has changed since the `last` visit.
 async fn visit(
-    shard: &Shard,
+    agent: &ClusterAgent,
     peer: &Rc<Peer>,
     range: &Range<Vec<u8>>,
     last: Option<Reclaimed>,
@@ -69,13 +69,14 @@ async fn visit(
     if !is_transactional(&peer.region())
         && awaited.is_some_and(|mark| peer.serves() && peer.stamp_ms() >= mark)
     {
-        let entry = shard.0.watch.until(now() + ENTRY_WAIT_MAX, shard.wait_for_entries(peer));
+        let entry =
+            agent.core.watch().until(now() + ENTRY_WAIT_MAX, agent.proposer.wait_for_entries(peer));
         Box::pin(entry).await;
     }
     if last.is_some_and(|last| last.holds_for(&peer.tree())) {
         return last;
     }
-    shard.engine().reclaim_within(peer.id(), range.clone()).await
+    agent.core.engine().reclaim_within(peer.id(), range.clone()).await
 }
 
 /// The stored keys of a prefix.

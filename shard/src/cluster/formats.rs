@@ -11,20 +11,38 @@
 //! Entries and snapshots travel only over links. So a store that was away or has just joined
 //! records the formats before it gets any data, and a store that was downgraded gets nothing.
 
-use crate::core::Shard;
-use crate::core::formats::FormatState;
+use crate::cluster::ClusterState;
+use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::records::formats::FormatSet;
+use futures_util::lock::Mutex;
 use pinion_capnp::link::KNOWN_FORMATS;
 use pinion_engine::formats::Format;
 use pinion_types::{CoreId, Refusal};
+use std::cell::Cell;
 
 const _: () = assert!(FormatSet::KNOWN.0 == KNOWN_FORMATS);
 
+#[derive(Default)]
+pub(super) struct FormatState {
+    /// Whether the settings let the core write zstd.
+    has_zstd: Cell<bool>,
+    /// The store may hold these formats: it has recorded them, and all its cores require them.
+    adopted: Cell<FormatSet>,
+    /// Held while core 0 records formats.
+    recording: Mutex<()>,
+}
+
 /// The formats of a store, as one of its cores sees them.
 #[derive(Clone, Copy)]
-pub(crate) struct StoreFormats<'a>(pub(crate) &'a Shard);
+pub(crate) struct StoreFormats<'a>(&'a ClusterState);
+
+impl ClusterState {
+    pub(crate) fn formats(&self) -> StoreFormats<'_> {
+        StoreFormats(self)
+    }
+}
 
 impl<'a> StoreFormats<'a> {
     /// Takes the formats that the start has found. Core 0 records those of the engine, if the
@@ -32,8 +50,8 @@ impl<'a> StoreFormats<'a> {
     pub(crate) async fn start(self, recorded: FormatSet, has_zstd: bool) -> Result<(), ShardError> {
         self.state().has_zstd.set(has_zstd);
         self.allow(recorded);
-        if self.0.core() == CoreId(0) && !recorded.contains(FormatSet::AT_START) {
-            self.0.engine().write_structure(&FormatSet::AT_START.to_record()).await?;
+        if self.0.core.id() == CoreId(0) && !recorded.contains(FormatSet::AT_START) {
+            self.0.core.engine().write_structure(&FormatSet::AT_START.to_record()).await?;
             self.allow_on_all_cores(FormatSet::AT_START);
         }
         Ok(())
@@ -52,12 +70,13 @@ impl<'a> StoreFormats<'a> {
         if !FormatSet::KNOWN.contains(formats) {
             return Err(Refusal::invalid("this store does not know the cluster's formats"));
         }
-        let record = async move |shard: Shard| StoreFormats(&shard).record_here(formats).await;
-        self.0.call(CoreId(0), record).await.map_err(NoAnswer::for_read)?
+        let record =
+            async move |cluster: ClusterState| cluster.formats().record_here(formats).await;
+        self.0.core.call(CoreId(0), record).await.map_err(NoAnswer::for_read)?
     }
 
     fn state(self) -> &'a FormatState {
-        &self.0.0.formats
+        &self.0.formats
     }
 
     async fn record_here(self, formats: FormatSet) -> Result<(), Refusal> {
@@ -65,13 +84,13 @@ impl<'a> StoreFormats<'a> {
         if self.adopted().contains(formats) {
             return Ok(());
         }
-        if !self.0.0.transport.required_formats().contains(formats) {
-            let written = self.0.engine().write_structure(&formats.to_record()).await;
+        if !self.0.core.transport().required_formats().contains(formats) {
+            let written = self.0.core.engine().write_structure(&formats.to_record()).await;
             written.map_err(|error| ShardError::from(error).refusal())?;
         }
-        for core in self.0.all_cores() {
-            let require = async move |shard: Shard| shard.0.transport.require_formats(formats);
-            self.0.call(core, require).await.map_err(NoAnswer::for_read)?;
+        for core in self.0.core.all_cores() {
+            let require = async move |core: Core| core.transport().require_formats(formats);
+            self.0.core.call(core, require).await.map_err(NoAnswer::for_read)?;
         }
         self.allow_on_all_cores(formats);
         Ok(())
@@ -79,17 +98,17 @@ impl<'a> StoreFormats<'a> {
 
     fn allow_on_all_cores(self, formats: FormatSet) {
         self.allow(formats);
-        self.0.tell_others(move |shard| StoreFormats(shard).allow(formats));
+        self.0.core.tell_others(move |cluster: &ClusterState| cluster.formats().allow(formats));
     }
 
     fn allow(self, formats: FormatSet) {
         let adopted = self.adopted() | formats;
-        let transport = &self.0.0.transport;
+        let transport = self.0.core.transport();
         transport.require_formats(adopted - transport.required_formats());
         self.state().adopted.set(adopted);
         for format in adopted.formats() {
             if format != Format::Zstd || self.state().has_zstd.get() {
-                self.0.engine().formats().allow(format);
+                self.0.core.engine().formats().allow(format);
             }
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! The list is the same on every store, so it also contains the store's own address.
 
-use crate::core::Shard;
+use crate::cluster::ClusterState;
 use crate::error::ShardError;
 use crate::transport::meet;
 use pinion_capnp::dial::Endpoints;
@@ -80,19 +80,19 @@ async fn addresses_of(names: &[String]) -> Vec<SocketAddr> {
     (0..names.len()).flat_map(|core| endpoints.known(core)).collect()
 }
 
-impl Shard {
+impl ClusterState {
     /// Fails if the list leads only to another cluster, which a member cannot join any more. `own`
     /// are the addresses of this store's cores.
     ///
     /// It accepts the list of a cluster that has lost stores or addresses to another one.
     pub(crate) async fn check_join_list(&self, own: &[String]) -> Result<(), ShardError> {
-        let names = self.0.transport.stores().join_list();
-        let credentials = self.0.security.credentials();
+        let names = self.core.transport().stores().join_list();
+        let credentials = self.core.credentials();
         let answers = ask_all(&names, own, &credentials).await;
-        let records = self.0.transport.stores().records();
+        let records = self.core.transport().stores().records();
         let is_common_list = answers.own > 0 && !records.is_empty();
         let is_ours = |Listed { info, .. }: &Listed| {
-            info.cluster == self.cluster()
+            info.cluster == self.core.cluster_id()
                 || records.iter().any(|record| record.addresses == info.addresses)
         };
         if is_common_list || answers.stores.iter().any(is_ours) {
@@ -102,35 +102,36 @@ impl Shard {
         // The stores that `recover` has given up keep the old cluster id, and still list this one.
         let Ok((_, client, _)) = meet(name, &credentials).await else { return Ok(()) };
         let Ok(theirs) = client.ask(&admin::Stores).await else { return Ok(()) };
-        if theirs.iter().any(|it| it.id == self.0.store && it.addresses.first() == own.first()) {
+        if theirs.iter().any(|it| it.id == self.core.store() && it.addresses.first() == own.first())
+        {
             return Ok(());
         }
         Err(ShardError::Identity(format!(
             "--join names {name} of cluster {:016x}, but this store belongs to cluster {:016x}; \
              start it without that address, or give a new store an empty directory and --join",
             info.cluster,
-            self.cluster()
+            self.core.cluster_id()
         )))
     }
 
     /// Looks for the other stores at the addresses given with `--join`. They may all have moved
     /// while this store was down. The stores that it finds learn its own address from its links.
     pub(crate) async fn look_for_moved_stores(&self) {
-        let names = self.0.transport.stores().join_list();
+        let names = self.core.transport().stores().join_list();
         if names.is_empty() {
             return;
         }
         let (own, credentials) =
-            (self.0.transport.stores().own_addresses(), self.0.security.credentials());
+            (self.core.transport().stores().own_addresses(), self.core.credentials());
         for Listed { name, info, .. } in ask_all(&names, &own, &credentials).await.stores {
-            if info.cluster == self.cluster() {
-                self.0.transport.hear_store(info.store, &info.addresses);
+            if info.cluster == self.core.cluster_id() {
+                self.core.transport().hear_store(info.store, &info.addresses);
             } else {
                 log::warn!(
                     "{name}, which --join names, belongs to cluster {:016x}, and this store to \
                      cluster {:016x}",
                     info.cluster,
-                    self.cluster()
+                    self.core.cluster_id()
                 );
             }
         }

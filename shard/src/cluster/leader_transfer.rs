@@ -1,7 +1,7 @@
 //! A transfer of leadership that an administrator asks for. Unlike a step of the scheduler, which
 //! is repeated if it fails, it waits for the result of the election.
 
-use crate::core::Shard;
+use crate::cluster::ClusterState;
 use pinion_types::{Refusal, RegionId, StoreId};
 use std::time::Duration;
 
@@ -12,17 +12,21 @@ const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(1
 
 /// Succeeds when the peer on store `to` is elected. Fails with `NotLeader` if a third peer is
 /// elected, or none in time, and with `ServerBusy` if this peer still leads.
-pub(crate) async fn elect(shard: &Shard, region: RegionId, to: StoreId) -> Result<(), Refusal> {
-    if to == shard.0.store {
+pub(crate) async fn elect(
+    cluster: &ClusterState,
+    region: RegionId,
+    to: StoreId,
+) -> Result<(), Refusal> {
+    if to == cluster.core.store() {
         // This peer may have been replaced without knowing it, or be about to hand over.
-        let (peer, _) = shard.check_transfer(region, to)?;
-        shard.wait_until_readable(&peer).await?;
+        let (peer, _) = cluster.check_transfer(region, to)?;
+        cluster.reads.wait_until_readable(&peer).await?;
         return if peer.is_transferring() { Err(BUSY) } else { Ok(()) };
     }
-    shard.transfer_leader(region, to).await?;
+    cluster.transfer_leader(region, to).await?;
     let begun = pinion_runtime::now();
     while begun.elapsed() < ELECTION_MAX
-        && let Some(peer) = shard.peer(region)
+        && let Some(peer) = cluster.core.peer(region)
     {
         match peer.leader() {
             Some(leader) if leader.store == to => return Ok(()),

@@ -1,13 +1,13 @@
 //! Cluster calls that go to another store over a link.
 
+use crate::cluster::ClusterState;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
-use crate::core::Shard;
 use crate::records::formats::FormatSet;
-use crate::transport::ASK_TIMEOUT;
-use pinion_capnp::ClientError;
+use crate::transport::{ASK_TIMEOUT, Dialer};
 use pinion_capnp::link::{
     AdoptFormats, AllocateIds, AskSpans, FirstId, HoldRegion, LinkTimestamps,
 };
+use pinion_capnp::{ClientError, JoinRequest, admin};
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
 use pinion_types::{Refusal, StoreId};
@@ -17,18 +17,18 @@ use std::time::Duration;
 /// A store that is far away has more.
 const TIMESTAMPS_MAX: Duration = Duration::from_millis(500);
 
-impl Shard {
+impl ClusterState {
     /// Does a cluster call over the link to another store, if links have it.
     #[compiled_once(?Send)]
     pub(crate) async fn ask_by_link(&self, store: StoreId, call: &ClusterCall) -> ClusterAnswer {
-        let link = self.0.transport.link(store).ok_or_else(|| unreachable_store(store))?;
+        let link = self.core.transport().link(store).ok_or_else(|| unreachable_store(store))?;
         let reply = match call {
             ClusterCall::AllocateIds(count) => {
                 let first = link.ask(&AllocateIds { count: *count }).await;
                 first.map(|FirstId(first)| ClusterReply::Ids(first))
             }
             ClusterCall::Timestamps(call) => {
-                let round_trip = self.0.transport.reachability().round_trip(store);
+                let round_trip = self.core.transport().reachability().round_trip(store);
                 let patience = TIMESTAMPS_MAX + 2 * round_trip;
                 let issued = timeout(patience, link.ask(&LinkTimestamps(*call))).await;
                 let late = || Err(ClientError::TimedOut(patience));
@@ -59,11 +59,74 @@ impl Shard {
         };
         reply.map_err(|error| match error {
             ClientError::Unimplemented(_) => {
-                let store = self.0.transport.with_version(store);
+                let store = self.core.transport().with_version(store);
                 Refusal::invalid(format!("{store} does not know this call: upgrade it"))
             }
             error => asked(store, error),
         })
+    }
+
+    /// Executes a cluster call here, or on the store that leads the system region.
+    pub(crate) async fn cluster_anywhere(
+        &self,
+        call: ClusterCall,
+    ) -> Result<ClusterReply, Refusal> {
+        let refused = match self.cluster_call(call.clone()).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        let asked = match &refused {
+            Refusal::NotLeader { leader: Some(leader), .. } => vec![leader.store],
+            Refusal::NotLeader { leader: None, .. }
+            | Refusal::RegionNotFound(_)
+            | Refusal::NoRegionForKey
+            | Refusal::CutOff => self.core.transport().stores().others(),
+            _ => return Err(refused),
+        };
+        let mut last = refused;
+        for store in asked.into_iter().filter(|store| *store != self.core.store()) {
+            match self.ask_store(store, &call).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    async fn ask_store(&self, store: StoreId, call: &ClusterCall) -> Result<ClusterReply, Refusal> {
+        let failed = |error| asked(store, error);
+        let client = Dialer::new(self.core.transport(), store).admin().await.map_err(failed)?;
+        match call {
+            ClusterCall::AllocateIds(_)
+            | ClusterCall::Timestamps(_)
+            | ClusterCall::ReportClean(_)
+            | ClusterCall::SetBarrier(_)
+            | ClusterCall::Heartbeat(_)
+            | ClusterCall::MarkBorders(_)
+            | ClusterCall::Access(_)
+            | ClusterCall::Spans
+            | ClusterCall::AdoptFormats(_)
+            | ClusterCall::HoldRegion(_) => self.ask_by_link(store, call).await,
+            ClusterCall::Join { token, addresses, .. } => {
+                let request = JoinRequest { token: *token, addresses: addresses.clone() };
+                let joined = client.ask(&request).await.map_err(failed)?;
+                Ok(ClusterReply::Joined(joined.store))
+            }
+            ClusterCall::Announce { store, addresses } => {
+                client
+                    .ask(&admin::Announce {
+                        store: *store,
+                        addresses: addresses.clone(),
+                        leaves: addresses.is_empty(),
+                    })
+                    .await
+                    .map_err(failed)?;
+                Ok(ClusterReply::Announced)
+            }
+            ClusterCall::Stores => {
+                client.ask(&admin::Stores).await.map(ClusterReply::Stores).map_err(failed)
+            }
+        }
     }
 }
 

@@ -6,15 +6,16 @@
 //! transfers leadership first. So the members that stay know of the change before the leader is
 //! gone.
 
+use crate::cluster::ClusterState;
 use crate::cluster::successors;
-use crate::core::Shard;
 use crate::error::ShardError;
 use crate::replica::{Applying, Change, Peer, Proposal};
 use pinion_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, ConfChangeTransition};
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
-use pinion_types::{Outcome, PeerId, PeerRole, Refusal, Region, RegionId, StoreId};
-use pinion_types::{PeerChange, PeerChangeKind};
+use pinion_types::{
+    Outcome, PeerChange, PeerChangeKind, PeerId, PeerRole, Refusal, Region, RegionId, StoreId,
+};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ fn concerns_voters(region: &Region, wish: &PeerChange) -> bool {
     is_voter != (wish.kind == PeerChangeKind::AddVoter)
 }
 
-impl Shard {
+impl ClusterState {
     /// Applies a change of members.
     pub(crate) fn apply_change(
         &self,
@@ -63,10 +64,10 @@ impl Shard {
     ) -> Result<(), ShardError> {
         let before = peer.region().peers.clone();
         if peer.change_members(&applying, change)? {
-            self.0.engine.set_meta(peer.id(), peer.encoded_meta());
+            self.core.engine().set_meta(peer.id(), peer.encoded_meta());
             peer.wrote(applying.position);
             Peer::answer(applying, || Outcome::Done);
-            self.announce(peer);
+            self.core.announce(peer);
             let gone = before.into_iter().filter(|member| !peer.has_member(member.id));
             let gone: Vec<_> = gone.collect();
             if peer.is_leader() && !gone.is_empty() {
@@ -84,7 +85,7 @@ impl Shard {
     /// Tells removed peers to go, when the members that stay know that they are removed.
     async fn release(self, peer: Rc<Peer>, removed: Vec<pinion_types::Peer>) {
         // Whoever has this entry also has the commit index of the change.
-        if self.wait_for_entries(&peer).await.is_err() {
+        if self.proposer.wait_for_entries(&peer).await.is_err() {
             return;
         }
         for member in removed {
@@ -123,8 +124,9 @@ impl Shard {
         wishes: &[PeerChange],
     ) -> Result<(), Refusal> {
         let peer = self.check_members(region, wishes).await?;
-        let is_to_go =
-            |wish: &PeerChange| wish.store == self.0.store && wish.kind != PeerChangeKind::AddVoter;
+        let is_to_go = |wish: &PeerChange| {
+            wish.store == self.core.store() && wish.kind != PeerChangeKind::AddVoter
+        };
         if wishes.iter().any(is_to_go) {
             // The caller then sends its call to the next leader.
             self.hand_over_to_any(&peer, wishes).await?;
@@ -158,8 +160,8 @@ impl Shard {
 
     /// Refuses changes that name unknown stores.
     fn check_stores(&self, wishes: &[PeerChange]) -> Result<(), Refusal> {
-        let known = self.0.transport.stores().others();
-        let is_known = |store| store == self.0.store || known.contains(&store);
+        let known = self.core.transport().stores().others();
+        let is_known = |store| store == self.core.store() || known.contains(&store);
         match wishes.iter().find(|wish| !is_known(wish.store)) {
             Some(wish) => {
                 Err(Refusal::invalid(format!("there is no store {} in this cluster", wish.store)))
@@ -170,7 +172,7 @@ impl Shard {
 
     /// The peer of a region that this core leads.
     pub(crate) fn leading(&self, region: RegionId) -> Result<Rc<Peer>, Refusal> {
-        let peer = self.peer(region).ok_or(Refusal::RegionNotFound(region))?;
+        let peer = self.core.peer(region).ok_or(Refusal::RegionNotFound(region))?;
         if !peer.is_leader() {
             return Err(peer.refusal_if_stopped().unwrap_or_else(|| peer.not_leader()));
         }
@@ -206,8 +208,15 @@ impl Shard {
         }
         let change = ConfChange::joint(ConfChangeTransition::Auto, changes);
         // Replicas must be able to leave a full disk, so the change may use the reserve.
-        self.0.engine.log().check_space().map_err(|error| ShardError::from(error).refusal())?;
-        self.propose_at_once(peer, basis, Proposal::Change(change, seats)).await.map(drop)?;
+        self.core
+            .engine()
+            .log()
+            .check_space()
+            .map_err(|error| ShardError::from(error).refusal())?;
+        self.proposer
+            .propose_at_once(peer, basis, Proposal::Change(change, seats))
+            .await
+            .map(drop)?;
         self.wait_until_not_joint(peer).await
     }
 
@@ -258,7 +267,7 @@ impl Shard {
     ) -> Result<(), Refusal> {
         let stays = |member: &&pinion_types::Peer| {
             let wish = wishes.iter().find(|wish| wish.store == member.store);
-            member.store != self.0.store
+            member.store != self.core.store()
                 && member.role == PeerRole::Voter
                 && wish.is_none_or(|wish| wish.kind == PeerChangeKind::AddVoter)
         };
@@ -273,7 +282,7 @@ impl Shard {
         let to = to.ok_or_else(|| {
             Refusal::invalid(format!(
                 "store {} leads region {} and no other voter could: add one first",
-                self.0.store,
+                self.core.store(),
                 peer.id()
             ))
         })?;
@@ -284,14 +293,14 @@ impl Shard {
     /// without a leader when the store stops. Gives up after [`HAND_OVER_MAX`].
     pub(crate) async fn hand_over_all(&self) {
         let begun = pinion_runtime::now();
-        timeout(HAND_OVER_MAX / 2, successors::until_all_may_campaign(self)).await;
-        while begun.elapsed() < HAND_OVER_MAX && self.failure().is_none() {
-            let peers = self.peers();
+        timeout(HAND_OVER_MAX / 2, successors::until_all_may_campaign(&self.core)).await;
+        while begun.elapsed() < HAND_OVER_MAX && self.core.failure().is_none() {
+            let peers = self.core.peers();
             let led = peers.iter().filter(|peer| peer.is_leader() && peer.takes_turns());
             let mut waits = false;
             for (peer, successor) in led.filter_map(|peer| Some((peer, peer.successor()?))) {
                 peer.transfer_to(successor);
-                self.enqueue(peer);
+                self.core.enqueue(peer);
                 waits = true;
             }
             if !waits {
@@ -307,7 +316,7 @@ impl Shard {
     pub(crate) async fn give_up_leading(&self, region: RegionId) {
         let begun = pinion_runtime::now();
         while begun.elapsed() < GIVE_UP_MAX {
-            let Some(peer) = self.peer(region) else { return };
+            let Some(peer) = self.core.peer(region) else { return };
             let has_other_leader = !peer.is_leader() && peer.leader().is_some();
             if has_other_leader || peer.is_only_voter() {
                 return;
@@ -315,7 +324,7 @@ impl Shard {
             // A new region may still be electing its leader.
             if let Some(successor) = peer.successor().filter(|_| peer.is_leader()) {
                 peer.transfer_to(successor);
-                self.enqueue(&peer);
+                self.core.enqueue(&peer);
             }
             pinion_runtime::sleep(TRANSFER_WAIT * 4).await;
         }
@@ -348,19 +357,19 @@ impl Shard {
         to: StoreId,
     ) -> Result<(), Refusal> {
         let (peer, target) = self.check_transfer(region, to)?;
-        if to == self.0.store {
+        if to == self.core.store() {
             return Ok(());
         }
-        successors::until_ready(self, &peer, target, to).await?;
+        successors::until_ready(&self.core, &peer, target, to).await?;
         // The clock of a store that has just started was read during that wait.
-        if self.0.transport.clock().ahead_ms(to).is_some() {
+        if self.core.transport().clock().ahead_ms(to).is_some() {
             let text = format!("the clock of store {to} is far from the cluster's time; set it");
             return Err(Refusal::invalid(text));
         }
         // The region may have changed meanwhile.
         let (peer, target) = self.check_transfer(region, to)?;
         peer.transfer_to(target);
-        self.enqueue(&peer);
+        self.core.enqueue(&peer);
         let begun = pinion_runtime::now();
         while peer.is_leader() {
             if begun.elapsed() > TRANSFER_MAX {

@@ -11,7 +11,7 @@
 //!
 //! A message that fails a check is dropped like one that is lost, and nothing is changed.
 
-use crate::core::Shard;
+use crate::cluster::ClusterState;
 use crate::records::command::{self, Body, Command};
 use crate::records::merge::MergeEntry;
 use crate::replica::Peer;
@@ -124,17 +124,17 @@ fn is_readable(operation: Operation<'_>) -> bool {
     }
 }
 
-impl Shard {
+impl ClusterState {
     /// Whether a message may be acted on: it makes sense, and comes from a store of this cluster.
     pub(crate) fn is_credible(&self, message: &RegionMessage) -> bool {
         let checked = match check(message) {
-            Ok(()) if !self.0.transport.stores().is_listed(message.from.store) => {
+            Ok(()) if !self.core.transport().stores().is_listed(message.from.store) => {
                 Err("its store is not on this cluster's list")
             }
             checked => checked,
         };
         let Err(what) = checked else { return true };
-        let dropped = self.0.transport.links().count_invalid();
+        let dropped = self.core.transport().links().count_invalid();
         if dropped.is_power_of_two() {
             log::warn!(
                 "region {}: a message of peer {} on store {} is dropped, the {dropped}. so far: \

@@ -1,18 +1,18 @@
 //! Addressing the messages of a peer to the other members of its region. They leave by the links of
 //! the peer's core.
 
-use crate::core::Shard;
+use crate::cluster::ClusterState;
 use crate::replica::{Peer, is_initial};
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
 
-impl Shard {
+impl ClusterState {
     /// Addresses a message of a peer. `None` if the receiver's store is not known.
     pub(crate) fn addressed(&self, peer: &Peer, mut message: Message) -> Option<RegionMessage> {
         let to = peer.member(message.to)?;
         peer.mark_quiet(to, &mut message);
         if message.kind == MessageKind::Heartbeat {
-            self.0.catch_up.review(self, peer);
+            self.catch_up.review(&self.core, peer);
             peer.mark_needed(&mut message);
         }
         let region = peer.region();
@@ -27,7 +27,7 @@ impl Shard {
             to,
             start,
             end,
-            from_core: self.0.core,
+            from_core: self.core.id(),
             gone: false,
             message,
         })
@@ -36,9 +36,9 @@ impl Shard {
     /// Sends a message to the receiver's store. If the store is not known yet, the message is lost:
     /// Raft sends it again with the next heartbeat.
     pub(crate) fn send_message(&self, message: RegionMessage) {
-        match self.0.transport.link(message.to.store) {
+        match self.core.transport().link(message.to.store) {
             Some(link) => {
-                link.make_room_for(self.0.regions.count());
+                link.make_room_for(self.core.regions().count());
                 link.send(message);
             }
             None => log::debug!("store {} is not known yet", message.to.store),
@@ -47,7 +47,7 @@ impl Shard {
 
     /// Tells a peer that it is no longer a member.
     pub(crate) fn tell_removed(&self, peer: &Peer, removed: pinion_types::Peer) {
-        if removed.store == self.0.store {
+        if removed.store == self.core.store() {
             return;
         }
         let message = RegionMessage {
@@ -55,7 +55,7 @@ impl Shard {
             epoch: peer.region().epoch,
             from: peer.peer(),
             to: removed,
-            from_core: self.0.core,
+            from_core: self.core.id(),
             gone: true,
             ..RegionMessage::default()
         };

@@ -4,28 +4,28 @@
 //! leader all the same. So a store counts as listed as soon as a region here has it as a member:
 //! only a store on the list becomes one.
 
-use crate::core::Shard;
+use crate::core::Core;
 use pinion_capnp::link::LinkHello;
 use pinion_types::StoreId;
 
 /// Lists the sender of a hello if it is a member of a region on this core, and returns whether it
 /// is. If not, the other cores look among their regions, in time for its next hello.
-pub(crate) fn admit(shard: &Shard, hello: &LinkHello) -> bool {
-    if admit_here(shard, hello.from, &hello.addresses) {
+pub(crate) fn admit(core: &Core, hello: &LinkHello) -> bool {
+    if admit_here(core, hello.from, &hello.addresses) {
         return true;
     }
     let (store, addresses) = (hello.from, hello.addresses.clone());
-    shard.tell_others(move |shard| {
-        admit_here(shard, store, &addresses);
+    core.tell_others(move |core: &Core| {
+        admit_here(core, store, &addresses);
     });
     false
 }
 
-fn admit_here(shard: &Shard, store: StoreId, addresses: &[String]) -> bool {
-    let is_member = store != shard.store()
-        && shard.peers().iter().any(|peer| peer.region().peer_on(store).is_some());
+fn admit_here(core: &Core, store: StoreId, addresses: &[String]) -> bool {
+    let is_member = store != core.store()
+        && core.peers().iter().any(|peer| peer.region().peer_on(store).is_some());
     if is_member {
-        shard.0.transport.hear_store(store, addresses);
+        core.transport().hear_store(store, addresses);
     }
     is_member
 }

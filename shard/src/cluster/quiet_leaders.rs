@@ -5,7 +5,8 @@
 //!
 //! With quorum reads the same call also confirms leaders that are awake.
 
-use crate::core::Shard;
+use crate::cluster::ClusterState;
+use crate::core::Core;
 use crate::replica::Peer;
 use crate::transport::ASK_TIMEOUT;
 use pinion_capnp::link::{ConfirmTerms, Confirmed};
@@ -24,7 +25,7 @@ pub(crate) struct Confirmations(HashSet<(RegionId, PeerId, Term)>);
 
 impl Confirmations {
     /// Asks the followers of those of `peers` that lead, and are quiet or trust no lease.
-    pub(crate) async fn ask(shard: &Shard, peers: &[Rc<Peer>]) -> Self {
+    pub(crate) async fn ask(core: &Core, peers: &[Rc<Peer>]) -> Self {
         let mut by_store: SmallMap<_, Vec<_>> = SmallMap::new();
         let leaders = peers.iter().filter(|peer| peer.is_leader());
         for peer in leaders.filter(|peer| peer.is_asleep() || peer.needs_quorum()) {
@@ -34,7 +35,7 @@ impl Confirmations {
             }
         }
         let asked = by_store.into_iter().map(async |(store, members)| {
-            let (link, mut confirmed) = (shard.0.transport.link(store)?, Vec::new());
+            let (link, mut confirmed) = (core.transport().link(store)?, Vec::new());
             for some in members.chunks(PEERS_PER_CALL) {
                 let answer = timeout(ASK_TIMEOUT, link.ask(&ConfirmTerms(some.to_vec()))).await;
                 let Some(Ok(Confirmed(answers))) = answer else { break };
@@ -56,21 +57,21 @@ impl Confirmations {
 }
 
 /// Answers the question of another store. A core that is silent confirms nothing.
-pub(crate) async fn answer(shard: &Shard, question: &ConfirmTerms) -> Confirmed {
+pub(crate) async fn answer(cluster: &ClusterState, question: &ConfirmTerms) -> Confirmed {
     let mut confirmed = vec![false; question.0.len()];
     let mut by_core: SmallMap<_, Vec<_>> = SmallMap::new();
     for (place, member) in question.0.iter().enumerate() {
-        confirmed[place] = is_in_term(shard, *member);
-        if !confirmed[place] && shard.core_of(member.0) != shard.core() {
-            by_core.entry(shard.core_of(member.0)).or_default().push((place, *member));
+        confirmed[place] = is_in_term(&cluster.core, *member);
+        if !confirmed[place] && cluster.core.core_of(member.0) != cluster.core.id() {
+            by_core.entry(cluster.core.core_of(member.0)).or_default().push((place, *member));
         }
     }
     let asked = by_core.into_iter().map(async |(core, mut members)| {
-        let keep_confirmed = async move |shard: Shard| {
-            members.retain(|(_, member)| is_in_term(&shard, *member));
+        let keep_confirmed = async move |core: Core| {
+            members.retain(|(_, member)| is_in_term(&core, *member));
             members
         };
-        timeout(ASK_TIMEOUT / 2, shard.call(core, keep_confirmed)).await?.ok()
+        timeout(ASK_TIMEOUT / 2, cluster.core.call(core, keep_confirmed)).await?.ok()
     });
     for (place, _) in join_all(asked).await.into_iter().flatten().flatten() {
         confirmed[place] = true;
@@ -79,11 +80,11 @@ pub(crate) async fn answer(shard: &Shard, question: &ConfirmTerms) -> Confirmed 
 }
 
 /// Whether a peer of this core is in the term, and remembers its votes.
-fn is_in_term(shard: &Shard, (region, id, term): (RegionId, PeerId, Term)) -> bool {
-    let Some(peer) = shard.peer(region) else { return false };
+fn is_in_term(core: &Core, (region, id, term): (RegionId, PeerId, Term)) -> bool {
+    let Some(peer) = core.peer(region) else { return false };
     // A peer that has just started is awake. Until its store is introduced, it may not know that
     // it has lost its log.
-    let is_introduced = |store| shard.0.transport.links().is_introduced(store);
+    let is_introduced = |store| core.transport().links().is_introduced(store);
     let is_trusted = || {
         !peer.is_doubted()
             && !peer.is_silent()

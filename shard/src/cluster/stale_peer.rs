@@ -11,7 +11,7 @@
 //!
 //! A region that was merged has no peer left to answer. Any store does that knows of the merge.
 
-use crate::core::Shard;
+use crate::cluster::ClusterState;
 use crate::replica::Peer;
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
@@ -26,39 +26,39 @@ pub(crate) fn is_inquiry(message: &RegionMessage) -> bool {
 }
 
 /// Answers a question about a region that this store does not have, if the region was merged.
-pub(crate) fn answer_for_merged(shard: &Shard, question: &RegionMessage) {
+pub(crate) fn answer_for_merged(cluster: &ClusterState, question: &RegionMessage) {
     let RegionMessage { region, epoch, from, .. } = *question;
-    if shard.0.regions.was_merged(region, &question.start, epoch.version) {
+    if cluster.core.regions().was_merged(region, &question.start, epoch.version) {
         let gone = RegionMessage {
             region,
             epoch: Epoch { conf_ver: epoch.conf_ver + 1, ..epoch },
-            from: pinion_types::Peer { store: shard.store(), ..from },
+            from: pinion_types::Peer { store: cluster.core.store(), ..from },
             to: from,
-            from_core: shard.core(),
+            from_core: cluster.core.id(),
             gone: true,
             ..RegionMessage::default()
         };
-        shard.send_message(gone);
+        cluster.send_message(gone);
     }
 }
 
-impl Shard {
+impl ClusterState {
     /// Asks every store whether a peer is still a member of its region.
     pub(crate) fn inquire(&self, peer: &Peer) {
         log::debug!(
             "core {}: peer {} of region {} hears of no leader",
-            self.0.core,
+            self.core.id(),
             peer.peer().id,
             peer.id()
         );
-        for store in self.0.transport.stores().others() {
+        for store in self.core.transport().stores().others() {
             let question = RegionMessage {
                 region: peer.id(),
                 epoch: peer.region().epoch,
                 from: peer.peer(),
                 to: pinion_types::Peer { id: NOBODY, store, ..Default::default() },
                 start: peer.region().start.clone(),
-                from_core: self.0.core,
+                from_core: self.core.id(),
                 message: Message {
                     kind: MessageKind::PreVote,
                     from: peer.peer().id,

@@ -1,6 +1,6 @@
 //! The list of stores: applying its records, joining it, and finding a twin of this store.
 
-use crate::core::Shard;
+use crate::cluster::ClusterState;
 use crate::error::ShardError;
 use crate::transport::{Dialer, connect, meet};
 use futures_util::future::LocalBoxFuture;
@@ -19,23 +19,24 @@ const CHECK_MAX: Duration = Duration::from_millis(300);
 /// mistake.
 const LONE_CHECK_MAX: Duration = Duration::from_secs(1);
 
-impl Shard {
+impl ClusterState {
     /// Applies records of stores from the cluster metadata, on every core.
     pub(crate) fn learn_stores(&self, records: &[StoreRecord]) {
         if self.learn_stores_here(records) {
             let records = records.to_vec();
-            self.tell_others(move |shard| _ = shard.learn_stores_here(&records));
+            self.core
+                .tell_others(move |cluster: &ClusterState| _ = cluster.learn_stores_here(&records));
         }
     }
 
     /// The same on this core only. Returns whether any record was new.
     pub(crate) fn learn_stores_here(&self, records: &[StoreRecord]) -> bool {
-        self.0.transport.learn_stores(records, || self.fail(&self.removed()))
+        self.core.transport().learn_stores(records, || self.core.fail(&self.removed()))
     }
 
     /// Why this store does not serve after it was removed.
     pub(crate) fn removed(&self) -> ShardError {
-        ShardError::Removed { store: self.0.store, cluster: self.cluster() }
+        ShardError::Removed { store: self.core.store(), cluster: self.core.cluster_id() }
     }
 
     /// Fails if this store must not run: because it was removed from the cluster, or because
@@ -47,14 +48,14 @@ impl Shard {
     /// If the other stores say that it was removed, or if the store answers at another address that
     /// they know, or if `--join` names another cluster. If no store can be reached, nothing can be
     /// checked.
-    pub fn check_is_the_only_one<'a>(
+    pub(crate) fn check_is_the_only_one<'a>(
         &'a self,
         own: &'a [String],
     ) -> LocalBoxFuture<'a, Result<(), ShardError>> {
         Box::pin(async move {
             // The first calls should not meet a time that is in doubt.
-            let settled = timeout(CHECK_MAX, self.0.transport.settle_time());
-            let is_alone = self.0.transport.stores().is_alone();
+            let settled = timeout(CHECK_MAX, self.core.transport().settle_time());
+            let is_alone = self.core.transport().stores().is_alone();
             let patience = if is_alone { LONE_CHECK_MAX } else { CHECK_MAX };
             let listed = timeout(patience, Box::pin(self.check_join_list(own)));
             let (twin, listed, _) =
@@ -65,16 +66,22 @@ impl Shard {
 
     async fn look_for_twin(&self, own: &[String]) -> Result<(), ShardError> {
         let ask = async |store| {
-            Dialer::direct(&self.0.transport, store).admin().await?.ask(&admin::Stores).await
+            Dialer::direct(self.core.transport(), store).admin().await?.ask(&admin::Stores).await
         };
-        let asked: Vec<_> =
-            self.0.transport.stores().others().into_iter().map(|it| Box::pin(ask(it))).collect();
+        let asked: Vec<_> = self
+            .core
+            .transport()
+            .stores()
+            .others()
+            .into_iter()
+            .map(|it| Box::pin(ask(it)))
+            .collect();
         if asked.is_empty() {
             return Ok(());
         }
         let answer = timeout(CHECK_MAX, futures_util::future::select_ok(asked)).await;
         let records = answer.and_then(Result::ok).map(|(records, _)| records).unwrap_or_default();
-        let newest = records.into_iter().find(|record| record.id == self.0.store);
+        let newest = records.into_iter().find(|record| record.id == self.core.store());
         if newest.as_ref().is_some_and(|record| record.is_removed) {
             return Err(self.removed());
         }
@@ -84,15 +91,15 @@ impl Shard {
         if own.contains(&elsewhere) {
             return Ok(());
         }
-        match timeout(CHECK_MAX, meet(&elsewhere, &self.0.security.credentials())).await {
+        match timeout(CHECK_MAX, meet(&elsewhere, &self.core.credentials())).await {
             Some(Ok((_, _, info)))
-                if info.store == self.0.store && info.cluster == self.cluster() =>
+                if info.store == self.core.store() && info.cluster == self.core.cluster_id() =>
             {
                 Err(ShardError::Identity(format!(
                     "store {} of this cluster runs already, at {elsewhere}: this directory is a \
                      copy of its; \
                      give a new store an empty directory and --join",
-                    self.0.store
+                    self.core.store()
                 )))
             }
             _ => Ok(()),

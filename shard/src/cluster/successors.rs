@@ -5,8 +5,7 @@
 //! A store may not campaign for a while after its start, because it has forgotten which leases it
 //! vouched for. The leader serves during these waits.
 
-use crate::core::Shard;
-use crate::core::propose::RETRY_AFTER;
+use crate::core::{Core, RETRY_AFTER};
 use crate::replica::Peer;
 use crate::transport::Dialer;
 use pinion_runtime::cold::join_all;
@@ -25,7 +24,7 @@ const ASK_MAX: Duration = Duration::from_millis(250);
 /// Waits for one successor. Fails if it does not catch up.
 #[compiled_once(?Send)]
 pub(super) async fn until_ready(
-    shard: &Shard,
+    core: &Core,
     peer: &Peer,
     successor: PeerId,
     store: StoreId,
@@ -39,29 +38,29 @@ pub(super) async fn until_ready(
         }
         sleep(CHECK_EVERY).await;
     }
-    until_may_campaign(shard, store).await;
+    until_may_campaign(core, store).await;
     Ok(())
 }
 
 /// Waits until all stores may campaign that could succeed this core's leaders. In a rolling
 /// restart, one of them has just started.
 #[compiled_once(?Send)]
-pub(super) async fn until_all_may_campaign(shard: &Shard) {
+pub(super) async fn until_all_may_campaign(core: &Core) {
     let mut stores: SmallSet<StoreId> = SmallSet::default();
-    for peer in shard.peers().iter().filter(|peer| peer.is_leader()) {
-        for member in peer.region().peers.iter().filter(|member| member.store != shard.store()) {
+    for peer in core.peers().iter().filter(|peer| peer.is_leader()) {
+        for member in peer.region().peers.iter().filter(|member| member.store != core.store()) {
             stores.insert(member.store);
         }
     }
-    join_all(stores.iter().map(|store| until_may_campaign(shard, *store))).await;
+    join_all(stores.iter().map(|store| until_may_campaign(core, *store))).await;
 }
 
 /// The store itself is asked, because its heartbeats show a restart too late.
-async fn until_may_campaign(shard: &Shard, store: StoreId) {
-    let dialer = Dialer::new(&shard.0.transport, store);
-    let answer = timeout(ASK_MAX, dialer.client(shard.core())).await;
+async fn until_may_campaign(core: &Core, store: StoreId) {
+    let dialer = Dialer::new(core.transport(), store);
+    let answer = timeout(ASK_MAX, dialer.client(core.id())).await;
     let uptime = answer.and_then(Result::ok).map(|(_, info)| info.uptime);
-    if let Some(left) = uptime.and_then(|it| shard.0.limits.raft.promise().checked_sub(it)) {
+    if let Some(left) = uptime.and_then(|it| core.limits().raft.promise().checked_sub(it)) {
         sleep(left).await;
     }
 }

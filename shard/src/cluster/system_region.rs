@@ -4,9 +4,9 @@
 //! The cluster metadata is changed by compare-and-swap, like a client's keys. So two successive
 //! leaders cannot give out the same id.
 
+use crate::cluster::ClusterState;
+use crate::cluster::led_region::LedRegion;
 use crate::coordinator::{Coordinator, RETRY_AFTER};
-use crate::core::Shard;
-use crate::core::led_region::LedRegion;
 use crate::core::mailbox::NoAnswer;
 use crate::records::formats::FormatSet;
 use crate::replica::stamp::wall_ms;
@@ -112,16 +112,19 @@ impl ClusterReply {
     }
 }
 
-impl Shard {
+impl ClusterState {
     /// Runs a call on the coordinator, if this store leads the system region.
     pub(crate) async fn at_coordinator<T: Send + 'static>(
         &self,
         what: impl AsyncFnOnce(Rc<Coordinator<LedRegion>>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let route = self.router().find(&[Zone::System.prefix()]).map(|it| (it.core, it.region.id));
+        let route =
+            self.core.router().find(&[Zone::System.prefix()]).map(|it| (it.core, it.region.id));
         let (core, region) = route.ok_or(Refusal::NoRegionForKey)?;
-        let run = async move |shard: Self| what(shard.coordinator(shard.leading(region)?)).await;
-        self.call(core, run).await.map_err(NoAnswer::for_read)?
+        let run = async move |cluster: ClusterState| {
+            what(cluster.coordinator(cluster.leading(region)?)).await
+        };
+        self.core.call(core, run).await.map_err(NoAnswer::for_read)?
     }
 
     /// Returns the first of `count` new ids.
@@ -132,7 +135,7 @@ impl Shard {
     /// Tells the scheduler that an administrator is about to change a region. If it can't be
     /// reached, it can't interfere either.
     pub(crate) async fn hold_region(&self, region: RegionId) {
-        if self.0.limits.replicas > 0 {
+        if self.core.limits().replicas > 0 {
             let told = self.ask_system_region(ClusterCall::HoldRegion(region));
             if timeout(HOLD_WAIT, told).await.is_none() {
                 log::debug!("region {region}: the scheduler has not heard of the change");
@@ -166,13 +169,13 @@ impl Shard {
                 // A client waits for this call, and should go to another store.
                 Err(error)
                     if matches!(call, ClusterCall::Timestamps(_))
-                        && self.0.transport.reachability().is_cut_off() =>
+                        && self.core.transport().reachability().is_cut_off() =>
                 {
                     pinion_runtime::sleep(RETRY_AFTER).await;
                     return Err(error);
                 }
                 Err(Refusal::NotLeader { leader: Some(leader), .. })
-                    if leader.store != self.0.store =>
+                    if leader.store != self.core.store() =>
                 {
                     self.ask_by_link(leader.store, &call).await
                 }
@@ -205,7 +208,7 @@ impl Shard {
     /// Asks the other stores one after the other. This store has no peer of the system region.
     async fn ask_elsewhere(&self, call: &ClusterCall) -> ClusterAnswer {
         let mut refused = Refusal::NoRegionForKey;
-        for store in self.0.transport.stores().others() {
+        for store in self.core.transport().stores().others() {
             match self.ask_by_link(store, call).await {
                 Ok(reply) => return Ok(reply),
                 // The leader has refused the call, and the other stores only name the leader.

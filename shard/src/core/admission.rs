@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 /// Counts the calls in progress on a core.
 #[derive(Debug)]
-pub struct Admission {
+pub(crate) struct Admission {
     limits: Cell<AdmissionLimits>,
     calls: Cell<usize>,
     bytes: Cell<usize>,
@@ -17,7 +17,7 @@ pub struct Admission {
 
 /// A call that was admitted. It counts until this is dropped.
 #[derive(Debug)]
-pub struct Admitted {
+pub(crate) struct Admitted {
     admission: Rc<Admission>,
     calls: usize,
     bytes: usize,
@@ -25,7 +25,7 @@ pub struct Admitted {
 
 impl Admission {
     /// A counter without calls.
-    pub fn new(limits: AdmissionLimits) -> Rc<Self> {
+    pub(crate) fn new(limits: AdmissionLimits) -> Rc<Self> {
         let limits = Cell::new(limits);
         Rc::new(Self { limits, calls: Cell::new(0), bytes: Cell::new(0), admitted: Cell::new(0) })
     }
@@ -40,7 +40,7 @@ impl Admission {
     }
 
     /// Admits a call of `bytes`. Returns `None` if the core is busy.
-    pub fn admit(self: &Rc<Self>, bytes: usize) -> Option<Admitted> {
+    pub(crate) fn admit(self: &Rc<Self>, bytes: usize) -> Option<Admitted> {
         self.admit_within(bytes, 1)
     }
 
@@ -72,13 +72,13 @@ impl Admission {
     }
 
     /// Whether more than half of either bound is taken.
-    pub fn is_half_full(&self) -> bool {
+    pub(crate) fn is_half_full(&self) -> bool {
         self.calls.get() > self.limits().calls_max / 2
             || self.bytes.get() > self.limits().bytes_max / 2
     }
 
     /// The calls in progress.
-    pub fn calls(&self) -> usize {
+    pub(crate) fn calls(&self) -> usize {
         self.calls.get()
     }
 
@@ -87,7 +87,7 @@ impl Admission {
     }
 
     /// How many calls were admitted since the core began.
-    pub fn admitted(&self) -> u64 {
+    pub(crate) fn admitted(&self) -> u64 {
         self.admitted.get()
     }
 }

@@ -1,13 +1,13 @@
 //! The store's regions as administrators and clients see them.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::replica::Peer;
 use pinion_capnp::admin::RegionInfo;
 use pinion_types::Refusal;
 use pinion_types::cold_sort::ColdSort as _;
 
-impl Shard {
+impl Core {
     /// All regions of the store, in the order of their keys.
     pub(crate) async fn all_regions(&self) -> Result<Vec<RegionInfo>, Refusal> {
         let mut regions = self.regions_by_core().await?;
@@ -20,8 +20,8 @@ impl Shard {
 
     async fn regions_by_core(&self) -> Result<Vec<RegionInfo>, Refusal> {
         let mut regions = self.describe();
-        for core in self.other_cores() {
-            let described = self.call(core, async |shard| shard.describe()).await;
+        for other in self.other_cores() {
+            let described = self.call(other, async |core: Core| core.describe()).await;
             regions.extend(described.map_err(NoAnswer::for_read)?);
         }
         regions.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
@@ -41,7 +41,7 @@ impl Shard {
         let size = peer.tree().size();
         RegionInfo {
             region: peer.region().clone(),
-            core: self.0.core,
+            core: self.id,
             leader: peer.leader(),
             term: peer.term(),
             applied: peer.tree().applied().0,

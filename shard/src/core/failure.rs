@@ -1,32 +1,27 @@
 //! Errors after which a core, or one of its peers, cannot go on.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::error::ShardError;
 use crate::replica::Peer;
+use pinion_types::Refusal;
 
-impl Shard {
+impl Core {
     /// Why this core has stopped serving; `None` while it serves.
-    pub fn failure(&self) -> Option<String> {
-        self.0.shutdown.failure()
-    }
-
-    /// Waits until this core stops serving because of an error. Returns the error. Only one task
-    /// may wait.
-    pub async fn until_failed(&self) -> String {
-        self.0.shutdown.until_failed().await
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.shutdown.failure()
     }
 
     /// Takes a peer out of its region, because its data is damaged.
     pub(crate) fn doubt_damaged(&self, peer: &Peer) {
         let (region, own) = (peer.id(), peer.peer().id);
-        self.tell_all(move |shard| shard.0.repair.doubts().list(region, own));
+        self.tell_all(move |core: &Core| core.repair.doubts().list(region, own));
         if !peer.is_doubted() {
             peer.doubt();
         }
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        self.0.shutdown.has_failed()
+        self.shutdown.has_failed()
     }
 
     /// Handles an error that keeps a peer from going on. If its data is damaged, that peer alone
@@ -51,16 +46,38 @@ impl Shard {
     pub(crate) fn fail(&self, error: &ShardError) {
         // The cores of a stopping store stop one after the other. The next start completes what
         // waited for a stopped core, or for something that was short.
-        if self.0.shutdown.is_ending() && error.may_pass() {
+        if self.shutdown.is_ending() && error.may_pass() {
             return log::debug!(
                 "core {} stops, and does without what it waited for: {error}",
-                self.0.core
+                self.id
             );
         }
-        log::error!("core {} stops serving: {error}", self.0.core);
-        self.0.shutdown.fail(error.to_string());
+        log::error!("core {} stops serving: {error}", self.id);
+        self.shutdown.fail(error.to_string());
         for peer in self.peers() {
             peer.abandon(false);
         }
+    }
+
+    /// Refuses a call when the core has failed.
+    pub(crate) fn check_failure(&self) -> Result<(), Refusal> {
+        match self.failure() {
+            Some(failure) => {
+                Err(Refusal::Internal(format!("core {} stopped serving: {failure}", self.id)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a write that the disk has no room for, or that the log cannot take, and says why.
+    pub(crate) fn check_writes(&self) -> Result<(), Refusal> {
+        self.engine.check_writes().map_err(|error| ShardError::from(error).refusal())
+    }
+
+    /// Whether this core should lead regions: it can write, and does not stop.
+    pub(crate) fn is_fit_to_lead(&self) -> bool {
+        self.engine.accepts_writes()
+            && !self.transport.reachability().is_withdrawn()
+            && !self.shutdown.is_ending()
     }
 }

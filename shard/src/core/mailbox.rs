@@ -1,13 +1,14 @@
-//! How the cores of a store talk to each other: one core sends a function, and the other one runs
-//! it on its own [`Shard`]. Nothing is shared, and nobody waits for a lock.
+//! Messages between the cores of a store. One core sends a function, and the other core runs it on
+//! one of its own parts, as with the sharded services of Seastar. The type of the function's
+//! parameter names that [`Receiver`]. Nothing is shared, and nobody waits for a lock.
 //!
-//! - [`Shard::tell`]: the other core is to know something;
-//! - [`Shard::call`]: the other core is to do something and answer.
+//! - [`Core::tell`] sends a notice: `core.tell(to, |driver: &Driver| ...)`.
+//! - [`Core::call`] waits for an answer: `core.call(to, async |driver: Driver| ...)`.
 //!
-//! What one core tells another arrives in order. A core that has just started runs calls only when
-//! it has taken in its regions; before that it would say of each that it is not there.
+//! The notices from one core to another arrive in order. A core that has just started runs calls
+//! only when it has opened its regions; before that it would report each of them as missing.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::options::Retention;
 use crate::records::formats::FormatSet;
 use crate::records::log_positions::Doubts;
@@ -16,15 +17,18 @@ use bytes::Bytes;
 use pinion_capnp::server::Activity;
 use pinion_engine::RegionSurvey;
 use pinion_engine::volume::Volume;
+use pinion_runtime::cold::join_all;
 use pinion_runtime::mailbox::{self, SendError, oneshot};
 use pinion_runtime::now;
 use pinion_security::Gate;
 use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, Refusal, RegionId};
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::rc::Weak;
 use std::time::Duration;
 
 /// Messages that wait for one core at most, from all others together.
@@ -39,9 +43,18 @@ const ROOM_TRIES_MAX: usize = 200;
 /// When a caller that found a core busy should come back.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
+/// How long [`Core::ask_cores`] waits for each answer.
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(1);
+
 /// A function that another core runs. A box keeps the mailboxes small: an empty queue holds memory
 /// for every message that it could hold.
-type Task = Box<dyn FnOnce(&Shard) + Send>;
+type Task = Box<dyn FnOnce(&Core) + Send>;
+
+/// A part of a core to which messages can be addressed.
+pub(crate) trait Receiver: Clone + 'static {
+    /// Finds this part among the receivers that its core was made with.
+    fn among(receivers: &dyn Any) -> &Self;
+}
 
 /// A message between two cores.
 pub(crate) enum Message {
@@ -87,8 +100,7 @@ pub(crate) struct Opened {
     pub(crate) directories: Vec<RegionId>,
 }
 
-/// The ends of the mailboxes between a store's cores, to be handed to [`Shard::start`], each on its
-/// core.
+/// The ends of the mailboxes between a store's cores, one for the start of each core.
 pub struct CorePort {
     pub(crate) sender: mailbox::Sender<Message>,
     pub(crate) receiver: mailbox::Receiver<Message>,
@@ -110,7 +122,6 @@ impl CorePort {
     }
 
     /// Lets the core's log have an archive, and keep entries for stores that are behind.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_retention(self, retention: Option<Retention>) -> Self {
         Self { retention, ..self }
@@ -124,7 +135,6 @@ impl CorePort {
 
     /// Lets a new store wait for its cluster however long that takes. Otherwise its start fails
     /// after a few tries.
-    #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_cluster(self, waits: bool) -> Self {
         Self { waits, ..self }
@@ -132,7 +142,6 @@ impl CorePort {
 
     /// Whether the core's leaders ask a quorum for reads and timestamps, as they do by default.
     /// Otherwise they trust their leases.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_quorum_reads(self, has_quorum_reads: bool) -> Self {
         Self { has_quorum_reads, ..self }
@@ -199,8 +208,10 @@ impl NoAnswer {
 }
 
 /// A core's sending end, and the messages that wait at this core.
-pub(crate) struct Mailbox {
+pub(super) struct Mailbox {
     sender: mailbox::Sender<Message>,
+    /// The core's parts. They own the core, so this reference is weak.
+    receivers: Weak<dyn Any>,
     /// Messages for cores whose mailboxes were full, in order.
     unsent: RefCell<SmallMap<CoreId, VecDeque<Message>>>,
     /// Calls of other cores that wait until this core has opened its regions; `None` once it has.
@@ -208,57 +219,64 @@ pub(crate) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(crate) fn new(sender: mailbox::Sender<Message>) -> Self {
-        Self { sender, unsent: RefCell::default(), set_aside: RefCell::new(Some(Vec::new())) }
+    pub(super) fn new(sender: mailbox::Sender<Message>, receivers: Weak<dyn Any>) -> Self {
+        let set_aside = RefCell::new(Some(Vec::new()));
+        Self { sender, receivers, unsent: RefCell::default(), set_aside }
     }
+}
 
+impl Core {
     /// The number of the store's cores.
     pub(crate) fn cores(&self) -> usize {
-        self.sender.cores()
+        self.mailbox.sender.cores()
     }
 
-    pub(crate) fn sender(&self) -> mailbox::Sender<Message> {
-        self.sender.clone()
+    /// A sending end for a core that no longer exists, while its regions move to the others.
+    pub(crate) fn mailbox_sender(&self) -> mailbox::Sender<Message> {
+        self.mailbox.sender.clone()
     }
 
     /// Whether this core is still opening its regions.
     pub(crate) fn is_starting(&self) -> bool {
-        self.set_aside.borrow().is_some()
+        self.mailbox.set_aside.borrow().is_some()
     }
-}
 
-impl Shard {
+    /// A part of this core. Returns `None` if the core has stopped and its parts were dropped.
+    fn receiver<R: Receiver>(&self) -> Option<R> {
+        self.mailbox.receivers.upgrade().map(|receivers| R::among(&*receivers).clone())
+    }
+
     /// Runs a function on another core, now or as soon as its mailbox has room. One that has
     /// stopped does not run it.
-    pub(crate) fn tell(&self, core: CoreId, what: impl FnOnce(&Self) + Send + 'static) {
-        let _ = self.send(core, Message::Now(Box::new(what)));
+    pub(crate) fn tell<R: Receiver>(&self, core: CoreId, what: impl FnOnce(&R) + Send + 'static) {
+        let _ = self.send(core, Message::Now(notice(what)));
     }
 
     /// Runs a function on every other core of the store.
-    pub(crate) fn tell_others(&self, what: impl FnOnce(&Self) + Clone + Send + 'static) {
+    pub(crate) fn tell_others<R: Receiver>(&self, what: impl FnOnce(&R) + Clone + Send + 'static) {
         for core in self.other_cores() {
             self.tell(core, what.clone());
         }
     }
 
     /// Runs a function on this core at once, and then on the others.
-    pub(crate) fn tell_all(&self, what: impl Fn(&Self) + Clone + Send + 'static) {
-        what(self);
+    pub(crate) fn tell_all<R: Receiver>(&self, what: impl Fn(&R) + Clone + Send + 'static) {
+        self.receiver().inspect(&what);
         self.tell_others(what);
     }
 
     /// Sends a message, now or when the other core's mailbox has room. Returns `false` if that core
     /// has stopped.
     fn send(&self, core: CoreId, message: Message) -> bool {
-        if let Some(unsent) = self.0.mailbox.unsent.borrow_mut().get_mut(&core) {
+        if let Some(unsent) = self.mailbox.unsent.borrow_mut().get_mut(&core) {
             unsent.push_back(message);
             return true;
         }
-        match self.0.mailbox.sender.try_send(core, message) {
+        match self.mailbox.sender.try_send(core, message) {
             Ok(()) => true,
             Err(SendError::Closed(_)) => false,
             Err(SendError::Full(message)) => {
-                self.0.mailbox.unsent.borrow_mut().insert(core, VecDeque::from([message]));
+                self.mailbox.unsent.borrow_mut().insert(core, VecDeque::from([message]));
                 pinion_runtime::spawn(self.clone().send_unsent(core));
                 true
             }
@@ -269,10 +287,10 @@ impl Shard {
     async fn send_unsent(self, core: CoreId) {
         loop {
             pinion_runtime::sleep(ROOM_WAIT).await;
-            let mut all = self.0.mailbox.unsent.borrow_mut();
+            let mut all = self.mailbox.unsent.borrow_mut();
             let Some(unsent) = all.get_mut(&core) else { return };
             while let Some(message) = unsent.pop_front() {
-                match self.0.mailbox.sender.try_send(core, message) {
+                match self.mailbox.sender.try_send(core, message) {
                     Ok(()) => {}
                     Err(SendError::Closed(_)) => unsent.clear(),
                     Err(SendError::Full(message)) => {
@@ -289,36 +307,40 @@ impl Shard {
     }
 
     /// Runs a function on another core if its mailbox has room: for what may be lost.
-    pub(crate) fn try_tell(&self, core: CoreId, what: impl FnOnce(&Self) + Send + 'static) {
-        drop(self.0.mailbox.sender.try_send(core, Message::Recovered(Box::new(what))));
+    pub(crate) fn try_tell<R: Receiver>(
+        &self,
+        core: CoreId,
+        what: impl FnOnce(&R) + Send + 'static,
+    ) {
+        drop(self.mailbox.sender.try_send(core, Message::Recovered(notice(what))));
     }
 
     /// Does a call on a core of this store, which may be this one, and returns its answer. The call
     /// is done to its end even if nobody waits for the answer any more.
-    pub(crate) async fn call<A: Send + 'static>(
+    pub(crate) async fn call<R: Receiver, A: Send + 'static>(
         &self,
         core: CoreId,
-        call: impl AsyncFnOnce(Self) -> A + Send + 'static,
+        call: impl AsyncFnOnce(R) -> A + Send + 'static,
     ) -> Result<A, NoAnswer> {
-        let (task, answer) = answered(async move |shard: Self| {
-            let calling = pin!(call(shard.clone()));
-            let (answer, mut waits) = shard.0.metrics.watch(now(), calling).await;
+        let (task, answer) = answered(async move |there: Self, receiver| {
+            let calling = pin!(call(receiver));
+            let (answer, mut waits) = there.metrics.watch(now(), calling).await;
             waits.end(now());
             (answer, waits)
         });
         let answer = async {
             let (answer, waits) = answer.await.map_err(|_| NoAnswer::Lost)?;
-            self.0.metrics.waited_elsewhere(&waits);
+            self.metrics.waited_elsewhere(&waits);
             Ok(answer)
         };
-        if core == self.0.core {
+        if core == self.id {
             task(self);
             return answer.await;
         }
-        self.0.regions.roster().work().count_passed_on();
+        self.regions.roster().work().count_passed_on();
         let mut message = Message::Recovered(task);
         for _ in 0..ROOM_TRIES_MAX {
-            message = match self.0.mailbox.sender.try_send(core, message) {
+            message = match self.mailbox.sender.try_send(core, message) {
                 Ok(()) => return answer.await,
                 Err(SendError::Closed(_)) => return Err(NoAnswer::Stopped),
                 Err(SendError::Full(message)) => message,
@@ -330,12 +352,12 @@ impl Shard {
 
     /// Does a call on another core that may still be taking in its regions. It waits for room for
     /// as long as that takes.
-    pub(crate) async fn call_at_once<A: Send + 'static>(
+    pub(crate) async fn call_at_once<R: Receiver, A: Send + 'static>(
         &self,
         core: CoreId,
-        call: impl AsyncFnOnce(Self) -> A + Send + 'static,
+        call: impl AsyncFnOnce(R) -> A + Send + 'static,
     ) -> Result<A, NoAnswer> {
-        let (task, answer) = answered(call);
+        let (task, answer) = answered(|_, receiver| call(receiver));
         match self.send(core, Message::Now(task)) {
             true => answer.await.map_err(|_| NoAnswer::Lost),
             false => Err(NoAnswer::Stopped),
@@ -355,7 +377,7 @@ impl Shard {
         match message {
             Message::Now(task) => task(self),
             Message::Recovered(task) => {
-                if let Some(waiting) = &mut *self.0.mailbox.set_aside.borrow_mut() {
+                if let Some(waiting) = &mut *self.mailbox.set_aside.borrow_mut() {
                     return waiting.push(task);
                 }
                 task(self);
@@ -366,22 +388,53 @@ impl Shard {
 
     /// Runs the calls that have waited for this core's regions. Later ones run at once.
     pub(crate) fn run_set_aside(&self) {
-        for task in self.0.mailbox.set_aside.take().into_iter().flatten() {
+        for task in self.mailbox.set_aside.take().into_iter().flatten() {
             task(self);
         }
     }
+
+    /// Does a call on the core that has a region.
+    pub(crate) async fn on_core_of<R: Receiver, T: Send + 'static>(
+        &self,
+        region: RegionId,
+        step: impl AsyncFnOnce(R) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.call(self.core_of(region), step).await.map_err(NoAnswer::for_read)?
+    }
+
+    /// The answers of all cores, in their order; `None` for a core that takes too long.
+    pub(crate) async fn ask_cores<R: Receiver, T: Send + 'static>(
+        &self,
+        ask: fn(&R) -> T,
+    ) -> Vec<Option<T>> {
+        let answer = async |core| {
+            let asked = self.call(core, async move |receiver| ask(&receiver));
+            self.watch.until(now() + ANSWER_MAX, asked).await?.ok()
+        };
+        join_all(self.all_cores().map(answer)).await
+    }
 }
 
-/// A call as a task for another core, and where its answer arrives.
-fn answered<A: Send + 'static>(
-    call: impl AsyncFnOnce(Shard) -> A + Send + 'static,
+/// A notice as a task for another core.
+fn notice<R: Receiver>(what: impl FnOnce(&R) + Send + 'static) -> Task {
+    Box::new(move |core| {
+        if let Some(receiver) = core.receiver() {
+            what(&receiver);
+        }
+    })
+}
+
+/// A call as a task for another core, and the channel for its answer.
+fn answered<R: Receiver, A: Send + 'static>(
+    call: impl AsyncFnOnce(Core, R) -> A + Send + 'static,
 ) -> (Task, oneshot::Receiver<A>) {
     let (sender, answer) = oneshot::channel();
-    let task = move |shard: &Shard| {
-        let shard = shard.clone();
+    let task = move |core: &Core| {
+        let Some(receiver) = core.receiver() else { return };
+        let core = core.clone();
         pinion_runtime::spawn(async move {
             // The caller may be gone; nobody else wants the answer.
-            let _ = sender.send(call(shard).await);
+            let _ = sender.send(call(core, receiver).await);
         });
     };
     (Box::new(task), answer)

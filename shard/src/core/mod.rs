@@ -1,83 +1,203 @@
-//! One core: the parts of its state, and the messages between the cores of a store.
+//! The state that all parts of a core share, and the messages between the cores of a store.
 //!
-//! - `shard`: the parts together;
-//! - `regions`, [`router`], `describe`: the peers of the core, and the core of each region;
-//! - `propose`, `turns`, `group_commit`, `deferred`: how work gets to the core's loop;
-//! - `backlog`: the followers that apply their entries later;
-//! - `transfers`, `timestamps`, `placement`: what the core keeps for its work with other stores;
-//! - `connections`, `pipe`: how sockets of other cores, and its own calls, reach the core;
-//! - `closes`: the count and the log of the connections that the core closes;
-//! - `live`: the limits and rates that change while the core runs;
-//! - `formats`: the stored formats that the cluster has adopted;
-//! - `transport_events`: what the transport reports to the core;
+//! - `regions`, `router`, `peers`, `describe`: the peers of the core, and the core of each region;
 //! - `survey`: facts about the peers, for periodic work;
-//! - [`admission`], [`checks`]: which calls may run;
-//! - `quotas`: which writes an exceeded quota refuses;
-//! - `disk_reads`: which calls may read from disk; `cold_gets`: the gets that read small blocks;
-//! - `read_rounds`: the reads that wait for a quorum together;
-//! - `raw_cursors`: the views of regions that backups read;
-//! - `expected_keys`: prefetching for gets and commits that arrive together;
-//! - `events`: what happens to the store, for the log;
-//! - `led_region`: the system region while this core leads it;
-//! - `shutdown`, `failure`: the end of a core or a peer;
-//! - [`metrics`]: what the core counts of its work; `load`: the load of cores and regions;
-//! - `counters`: the figures that a benchmark reads;
-//! - [`health`]: the health of the cluster as this store sees it;
-//! - [`waits`]: what each call waits for, and the log's lines about slow ones;
-//! - [`mailbox`]: calls from one core to another.
+//! - `turns`: the work that waits for the core's loop;
+//! - `mailbox`: calls from one core to another;
+//! - `transport_events`: the reports of the transport;
+//! - `admission`, `checks`, `quotas`: which calls may run;
+//! - `live`: the limits and rates that change while the core runs;
+//! - `metrics`, `waits`, `slow_calls`, `detours`: the counters and timings of calls;
+//! - `shutdown`, `failure`: the end of a core or a peer.
 
-pub mod admission;
-pub(crate) mod backlog;
-pub(crate) mod catch_up;
+pub(crate) mod admission;
 pub mod checks;
-pub(crate) mod closes;
-pub(crate) mod cold_gets;
-pub(crate) mod connections;
-#[doc(hidden)]
-pub mod counters;
-mod deferred;
-mod departures;
 mod describe;
 mod detours;
-pub(crate) mod disk_reads;
-mod events;
-mod expected_keys;
 mod failure;
-pub(crate) mod formats;
-mod group_commit;
-pub mod health;
-mod id_floor;
-pub(crate) mod invariants;
-pub(crate) mod led_region;
-#[doc(hidden)]
-pub mod live;
-pub(crate) mod load;
-pub mod mailbox;
-pub(crate) mod memory;
-pub(crate) mod merges;
-pub mod metrics;
-pub(crate) mod pipe;
-pub(crate) mod placement;
-pub(crate) mod propose;
+pub(crate) mod live;
+pub(crate) mod mailbox;
+pub(crate) mod metrics;
+mod peers;
 pub(crate) mod quotas;
-pub(crate) mod raw_cursors;
-pub(crate) mod read_rounds;
 pub(crate) mod regions;
-pub(crate) mod rounds;
-pub mod router;
-pub(crate) mod security;
-pub(crate) mod shard;
+pub(crate) mod router;
 pub(crate) mod shutdown;
-pub mod slow_calls;
-pub(crate) mod small_reads;
+pub(crate) mod slow_calls;
 pub(crate) mod survey;
-pub(crate) mod timestamps;
-pub(crate) mod transfer_limits;
-pub(crate) mod transfers;
 mod transport_events;
 mod turns;
-pub mod waits;
-pub(crate) mod writers;
+pub(crate) mod waits;
 
-pub use shard::Shard;
-pub(crate) use shard::{Inner, Parts};
+use crate::options::ShardLimits;
+use crate::repair::state::Repair;
+use crate::transport::Transport;
+use admission::Admission;
+use live::LiveState;
+use mailbox::{Mailbox, Message};
+use metrics::Metrics;
+use pinion_engine::Engine;
+use pinion_runtime::Watch;
+use pinion_runtime::mailbox::Sender;
+use pinion_security::{Credentials, Gate};
+use pinion_types::{CoreId, StoreId};
+use regions::Regions;
+use shutdown::Shutdown;
+use std::any::Any;
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+use transport_events::WakeQueue;
+use turns::Turns;
+
+/// How long a caller should wait if the core is busy.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// A handle to the regions, the storage and the transport of one core. Every other part has one.
+#[derive(Clone)]
+pub(crate) struct Core(Rc<Inner>);
+
+pub(crate) struct Inner {
+    id: CoreId,
+    store: StoreId,
+    engine: Engine,
+    limits: ShardLimits,
+    live: LiveState,
+    admission: Rc<Admission>,
+    regions: Regions,
+    repair: Repair,
+    turns: Turns,
+    mailbox: Mailbox,
+    transport: Transport,
+    wake_queue: WakeQueue,
+    gate: Option<Gate>,
+    /// Ends the calls whose time is over.
+    watch: Watch,
+    metrics: Metrics,
+    shutdown: Shutdown,
+}
+
+/// The values that a start has found for a core.
+pub(crate) struct CoreSetup {
+    pub(crate) id: CoreId,
+    pub(crate) store: StoreId,
+    pub(crate) cluster: u64,
+    pub(crate) engine: Engine,
+    pub(crate) limits: ShardLimits,
+    pub(crate) mailbox: Sender<Message>,
+    pub(crate) regions: Regions,
+    pub(crate) repair: Repair,
+    pub(crate) gate: Option<Gate>,
+}
+
+impl Deref for Core {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+impl Core {
+    /// `receivers` are the parts that get this core's messages.
+    pub(crate) fn new(setup: CoreSetup, receivers: Weak<dyn Any>) -> Self {
+        let roster = setup.regions.roster().clone();
+        roster.cluster.set(setup.cluster);
+        let report_to = |core| move |event| transport_events::handle(&core, event);
+        Self(Rc::new_cyclic(|this: &Weak<Inner>| Inner {
+            id: setup.id,
+            store: setup.store,
+            engine: setup.engine,
+            limits: setup.limits,
+            live: LiveState::new(&setup.limits),
+            admission: Admission::new(setup.limits.admission),
+            regions: setup.regions,
+            repair: setup.repair,
+            turns: Turns::default(),
+            mailbox: Mailbox::new(setup.mailbox, receivers),
+            transport: Transport::new(
+                (setup.cluster, setup.store, setup.id),
+                credentials_of(setup.gate.as_ref()),
+                roster,
+                this.clone(),
+                report_to(this.clone()),
+            ),
+            wake_queue: WakeQueue::default(),
+            gate: setup.gate,
+            watch: Watch::default(),
+            metrics: Metrics::default(),
+            shutdown: Shutdown::default(),
+        }))
+    }
+
+    pub(crate) fn id(&self) -> CoreId {
+        self.id
+    }
+
+    pub(crate) fn store(&self) -> StoreId {
+        self.store
+    }
+
+    pub(crate) fn cluster_id(&self) -> u64 {
+        self.transport.cluster()
+    }
+
+    /// The store's gate, if it checks its callers.
+    pub(crate) fn gate(&self) -> Option<&Gate> {
+        self.gate.as_ref()
+    }
+
+    /// The credentials with which the store connects.
+    pub(crate) fn credentials(&self) -> Credentials {
+        credentials_of(self.gate())
+    }
+
+    pub(crate) fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    pub(crate) fn limits(&self) -> &ShardLimits {
+        &self.limits
+    }
+
+    pub(crate) fn live(&self) -> &LiveState {
+        &self.live
+    }
+
+    pub(crate) fn admission(&self) -> &Rc<Admission> {
+        &self.admission
+    }
+
+    pub(crate) fn regions(&self) -> &Regions {
+        &self.regions
+    }
+
+    pub(crate) fn repair(&self) -> &Repair {
+        &self.repair
+    }
+
+    pub(crate) fn turns(&self) -> &Turns {
+        &self.turns
+    }
+
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    pub(crate) fn watch(&self) -> &Watch {
+        &self.watch
+    }
+
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    pub(crate) fn shutdown(&self) -> &Shutdown {
+        &self.shutdown
+    }
+}
+
+fn credentials_of(gate: Option<&Gate>) -> Credentials {
+    gate.map(Gate::credentials).cloned().unwrap_or_default().routing()
+}

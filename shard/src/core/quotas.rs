@@ -5,7 +5,7 @@
 //!
 //! Hot path. While no quota is exceeded, a write costs one look at a flag.
 
-use crate::core::Shard;
+use crate::core::Core;
 use pinion_capnp::{Operation, OperationKind, RawCall};
 use pinion_security::ExceededQuotas;
 use pinion_txn::Mutation;
@@ -18,8 +18,8 @@ pub(crate) struct QuotaCheck<'a>(&'a ExceededQuotas);
 
 impl<'a> QuotaCheck<'a> {
     #[inline]
-    pub(crate) fn of(shard: &'a Shard) -> Option<Self> {
-        let exceeded = shard.0.security.gate.as_ref()?.exceeded_quotas();
+    pub(crate) fn of(core: &'a Core) -> Option<Self> {
+        let exceeded = core.gate()?.exceeded_quotas();
         exceeded.has_any().then_some(Self(exceeded))
     }
 

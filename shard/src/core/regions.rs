@@ -1,7 +1,5 @@
 //! The peers of a core, and the places of all regions of its store.
 
-use crate::core::departures::Departures;
-use crate::core::merges::MergesUnderWay;
 use crate::core::router::{Route, Router};
 use crate::records::structures::{ALL_PEERS, Tombstone};
 use crate::replica::Peer;
@@ -40,8 +38,6 @@ pub(crate) struct Regions {
     /// The last request for a vote in each region that this store does not have yet, because it has
     /// not applied the split.
     early_requests: RefCell<BTreeMap<RegionId, RegionMessage>>,
-    pub(crate) departures: Departures,
-    pub(crate) merges: MergesUnderWay,
 }
 
 impl Regions {

@@ -6,7 +6,7 @@
 use pinion_types::{CoreId, HasRegion, Region, RegionMap};
 
 /// The store's regions by their first key.
-pub type Router = RegionMap<Route>;
+pub(crate) type Router = RegionMap<Route>;
 
 /// A region and its core.
 #[derive(Clone, Debug, PartialEq, Eq)]

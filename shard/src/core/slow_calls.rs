@@ -3,7 +3,7 @@
 //! A call carries only the id of its connection. The names are looked up when a line is written, by
 //! the core that serves the connection. No line has a key.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::metrics::{CallKind, Metrics};
 use crate::core::waits::{Parts, Waits};
 use pinion_capnp::server::CallerId;
@@ -53,9 +53,8 @@ pub(super) struct SlowCall {
 }
 
 /// Logs a forwarded call that is in no metric, if it was slow when this is dropped.
-#[doc(hidden)]
-pub struct ForwardTimer {
-    shard: Shard,
+pub(crate) struct ForwardTimer {
+    core: Core,
     kind: CallKind,
     begun: Instant,
     caller: CallerId,
@@ -64,20 +63,18 @@ pub struct ForwardTimer {
 }
 
 impl SlowLog {
-    /// Logs calls from here on that take longer than this; none if it is 0. Returns whether that is
-    /// new.
-    pub(crate) fn set_bound(&self, bound: Duration) -> bool {
+    pub(super) fn set_bound(&self, bound: Duration) -> bool {
         self.bound.replace(bound) != bound
     }
 
     /// Lets the core pass on the slow calls that other cores have sent it.
-    pub(crate) fn install_relay(shard: &Shard) {
-        let own = Rc::downgrade(&shard.0);
-        let relay = move |core, call| {
-            let Some(shard) = own.upgrade().map(Shard) else { return };
-            shard.try_tell(core, move |shard| shard.0.metrics.log_slow(call));
+    pub(crate) fn install_relay(core: &Core) {
+        let own = Rc::downgrade(&core.0);
+        let relay = move |to, call| {
+            let Some(core) = own.upgrade().map(Core) else { return };
+            core.try_tell(to, move |core: &Core| core.metrics.log_slow(call));
         };
-        shard.0.metrics.slow_log.relay.get_or_init(|| Box::new(relay));
+        core.metrics.slow_log.relay.get_or_init(|| Box::new(relay));
     }
 
     #[inline]
@@ -158,23 +155,23 @@ impl SlowCall {
 
 impl ForwardTimer {
     /// Begins to time a transactional call of the connection whose turn runs.
-    pub fn begin(shard: &Shard, is_write: bool, region: RegionId) -> Self {
-        let caller: CallerId = shard.0.metrics.running();
-        let begun: Instant = Self::arrival(shard);
+    pub(crate) fn begin(core: &Core, is_write: bool, region: RegionId) -> Self {
+        let caller: CallerId = core.metrics.running();
+        let begun: Instant = Self::arrival(core);
         let kind = if is_write { CallKind::TxnWrite } else { CallKind::TxnRead };
-        Self { shard: shard.clone(), kind, begun, caller, region }
+        Self { core: core.clone(), kind, begun, caller, region }
     }
 
     /// When the call came that begins now. Within a connection's turn it reads no clock.
-    pub fn arrival(shard: &Shard) -> Instant {
-        let metrics: &Metrics = &shard.0.metrics;
+    pub(crate) fn arrival(core: &Core) -> Instant {
+        let metrics: &Metrics = &core.metrics;
         if metrics.running() == CallerId::default() { now() } else { metrics.arrived() }
     }
 }
 
 impl Drop for ForwardTimer {
     fn drop(&mut self) {
-        let (metrics, took) = (&self.shard.0.metrics, self.begun.elapsed());
+        let (metrics, took) = (&self.core.metrics, self.begun.elapsed());
         if metrics.slow_log.is_slow(took) {
             let waits = Waits::forwarded(self.region).by(self.caller);
             metrics.log_slow(SlowCall { kind: self.kind, count: 1, took, refused: None, waits });

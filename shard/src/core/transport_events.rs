@@ -1,6 +1,6 @@
 //! Handles the events of the core's transport.
 
-use crate::core::{Inner, Shard};
+use crate::core::{Core, Inner};
 use crate::transport::{Event, Transport};
 use pinion_types::{CoreId, RegionId};
 use std::cell::RefCell;
@@ -9,11 +9,12 @@ use std::rc::Weak;
 
 /// The regions that must wake because the liveness of a store has changed.
 #[derive(Default)]
-pub(crate) struct WakeQueue(RefCell<BTreeSet<RegionId>>);
+pub(super) struct WakeQueue(RefCell<BTreeSet<RegionId>>);
 
-impl WakeQueue {
-    pub(crate) fn pop(&self) -> Option<RegionId> {
-        self.0.borrow_mut().pop_first()
+impl Core {
+    /// Takes a region that must wake because the liveness of a store has changed.
+    pub(crate) fn next_to_wake(&self) -> Option<RegionId> {
+        self.wake_queue.0.borrow_mut().pop_first()
     }
 }
 
@@ -24,18 +25,18 @@ impl AsRef<Transport> for Inner {
 }
 
 pub(super) fn handle(core: &Weak<Inner>, event: Event) {
-    let Some(shard) = core.upgrade().map(Shard) else { return };
+    let Some(core) = core.upgrade().map(Core) else { return };
     match event {
-        Event::ForOtherCores(update) => shard.tell_others(move |it| update(&it.0.transport)),
-        Event::ForFirstCore(update) => shard.tell(CoreId(0), |it| update(&it.0.transport)),
+        Event::ForOtherCores(update) => core.tell_others(move |it: &Core| update(&it.transport)),
+        Event::ForFirstCore(update) => core.tell(CoreId(0), |it: &Core| update(&it.transport)),
         Event::MessageLost(region, to) => {
-            if let Some(peer) = shard.peer(region) {
+            if let Some(peer) = core.peer(region) {
                 peer.report_unreachable(to);
             }
         }
         Event::LivenessChanged { store, before, now } => {
-            let woken = shard.peers().into_iter().filter(|it| it.is_woken_by(store, before, now));
-            shard.0.wake_queue.0.borrow_mut().extend(woken.map(|peer| peer.id()));
+            let woken = core.peers().into_iter().filter(|it| it.is_woken_by(store, before, now));
+            core.wake_queue.0.borrow_mut().extend(woken.map(|peer| peer.id()));
         }
     }
 }

@@ -1,16 +1,10 @@
 //! The work that waits for the core's loop. Any part of the core may add to it.
 
-use crate::replica::{Peer, Persist};
+use crate::replica::Peer;
 use pinion_capnp::link::RegionMessage;
-use pinion_engine::log::Ticket;
-use pinion_raft::{Entry, Work};
 use pinion_runtime::{Instant, Notify};
-use std::cell::{Cell, RefCell, RefMut};
-use std::collections::VecDeque;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-
-/// Entries for which the list of a turn keeps its memory.
-const ENTRIES_KEPT: usize = 1024;
 
 /// The input of the next turn, and the loop's clock.
 #[derive(Default)]
@@ -20,9 +14,6 @@ pub(crate) struct Turns {
     /// Messages that came before their peers existed.
     redelivered: RefCell<Vec<RegionMessage>>,
     work: Notify,
-    /// The lists in which each peer returns its work.
-    buffers: RefCell<Work>,
-    entries: RefCell<Vec<Entry>>,
     now: Cell<Instant>,
 }
 
@@ -53,21 +44,6 @@ impl Turns {
         self.queue.borrow_mut().split_off(0)
     }
 
-    pub(crate) fn buffers(&self) -> RefMut<'_, Work> {
-        self.buffers.borrow_mut()
-    }
-
-    /// An empty list for the entries that a turn writes.
-    pub(crate) fn take_entries(&self) -> Vec<Entry> {
-        self.entries.take()
-    }
-
-    pub(crate) fn return_entries(&self, mut entries: Vec<Entry>) {
-        entries.clear();
-        entries.shrink_to(ENTRIES_KEPT);
-        self.entries.replace(entries);
-    }
-
     pub(crate) fn redeliver(&self, message: RegionMessage) {
         self.redelivered.borrow_mut().push(message);
         self.ask_for_turn();
@@ -94,42 +70,5 @@ impl Turns {
     /// The last reading of the clock.
     pub(crate) fn now(&self) -> Instant {
         self.now.get()
-    }
-}
-
-/// Writes that the log has not reported as durable yet, in order.
-#[derive(Default)]
-pub(crate) struct Writes {
-    queue: RefCell<VecDeque<Write>>,
-    added: Notify,
-}
-
-/// Parts of turns that the log writes together.
-struct Write {
-    /// `None` if the parts are durable as soon as the writes before them are.
-    ticket: Option<Ticket>,
-    parts: Vec<(Rc<Peer>, Persist)>,
-}
-
-impl Writes {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.queue.borrow().is_empty()
-    }
-
-    pub(crate) fn push(&self, ticket: Option<Ticket>, parts: Vec<(Rc<Peer>, Persist)>) {
-        self.queue.borrow_mut().push_back(Write { ticket, parts });
-        self.added.notify();
-    }
-
-    /// Waits until the oldest write is durable, and returns its parts. Only one task may wait.
-    pub(crate) async fn next(&self) -> Result<Vec<(Rc<Peer>, Persist)>, pinion_engine::Error> {
-        while self.is_empty() {
-            self.added.wait().await;
-        }
-        let ticket = self.queue.borrow_mut().front_mut().and_then(|write| write.ticket.take());
-        if let Some(ticket) = ticket {
-            ticket.await?;
-        }
-        Ok(self.queue.borrow_mut().pop_front().expect("only this task takes writes away").parts)
     }
 }

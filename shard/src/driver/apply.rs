@@ -8,8 +8,8 @@
 //! leader sends them again later, or sends a snapshot. Applying the waiting entries needs only this
 //! store's disk, so it always goes on.
 
-use crate::core::Shard;
-use crate::core::backlog::Backlog;
+use crate::driver::Driver;
+use crate::driver::backlog::Backlog;
 use crate::replica::{Peer, Slow};
 use pinion_engine::Engine;
 use pinion_raft::Message;
@@ -29,13 +29,13 @@ fn waits_for_compaction(engine: &Engine, peer: &Peer) -> bool {
     !peer.is_leader() && engine.has_too_much_debt(peer.id())
 }
 
-impl Shard {
+impl Driver {
     /// Applies the committed entries of peers, or adds them to the backlog. Queues the peers that
     /// have more work.
     pub(super) fn apply_all(&self, peers: &[Rc<Peer>]) {
-        let backlog = &self.0.backlog;
-        let may_wait = !self.0.shutdown.is_ending() && !self.holds_too_many_entries();
-        let room = self.0.engine.options().log.cache_bytes / 2;
+        let backlog = &self.backlog;
+        let may_wait = !self.core.shutdown().is_ending() && !self.holds_too_many_entries();
+        let room = self.core.engine().options().log.cache_bytes / 2;
         for peer in peers {
             let waits =
                 || peer.put_off_applying().is_some_and(|new| backlog.add(peer.id(), new, room));
@@ -43,7 +43,7 @@ impl Shard {
                 backlog.remove(peer.id());
                 self.apply(peer);
             }
-            self.0.turns.enqueue_if_busy(peer);
+            self.core.turns().enqueue_if_busy(peer);
         }
 
         if backlog.begin_timer() {
@@ -53,17 +53,17 @@ impl Shard {
 
     /// Ends the backlog's periods, for as long as entries wait.
     async fn apply_backlog(self) {
-        let backlog = &self.0.backlog;
+        let backlog = &self.backlog;
         loop {
             pinion_runtime::sleep(Backlog::PERIOD).await;
             backlog.end_period();
             while let Some(regions) = backlog.take_due() {
                 // If the core has stopped, the next start applies the entries from the log.
-                if self.0.shutdown.is_stopping() {
+                if self.core.shutdown().is_stopping() {
                     return;
                 }
-                self.0.turns.read_clock();
-                let peers = regions.into_iter().filter_map(|region| self.peer(region));
+                self.core.turns().read_clock();
+                let peers = regions.into_iter().filter_map(|region| self.core.peer(region));
                 self.apply_each(&peers.collect::<Vec<_>>());
                 pinion_runtime::after_ready_tasks().await;
             }
@@ -84,20 +84,20 @@ impl Shard {
     pub(crate) fn apply(&self, peer: &Rc<Peer>) {
         // An entry must be in the log before it is in the tree, and a core that has failed no
         // longer writes its log.
-        if !peer.takes_turns() || self.has_failed() {
+        if !peer.takes_turns() || self.core.has_failed() {
             return;
         }
         let mut applied = Ok(None);
         while matches!(applied, Ok(None)) && peer.can_apply() {
-            if !self.0.engine.has_room(!peer.is_leader()) {
+            if !self.core.engine().has_room(!peer.is_leader()) {
                 self.apply_later(peer);
                 break;
             }
-            if waits_for_compaction(&self.0.engine, peer) {
+            if waits_for_compaction(self.core.engine(), peer) {
                 self.apply_later(peer);
                 break;
             }
-            applied = peer.apply_queued(APPLY_BYTES_MAX, self.0.turns.now());
+            applied = peer.apply_queued(APPLY_BYTES_MAX, self.core.turns().now());
         }
         match applied {
             Ok(None) => self.after_applying(peer),
@@ -106,49 +106,49 @@ impl Shard {
                     // The new regions need the votes of the followers, which must split first. A
                     // merge waits for all followers.
                     peer.announce_commit();
-                    self.0.turns.enqueue_if_busy(peer);
+                    self.core.turns().enqueue_if_busy(peer);
                 }
-                let (shard, peer) = (self.clone(), peer.clone());
+                let (driver, peer) = (self.clone(), peer.clone());
                 pinion_runtime::spawn(async move {
-                    match shard.apply_slow(&peer, slow).await {
-                        Ok(()) => shard.apply(&peer),
+                    match driver.changes.apply_slow(&peer, slow).await {
+                        Ok(()) => driver.apply(&peer),
                         Err(error) => {
                             // The following entries must not be applied without this one. A core
                             // that stops leaves all of them to the next start.
                             if error.is_damage() {
                                 peer.finish_slow();
                             }
-                            shard.fail_peer(&peer, &error);
+                            driver.core.fail_peer(&peer, &error);
                         }
                     }
                 });
             }
-            Err(error) => self.fail_peer(peer, &error),
+            Err(error) => self.core.fail_peer(peer, &error),
         }
     }
 
     /// Applies the peer's entries when the memtables have room, and compaction has caught up.
     fn apply_later(&self, peer: &Rc<Peer>) {
         if peer.wait_for_room() {
-            self.0.metrics.held_back.set(self.0.metrics.held_back.get() + 1);
-            let (shard, peer) = (self.clone(), peer.clone());
+            self.held_back.update(|times| times + 1);
+            let (driver, peer) = (self.clone(), peer.clone());
             pinion_runtime::spawn(async move {
-                while waits_for_compaction(&shard.0.engine, &peer) {
+                while waits_for_compaction(driver.core.engine(), &peer) {
                     pinion_runtime::sleep(DEBT_LOOK_EVERY).await;
                 }
-                shard.0.engine.wait_for_room(!peer.is_leader()).await;
+                driver.core.engine().wait_for_room(!peer.is_leader()).await;
                 peer.stop_waiting_for_room();
                 // If the core has stopped, the next start applies the entries from the log.
-                if !shard.0.shutdown.is_stopping() {
-                    shard.apply(&peer);
+                if !driver.core.shutdown().is_stopping() {
+                    driver.apply(&peer);
                 }
             });
         }
     }
 
     /// The number of times that committed entries had to wait because the memtables were full.
-    pub fn times_held_back(&self) -> u64 {
-        self.0.metrics.held_back.get()
+    pub(crate) fn times_held_back(&self) -> u64 {
+        self.held_back.get()
     }
 
     /// Whether the region accepts no more entries for now: it has entries to apply, and the log
@@ -157,17 +157,19 @@ impl Shard {
     /// for each of its regions.
     pub(crate) fn is_behind(&self, peer: &Peer, append: &Message) -> bool {
         if !self.holds_too_many_entries() {
-            return peer.has_unapplied() && self.0.engine.log().is_overdue(peer.id());
+            return peer.has_unapplied() && self.core.engine().log().is_overdue(peer.id());
         }
         let is_old = append.entries.last().is_some_and(|last| last.index <= append.commit);
         let applies = |peer: &Rc<Peer>| {
-            peer.takes_turns() && peer.can_apply() && !waits_for_compaction(&self.0.engine, peer)
+            peer.takes_turns()
+                && peer.can_apply()
+                && !waits_for_compaction(self.core.engine(), peer)
         };
-        peer.has_unapplied() || (is_old && self.0.regions.awake().iter().any(applies))
+        peer.has_unapplied() || (is_old && self.core.regions().awake().iter().any(applies))
     }
 
     fn holds_too_many_entries(&self) -> bool {
-        let engine = &self.0.engine;
+        let engine = self.core.engine();
         engine.log().cached_bytes() > ENTRIES_FACTOR * engine.options().log.cache_bytes
     }
 
@@ -175,18 +177,22 @@ impl Shard {
     /// have more work for it.
     fn after_applying(&self, peer: &Rc<Peer>) {
         let has_applied = peer.acknowledge_applied();
-        let engine = &self.0.engine;
+        let engine = self.core.engine();
         engine.log().applied(peer.id(), peer.tree().applied().0);
         if has_applied {
             engine.after_writes();
         }
-        let (now, answered) = (self.0.turns.now(), peer.take_answered());
+        let (now, answered) = (self.core.turns().now(), peer.take_answered());
         if answered > 0 && peer.is_only_voter() {
-            self.0.rounds.gathering.answered(answered, now, engine.log().fastest_write_time());
+            self.proposer.rounds().gathering().answered(
+                answered,
+                now,
+                engine.log().fastest_write_time(),
+            );
         }
-        self.0.turns.enqueue_if_busy(peer);
-        self.0.rounds.note_commits(now);
-        if peer.has_grown(self.0.limits.log_entries_max, self.0.limits.log_bytes_max) {
+        self.core.turns().enqueue_if_busy(peer);
+        self.proposer.rounds().note_commits(now);
+        if peer.has_grown(self.core.limits().log_entries_max, self.core.limits().log_bytes_max) {
             self.compact_if_due(peer);
         }
     }
@@ -196,7 +202,7 @@ impl Shard {
         if !peer.is_leader() || peer.is_leaving() {
             return;
         }
-        let (engine, limits) = (&self.0.engine, &self.0.limits);
+        let (engine, limits) = (self.core.engine(), self.core.limits());
         let due = peer.compaction_due(engine.log(), limits.log_entries_max, limits.log_bytes_max);
         self.compact_log_through(peer, due);
     }

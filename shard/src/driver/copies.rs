@@ -10,7 +10,8 @@
 //! | `Heartbeat` | Check your tables, if your log reaches `index`. |
 //! | `HeartbeatResponse` | They are sound. With `reject`: they are not, or ask again. |
 
-use crate::core::Shard;
+use crate::core::Core;
+use crate::driver::Driver;
 use crate::replica::Peer;
 use crate::replica::storage::{kind_byte, raft_entry};
 use pinion_capnp::link::RegionMessage;
@@ -29,39 +30,40 @@ const ANSWER_ENTRIES_MAX: u64 = 2048;
 const CHECK_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).expect("it is not 0");
 
 /// Asks the other members for the entries from `index` on.
-pub(crate) fn ask_for_entries(shard: &Shard, peer: &Peer, index: LogIndex) {
+pub(crate) fn ask_for_entries(driver: &Driver, peer: &Peer, index: LogIndex) {
     for member in others(peer) {
-        send(shard, peer, member.store, message(MessageKind::AppendResponse, index));
+        send(driver, peer, member.store, message(MessageKind::AppendResponse, index));
     }
 }
 
 /// Asks the other voters whether they have all that this peer has applied, in sound tables.
-pub(crate) fn ask_for_checks(shard: &Shard, peer: &Peer) {
+pub(crate) fn ask_for_checks(driver: &Driver, peer: &Peer) {
     for voter in others(peer).into_iter().filter(|member| member.role != PeerRole::Learner) {
-        send(shard, peer, voter.store, message(MessageKind::Heartbeat, peer.applied().0));
+        send(driver, peer, voter.store, message(MessageKind::Heartbeat, peer.applied().0));
     }
 }
 
-pub(super) fn receive(shard: &Shard, peer: &Rc<Peer>, received: RegionMessage) {
-    let (from, index, copies) = (received.from, received.message.index, shard.0.repair.copies());
+pub(super) fn receive(driver: &Driver, peer: &Rc<Peer>, received: RegionMessage) {
+    let (from, index, copies) =
+        (received.from, received.message.index, driver.core.repair().copies());
     if peer.is_silent() || !others(peer).iter().any(|it| (it.id, it.store) == (from.id, from.store))
     {
         return;
     }
-    let (shard, peer) = (shard.clone(), peer.clone());
+    let (driver, peer) = (driver.clone(), peer.clone());
     match received.message.kind {
         MessageKind::AppendResponse if index > LogIndex(0) => {
             let Some(permit) = copies.begin_read() else { return };
             pinion_runtime::spawn(async move {
-                if let Some(answer) = read_entries(&shard, &peer, index).await {
-                    send(&shard, &peer, from.store, answer);
+                if let Some(answer) = read_entries(&driver.core, &peer, index).await {
+                    send(&driver, &peer, from.store, answer);
                 }
                 drop(permit);
             });
         }
         MessageKind::Append if peer.is_lacking() => {
-            if let Some(next) = restore_entries(&shard, &peer, received.message) {
-                send(&shard, &peer, from.store, message(MessageKind::AppendResponse, next));
+            if let Some(next) = restore_entries(&driver.core, &peer, received.message) {
+                send(&driver, &peer, from.store, message(MessageKind::AppendResponse, next));
             }
         }
         MessageKind::Heartbeat => {
@@ -69,12 +71,12 @@ pub(super) fn receive(shard: &Shard, peer: &Rc<Peer>, received: RegionMessage) {
                 move |reject| Message { reject, ..message(MessageKind::HeartbeatResponse, index) };
             let is_unsound = peer.is_doubted() || peer.tree().is_damaged();
             if is_unsound || peer.last_entry().1 < index || !copies.begin_check(peer.id()) {
-                return send(&shard, &peer, from.store, answer(true));
+                return send(&driver, &peer, from.store, answer(true));
             }
             spawn_in(Lane::Throughput, async move {
-                let is_sound = has_sound_tables(&shard, &peer).await;
-                shard.0.repair.copies().end_check(peer.id());
-                send(&shard, &peer, from.store, answer(!is_sound));
+                let is_sound = has_sound_tables(&driver.core, &peer).await;
+                driver.core.repair().copies().end_check(peer.id());
+                send(&driver, &peer, from.store, answer(!is_sound));
             });
         }
         MessageKind::HeartbeatResponse => {
@@ -85,8 +87,8 @@ pub(super) fn receive(shard: &Shard, peer: &Rc<Peer>, received: RegionMessage) {
 }
 
 /// The first sound entries from `low` on, if the log still has them.
-async fn read_entries(shard: &Shard, peer: &Peer, low: LogIndex) -> Option<Message> {
-    let (log, id) = (shard.engine().log(), peer.id());
+async fn read_entries(core: &Core, peer: &Peer, low: LogIndex) -> Option<Message> {
+    let (log, id) = (core.engine().log(), peer.id());
     let end = (low.0 + ANSWER_ENTRIES_MAX).min(log.last_index(id).next().0);
     let low = (low.0..end).map(LogIndex).find(|it| log.first_lost(id, *it) != Some(*it))?;
     // Later entries may be replaced and committed during the read.
@@ -99,8 +101,8 @@ async fn read_entries(shard: &Shard, peer: &Peer, low: LogIndex) -> Option<Messa
 }
 
 /// Takes the entries that the log lacks. If there were any, returns the next one to ask for.
-fn restore_entries(shard: &Shard, peer: &Peer, answer: Message) -> Option<LogIndex> {
-    let (log, mut last) = (shard.engine().log(), None);
+fn restore_entries(core: &Core, peer: &Peer, answer: Message) -> Option<LogIndex> {
+    let (log, mut last) = (core.engine().log(), None);
     for Entry { index, term, kind, data } in answer.entries {
         let entry = LogEntry { index, term, kind: kind_byte(kind), payload: data };
         if log.restore_entry(peer.id(), entry, answer.commit) {
@@ -110,9 +112,9 @@ fn restore_entries(shard: &Shard, peer: &Peer, answer: Message) -> Option<LogInd
     log.first_lost(peer.id(), last?)
 }
 
-async fn has_sound_tables(shard: &Shard, peer: &Peer) -> bool {
-    let Some(mut files) = TableScrub::files(shard.engine(), peer.id()) else { return false };
-    while let Some(mut table) = TableScrub::first(shard.engine(), peer.id(), &files) {
+async fn has_sound_tables(core: &Core, peer: &Peer) -> bool {
+    let Some(mut files) = TableScrub::files(core.engine(), peer.id()) else { return false };
+    while let Some(mut table) = TableScrub::first(core.engine(), peer.id(), &files) {
         match table.run(CHECK_RATE).await {
             // A compaction has read the table that it takes away.
             Scrubbed::Whole | Scrubbed::Interrupted => files.start = table.file + 1,
@@ -123,7 +125,7 @@ async fn has_sound_tables(shard: &Shard, peer: &Peer) -> bool {
             Scrubbed::KnownDamaged => return false,
         }
     }
-    !peer.is_gone() && !shard.0.shutdown.is_ending()
+    !peer.is_gone() && !core.shutdown().is_ending()
 }
 
 fn others(peer: &Peer) -> Vec<pinion_types::Peer> {
@@ -134,14 +136,14 @@ fn message(kind: MessageKind, index: LogIndex) -> Message {
     Message { kind, index, ..Message::default() }
 }
 
-fn send(shard: &Shard, peer: &Peer, store: StoreId, message: Message) {
-    shard.send_message(RegionMessage {
+fn send(driver: &Driver, peer: &Peer, store: StoreId, message: Message) {
+    driver.cluster.send_message(RegionMessage {
         region: peer.id(),
         epoch: peer.region().epoch,
         from: peer.peer(),
         to: pinion_types::Peer { id: PeerId(0), store, ..Default::default() },
         start: peer.region().start.clone(),
-        from_core: shard.core(),
+        from_core: driver.core.id(),
         message: Message { from: peer.peer().id, ..message },
         ..RegionMessage::default()
     });

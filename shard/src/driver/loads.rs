@@ -4,7 +4,7 @@
 //! Applied entries are read in pieces and sent at once, past the cache. All regions of a core share
 //! one window of pieces, so a store that comes back costs the same memory with any number of them.
 
-use crate::core::Shard;
+use crate::driver::Driver;
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
 use crate::replica::Peer;
@@ -23,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// How long no entries are loaded while damaged ones are removed from the log.
 const COMPACTION_WAIT: Duration = Duration::from_secs(1);
 
-impl Shard {
+impl Driver {
     /// Starts to load the entries that a peer's Raft node needs. Does nothing if a task loads them
     /// already; Raft asks again at every turn. After each piece the node can send it at once,
     /// before newer entries push it out of memory.
@@ -31,22 +31,22 @@ impl Shard {
         if !peer.begins_loading() {
             return;
         }
-        let (shard, peer) = (self.clone(), peer.clone());
+        let (driver, peer) = (self.clone(), peer.clone());
         pinion_runtime::spawn(async move {
-            let log = shard.engine().log();
+            let log = driver.core.engine().log();
             let mut after = LogIndex(0);
             while let Some((low, high)) = peer.wanted_entries(after).filter(|_| !peer.is_gone()) {
-                let loaded = load_piece(&shard, &peer, low, high).await;
+                let loaded = load_piece(&driver, &peer, low, high).await;
                 // If the entries were compacted in the meantime, Raft finds out when it asks again.
                 let is_moot = peer.is_gone()
                     || low < log.first_retained(peer.id())
                     || high > log.last_index(peer.id()).next();
                 if let (Err(error), false) = (loaded, is_moot) {
-                    shard.fail_load(&peer, low, &error).await;
+                    driver.fail_load(&peer, low, &error).await;
                     break;
                 }
                 peer.entries_loaded();
-                shard.enqueue(&peer);
+                driver.core.enqueue(&peer);
                 after = low;
             }
             peer.ends_loading();
@@ -55,41 +55,42 @@ impl Shard {
 
     /// Handles an error that came when entries from `low` on were loaded.
     async fn fail_load(&self, peer: &Rc<Peer>, low: LogIndex, error: &ShardError) {
-        let (log, applied) = (self.engine().log(), peer.applied());
+        let (log, applied) = (self.core.engine().log(), peer.applied());
         if low < log.first_index(peer.id()) {
             log::warn!("region {}: a member gets a snapshot instead: {error}", peer.id());
             log.give_up_retained(peer.id(), log.first_index(peer.id()).previous());
             return peer.entries_loaded();
         }
         if !error.is_damage() || low > applied.0 {
-            return self.fail_peer(peer, error);
+            return self.core.fail_peer(peer, error);
         }
         // The tree has what the entries wrote. `repair::damage` takes them out of the log.
         log::error!("region {}: a member gets a snapshot instead: {error}", peer.id());
         pinion_runtime::sleep(COMPACTION_WAIT).await;
         if !peer.is_gone() {
             peer.entries_loaded();
-            self.enqueue(peer);
+            self.core.enqueue(peer);
         }
     }
 }
 
 /// Reads a piece of the entries in `[low, high)`, and sends it if they are applied.
 async fn load_piece(
-    shard: &Shard,
+    driver: &Driver,
     peer: &Rc<Peer>,
     low: LogIndex,
     high: LogIndex,
 ) -> Result<(), ShardError> {
-    let (log, id, patience) = (shard.engine().log(), peer.id(), shard.engine().patience());
+    let (log, id, patience) =
+        (driver.core.engine().log(), peer.id(), driver.core.engine().patience());
     let what = format_args!("region {id}: reading its log");
-    let is_over = || peer.is_gone() || shard.0.shutdown.is_ending();
+    let is_over = || peer.is_gone() || driver.core.shutdown().is_ending();
     if low > peer.applied().0 || !peer.is_leader() {
         let load = async || log.load(id, low, high, LOAD_BYTES_MAX).await;
         patience.wait_for(what, is_over, load).await?;
         return Ok(());
     }
-    let place = shard.0.catch_up.place().await;
+    let place = driver.cluster.catch_up().place().await;
     if peer.members_at(low).is_empty() {
         return Ok(());
     }
@@ -105,10 +106,10 @@ async fn load_piece(
         log.give_up_retained(id, merge.index);
         return Ok(());
     }
-    shard.0.catch_up.entries_sent.update(|count| count + compacted.len() as u64);
+    driver.cluster.catch_up().count_sent(compacted.len());
     let members = peer.members_at(low);
     peer.send_entries(entries);
-    let within = shard.0.limits.raft.promise();
+    let within = driver.core.limits().raft.promise();
     pinion_runtime::spawn(await_answers(peer.clone(), members, low, within, place));
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Compactions that keep the core's log within its bound.
 
-use crate::core::Shard;
+use crate::driver::Driver;
 use crate::replica::{Peer, Proposal};
 use pinion_types::{LogIndex, Term};
 use std::rc::Rc;
@@ -10,12 +10,12 @@ use std::time::Duration;
 /// again.
 const LOG_BOUND_WAIT: Duration = Duration::from_millis(20);
 
-impl Shard {
+impl Driver {
     pub(crate) fn compact_log_through(&self, peer: &Rc<Peer>, due: Option<(LogIndex, Term)>) {
         if let Some((index, term)) = due {
             // The loop does not wait for the outcome.
             drop(peer.propose(Proposal::Compact(index, term)));
-            self.enqueue(peer);
+            self.core.enqueue(peer);
         }
     }
 
@@ -25,7 +25,7 @@ impl Shard {
     /// when the engine closes.
     pub(crate) async fn keep_log_in_bound(self) {
         loop {
-            let regions = self.0.engine.logs_past_bound().await;
+            let regions = self.core.engine().logs_past_bound().await;
             if regions.is_empty() {
                 return;
             }
@@ -33,13 +33,13 @@ impl Shard {
             // While a split or a merge is applied, the log may have newer metadata than the peer.
             let is_here =
                 |peer: &Rc<Peer>| !peer.is_silent() && !peer.is_installing() && !peer.is_applying();
-            for peer in regions.into_iter().filter_map(|id| self.peer(id)).filter(is_here) {
-                let log = self.0.engine.log();
+            for peer in regions.into_iter().filter_map(|id| self.core.peer(id)).filter(is_here) {
+                let log = self.core.engine().log();
                 let due = peer.compaction_past_bound(log, log.excess_bytes());
                 match due {
                     // A doubted peer may wait for long, and proposes nothing.
                     Some((index, term)) if !peer.is_leader() || peer.is_mute() => {
-                        self.compact_here(&peer, index, term);
+                        self.changes.compact_here(&peer, index, term);
                     }
                     due => self.compact_log_through(&peer, due),
                 }

@@ -10,7 +10,7 @@
 
 use crate::cluster::message_checks::may_be_member;
 use crate::cluster::stale_peer::{answer_for_merged, is_inquiry};
-use crate::core::Shard;
+use crate::driver::Driver;
 use crate::replica::{Peer, Sender, is_initial};
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::MessageKind;
@@ -22,20 +22,21 @@ use std::rc::Rc;
 /// have got theirs. Its sender tries again.
 const UNINITIALIZED_MAX: usize = 1024;
 
-impl Shard {
+impl Driver {
     /// Takes messages of another store. Passes those for other cores on.
     pub(crate) fn receive_messages(&self, mut messages: Vec<RegionMessage>) {
-        messages.retain(|message| self.is_credible(message));
+        messages.retain(|message| self.cluster.is_credible(message));
         let mut elsewhere: SmallMap<CoreId, Vec<RegionMessage>> = SmallMap::new();
-        for message in messages.extract_if(.., |it| self.core_of(it.region) != self.0.core) {
-            elsewhere.entry(self.core_of(message.region)).or_default().push(message);
+        for message in messages.extract_if(.., |it| self.core.core_of(it.region) != self.core.id())
+        {
+            elsewhere.entry(self.core.core_of(message.region)).or_default().push(message);
         }
         self.receive_messages_here(messages);
         for (core, mut messages) in elsewhere {
-            let passing = self.0.transport.relay().admit(core, &mut messages);
+            let passing = self.core.transport().relay().admit(core, &mut messages);
             // If the core's mailbox is full the messages are lost, as they may be in a network.
-            self.try_tell(core, move |shard| {
-                shard.receive_messages_here(messages);
+            self.core.try_tell(core, move |driver: &Driver| {
+                driver.receive_messages_here(messages);
                 drop(passing);
             });
         }
@@ -46,12 +47,12 @@ impl Shard {
         if messages.is_empty() {
             return;
         }
-        self.0.turns.read_clock();
+        self.core.turns().read_clock();
         let mut committing = Vec::with_capacity(messages.len());
         let mut messages = messages.into_iter();
         while let Some(message) = messages.next() {
             if let Some(next) = messages.as_slice().first() {
-                self.0.regions.prefetch(next.region);
+                self.core.regions().prefetch(next.region);
             }
             self.receive_message(message, &mut committing);
         }
@@ -62,18 +63,20 @@ impl Shard {
     /// Takes a message for a region of this core. Adds a leader to `committing` if the message may
     /// have committed entries.
     fn receive_message(&self, message: RegionMessage, committing: &mut Vec<Rc<Peer>>) {
-        if message.to.store != self.0.store || self.0.shutdown.is_stopping() {
+        if message.to.store != self.core.store() || self.core.shutdown().is_stopping() {
             return;
         }
-        let Some(peer) = self.peer(message.region) else { return self.receive_for_nobody(message) };
+        let Some(peer) = self.core.peer(message.region) else {
+            return self.receive_for_nobody(message);
+        };
         if is_inquiry(&message) {
             return match message.message.kind {
-                MessageKind::PreVote => self.answer_inquiry(&peer, &message),
+                MessageKind::PreVote => self.cluster.answer_inquiry(&peer, &message),
                 _ => super::copies::receive(self, &peer, message),
             };
         }
         if peer.is_silent() {
-            return self.0.regions.departures.keep(message);
+            return self.changes.departures().keep(message);
         }
         let (own, conf_ver) = (peer.peer().id, peer.region().epoch.conf_ver);
         // Nobody removes the only voter without its vote. A leader applies its removal itself, or
@@ -86,13 +89,13 @@ impl Shard {
             // This store has a later peer of the region by now. The present one was removed and has
             // not heard of it.
             if message.to.id > own && message.epoch.conf_ver > conf_ver && may_be_removed() {
-                self.destroy(&peer);
+                self.changes.destroy(&peer);
             }
             return;
         }
         if message.gone {
             if may_be_removed() && (message.epoch.conf_ver > conf_ver || !peer.has_member(own)) {
-                self.destroy(&peer);
+                self.changes.destroy(&peer);
             }
             return;
         }
@@ -100,7 +103,7 @@ impl Shard {
             && message.epoch.conf_ver < conf_ver
             && !peer.has_member(message.from.id);
         if is_removed {
-            return self.tell_removed(&peer, message.from);
+            return self.cluster.tell_removed(&peer, message.from);
         }
         if !may_be_member(&peer, &message) {
             return log::debug!(
@@ -112,7 +115,7 @@ impl Shard {
         if !message.message.entries.is_empty() && self.is_behind(&peer, &message.message) {
             return;
         }
-        if self.0.shutdown.is_ending() && message.message.kind == MessageKind::TimeoutNow {
+        if self.core.shutdown().is_ending() && message.message.kind == MessageKind::TimeoutNow {
             // The sender does not know yet that this store stops, and wants it to lead.
             return;
         }
@@ -123,17 +126,17 @@ impl Shard {
             peer: message.from,
             core: message.from_core,
             conf_ver: message.epoch.conf_ver,
-            heard: self.0.turns.now(),
+            heard: self.core.turns().now(),
         };
         let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
         if message.message.kind == MessageKind::Heartbeat {
-            self.0.catch_up.hear(self, &peer, &message.message);
+            self.cluster.catch_up().hear(&self.core, &peer, &message.message);
         }
         peer.step(from, message.message);
         // Raft may also have asked its storage for entries or for a snapshot.
         match peer.has_work() || peer.waits_for_storage() {
             true if may_commit => committing.push(peer),
-            true => self.0.turns.enqueue(&peer),
+            true => self.core.turns().enqueue(&peer),
             false => {}
         }
     }
@@ -142,39 +145,40 @@ impl Shard {
     fn receive_for_nobody(&self, message: RegionMessage) {
         let (region, to) = (message.region, message.to.id);
         if is_inquiry(&message) {
-            return answer_for_merged(self, &message);
+            return answer_for_merged(&self.cluster, &message);
         }
-        if message.gone || self.0.regions.is_buried(region, to) {
+        if message.gone || self.core.regions().is_buried(region, to) {
             return;
         }
         // The message may have been sent by an outdated route, or another core may not have
         // reported yet that it has the region.
-        if !self.knows_all_regions() || self.core_of(region) != self.0.core {
+        if !self.core.knows_all_regions() || self.core.core_of(region) != self.core.id() {
             return;
         }
         if !is_initial(&message.message) {
             // Its sender leads. If the store had this peer and has forgotten it, the leader must
             // replace it.
-            if !self.0.regions.is_in_transition(region) {
-                self.0.repair.doubts().note_missing(to);
+            if !self.core.regions().is_in_transition(region) {
+                self.core.repair().doubts().note_missing(to);
             }
             return;
         }
-        if self.0.regions.has_keys_of(region, &message.start, &message.end) {
-            return self.0.regions.keep_early_request(message);
+        if self.core.regions().has_keys_of(region, &message.start, &message.end) {
+            return self.core.regions().keep_early_request(message);
         }
-        let waiting = self.0.regions.awake().iter().filter(|peer| peer.is_uninitialized()).count();
-        if waiting + self.0.regions.transitions() >= UNINITIALIZED_MAX {
+        let waiting =
+            self.core.regions().awake().iter().filter(|peer| peer.is_uninitialized()).count();
+        if waiting + self.core.regions().transitions() >= UNINITIALIZED_MAX {
             return log::debug!("region {region} gets no peer yet: {waiting} wait for snapshots");
         }
-        if !self.0.regions.begin_transition(region) {
-            return self.0.regions.keep_early_request(message);
+        if !self.core.regions().begin_transition(region) {
+            return self.core.regions().keep_early_request(message);
         }
-        let shard = self.clone();
+        let driver = self.clone();
         pinion_runtime::spawn(async move {
-            match shard.create_uninitialized(region, to, message.epoch).await {
-                Ok(()) => shard.receive_messages_here(vec![message]),
-                Err(error) => shard.fail(&error),
+            match driver.changes.create_uninitialized(region, to, message.epoch).await {
+                Ok(()) => driver.receive_messages_here(vec![message]),
+                Err(error) => driver.core.fail(&error),
             }
         });
     }

@@ -1,27 +1,29 @@
 //! Handing a received snapshot to Raft, and going on from it if Raft accepts it.
 
-use crate::core::Shard;
+use crate::driver::Driver;
 use crate::error::ShardError;
 use crate::replica::{Peer, Persist};
 use pinion_capnp::link::SnapshotKey;
 use pinion_types::Refusal;
 use std::rc::Rc;
 
-impl Shard {
+impl Driver {
     /// Another store has sent all files.
     pub(crate) async fn snapshot_is_whole(&self, key: SnapshotKey) -> Result<(), Refusal> {
-        self.on_core_of(key.region, async move |shard| shard.is_whole(key).await).await
+        self.core
+            .on_core_of(key.region, async move |driver: Driver| driver.is_whole(key).await)
+            .await
     }
 
     async fn is_whole(&self, key: SnapshotKey) -> Result<(), Refusal> {
-        let mut files = self.0.snapshots.take_files(key)?;
+        let mut files = self.changes.snapshots().take_files(key)?;
         let finished = files.finish().await;
-        self.0.snapshots.put_back(key, files, finished.is_ok());
+        self.changes.snapshots().put_back(key, files, finished.is_ok());
         finished.map_err(|error| ShardError::from(error).refusal())?;
-        if let Some(message) = self.0.snapshots.message_of(key) {
+        if let Some(message) = self.changes.snapshots().message_of(key) {
             self.receive_messages_here(vec![message]);
             // A snapshot that Raft does not accept is of no use.
-            self.0.snapshots.forget(key, &self.0.regions);
+            self.changes.snapshots().forget(key, self.core.regions());
         }
         Ok(())
     }
@@ -30,19 +32,19 @@ impl Shard {
     /// the peer goes on.
     pub(crate) fn install_snapshot(&self, peer: &Rc<Peer>, persist: Persist) {
         peer.begin_installing();
-        let (shard, peer) = (self.clone(), peer.clone());
+        let (driver, peer) = (self.clone(), peer.clone());
         pinion_runtime::spawn(async move {
-            match shard.install(&peer, &persist).await {
+            match driver.changes.install(&peer, &persist).await {
                 // The peer was removed in the meantime. Its deletion waits for this.
                 Ok(()) if peer.is_gone() => peer.finish_installing(),
                 Ok(()) => {
                     peer.finish_installing();
-                    shard.0.engine.log().wait_for_place().await;
-                    shard.persist(vec![(peer.clone(), persist)], &[]);
-                    shard.apply(&peer);
-                    shard.enqueue(&peer);
+                    driver.core.engine().log().wait_for_place().await;
+                    driver.persist(vec![(peer.clone(), persist)], &[]);
+                    driver.apply(&peer);
+                    driver.core.enqueue(&peer);
                 }
-                Err(error) => shard.fail(&error),
+                Err(error) => driver.core.fail(&error),
             }
         });
     }

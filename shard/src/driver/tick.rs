@@ -1,6 +1,7 @@
 //! The clock of the core's Raft nodes.
 
-use crate::core::Shard;
+use crate::core::Core;
+use crate::driver::Driver;
 use crate::replica::Peer;
 use pinion_capnp::link::Liveness;
 use pinion_types::{CoreId, StoreId};
@@ -13,16 +14,17 @@ const INQUIRE_ELECTIONS: u32 = 5;
 /// few: the last region waits long for a leader. Too many: the elections fill the links.
 const WOKEN_PER_TICK: usize = 256;
 
-impl Shard {
+impl Driver {
     /// Ticks the peers that are awake, and sends the store's signs of life.
-    pub(crate) async fn tick(self) {
+    /// `on_tick` runs before the peers get each tick.
+    pub(crate) async fn tick(self, on_tick: impl Fn()) {
         // After a start all peers are awake. They begin to tick at the rate at which peers wake.
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
-            pinion_runtime::pause(self.0.limits.raft.tick).await;
-            self.0.invariants.step(&self);
-            self.0.budgets.memory.tick(&self);
+            pinion_runtime::pause(self.core.limits().raft.tick).await;
+            self.invariants.step(&self.core);
+            on_tick();
             let signs = self.tick_transport();
-            let awake = self.0.regions.awake();
+            let awake = self.core.regions().awake();
             for (done, peer) in awake.iter().take(ticked_max).enumerate() {
                 if let Some(next) = awake.get(done + 1) {
                     pinion_runtime::prefetch_all(&**next);
@@ -31,7 +33,7 @@ impl Shard {
             }
             // The turn that sends the heartbeats is queued first, so both share a frame.
             for (store, liveness) in signs {
-                if let Some(link) = self.0.transport.link(store) {
+                if let Some(link) = self.core.transport().link(store) {
                     link.send_liveness(liveness);
                 }
             }
@@ -40,26 +42,29 @@ impl Shard {
 
     /// Returns the heartbeats that this core must send to other stores.
     fn tick_transport(&self) -> Vec<(StoreId, Liveness)> {
-        let timeout = self.0.limits.raft.election_ticks;
-        let is_due = self.0.transport.tick(timeout);
-        let woken = std::iter::from_fn(|| self.0.wake_queue.pop()).take(WOKEN_PER_TICK);
-        woken.filter_map(|region| self.peer(region)).for_each(|peer| self.enqueue(&peer));
-        match self.core() {
-            _ if !is_due || self.has_failed() => {}
-            CoreId(0) => return self.0.transport.heartbeats(self.other_cores(), timeout),
-            own => self.try_tell(CoreId(0), move |shard| shard.0.transport.note_running(own)),
+        let timeout = self.core.limits().raft.election_ticks;
+        let is_due = self.core.transport().tick(timeout);
+        let woken = std::iter::from_fn(|| self.core.next_to_wake()).take(WOKEN_PER_TICK);
+        woken.filter_map(|region| self.core.peer(region)).for_each(|peer| self.core.enqueue(&peer));
+        match self.core.id() {
+            _ if !is_due || self.core.has_failed() => {}
+            CoreId(0) => return self.core.transport().heartbeats(self.core.other_cores(), timeout),
+            own => {
+                self.core
+                    .try_tell(CoreId(0), move |core: &Core| core.transport().note_running(own));
+            }
         }
         Vec::new()
     }
 
     fn tick_peer(&self, peer: &Rc<Peer>) {
-        let election_ticks = self.0.limits.raft.election_ticks;
-        if peer.takes_turns() && !self.has_failed() {
+        let election_ticks = self.core.limits().raft.election_ticks;
+        if peer.takes_turns() && !self.core.has_failed() {
             // A follower may have caught up since the last entry was applied.
             self.compact_if_due(peer);
             // Other leaders do that with their heartbeats.
             if peer.is_alone() {
-                self.0.catch_up.review(self, peer);
+                self.cluster.catch_up().review(&self.core, peer);
             }
         }
         peer.release_buffers();
@@ -71,8 +76,8 @@ impl Shard {
         peer.tick();
         let election_ticks = u32::try_from(election_ticks).unwrap_or(u32::MAX);
         if peer.is_forgotten(election_ticks.saturating_mul(INQUIRE_ELECTIONS)) {
-            self.inquire(peer);
+            self.cluster.inquire(peer);
         }
-        self.0.turns.enqueue_if_busy(peer);
+        self.core.turns().enqueue_if_busy(peer);
     }
 }

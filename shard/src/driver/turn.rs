@@ -1,6 +1,6 @@
 //! The loop of a core. It turns calls into durable, applied entries.
 //!
-//! One turn of [`Shard::run`] collects what all regions have to write and gives it to the log in
+//! One turn of [`Driver::run`] collects what all regions have to write and gives it to the log in
 //! one group, which needs one sync. When the group is durable, the regions commit, apply and
 //! answer. The next turn collects while the group is being written. So commands that arrive in the
 //! meantime share an entry, and regions share a write.
@@ -8,7 +8,7 @@
 //! Rules: the loop waits only for its signal, between two turns. A region without work costs
 //! nothing. No caller gets an answer before its entry is applied.
 
-use crate::core::Shard;
+use crate::driver::Driver;
 use crate::driver::appends::in_appends;
 use crate::replica::{Peer, Persist, Round};
 use pinion_engine::log::Durability;
@@ -16,51 +16,51 @@ use pinion_raft::{Entry, Message, MessageKind};
 use std::rc::Rc;
 
 /// Begins a turn for each round of commands, until the core stops or fails.
-pub(crate) async fn run_rounds(shard: Shard) {
-    let (rounds, log) = (&shard.0.rounds, shard.0.engine.log());
-    while !shard.has_failed() {
+pub(crate) async fn run_rounds(driver: Driver) {
+    let (rounds, log) = (driver.proposer.rounds(), driver.core.engine().log());
+    while !driver.core.has_failed() {
         rounds.until_due().await;
         // While the log cannot write, commands that arrive can still share entries.
         log.wait_for_place().await;
-        rounds.gathering.wait().await;
-        let round = rounds.begin(shard.0.turns.read_clock(), |peer| {
+        rounds.gathering().wait().await;
+        let round = rounds.begin(driver.core.turns().read_clock(), |peer| {
             peer.wake();
-            shard.0.turns.add(peer);
+            driver.core.turns().add(peer);
         });
         match log.takes_records() {
-            true => shard.turn(&round),
-            false => shard.0.turns.ask_for_turn(),
+            true => driver.turn(&round),
+            false => driver.core.turns().ask_for_turn(),
         }
     }
 }
 
-impl Shard {
+impl Driver {
     /// Runs turns until the core stops or fails.
     pub(crate) async fn run(self) {
-        while !self.has_failed() {
-            self.0.turns.until_asked().await;
-            self.receive_messages(self.0.turns.take_redelivered());
-            self.0.engine.log().wait_for_place().await;
-            self.turn(&Round::new(self.0.turns.read_clock()));
+        while !self.core.has_failed() {
+            self.core.turns().until_asked().await;
+            self.receive_messages(self.core.turns().take_redelivered());
+            self.core.engine().log().wait_for_place().await;
+            self.turn(&Round::new(self.core.turns().read_clock()));
         }
     }
 
     /// Runs one turn: the queued peers propose their commands, and do their work.
     fn turn(&self, round: &Rc<Round>) {
-        let queue = self.0.turns.take_queue();
+        let queue = self.core.turns().take_queue();
         for peer in &queue {
             peer.dequeued();
         }
         self.work_on(&queue, |peer| peer.collect(round));
-        self.0.invariants.step(self);
+        self.invariants.step(&self.core);
     }
 
     /// Applies what peers have committed, between two turns. New proposals wait for the next turn,
     /// which collects more of them. If the log has no room, all of it waits.
     pub(super) fn advance(&self, peers: &[Rc<Peer>]) {
-        match self.0.engine.log().takes_records() {
+        match self.core.engine().log().takes_records() {
             true => self.work_on(peers, |_| {}),
-            false => peers.iter().for_each(|peer| self.0.turns.enqueue(peer)),
+            false => peers.iter().for_each(|peer| self.core.turns().enqueue(peer)),
         }
     }
 
@@ -68,8 +68,11 @@ impl Shard {
     /// have committed. The order matters: a tree must not have entries that the log was not given,
     /// because the records of its flushes follow them in the log.
     fn work_on(&self, peers: &[Rc<Peer>], prepare: impl Fn(&Peer)) {
-        debug_assert!(self.0.engine.log().takes_records(), "peers work only if the log has room");
-        let (mut parts, mut entries) = (Vec::new(), self.0.turns.take_entries());
+        debug_assert!(
+            self.core.engine().log().takes_records(),
+            "peers work only if the log has room"
+        );
+        let (mut parts, mut entries) = (Vec::new(), self.buffers.take_entries());
         for (done, peer) in peers.iter().enumerate().filter(|(_, peer)| peer.takes_turns()) {
             if let Some(next) = peers.get(done + 1) {
                 pinion_runtime::prefetch_all(&**next);
@@ -87,24 +90,24 @@ impl Shard {
             }
         }
         self.persist(parts, &entries);
-        self.0.turns.return_entries(entries);
+        self.buffers.return_entries(entries);
         self.apply_all(peers);
     }
 
     /// Takes from a peer what it has to write, and sends its messages. Starts to load the entries
     /// that its Raft node lacks.
     fn take_from(&self, peer: &Rc<Peer>, entries: &mut Vec<Entry>) -> Option<Persist> {
-        let mut work = self.0.turns.buffers();
+        let mut work = self.buffers.work();
         let persist = peer.take_work(&mut work, entries);
         // The log of a core that has failed may lack the committed entries.
-        if let Some(commit) = work.commit.filter(|_| !self.has_failed()) {
-            self.0.engine.log().note_commit(peer.id(), commit);
+        if let Some(commit) = work.commit.filter(|_| !self.core.has_failed()) {
+            self.core.engine().log().note_commit(peer.id(), commit);
         }
         self.send_to_peers(peer, &mut work.messages);
         if peer.waits_for_storage() {
             self.load_entries(peer);
             if peer.snapshots().begin() {
-                self.make_snapshot(peer);
+                self.changes.make_snapshot(peer);
             }
         }
         persist
@@ -113,17 +116,20 @@ impl Shard {
     /// Sends a peer's messages to the other members. Messages without an address are reported to
     /// Raft as lost.
     fn send_to_peers(&self, peer: &Rc<Peer>, messages: &mut Vec<Message>) {
-        if messages.is_empty() || peer.is_mute() || self.0.transport.reachability().is_withdrawn() {
+        if messages.is_empty()
+            || peer.is_mute()
+            || self.core.transport().reachability().is_withdrawn()
+        {
             return messages.clear();
         }
         for message in messages.drain(..) {
             let to = message.to;
             if message.kind == MessageKind::Snapshot {
-                self.send_snapshot(peer, message);
+                self.changes.send_snapshot(peer, message);
                 continue;
             }
-            match self.addressed(peer, message) {
-                Some(message) => self.send_message(message),
+            match self.cluster.addressed(peer, message) {
+                Some(message) => self.cluster.send_message(message),
                 None => peer.report_unreachable(to),
             }
         }
@@ -133,7 +139,7 @@ impl Shard {
     /// the peers go on. A core that has failed writes nothing more, since earlier records may be
     /// missing.
     pub(crate) fn persist(&self, parts: Vec<(Rc<Peer>, Persist)>, entries: &[Entry]) {
-        if parts.is_empty() || self.has_failed() {
+        if parts.is_empty() || self.core.has_failed() {
             return;
         }
         let mut records = Vec::with_capacity(parts.len() + entries.len());
@@ -144,10 +150,10 @@ impl Shard {
         let durability = if must_sync { Durability::Sync } else { Durability::Buffered };
         let mut ticket = None;
         let mut refused = None;
-        let bytes_max = self.0.engine.log().append_bytes_max();
+        let bytes_max = self.core.engine().log().append_bytes_max();
         let appends = if records.is_empty() { Vec::new() } else { in_appends(records, bytes_max) };
         for append in appends {
-            let mut part = self.0.engine.log().append_accepted(&append, durability);
+            let mut part = self.core.engine().log().append_accepted(&append, durability);
             refused = part.refusal();
             if refused.is_some() {
                 break;
@@ -156,25 +162,25 @@ impl Shard {
             ticket = Some(part);
         }
         if let Some(refused) = refused {
-            return self.fail(&refused.into());
+            return self.core.fail(&refused.into());
         }
         let must_wait = must_sync && ticket.is_some();
-        if !must_wait && self.0.writes.is_empty() {
+        if !must_wait && self.writes.is_empty() {
             return self.persisted(parts);
         }
         // Parts without records of their own wait for the writes before them.
         let ticket = ticket.filter(|_| must_wait);
-        self.0.writes.push(ticket, parts);
+        self.writes.push(ticket, parts);
     }
 
     /// Waits for each write in order.
     pub(crate) async fn await_writes(self) {
         loop {
-            let parts = match self.0.writes.next().await {
+            let parts = match self.writes.next().await {
                 Ok(parts) => parts,
-                Err(error) => return self.fail(&error.into()),
+                Err(error) => return self.core.fail(&error.into()),
             };
-            self.0.turns.read_clock();
+            self.core.turns().read_clock();
             self.persisted(parts);
         }
     }
@@ -186,8 +192,8 @@ impl Shard {
             if let Some((next, _)) = parts.as_slice().first() {
                 pinion_runtime::prefetch_all(&**next);
             }
-            let messages = &mut self.0.turns.buffers().messages;
-            peer.persisted(persist, self.0.turns.now(), messages);
+            let messages = &mut self.buffers.work().messages;
+            peer.persisted(persist, self.core.turns().now(), messages);
             self.send_to_peers(&peer, messages);
             if peer.has_work() {
                 busy.reserve(parts.len() + 1);

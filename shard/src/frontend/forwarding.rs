@@ -1,10 +1,10 @@
 //! A core's means to pass calls on to the leaders of their regions.
 
-use crate::core::Shard;
 use crate::core::admission::{Admission, Admitted};
 use crate::core::metrics::CallKind;
-use crate::core::propose::RETRY_AFTER;
 use crate::core::waits::Waits;
+use crate::core::{Core, RETRY_AFTER};
+use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::options::AdmissionLimits;
 use futures_util::FutureExt as _;
@@ -24,7 +24,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// A forwarded call in progress, until this is dropped. A core that stops waits for it.
-pub struct Permit {
+pub(crate) struct Permit {
     /// Among all forwarded calls, and among those of its class.
     admitted: Admitted,
     in_class: Admitted,
@@ -34,10 +34,9 @@ pub struct Permit {
 
 /// What a forwarded call waits for. When the forwarded calls are at their bound, a class with less
 /// than half of it may still exceed it, up to twice. So stuck calls keep no others out.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum WaitsFor {
+pub(crate) enum WaitsFor {
     /// The leader of its first key, if that is known.
     Leader(Option<StoreId>),
     /// Room for its answer.
@@ -54,92 +53,94 @@ fn bound_times(class: &Admission, is_urgent: bool) -> usize {
     1 + usize::from(class.is_below_half()) + usize::from(is_urgent)
 }
 
-#[doc(hidden)]
 impl Permit {
     /// Admits a call that [`count`] or [`count_listed`] counts.
-    pub fn new(shard: &Shard, bytes: usize, waits_for: WaitsFor) -> Result<Self, Refusal> {
-        let forwarding = &shard.0.forwarding;
+    pub(crate) fn new(
+        frontend: &Frontend,
+        bytes: usize,
+        waits_for: WaitsFor,
+    ) -> Result<Self, Refusal> {
+        let forwarding = &frontend.forwarding;
         if forwarding.is_closed.get() {
             return Err(Refusal::ShuttingDown);
         }
-        let bytes = bytes.min(bytes_max(shard));
+        let bytes = bytes.min(bytes_max(frontend));
         let class = forwarding.class(waits_for);
         let times = bound_times(&class, waits_for == WaitsFor::Urgent);
         let admitted = forwarding.admission.admit_within(bytes, times);
         let both = admitted.and_then(|it| Some((it, class.admit_within(bytes, usize::MAX)?)));
         let (admitted, in_class) = both.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
-        shard.0.regions.roster().work().count_passed_on();
-        Ok(Self { admitted, in_class, class, _under_way: shard.0.calls_of_others.enter() })
+        frontend.core.regions().roster().work().count_passed_on();
+        Ok(Self { admitted, in_class, class, _under_way: frontend.calls_of_others.enter() })
     }
 
     /// Admits a further call of the same class.
     #[inline]
-    pub fn add(&mut self, shard: &Shard, bytes: usize) -> bool {
-        let is_admitted = !shard.0.forwarding.is_closed.get()
+    pub(crate) fn add(&mut self, frontend: &Frontend, bytes: usize) -> bool {
+        let is_admitted = !frontend.forwarding.is_closed.get()
             && self.admitted.add(bytes, bound_times(&self.class, false))
             && self.in_class.add(bytes, usize::MAX);
         if is_admitted {
-            shard.0.regions.roster().work().count_passed_on();
+            frontend.core.regions().roster().work().count_passed_on();
         }
         is_admitted
     }
 
     /// Gives one of the calls, of `bytes`, a permit of its own.
     #[must_use]
-    pub fn split_off(&mut self, shard: &Shard, bytes: usize) -> Self {
+    pub(crate) fn split_off(&mut self, frontend: &Frontend, bytes: usize) -> Self {
         Self {
             admitted: self.admitted.split_off(bytes),
             in_class: self.in_class.split_off(bytes),
             class: self.class.clone(),
-            _under_way: shard.0.calls_of_others.enter(),
+            _under_way: frontend.calls_of_others.enter(),
         }
     }
 }
 
 /// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.
-pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
-    admit_step(shard, bytes, false)
+pub(crate) fn admit(frontend: &Frontend, bytes: usize) -> Result<Permit, Refusal> {
+    admit_step(frontend, bytes, false)
 }
 
 /// The same for a step of a transaction. The owners of locks have as much room again, because their
 /// waiters may have taken all.
-#[doc(hidden)]
-pub fn admit_step(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit, Refusal> {
+pub(crate) fn admit_step(
+    frontend: &Frontend,
+    bytes: usize,
+    has_locks: bool,
+) -> Result<Permit, Refusal> {
     let waits_for = if has_locks { WaitsFor::Urgent } else { WaitsFor::Other };
-    Permit::new(shard, bytes, waits_for).inspect(|_| count(shard))
+    Permit::new(frontend, bytes, waits_for).inspect(|_| count(frontend))
 }
 
 /// Counts a forwarded call.
-#[doc(hidden)]
-pub fn count(shard: &Shard) {
-    shard.0.forwarding.count(1);
+pub(crate) fn count(frontend: &Frontend) {
+    frontend.forwarding.count(1);
 }
 
 /// Counts so many calls of a list that have their answers now.
-#[doc(hidden)]
-pub fn count_listed(
-    shard: &Shard,
+pub(crate) fn count_listed(
+    frontend: &Frontend,
     is_write: bool,
     (list, calls): (&PlainCalls, usize),
     begun: Instant,
     refusal: Option<&Refusal>,
 ) {
     let kind = if is_write { CallKind::RawWrite } else { CallKind::RawGet };
-    shard.0.forwarding.count(calls);
+    frontend.forwarding.count(calls);
     let waits = Waits::forwarded(list.context(0).region).by(list.caller_id(0));
-    shard.0.metrics.called_together(kind, calls, begun, refusal, waits);
+    frontend.core.metrics().called_together(kind, calls, begun, refusal, waits);
 }
 
 /// Notes that the raw call that is being polled was forwarded to this region.
-#[doc(hidden)]
-pub fn note_region(shard: &Shard, region: RegionId) {
-    shard.0.metrics.is_forwarded_to(region);
+pub(crate) fn note_region(core: &Core, region: RegionId) {
+    core.metrics().is_forwarded_to(region);
 }
 
 /// Starts a task, and runs it at once until it first waits. So what it sends leaves before anything
 /// that the caller sends later.
-#[doc(hidden)]
-pub fn spawn_in_order<T: 'static>(work: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+pub(crate) fn spawn_in_order<T: 'static>(work: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     let mut work: LocalBoxFuture<'static, T> = boxed(|| work);
     let result = work.as_mut().now_or_never();
     spawn(async move {
@@ -151,45 +152,42 @@ pub fn spawn_in_order<T: 'static>(work: impl Future<Output = T> + 'static) -> Jo
 }
 
 /// Bytes that the core's connections may hold, once it accepts any.
-#[doc(hidden)]
-pub fn connections_bytes_max(shard: &Shard) -> usize {
-    shard.0.connections.pool.get().map_or(0, |pool| pool.bytes_max())
+pub(crate) fn connections_bytes_max(frontend: &Frontend) -> usize {
+    frontend.connections.pool.get().map_or(0, |pool| pool.bytes_max())
 }
 
 /// Whether the store trusts no clock for the freshness of reads.
-#[doc(hidden)]
-pub fn has_quorum_reads(shard: &Shard) -> bool {
-    shard.0.regions.roster().has_quorum_reads()
+pub(crate) fn has_quorum_reads(core: &Core) -> bool {
+    core.regions().roster().has_quorum_reads()
 }
 
 /// Whether forwarded calls take more than half of their room.
-#[doc(hidden)]
-pub fn is_half_full(shard: &Shard) -> bool {
-    shard.0.forwarding.admission.is_half_full()
+pub(crate) fn is_half_full(frontend: &Frontend) -> bool {
+    frontend.forwarding.admission.is_half_full()
 }
 
 /// Refuses further forwarded calls on all cores, and waits for those in progress. They may need
 /// regions that this core could not hand over, so it must still serve.
-pub(crate) async fn close(shard: &Shard) {
-    let close_core = async |shard: Shard| {
-        shard.0.forwarding.is_closed.set(true);
-        while shard.0.forwarding.admission.calls() > 0 {
+pub(crate) async fn close(frontend: &Frontend) {
+    let close_core = async |frontend: Frontend| {
+        frontend.forwarding.is_closed.set(true);
+        while frontend.forwarding.admission.calls() > 0 {
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
     };
     let close_all = async {
-        close_core(shard.clone()).await;
-        for core in shard.other_cores() {
+        close_core(frontend.clone()).await;
+        for core in frontend.core.other_cores() {
             // A core that does not answer has stopped.
-            let _ = shard.call_at_once(core, close_core).await;
+            let _ = frontend.core.call_at_once(core, close_core).await;
         }
     };
     timeout(CLOSE_MAX, close_all).await;
 }
 
 /// Bytes of a core's forwarded calls at most.
-pub fn bytes_max(shard: &Shard) -> usize {
-    shard.0.forwarding.admission.limits().bytes_max
+pub(crate) fn bytes_max(frontend: &Frontend) -> usize {
+    frontend.forwarding.admission.limits().bytes_max
 }
 
 /// The gateway, and the calls that it has in progress.

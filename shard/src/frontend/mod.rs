@@ -1,6 +1,107 @@
 //! The side of a core that callers see: connections, the RPC interfaces, and the routes of calls.
+//!
+//! - `connections`, `closes`, `drain`: the accepted connections, and how they end;
+//! - `services`: the RPC interfaces; `counters`: the figures that a benchmark reads;
+//! - `request`: the routes of a raw request; `expected_keys`: prefetching for calls;
+//! - `gateway`, `forwarding`: the calls whose regions other cores lead, and their admission.
 
-pub mod forwarding;
+pub(crate) mod closes;
+pub(crate) mod connections;
+pub(crate) mod counters;
+mod drain;
+pub(crate) mod expected_keys;
+pub(crate) mod forwarding;
 pub(crate) mod gateway;
-pub mod request;
-pub mod services;
+pub(crate) mod request;
+pub(crate) mod services;
+
+use crate::agent::ClusterAgent;
+use crate::cluster::ClusterState;
+use crate::core::Core;
+use crate::driver::Driver;
+use crate::proposals::Proposer;
+use crate::reads::Reads;
+use crate::region_changes::RegionChanges;
+use crate::repair::Repairer;
+use connections::Connections;
+use counters::Counters;
+use expected_keys::ExpectedKeys;
+use forwarding::Forwarding;
+use pinion_runtime::Semaphore;
+use services::admin::SettingsSource;
+use std::cell::OnceCell;
+use std::ops::Deref;
+use std::rc::Rc;
+
+/// A handle to the connections of a core, and to the calls that it serves.
+#[derive(Clone)]
+pub(crate) struct Frontend(Rc<Inner>);
+
+pub(crate) struct Inner {
+    core: Core,
+    reads: Reads,
+    proposer: Proposer,
+    cluster: ClusterState,
+    changes: RegionChanges,
+    driver: Driver,
+    agent: ClusterAgent,
+    repairer: Repairer,
+    connections: Connections,
+    forwarding: Forwarding,
+    /// Calls in progress that other cores have sent here, or that this core has forwarded.
+    calls_of_others: Semaphore,
+    expected_keys: ExpectedKeys,
+    counters: Counters,
+    settings: OnceCell<Rc<dyn SettingsSource>>,
+}
+
+impl Deref for Frontend {
+    type Target = Inner;
+
+    #[inline]
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+impl Frontend {
+    pub(crate) fn new(
+        core: &Core,
+        reads: &Reads,
+        proposer: &Proposer,
+        cluster: &ClusterState,
+        changes: &RegionChanges,
+        driver: &Driver,
+        agent: &ClusterAgent,
+        repairer: &Repairer,
+    ) -> Self {
+        Self(Rc::new(Inner {
+            core: core.clone(),
+            reads: reads.clone(),
+            proposer: proposer.clone(),
+            cluster: cluster.clone(),
+            changes: changes.clone(),
+            driver: driver.clone(),
+            agent: agent.clone(),
+            repairer: repairer.clone(),
+            connections: Connections::default(),
+            forwarding: Forwarding::new(core.limits().admission),
+            calls_of_others: Semaphore::default(),
+            expected_keys: ExpectedKeys::default(),
+            counters: Counters::default(),
+            settings: OnceCell::default(),
+        }))
+    }
+
+    pub(crate) fn connections(&self) -> &Connections {
+        &self.connections
+    }
+
+    pub(crate) fn forwarding(&self) -> &Forwarding {
+        &self.forwarding
+    }
+
+    pub(crate) fn counters(&self) -> &Counters {
+        &self.counters
+    }
+}

@@ -34,7 +34,6 @@ pub fn found(options: EngineOptions) -> LocalBoxFuture<'static, Result<u64, Shar
 }
 
 /// The same for a cluster whose timestamps begin at `bound_ms` even if its clocks are behind that.
-#[doc(hidden)]
 pub fn found_after(
     options: EngineOptions,
     bound_ms: Option<u64>,

@@ -5,10 +5,10 @@
 //! as [`crate::region_changes::relocate`] does: the log of the new owner decides. An empty log's
 //! directory is first renamed and then deleted. So a crash leaves nothing that looks like a log.
 
+use crate::core::CoreSetup;
 use crate::core::regions::Regions;
-use crate::core::security::Security;
-use crate::core::{Parts, Shard};
 use crate::error::ShardError;
+use crate::lifecycle::Shard;
 use crate::lifecycle::found::entries;
 use crate::lifecycle::survey::Logs;
 use crate::records::meta::Meta;
@@ -104,54 +104,53 @@ impl Shard {
             for tombstone in Structures::decode(opening.structures())?.tombstones {
                 let payload = tombstone.encode();
                 let record = Record::Structure { payload: &payload };
-                self.0.engine.log().append(&[record], Durability::Sync).await?;
+                self.core.engine().log().append(&[record], Durability::Sync).await?;
             }
             let (engine, recovered) =
                 opening.finish(|region| owners.get(&region) == Some(&core)).await?;
             log::info!("core {core} is gone; its {} regions move to the others", recovered.len());
-            let orphan = Self::new(Parts {
-                core,
-                store: self.0.store,
-                cluster: self.cluster(),
+            let orphan = Self::new(CoreSetup {
+                id: core,
+                store: self.core.store(),
+                cluster: self.core.cluster_id(),
                 engine,
-                limits: self.0.limits,
-                mailbox: self.0.mailbox.sender(),
+                limits: *self.core.limits(),
+                mailbox: self.core.mailbox_sender(),
                 regions: Regions::default(),
                 repair: Repair::default(),
-                security: Security::default(),
+                gate: None,
             });
             for region in recovered {
-                let peer = orphan.recover_peer(region, Past::Unknown).await?;
-                orphan.0.regions.insert(&peer);
+                let peer = orphan.changes.recover_peer(region, Past::Unknown).await?;
+                orphan.core.regions().insert(&peer);
             }
             // Applying a split again may have created more regions.
-            for peer in orphan.peers() {
+            for peer in orphan.core.peers() {
                 let is_system = peer.id() == RegionId::SYSTEM;
-                let to = if is_system { 0 } else { next % self.0.mailbox.cores() };
+                let to = if is_system { 0 } else { next % self.core.cores() };
                 next += 1;
                 let to = CoreId(u16::try_from(to).expect("cores are counted in u16"));
-                orphan.hand_to(&peer, to, Some(self)).await?;
+                orphan.changes.hand_to(&peer, to, Some(&self.changes)).await?;
             }
-            orphan.0.engine.close().await?;
-            self.remove_core(core).await?;
+            orphan.core.engine().close().await?;
+            remove_core(&self.core.engine().options().data_dir, core).await?;
         }
         Ok(())
     }
+}
 
-    async fn remove_core(&self, core: CoreId) -> Result<(), ShardError> {
-        let data_dir = &self.0.engine.options().data_dir;
-        let (directory, cores) = (core_directory(data_dir, core), cores_directory(data_dir));
-        let removed = cores.join(format!("{core}{REMOVED}"));
-        match fs::rename(&directory, &removed).await {
-            // overlayfs renames no directory of a lower layer. A log that a crash leaves in part
-            // would look damaged, so it stays whole.
-            Err(error) if error.kind() == CrossesDevices => {
-                log::warn!("{} has no regions, and stays: {error}", directory.display());
-                return Ok(());
-            }
-            renamed => renamed.map_err(|error| pinion_engine::Error::io(&directory, error))?,
+async fn remove_core(data_dir: &Path, core: CoreId) -> Result<(), ShardError> {
+    let (directory, cores) = (core_directory(data_dir, core), cores_directory(data_dir));
+    let removed = cores.join(format!("{core}{REMOVED}"));
+    match fs::rename(&directory, &removed).await {
+        // overlayfs renames no directory of a lower layer. A log that a crash leaves in part
+        // would look damaged, so it stays whole.
+        Err(error) if error.kind() == CrossesDevices => {
+            log::warn!("{} has no regions, and stays: {error}", directory.display());
+            return Ok(());
         }
-        fs::sync_dir(&cores).await.map_err(|error| pinion_engine::Error::io(&cores, error))?;
-        remove(&removed).await
+        renamed => renamed.map_err(|error| pinion_engine::Error::io(&directory, error))?,
     }
+    fs::sync_dir(&cores).await.map_err(|error| pinion_engine::Error::io(&cores, error))?;
+    remove(&removed).await
 }

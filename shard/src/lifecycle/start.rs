@@ -4,15 +4,14 @@
 //! its regions: see [`survey`](super::survey). No core changes a file until core 0 has heard from
 //! all. Core 0's log holds the store's identity; a store without one joins a cluster first.
 
-use crate::cluster::formats::StoreFormats;
 use crate::cluster::known_addresses;
 use crate::core::mailbox::{CorePort, Message, StartMessage};
 use crate::core::regions::Regions;
-use crate::core::security::Security;
-use crate::core::{Parts, Shard};
+use crate::core::{Core, CoreSetup};
 use crate::error::ShardError;
 use crate::frontend::services::admin::StoreAdmin;
 use crate::frontend::services::server::CoreServer;
+use crate::lifecycle::Shard;
 use crate::lifecycle::join::Join;
 use crate::lifecycle::orphans;
 use crate::lifecycle::survey::{AllLogs, Logs};
@@ -23,6 +22,7 @@ use crate::records::identity::Identity;
 use crate::records::log_positions::{Doubts, LogPositions};
 use crate::records::structures::Structures;
 use crate::repair::log_positions;
+use crate::repair::scrub::ScrubOptions;
 use crate::repair::state::Repair;
 use crate::replica::{Past, Peer};
 use futures_util::future::LocalBoxFuture;
@@ -88,8 +88,8 @@ impl Shard {
         let (engine, recovered) =
             opening.finish(|region| owners.get(&region) == Some(&core)).await?;
         engine.share_volume(port.volume);
-        let shard = Self::new(Parts {
-            core,
+        let shard = Self::new(CoreSetup {
+            id: core,
             store: identity.store,
             cluster: identity.cluster,
             engine,
@@ -97,74 +97,44 @@ impl Shard {
             mailbox: sender,
             regions: Regions::new(owners.clone(), tombstones),
             repair: Repair::new(early.doubts, early.positions),
-            security: Security::new(gate),
+            gate,
         });
-        shard.0.ids.skip_to(first_unused_id);
-        shard.0.connections.activity.replace(port.activity);
-        StoreFormats(&shard).start(recorded, has_zstd).await?;
-        shard.0.catch_up.limits.set(retention);
-        shard.0.regions.roster().set_quorum_reads(has_quorum_reads);
+        shard.cluster.ids().skip_to(first_unused_id);
+        shard.frontend.connections().share_activity(port.activity);
+        shard.cluster.formats().start(recorded, has_zstd).await?;
+        shard.cluster.catch_up().set_limits(retention);
+        shard.core.regions().roster().set_quorum_reads(has_quorum_reads);
         if core == CoreId(0) {
-            shard.0.regions.merges.staged.replace(early.staged);
-            shard.0.repair.set_aside().find(&data_dir).await;
+            shard.changes.merges().set_staged(early.staged);
+            shard.core.repair().set_aside().find(&data_dir).await;
         }
         for message in early.set_aside {
-            shard.take(message);
+            shard.core.take(message);
         }
         Tasks(&shard).start_mailbox(early.receiver);
         open_peers(&shard, recovered).await?;
         Tasks(&shard).start_regions();
-        shard.learn_stores(&early.stores);
-        shard.0.transport.stores().set_join_list(&join.stores);
-        shard.run_set_aside();
+        shard.cluster.learn_stores(&early.stores);
+        shard.core.transport().stores().set_join_list(&join.stores);
+        shard.core.run_set_aside();
         shard.adopt(orphans, &owners).await?;
-        shard.tell_recovered();
-        shard.wait_until_served().await?;
+        shard.core.tell_recovered();
+        wait_until_served(&shard.core).await?;
         Ok(shard)
-    }
-
-    /// Waits until every region without another peer has applied an entry of its leader's term.
-    async fn wait_until_served(&self) -> Result<(), ShardError> {
-        let mut told = pinion_runtime::now();
-        loop {
-            if let Some(failure) = self.failure() {
-                return Err(ShardError::Identity(failure));
-            }
-            let peers = self.peers();
-            // Regions with other peers need other stores, and so do doubted peers. The start does
-            // not wait for them.
-            let waits = |peer: &&Rc<Peer>| peer.is_alone() && !peer.is_doubted() && !peer.leads();
-            let Some(waiting) = peers.iter().find(waits) else { return Ok(()) };
-            if told.elapsed() >= SERVED_TELL {
-                told = pinion_runtime::now();
-                log::info!(
-                    "core {} waits for region {}: {}",
-                    self.0.core,
-                    waiting.id(),
-                    waiting.state()
-                );
-            }
-            pinion_runtime::sleep(Duration::from_micros(200)).await;
-        }
-    }
-
-    /// Tells all cores that this core has opened the regions that the start found.
-    fn tell_recovered(&self) {
-        let route = |peer: &Rc<Peer>| (!peer.is_uninitialized()).then(|| self.route_of(peer));
-        let routes: Vec<_> = self.peers().iter().filter_map(route).collect();
-        self.tell_others(move |shard| {
-            for route in routes {
-                shard.0.regions.learn_route(route);
-            }
-            shard.0.regions.count_recovered_core();
-        });
-        self.0.regions.count_recovered_core();
     }
 
     /// Lets the core forward the calls whose regions other cores lead. `limits` are those of its
     /// connections.
     pub fn start_gateway(&self, limits: &Limits) {
-        self.0.forwarding.start(limits);
+        self.frontend.forwarding().start(limits);
+    }
+
+    /// Gives the core the rate of the store's scrub, and starts the scrub if this is core 0.
+    pub fn start_scrub(&self, options: ScrubOptions) {
+        self.core.repair().scrub().set_pace(options.bytes_per_second, options.interval);
+        if self.core.id() == CoreId(0) {
+            Tasks(self).start_scrub();
+        }
     }
 
     /// Begins to serve connections, and to keep the store's place in its cluster. `addresses` are
@@ -179,12 +149,32 @@ impl Shard {
         version: &'static str,
         limits: AcceptLimits,
     ) {
-        self.0.transport.stores().set_own_addresses(addresses);
-        let admin = StoreAdmin::new(self.clone(), version, addresses.into());
+        self.core.transport().stores().set_own_addresses(addresses);
+        let admin = StoreAdmin::new(self.frontend.clone(), version, addresses.into());
         let places = limits.places.clone();
-        let server = CoreServer::install(self, admin, limits);
+        let server = CoreServer::install(&self.frontend, admin, limits);
         Tasks(self).start_table_count(places.clone());
-        Tasks(self).start_cluster(self.clone().accept_all(listener, server, places));
+        Tasks(self).start_cluster(self.frontend.clone().accept_all(listener, server, places));
+    }
+}
+
+/// Waits until every region without another peer has applied an entry of its leader's term.
+async fn wait_until_served(core: &Core) -> Result<(), ShardError> {
+    let mut told = pinion_runtime::now();
+    loop {
+        if let Some(failure) = core.failure() {
+            return Err(ShardError::Identity(failure));
+        }
+        let peers = core.peers();
+        // Regions with other peers need other stores, and so do doubted peers. The start does
+        // not wait for them.
+        let waits = |peer: &&Rc<Peer>| peer.is_alone() && !peer.is_doubted() && !peer.leads();
+        let Some(waiting) = peers.iter().find(waits) else { return Ok(()) };
+        if told.elapsed() >= SERVED_TELL {
+            told = pinion_runtime::now();
+            log::info!("core {} waits for region {}: {}", core.id(), waiting.id(), waiting.state());
+        }
+        pinion_runtime::sleep(Duration::from_micros(200)).await;
     }
 }
 
@@ -193,8 +183,8 @@ async fn open_peers(shard: &Shard, mut recovered: Vec<RecoveredRegion>) -> Resul
     // Peers without data are opened first.
     recovered.cold_sort_by_key(|region| (region.tree.applied().0, region.id));
     for region in recovered {
-        let peer = shard.recover_peer(region, Past::Unknown).await?;
-        shard.begin_peer(&peer);
+        let peer = shard.changes.recover_peer(region, Past::Unknown).await?;
+        shard.core.begin_peer(&peer);
     }
     Ok(())
 }

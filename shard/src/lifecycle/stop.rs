@@ -5,10 +5,10 @@
 //! A write in progress needs messages from other stores. They may arrive at any core, and may need
 //! a new connection. So every core listens until no core has a call in progress.
 
-use crate::core::Shard;
 use crate::core::shutdown::Phase;
 use crate::error::ShardError;
 use crate::frontend::forwarding;
+use crate::lifecycle::Shard;
 use crate::repair::log_positions;
 use futures_util::future::{LocalBoxFuture, join};
 use pinion_runtime::time::timeout;
@@ -25,8 +25,6 @@ const LINGER: Duration = Duration::from_millis(400);
 /// gets the shorter time even after a long drain.
 const CHECKED_WITHIN: Duration = Duration::from_secs(2);
 const CHECK_TIME_MIN: Duration = Duration::from_millis(100);
-const LOOK_EVERY: Duration = Duration::from_millis(1);
-
 impl Shard {
     /// Stops this core. It transfers leadership to other stores, accepts no more calls, completes
     /// those in progress, and makes its log durable. Takes at most five seconds, and the time to
@@ -40,47 +38,31 @@ impl Shard {
 
     async fn stop_core(&self) -> Result<(), ShardError> {
         let begun = pinion_runtime::now();
-        self.0.shutdown.enter(Phase::Ending);
-        self.0.transport.stop_probes();
-        self.hand_over_all().await;
-        forwarding::close(self).await;
-        self.0.shutdown.enter(Phase::Draining);
-        timeout(DRAIN_MAX.saturating_sub(begun.elapsed()), self.until_all_cores_drained()).await;
-        self.close_connections().await;
-        let kept = self.0.repair.files().look_once_more(look_time(begun)).await;
-        self.0.shutdown.enter(Phase::Stopping);
-        let closed = self.0.engine.close().await;
-        self.0.shutdown.enter(Phase::Stopped);
+        self.core.shutdown().enter(Phase::Ending);
+        self.core.transport().stop_probes();
+        self.cluster.hand_over_all().await;
+        forwarding::close(&self.frontend).await;
+        self.core.shutdown().enter(Phase::Draining);
+        timeout(DRAIN_MAX.saturating_sub(begun.elapsed()), self.frontend.until_all_cores_drained())
+            .await;
+        close_connections(self).await;
+        let kept = self.core.repair().files().look_once_more(look_time(begun)).await;
+        self.core.shutdown().enter(Phase::Stopping);
+        let closed = self.core.engine().close().await;
+        self.core.shutdown().enter(Phase::Stopped);
         Ok(kept.and(closed)?)
     }
+}
 
-    async fn until_all_cores_drained(&self) {
-        for core in self.other_cores() {
-            // A core that does not answer has stopped.
-            let _ = self.call_at_once(core, async |shard| shard.until_drained().await).await;
-        }
-        self.until_drained().await;
+async fn close_connections(shard: &Shard) {
+    shard.core.shutdown().enter(Phase::Closing);
+    join(pinion_runtime::sleep(LINGER), log_positions::save_at_stop(&shard.repairer, LINGER)).await;
+    if let calls @ 1.. = shard.core.admission().calls() {
+        log::warn!("core {} stops with {calls} calls in progress", shard.core.id());
     }
-
-    /// Waits until this core accepts no more calls and has none in progress, or has failed.
-    async fn until_drained(&self) {
-        let others = || self.0.calls_of_others.taken() + self.0.budgets.cold.calls();
-        let has_calls = || self.0.admission.calls() + others() > 0;
-        while (!self.0.shutdown.is_draining() || has_calls()) && !self.has_failed() {
-            pinion_runtime::sleep(LOOK_EVERY).await;
-        }
-    }
-
-    async fn close_connections(&self) {
-        self.0.shutdown.enter(Phase::Closing);
-        join(pinion_runtime::sleep(LINGER), log_positions::save_at_stop(self, LINGER)).await;
-        if let calls @ 1.. = self.0.admission.calls() {
-            log::warn!("core {} stops with {calls} calls in progress", self.0.core);
-        }
-        // A client that has not called meanwhile knows nothing of the stop yet.
-        if let Some(pool) = self.0.connections.pool.get() {
-            pool.close().await;
-        }
+    // A client that has not called meanwhile knows nothing of the stop yet.
+    if let Some(pool) = shard.frontend.connections().pool() {
+        pool.close().await;
     }
 }
 

@@ -3,21 +3,28 @@
 //! A task is an endless loop. It is not polled again once the core has reached the task's last
 //! phase. Tasks that may be in the middle of the engine's work run until the engine is closed.
 
-use crate::agent::{access, quotas, region};
-use crate::cluster::read_rounds;
+use crate::agent::quotas;
+use crate::cluster::access;
+use crate::cluster::coordinator_host;
+use crate::core::Core;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
-use crate::core::{Shard, cold_gets, load};
 use crate::driver::{archive, turn};
+use crate::lifecycle::Parts;
+use crate::lifecycle::Shard;
 use crate::monitor::probes;
 use crate::places::Places;
+use crate::reads::cold_gets;
+use crate::reads::quorum;
+use crate::region_changes::RegionChanges;
+use crate::region_changes::load;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
+use crate::repair::Repairer;
 use crate::repair::files;
-use crate::repair::scrub::{Scrub, ScrubOptions};
+use crate::repair::scrub::Scrub;
 use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
-use pinion_scheduler::load::tracker::LoadTracker;
 use pinion_types::CoreId;
 use std::future::poll_fn;
 use std::task::{Poll, ready};
@@ -34,79 +41,94 @@ pub(super) struct Tasks<'a>(pub(super) &'a Shard);
 impl Tasks<'_> {
     /// Starts to take the messages of other cores.
     pub(super) fn start_mailbox(&self, receiver: mailbox::Receiver<Message>) {
-        self.start("mailbox", Phase::Stopping, self.0.clone().receive(receiver));
+        self.start("mailbox", Phase::Stopping, self.0.core.clone().receive(receiver));
     }
 
     /// Starts the work on the core's regions, which are open now.
     pub(super) fn start_regions(&self) {
-        let (shard, limits) = (|| self.0.clone(), &self.0.0.limits);
-        self.0.0.placement.load.tracker.replace(LoadTracker::new(self.0.0.mailbox.cores()));
-        self.start("turns", Phase::Stopping, shard().run());
-        self.start("rounds", Phase::Stopping, turn::run_rounds(shard()));
-        self.start("writes", Phase::Stopping, shard().await_writes());
-        self.start("ticks", Phase::Stopping, shard().tick());
-        self.start("cold gets", Phase::Stopped, cold_gets::run(shard()));
-        self.start("log failure", Phase::Stopped, watch_log(shard()));
-        self.start("log bound", Phase::Stopped, shard().keep_log_in_bound());
-        self.start("recovery", Phase::Stopped, shard().recover_regions());
-        self.start("damage", Phase::Stopped, shard().watch_for_damage());
-        self.start("files", Phase::Stopped, files::watch(shard()));
-        self.start("lost entries", Phase::Stopped, files::drop_lost_entries(shard()));
+        let Parts { core, reads, changes, driver, repairer, monitor, .. } = &**self.0;
+        let limits = core.limits();
+        let monitor = monitor.clone();
+        changes.load().track(core.cores());
+        self.start("turns", Phase::Stopping, driver.clone().run());
+        self.start("rounds", Phase::Stopping, turn::run_rounds(driver.clone()));
+        self.start("writes", Phase::Stopping, driver.clone().await_writes());
+        self.start("ticks", Phase::Stopping, driver.clone().tick(move || monitor.balance_memory()));
+        self.start("cold gets", Phase::Stopped, cold_gets::run(reads.clone()));
+        self.start("log failure", Phase::Stopped, watch_log(core.clone()));
+        self.start("log bound", Phase::Stopped, driver.clone().keep_log_in_bound());
+        self.start("recovery", Phase::Stopped, repairer.clone().recover_regions());
+        self.start("damage", Phase::Stopped, repairer.clone().watch_for_damage());
+        self.start("files", Phase::Stopped, files::watch(repairer.clone()));
+        self.start("lost entries", Phase::Stopped, files::drop_lost_entries(repairer.clone()));
         if limits.region_split_bytes > 0 || limits.region_split_keys > 0 {
-            self.start("splits", Phase::Stopped, shard().split_large_regions());
+            self.start("splits", Phase::Stopped, changes.clone().split_large_regions());
         }
     }
 
     /// Starts the listener, and the work with other stores.
     pub(super) fn start_cluster(&self, listener: impl Future<Output = ()> + 'static) {
-        let shard = || self.0.clone();
+        let Parts { core, reads, cluster, changes, driver, agent, repairer, .. } = &**self.0;
         self.start("listener", Phase::Stopped, listener);
-        self.start("garbage", Phase::Stopped, shard().collect_garbage());
-        if self.0.0.security.gate.is_some() {
-            self.start("quotas", Phase::Stopped, quotas::reclaim(shard()));
+        self.start("garbage", Phase::Stopped, agent.clone().collect_garbage());
+        if core.gate().is_some() {
+            self.start("quotas", Phase::Stopped, quotas::reclaim(agent.clone()));
         }
-        if let Some(limits) = self.0.0.catch_up.limits.get() {
-            self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
+        if let Some(limits) = cluster.catch_up().limits() {
+            self.start(
+                "archive",
+                Phase::Ending,
+                archive::keep_within_limits(driver.clone(), limits),
+            );
         }
-        if self.0.0.regions.roster().has_quorum_reads() {
-            self.start("read rounds", Phase::Stopped, read_rounds::send(shard()));
+        if core.regions().roster().has_quorum_reads() {
+            self.start("read rounds", Phase::Stopped, quorum::send(reads.clone()));
         }
-        self.start("coordinator", Phase::Ending, region::coordinate(shard()));
-        self.repeat("doubted peers", Shard::remove_doubted_peers);
-        self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);
-        self.repeat("old snapshots", Shard::release_snapshots);
-        if self.0.core() == CoreId(0) {
-            self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
-            self.start("probes", Phase::Ending, probes::run(shard()));
-            self.start("log positions", Phase::Stopped, shard().tell_positions());
-            self.start("own positions", Phase::Stopped, shard().track_positions());
-            self.start("heartbeats", Phase::Stopping, shard().report_to_scheduler());
-            self.start("load", Phase::Ending, load::measure(shard()));
-            self.start("load splits", Phase::Ending, load_splits::split_busy_regions(shard()));
-            if self.0.0.mailbox.cores() > 1 {
-                self.start("core balance", Phase::Ending, core_moves::balance(shard()));
-            }
-            if let Some(gate) = self.0.0.security.gate.clone() {
-                self.start("users", Phase::Stopped, access::keep_gate_current(shard(), gate));
-            }
-            if self.0.0.repair.set_aside().get().files > 0 {
-                self.start("set aside", Phase::Ending, count_set_aside(shard()));
-            }
-            self.start("events", Phase::Ending, shard().log_events());
+        self.start("coordinator", Phase::Ending, coordinator_host::coordinate(cluster.clone()));
+        self.repeat("doubted peers", repairer.clone(), Repairer::remove_doubted_peers);
+        self.repeat("merges", Merger(changes.clone()), Merger::tend);
+        self.repeat("old snapshots", changes.clone(), RegionChanges::release_snapshots);
+        if core.id() == CoreId(0) {
+            self.start_for_store();
         }
+    }
+
+    /// Starts the work that core 0 does for the whole store.
+    fn start_for_store(&self) {
+        let Parts { core, cluster, changes, agent, repairer, monitor, .. } = &**self.0;
+        self.start("addresses", Phase::Stopped, agent.clone().keep_place_in_cluster());
+        self.start("probes", Phase::Ending, probes::run(monitor.clone()));
+        self.start("log positions", Phase::Stopped, repairer.clone().tell_positions());
+        self.start("own positions", Phase::Stopped, repairer.clone().track_positions());
+        self.start("heartbeats", Phase::Stopping, agent.clone().report_to_scheduler());
+        self.start("load", Phase::Ending, load::measure(changes.clone()));
+        self.start("load splits", Phase::Ending, load_splits::split_busy_regions(changes.clone()));
+        if core.cores() > 1 {
+            self.start("core balance", Phase::Ending, core_moves::balance(changes.clone()));
+        }
+        if let Some(gate) = core.gate().cloned() {
+            self.start("users", Phase::Stopped, access::keep_gate_current(cluster.clone(), gate));
+        }
+        if core.repair().set_aside().get().files > 0 {
+            self.start("set aside", Phase::Ending, count_set_aside(core.clone()));
+        }
+        self.start("events", Phase::Ending, monitor.clone().log_events());
+    }
+
+    pub(super) fn start_scrub(&self) {
+        self.start("scrub", Phase::Ending, Scrub::run(self.0.repairer.clone()));
     }
 
     /// Starts to compare the core's tables with the limit on file descriptors.
     pub(super) fn start_table_count(&self, places: Places) {
-        let cache = self.0.engine().cache().clone();
+        let cache = self.0.core.engine().cache().clone();
         self.start("descriptors", Phase::Ending, places.watch_tables(move || cache.open_files()));
     }
 
-    fn repeat(&self, name: &'static str, round: impl AsyncFn(&Shard) + 'static) {
-        let shard = self.0.clone();
+    fn repeat<P: 'static>(&self, name: &'static str, part: P, round: impl AsyncFn(&P) + 'static) {
         self.start(name, Phase::Stopped, async move {
             loop {
-                round(&shard).await;
+                round(&part).await;
                 pause(ROUND_PAUSE).await;
             }
         });
@@ -115,38 +137,28 @@ impl Tasks<'_> {
     fn start(&self, name: &'static str, until: Phase, task: impl Future<Output = ()> + 'static) {
         let (shard, mut task) = (self.0.clone(), task.boxed_local());
         spawn(poll_fn(move |context| {
-            let shutdown = &shard.0.shutdown;
+            let shutdown = shard.core.shutdown();
             if !shutdown.has_reached(until) {
                 ready!(task.as_mut().poll(context));
             }
             if !shutdown.is_ending() && !shutdown.has_failed() {
-                log::error!("core {}: the task \"{name}\" has ended early", shard.core());
+                log::error!("core {}: the task \"{name}\" has ended early", shard.core.id());
             }
             Poll::Ready(())
         }));
     }
 }
 
-impl ScrubOptions {
-    /// Gives a core the rate of the store's scrub, and starts the scrub if this is core 0.
-    pub fn start(self, shard: &Shard) {
-        shard.0.repair.scrub().set_pace(self.bytes_per_second, self.interval);
-        if shard.core() == CoreId(0) {
-            Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone()));
-        }
-    }
-}
-
 /// Keeps the metrics current when the operator removes files.
-async fn count_set_aside(shard: Shard) {
+async fn count_set_aside(core: Core) {
     loop {
         pause(SET_ASIDE_PAUSE).await;
-        shard.0.repair.set_aside().refresh(&shard.engine().options().data_dir).await;
+        core.repair().set_aside().refresh(&core.engine().options().data_dir).await;
     }
 }
 
 /// The log may fail while nothing is written.
-async fn watch_log(shard: Shard) {
-    let error = shard.engine().log().until_failed().await;
-    shard.fail(&error.into());
+async fn watch_log(core: Core) {
+    let error = core.engine().log().until_failed().await;
+    core.fail(&error.into());
 }

@@ -1,15 +1,17 @@
 //! Functions for tests: the state of every peer, the logical content of its tree, and a start that
 //! founds a cluster first.
 
-use crate::core::Shard;
 use crate::core::mailbox::CorePort;
 use crate::error::ShardError;
+use crate::frontend::services::admin::StoreAdmin;
+use crate::lifecycle::Shard;
 use crate::lifecycle::found::found;
 use crate::lifecycle::join::Join;
 use crate::options::ShardLimits;
 use crate::records::garbage::GarbageFilter;
 use crate::replica::Proposal;
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::{AdminService, RawService};
 use pinion_engine::EngineOptions;
 use pinion_engine::batch::WriteBatch;
 use pinion_engine::tree::{CompactionFilter as _, IterOptions, Marks, Verdict};
@@ -17,9 +19,12 @@ use pinion_runtime::fs;
 use pinion_types::{
     ColumnFamily, CoreId, Epoch, LogIndex, PeerId, Refusal, Region, RegionId, Term,
 };
+use std::rc::Rc;
 use std::time::Duration;
 
-pub use crate::core::invariants::check_invariants_while_running;
+pub use crate::core::checks;
+pub use crate::driver::invariants::check_invariants_while_running;
+pub use crate::monitor::memory::NetworkMemory;
 pub use crate::replica::witness::{Applied, witness_applied_entries};
 
 /// How often a core checks whether core 0 has founded the cluster.
@@ -101,14 +106,13 @@ pub struct PeerState {
 }
 
 /// How many entries the core has read for other members after it had compacted them.
-#[doc(hidden)]
 pub fn retained_entries_sent(shard: &Shard) -> u64 {
-    shard.0.catch_up.entries_sent.get()
+    shard.cluster.catch_up().entries_sent()
 }
 
 /// Every peer of a core, in the order of the regions' ids.
 pub fn peers(shard: &Shard) -> Vec<PeerState> {
-    let state = |peer: &std::rc::Rc<crate::replica::Peer>| PeerState {
+    let state = |peer: &Rc<crate::replica::Peer>| PeerState {
         region: peer.region().clone(),
         own: peer.peer().id,
         is_leader: peer.is_leader(),
@@ -124,7 +128,7 @@ pub fn peers(shard: &Shard) -> Vec<PeerState> {
         is_quiet: peer.is_quiet(),
         text: peer.state(),
     };
-    shard.peers().iter().map(state).collect()
+    shard.core.peers().iter().map(state).collect()
 }
 
 /// What of a peer has changed when an observer has something to look at. It costs less than the
@@ -142,7 +146,7 @@ pub struct PeerMark {
 
 /// A mark for each peer of a core, in the order of the regions' ids.
 pub fn marks(shard: &Shard) -> Vec<PeerMark> {
-    let mark = |peer: &std::rc::Rc<crate::replica::Peer>| PeerMark {
+    let mark = |peer: &Rc<crate::replica::Peer>| PeerMark {
         region: peer.region().id,
         own: peer.peer().id,
         epoch: peer.region().epoch,
@@ -151,130 +155,127 @@ pub fn marks(shard: &Shard) -> Vec<PeerMark> {
         is_joint: peer.is_joint(),
         is_uninitialized: peer.is_uninitialized(),
     };
-    shard.peers().iter().map(mark).collect()
+    shard.core.peers().iter().map(mark).collect()
 }
 
 /// Whether the store has learned from another one that its logs went back: it then begins the list
 /// of its lives anew. To be asked of core 0.
 pub fn went_back(shard: &Shard) -> bool {
-    shard.0.repair.positions().get().lives.first > 0
+    shard.core.repair().positions().get().lives.first > 0
 }
 
 /// The files that the store of these cores has set aside.
-#[doc(hidden)]
 pub fn files_set_aside(shards: &[Shard]) -> u64 {
-    shards.iter().map(|shard| shard.0.repair.set_aside().get().files).sum()
+    shards.iter().map(|shard| shard.core.repair().set_aside().get().files).sum()
 }
 
 /// Whether the core's peer of a region is quiet: it gets no ticks.
 pub fn is_asleep(shard: &Shard, region: RegionId) -> bool {
-    shard.peer(region).is_some_and(|peer| peer.is_asleep())
+    shard.core.peer(region).is_some_and(|peer| peer.is_asleep())
 }
 
 /// The number of operations that were written to the tree of the core's peer of a region.
 pub fn operations_written(shard: &Shard, region: RegionId) -> u64 {
-    shard.peer(region).map_or(0, |peer| peer.tree().last_sequence())
+    shard.core.peer(region).map_or(0, |peer| peer.tree().last_sequence())
 }
 
 /// The number of other stores that the core may send messages to.
 pub fn stores_reached(shard: &Shard) -> usize {
-    let others = shard.0.transport.stores().others().into_iter();
-    others.filter(|store| shard.0.transport.links().is_introduced(*store)).count()
+    let others = shard.core.transport().stores().others().into_iter();
+    others.filter(|store| shard.core.transport().links().is_introduced(*store)).count()
 }
 
 /// How many rounds of quorum reads the core has begun.
 pub fn read_rounds(shard: &Shard) -> u64 {
-    shard.0.read_rounds.begun()
+    shard.reads.rounds_begun()
 }
 
 /// How often a peer of the core has gone quiet.
 pub fn times_gone_quiet(shard: &Shard) -> u64 {
-    shard.0.regions.roster().last_number()
+    shard.core.regions().roster().last_number()
 }
 
 /// The messages that the core has sent to other stores, and the calls that carried them.
 pub fn messages_sent(shard: &Shard) -> (u64, u64) {
-    shard.0.transport.links().messages_sent()
+    shard.core.transport().links().messages_sent()
 }
 
 /// Makes a core answer probes without its clock, as a store of 0.5.0 does.
 pub fn hide_clock(shard: &Shard) {
-    shard.0.transport.hide_clock();
+    shard.core.transport().hide_clock();
 }
 
 /// Doubts the core's peer of a region, as damage does. The peer stops without a message.
 pub fn doubt(shard: &Shard, region: RegionId) {
-    if let Some(peer) = shard.peer(region) {
-        shard.doubt_damaged(&peer);
+    if let Some(peer) = shard.core.peer(region) {
+        shard.core.doubt_damaged(&peer);
     }
 }
 
 /// Moves a region of this core to another core, even the system region. Returns whether it has.
 pub fn move_region(shard: &Shard, region: RegionId, to: CoreId) -> LocalBoxFuture<'_, bool> {
-    Box::pin(async move { shard.move_region(region, to).await.is_ok() })
+    Box::pin(async move { shard.changes.move_region(region, to).await.is_ok() })
 }
 
 /// The connections that a core serves.
-#[doc(hidden)]
 pub fn connections(shard: &Shard) -> usize {
-    shard.0.connections.pool.get().map_or(0, |pool| pool.len())
+    shard.frontend.connections().pool().map_or(0, |pool| pool.len())
 }
 
 /// The calls in progress on a core.
 pub fn calls(shard: &Shard) -> usize {
-    shard.0.admission.calls()
+    shard.core.admission().calls()
 }
 
 /// The bytes of the calls in progress on a core.
 pub fn bytes_admitted(shard: &Shard) -> usize {
-    shard.0.admission.bytes()
+    shard.core.admission().bytes()
 }
 
 /// The calls that a core has forwarded so far.
 pub fn calls_forwarded(shard: &Shard) -> u64 {
-    shard.0.forwarding.forwarded()
+    shard.frontend.forwarding().forwarded()
 }
 
 /// Bytes of the core's room that large forwarded answers have taken.
 pub fn answer_bytes_forwarded(shard: &Shard) -> usize {
-    shard.0.forwarding.answer_bytes()
+    shard.frontend.forwarding().answer_bytes()
 }
 
 /// The calls that a core has admitted so far.
 pub fn calls_admitted(shard: &Shard) -> u64 {
-    shard.0.admission.admitted()
+    shard.core.admission().admitted()
 }
 
 /// The regions that a core has split because of their size.
 pub fn regions_split(shard: &Shard) -> u64 {
-    shard.0.metrics.regions_split.get()
+    shard.changes.size_splits()
 }
 
 /// How often a core has found files gone.
 pub fn file_losses(shard: &Shard) -> u64 {
-    shard.0.repair.files().losses()
+    shard.core.repair().files().losses()
 }
 
 /// The merges that leaders on a core have applied, and those that they have rolled back.
 pub fn merges(shard: &Shard) -> [u64; 2] {
-    [shard.0.regions.merges.merged.get(), shard.0.regions.merges.rolled_back.get()]
+    [shard.changes.merges().merged(), shard.changes.merges().rolled_back()]
 }
 
 /// The value records that a core's peers have written, and those that sweeps have deleted.
-#[doc(hidden)]
 pub fn value_records(shard: &Shard) -> [u64; 2] {
-    let roster = shard.0.regions.roster();
+    let roster = shard.core.regions().roster();
     [roster.values_written.get(), roster.values_swept.get()]
 }
 
 /// The leaders that have left a core for another one.
 pub fn leaders_moved(shard: &Shard) -> u64 {
-    shard.0.regions.departures.leaders.get()
+    shard.changes.departures().leaders_moved()
 }
 
 /// Whether the core's peer of a region is frozen for a merge.
 pub fn is_merging(shard: &Shard, region: RegionId) -> bool {
-    shard.peer(region).is_some_and(|peer| peer.is_merging())
+    shard.core.peer(region).is_some_and(|peer| peer.is_merging())
 }
 
 /// Proposes writes to a region that this core leads, as they are. Fails if it does not.
@@ -287,9 +288,9 @@ pub fn write(
     batch: WriteBatch,
 ) -> LocalBoxFuture<'_, Result<(), Refusal>> {
     Box::pin(async move {
-        let peer = shard.leading(region)?;
+        let peer = shard.cluster.leading(region)?;
         let basis = peer.basis();
-        shard.propose(&peer, basis, Proposal::Write(batch.into_bytes())).await.map(drop)
+        shard.proposer.propose(&peer, basis, Proposal::Write(batch.into_bytes())).await.map(drop)
     })
 }
 
@@ -305,7 +306,7 @@ pub fn records(
 }
 
 async fn read_records(shard: &Shard, region: RegionId) -> Result<Vec<Record>, ShardError> {
-    let Some(peer) = shard.peer(region) else { return Ok(Vec::new()) };
+    let Some(peer) = shard.core.peer(region) else { return Ok(Vec::new()) };
     let (start, end) = (peer.region().start.clone(), peer.region().end.clone());
     let mut records = Vec::new();
     for family in ColumnFamily::ALL {
@@ -330,7 +331,7 @@ pub fn content(shard: &Shard, region: RegionId) -> LocalBoxFuture<'_, Result<Con
 pub type Content = Option<Vec<(u32, u64)>>;
 
 async fn read_content(shard: &Shard, region: RegionId) -> Result<Content, ShardError> {
-    let Some(peer) = shard.peer(region) else { return Ok(None) };
+    let Some(peer) = shard.core.peer(region) else { return Ok(None) };
     let (start, end) = (peer.region().start.clone(), peer.region().end.clone());
     let mut contents = Vec::new();
     for family in ColumnFamily::ALL {
@@ -357,5 +358,25 @@ async fn read_content(shard: &Shard, region: RegionId) -> Result<Content, ShardE
 
 /// How many regions this core has split because of their load.
 pub fn regions_split_by_load(shard: &Shard) -> u64 {
-    shard.0.placement.load.splits.get()
+    shard.changes.load().splits()
+}
+
+/// How often committed entries of a core had to wait for room in the memtables.
+pub fn times_held_back(shard: &Shard) -> u64 {
+    shard.driver.times_held_back()
+}
+
+/// The memory that a core holds for the network now.
+pub fn network_memory(shard: &Shard) -> NetworkMemory {
+    shard.monitor.network_memory()
+}
+
+/// The interface `Raw` of a core, without a connection.
+pub fn raw_service(shard: &Shard) -> impl RawService + use<> {
+    shard.frontend.clone()
+}
+
+/// The interface `Admin` of a core, without a connection. The store has no addresses.
+pub fn admin_service(shard: &Shard) -> impl AdminService + use<> {
+    StoreAdmin::new(shard.frontend.clone(), "test", Rc::from([]))
 }

@@ -39,7 +39,6 @@ impl FormatSet {
     /// A store that lacks one of these gets no link and cannot join. Release 0.4.0 has them all.
     pub(crate) const OLDEST_PEER: Self = Self(0b11_1111);
     /// Limits and quotas in the record of users. A cluster adopts it only with the first of them.
-    #[doc(hidden)]
     pub const LIMITS: Self = Self(1 << 5);
     pub(crate) const KNOWN: Self = Self(Self::AT_START.0 | Self::LIMITS.0);
     /// The kind of the record.

@@ -2,7 +2,6 @@
 //! envelope of values, and the store's identity. Each module begins with a table of the bytes.
 
 pub mod command;
-#[doc(hidden)]
 pub mod formats;
 pub mod garbage;
 pub mod identity;

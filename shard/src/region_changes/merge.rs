@@ -25,26 +25,41 @@ mod coordinator;
 mod entries;
 mod participant;
 
+use crate::cluster::led_region::MergeParticipant;
 use crate::coordinator::MERGE_BUSY as BUSY;
-use crate::core::Shard;
+use crate::region_changes::Inner;
+use crate::region_changes::RegionChanges;
 use crate::replica::Peer;
-use pinion_capnp::link::{Merge, MergeFate};
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
 use pinion_engine::StagedMerge;
-use pinion_types::{Region, RegionId};
+use pinion_types::{Refusal, Region, RegionId, StoreId};
+use std::rc::Rc;
 
 /// A core's part in merges.
 #[derive(Clone)]
-pub(crate) struct Merger(pub(crate) Shard);
+pub(crate) struct Merger(pub(crate) RegionChanges);
+
+impl MergeParticipant for Inner {
+    fn ask(
+        self: Rc<Self>,
+        store: StoreId,
+        kind: MergeStepKind,
+        merge: &Merge,
+    ) -> LocalBoxFuture<'_, Result<MergeFate, Refusal>> {
+        Box::pin(async move { Merger(RegionChanges(self)).ask(store, kind, merge).await })
+    }
+}
 
 impl Merger {
     /// Takes up the merges that a crash or an election has interrupted, and removes what ended
     /// merges have left. A frozen peer never goes quiet.
     pub(crate) async fn tend(&self) {
-        let shard = &self.0;
-        if shard.0.shutdown.is_ending() || shard.has_failed() {
+        let changes = &self.0;
+        if changes.core.shutdown().is_ending() || changes.core.has_failed() {
             return;
         }
-        for peer in shard.0.regions.awake() {
+        for peer in changes.core.regions().awake() {
             let Some(merge) = merge_of(&peer) else { continue };
             if self.fate(&merge).await == MergeFate::Merged {
                 self.retire(peer.id());
@@ -53,10 +68,10 @@ impl Merger {
                 pinion_runtime::spawn(async move { merger.coordinate(&peer).await });
             }
         }
-        let staged = &shard.0.regions.merges.staged;
+        let staged = &changes.merges.staged;
         let ended: Vec<_> = staged.borrow_mut().extract_if(.., |it| self.has_ended(*it)).collect();
         for merge in ended {
-            if let Err(error) = merge.remove(&shard.engine().options().data_dir).await {
+            if let Err(error) = merge.remove(&changes.core.engine().options().data_dir).await {
                 log::debug!("the tables of an ended merge stay for now: {error}");
                 staged.borrow_mut().push(merge);
             }
@@ -65,15 +80,17 @@ impl Merger {
 
     /// Whether this store's replica of the target will never need these tables.
     fn has_ended(&self, merge: StagedMerge) -> bool {
-        match self.0.router().get(merge.target) {
+        match self.0.core.router().get(merge.target) {
             Some(route) => merge.epoch.is_stale(route.region.epoch),
-            None => self.0.0.regions.home(merge.target).is_none(),
+            None => self.0.core.regions().home(merge.target).is_none(),
         }
     }
 
     /// Deletes this core's peer of a region that was merged.
     fn retire(&self, source: RegionId) {
-        if let Some(peer) = self.0.peer(source).filter(|it| it.is_merging() && !it.is_leaving()) {
+        if let Some(peer) =
+            self.0.core.peer(source).filter(|it| it.is_merging() && !it.is_leaving())
+        {
             self.0.destroy_through(&peer, crate::records::structures::ALL_PEERS);
         }
     }

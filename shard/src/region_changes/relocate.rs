@@ -18,9 +18,9 @@
 //! logs have it, and the higher generation wins.
 
 use super::core_moves::hold_on_core;
-use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
+use crate::region_changes::RegionChanges;
 use crate::replica::{Handover, Past, Peer};
 use pinion_capnp::admin::{MoveToCore, RegionInfo};
 use pinion_engine::PackedRegion;
@@ -58,10 +58,13 @@ fn stays(peer: &Peer) -> ShardError {
 }
 
 /// Moves the store's replica of a region for an administrator.
-pub(crate) async fn by_hand(shard: &Shard, call: MoveToCore) -> Result<RegionInfo, Refusal> {
-    let (MoveToCore { region, core, dry_run }, store) = (call, shard.store());
-    let last = shard.0.mailbox.cores() - 1;
-    let wrong = match shard.router().get(region) {
+pub(crate) async fn by_hand(
+    changes: &RegionChanges,
+    call: MoveToCore,
+) -> Result<RegionInfo, Refusal> {
+    let (MoveToCore { region, core, dry_run }, store) = (call, changes.core.store());
+    let last = changes.core.cores() - 1;
+    let wrong = match changes.core.router().get(region) {
         _ if usize::from(core.0) > last => {
             Some(format!("store {store} has no core {core}: its last one is {last}"))
         }
@@ -74,34 +77,38 @@ pub(crate) async fn by_hand(shard: &Shard, call: MoveToCore) -> Result<RegionInf
     if let Some(text) = wrong {
         return Err(Refusal::invalid(text));
     }
-    let move_out = async move |shard: Shard| {
-        let info = shard.describe_peer(&*shard.peer(region).ok_or(BUSY)?);
+    let move_out = async move |changes: RegionChanges| {
+        let info = changes.core.describe_peer(&*changes.core.peer(region).ok_or(BUSY)?);
         if !dry_run {
-            hold_on_core(&shard, region, HELD_FOR);
-            shard.move_region(region, core).await.map_err(|error| match error {
+            hold_on_core(&changes.core, region, HELD_FOR);
+            changes.move_region(region, core).await.map_err(|error| match error {
                 ShardError::Engine(pinion_engine::Error::NoSuchRegion { .. })
                 | ShardError::Raft { .. } => BUSY,
                 error => error.refusal(),
             })?;
         }
-        (dry_run || shard.core_of(region) == core)
+        (dry_run || changes.core.core_of(region) == core)
             .then_some(RegionInfo { core, ..info })
             .ok_or(BUSY)
     };
-    shard.on_core_of(region, move_out).await
+    changes.core.on_core_of(region, move_out).await
 }
 
-impl Shard {
+impl RegionChanges {
     /// Moves a region of this core to another core. If that fails, the region stays here and
     /// serves.
     pub(crate) async fn move_region(&self, id: RegionId, to: CoreId) -> Result<(), ShardError> {
-        if to == self.0.core || self.peer(id).is_none() {
+        if to == self.core.id() || self.core.peer(id).is_none() {
             return Ok(());
         }
-        self.0.engine.prepare_move(id).await?;
+        self.core.engine().prepare_move(id).await?;
         for _ in 1..FLUSHES_MAX {
-            if self.peer(id).is_some_and(|it| it.tree().memtable_bytes() > LAST_FLUSH_BYTES_MAX) {
-                self.0.engine.flush_region(id).await?;
+            if self
+                .core
+                .peer(id)
+                .is_some_and(|it| it.tree().memtable_bytes() > LAST_FLUSH_BYTES_MAX)
+            {
+                self.core.engine().flush_region(id).await?;
             }
         }
         self.move_prepared(id, to).await
@@ -109,37 +116,37 @@ impl Shard {
 
     /// The same after [`prepare_move`](pinion_engine::Engine::prepare_move).
     pub(crate) async fn move_prepared(&self, id: RegionId, to: CoreId) -> Result<(), ShardError> {
-        let Some(peer) = self.peer(id) else { return Ok(()) };
+        let Some(peer) = self.core.peer(id) else { return Ok(()) };
         let is_doubted = peer.is_doubted() && !peer.is_uninitialized();
         if peer.is_leaving() || is_doubted || peer.sends_snapshot() || peer.is_merging() {
             return Err(stays(&peer));
         }
         peer.freeze();
         peer.end_deferral();
-        self.0.regions.departures.begin(id);
+        self.departures.begin(id);
         // The leader of a quiet region must wake, so that the new peer hears from it.
-        self.enqueue(&peer);
+        self.core.enqueue(&peer);
         let moved = self.hand_over(&peer, to).await;
         match moved {
             Ok(()) => {
-                self.0.regions.set_home(id, to);
-                self.0.regions.departures.leaders.update(|it| it + u64::from(peer.is_leader()));
+                self.core.regions().set_home(id, to);
+                self.departures.leaders.update(|it| it + u64::from(peer.is_leader()));
                 // Tasks that still use the peer must not treat the region's absence as an error.
                 peer.set_moved();
                 peer.abandon(true);
-                self.0.regions.remove(id);
-                self.0.engine.forget(id);
+                self.core.regions().remove(id);
+                self.core.engine().forget(id);
             }
             // It is not known whether the other core has the region, so it must not serve here. The
             // next start finds out.
-            Err(ref error @ ShardError::CoreStopped(_)) => self.fail(error),
+            Err(ref error @ ShardError::CoreStopped(_)) => self.core.fail(error),
             Err(_) => {
                 peer.resume();
-                self.enqueue(&peer);
+                self.core.enqueue(&peer);
             }
         }
-        for message in self.0.regions.departures.end(id) {
-            self.0.turns.redeliver(message);
+        for message in self.departures.end(id) {
+            self.core.turns().redeliver(message);
         }
         moved
     }
@@ -148,7 +155,7 @@ impl Shard {
         self.wait_for(peer, Peer::has_answered_all).await?;
         if peer.is_leader() && peer.tree().flushed() < peer.applied() {
             // Its heartbeats go on meanwhile.
-            self.0.engine.flush_region(peer.id()).await?;
+            self.core.engine().flush_region(peer.id()).await?;
         }
         self.silence(peer).await?;
         self.hand_to(peer, to, None).await
@@ -159,7 +166,7 @@ impl Shard {
     pub(crate) async fn silence(&self, peer: &Rc<Peer>) -> Result<(), ShardError> {
         peer.silence();
         // No message or tick queues it any more, and one that has just moved in has work.
-        self.0.turns.enqueue_if_busy(peer);
+        self.core.turns().enqueue_if_busy(peer);
         self.wait_for(peer, Peer::is_still).await
     }
 
@@ -171,7 +178,7 @@ impl Shard {
         let mut attempts = 0;
         while !is_so(peer) {
             attempts += 1;
-            if attempts > QUIET_ATTEMPTS_MAX || peer.is_gone() || self.failure().is_some() {
+            if attempts > QUIET_ATTEMPTS_MAX || peer.is_gone() || self.core.failure().is_some() {
                 return Err(stays(peer));
             }
             pinion_runtime::sleep(QUIET_WAIT).await;
@@ -193,25 +200,25 @@ impl Shard {
         region: RegionId,
         own: PeerId,
     ) -> Result<bool, ShardError> {
-        if usize::from(self.0.core.0) < self.0.mailbox.cores() {
-            for core in self.other_cores() {
+        if usize::from(self.core.id().0) < self.core.cores() {
+            for core in self.core.other_cores() {
                 if !self.fetch_uninitialized(core, region).await? {
                     return Ok(false);
                 }
             }
         }
         // A peer of the region is being created or deleted on this core.
-        while self.0.regions.is_in_transition(region) {
+        while self.core.regions().is_in_transition(region) {
             // A core that has failed does not complete it.
-            if self.has_failed() {
-                return Err(ShardError::CoreStopped(self.0.core));
+            if self.core.has_failed() {
+                return Err(ShardError::CoreStopped(self.core.id()));
             }
             pinion_runtime::sleep(QUIET_WAIT).await;
         }
-        if self.0.regions.is_buried(region, own) {
+        if self.core.regions().is_buried(region, own) {
             return Ok(false);
         }
-        let Some(peer) = self.peer(region) else { return Ok(true) };
+        let Some(peer) = self.core.peer(region) else { return Ok(true) };
         if !peer.is_uninitialized() {
             return Ok(false);
         }
@@ -227,9 +234,9 @@ impl Shard {
         core: CoreId,
         region: RegionId,
     ) -> Result<bool, ShardError> {
-        let to = self.0.core;
-        let given = self.call_at_once(core, async move |shard| {
-            shard.give_uninitialized(region, to).await.map_err(|error| error.to_string())
+        let to = self.core.id();
+        let given = self.core.call_at_once(core, async move |changes: RegionChanges| {
+            changes.give_uninitialized(region, to).await.map_err(|error| error.to_string())
         });
         match given.await {
             Ok(Ok(is_free)) => Ok(is_free),
@@ -247,7 +254,7 @@ impl Shard {
     ) -> Result<bool, ShardError> {
         let mut attempts = 0;
         loop {
-            let moved = match self.peer(region) {
+            let moved = match self.core.peer(region) {
                 Some(peer) if !peer.is_uninitialized() => return Ok(false),
                 Some(_) => self.move_region(region, to).await,
                 None if !self.may_come(region) => return Ok(true),
@@ -269,20 +276,20 @@ impl Shard {
     /// Whether a peer of the region is being created here, or was found by the start and is not
     /// open yet.
     fn may_come(&self, region: RegionId) -> bool {
-        let is_starting = self.0.mailbox.is_starting();
-        let is_at_home = self.0.regions.home(region) == Some(self.0.core);
-        self.0.regions.is_in_transition(region) || (is_starting && is_at_home)
+        let is_starting = self.core.is_starting();
+        let is_at_home = self.core.regions().home(region) == Some(self.core.id());
+        self.core.regions().is_in_transition(region) || (is_starting && is_at_home)
     }
 
-    /// Packs a peer that has no work left and gives it to another core. `near` is the shard of the
-    /// core on which this runs: it takes the region over without a message.
+    /// Packs a peer that has no work left and gives it to another core. `near` belongs to the core
+    /// on which this runs: it takes the region over without a message.
     pub(crate) async fn hand_to(
         &self,
         peer: &Peer,
         to: CoreId,
         near: Option<&Self>,
     ) -> Result<(), ShardError> {
-        let engine = &self.0.engine;
+        let engine = self.core.engine();
         if peer.tree().flushed() < peer.applied() {
             engine.flush_region(peer.id()).await?;
         }
@@ -307,7 +314,7 @@ impl Shard {
         let is_handed_over = handover.is_some();
         let departure = Departure { packed, past: Past::Until(peer.promised_until()), handover };
         let taken = match near {
-            Some(near) if near.0.core == to => near.move_in(departure).await,
+            Some(near) if near.core.id() == to => near.move_in(departure).await,
             _ => self.send_packed(departure, to).await,
         };
         // Before the packing, a split or a merge may be the one that holds the region.
@@ -323,8 +330,8 @@ impl Shard {
 
     async fn send_packed(&self, departure: Departure, to: CoreId) -> Result<(), ShardError> {
         let region = departure.packed.id();
-        let moved = self.call_at_once(to, async move |shard| {
-            shard.move_in(departure).await.map_err(|error| match error {
+        let moved = self.core.call_at_once(to, async move |changes: RegionChanges| {
+            changes.move_in(departure).await.map_err(|error| match error {
                 // This is no refusal: it is not known whether the region is here.
                 ShardError::CoreStopped(_) => None,
                 error => Some(error.to_string()),
@@ -345,15 +352,15 @@ impl Shard {
     /// nothing of it is here.
     async fn move_in(&self, departure: Departure) -> Result<(), ShardError> {
         let region = departure.packed.id();
-        log::debug!("core {}: region {region} moves in", self.0.core);
+        log::debug!("core {}: region {region} moves in", self.core.id());
         let moved = self.unpack(departure).await;
         if moved.is_err() {
             // The log may already say that the region is here, with a later generation than the
             // other core's. The next start would believe it.
-            self.0.engine.forget(region);
-            if let Err(failed) = self.0.engine.log().sync().await {
-                self.fail(&failed.into());
-                return Err(ShardError::CoreStopped(self.0.core));
+            self.core.engine().forget(region);
+            if let Err(failed) = self.core.engine().log().sync().await {
+                self.core.fail(&failed.into());
+                return Err(ShardError::CoreStopped(self.core.id()));
             }
         }
         moved
@@ -361,12 +368,12 @@ impl Shard {
 
     async fn unpack(&self, departure: Departure) -> Result<(), ShardError> {
         let Departure { packed, past, handover } = departure;
-        let recovered = self.0.engine.unpack(packed).await?;
+        let recovered = self.core.engine().unpack(packed).await?;
         let peer = self.recover_peer(recovered, past).await?;
         if let Some(handover) = handover.filter(|_| !peer.is_doubted()) {
             peer.take_over(handover);
         }
-        self.begin_peer(&peer);
+        self.core.begin_peer(&peer);
         Ok(())
     }
 }

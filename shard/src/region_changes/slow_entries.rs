@@ -2,23 +2,23 @@
 //! of the log, and conditions whose key is on disk.
 
 use super::merge::Merger;
-use crate::core::Shard;
 use crate::error::ShardError;
+use crate::region_changes::RegionChanges;
 use crate::replica::{Applying, Peer, Slow};
 use pinion_types::{LogIndex, Outcome, Term};
 use std::rc::Rc;
 
-impl Shard {
+impl RegionChanges {
     pub(crate) async fn apply_slow(&self, peer: &Rc<Peer>, slow: Slow) -> Result<(), ShardError> {
         match slow {
             Slow::CompareAndSwap(applying, command) => {
-                peer.apply_condition_slowly(applying, command, self.0.engine.patience()).await
+                peer.apply_condition_slowly(applying, command, self.core.engine().patience()).await
             }
             Slow::Split(applying, new) => self.apply_split(peer, applying, new).await,
             Slow::Merge(applying, entry) => {
                 Box::pin(Merger(self.clone()).apply(peer, applying, entry)).await
             }
-            Slow::Change(applying, change) => self.apply_change(peer, applying, &change),
+            Slow::Change(applying, change) => self.cluster.apply_change(peer, applying, &change),
             Slow::Compact(applying, index, term) => {
                 self.apply_compaction(peer, applying, index, term);
                 Ok(())
@@ -29,7 +29,7 @@ impl Shard {
     /// Compacts the log of this store's peer.
     pub(crate) fn compact_here(&self, peer: &Peer, index: LogIndex, term: Term) {
         let meta = peer.encoded_meta();
-        self.0.engine.compact_log(peer.id(), index, term, meta);
+        self.core.engine().compact_log(peer.id(), index, term, meta);
         peer.compacted();
     }
 

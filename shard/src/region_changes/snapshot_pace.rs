@@ -6,7 +6,7 @@
 //! The window grows while chunks are answered within two round trips, and shrinks otherwise. So it
 //! fills a long way, but builds no queue on a narrow one, where the link's other calls would wait.
 
-use crate::core::transfers::WINDOW_CHUNKS_MAX;
+use crate::region_changes::transfers::WINDOW_CHUNKS_MAX;
 use pinion_runtime::Instant;
 use std::time::Duration;
 

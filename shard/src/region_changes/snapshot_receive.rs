@@ -2,15 +2,15 @@
 //! snapshot's message and decides whether the files replace the peer's data.
 
 use crate::cluster::message_checks::may_be_member;
-use crate::core::Shard;
-use crate::core::mailbox::NoAnswer;
+use crate::core::Core;
 use crate::error::ShardError;
 use crate::records::meta::Meta;
+use crate::region_changes::RegionChanges;
 use crate::replica::locks::read_locks;
 use crate::replica::{Peer, Persist};
 use pinion_capnp::link::{RegionMessage, SnapshotChunk, SnapshotKey, SnapshotOffer};
 use pinion_engine::NewTree;
-use pinion_types::{Refusal, RegionId};
+use pinion_types::Refusal;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,39 +19,34 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How often to check whether a peer has applied its current entry, before a snapshot is installed.
 const APPLYING_WAIT: Duration = Duration::from_millis(1);
 
-impl Shard {
-    /// Executes a step of a transfer on the core of its region.
-    pub(crate) async fn on_core_of<T: Send + 'static>(
-        &self,
-        region: RegionId,
-        step: impl AsyncFnOnce(Self) -> Result<T, Refusal> + Send + 'static,
-    ) -> Result<T, Refusal> {
-        self.call(self.core_of(region), step).await.map_err(NoAnswer::for_read)?
-    }
-
+impl RegionChanges {
     /// Another store offers a snapshot.
     pub(crate) async fn snapshot_offered(
         &self,
         offer: SnapshotOffer,
     ) -> Result<Vec<(u64, u64)>, Refusal> {
         let region = offer.message.region;
-        self.on_core_of(region, async move |shard| shard.offered(offer).await).await
+        self.core
+            .on_core_of(region, async move |changes: RegionChanges| changes.offered(offer).await)
+            .await
     }
 
     /// Another store sends part of a file.
     pub(crate) async fn snapshot_chunk_came(&self, chunk: SnapshotChunk) -> Result<(), Refusal> {
         let region = chunk.key.region;
-        self.on_core_of(region, async move |shard| shard.chunk_came(chunk).await).await
+        self.core
+            .on_core_of(region, async move |changes: RegionChanges| changes.chunk_came(chunk).await)
+            .await
     }
 
     /// The sender gives up. The files that are here will serve its next attempt.
     pub(crate) async fn snapshot_given_up(&self, key: SnapshotKey) {
-        let forget = async move |shard: Self| {
-            shard.0.snapshots.forget(key, &shard.0.regions);
+        let forget = async move |changes: RegionChanges| {
+            changes.snapshots.forget(key, changes.core.regions());
             Ok(())
         };
         // Nobody waits for the answer.
-        drop(self.on_core_of(key.region, forget).await);
+        drop(self.core.on_core_of(key.region, forget).await);
     }
 
     async fn offered(&self, offer: SnapshotOffer) -> Result<Vec<(u64, u64)>, Refusal> {
@@ -59,63 +54,63 @@ impl Shard {
         let SnapshotOffer { message, description, .. } = offer;
         let region = message.region;
         check_offered(&message)?;
-        if !self.is_credible(&message) {
+        if !self.cluster.is_credible(&message) {
             return Err(Refusal::invalid("an offer that cannot be true"));
         }
-        if message.to.store != self.0.store {
+        if message.to.store != self.core.store() {
             return Err(Refusal::StoreNotMatch {
                 requested: message.to.store,
-                actual: self.0.store,
+                actual: self.core.store(),
             });
         }
         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-        if self.0.regions.is_in_way_of(&message) {
+        if self.core.regions().is_in_way_of(&message) {
             // The store has not applied a split yet, or the snapshot is older than a split that the
             // store has applied.
             return Err(busy);
         }
-        let peer = self.peer(region).ok_or_else(|| busy.clone())?;
+        let peer = self.core.peer(region).ok_or_else(|| busy.clone())?;
         if !may_be_member(&peer, &message) {
             return Err(Refusal::invalid(format!("the sender is no member of region {region}")));
         }
         if peer.peer().id != message.to.id || peer.is_silent() {
             return Err(Refusal::invalid(format!("region {region} has another peer here")));
         }
-        if peer.is_installing() || !self.0.snapshots.make_room(region, &self.0.regions) {
+        if peer.is_installing() || !self.snapshots.make_room(region, self.core.regions()) {
             return Err(busy);
         }
         // The next step reports a bad description or a failing disk.
-        if self.0.engine.snapshot_lacks_room(&description).await.unwrap_or(false) {
-            if self.0.engine.snapshot_fits_only_alone(&description).await.unwrap_or(false) {
-                self.0.snapshots.note_cramped(key);
+        if self.core.engine().snapshot_lacks_room(&description).await.unwrap_or(false) {
+            if self.core.engine().snapshot_fits_only_alone(&description).await.unwrap_or(false) {
+                self.snapshots.note_cramped(key);
             }
             // A part of it would keep the disk full for all other regions.
-            self.0.engine.discard_incoming(region).await;
+            self.core.engine().discard_incoming(region).await;
             return Err(Refusal::DiskFull);
         }
         let files = self
-            .0
-            .engine
+            .core
+            .engine()
             .receive_snapshot(region, &description)
             .await
-            .map_err(|error| refusal_of(self, error))?;
+            .map_err(|error| refusal_of(&self.core, error))?;
         if files.description().position() != (key.index, key.term) {
             return Err(Refusal::invalid(
                 "an offer whose files are of another position than its message",
             ));
         }
         let progress = files.progress();
-        self.0.snapshots.begin_receiving(key, message, files);
+        self.snapshots.begin_receiving(key, message, files);
         Ok(progress)
     }
 
     async fn chunk_came(&self, chunk: SnapshotChunk) -> Result<(), Refusal> {
-        self.0.snapshots.wait_for_turn(&chunk).await?;
+        self.snapshots.wait_for_turn(&chunk).await?;
         let SnapshotChunk { key, file, offset, crc32, data } = chunk;
-        let mut files = self.0.snapshots.take_files(key)?;
+        let mut files = self.snapshots.take_files(key)?;
         let written = files.write(file, offset, data, crc32).await;
-        self.0.snapshots.put_back(key, files, false);
-        written.map_err(|error| refusal_of(self, error))
+        self.snapshots.put_back(key, files, false);
+        written.map_err(|error| refusal_of(&self.core, error))
     }
 
     /// Puts the files in place. If the peer has been removed, nothing uses them.
@@ -135,7 +130,7 @@ impl Shard {
         let malformed = |source| ShardError::MalformedMeta { region: id, source };
         let (meta, merges) = Meta::decode_with(snapshot.data.clone()).map_err(malformed)?;
         let meta = Meta { own: peer.peer().id, ..meta };
-        let found = self.0.snapshots.take_whole(id, snapshot.metadata.index);
+        let found = self.snapshots.take_whole(id, snapshot.metadata.index);
         let files = found.ok_or_else(|| ShardError::Raft {
             region: id,
             what: "a snapshot was taken whose files are not here".to_owned(),
@@ -144,32 +139,32 @@ impl Shard {
         let new = NewTree { generation: peer.generation(), ..new };
         let state = peer.hard_state();
         let hard_state = (state.term, state.vote.0, state.commit.max(snapshot.metadata.index));
-        let is_over = || peer.is_gone() || self.0.shutdown.is_ending();
+        let is_over = || peer.is_gone() || self.core.shutdown().is_ending();
         let install =
-            async || self.0.engine.install_snapshot(&files, new.clone(), hard_state).await;
+            async || self.core.engine().install_snapshot(&files, new.clone(), hard_state).await;
         let what = format_args!("region {id}: installing its snapshot");
-        let installed = self.0.engine.patience().wait_for(what, is_over, install).await;
+        let installed = self.core.engine().patience().wait_for(what, is_over, install).await;
         if peer.is_gone() {
             return Ok(());
         }
         let installed = installed?;
         log::info!(
             "core {}: region {id} goes on from a snapshot at {}",
-            self.0.core,
+            self.core.id(),
             snapshot.metadata.index
         );
         let position = (snapshot.metadata.index, snapshot.metadata.term);
         let locks = read_locks(&installed.tree, &meta.region).await?;
         peer.set_merge_state(merges);
         peer.restored(installed.tree, locks, meta, position);
-        self.announce(peer);
+        self.core.announce(peer);
         Ok(())
     }
 }
 
 /// The sender tries again after a refusal, so this store names a failure of its own files.
-fn refusal_of(shard: &Shard, error: pinion_engine::Error) -> Refusal {
-    shard.engine().patience().report_failure("receiving a snapshot", &error);
+fn refusal_of(core: &Core, error: pinion_engine::Error) -> Refusal {
+    core.engine().patience().report_failure("receiving a snapshot", &error);
     ShardError::from(error).refusal()
 }
 

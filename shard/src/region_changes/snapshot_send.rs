@@ -10,10 +10,10 @@
 
 use super::snapshot_stream::send_files;
 use crate::cluster::link_calls::asked;
-use crate::core::Shard;
-use crate::core::transfers::SENDING_MAX;
 use crate::error::ShardError;
 use crate::records::meta::Meta;
+use crate::region_changes::RegionChanges;
+use crate::region_changes::transfers::SENDING_MAX;
 use crate::replica::Peer;
 use crate::replica::storage::Made;
 use pinion_capnp::link;
@@ -52,12 +52,12 @@ enum SendError {
     Busy,
 }
 
-impl Shard {
+impl RegionChanges {
     /// Makes the snapshot that Raft has asked for.
     pub(crate) fn make_snapshot(&self, peer: &Rc<Peer>) {
-        let (shard, peer) = (self.clone(), peer.clone());
+        let (changes, peer) = (self.clone(), peer.clone());
         drop(spawn_in(Lane::Throughput, async move {
-            let made = shard.make_consistent(&peer).await;
+            let made = changes.make_consistent(&peer).await;
             match made {
                 Ok(made) => peer.snapshots().set(made),
                 Err(error) if error.is_damage() => {
@@ -67,19 +67,19 @@ impl Shard {
                 }
                 Err(error) => {
                     peer.snapshots().set(None);
-                    return shard.fail(&error);
+                    return changes.core.fail(&error);
                 }
             }
-            shard.remove_unneeded().await;
+            changes.remove_unneeded().await;
             peer.snapshot_made();
-            shard.enqueue(&peer);
+            changes.core.enqueue(&peer);
         }));
     }
 
     /// Makes a snapshot whose metadata match its position. `None` if the peer is deleted meanwhile,
     /// or if the region keeps changing.
     async fn make_consistent(&self, peer: &Rc<Peer>) -> Result<Option<Made>, ShardError> {
-        let _copying = match self.0.engine.copies_tables() {
+        let _copying = match self.core.engine().copies_tables() {
             true => match wait_to_copy(self, peer).await {
                 None => return Ok(None),
                 permit => permit,
@@ -88,10 +88,10 @@ impl Shard {
         };
         for _ in 0..TRIES_MAX {
             let before = peer.changed_at();
-            let is_over = || peer.is_gone() || self.0.shutdown.is_ending();
-            let make = async || self.0.engine.make_snapshot(peer.id()).await;
+            let is_over = || peer.is_gone() || self.core.shutdown().is_ending();
+            let make = async || self.core.engine().make_snapshot(peer.id()).await;
             let what = format_args!("region {}: its snapshot for another store", peer.id());
-            let files = match self.0.engine.patience().wait_for(what, is_over, make).await {
+            let files = match self.core.engine().patience().wait_for(what, is_over, make).await {
                 Ok(files) => files,
                 Err(_) if peer.is_gone() => return Ok(None),
                 // The core stops, which a shortage must not turn into a failure.
@@ -112,7 +112,7 @@ impl Shard {
                     files.bytes
                 );
                 let files = Rc::new(files);
-                self.0.snapshots.add_made(peer.id(), files.clone());
+                self.snapshots.add_made(peer.id(), files.clone());
                 return Ok(Some(Made {
                     snapshot,
                     files,
@@ -129,10 +129,10 @@ impl Shard {
 
     /// Sends a snapshot to a peer and reports the result to Raft.
     pub(crate) fn send_snapshot(&self, peer: &Rc<Peer>, message: Message) {
-        let (shard, peer) = (self.clone(), peer.clone());
+        let (changes, peer) = (self.clone(), peer.clone());
         drop(spawn_in(Lane::Throughput, async move {
             let to = message.to;
-            let sent = shard.stream_snapshot(&peer, message).await;
+            let sent = changes.stream_snapshot(&peer, message).await;
             if let Err(error) = &sent {
                 log::debug!(
                     "region {}: the snapshot for peer {to} did not arrive: {error}",
@@ -143,10 +143,10 @@ impl Shard {
             // Another try would send the same bytes. The check marks this store's damaged tables.
             if let Err(SendError::Refused(Refusal::Corruption { .. })) = &sent {
                 peer.snapshots().forget_unused(Duration::ZERO);
-                drop(shard.engine().find_damage(peer.id(), None).await);
+                drop(changes.core.engine().find_damage(peer.id(), None).await);
             }
             peer.report_snapshot(to, sent.is_ok());
-            shard.enqueue(&peer);
+            changes.core.enqueue(&peer);
         }));
     }
 
@@ -154,16 +154,16 @@ impl Shard {
         let to = message.to;
         let index = message.snapshot.as_ref().map(|snapshot| snapshot.metadata.index);
         let files = peer.snapshots().files(index, to).ok_or(SendError::Superseded)?;
-        let message = self.addressed(peer, message).ok_or(SendError::Unknown(to))?;
+        let message = self.cluster.addressed(peer, message).ok_or(SendError::Unknown(to))?;
         let store = message.to.store;
-        let link = self.0.transport.link(store).ok_or(SendError::Unknown(to))?;
+        let link = self.core.transport().link(store).ok_or(SendError::Unknown(to))?;
         let offer = SnapshotOffer {
             message,
             description: files.description().into(),
             files: files.files.iter().map(|file| (file.number, file.bytes)).collect(),
         };
         let key = offer.key().ok_or(SendError::Superseded)?;
-        let sending = self.0.snapshots.begin_sending().ok_or(SendError::Busy)?;
+        let sending = self.snapshots.begin_sending().ok_or(SendError::Busy)?;
         let begun = pinion_runtime::now();
         let sent = async {
             let there = link.ask(&offer).await.map_err(|error| asked(store, error))?;
@@ -180,7 +180,7 @@ impl Shard {
         } else {
             log::info!(
                 "core {}: region {}: peer {to} has a snapshot of {} bytes, after {:.1} s",
-                self.0.core,
+                self.core.id(),
                 peer.id(),
                 files.files.iter().map(|file| file.bytes).sum::<u64>(),
                 begun.elapsed().as_secs_f64()
@@ -192,16 +192,16 @@ impl Shard {
     /// Deletes snapshots that nobody has needed for a while, and those whose peer has left the
     /// core. Also deletes received ones that will never be installed.
     pub(crate) async fn release_snapshots(&self) {
-        for region in self.0.snapshots.take_overtaken(&self.0.regions) {
-            self.0.engine.discard_incoming(region).await;
+        for region in self.snapshots.take_overtaken(self.core.regions()) {
+            self.core.engine().discard_incoming(region).await;
         }
-        self.0.snapshots.forget_unused(KEPT_FOR, &self.0.regions);
+        self.snapshots.forget_unused(KEPT_FOR, self.core.regions());
         self.remove_unneeded().await;
     }
 
     /// Deletes the files of snapshots that are neither the latest of a peer nor being sent.
     async fn remove_unneeded(&self) {
-        for files in self.0.snapshots.take_unneeded() {
+        for files in self.snapshots.take_unneeded() {
             if let Err(error) = files.release().await {
                 log::warn!("a snapshot's files stay until the next start: {error}");
             }
@@ -211,19 +211,19 @@ impl Shard {
 
 /// Waits until the core may copy the tables for another snapshot. `None` if the peer is gone or the
 /// core stops.
-async fn wait_to_copy(shard: &Shard, peer: &Peer) -> Option<SemaphorePermit> {
-    let snapshots = &shard.0.snapshots;
+async fn wait_to_copy(changes: &RegionChanges, peer: &Peer) -> Option<SemaphorePermit> {
+    let snapshots = &changes.snapshots;
     let permit = snapshots.copying.acquire().await;
     let begun = pinion_runtime::now();
     while snapshots.made() >= SENDING_MAX {
         pinion_runtime::sleep(LOOK_EVERY).await;
-        if peer.is_gone() || shard.0.shutdown.is_ending() {
+        if peer.is_gone() || changes.core.shutdown().is_ending() {
             return None;
         }
         // A snapshot that its receiver refuses again and again must not keep its place for ever.
         let kept_for = if begun.elapsed() < KEPT_FOR { COPY_KEPT_FOR } else { Duration::ZERO };
-        snapshots.forget_unused(kept_for, &shard.0.regions);
-        shard.remove_unneeded().await;
+        snapshots.forget_unused(kept_for, changes.core.regions());
+        changes.remove_unneeded().await;
     }
     Some(permit)
 }

@@ -2,8 +2,8 @@
 //! many, how large they are, and when they leave.
 
 use super::snapshot_pace::{NEAR, Pace, SMALL_CHUNK_BYTES};
-use crate::core::Shard;
-use crate::core::transfers::{SnapshotTransfers, WINDOW_BYTES_MAX};
+use crate::region_changes::RegionChanges;
+use crate::region_changes::transfers::{SnapshotTransfers, WINDOW_BYTES_MAX};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::link::{AskFeatures, SnapshotChunk, SnapshotKey};
@@ -22,7 +22,7 @@ const PROBES_MAX: usize = 3;
 /// Sends the rest of each file, of which the receiver has `there` bytes. Returns when all chunks
 /// are acknowledged.
 pub(super) async fn send_files(
-    shard: &Shard,
+    changes: &RegionChanges,
     link: &LinkSender,
     key: SnapshotKey,
     files: &RegionSnapshot,
@@ -35,12 +35,12 @@ pub(super) async fn send_files(
     let round_trip =
         if rest > SMALL_CHUNK_BYTES as u64 { probe(link).await? } else { Duration::ZERO };
     // A reload may change both rates between two chunks.
-    let rate = || shard.0.live.snapshot_bytes_per_second();
-    let store_rate = || shard.0.snapshots.limits.borrow().snapshot_rate.clone();
+    let rate = || changes.core.live().snapshot_bytes_per_second();
+    let store_rate = || changes.snapshots.limits.borrow().snapshot_rate.clone();
     let pace = Pace::new(rate(), store_rate().bytes_per_second(), round_trip);
     let mut window =
-        Window { transfers: &shard.0.snapshots, pace, chunks: FuturesUnordered::new(), bytes: 0 };
-    let mut admitted = shard.0.admission.admitted();
+        Window { transfers: &changes.snapshots, pace, chunks: FuturesUnordered::new(), bytes: 0 };
+    let mut admitted = changes.core.admission().admitted();
     // Until the first chunk has left, it is not known whether the core serves callers.
     let mut bytes = SMALL_CHUNK_BYTES;
     for file in &files.files {
@@ -55,7 +55,7 @@ pub(super) async fn send_files(
             window.pause(window.pace.due().since(now())).await?;
             window.pause(store_rate().reserve(len, now())).await?;
             window.pace.set_rates(rate(), store_rate().bytes_per_second());
-            if std::mem::replace(&mut admitted, shard.0.admission.admitted()) != admitted {
+            if std::mem::replace(&mut admitted, changes.core.admission().admitted()) != admitted {
                 window.pace.note_callers(now());
             }
             window.send(link, SnapshotChunk { key, file: file.number, offset, crc32, data });

@@ -2,12 +2,14 @@
 //! region's peers, and applied on each of them.
 
 use crate::cluster::system_region::ClusterCall;
+use crate::core::Core;
+use crate::core::checks;
 use crate::core::mailbox::NoAnswer;
-use crate::core::{Shard, checks};
 use crate::error::ShardError;
 use crate::records::command::NewRegion;
 use crate::records::meta::Meta;
 use crate::records::metadata;
+use crate::region_changes::RegionChanges;
 use crate::region_changes::split_flush::flush_replicas;
 use crate::replica::{Applying, Past, Peer, Proposal};
 use pinion_capnp::RegionInfo;
@@ -27,7 +29,7 @@ const SPLIT_KEYS_MAX: usize = 256;
 /// How long a caller should wait before it splits a region that is moving.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-impl Shard {
+impl RegionChanges {
     /// Splits the regions that contain these callers' keys, at the keys. Then distributes the new
     /// regions over the cores.
     pub(crate) async fn split_at(
@@ -45,7 +47,7 @@ impl Shard {
         let mut kept = Vec::new();
         for key in keys {
             let stored = zone.stored_start(&key);
-            let router = self.router();
+            let router = self.core.router();
             let route = router.find(&stored).ok_or(Refusal::NoRegionForKey)?;
             if route.region.start == stored {
                 kept.push(route.region.id);
@@ -60,7 +62,7 @@ impl Shard {
             }
             // A border that a store has made by itself stays from now on. Any other is refused.
             let marks = MarkBorders { regions: kept.clone(), cause: None };
-            self.ask_system_region(ClusterCall::MarkBorders(marks)).await?;
+            self.cluster.ask_system_region(ClusterCall::MarkBorders(marks)).await?;
         }
         let mut made = Vec::new();
         for ((core, region), mut keys) in by_region {
@@ -71,6 +73,7 @@ impl Shard {
         self.spread(&made).await;
         let ids: Vec<RegionId> = made.iter().map(|info| info.region.id).chain(kept).collect();
         Ok(self
+            .core
             .all_regions()
             .await?
             .into_iter()
@@ -84,8 +87,9 @@ impl Shard {
         region: RegionId,
         keys: Vec<Vec<u8>>,
     ) -> Result<Vec<RegionInfo>, Refusal> {
-        let split = async move |shard: Self| shard.split_here(region, keys, None).await;
-        self.call(core, split).await.map_err(NoAnswer::for_write)?
+        let split =
+            async move |changes: RegionChanges| changes.split_here(region, keys, None).await;
+        self.core.call(core, split).await.map_err(NoAnswer::for_write)?
     }
 
     /// Splits a region of this core at stored keys. A split without a cause is an administrator's.
@@ -95,17 +99,17 @@ impl Shard {
         keys: Vec<Vec<u8>>,
         cause: Option<SplitCause>,
     ) -> Result<Vec<RegionInfo>, Refusal> {
-        let peer = splittable(self, region, &keys)?;
+        let peer = splittable(&self.core, region, &keys)?;
         if peer.is_leader() {
-            flush_replicas(self, &peer).await?;
+            flush_replicas(&self.core, &peer).await?;
         }
         // The region may have changed meanwhile.
-        let peer = splittable(self, region, &keys)?;
-        let room = self.0.engine.check_room_for_split(region, &keys);
+        let peer = splittable(&self.core, region, &keys)?;
+        let room = self.core.engine().check_room_for_split(region, &keys);
         room.map_err(|error| ShardError::from(error).refusal())?;
         let basis = peer.basis();
         let peers = peer.region().peers.len() as u64;
-        let first = self.allocate_ids((1 + peers) * keys.len() as u64).await?;
+        let first = self.cluster.allocate_ids((1 + peers) * keys.len() as u64).await?;
         let new: Vec<NewRegion> = keys
             .into_iter()
             .zip((first..).step_by(usize::try_from(1 + peers).expect("a region has few peers")))
@@ -118,13 +122,13 @@ impl Shard {
         let ids: Vec<RegionId> = new.iter().map(|region| region.id).chain([region]).collect();
         if cause.is_some() {
             let marks = MarkBorders { regions: ids[..new.len()].to_vec(), cause };
-            self.ask_system_region(ClusterCall::MarkBorders(marks)).await?;
+            self.cluster.ask_system_region(ClusterCall::MarkBorders(marks)).await?;
         }
-        self.propose(&peer, basis, Proposal::Split(new)).await?;
+        self.proposer.propose(&peer, basis, Proposal::Split(new)).await?;
         Ok(ids
             .into_iter()
-            .filter_map(|id| self.peer(id))
-            .map(|peer| self.describe_peer(&peer))
+            .filter_map(|id| self.core.peer(id))
+            .map(|peer| self.core.describe_peer(&peer))
             .collect())
     }
 
@@ -141,27 +145,28 @@ impl Shard {
             peer.finish_slow();
             return Ok(());
         }
+        let core = &self.core;
         let position = applying.position;
         let (parent, children) = divide(&peer.region(), &new);
         let with_new_end = peer.merge_state().split_in(parent.epoch.version);
         let (mut trees, mut had_peers) = (Vec::new(), HashSet::default());
         for region in &children {
             let own = region
-                .peer_on(self.0.store)
+                .peer_on(core.store())
                 .expect("the child has a peer on each store of its parent")
                 .id;
             if !self.prepare_child(region.id, own).await? {
-                log::debug!("core {}: region {} is here without its split", self.0.core, region.id);
+                log::debug!("core {}: region {} is here without its split", core.id(), region.id);
                 continue;
             }
-            if self.peer(region.id).is_some() {
+            if core.peer(region.id).is_some() {
                 had_peers.insert(region.id);
             }
             // Until the split is applied, no message may create a peer of the new region: not here,
             // and on no other core, which learns sooner that the old region is smaller than where
             // the new one is.
-            self.0.regions.begin_transition(region.id);
-            self.settle(region.id);
+            core.regions().begin_transition(region.id);
+            core.settle(region.id);
             let stamp_ms = peer.meta_of(region).stamp_ms;
             let meta = Meta { region: region.clone(), stamp_ms, changed_at: LogIndex(0), own };
             let is_last = region.end == peer.region().end;
@@ -170,41 +175,41 @@ impl Shard {
         }
         let kept = Meta { changed_at: position.0, ..peer.meta_of(&parent) };
         let kept = NewTree::of_split(&parent, kept.encode_with(with_new_end));
-        log::debug!("core {}: region {} is split at entry {}", self.0.core, peer.id(), position.0);
+        log::debug!("core {}: region {} is split at entry {}", core.id(), peer.id(), position.0);
         let split = async || {
             let narrowed = || {
                 peer.set_merge_state(with_new_end);
                 peer.set_region(parent.clone(), position);
             };
             let (kept, trees) = (kept.clone(), trees.clone());
-            self.0.engine.split(peer.id(), position, kept, trees, narrowed).await
+            core.engine().split(peer.id(), position, kept, trees, narrowed).await
         };
         let what = format_args!("region {}: its split", peer.id());
-        let patience = self.0.engine.patience();
-        let recovered = patience.wait_for(what, || self.0.shutdown.is_ending(), split).await?;
-        self.announce(peer);
+        let patience = core.engine().patience();
+        let recovered = patience.wait_for(what, || core.shutdown().is_ending(), split).await?;
+        core.announce(peer);
         for region in recovered {
             // The store may already have had a peer that waited for a snapshot. Such a peer may
             // have promised not to vote, although its data is new.
             let (id, is_new) = (region.id, !had_peers.contains(&region.id));
             let past = if is_new { Past::None } else { Past::Unknown };
             let child = self.recover_peer(region, past).await?;
-            self.0.regions.end_transition(id);
+            core.regions().end_transition(id);
             // If the store has forgotten what the old region's peer promised, then also what this
             // one did.
-            if self.0.repair.doubts().is_listed(peer.id(), peer.peer().id) {
-                self.0.repair.doubts().list(id, child.peer().id);
+            if core.repair().doubts().is_listed(peer.id(), peer.peer().id) {
+                core.repair().doubts().list(id, child.peer().id);
             }
             if peer.feed.is_watched() {
                 child.note_reader(child.applied().0);
             }
-            self.begin_peer(&child);
-            self.deliver_early_request(id);
+            core.begin_peer(&child);
+            core.deliver_early_request(id);
             // The other stores do not know the new region yet. The leader of the old one is the
             // most likely to be elected.
             if peer.is_leader() && !child.is_doubted() {
                 child.lead();
-                self.enqueue(&child);
+                core.enqueue(&child);
             }
         }
         Peer::answer(applying, || Outcome::Done);
@@ -214,9 +219,9 @@ impl Shard {
 }
 
 /// This core's peer of a region, if the region can be split at these stored keys.
-fn splittable(shard: &Shard, region: RegionId, keys: &[Vec<u8>]) -> Result<Rc<Peer>, Refusal> {
+fn splittable(core: &Core, region: RegionId, keys: &[Vec<u8>]) -> Result<Rc<Peer>, Refusal> {
     let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-    let peer = shard.peer(region).filter(|peer| !peer.is_leaving()).ok_or(busy)?;
+    let peer = core.peer(region).filter(|peer| !peer.is_leaving()).ok_or(busy)?;
     for key in keys {
         checks::key_in_region_exclusive(&peer.region(), key)?;
     }

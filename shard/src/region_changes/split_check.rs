@@ -9,9 +9,9 @@
 //!
 //! All versions of a transactional key stay in one region. The system region is never split.
 
-use crate::core::Shard;
 use crate::core::survey::Survey;
 use crate::error::ShardError;
+use crate::region_changes::RegionChanges;
 use crate::replica::Peer;
 use pinion_engine::tree::{Tree, TreeSize};
 use pinion_runtime::Instant;
@@ -34,7 +34,7 @@ const PARTS_MAX: u64 = 8;
 /// small: overwrites split regions. Too large: snapshots and compactions take long.
 const REPLACED_FACTOR_MAX: u64 = 3;
 
-impl Shard {
+impl RegionChanges {
     /// Splits the regions that this core leads and that are too large, the largest first. Runs
     /// until the core stops.
     pub(crate) async fn split_large_regions(self) {
@@ -43,10 +43,10 @@ impl Shard {
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
             resting.retain(|_, begun| begun.elapsed() < REST);
-            large.update(&self.0.regions, |peer| self.is_large(peer).then_some(()));
+            large.update(self.core.regions(), |peer| self.is_large(peer).then_some(()));
             let candidates = large.facts().keys().filter(|id| !resting.contains_key(*id));
             let candidates =
-                candidates.filter_map(|id| self.peer(*id)).filter(|it| self.is_large(it));
+                candidates.filter_map(|id| self.core.peer(*id)).filter(|it| self.is_large(it));
             let Some(peer) = candidates.max_by_key(|peer| peer.tree().size().lasting_bytes) else {
                 continue;
             };
@@ -68,7 +68,7 @@ impl Shard {
     fn is_large(&self, peer: &Peer) -> bool {
         let is_ours = peer.serves() && !peer.is_joint() && !peer.is_gone() && !peer.is_installing();
         let is_over = |size: TreeSize| {
-            let limits = &self.0.limits;
+            let limits = self.core.limits();
             (limits.region_split_bytes > 0 && has_bytes(peer, size, limits.region_split_bytes))
                 || (limits.region_split_keys > 0 && size.lasting_keys >= limits.region_split_keys)
         };
@@ -80,7 +80,7 @@ impl Shard {
     async fn split_in_two(&self, peer: &Rc<Peer>) -> Result<bool, Refusal> {
         // A table has only one version of a key that the memtable may have many of, so the flush
         // corrects the size.
-        let flushed = self.0.engine.flush_region(peer.id()).await;
+        let flushed = self.core.engine().flush_region(peer.id()).await;
         flushed.map_err(|error| ShardError::from(error).refusal())?;
         if !self.is_large(peer) {
             return Ok(true);
@@ -90,7 +90,7 @@ impl Shard {
         let Some(key) = found else { return Ok(false) };
         log::info!("region {} is too large and is split at {}", peer.id(), Escaped(&key));
         let made = self.split_here(peer.id(), vec![key], Some(SplitCause::Size)).await?;
-        self.0.metrics.regions_split.update(|count| count + 1);
+        self.size_splits.update(|count| count + 1);
         self.spread(&made).await;
         Ok(true)
     }

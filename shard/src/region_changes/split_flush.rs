@@ -4,7 +4,7 @@
 //! has done so. These flushes leave little for that one. They only save time, so a follower that is
 //! dead or slow prevents no split.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::error::ShardError;
 use crate::replica::Peer;
 use futures_util::future::{Either, select};
@@ -26,11 +26,11 @@ const SMALL_BYTES: usize = 256 << 10;
 /// Writes go on meanwhile. Their bytes get a further round, if they are less than half of those of
 /// the last one. So the rounds end, and take less than twice as long as the first.
 #[compiled_once(?Send)]
-pub(super) async fn flush_replicas(shard: &Shard, peer: &Peer) -> Result<(), Refusal> {
+pub(super) async fn flush_replicas(core: &Core, peer: &Peer) -> Result<(), Refusal> {
     loop {
         let flushed_bytes = peer.tree().memtable_bytes();
         let region = peer.region().clone();
-        flush_once(shard, &region).await?;
+        flush_once(core, &region).await?;
         if peer.is_gone()
             || !(SMALL_BYTES..flushed_bytes / 2).contains(&peer.tree().memtable_bytes())
         {
@@ -40,18 +40,18 @@ pub(super) async fn flush_replicas(shard: &Shard, peer: &Peer) -> Result<(), Ref
 }
 
 /// Flushes this store's replica of a region for its leader.
-pub(crate) async fn flush_follower(shard: &Shard, region: RegionId) -> Result<(), Refusal> {
-    let flush = async move |shard: Shard| {
-        shard.check_failure()?;
-        shard.check_writes()?;
-        flush_here(&shard, region).await
+pub(crate) async fn flush_follower(core: &Core, region: RegionId) -> Result<(), Refusal> {
+    let flush = async move |core: Core| {
+        core.check_failure()?;
+        core.check_writes()?;
+        flush_here(&core, region).await
     };
-    shard.on_core_of(region, flush).await
+    core.on_core_of(region, flush).await
 }
 
-async fn flush_once(shard: &Shard, region: &Region) -> Result<(), Refusal> {
-    let own = pin!(flush_here(shard, region.id));
-    match select(own, pin!(flush_followers(shard, region))).await {
+async fn flush_once(core: &Core, region: &Region) -> Result<(), Refusal> {
+    let own = pin!(flush_here(core, region.id));
+    match select(own, pin!(flush_followers(core, region))).await {
         Either::Left((own, followers)) => {
             own?;
             timeout(QUORUM_WAIT_MAX, followers).await;
@@ -62,18 +62,18 @@ async fn flush_once(shard: &Shard, region: &Region) -> Result<(), Refusal> {
 }
 
 /// Waits until a quorum has answered, and then as long again for the others.
-async fn flush_followers(shard: &Shard, region: &Region) {
-    let transport = &shard.0.transport;
+async fn flush_followers(core: &Core, region: &Region) {
+    let transport = core.transport();
     let ask = async |store: StoreId| {
         let link = transport.link(store)?;
         link.ask(&FlushRegion(region.id)).await.ok().map(|()| store)
     };
     let stores = region.peers.iter().map(|member| member.store);
     let is_asked =
-        |store: &StoreId| *store != shard.store() && transport.reachability().is_live(*store);
+        |store: &StoreId| *store != core.store() && transport.reachability().is_live(*store);
     let mut answers: FuturesUnordered<_> = stores.filter(is_asked).map(ask).collect();
     let begun = now();
-    let mut flushed = vec![shard.store()];
+    let mut flushed = vec![core.store()];
     while !region.has_quorum(|member| flushed.contains(&member.store))
         && let Some(answer) = answers.next().await
     {
@@ -82,8 +82,8 @@ async fn flush_followers(shard: &Shard, region: &Region) {
     timeout(begun.elapsed(), answers.count()).await;
 }
 
-async fn flush_here(shard: &Shard, region: RegionId) -> Result<(), Refusal> {
-    match shard.0.engine.flush_region(region).await {
+async fn flush_here(core: &Core, region: RegionId) -> Result<(), Refusal> {
+    match core.engine().flush_region(region).await {
         // It has moved to another core, or was removed. The split finds that out by itself.
         Ok(()) | Err(pinion_engine::Error::NoSuchRegion { .. }) => Ok(()),
         Err(error) => Err(ShardError::from(error).refusal()),

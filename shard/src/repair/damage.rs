@@ -7,10 +7,10 @@
 //! - **Entries that the tree has** are flushed and taken out of the log.
 //! - **Entries that it lacks** are fetched from the other members, if they cannot replace the peer.
 
-use crate::core::Shard;
 use crate::driver::copies;
 use crate::error::ShardError;
 use crate::region_changes::recover::{compact_past_damage, flush_past_damage};
+use crate::repair::Repairer;
 use crate::replica::{Past, Peer};
 use pinion_types::map::HashSet;
 use pinion_types::{LogIndex, PeerId, RegionId};
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// How often to look for damage.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-impl Shard {
+impl Repairer {
     /// Lets replicas be replaced whose tables are damaged, or leave no room for a snapshot. Runs
     /// until the core stops.
     pub(crate) async fn watch_for_damage(self) {
@@ -29,14 +29,14 @@ impl Shard {
             pinion_runtime::pause(LOOK_EVERY).await;
             super::no_room::replace_outdated(&self).await;
             drop_unreadable_entries(&self).await;
-            let damaged = self.0.engine.damaged_regions().into_iter();
-            let mut damaged: Vec<_> = damaged.filter_map(|region| self.peer(region)).collect();
+            let damaged = self.core.engine().damaged_regions().into_iter();
+            let mut damaged: Vec<_> = damaged.filter_map(|region| self.core.peer(region)).collect();
             let takes_part = |peer: &Rc<Peer>| {
                 !peer.is_doubted() && !peer.is_silent() && !peer.is_uninitialized()
             };
             damaged.retain(takes_part);
             let ids: HashSet<_> = damaged.iter().map(|peer| peer.id()).collect();
-            self.0.repair.copies().retain_answers(|id| ids.contains(id));
+            self.core.repair().copies().retain_answers(|id| ids.contains(id));
             for peer in damaged.into_iter().filter(takes_part) {
                 if told.insert((peer.id(), peer.peer().id)) {
                     log::error!(
@@ -46,7 +46,7 @@ impl Shard {
                         peer.id()
                     );
                     // Another voter may be whole.
-                    self.give_up_leading(peer.id()).await;
+                    self.cluster.give_up_leading(peer.id()).await;
                 }
                 replace_if_possible(&self, &peer).await;
             }
@@ -66,26 +66,26 @@ impl Shard {
 }
 
 /// Hands a region with damaged tables to a sound voter, and has this replica filled again.
-async fn replace_if_possible(shard: &Shard, peer: &Rc<Peer>) {
-    let is_replaceable = shard.is_replaceable(peer).await;
+async fn replace_if_possible(repairer: &Repairer, peer: &Rc<Peer>) {
+    let is_replaceable = repairer.is_replaceable(peer).await;
     let id = peer.id();
-    let (sound, is_old) = shard.0.repair.copies().next_round(id, is_replaceable);
+    let (sound, is_old) = repairer.core.repair().copies().next_round(id, is_replaceable);
     if peer.is_silent() || !(is_replaceable || peer.is_leader()) {
         return;
     }
     match sound {
-        None if !is_old => copies::ask_for_checks(shard, peer),
+        None if !is_old => copies::ask_for_checks(&repairer.driver, peer),
         // A leader with damaged tables cannot send snapshots.
         Some(sound) if peer.is_leader() => {
             peer.transfer_to(sound);
-            shard.enqueue(peer);
+            repairer.core.enqueue(peer);
         }
         _ if is_replaceable => {
             log::error!(
                 "region {id}: tables of this store are damaged; its replica is filled again from \
                  the other stores"
             );
-            shard.doubt_damaged(peer);
+            repairer.core.doubt_damaged(peer);
         }
         _ => {}
     }
@@ -93,42 +93,44 @@ async fn replace_if_possible(shard: &Shard, peer: &Rc<Peer>) {
 
 /// Takes damaged entries out of the log once they are applied. A member that lacks them gets a
 /// snapshot, and a watch learns that its position is gone.
-pub(super) async fn drop_unreadable_entries(shard: &Shard) {
-    let log = shard.engine().log();
+pub(super) async fn drop_unreadable_entries(repairer: &Repairer) {
+    let log = repairer.core.engine().log();
     for (id, through) in log.unreadable() {
-        let Some(peer) = shard.peer(id).filter(|peer| peer.may_compact(through)) else { continue };
+        let Some(peer) = repairer.core.peer(id).filter(|peer| peer.may_compact(through)) else {
+            continue;
+        };
         if let Some(term) = log.term(id, through) {
-            shard.compact_here(&peer, through, term);
+            repairer.changes.compact_here(&peer, through, term);
         }
         log.give_up_retained(id, through);
-        if let Err(error) = flush_past_damage(shard, id).await {
+        if let Err(error) = flush_past_damage(&repairer.core, id).await {
             log::warn!("region {id}: {error}");
         }
     }
 }
 
 /// Asks for the entries that a peer lacks, and opens it again when it has them all.
-pub(super) async fn restore_entries(shard: &Shard, peer: &Rc<Peer>) {
+pub(super) async fn restore_entries(repairer: &Repairer, peer: &Rc<Peer>) {
     if peer.is_silent() {
         return;
     }
-    if let Some(first) = shard.engine().log().first_lost(peer.id(), LogIndex(0)) {
-        copies::ask_for_entries(shard, peer, first);
-    } else if let Err(error) = reopen(shard, peer).await {
-        shard.fail(&error);
+    if let Some(first) = repairer.core.engine().log().first_lost(peer.id(), LogIndex(0)) {
+        copies::ask_for_entries(&repairer.driver, peer, first);
+    } else if let Err(error) = reopen(repairer, peer).await {
+        repairer.core.fail(&error);
     }
 }
 
 /// Opens a broken peer again, after other stores or an administrator have removed the cause.
 #[pinion_runtime::compiled_once(?Send)]
-pub(super) async fn reopen(shard: &Shard, peer: &Rc<Peer>) -> Result<(), ShardError> {
+pub(super) async fn reopen(repairer: &Repairer, peer: &Rc<Peer>) -> Result<(), ShardError> {
     let id = peer.id();
     peer.silence();
     // The log only guesses the terms of missing entries, and Raft must not see these.
-    compact_past_damage(shard, id, peer.encoded_meta()).await?;
-    let mut found = peer.as_recovered(shard.engine().log());
+    compact_past_damage(&repairer.core, id, peer.encoded_meta()).await?;
+    let mut found = peer.as_recovered(repairer.core.engine().log());
     found.hard_state.2 = found.hard_state.2.max(found.tree.applied().0);
-    let whole = shard.recover_peer(found, Past::Unknown).await?;
+    let whole = repairer.changes.recover_peer(found, Past::Unknown).await?;
     if peer.is_gone() {
         return Ok(());
     }
@@ -136,7 +138,7 @@ pub(super) async fn reopen(shard: &Shard, peer: &Rc<Peer>) -> Result<(), ShardEr
         log::warn!("region {id}: other stores had its damaged entries, and nothing is lost");
     }
     peer.set_moved();
-    shard.0.regions.remove(id);
-    shard.begin_peer(&whole);
-    flush_past_damage(shard, id).await
+    repairer.core.regions().remove(id);
+    repairer.core.begin_peer(&whole);
+    flush_past_damage(&repairer.core, id).await
 }

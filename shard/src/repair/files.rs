@@ -6,8 +6,9 @@
 
 use super::damage::drop_unreadable_entries;
 use super::small_files::SmallFiles;
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::shutdown::Phase;
+use crate::repair::Repairer;
 use futures_util::future::select;
 use pinion_engine::{Error, FileWatch, Look};
 use pinion_runtime::{compiled_once, now, pause, sleep};
@@ -27,10 +28,10 @@ const STEP_WAIT_MAX: Duration = Duration::from_millis(150);
 const PATIENCE_MAX: Duration = Duration::from_mins(1);
 
 /// Watches the files of a core until its stop asks for the last look.
-pub(crate) async fn watch(shard: Shard) {
-    let losses = shard.0.repair.files();
-    let small = (shard.core() == CoreId(0)).then(SmallFiles::default);
-    let mut watch = Watch { shard: &shard, files: None, small, failures: 0 };
+pub(crate) async fn watch(repairer: Repairer) {
+    let losses = repairer.core.repair().files();
+    let small = (repairer.core.id() == CoreId(0)).then(SmallFiles::default);
+    let mut watch = Watch { repairer: &repairer, files: None, small, failures: 0 };
     while !losses.is_stopping() {
         let is_pending = watch.round().await;
         let is_hurried = is_pending && losses.age().is_some_and(|age| age < HURRIED_MAX);
@@ -44,20 +45,20 @@ pub(crate) async fn watch(shard: Shard) {
     }
     losses.end();
     // The anchor must last while the engine closes.
-    shard.0.shutdown.until(Phase::Stopped).await;
+    repairer.core.shutdown().until(Phase::Stopped).await;
 }
 
 /// Flushes the entries whose files are lost. The watch must not wait for that: the flush may need a
 /// folder that the next look restores.
-pub(crate) async fn drop_lost_entries(shard: Shard) {
+pub(crate) async fn drop_lost_entries(repairer: Repairer) {
     loop {
-        shard.0.repair.files().entries_lost().wait().await;
-        drop_unreadable_entries(&shard).await;
+        repairer.core.repair().files().until_entries_lost().await;
+        drop_unreadable_entries(&repairer).await;
     }
 }
 
 struct Watch<'a> {
-    shard: &'a Shard,
+    repairer: &'a Repairer,
     files: Option<FileWatch>,
     /// Only core 0 watches these.
     small: Option<SmallFiles>,
@@ -69,7 +70,7 @@ impl Watch<'_> {
     /// Looks and repairs. Returns whether a repair is under way that needs further looks.
     #[compiled_once(?Send)]
     async fn round(&mut self) -> bool {
-        let losses = self.shard.0.repair.files();
+        let losses = self.repairer.core.repair().files();
         let is_thorough = losses.age().is_some() || losses.is_stopping();
         let mut looked = self.look(is_thorough).await;
         // Whoever has removed one file has often removed more.
@@ -78,7 +79,7 @@ impl Watch<'_> {
         }
         match &looked {
             Ok(true) => losses.note_repaired(),
-            Ok(false) => losses.entries_lost().notify(),
+            Ok(false) => losses.note_lost_entries(),
             Err(error) => losses.note_failure(error),
         }
         match looked.as_ref().err().filter(|_| losses.age().is_none()) {
@@ -86,30 +87,30 @@ impl Watch<'_> {
             Some(error) => {
                 self.failures = self.failures.saturating_add(1);
                 if self.failures > 1 && self.failures.is_power_of_two() {
-                    log::warn!("core {} cannot check its files: {error}", self.shard.core());
+                    log::warn!("core {} cannot check its files: {error}", self.repairer.core.id());
                 }
             }
         }
-        refuse_writes(self.shard);
+        refuse_writes(&self.repairer.core);
         matches!(looked, Ok(false))
     }
 
     #[compiled_once(?Send)]
     async fn look(&mut self, is_thorough: bool) -> Result<bool, Error> {
-        let (shard, losses) = (self.shard, self.shard.0.repair.files());
+        let (repairer, losses) = (self.repairer, self.repairer.core.repair().files());
         let found = |what: String| {
             losses.note(&what);
-            refuse_writes(shard);
+            refuse_writes(&repairer.core);
         };
         let is_patient = !losses.is_stopping() && losses.age().is_none_or(|it| it < PATIENCE_MAX);
         let look = Look { is_thorough, is_patient, found: &found };
         let files = match &mut self.files {
             Some(files) => files,
-            none => none.insert(FileWatch::begin(shard.engine(), &look).await?),
+            none => none.insert(FileWatch::begin(repairer.core.engine(), &look).await?),
         };
         let is_durable = files.look(&look).await?;
         if let Some(small) = &mut self.small {
-            small.look(shard, &look).await?;
+            small.look(&repairer.core, &look).await?;
         }
         Ok(is_durable)
     }
@@ -117,13 +118,13 @@ impl Watch<'_> {
 
 /// Lets the core refuse writes while the next start might lose them: if this store has lost files
 /// on any core, or if a majority would need a store that has.
-fn refuse_writes(shard: &Shard) {
-    let probed = shard.0.transport.reachability().probed();
+fn refuse_writes(core: &Core) {
+    let probed = core.transport().reachability().probed();
     let judgement = probed.judgement();
-    let own = judgement.faults().find(|it| (it.store, it.cause) == (shard.store(), Cause::Files));
+    let own = judgement.faults().find(|it| (it.store, it.cause) == (core.store(), Cause::Files));
     let reported = own.or_else(|| judgement.loss_without_majority());
     let reported = reported.map(|fault| (now(), fault.to_string()));
-    let refusal = reported.or_else(|| shard.0.repair.files().refusal());
+    let refusal = reported.or_else(|| core.repair().files().refusal());
     let refusal = refusal.map(|(from, why)| (from, format!("writes are refused: {why}")));
-    shard.engine().log().refuse_writes(refusal);
+    core.engine().log().refuse_writes(refusal);
 }

@@ -13,10 +13,11 @@
 //! If a region has no leader without its doubted peers, [`recovery`](crate::repair::recovery)
 //! takes over. That includes regions whose only voter is on this store.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::records::log_positions::{Doubts, LogPositions};
+use crate::repair::Repairer;
 use crate::repair::state::PEERS_UNKNOWN;
 use crate::transport::Dialer;
 use pinion_capnp::admin::{Introduce, Introduced};
@@ -97,11 +98,11 @@ pub(crate) async fn may_be_behind(
 
 /// Saves the positions when the store stops, so that the next start notices a log that is shorter.
 /// Waits so long for the other cores. Does nothing but on core 0.
-pub(crate) async fn save_at_stop(shard: &Shard, within: Duration) {
-    if shard.core() == CoreId(0) {
-        pinion_runtime::time::timeout(within, shard.look_at_own_logs()).await;
-        shard.0.repair.positions().update(|_| true);
-        shard.keep_positions().await;
+pub(crate) async fn save_at_stop(repairer: &Repairer, within: Duration) {
+    if repairer.core.id() == CoreId(0) {
+        pinion_runtime::time::timeout(within, repairer.look_at_own_logs()).await;
+        repairer.core.repair().positions().update(|_| true);
+        repairer.keep_positions().await;
     }
 }
 
@@ -154,19 +155,19 @@ struct LogState {
     to_replace: Vec<PeerId>,
 }
 
-impl Shard {
+impl Repairer {
     /// Reports the positions of this store's logs to the other stores until the store stops. Runs
     /// on core 0.
     pub(crate) async fn tell_positions(self) {
         let mut told = Vec::new();
         loop {
-            for store in self.0.transport.stores().others() {
+            for store in self.core.transport().stores().others() {
                 if !told.contains(&store) {
                     told.push(store);
                     pinion_runtime::spawn(self.clone().keep_telling(store));
                 }
             }
-            self.0.transport.stores().until_added().await;
+            self.core.transport().stores().until_added().await;
         }
     }
 
@@ -186,9 +187,9 @@ impl Shard {
 
     async fn keep_telling(self, store: StoreId) {
         let (mut client, mut told, mut wait) = (None, None, TRY_AFTER);
-        while !self.0.shutdown.is_stopping() {
+        while !self.core.shutdown().is_stopping() {
             let present = self.introduction(store);
-            if self.0.repair.positions().take_restart(store) {
+            if self.core.repair().positions().take_restart(store) {
                 told = None;
             }
             if told.as_ref() == Some(&present) {
@@ -197,7 +198,7 @@ impl Shard {
             }
             let asked = async {
                 if client.is_none() {
-                    client = Some(Dialer::new(&self.0.transport, store).admin().await?);
+                    client = Some(Dialer::new(self.core.transport(), store).admin().await?);
                 }
                 client.as_ref().expect("a client was just put there").ask(&present).await
             };
@@ -205,7 +206,7 @@ impl Shard {
                 Ok(Introduced::Whole) => {
                     wait = TRY_AFTER;
                     told = Some(present);
-                    self.0.transport.set_introduced(store);
+                    self.core.transport().set_introduced(store);
                     pinion_runtime::pause(TELL_EVERY).await;
                 }
                 Ok(Introduced::WentBack(remembered)) => {
@@ -222,24 +223,24 @@ impl Shard {
     }
 
     fn introduction(&self, to: StoreId) -> Introduce {
-        let positions = self.0.repair.positions().get();
+        let positions = self.core.repair().positions().get();
         Introduce {
-            cluster: self.cluster(),
+            cluster: self.core.cluster_id(),
             to,
-            store: self.0.store,
+            store: self.core.store(),
             lives: positions.lives.clone(),
-            doubted: self.0.repair.positions().peers_to_replace(),
+            doubted: self.core.repair().positions().peers_to_replace(),
         }
     }
 
     /// Refuses a call that is meant for another store, which had this address before.
     pub(crate) fn check_receiver(&self, cluster: u64, to: StoreId) -> Result<(), Refusal> {
-        match (cluster, to) == (self.cluster(), self.0.store) {
+        match (cluster, to) == (self.core.cluster_id(), self.core.store()) {
             true => Ok(()),
             false => Err(Refusal::invalid(format!(
                 "this is store {} of cluster {:016x}",
-                self.0.store,
-                self.cluster()
+                self.core.store(),
+                self.core.cluster_id()
             ))),
         }
     }
@@ -248,15 +249,15 @@ impl Shard {
     /// the lists have changed.
     pub(super) async fn look_at_own_logs(&self) -> bool {
         let (mut positions, mut doubted, mut to_replace) = (Vec::new(), Vec::new(), Vec::new());
-        for core in self.all_cores() {
-            let state = self.call(core, async |shard| shard.log_state()).await;
+        for core in self.core.all_cores() {
+            let state = self.core.call(core, async |repairer: Repairer| repairer.log_state()).await;
             let Ok(state) = state else { return false };
             positions.push(state.position);
             doubted.extend(state.doubted);
             to_replace.extend(state.to_replace);
         }
-        self.0.repair.positions().set_peers_to_replace(to_replace);
-        self.0.repair.positions().update(|kept| {
+        self.core.repair().positions().set_peers_to_replace(to_replace);
+        self.core.repair().positions().update(|kept| {
             if let Some(present) = kept.lives.list.last_mut() {
                 present.positions = positions;
             }
@@ -266,18 +267,18 @@ impl Shard {
 
     fn log_state(&self) -> LogState {
         let mut state = LogState {
-            position: self.0.engine.log().durable_through(),
+            position: self.core.engine().log().durable_through(),
             doubted: Vec::new(),
-            to_replace: self.0.repair.doubts().forgotten(),
+            to_replace: self.core.repair().doubts().forgotten(),
         };
-        let own = self.0.repair.doubts().reported_by(self.0.store);
+        let own = self.core.repair().doubts().reported_by(self.core.store());
         // A doubted peer is awake, but a peer with doubted members may be quiet.
-        let peers = if own.is_empty() { self.0.regions.awake() } else { self.peers() };
+        let peers = if own.is_empty() { self.core.regions().awake() } else { self.core.peers() };
         for peer in peers {
             let (region, id) = (peer.id(), peer.peer().id);
             // The next start finds out again whether entries are damaged.
             if peer.is_doubted()
-                && (!peer.is_lacking() || self.0.repair.doubts().is_listed(region, id))
+                && (!peer.is_lacking() || self.core.repair().doubts().is_listed(region, id))
             {
                 state.doubted.push((region, id));
             }
@@ -293,17 +294,17 @@ impl Shard {
 
     /// If the store may have forgotten peers, learns which ids are new.
     async fn learn_new_ids(&self) {
-        if self.0.repair.positions().get().doubts.forgotten_below != PEERS_UNKNOWN {
+        if self.core.repair().positions().get().doubts.forgotten_below != PEERS_UNKNOWN {
             return;
         }
-        if let Ok(first) = self.allocate_ids(1).await {
-            self.0.repair.positions().update(|kept| {
+        if let Ok(first) = self.cluster.allocate_ids(1).await {
+            self.core.repair().positions().update(|kept| {
                 kept.doubts.forgotten_below = PeerId(first);
                 true
             });
-            self.tell_all(move |shard| {
-                shard.0.repair.doubts().set_first_new(PeerId(first));
-                for peer in shard.peers() {
+            self.core.tell_all(move |core: &Core| {
+                core.repair().doubts().set_first_new(PeerId(first));
+                for peer in core.peers() {
                     if peer.is_uninitialized() && peer.peer().id.0 >= first {
                         peer.trust_again();
                     }
@@ -315,8 +316,8 @@ impl Shard {
     /// Writes the file `positions` if something has changed. When this returns, the file has
     /// everything that was known when it was called.
     pub(super) async fn keep_positions(&self) {
-        let data_dir = &self.0.engine.options().data_dir;
-        let saving = self.0.repair.positions().save(async |kept| write(data_dir, kept).await);
+        let data_dir = &self.core.engine().options().data_dir;
+        let saving = self.core.repair().positions().save(async |kept| write(data_dir, kept).await);
         if let Err(error) = saving.await {
             log::warn!("the positions of the other stores' logs cannot be saved: {error}");
         }
@@ -324,7 +325,7 @@ impl Shard {
 
     /// Another store remembers more of this store's logs than there is.
     async fn doubt_own_logs(&self, by: StoreId, remembered: &Told) {
-        if self.0.repair.positions().get().lives.hold(remembered) {
+        if self.core.repair().positions().get().lives.hold(remembered) {
             // Another store has said so before.
             return;
         }
@@ -333,8 +334,8 @@ impl Shard {
              filled again from the other stores"
         );
         let mut peers = Vec::new();
-        for core in self.all_cores() {
-            match self.call(core, async |shard| shard.doubt_peers()).await {
+        for core in self.core.all_cores() {
+            match self.core.call(core, async |repairer: Repairer| repairer.doubt_peers()).await {
                 Ok(doubted) => peers.extend(doubted),
                 // The store stops. The next start is told the same.
                 Err(_) => return,
@@ -342,8 +343,8 @@ impl Shard {
         }
         let doubts = Doubts { peers, forgotten_below: PEERS_UNKNOWN };
         let all = doubts.clone();
-        self.tell_all(move |shard| shard.0.repair.doubts().set_doubts(all.clone()));
-        self.0.repair.positions().update(|kept| {
+        self.core.tell_all(move |core: &Core| core.repair().doubts().set_doubts(all.clone()));
+        self.core.repair().positions().update(|kept| {
             kept.doubts = doubts;
             // The other stores' memory of earlier lives proves nothing any more, so the list starts
             // again behind them.
@@ -359,7 +360,7 @@ impl Shard {
     /// Doubts the peers of this core. Returns what [`Doubts`] has of them.
     fn doubt_peers(&self) -> Vec<(RegionId, PeerId)> {
         let mut doubted = Vec::new();
-        for peer in self.peers() {
+        for peer in self.core.peers() {
             let (region, own) = (peer.region().clone(), peer.peer().id);
             let is_other_voter =
                 |member: &pinion_types::Peer| member.id != own && member.role != PeerRole::Learner;
@@ -369,12 +370,12 @@ impl Shard {
                 doubted.extend(others.map(|member| (peer.id(), member.id)));
             }
         }
-        self.0
-            .repair
+        self.core
+            .repair()
             .doubts()
             .set_doubts(Doubts { peers: doubted.clone(), forgotten_below: PEERS_UNKNOWN });
-        for peer in self.peers() {
-            self.0.repair.doubts().doubt_again(&peer);
+        for peer in self.core.peers() {
+            self.core.repair().doubts().doubt_again(&peer);
         }
         doubted
     }
@@ -382,24 +383,25 @@ impl Shard {
     /// Removes doubted peers from the regions that this core leads. The replica checker then
     /// creates new peers on their stores.
     pub(crate) async fn remove_doubted_peers(&self) {
-        let doubted = self.0.repair.doubts().all_reported();
+        let doubted = self.core.repair().doubts().all_reported();
         if doubted.is_empty() {
             return;
         }
-        for peer in self.peers().into_iter().filter(|peer| peer.serves() && !peer.is_joint()) {
+        for peer in self.core.peers().into_iter().filter(|peer| peer.serves() && !peer.is_joint()) {
             let members = peer.region().peers.clone();
             for member in members.iter().filter(|member| doubted.contains(&member.id)) {
                 let change = |kind| [PeerChange { store: member.store, kind }];
-                let removed = self.change_members(peer.id(), &change(PeerChangeKind::Remove)).await;
-                if removed.is_ok() && self.0.limits.replicas == 0 {
+                let removed =
+                    self.cluster.change_members(peer.id(), &change(PeerChangeKind::Remove)).await;
+                if removed.is_ok() && self.core.limits().replicas == 0 {
                     // Nobody else would create the new peer.
                     let kind = match member.role {
                         PeerRole::Learner => PeerChangeKind::AddLearner,
                         _ => PeerChangeKind::AddVoter,
                     };
-                    let (shard, region, change) = (self.clone(), peer.id(), change(kind));
+                    let (repairer, region, change) = (self.clone(), peer.id(), change(kind));
                     pinion_runtime::spawn(async move {
-                        if let Err(error) = shard.change_members(region, &change).await {
+                        if let Err(error) = repairer.cluster.change_members(region, &change).await {
                             log::warn!(
                                 "region {region} has a peer less, add one by `pinion cluster`: \
                                  {error}"
@@ -427,13 +429,13 @@ impl Shard {
     /// Another store reports the positions of its logs. Returns [`Introduced::WentBack`] if this
     /// store remembers more.
     pub(crate) async fn hear_positions(&self, call: Introduce) -> Result<Introduced, Refusal> {
-        let heard = async move |shard: Self| shard.hear_positions_here(call).await;
-        self.call(CoreId(0), heard).await.map_err(NoAnswer::for_read)
+        let heard = async move |repairer: Repairer| repairer.hear_positions_here(call).await;
+        self.core.call(CoreId(0), heard).await.map_err(NoAnswer::for_read)
     }
 
     async fn hear_positions_here(&self, call: Introduce) -> Introduced {
         let Introduce { store, lives, doubted, .. } = call;
-        let remembered = self.0.repair.positions().get().of(store).cloned();
+        let remembered = self.core.repair().positions().get().of(store).cloned();
         if let Some(remembered) = &remembered
             && !lives.hold(remembered)
         {
@@ -442,20 +444,20 @@ impl Shard {
         }
         let Some(told) = lives.present() else { return Introduced::Whole };
         let is_new_life = remembered.is_none_or(|before| before.life.id != told.life.id);
-        self.0.repair.positions().update(|kept| kept.remember(store, told));
+        self.core.repair().positions().update(|kept| kept.remember(store, told));
         if is_new_life {
-            self.0.repair.positions().note_restart(store);
+            self.core.repair().positions().note_restart(store);
         }
-        if is_new_life || self.0.repair.positions().is_saving() {
+        if is_new_life || self.core.repair().positions().is_saving() {
             // This must be on disk before the other store serves, so that it is noticed if that
             // store goes back to an earlier state.
             self.keep_positions().await;
         }
-        self.tell_all(move |shard| {
-            shard.0.repair.doubts().set_reported(store, doubted.clone());
+        self.core.tell_all(move |core: &Core| {
+            core.repair().doubts().set_reported(store, doubted.clone());
             // In a rolling restart, regions soon need the restarted store for their quorum.
             if is_new_life {
-                shard.0.transport.links().reset_backoff(store);
+                core.transport().links().reset_backoff(store);
             }
         });
         Introduced::Whole

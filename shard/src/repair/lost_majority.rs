@@ -11,11 +11,12 @@
 //!
 //! After that the scheduler gives the regions new replicas.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::records::identity::Identity;
 use crate::records::meta::Meta;
+use crate::repair::Repairer;
 use crate::replica::locks::read_locks;
 use crate::replica::{Past, Peer};
 use pinion_capnp::admin::{Recover, RecoverStep};
@@ -32,54 +33,59 @@ const CONF_VER_LEAP: u64 = 1 << 20;
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-impl Shard {
+impl Repairer {
     /// Does a step of a cluster that goes on without stores that are lost.
     pub(crate) async fn recover(&self, call: Recover) -> Result<(), Refusal> {
         let Recover { cluster, to, step } = call;
         match step {
             RecoverStep::NewCluster { id, ids_from } => {
                 // It may be asked again, and also for nothing, to see whether it knows the call.
-                if id != self.cluster() {
+                if id != self.core.cluster_id() {
                     self.check_receiver(cluster, to)?;
                 }
-                let take = async move |shard: Self| shard.take_cluster_id(id, ids_from).await;
-                self.call(CoreId(0), take).await.map_err(NoAnswer::for_write)?
+                let take =
+                    async move |repairer: Repairer| repairer.take_cluster_id(id, ids_from).await;
+                self.core.call(CoreId(0), take).await.map_err(NoAnswer::for_write)?
             }
             RecoverStep::ContinueAlone { region, peer, keys, version } => {
                 self.check_receiver(cluster, to)?;
-                let go_on = async move |shard: Self| {
-                    shard.continue_alone(region, peer, keys, version).await
+                let go_on = async move |repairer: Repairer| {
+                    repairer.continue_alone(region, peer, keys, version).await
                 };
-                self.call(self.core_of(region), go_on).await.map_err(NoAnswer::for_write)?
+                self.core
+                    .call(self.core.core_of(region), go_on)
+                    .await
+                    .map_err(NoAnswer::for_write)?
             }
             RecoverStep::EmptyRegion { start, end, version } => {
                 self.check_receiver(cluster, to)?;
-                let make = async move |shard: Self| shard.make_empty(start, end, version).await;
-                self.call(CoreId(0), make).await.map_err(NoAnswer::for_write)?
+                let make =
+                    async move |repairer: Repairer| repairer.make_empty(start, end, version).await;
+                self.core.call(CoreId(0), make).await.map_err(NoAnswer::for_write)?
             }
         }
     }
 
     async fn take_cluster_id(&self, cluster: u64, ids_from: u64) -> Result<(), Refusal> {
-        if cluster != self.cluster() {
+        if cluster != self.core.cluster_id() {
             // Only a store that joins needs its token again.
             let token = pinion_runtime::random_u64().max(1);
-            let identity = Identity { cluster, store: self.0.store, token };
-            let written = self.0.engine.write_structure(&identity.encode()).await;
+            let identity = Identity { cluster, store: self.core.store(), token };
+            let written = self.core.engine().write_structure(&identity.encode()).await;
             written.map_err(|error| ShardError::from(error).refusal())?;
             log::warn!("this store is one of cluster {cluster:016x} now: others are lost for good");
         }
-        for core in self.all_cores() {
-            let take = async move |shard: Self| {
-                shard.0.ids.raise(ids_from);
-                shard.0.transport.set_cluster(cluster);
+        for core in self.core.all_cores() {
+            let take = async move |repairer: Repairer| {
+                repairer.cluster.ids().raise(ids_from);
+                repairer.core.transport().set_cluster(cluster);
             };
-            self.call(core, take).await.map_err(NoAnswer::for_write)?;
+            self.core.call(core, take).await.map_err(NoAnswer::for_write)?;
         }
         // Without ids, the caller only asks whether the store knows the call.
         if ids_from > 0 {
-            for core in self.all_cores() {
-                self.call(core, end_fetching).await.map_err(NoAnswer::for_write)??;
+            for core in self.core.all_cores() {
+                self.core.call(core, end_fetching).await.map_err(NoAnswer::for_write)??;
             }
             if self.look_at_own_logs().await {
                 self.keep_positions().await;
@@ -96,7 +102,8 @@ impl Shard {
         keys: (Vec<u8>, Vec<u8>),
         version: u64,
     ) -> Result<(), Refusal> {
-        let peer = self.peer(region).filter(|peer| peer.peer().id == own && !peer.is_leaving());
+        let peer =
+            self.core.peer(region).filter(|peer| peer.peer().id == own && !peer.is_leaving());
         let mut peer = peer.ok_or(Refusal::RegionNotFound(region))?;
         if !peer.is_alone() || peer.is_broken() {
             // Whoever hears from a leader has a majority, though not all of it may have been asked.
@@ -108,8 +115,8 @@ impl Shard {
             // Callers that wait for a lost majority would keep the peer from coming to rest.
             peer.abandon(true);
             let lifted = async {
-                self.silence(&peer).await?;
-                Ok::<_, ShardError>(self.0.engine.lift_stop(region).await?)
+                self.changes.silence(&peer).await?;
+                Ok::<_, ShardError>(self.core.engine().lift_stop(region).await?)
             };
             let reopened = lifted.await.inspect_err(|_| peer.resume());
             let reopened = reopened.map_err(|error| error.refusal())?;
@@ -117,18 +124,18 @@ impl Shard {
                 Ok(alone) => alone,
                 Err(error) => {
                     // Part of the log may be applied. The next start finds out.
-                    self.fail(&error);
+                    self.core.fail(&error);
                     return Err(error.refusal());
                 }
             };
             log::warn!("region {region} goes on from this store alone; writes may be missing");
             peer.set_moved();
             peer.abandon(true);
-            self.0.regions.remove(region);
+            self.core.regions().remove(region);
             if !alone.is_broken() {
-                self.tell_all(move |shard| shard.0.repair.doubts().unlist(region, own));
+                self.core.tell_all(move |core: &Core| core.repair().doubts().unlist(region, own));
             }
-            self.begin_peer(&alone);
+            self.core.begin_peer(&alone);
             peer = alone;
         }
         let begun = pinion_runtime::now();
@@ -141,7 +148,7 @@ impl Shard {
         if peer.region().start.is_empty() {
             // Ids that were given out last may be unknown here. The first new one says durably from
             // where on they are free.
-            self.allocate_ids(1).await?;
+            self.cluster.allocate_ids(1).await?;
         }
         Ok(())
     }
@@ -156,10 +163,10 @@ impl Shard {
         version: u64,
     ) -> Result<Rc<Peer>, ShardError> {
         let peer = match reopened {
-            Some(found) => &self.recover_peer(found, Past::Unknown).await?,
+            Some(found) => &self.changes.recover_peer(found, Past::Unknown).await?,
             None => peer,
         };
-        let log = self.0.engine.log();
+        let log = self.core.engine().log();
         // No flush may be ahead of the commit index that the log has.
         log.note_commit(peer.id(), log.last_index(peer.id()));
         let open = async |peer: &Peer, meta: Meta| {
@@ -169,11 +176,11 @@ impl Shard {
                 hard_state: (term, vote, log.last_index(peer.id())),
                 ..peer.as_recovered(log)
             };
-            self.recover_peer(found, Past::Unknown).await
+            self.changes.recover_peer(found, Past::Unknown).await
         };
         let (id, range) = (peer.id(), peer.region().clone());
         while read_locks(&peer.tree(), &range).await.is_err_and(|error| error.is_damage())
-            && self.0.engine.give_up_tables(id, ColumnFamily::Lock).await?
+            && self.core.engine().give_up_tables(id, ColumnFamily::Lock).await?
         {
             log::error!("region {id} goes on without the locks in its damaged tables");
         }
@@ -185,40 +192,42 @@ impl Shard {
         narrow(&mut region, keys, version);
         let changed_at = log.last_index(peer.id());
         let meta = Meta { changed_at, ..whole.meta_of(&region) };
-        self.0.engine.set_meta(peer.id(), meta.encode_with(whole.merge_state()));
+        self.core.engine().set_meta(peer.id(), meta.encode_with(whole.merge_state()));
         open(&whole, meta).await
     }
 
     /// Makes an empty region of this store alone.
     async fn make_empty(&self, start: Vec<u8>, end: Vec<u8>, version: u64) -> Result<(), Refusal> {
-        let id = RegionId(self.allocate_ids(2).await?);
-        if self.0.regions.has_keys_of(id, &start, &end) {
+        let id = RegionId(self.cluster.allocate_ids(2).await?);
+        if self.core.regions().has_keys_of(id, &start, &end) {
             return Err(Refusal::invalid("this store has a region with keys of that range"));
         }
         let own = PeerId(id.0 + 1);
-        let peers = vec![pinion_types::Peer { id: own, store: self.0.store, ..Default::default() }];
+        let peers =
+            vec![pinion_types::Peer { id: own, store: self.core.store(), ..Default::default() }];
         let epoch = Epoch { version, ..Epoch::INITIAL };
         let region = Region { id, start, end, epoch, peers };
         let meta = Meta { region: region.clone(), own, ..Meta::default() };
         let new = NewTree::of_split(&region, meta.encode());
         let (index, term) = INITIAL_POSITION;
-        let made = self.0.engine.create_region(new, INITIAL_POSITION, (term, 0, index)).await;
+        let made = self.core.engine().create_region(new, INITIAL_POSITION, (term, 0, index)).await;
         let made = made.map_err(|error| ShardError::from(error).refusal())?;
-        let peer = self.recover_peer(made, Past::None).await.map_err(|error| error.refusal())?;
+        let peer =
+            self.changes.recover_peer(made, Past::None).await.map_err(|error| error.refusal())?;
         log::warn!("region {id} is empty: no copy is left of what was there");
-        self.begin_peer(&peer);
+        self.core.begin_peer(&peer);
         Ok(())
     }
 }
 
 /// Keeps the peers of a core that lack entries from healing. They could otherwise elect a leader
 /// beside the peer that goes on alone. Waits for those that are being opened again.
-async fn end_fetching(shard: Shard) -> Result<(), Refusal> {
+async fn end_fetching(core: Core) -> Result<(), Refusal> {
     let begun = pinion_runtime::now();
     while begun.elapsed() < SERVES_WITHIN {
-        let peers = shard.0.regions.awake();
+        let peers = core.regions().awake();
         for peer in peers.iter().filter(|peer| peer.is_lacking() && !peer.is_silent()) {
-            shard.stop_peer(peer);
+            core.stop_peer(peer);
         }
         if !peers.iter().any(|peer| peer.is_lacking()) {
             return Ok(());

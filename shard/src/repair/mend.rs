@@ -8,12 +8,12 @@ mod announce;
 mod keys;
 
 use self::keys::{KEY_MAX, Keys, Unwanted};
-use crate::core::Shard;
+use crate::core::RETRY_AFTER;
 use crate::core::mailbox::NoAnswer;
-use crate::core::propose::RETRY_AFTER;
 use crate::error::ShardError;
 use crate::records::{metadata, value};
 use crate::region_changes::recover::IDS_PER_ENTRY_MAX;
+use crate::repair::Repairer;
 use crate::replica::Peer;
 use crate::replica::locks::{is_transactional, read_locks};
 use pinion_capnp::admin::{Mend, MendStep, Mended, TableDamage};
@@ -37,20 +37,22 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const OUTDATED: Refusal = Refusal::StaleCommand;
 
 /// Does a step on the region's core.
-pub(crate) async fn serve(shard: &Shard, call: Mend) -> Result<Mended, Refusal> {
-    shard.check_receiver(call.cluster, call.to)?;
-    let core = shard.core_of(call.region);
-    let step = async move |shard: Shard| spawn_in(Lane::Throughput, step(shard, call)).await;
-    shard.call(core, step).await.map_err(NoAnswer::for_write)?
+pub(crate) async fn serve(repairer: &Repairer, call: Mend) -> Result<Mended, Refusal> {
+    repairer.check_receiver(call.cluster, call.to)?;
+    let core = repairer.core.core_of(call.region);
+    let step =
+        async move |repairer: Repairer| spawn_in(Lane::Throughput, step(repairer, call)).await;
+    repairer.core.call(core, step).await.map_err(NoAnswer::for_write)?
 }
 
-async fn step(shard: Shard, call: Mend) -> Result<Mended, Refusal> {
+async fn step(repairer: Repairer, call: Mend) -> Result<Mended, Refusal> {
     if call.step == MendStep::Announce {
-        return announce::announce(&shard, &call).await.map(|()| Mended::default());
+        return announce::announce(&repairer, &call).await.map(|()| Mended::default());
     }
-    let peer = shard.peer(call.region).filter(|it| !it.is_uninitialized() && !it.is_leaving());
+    let peer =
+        repairer.core.peer(call.region).filter(|it| !it.is_uninitialized() && !it.is_leaving());
     let peer = peer.ok_or(Refusal::RegionNotFound(call.region))?;
-    let replica = Replica { shard, peer, token: call.token };
+    let replica = Replica { repairer, peer, token: call.token };
     let mut answer = Mended::default();
     match call.step {
         MendStep::Check | MendStep::Announce => replica.check(None, &mut answer).await?,
@@ -74,7 +76,7 @@ fn refusal(error: pinion_engine::Error) -> Refusal {
 }
 
 struct Replica {
-    shard: Shard,
+    repairer: Repairer,
     peer: Rc<Peer>,
     token: u64,
 }
@@ -82,7 +84,7 @@ struct Replica {
 impl Replica {
     #[compiled_once(?Send)]
     async fn check(&self, token: Option<u64>, answer: &mut Mended) -> Result<(), Refusal> {
-        let found = self.shard.engine().find_damage(self.peer.id(), token).await;
+        let found = self.repairer.core.engine().find_damage(self.peer.id(), token).await;
         for (file, hole) in found.map_err(refusal)? {
             let mut damage = TableDamage::default();
             damage.file = file.display().to_string();
@@ -94,7 +96,7 @@ impl Replica {
     }
 
     async fn view(&self) -> Result<Mending, Refusal> {
-        self.shard.engine().mending(self.peer.id(), self.token).await.ok_or(OUTDATED)
+        self.repairer.core.engine().mending(self.peer.id(), self.token).await.ok_or(OUTDATED)
     }
 
     /// Whether entries beneath a hole count. Past versions and value records never change.
@@ -175,7 +177,7 @@ impl Replica {
         keys: &Keys,
         batch: &mut WriteBatch,
     ) -> Result<(), Refusal> {
-        let last = self.shard.engine().log().last_index(self.peer.id());
+        let last = self.repairer.core.engine().log().last_index(self.peer.id());
         let next_id = metadata::encode_id(last.0.saturating_mul(IDS_PER_ENTRY_MAX));
         let records = [
             (metadata::access_key(), None),
@@ -232,13 +234,13 @@ impl Replica {
     async fn apply(&self, view: Mending, batch: &WriteBatch) -> Result<bool, Refusal> {
         let is_written = batch.is_empty() || view.write(batch);
         drop(view);
-        self.shard.engine().make_room().await.map_err(refusal)?;
+        self.repairer.core.engine().make_room().await.map_err(refusal)?;
         Ok(is_written)
     }
 
     /// Replaces the damaged tables, after all holes were written.
     async fn finish(&self) -> Result<(), Refusal> {
-        let (shard, peer, id) = (&self.shard, &self.peer, self.peer.id());
+        let (repairer, peer, id) = (&self.repairer, &self.peer, self.peer.id());
         let (holes, has_locks) = (self.view().await?.holes(), is_transactional(&peer.region()));
         for hole in holes.iter().filter(|_| has_locks) {
             for (keys, unwanted) in Keys::of(&hole.keys)?.dependants() {
@@ -248,7 +250,7 @@ impl Replica {
                 }
             }
         }
-        if !shard.engine().replace_damaged(id, self.token).await.map_err(refusal)? {
+        if !repairer.core.engine().replace_damaged(id, self.token).await.map_err(refusal)? {
             return Err(OUTDATED);
         }
         peer.snapshots().forget_unused(Duration::ZERO);
@@ -264,17 +266,18 @@ impl Replica {
 
     /// Lets a broken peer apply its log again, unless it lacks entries too.
     async fn reopen(&self) -> Result<(), Refusal> {
-        let (shard, peer) = (&self.shard, &self.peer);
-        let lacks_entries = shard.engine().log().first_lost(peer.id(), LogIndex(0)).is_some();
+        let (repairer, peer) = (&self.repairer, &self.peer);
+        let lacks_entries =
+            repairer.core.engine().log().first_lost(peer.id(), LogIndex(0)).is_some();
         if lacks_entries || peer.is_lacking() || peer.is_leaving() {
             return Ok(());
         }
-        if let Err(error) = shard.silence(peer).await {
+        if let Err(error) = repairer.changes.silence(peer).await {
             peer.resume();
             return Err(error.refusal());
         }
-        let reopened = super::damage::reopen(shard, peer).await;
-        reopened.inspect_err(|error| shard.fail(error)).map_err(|error| error.refusal())
+        let reopened = super::damage::reopen(repairer, peer).await;
+        reopened.inspect_err(|error| repairer.core.fail(error)).map_err(|error| error.refusal())
     }
 
     async fn read_locks_again(&self) -> Result<(), Refusal> {
@@ -284,7 +287,7 @@ impl Replica {
         let locks = read_locks(&peer.tree(), &region).await;
         peer.finish_slow();
         let read = locks.map(|locks| peer.set_locks(locks));
-        self.shard.apply(peer);
+        self.repairer.driver.apply(peer);
         read.map_err(|error| error.refusal())
     }
 

@@ -3,25 +3,25 @@
 //! The peer is doubted, as a damaged one is. The leader removes it and adds a new one. The old
 //! files stay until that removal is committed, so the peer never forgets what it has promised.
 
-use crate::core::Shard;
+use crate::repair::Repairer;
 use pinion_capnp::admin::Standing;
 use pinion_capnp::link::SnapshotKey;
 
 /// Has the peers replaced that have lacked room for a while, if their regions can do without them.
-pub(super) async fn replace_outdated(shard: &Shard) {
-    for key in shard.0.snapshots.take_cramped() {
-        let Some(peer) = shard.peer(key.region) else { continue };
+pub(super) async fn replace_outdated(repairer: &Repairer) {
+    for key in repairer.changes.snapshots().take_cramped() {
+        let Some(peer) = repairer.core.peer(key.region) else { continue };
         let is_outdated = || {
             let is_follower = !peer.is_gone() && !peer.is_doubted() && !peer.is_leader();
             is_follower && peer.peer().id == key.to && peer.last_entry() < (key.term, key.index)
         };
-        if is_outdated() && others_have(&shard.standings_of(&peer).await, key) && is_outdated() {
+        if is_outdated() && others_have(&repairer.standings_of(&peer).await, key) && is_outdated() {
             log::warn!(
                 "region {}: the disk has no room for a snapshot beside the outdated replica, which \
                  is removed and filled again from the other stores",
                 key.region
             );
-            shard.doubt_damaged(&peer);
+            repairer.core.doubt_damaged(&peer);
         }
     }
 }

@@ -13,7 +13,8 @@
 //! may have forgotten a change of members: the latest configuration that any store knows decides
 //! who the voters are. The term of the new leader is higher than that of every entry on the disks.
 
-use crate::core::Shard;
+use crate::core::Core;
+use crate::repair::Repairer;
 use crate::replica::Peer;
 use crate::transport::Dialer;
 use pinion_capnp::admin::{AskStandings, Standing};
@@ -59,7 +60,7 @@ enum Course<'a> {
     ContinuesFrom(&'a Standing),
 }
 
-impl Shard {
+impl Repairer {
     /// Lets regions of this core continue whose peers may have forgotten promises. Runs until the
     /// core stops.
     pub(crate) async fn recover_regions(self) {
@@ -68,7 +69,7 @@ impl Shard {
         let (mut rounds, mut waited) = (0_u64, HashMap::<RegionId, (Instant, u32, u32)>::default());
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
-            let doubted = self.0.regions.awake().into_iter().filter(|peer| peer.is_doubted());
+            let doubted = self.core.regions().awake().into_iter().filter(|peer| peer.is_doubted());
             let doubted: Vec<_> = doubted.filter(|peer| !peer.is_gone()).collect();
             waited.retain(|region, _| doubted.iter().any(|peer| peer.id() == *region));
             if doubted.is_empty() {
@@ -78,7 +79,7 @@ impl Shard {
             if rounds.is_multiple_of(INQUIRE_ROUNDS) {
                 // A peer that was removed in the meantime learns of it only if it asks.
                 for peer in &doubted {
-                    self.inquire(peer);
+                    self.cluster.inquire(peer);
                 }
             }
             let answers = self.ask_for_standings(&doubted).await;
@@ -104,19 +105,19 @@ impl Shard {
                             && *inquired < MERGED_ROUNDS =>
                     {
                         *inquired += 1;
-                        self.inquire(&peer);
+                        self.cluster.inquire(&peer);
                     }
                     Course::ContinuesFrom(newest)
-                        if self.0.engine.stop_of(peer.id()) == Some(Stop::Gap)
+                        if self.core.engine().stop_of(peer.id()) == Some(Stop::Gap)
                             && !peer.is_following()
                             && !peer.is_broken()
                             && may_all_lack_writes(&newest.region, standings) =>
                     {
-                        self.stop_peer(&peer);
+                        self.core.stop_peer(&peer);
                     }
                     Course::ContinuesFrom(newest) => {
                         peer.follow_newest(newest.peer, newest.last_term);
-                        self.enqueue(&peer);
+                        self.core.enqueue(&peer);
                     }
                     Course::Served if peer.is_following() && *followed >= FOLLOW_ROUNDS_MAX => {
                         *followed = 0;
@@ -132,11 +133,11 @@ impl Shard {
     /// Ends the doubts about a peer that has caught up with the newest log.
     async fn note_trusted(&self, peer: &Peer) {
         let (region, own) = (peer.id(), peer.peer().id);
-        self.tell_all(move |shard| shard.0.repair.doubts().unlist(region, own));
+        self.core.tell_all(move |core: &Core| core.repair().doubts().unlist(region, own));
         log::warn!(
             "region {region} goes on from its newest log; acknowledged writes may be missing"
         );
-        if let Err(error) = self.0.engine.lift_stop(region).await {
+        if let Err(error) = self.core.engine().lift_stop(region).await {
             log::warn!("region {region}: the next start doubts its replica again: {error}");
         }
     }
@@ -144,15 +145,16 @@ impl Shard {
     /// Asks all stores how their peers of these peers' regions stand.
     async fn ask_for_standings(&self, peers: &[Rc<Peer>]) -> Answers {
         let regions: Vec<_> = peers.iter().map(|peer| peer.id()).collect();
-        let stores = self.0.transport.stores();
+        let stores = self.core.transport().stores();
         let others = stores.others().into_iter().filter(|store| !stores.has_left(*store));
         let asked = others.map(async |to| {
-            let call = AskStandings { cluster: self.cluster(), to, regions: regions.clone() };
-            let client = Dialer::new(&self.0.transport, to).admin().await.ok()?;
+            let call =
+                AskStandings { cluster: self.core.cluster_id(), to, regions: regions.clone() };
+            let client = Dialer::new(self.core.transport(), to).admin().await.ok()?;
             client.ask(&call).await.ok().map(|standings| (to, standings))
         });
         let mut answers = pinion_runtime::cold::join_all(asked).await;
-        answers.push(Some((self.0.store, self.standings(&regions).await)));
+        answers.push(Some((self.core.store(), self.standings(&regions).await)));
         let is_complete = answers.iter().all(Option::is_some);
         let mut found = Answers { is_complete, ..Answers::default() };
         for (store, standings) in answers.into_iter().flatten() {
@@ -175,11 +177,12 @@ impl Shard {
     pub(crate) async fn standings(&self, regions: &[RegionId]) -> Vec<Standing> {
         let mut standings = Vec::new();
         for region in regions.iter().copied() {
-            let describe = async move |shard: Self| {
-                let peer = shard.peer(region).filter(|peer| !peer.is_uninitialized());
+            let describe = async move |core: Core| {
+                let peer = core.peer(region).filter(|peer| !peer.is_uninitialized());
                 peer.map(|peer| standing(&peer))
             };
-            standings.extend(self.call(self.core_of(region), describe).await.ok().flatten());
+            standings
+                .extend(self.core.call(self.core.core_of(region), describe).await.ok().flatten());
         }
         standings
     }

@@ -5,9 +5,10 @@
 //! and moves. A damaged table is marked as if a read had found it, and `damage` does the rest. The
 //! scrub never wakes a peer. A pass ends with the archive of each core's log.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::router::Route;
 use crate::records::scrub::{Pass, ScrubRecord, Visit};
+use crate::repair::Repairer;
 use crate::repair::state::ScrubProgress;
 use pinion_engine::{Scrubbed, TableScrub};
 use pinion_runtime::time::timeout;
@@ -32,7 +33,6 @@ const STUCK_MAX: Duration = Duration::from_mins(10);
 const REPAIR_PAUSE: Duration = Duration::from_secs(3);
 
 /// The settings of a store's scrub.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubOptions {
     /// The bound of its reads; 0 turns the scrub off.
@@ -52,7 +52,7 @@ enum Step {
 }
 
 pub(crate) struct Scrub {
-    shard: Shard,
+    repairer: Repairer,
     path: PathBuf,
     /// The content of the file, and when a write of it was last tried.
     saved: ScrubRecord,
@@ -61,15 +61,15 @@ pub(crate) struct Scrub {
 
 impl Scrub {
     /// Makes a pass whenever one is due, until the store stops.
-    pub(crate) async fn run(shard: Shard) {
-        let path = shard.engine().options().data_dir.join("scrub");
-        let mut scrub = Self { shard, path, saved: ScrubRecord::default(), saved_at: now() };
+    pub(crate) async fn run(repairer: Repairer) {
+        let path = repairer.core.engine().options().data_dir.join("scrub");
+        let mut scrub = Self { repairer, path, saved: ScrubRecord::default(), saved_at: now() };
         scrub.load().await;
         let started = now();
         loop {
             pause(LOOK_EVERY).await;
             let due = scrub.progress().due_pass(started);
-            if let Some(pass) = due.filter(|_| scrub.shard.knows_all_regions()) {
+            if let Some(pass) = due.filter(|_| scrub.repairer.core.knows_all_regions()) {
                 scrub.save().await;
                 scrub.finish(pass).await;
                 scrub.save().await;
@@ -80,7 +80,7 @@ impl Scrub {
     }
 
     fn progress(&self) -> &ScrubProgress {
-        self.shard.0.repair.scrub()
+        self.repairer.core.repair().scrub()
     }
 
     async fn load(&mut self) {
@@ -114,10 +114,10 @@ impl Scrub {
                 return;
             }
             let (id, end, visit) = (region.id, region.end.clone(), pass.visit.clone());
-            let ask = async move |shard| {
-                spawn_in(Lane::Throughput, check_next(shard, region, visit)).await
+            let ask = async move |core: Core| {
+                spawn_in(Lane::Throughput, check_next(core.clone(), region, visit)).await
             };
-            let step = self.shard.call(core, ask).await.unwrap_or(Step::NotHere);
+            let step = self.repairer.core.call(core, ask).await.unwrap_or(Step::NotHere);
             let mut is_done = matches!(step, Step::Done);
             match self.account(&mut pass, step, &mut was_counted).await {
                 Ok(()) => advanced_at = now(),
@@ -149,15 +149,15 @@ impl Scrub {
     /// A damaged file of an archive counts like a table. Returns `false` if the rate has changed,
     /// and the archives must be checked again.
     async fn check_archives(&self, pass: &mut Pass) -> bool {
-        for core in self.shard.all_cores() {
-            let check = async move |shard: Shard| {
+        for core in self.repairer.core.all_cores() {
+            let check = async move |core: Core| {
                 let check = async move {
-                    let rate = shard.0.repair.scrub().rate()?;
-                    while_rate_is(&shard, rate, shard.engine().log().scrub_archive(rate)).await
+                    let rate = core.repair().scrub().rate()?;
+                    while_rate_is(&core, rate, core.engine().log().scrub_archive(rate)).await
                 };
                 spawn_in(Lane::Throughput, check).await
             };
-            let checked = self.shard.call(core, check).await.unwrap_or(Some((0, 0)));
+            let checked = self.repairer.core.call(core, check).await.unwrap_or(Some((0, 0)));
             let Some((read_bytes, damaged)) = checked else { return false };
             self.progress().count(pass, read_bytes, damaged);
         }
@@ -198,31 +198,31 @@ impl Scrub {
 
     /// The store's first region that has keys from `key` on.
     async fn next_route(&self, key: &[u8]) -> Option<Route> {
-        if self.shard.router().find(key).is_none() {
+        if self.repairer.core.router().find(key).is_none() {
             sleep(ROUTE_PAUSE).await;
         }
-        let router = self.shard.router();
+        let router = self.repairer.core.router();
         router.find(key).or_else(|| router.iter().find(|it| *it.region.start > *key)).cloned()
     }
 }
 
 /// Checks the next table of a region on its core. Tables that are made after a visit has begun are
 /// left to the next pass, so that a pass also ends under writes.
-async fn check_next(shard: Shard, region: Region, mut visit: Visit) -> Step {
+async fn check_next(core: Core, region: Region, mut visit: Visit) -> Step {
     let (region, version) = (region.id, region.epoch.version);
-    let is_here = shard.peer(region).is_some_and(|peer| peer.region().epoch.version == version);
-    let Some(files) = TableScrub::files(shard.engine(), region).filter(|_| is_here) else {
+    let is_here = core.peer(region).is_some_and(|peer| peer.region().epoch.version == version);
+    let Some(files) = TableScrub::files(core.engine(), region).filter(|_| is_here) else {
         return Step::NotHere;
     };
     if (visit.region, visit.version) != (region, version) {
         visit = Visit { region, version, files };
     }
-    let Some(mut table) = TableScrub::first(shard.engine(), region, &visit.files) else {
+    let Some(mut table) = TableScrub::first(core.engine(), region, &visit.files) else {
         return Step::Done;
     };
     visit.files.start = table.file;
-    let scrubbed = match shard.0.repair.scrub().rate() {
-        Some(rate) => while_rate_is(&shard, rate, table.run(rate)).await,
+    let scrubbed = match core.repair().scrub().rate() {
+        Some(rate) => while_rate_is(&core, rate, table.run(rate)).await,
         None => None,
     };
     let scrubbed = scrubbed.unwrap_or(Scrubbed::Interrupted);
@@ -231,12 +231,12 @@ async fn check_next(shard: Shard, region: Region, mut visit: Visit) -> Step {
 
 /// Gives a check up if the core gets another rate. At a low rate, one table takes minutes.
 async fn while_rate_is<T>(
-    shard: &Shard,
+    core: &Core,
     rate: NonZeroU64,
     check: impl Future<Output = T>,
 ) -> Option<T> {
     let mut check = pin!(check);
-    while shard.0.repair.scrub().rate() == Some(rate) {
+    while core.repair().scrub().rate() == Some(rate) {
         if let Some(checked) = timeout(LOOK_EVERY, &mut check).await {
             return Some(checked);
         }

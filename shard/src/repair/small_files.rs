@@ -2,7 +2,7 @@
 //!
 //! A file is read only after it has changed. The store makes the other small files again by itself.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::records::log_positions::LogPositions;
 use pinion_engine::{Error, Look};
 use pinion_runtime::compiled_once;
@@ -29,13 +29,13 @@ pub(super) struct SmallFiles {
 impl SmallFiles {
     /// Looks at the files, and writes those again that were there and are gone.
     #[compiled_once(?Send)]
-    pub(super) async fn look(&mut self, shard: &Shard, look: &Look<'_>) -> Result<(), Error> {
-        let data_dir = &shard.engine().options().data_dir;
+    pub(super) async fn look(&mut self, core: &Core, look: &Look<'_>) -> Result<(), Error> {
+        let data_dir = &core.engine().options().data_dir;
         let paths: Vec<_> = CHECKED.iter().chain([&LOCK]).map(|name| data_dir.join(name)).collect();
         let named = fs::stat_all(paths.clone()).await.map_err(|it| Error::io(data_dir, it))?;
         for (place, (path, named)) in paths.iter().zip(named).enumerate() {
             let kept = match self.seen.get_mut(place) {
-                Some(seen) => keep_file(shard, path, named, seen, look).await,
+                Some(seen) => keep_file(core, path, named, seen, look).await,
                 None => self.keep_lock(path, named, look).await,
             };
             kept.map_err(|source| Error::io(path, source))?;
@@ -66,7 +66,7 @@ impl SmallFiles {
 }
 
 async fn keep_file(
-    shard: &Shard,
+    core: &Core,
     path: &Path,
     named: Option<Stat>,
     seen: &mut Option<(Stat, Vec<u8>)>,
@@ -78,7 +78,7 @@ async fn keep_file(
     let is_positions = path.ends_with(POSITIONS);
     if let Some(named) = named.filter(|named| named.len <= FILE_BYTES_MAX) {
         let bytes = fs::read(path).await?;
-        if has_checksum(&bytes) && (!is_positions || is_of_this_life(shard, &bytes)) {
+        if has_checksum(&bytes) && (!is_positions || is_of_this_life(core, &bytes)) {
             *seen = Some((named, bytes));
             return Ok(());
         }
@@ -88,7 +88,7 @@ async fn keep_file(
     if !is_positions {
         return fs::write_atomically(path, bytes).await;
     }
-    let positions = shard.0.repair.positions();
+    let positions = core.repair().positions();
     positions.update(|_| true);
     positions.save(async |kept| fs::write_atomically(path, &kept.encode()).await).await
 }
@@ -98,8 +98,8 @@ fn has_checksum(bytes: &[u8]) -> bool {
     parts.is_some_and(|(body, sum)| crc32fast::hash(body) == u32::from_le_bytes(*sum))
 }
 
-fn is_of_this_life(shard: &Shard, bytes: &[u8]) -> bool {
+fn is_of_this_life(core: &Core, bytes: &[u8]) -> bool {
     let life = |positions: &LogPositions| positions.lives.list.last().map(|life| life.id);
     LogPositions::decode(bytes)
-        .is_some_and(|it| life(&it) == life(&shard.0.repair.positions().get()))
+        .is_some_and(|it| life(&it) == life(&core.repair().positions().get()))
 }

@@ -23,7 +23,7 @@ const PATIENCE_TICKS: u32 = 40;
 type Reader = oneshot::Sender<()>;
 
 /// Reads that wait. A reader whose sender is dropped has to ask again.
-pub(super) struct Reads {
+pub(super) struct WaitingReads {
     /// The number of the latest question to the voters.
     questions: u64,
     unasked: Vec<Reader>,
@@ -43,7 +43,7 @@ struct Question {
     readers: Vec<Reader>,
 }
 
-impl Reads {
+impl WaitingReads {
     /// No reads. The numbers start at a random value. Otherwise an answer to an earlier life of
     /// this peer, in the same store or on another core, could be taken for the answer to a later
     /// question.
@@ -166,7 +166,7 @@ impl Peer {
             let Question { asked, readers, .. } = reads.asked.remove(place);
             if index <= self.applied.get().0 {
                 reads.fresh = reads.fresh.max(Some(asked));
-                Reads::tell(readers);
+                WaitingReads::tell(readers);
             } else {
                 reads.waiting.push((index, asked, readers));
             }
@@ -183,7 +183,7 @@ impl Peer {
         let mut fresh = reads.fresh;
         for (_, asked, readers) in reads.waiting.extract_if(.., |(index, ..)| *index <= applied) {
             fresh = fresh.max(Some(asked));
-            Reads::tell(readers);
+            WaitingReads::tell(readers);
         }
         reads.fresh = fresh;
     }
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn an_answer_to_a_life_before_belongs_to_no_question() {
         let numbers: std::collections::BTreeSet<_> =
-            (0..100).map(|_| Reads::new().questions).collect();
+            (0..100).map(|_| WaitingReads::new().questions).collect();
         assert_eq!(numbers.len(), 100);
     }
 }

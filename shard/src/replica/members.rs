@@ -62,7 +62,7 @@ fn peers_of(
 }
 
 impl Peer {
-    /// Decodes a change of members. The shard applies it.
+    /// Decodes a change of members. The core applies it.
     pub(super) fn begin_change(
         &self,
         entry: &Entry,

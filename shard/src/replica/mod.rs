@@ -70,7 +70,7 @@ use crate::records::merge::MergeState;
 use crate::records::meta::Meta;
 use crate::replica::stamp::Stamp;
 use crate::replica::storage::{PeerStorage, Snapshots, Wanted};
-use barrier::Reads;
+use barrier::WaitingReads;
 use compaction::{Compaction, Growth};
 use feed::Feed;
 use group::Seats;
@@ -116,7 +116,7 @@ pub(crate) struct Peer {
     waiting_transfers: pinion_runtime::Semaphore,
     /// Ticks since the peer last heard from a leader.
     silent_ticks: Cell<u32>,
-    reads: RefCell<Reads>,
+    reads: RefCell<WaitingReads>,
     /// The largest proposal, in bytes.
     entry_bytes_max: usize,
     pending: RefCell<Pending>,

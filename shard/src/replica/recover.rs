@@ -1,7 +1,7 @@
 //! Opening a peer with the state that the engine has of it.
 
 use super::Peer;
-use super::barrier::Reads;
+use super::barrier::WaitingReads;
 use super::compaction::Compaction;
 use super::locks::{Locks, is_transactional};
 use super::log_loss::Trust;
@@ -104,7 +104,7 @@ impl Peer {
             silent_ticks: Cell::new(0),
             orphaned_ticks: Cell::new(0),
             waiting_transfers: pinion_runtime::Semaphore::default(),
-            reads: RefCell::new(Reads::new()),
+            reads: RefCell::new(WaitingReads::new()),
             stamp: Stamp::new(meta.stamp_ms, roster.clock.clone()),
             entry_bytes_max: entry_bytes_max(log),
             pending: RefCell::new(Pending::default()),

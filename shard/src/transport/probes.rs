@@ -3,8 +3,8 @@
 //! Raft does not tell a store enough: followers hear only from their leaders, and a store may have
 //! no replica of the system region. So core 0 asks every store for its faults once a second. It
 //! also asks the scheduler for the placement rules, which that store reads only while it has a
-//! quorum. The results serve [monitoring](crate::core::health), and choose the routes to the other
-//! stores. Safety does not depend on them. The answers also carry the stores'
+//! quorum. The results serve [monitoring](crate::monitor::health), and choose the routes to the
+//! other stores. Safety does not depend on them. The answers also carry the stores'
 //! [clocks](super::clocks).
 //!
 //! Cost: one connection to each other store.

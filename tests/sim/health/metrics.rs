@@ -11,8 +11,7 @@ use pinion_capnp::{PeerChange, PeerChangeKind};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
 use pinion_scheduler::Rule;
-use pinion_shard::ShardLimits;
-use pinion_shard::core::metrics::{CoreReport, Measured};
+use pinion_shard::{Measured, ShardLimits};
 use pinion_types::key::Zone;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -138,7 +137,7 @@ fn a_rule_that_needs_more_stores_is_counted() {
 
 /// The counters of a store with one core.
 fn counters(store: &Store) -> BTreeMap<String, u64> {
-    let samples = CoreReport::of(&store.shards()[0]).samples.into_iter();
+    let samples = store.shards()[0].report().samples.into_iter();
     let counts = samples.filter_map(|sample| {
         let name = format!("{}{}", sample.name, sample.label.unwrap_or_default().1);
         match sample.value {

@@ -10,8 +10,7 @@ use pinion_client::Options;
 use pinion_engine::log::Log;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, random_u64, sleep};
-use pinion_shard::options::Retention;
-use pinion_shard::testing;
+use pinion_shard::{Retention, testing};
 use std::cell::Cell;
 use std::time::Duration;
 

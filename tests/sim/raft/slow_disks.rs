@@ -56,7 +56,7 @@ impl Story<'_> {
                 held.memtable_bytes.set(held.memtable_bytes.get().max(engine.memtable_bytes()));
                 held.entry_bytes.set(held.entry_bytes.get().max(engine.log().cached_bytes()));
                 held.log_bytes.set(held.log_bytes.get().max(engine.log().live_bytes()));
-                held.times_held_back.set(shard.times_held_back());
+                held.times_held_back.set(pinion_shard::testing::times_held_back(&shard));
             }
             pinion_runtime::sleep(Duration::from_millis(1)).await;
         }

@@ -8,8 +8,7 @@ use crate::support::store::{limits, live_limits};
 use pinion_capnp::{PeerChangeKind, admin};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
-use pinion_shard::core::live::LiveLimits;
-use pinion_shard::{NetworkMemory, ShardLimits, SharedRate, TransferLimits, testing};
+use pinion_shard::{LiveLimits, ShardLimits, SharedRate, TransferLimits, testing};
 use std::time::Duration;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
@@ -52,13 +51,14 @@ async fn copy(stories: &[&Story<'_>], limits: &TransferLimits) -> (Duration, usi
     let cluster = stories[0].cluster;
     let senders = cluster.stores[0].shards();
     for shard in &senders {
-        limits.clone().attach(shard);
+        shard.set_transfer_limits(limits.clone());
     }
     let (begun, wanted) = (now(), cluster.snapshots_installed() + stories.len() as u64);
     for story in stories {
         story.change(1, PeerChangeKind::AddLearner).await;
     }
-    let in_flight = || senders.iter().map(|it| NetworkMemory::of(it).snapshots).max().unwrap();
+    let in_flight =
+        || senders.iter().map(|it| testing::network_memory(it).snapshots).max().unwrap();
     let mut most = 0;
     while cluster.snapshots_installed() < wanted {
         assert!(begun.elapsed() < Duration::from_secs(20), "the snapshots in time");

@@ -342,7 +342,7 @@ fn the_scrub_has_entries_flushed_before_a_start_misses_them() {
         let options = pinion_shard::ScrubOptions { bytes_per_second: 1 << 30, interval: SOON / 2 };
         scene
             .on(0, async move {
-                options.start(&shard);
+                shard.start_scrub(options);
                 sleep(SOON).await;
             })
             .await;

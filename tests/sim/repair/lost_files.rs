@@ -189,7 +189,7 @@ impl Scene<'_> {
     fn is_faulty(&self, place: usize) -> bool {
         let samples = health(&self.cluster.stores[place]).samples();
         let fault = samples.iter().find(|it| it.label == Some(("cause", Cause::Files.name())));
-        fault.unwrap().value == pinion_shard::core::metrics::Measured::Level(1.0)
+        fault.unwrap().value == pinion_shard::Measured::Level(1.0)
     }
 
     async fn demand_refusal(&self, place: usize, naming: &str) {

@@ -10,8 +10,7 @@ use crate::support::{convergence, seeds};
 use pinion_client::{MoveToCore, ScrubState, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{fs, now, random_u64, sleep};
-use pinion_shard::core::live::LiveLimits;
-use pinion_shard::{ScrubOptions, testing};
+use pinion_shard::{LiveLimits, ScrubOptions, testing};
 use pinion_types::{CoreId, RegionId};
 use std::time::Duration;
 
@@ -191,7 +190,7 @@ fn a_reload_slows_pauses_and_hastens_a_pass_within_a_table() {
     with_tables(1, async |cluster, client, _| {
         let run_at = async |scrub_bytes_per_second, time| {
             for shard in cluster.stores[0].shards() {
-                LiveLimits { scrub_bytes_per_second, ..live_limits() }.apply(&shard);
+                shard.set_live_limits(LiveLimits { scrub_bytes_per_second, ..live_limits() });
             }
             sleep(time).await;
             state(client, 0).await

@@ -11,11 +11,10 @@ use futures_util::future::{Either, select};
 use pinion_capnp::admin::{AdminService, Info, Introduce, Introduced, Split};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
-use pinion_shard::{StoreAdmin, testing};
+use pinion_shard::testing;
 use pinion_types::StoreId;
 use pinion_types::lives::Lives;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::time::Duration;
 
 const STORES: usize = 3;
@@ -243,7 +242,7 @@ fn a_report_is_saved_although_its_sender_has_gone() {
         let store = &cluster.stores[0];
         let shard = store.shards()[0].clone();
         let reports = store.host.spawn_core(CHECKER, async move {
-            let admin = StoreAdmin::new(shard, "test", Rc::from([]));
+            let admin = testing::admin_service(&shard);
             let info = admin.info(Info).await.unwrap();
             let report = |id| {
                 let mut lives = Lives::default();

@@ -19,8 +19,7 @@ use pinion_client::{
 };
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
-use pinion_shard::core::metrics::Measured;
-use pinion_shard::{ShardLimits, testing};
+use pinion_shard::{Measured, ShardLimits, testing};
 use std::time::Duration;
 
 const PUT: OperationKind<'static> = OperationKind::Put { value: b"new", ttl: None };

@@ -18,8 +18,7 @@ use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
 use pinion_security::table::Change;
 use pinion_security::{Credentials, Kind, Mode, Quota, QuotaUse};
-use pinion_shard::core::metrics::{CoreReport, Measured};
-use pinion_shard::{Shard, ShardLimits, testing};
+use pinion_shard::{Measured, Shard, ShardLimits, testing};
 use pinion_txn::Key;
 use pinion_txn::command::{Commit, CommitPath, Prewritten};
 use pinion_workload::Random;
@@ -104,7 +103,7 @@ async fn commit(
 
 fn refusals(cluster: &Cluster<'_>, reason: &'static str) -> u64 {
     let shards = cluster.stores.iter().flat_map(Store::shards);
-    let samples = shards.flat_map(|shard| CoreReport::of(&shard).samples);
+    let samples = shards.flat_map(|shard| shard.report().samples);
     let of_reason = samples.filter(|sample| sample.label == Some(("reason", reason)));
     of_reason.map(|it| if let Measured::Count(count) = it.value { count } else { 0 }).sum()
 }
@@ -312,7 +311,7 @@ fn a_steady_writer_is_refused_at_the_quota_or_two_seconds_later() {
 
 /// The last measurements, if the store at this place runs the coordinator.
 fn measured(cluster: &Cluster<'_>, place: usize) -> Vec<QuotaUse> {
-    cluster.stores[place].shards().iter().flat_map(|shard| CoreReport::of(shard).quotas).collect()
+    cluster.stores[place].shards().iter().flat_map(|shard| shard.report().quotas).collect()
 }
 
 fn is_exceeded(place: usize) -> bool {

@@ -20,7 +20,7 @@ use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use pinion_security::table::Change;
 use pinion_security::{Kind, Mode, UserLimit};
-use pinion_shard::core::metrics::{CoreReport, Measured};
+use pinion_shard::Measured;
 use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
@@ -61,7 +61,7 @@ async fn open(cluster: &Cluster<'_>, core: u16) -> Connection {
 /// The sum of a counter over all cores.
 fn counter(cluster: &Cluster<'_>, name: &str) -> u64 {
     let cores = cluster.stores.iter().flat_map(Store::shards);
-    let samples = cores.flat_map(|core| CoreReport::of(&core).samples);
+    let samples = cores.flat_map(|core| core.report().samples);
     let count = |value| if let Measured::Count(count) = value { count } else { 0 };
     samples.filter(|sample| sample.name == name).map(|sample| count(sample.value)).sum()
 }

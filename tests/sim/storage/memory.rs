@@ -4,11 +4,10 @@ use crate::support::cluster::Cluster;
 use crate::support::scenario::{FAMILY, LOOK_EVERY};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
-use pinion_shard::Shard;
-use pinion_shard::core::metrics::{CoreReport, Measured};
+use pinion_shard::{Measured, Shard};
 
 fn level(shard: &Shard, name: &str, label: &str) -> f64 {
-    let mut samples = CoreReport::of(shard).samples.into_iter();
+    let mut samples = shard.report().samples.into_iter();
     let found = samples.find(|it| it.name == name && it.label.is_some_and(|it| it.1 == label));
     let Measured::Level(level) = found.unwrap().value else { panic!("{name} is no gauge") };
     level

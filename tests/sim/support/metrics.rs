@@ -1,11 +1,10 @@
 //! Reads the metrics of a simulated store.
 
 use super::cluster::Store;
-use pinion_shard::core::health::StoreHealth;
-use pinion_shard::core::metrics::{CoreReport, Measured};
+use pinion_shard::{Measured, StoreHealth};
 
 pub(crate) fn health(store: &Store) -> StoreHealth {
-    store.shards().iter().map(|shard| CoreReport::of(shard).health).collect()
+    store.shards().iter().map(|shard| shard.report().health).collect()
 }
 
 pub(crate) fn gauge(health: &StoreHealth, name: &str) -> f64 {

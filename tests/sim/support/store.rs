@@ -10,10 +10,9 @@ use pinion_runtime::fs;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Host, Simulation};
 use pinion_security::Gate;
-use pinion_shard::options::Retention;
 use pinion_shard::{
-    AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, ScrubOptions, Shard,
-    ShardLimits, ports, testing,
+    AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, Retention, ScrubOptions,
+    Shard, ShardLimits, ports, testing,
 };
 use pinion_types::{CoreId, StoreId};
 use pinion_workload::store::{Answer, Store, conclude};
@@ -162,8 +161,8 @@ fn accept_limits() -> AcceptLimits {
 }
 
 /// The limits that a reload sets, unless a test changes them.
-pub(crate) fn live_limits() -> pinion_shard::core::live::LiveLimits {
-    pinion_shard::core::live::LiveLimits {
+pub(crate) fn live_limits() -> pinion_shard::LiveLimits {
+    pinion_shard::LiveLimits {
         admission: limits().admission,
         connection: Limits::default(),
         snapshot_bytes_per_second: 0,
@@ -225,7 +224,7 @@ impl Life {
                             shard.start_gateway(&accept_limits().connection);
                         }
                         if let Some(scrub) = SCRUB.get() {
-                            scrub.start(&shard);
+                            shard.start_scrub(scrub);
                         }
                         let listener = TcpListener::bind(address).unwrap();
                         shard.accept(listener, &listen, "test", accept_limits());

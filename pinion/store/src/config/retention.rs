@@ -1,7 +1,7 @@
 //! What the settings let a core keep for stores that are behind.
 
 use super::{Config, LogSection, RaftSection};
-use pinion_shard::options::Retention;
+use pinion_shard::Retention;
 
 impl Config {
     /// A bound of the log that the user has changed holds for retained entries too. The log itself

@@ -7,8 +7,7 @@ use flume::RecvTimeoutError;
 use pinion_console::host;
 use pinion_console::host::{LOOK_EVERY, Witness};
 use pinion_runtime::mailbox::oneshot;
-use pinion_shard::Shard;
-use pinion_shard::core::counters::HostLines;
+use pinion_shard::{HostLines, Shard};
 use serde_json::{Value, json};
 use std::thread::JoinHandle;
 
@@ -66,7 +65,7 @@ impl Questions {
             let _ = self.0.try_send(Message::Question(question));
             Box::pin(async { answer.await.unwrap_or_default() })
         }));
-        lines.attach(shard);
+        shard.set_host_lines(lines);
     }
 }
 

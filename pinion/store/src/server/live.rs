@@ -9,8 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::spawn;
 use pinion_security::{Gate, Mode};
-use pinion_shard::Shard;
-use pinion_shard::core::live::{self, LiveLimits, SettingsSource};
+use pinion_shard::{LiveLimits, SettingsSource, Shard};
 use pinion_types::Refusal;
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -151,10 +150,10 @@ impl CoreSettings {
     /// Lets a core that accepts connections follow all reloads, also one during its start.
     pub(super) fn attach(self, shard: &Shard) {
         let (own, shard) = (Rc::new(self), shard.clone());
-        live::attach(&shard, own.clone());
+        shard.set_settings_source(own.clone());
         spawn(async move {
             while let Ok(update) = own.updates.recv_async().await {
-                update.limits.apply(&shard);
+                shard.set_live_limits(update.limits);
                 own.description.replace(update.description);
             }
         });

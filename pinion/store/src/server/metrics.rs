@@ -5,7 +5,7 @@
 //! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>.
 
 use pinion_security::QuotaUse;
-use pinion_shard::core::metrics::{Measured, Sample, bucket_ends};
+use pinion_shard::{Measured, Sample, bucket_ends};
 use pinion_types::small_map::SmallMap;
 use pinion_types::{CoreId, StoreId};
 use std::fmt::Write as _;

@@ -12,10 +12,9 @@ use pinion_engine::log::LogConfig;
 use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
 use pinion_runtime::machine::MachineConfig;
-use pinion_shard::core::live::LiveLimits;
 use pinion_shard::{
-    AcceptLimits, AdmissionLimits, MemoryLimit, Places, RaftTiming, ShardLimits, SharedRate,
-    TransferLimits,
+    AcceptLimits, AdmissionLimits, LiveLimits, MemoryLimit, Places, RaftTiming, ShardLimits,
+    SharedRate, TransferLimits,
 };
 use pinion_types::CoreId;
 use std::time::Duration;

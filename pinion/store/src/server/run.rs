@@ -459,12 +459,15 @@ fn accept(
         shard.engine().expect_copies();
     }
     reserve.attach(shard);
-    transfers.attach(shard);
+    shard.set_transfer_limits(transfers);
     host.attach(shard);
-    plan::memory(config).attach(shard);
+    shard.set_memory_limit(plan::memory(config));
     shard.start_gateway(&limits.connection);
     let interval = Duration::from_secs(config.scrub.interval_seconds);
-    pinion_shard::ScrubOptions { bytes_per_second: config.scrub.rate.0, interval }.start(shard);
+    shard.start_scrub(pinion_shard::ScrubOptions {
+        bytes_per_second: config.scrub.rate.0,
+        interval,
+    });
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);
     settings.attach(shard);
     if let Some(reporter) = reporter {

@@ -4,7 +4,7 @@
 //! and deletes the values by ordinary entries. Any other region is neither read nor woken.
 
 use super::REGIONS_AT_ONCE;
-use crate::core::Shard;
+use crate::agent::ClusterAgent;
 use crate::error::ShardError;
 use crate::replica::{Basis, Peer};
 use pinion_engine::batch::WriteBatch;
@@ -35,13 +35,13 @@ pub(super) struct Sweeper {
 
 impl Sweeper {
     /// Sweeps the regions that are due.
-    pub(super) async fn run(&mut self, shard: &Shard) {
-        self.swept.retain(|_, at| at.elapsed() < shard.0.limits.retention / SWEEPS_MAX);
-        let mut peers = shard.peers();
+    pub(super) async fn run(&mut self, agent: &ClusterAgent) {
+        self.swept.retain(|_, at| at.elapsed() < agent.core.limits().retention / SWEEPS_MAX);
+        let mut peers = agent.core.peers();
         peers.retain(|peer| is_due(peer) && !self.swept.contains_key(&peer.id()));
         for some in peers.chunks(REGIONS_AT_ONCE) {
             let begun = now();
-            let ended = join_all(some.iter().map(|peer| sweep(shard, peer))).await;
+            let ended = join_all(some.iter().map(|peer| sweep(agent, peer))).await;
             for (id, ended) in some.iter().map(|peer| peer.id()).zip(ended) {
                 match ended {
                     Ok(()) => self.swept.extend([(id, begun)]),
@@ -59,7 +59,7 @@ fn is_due(peer: &Peer) -> bool {
         && replaced.is_due(peer.leadership().clock.borrow().gc_safe_point())
 }
 
-async fn sweep(shard: &Shard, peer: &Rc<Peer>) -> Result<(), Refusal> {
+async fn sweep(agent: &ClusterAgent, peer: &Rc<Peer>) -> Result<(), Refusal> {
     if !peer.serves() || peer.is_leaving() || peer.is_gone() {
         return Err(peer.not_leader());
     }
@@ -74,14 +74,14 @@ async fn sweep(shard: &Shard, peer: &Rc<Peer>) -> Result<(), Refusal> {
     while records.is_valid() {
         sweep.visit(records.key(), records.value(), &mut deletes);
         if deletes.0.as_bytes().len() >= ENTRY_BYTES {
-            deletes.propose(shard, peer, basis).await?;
+            deletes.propose(agent, peer, basis).await?;
         } else if pinion_runtime::should_yield() {
             pinion_runtime::yield_now().await;
         }
         records.next().await.map_err(failed)?;
     }
     drop(records);
-    deletes.propose(shard, peer, basis).await?;
+    deletes.propose(agent, peer, basis).await?;
     if !peer.is_led_by(&leadership) {
         return Err(peer.not_leader());
     }
@@ -95,7 +95,7 @@ struct Deletes(WriteBatch);
 impl Deletes {
     async fn propose(
         &mut self,
-        shard: &Shard,
+        agent: &ClusterAgent,
         peer: &Rc<Peer>,
         basis: Basis,
     ) -> Result<(), Refusal> {
@@ -103,9 +103,9 @@ impl Deletes {
             return Ok(());
         }
         let values = self.0.view().iter().count() as u64 / 2;
-        let applied = shard.propose_deletion(peer, basis, std::mem::take(&mut self.0));
+        let applied = agent.proposer.propose_deletion(peer, basis, std::mem::take(&mut self.0));
         timeout(ENTRY_WAIT_MAX, applied).await.ok_or(Refusal::TimedOut)??;
-        shard.0.regions.roster().values_swept.update(|count| count + values);
+        agent.core.regions().roster().values_swept.update(|count| count + values);
         Ok(())
     }
 }

@@ -1,7 +1,8 @@
 //! The gateway's client. It connects when the first call needs it.
 
-use crate::Shard;
 use crate::cluster::own_client;
+use crate::core::Core;
+use crate::frontend::Frontend;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::Context;
@@ -42,39 +43,43 @@ impl LazyClient {
     /// The client, if it connects before the deadline.
     pub(crate) async fn get(
         self: &Rc<Self>,
-        shard: &Shard,
+        frontend: &Frontend,
         deadline: Option<Instant>,
     ) -> Result<Cluster, Refusal> {
-        if let Some(cluster) = self.connected(shard) {
+        if let Some(cluster) = self.connected(&frontend.core) {
             return Ok(cluster);
         }
-        let connect = || spawn(self.clone().connect(shard.clone())).boxed_local().shared();
+        let connect = || spawn(self.clone().connect(frontend.clone())).boxed_local().shared();
         let connecting = self.connecting.borrow_mut().get_or_insert_with(connect).clone();
         let patience = deadline.map_or(TIMEOUT, |deadline| deadline.since(now()).min(TIMEOUT));
         Box::pin(timeout(patience, connecting)).await;
-        self.connected(shard).ok_or(NO_WAY)
+        self.connected(&frontend.core).ok_or(NO_WAY)
     }
 
     /// The cluster gets a new id when it goes on without a majority, and then needs a new client.
-    pub(crate) fn connected(&self, shard: &Shard) -> Option<Cluster> {
-        self.cluster.borrow().clone().filter(|cluster| cluster.id() == shard.cluster())
+    pub(crate) fn connected(&self, core: &Core) -> Option<Cluster> {
+        self.cluster.borrow().clone().filter(|cluster| cluster.id() == core.cluster_id())
     }
 
     /// The leader and the context of a stored key's region, if the client knows them.
     #[inline]
-    pub(crate) fn known_region(&self, shard: &Shard, stored: &[u8]) -> Option<(StoreId, Context)> {
-        self.cluster.borrow().as_ref().filter(|it| it.id() == shard.cluster())?.known_leader(stored)
+    pub(crate) fn known_region(&self, core: &Core, stored: &[u8]) -> Option<(StoreId, Context)> {
+        self.cluster
+            .borrow()
+            .as_ref()
+            .filter(|it| it.id() == core.cluster_id())?
+            .known_leader(stored)
     }
 
     pub(crate) fn known_leader(&self, stored: &[u8]) -> Option<StoreId> {
         Some(self.cluster.borrow().as_ref()?.known_leader(stored)?.0)
     }
 
-    async fn connect(self: Rc<Self>, shard: Shard) {
-        match own_client::connect_with_priority(&shard, self.is_low_priority).await {
+    async fn connect(self: Rc<Self>, frontend: Frontend) {
+        match own_client::connect_with_priority(&frontend.cluster, self.is_low_priority).await {
             Ok(cluster) => {
                 cluster.limit_batch_get_bytes(pinion_capnp::raw::VALUES_BYTES_MAX);
-                own_client::refuse_when_cut_off(&shard, &cluster);
+                own_client::refuse_when_cut_off(&frontend.cluster, &cluster);
                 *self.cluster.borrow_mut() = Some(cluster);
             }
             Err(error) => log::debug!("the gateway cannot connect: {error}"),

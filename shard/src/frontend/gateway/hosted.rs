@@ -34,8 +34,8 @@ mod transaction;
 pub(crate) use reservations::Reservations;
 pub(crate) use snapshots::Snapshots;
 
-use crate::Shard;
 use crate::core::slow_calls::ForwardTimer;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, Permit, WaitsFor};
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::frontend::gateway::origin::{commit_lane, read_lane};
@@ -79,7 +79,7 @@ pub(crate) struct Session(Rc<Shared>);
 
 struct Shared {
     gateway: Gateway,
-    shard: Shard,
+    frontend: Frontend,
     room: AnswerRoom,
     holdings: Holdings,
     reserved: Reserved,
@@ -99,11 +99,11 @@ struct Limit {
 }
 
 impl Session {
-    pub(crate) fn new(gateway: Gateway, shard: Shard, room: AnswerRoom) -> Self {
+    pub(crate) fn new(gateway: Gateway, frontend: Frontend, room: AnswerRoom) -> Self {
         let holdings = Holdings::new(gateway.message_bytes_max);
         Self(Rc::new(Shared {
             gateway,
-            shard,
+            frontend,
             room,
             holdings,
             reserved: Reserved::default(),
@@ -145,7 +145,7 @@ impl Session {
     fn start(&self, call: Single, timeout: Option<Duration>, has_all_keys: bool) -> Promise {
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let session: Rc<Shared> = self.0.clone();
-        let deadline: Instant = ForwardTimer::arrival(&session.shard) + time_for(timeout);
+        let deadline: Instant = ForwardTimer::arrival(&session.frontend.core) + time_for(timeout);
         let limit = Limit { deadline, extension: extension_of(timeout) };
         if let Single::Get(keys, at, source) = call {
             return session.get(keys, Terms { at, source, has_all_keys, limit });
@@ -199,7 +199,7 @@ impl Session {
                     // Like the step of a lock's owner, a keep-alive must get past waiters that
                     // fill the core.
                     let _permit =
-                        forwarding::admit_step(&session.shard, QUESTION_BYTES, is_keep_alive)?;
+                        forwarding::admit_step(&session.frontend, QUESTION_BYTES, is_keep_alive)?;
                     session.ask(call, deadline).await
                 });
                 let ask = Scope::new(lane).run(ask.as_mut());
@@ -215,7 +215,7 @@ impl Session {
 
 impl Shared {
     async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
-        self.gateway.of(&self.room).client.get(&self.shard, Some(deadline)).await
+        self.gateway.of(&self.room).client.get(&self.frontend, Some(deadline)).await
     }
 
     async fn snapshot(
@@ -238,7 +238,7 @@ impl Shared {
     /// Whether a snapshot of now needs a timestamp of its own.
     fn needs_newest(&self, source: Source) -> bool {
         // A clock that has stopped understates the age of a shared timestamp.
-        source.age_max.is_zero() || forwarding::has_quorum_reads(&self.shard)
+        source.age_max.is_zero() || forwarding::has_quorum_reads(&self.frontend.core)
     }
 
     /// Starts an atomic write.
@@ -254,8 +254,8 @@ impl Shared {
             self.holdings.check_size(bytes)?;
             let client = &self.gateway.of(&self.room).client;
             let leader = first_key(&edits).and_then(|key| client.known_leader(key));
-            let _permit = Permit::new(&self.shard, bytes, WaitsFor::Leader(leader))?;
-            forwarding::count(&self.shard);
+            let _permit = Permit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
+            forwarding::count(&self.frontend);
             let cluster = self.cluster(deadline).await?;
             let scope = Scope::new(commit_lane(Some(&self.room), bytes));
             let caller = Remote::new(self, false);
@@ -297,7 +297,7 @@ impl Shared {
     ) {
         call.wait = call.wait.min(deadline.since(now()) * 3 / 4);
         let ask = Box::pin(async {
-            drop(forwarding::admit(&self.shard, 0)?);
+            drop(forwarding::admit(&self.frontend, 0)?);
             let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
             cluster.line_call(call).await.map(Leases).map(Reply::Leases)
         });
@@ -316,7 +316,7 @@ impl Shared {
     ) {
         scan.bytes_max = scan.bytes_max.min(LEASED_KEYS_BYTES_MAX);
         let list = Box::pin(async {
-            let _permit = forwarding::admit(&self.shard, 2 * LEASED_KEYS_BYTES_MAX)?;
+            let _permit = forwarding::admit(&self.frontend, 2 * LEASED_KEYS_BYTES_MAX)?;
             let source = Source::default();
             let snapshot =
                 self.snapshot(scan.read_ts, source, has_all_keys, limit.deadline).await?;
@@ -339,7 +339,7 @@ impl Shared {
         has_all_keys: bool,
         deadline: Instant,
     ) -> Answer {
-        let _permit = forwarding::admit(&self.shard, PAGE_BYTES_EXPECTED)?;
+        let _permit = forwarding::admit(&self.frontend, PAGE_BYTES_EXPECTED)?;
         let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
         let caller = Remote::new(self, false);
         let page =
@@ -356,9 +356,9 @@ impl Shared {
         Limit { deadline, extension }: Limit,
         make_try: impl AsyncFn(Instant) -> Result<Reply, Error>,
     ) -> Option<Failure> {
-        let Self { gateway, shard, room, .. } = self;
+        let Self { gateway, frontend, room, .. } = self;
         let gateway = gateway.of(room);
-        let read = Read { gateway, shard, room, shape, deadline, extension, wanted: None };
+        let read = Read { gateway, frontend, room, shape, deadline, extension, wanted: None };
         let make_try = async |Attempt { deadline, .. }| {
             let reply = gateway.watch.until(deadline, make_try(deadline)).await;
             reply.ok_or(Refusal::TimedOut)?

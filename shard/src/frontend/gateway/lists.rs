@@ -7,7 +7,7 @@
 //! list of their own. A get that is still open then falls back to the single route. A write that
 //! has surely changed nothing is sent again at once, ahead of later writes.
 
-use crate::Shard;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, Permit, WaitsFor, spawn_in_order};
 use crate::frontend::gateway::client::TIMEOUT;
 use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, WriteLane, read_lane};
@@ -51,7 +51,7 @@ struct Destination {
 #[derive(Clone)]
 struct Sender {
     gateway: Gateway,
-    shard: Shard,
+    frontend: Frontend,
     cluster: Cluster,
     to: Destination,
     begun: Instant,
@@ -85,12 +85,12 @@ impl Lists {
 /// Moves a call to the list of its leader, if that is known and the call is admitted.
 pub(crate) fn enlist(
     gateway: &Gateway,
-    shard: &Shard,
+    frontend: &Frontend,
     calls: &PlainCalls,
     index: usize,
     stored_key: &[u8],
 ) -> Option<()> {
-    let (store, context) = gateway.client.known_region(shard, stored_key)?;
+    let (store, context) = gateway.client.known_region(&frontend.core, stored_key)?;
     let operation = calls.operation(index);
     let WriteLane { lane, in_flight } = calls.with_room(index, |room| lane_of(operation, room))?;
     let to = Destination { store, lane, is_write: operation.kind != OperationKind::Get };
@@ -99,13 +99,13 @@ pub(crate) fn enlist(
     let mut lists = unsent.borrow_mut();
     let newest = lists.iter().rposition(|list| list.sender.to == to);
     let list = match newest.filter(|at| lists[*at].takes(calls, index)) {
-        Some(at) => lists[at].permit.add(shard, bytes).then(|| &mut lists[at])?,
+        Some(at) => lists[at].permit.add(frontend, bytes).then(|| &mut lists[at])?,
         None => {
-            let permit = Permit::new(shard, bytes, WaitsFor::Leader(Some(store))).ok()?;
-            let cluster = gateway.client.connected(shard)?;
+            let permit = Permit::new(frontend, bytes, WaitsFor::Leader(Some(store))).ok()?;
+            let cluster = gateway.client.connected(&frontend.core)?;
             let sender = Sender {
                 gateway: gateway.clone(),
-                shard: shard.clone(),
+                frontend: frontend.clone(),
                 cluster,
                 to,
                 begun: now(),
@@ -192,7 +192,7 @@ impl List {
     fn deliver(&mut self, answer: &EachAnswer, connection: Option<&Connection>) {
         let Self { sender, calls, permit, .. } = self;
         let answered = deliver_plain(calls, answer, &mut |index, unfinished| {
-            let permit = permit.split_off(&sender.shard, calls.operation(index).size_bytes());
+            let permit = permit.split_off(&sender.frontend, calls.operation(index).size_bytes());
             let write = calls.split_off(index);
             let finishing = sender.clone().finish_write(write, unfinished, connection.cloned());
             spawn_in_order(async move {
@@ -238,7 +238,7 @@ impl Sender {
     /// Forwards the only write of a list, with all its tries.
     async fn write_alone(&self, call: &PlainCalls) {
         let request = RawRequest { deadline: Some(self.deadline(call, 0)), ..call.request(0) };
-        match raw::send(&self.gateway, &self.shard, request, self.to.lane).await {
+        match raw::send(&self.gateway, &self.frontend, request, self.to.lane).await {
             Ok(_) => self.acknowledge(call),
             Err(refusal) => self.refuse(call, &refusal),
         }
@@ -255,6 +255,12 @@ impl Sender {
     }
 
     fn count(&self, list: &PlainCalls, calls: usize, refusal: Option<&Refusal>) {
-        forwarding::count_listed(&self.shard, self.to.is_write, (list, calls), self.begun, refusal);
+        forwarding::count_listed(
+            &self.frontend,
+            self.to.is_write,
+            (list, calls),
+            self.begun,
+            refusal,
+        );
     }
 }

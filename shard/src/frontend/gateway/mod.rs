@@ -29,7 +29,8 @@ mod watch;
 
 pub(crate) use txn_kv::Command;
 
-use crate::Shard;
+use crate::core::Core;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding;
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
@@ -103,19 +104,19 @@ impl Gateway {
     }
 
     /// The region of a stored key, for the log. It is 0 if neither the client nor the store knows.
-    fn region_of(&self, shard: &Shard, stored_key: &[u8]) -> RegionId {
-        let known = self.client.known_region(shard, stored_key).map(|(_, context)| context.region);
-        known.or_else(|| Some(shard.router().find(stored_key)?.region.id)).unwrap_or_default()
+    fn region_of(&self, core: &Core, stored_key: &[u8]) -> RegionId {
+        let known = self.client.known_region(core, stored_key).map(|(_, context)| context.region);
+        known.or_else(|| Some(core.router().find(stored_key)?.region.id)).unwrap_or_default()
     }
 
-    fn core_room(&self, shard: &Shard) -> &CoreRoom {
-        self.room.get_or_init(|| CoreRoom::new(forwarding::connections_bytes_max(shard)))
+    fn core_room(&self, frontend: &Frontend) -> &CoreRoom {
+        self.room.get_or_init(|| CoreRoom::new(forwarding::connections_bytes_max(frontend)))
     }
 
     /// Admits and does a raw call of the connection that has this room.
     pub(crate) fn raw(
         &self,
-        shard: Shard,
+        frontend: Frontend,
         request: RawRequest,
         room: &AnswerRoom,
     ) -> LocalBoxFuture<'static, RawAnswer> {
@@ -123,7 +124,7 @@ impl Gateway {
         if request.call.is_write() {
             gateway.lists.send_now();
         }
-        raw::start(gateway.clone(), shard, request, room.clone())
+        raw::start(gateway.clone(), frontend, request, room.clone())
     }
 
     /// Bytes of the room that large answers have taken.
@@ -135,27 +136,27 @@ impl Gateway {
     /// to be an ordinary call.
     pub(crate) fn enlist(
         &self,
-        shard: &Shard,
+        frontend: &Frontend,
         calls: &PlainCalls,
         index: usize,
         key: &[u8],
     ) -> bool {
         let gateway = calls.with_room(index, |room| self.of(room));
-        lists::enlist(gateway, shard, calls, index, key).is_some()
+        lists::enlist(gateway, frontend, calls, index, key).is_some()
     }
 
     /// Runs the hosted transactions of the connection that has this room.
-    pub(crate) fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {
-        Rc::new(hosted::Session::new(self.clone(), shard, room))
+    pub(crate) fn host(&self, frontend: Frontend, room: AnswerRoom) -> Rc<dyn Host> {
+        Rc::new(hosted::Session::new(self.clone(), frontend, room))
     }
 
     /// Reads the next changes of a watch, for the connection that has this room.
     pub(crate) fn watch(
         &self,
-        shard: Shard,
+        frontend: Frontend,
         next: Next,
         room: AnswerRoom,
     ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
-        Box::pin(watch::next(self.of(&room), shard, next, room))
+        Box::pin(watch::next(self.of(&room), frontend, next, room))
     }
 }

@@ -3,7 +3,7 @@
 mod batch;
 
 use self::batch::BatchTries;
-use crate::Shard;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, Permit, WaitsFor, spawn_in_order};
 use crate::frontend::gateway::client::{NO_WAY, TIMEOUT, extension_of};
 use crate::frontend::gateway::origin::{Origin, SMALL_BYTES_MAX, WriteLane};
@@ -33,15 +33,16 @@ const ROOM_WAIT_MAX: Duration = Duration::from_hours(1);
 /// its leader is known.
 pub(crate) fn start(
     gateway: Gateway,
-    shard: Shard,
+    frontend: Frontend,
     request: RawRequest,
     room: AnswerRoom,
 ) -> LocalBoxFuture<'static, RawAnswer> {
     let write = request.call.is_write().then(|| write_lane(&request.call, &room));
     let stored_key = Zone::Raw.stored(first_key(&request.call));
-    forwarding::note_region(&shard, gateway.region_of(&shard, &stored_key));
+    forwarding::note_region(&frontend.core, gateway.region_of(&frontend.core, &stored_key));
     let wanted = Rc::new(());
-    let call = Call { gateway, shard, room: room.clone(), write, wanted: Rc::downgrade(&wanted) };
+    let call =
+        Call { gateway, frontend, room: room.clone(), write, wanted: Rc::downgrade(&wanted) };
     let task = spawn_in_order(call.run(request, stored_key));
     Box::pin(async move {
         let outcome = task.await;
@@ -69,7 +70,7 @@ fn write_lane(call: &RawCall, room: &AnswerRoom) -> WriteLane {
 
 struct Call {
     gateway: Gateway,
-    shard: Shard,
+    frontend: Frontend,
     room: AnswerRoom,
     write: Option<WriteLane>,
     wanted: Weak<()>,
@@ -90,12 +91,12 @@ impl Call {
         }
         let leader = self.gateway.client.known_leader(&stored_key);
         let bytes = request_bytes(&request.call);
-        let _permit = Permit::new(&self.shard, bytes, WaitsFor::Leader(leader))?;
-        forwarding::count(&self.shard);
+        let _permit = Permit::new(&self.frontend, bytes, WaitsFor::Leader(leader))?;
+        forwarding::count(&self.frontend);
         let lane = self.write.as_ref().map(|write| write.lane);
         let lane =
             lane.unwrap_or_else(|| crate::frontend::gateway::origin::read_lane(&self.room, bytes));
-        Ok((send(&self.gateway, &self.shard, request, lane).await?, None))
+        Ok((send(&self.gateway, &self.frontend, request, lane).await?, None))
     }
 
     async fn read(
@@ -103,7 +104,7 @@ impl Call {
         request: &RawRequest,
         stored_key: &[u8],
     ) -> Result<(RawReply, Option<Kept>), Refusal> {
-        let Self { gateway, shard, room, .. } = self;
+        let Self { gateway, frontend, room, .. } = self;
         let is_write = self.write.is_some();
         let bytes = request_bytes(&request.call);
         let (shape, batch) = match &request.call {
@@ -118,7 +119,7 @@ impl Call {
         };
         let read = Read {
             gateway,
-            shard,
+            frontend,
             room,
             shape: Shape { write_lane: self.write.as_ref().map(|write| write.lane), ..shape },
             deadline: request.deadline.unwrap_or_else(|| now() + TIMEOUT),
@@ -131,7 +132,7 @@ impl Call {
         };
         let make_try = async |attempt: Attempt| {
             let deadline = if attempt.is_first { request.deadline } else { Some(attempt.deadline) };
-            let cluster = client_until(gateway, shard, deadline, is_write).await?;
+            let cluster = client_until(gateway, frontend, deadline, is_write).await?;
             match &batch {
                 Some(batch) => boxed(|| batch.run(&cluster, attempt)).await.map(RawReply::Results),
                 None => call(&cluster, request.call.clone()).await,
@@ -176,12 +177,12 @@ fn message_bytes(reply: &RawReply) -> usize {
 /// Forwards an admitted call without a bound on its answer.
 pub(crate) async fn send(
     gateway: &Gateway,
-    shard: &Shard,
+    frontend: &Frontend,
     request: RawRequest,
     lane: Lane,
 ) -> RawAnswer {
     let is_write = request.call.is_write();
-    let cluster = client_until(gateway, shard, request.deadline, is_write).await?;
+    let cluster = client_until(gateway, frontend, request.deadline, is_write).await?;
     if let RawCall::DeleteRange { family, start, end } = &request.call {
         let mut regions_done: usize = 0;
         let deleting =
@@ -205,11 +206,11 @@ fn call(cluster: &Cluster, call: RawCall) -> LocalBoxFuture<'_, Result<RawReply,
 /// The gateway's client, with calls that end at the deadline.
 async fn client_until(
     gateway: &Gateway,
-    shard: &Shard,
+    frontend: &Frontend,
     deadline: Option<Instant>,
     is_write: bool,
 ) -> Result<Cluster, Refusal> {
-    let cluster = gateway.client.get(shard, deadline).await?;
+    let cluster = gateway.client.get(frontend, deadline).await?;
     match deadline.map(|deadline| deadline.since(now())) {
         None => Ok(cluster),
         Some(Duration::ZERO) if is_write => Err(NO_WAY),

@@ -2,7 +2,8 @@
 //!
 //! 1. The call asks its leaders, and holds no room while it waits for them. It accepts small
 //!    answers. If the connection's last answer was large and room is free, it accepts large ones.
-//! 2. When an answer begins to arrive, it takes [room](crate::frontend::gateway::room) without waiting.
+//! 2. When an answer begins to arrive, it takes [room](crate::frontend::gateway::room) without
+//!    waiting.
 //! 3. If there is none, or a leader has said "too large: N", the call waits for room, and asks
 //!    again. The leaders have just answered, so it holds that room only briefly.
 //! 4. If they fall silent after all, the call gives the room back after [`PATIENCE`], and begins
@@ -17,7 +18,7 @@ pub(crate) use self::shape::{KEY_OVERHEAD_BYTES, Shape};
 
 use self::budget::Budget;
 use self::shape::RESERVED_BYTES_MAX;
-use crate::Shard;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, Permit, WaitsFor};
 use crate::frontend::gateway::Gateway;
 use crate::frontend::gateway::origin::{Kind, Origin, SMALL_BYTES_MAX, read_lane};
@@ -48,7 +49,7 @@ const RESERVED_TRY_MIN: Duration = Duration::from_secs(1);
 /// A call, before its first try.
 pub(crate) struct Read<'a> {
     pub(crate) gateway: &'a Gateway,
-    pub(crate) shard: &'a Shard,
+    pub(crate) frontend: &'a Frontend,
     pub(crate) room: &'a AnswerRoom,
     pub(crate) shape: Shape<'a>,
     pub(crate) deadline: Instant,
@@ -128,7 +129,7 @@ impl Read<'_> {
             let current = self.begin(&origin, plan).await?;
             let is_first = plan == Plan::First && !current.is_reserved;
             if plan == Plan::First {
-                forwarding::count(self.shard);
+                forwarding::count(self.frontend);
             }
             let attempt = Attempt { deadline: self.deadline, is_first, is_last: current.is_last };
             let outcome = self.drive(&current, (tries.start)(attempt), patience).await;
@@ -187,12 +188,12 @@ impl Read<'_> {
 
     fn admit(&self, waits_for: WaitsFor) -> Result<Permit, Refusal> {
         let waits_for = if self.shape.has_locks { WaitsFor::Urgent } else { waits_for };
-        Permit::new(self.shard, self.shape.request_bytes, waits_for)
+        Permit::new(self.frontend, self.shape.request_bytes, waits_for)
     }
 
     /// Admits a try, and gives it its room. A first try waits for nothing.
     async fn begin(&mut self, origin: &Origin, mut plan: Plan) -> Result<Try, Error> {
-        let core = self.gateway.core_room(self.shard);
+        let core = self.gateway.core_room(self.frontend);
         let mut reservation = core.reserve(&origin.room, self.room);
         let expected = origin.last_answer_bytes(self.shape.kind);
         let mut expectation = None;

@@ -1,7 +1,7 @@
 //! Forwarding a call of `TxnKv`.
 
-use crate::Shard;
 use crate::core::slow_calls::ForwardTimer;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding::{self, Permit, WaitsFor};
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::frontend::gateway::origin::commit_lane;
@@ -115,7 +115,7 @@ impl Gateway {
     /// Admits a call of `TxnKv`, and does it wherever its region is led. `room` is for its answer.
     pub(crate) fn forward<C: Command>(
         &self,
-        shard: Shard,
+        frontend: Frontend,
         call: InRegion<C>,
         room: Option<TakenRoom>,
     ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>
@@ -136,11 +136,11 @@ impl Gateway {
                 None => self.with_priority(Scope::is_low_priority()).clone(),
             };
             let stored_key = stored_key(call.command.place());
-            let region = gateway.region_of(&shard, &stored_key);
-            let _timer = ForwardTimer::begin(&shard, C::KIND != Relayed::Read, region);
-            let cluster = gateway.client.get(&shard, Some(deadline)).await?;
+            let region = gateway.region_of(&frontend.core, &stored_key);
+            let _timer = ForwardTimer::begin(&frontend.core, C::KIND != Relayed::Read, region);
+            let cluster = gateway.client.get(&frontend, Some(deadline)).await?;
             let wanted = Rc::new(());
-            let forwarded = Forwarded { gateway, shard, cluster, stored_key, bytes, deadlines };
+            let forwarded = Forwarded { gateway, frontend, cluster, stored_key, bytes, deadlines };
             // In a task: a commit must end even if its connection does, or is not polled.
             let task = match room.clone().filter(|_| C::KIND == Relayed::Read) {
                 Some(room) => spawn(forwarded.read(call, room, Rc::downgrade(&wanted))),
@@ -168,7 +168,7 @@ impl Gateway {
 /// A call of `bytes` that is being forwarded.
 struct Forwarded {
     gateway: Gateway,
-    shard: Shard,
+    frontend: Frontend,
     cluster: Cluster,
     stored_key: Vec<u8>,
     bytes: usize,
@@ -182,8 +182,8 @@ impl Forwarded {
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     {
         let leader = self.gateway.client.known_leader(&self.stored_key);
-        let _permit = Permit::new(&self.shard, self.bytes, WaitsFor::Leader(leader))?;
-        forwarding::count(&self.shard);
+        let _permit = Permit::new(&self.frontend, self.bytes, WaitsFor::Leader(leader))?;
+        forwarding::count(&self.frontend);
         let mut sending = relay(&self.cluster, call, self.deadlines);
         Ok((Scope::new(commit_lane(None, self.bytes)).run(sending.as_mut()).await?, None))
     }
@@ -201,7 +201,7 @@ impl Forwarded {
     {
         let read = Read {
             gateway: &self.gateway,
-            shard: &self.shard,
+            frontend: &self.frontend,
             room: &room,
             shape: call.command.shape(&self.stored_key, self.bytes),
             deadline: self.deadlines.call,

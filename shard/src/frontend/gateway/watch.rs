@@ -1,6 +1,6 @@
 //! The call `next` of a watch: the gateway's client goes on from the caller's position, once.
 
-use crate::Shard;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding;
 use crate::frontend::gateway::client::{CALL_TIMEOUT_MAX, TIMEOUT, extension_of};
 use crate::frontend::gateway::hosted::for_caller;
@@ -22,15 +22,15 @@ const REQUEST_BYTES: usize = 4 << 10;
 
 pub(crate) async fn next(
     gateway: &Gateway,
-    shard: Shard,
+    frontend: Frontend,
     next: Next,
     room: AnswerRoom,
 ) -> AnswerOf<Next> {
     let timeout = next.timeout.unwrap_or(TIMEOUT).min(CALL_TIMEOUT_MAX);
     let deadline = now() + timeout + next.wait;
-    let cluster = gateway.client.get(&shard, Some(deadline)).await?.with_timeout(timeout);
+    let cluster = gateway.client.get(&frontend, Some(deadline)).await?.with_timeout(timeout);
     let cluster = for_caller(cluster, !next.hides_bounds);
-    drop(forwarding::admit(&shard, 0)?);
+    drop(forwarding::admit(&frontend, 0)?);
     // A call that waits holds nothing that other calls need.
     let waiting = pin!(async {
         let goes_on = matches!(next.from, WatchFrom::Position(_));
@@ -53,7 +53,7 @@ pub(crate) async fn next(
             let wanted = Rc::new(());
             let read = WatchRead {
                 gateway: gateway.clone(),
-                shard,
+                frontend,
                 room: room.clone(),
                 watcher,
                 hides_bounds: next.hides_bounds,
@@ -76,7 +76,7 @@ pub(crate) async fn next(
 /// The read of a watch that has something to read.
 struct WatchRead {
     gateway: Gateway,
-    shard: Shard,
+    frontend: Frontend,
     room: AnswerRoom,
     watcher: Watcher,
     hides_bounds: bool,
@@ -89,10 +89,11 @@ impl WatchRead {
         extension: Duration,
         wanted: Weak<()>,
     ) -> Result<(WatchBatch, Kept), Error> {
-        let Self { gateway, shard, room, watcher, hides_bounds } = &self;
+        let Self { gateway, frontend, room, watcher, hides_bounds } = &self;
         let shape = Shape::of_keys(watcher.first_key(), 1, REQUEST_BYTES);
         let shape = Shape { kind: Kind::Watch, ..shape };
-        let read = Read { gateway, shard, room, shape, deadline, extension, wanted: Some(wanted) };
+        let read =
+            Read { gateway, frontend, room, shape, deadline, extension, wanted: Some(wanted) };
         let make_try = async |attempt: Attempt| {
             // A try whose answer is discarded must not move the position.
             let mut watcher = watcher.duplicate();

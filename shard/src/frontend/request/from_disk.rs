@@ -1,14 +1,15 @@
 //! The gets of one call that wait for the disk: those of a `Raw.each`, or of a batch that only
-//! reads. The core's [`ColdGets`](crate::core::cold_gets::ColdGets) reads their blocks.
+//! reads. The core's [`ColdGets`](crate::reads::cold_gets::ColdGets) reads their blocks.
 
 use super::collected::Collected;
 use super::lookup::Lookup;
 use super::shared::VALUES_BYTES_MAX;
 use super::single::ROOM_AT_FIRST;
-use crate::core::Shard;
-use crate::core::cold_gets::{ColdGet, ColdList};
-use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::waits::Stage;
+use crate::frontend::Frontend;
+use crate::reads::Reads;
+use crate::reads::cold_gets::{ColdGet, ColdList};
+use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{Ending, EndingSender, Endings};
 use pinion_capnp::raw::Each;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
@@ -39,7 +40,7 @@ impl FromDisk {
     /// Starts the gets, each with an ending of `ending`. `None` if the values that the call has
     /// already may not wait in memory.
     pub(super) fn start(
-        shard: &Shard,
+        reads: &Reads,
         (collected, room): (&Rc<Collected>, &AnswerRoom),
         missed: Missed,
         mut ending: impl FnMut() -> EndingSender,
@@ -59,7 +60,7 @@ impl FromDisk {
         *list.unstarted.get_mut() = missed.into_iter().enumerate();
         let list = Rc::new(list);
         let weak: Weak<Self> = Rc::downgrade(&list);
-        if !shard.0.budgets.cold.add_list(weak) {
+        if !reads.cold_gets().add_list(weak) {
             list.skip_unstarted();
         }
         Some(list)
@@ -114,7 +115,7 @@ impl ColdList for FromDisk {
 /// needs a large read or waits for room.
 #[compiled_once(?Send)]
 pub(super) async fn get_all(
-    shard: &Shard,
+    frontend: &Frontend,
     gets: &Operations,
     context: Option<&Context>,
     room: &AnswerRoom,
@@ -124,11 +125,11 @@ pub(super) async fn get_all(
         return None;
     }
     let context = context.copied().unwrap_or_default();
-    let lookup = Lookup::of_readable(shard, gets.iter().map(|get| (get, &context)), true);
+    let lookup = Lookup::of_readable(&frontend.core, gets.iter().map(|get| (get, &context)), true);
     if lookup.len() < gets.len() {
         return None;
     }
-    shard.0.metrics.is_for(lookup.first_region()?);
+    frontend.core.metrics().is_for(lookup.first_region()?);
     let mut collected = Collected::new(gets.len(), usize::MAX, usize::MAX);
     let (mut found, mut missed) = (0, Missed::new());
     lookup.run_for_list(false, &mut missed, |index, value| {
@@ -143,7 +144,7 @@ pub(super) async fn get_all(
     }
     *collected.bytes_max.get_mut() = room.answer_limit().unwrap_or(VALUES_BYTES_MAX);
     let (collected, endings) = (Rc::new(collected), Endings::with_capacity(missed.len()));
-    let list = FromDisk::start(shard, (&collected, room), missed, || endings.sender())?;
-    shard.0.metrics.wait(Stage::Read, endings.wait(0)).await;
+    let list = FromDisk::start(&frontend.reads, (&collected, room), missed, || endings.sender())?;
+    frontend.core.metrics().wait(Stage::Read, endings.wait(0)).await;
     (found + list.answered() == gets.len()).then(|| collected.take().results)
 }

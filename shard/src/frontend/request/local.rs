@@ -5,10 +5,10 @@
 
 use super::batch::{Access, Batch, Part, is_get, operations_of};
 use super::lookup::{KEY_BYTES_EXPECTED, Lookup};
-use crate::core::Shard;
 use crate::core::quotas::QuotaCheck;
-use crate::core::read_rounds::{ReadCheck, RoundOutcome};
 use crate::core::waits::Stage;
+use crate::frontend::Frontend;
+use crate::reads::read_rounds::{ReadCheck, RoundOutcome};
 use crate::records::value;
 use crate::replica::{Ending, Peer};
 use futures_util::future::join_all;
@@ -69,12 +69,12 @@ pub(super) struct Local<'a> {
     call: &'a Each,
     check: ReadCheck<'a>,
     writer: Writer<'a>,
-    reads: Reads,
+    reads: LocalReads,
 }
 
 /// The local gets of a batch.
 #[derive(Default)]
-pub(super) struct Reads {
+pub(super) struct LocalReads {
     /// The gets that may be looked up now.
     pub(super) ready: Lookup,
     /// The gets that need [`confirm`](Self::confirm) first.
@@ -87,9 +87,9 @@ pub(super) struct Reads {
 }
 
 impl<'a> Local<'a> {
-    pub(super) fn new(shard: &'a Shard, call: &'a Each) -> Self {
-        let writer = Writer::new(shard, call);
-        Self { call, check: ReadCheck::new(shard), writer, reads: Reads::default() }
+    pub(super) fn new(frontend: &'a Frontend, call: &'a Each) -> Self {
+        let writer = Writer::new(frontend, call);
+        Self { call, check: ReadCheck::new(&frontend.reads), writer, reads: LocalReads::default() }
     }
 
     /// Takes a part whose keys are in the leader's region. Fails if it must fall back.
@@ -129,42 +129,45 @@ impl<'a> Local<'a> {
         Ok(())
     }
 
-    pub(super) fn into_reads(self) -> Reads {
-        Reads { round: self.check.round(), ..self.reads }
+    pub(super) fn into_reads(self) -> LocalReads {
+        LocalReads { round: self.check.round(), ..self.reads }
     }
 }
 
-impl Reads {
+impl LocalReads {
     /// Waits until quorums have confirmed the leaders of the held gets. It waits for `patience`
     /// beyond the round. Forgets the gets of unconfirmed leaders, and of regions that have changed.
     #[compiled_once(?Send)]
-    pub(super) async fn confirm(&mut self, shard: &Shard, patience: Duration) {
+    pub(super) async fn confirm(&mut self, frontend: &Frontend, patience: Duration) {
         if let Some(round) = self.round.take()
-            && !round.succeeds(shard).await
+            && !round.succeeds(&frontend.core).await
         {
             self.unconfirmed = self.held.peers().cloned().collect();
         }
         if !self.unconfirmed.is_empty() && !patience.is_zero() {
-            self.wait_for_read_indexes(shard, patience).await;
+            self.wait_for_read_indexes(frontend, patience).await;
         }
         let is_confirmed =
             |peer: &Rc<Peer>| !self.unconfirmed.iter().any(|it| Rc::ptr_eq(it, peer));
-        self.held.retain_unchanged(shard, is_confirmed);
-        self.ready.retain_unchanged(shard, |_| true);
+        self.held.retain_unchanged(&frontend.core, is_confirmed);
+        self.ready.retain_unchanged(&frontend.core, |_| true);
     }
 
-    async fn wait_for_read_indexes(&mut self, shard: &Shard, patience: Duration) {
+    async fn wait_for_read_indexes(&mut self, frontend: &Frontend, patience: Duration) {
         let mut waiting: Vec<_> = self.unconfirmed.drain(..).map(Some).collect();
         let confirm = async |slot: &mut Option<Rc<Peer>>| {
             if let Some(peer) = slot
-                && shard.wait_until_readable(peer).await.is_ok()
+                && frontend.reads.wait_until_readable(peer).await.is_ok()
             {
                 *slot = None;
             }
         };
-        let all = shard.0.watch.until(now() + patience, join_all(waiting.iter_mut().map(confirm)));
+        let all = frontend
+            .core
+            .watch()
+            .until(now() + patience, join_all(waiting.iter_mut().map(confirm)));
         // The waits overlap, so only the whole counts.
-        let metrics = &shard.0.metrics;
+        let metrics = frontend.core.metrics();
         metrics.wait(Stage::Confirm, metrics.watch(now(), pin!(all))).await;
         self.unconfirmed.extend(waiting.into_iter().flatten());
     }
@@ -172,7 +175,7 @@ impl Reads {
 
 /// Proposes the writes of a batch's parts. Each part is one command.
 pub(super) struct Writer<'a> {
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     call: &'a Each,
     /// `None` until the first write.
     buffers: Option<Buffers>,
@@ -185,8 +188,8 @@ struct Buffers {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(shard: &'a Shard, call: &'a Each) -> Self {
-        Self { shard, call, buffers: None }
+    pub(super) fn new(frontend: &'a Frontend, call: &'a Each) -> Self {
+        Self { frontend, call, buffers: None }
     }
 
     /// Proposes a part whose keys are in the peer's region. Fails if it must fall back.
@@ -200,14 +203,14 @@ impl<'a> Writer<'a> {
         let operations = || operations_of(self.call, part.clone());
         let Buffers { has_disk_space, command, stored_key } =
             self.buffers.get_or_insert_with(|| Buffers {
-                has_disk_space: self.shard.check_writes().is_ok(),
+                has_disk_space: self.frontend.core.check_writes().is_ok(),
                 command: command_for(part.len(), operations().map(|it| it.size_bytes()).sum()),
                 stored_key: Vec::with_capacity(KEY_BYTES_EXPECTED),
             });
         if !*has_disk_space {
             return Err(Detour::Busy);
         }
-        if let Some(quotas) = QuotaCheck::of(self.shard)
+        if let Some(quotas) = QuotaCheck::of(&self.frontend.core)
             && let Err(refusal) = quotas.operations(&mut operations())
         {
             // A part that fell back could be accepted later, after the writes that follow it.
@@ -224,7 +227,7 @@ impl<'a> Writer<'a> {
         }
         let ending = batch.admit_writes(part, peer)?;
         peer.propose_part(command.as_bytes(), ending, None);
-        self.shard.enqueue_proposal(peer);
+        self.frontend.proposer.enqueue_proposal(peer);
         Ok(())
     }
 }

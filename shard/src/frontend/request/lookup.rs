@@ -2,10 +2,11 @@
 
 use super::from_disk::Missed;
 use super::route::{has_raw_key, serving_peer, serving_peer_of};
-use crate::core::Shard;
-use crate::core::cold_gets::ColdGet;
+use crate::core::Core;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
+use crate::frontend::Frontend;
+use crate::reads::cold_gets::ColdGet;
 use crate::replica::Peer;
 use pinion_capnp::raw::RegionOperations;
 use pinion_capnp::{Context, Operation, Results};
@@ -102,18 +103,14 @@ impl Lookup {
     }
 
     /// Keeps the gets of the wanted peers that still serve the same range on this core.
-    pub(super) fn retain_unchanged(
-        &mut self,
-        shard: &Shard,
-        is_wanted: impl Fn(&Rc<Peer>) -> bool,
-    ) {
+    pub(super) fn retain_unchanged(&mut self, core: &Core, is_wanted: impl Fn(&Rc<Peer>) -> bool) {
         for region in &mut self.regions {
             region.tree = region.peer.tree();
         }
         let is_unchanged = |ReadRegion { peer, version, .. }: &ReadRegion| {
             peer.serves() && peer.region().epoch.version == *version && is_wanted(peer)
         };
-        let has_failed = shard.has_failed();
+        let has_failed = core.has_failed();
         self.gets.retain(|get| !has_failed && is_unchanged(&self.regions[get.region]));
     }
 
@@ -177,7 +174,7 @@ impl Lookup {
     /// The gets whose regions this core may read at once. Region 0 is the region of the key.
     /// With `needs_all`, it ends at the first other get.
     pub(super) fn of_readable<'a>(
-        shard: &Shard,
+        core: &Core,
         gets: impl ExactSizeIterator<Item = (Operation<'a>, &'a Context)>,
         needs_all: bool,
     ) -> Self {
@@ -189,10 +186,8 @@ impl Lookup {
             let has_key = |peer: &Peer| has_raw_key(&peer.region(), get.key);
             if !last.as_ref().is_some_and(|(same, peer)| *same == context && has_key(peer)) {
                 let peer = match context.region {
-                    RegionId(0) => {
-                        serving_peer_of(shard, Zone::Raw.stored_in(get.key, &mut buffer))
-                    }
-                    _ => serving_peer(shard, context),
+                    RegionId(0) => serving_peer_of(core, Zone::Raw.stored_in(get.key, &mut buffer)),
+                    _ => serving_peer(core, context),
                 };
                 let peer = peer.filter(|peer| peer.reads_at_once() && has_key(peer));
                 last = peer.map(|peer| (context, peer));
@@ -229,16 +224,17 @@ impl Drop for Lookup {
 
 /// Answers and counts the gets that need no waiting.
 pub(crate) fn get_ready(
-    shard: &Shard,
+    frontend: &Frontend,
     gets: &RegionOperations,
     mut answer: impl FnMut(usize, Option<&[u8]>) -> bool,
 ) {
-    let Ok(_admitted) = shard.admit(gets.operations().size_bytes()) else { return };
-    let lookup = Lookup::of_readable(shard, gets.operations().iter().zip(gets.contexts()), false);
+    let Ok(_admitted) = frontend.admit(gets.operations().size_bytes()) else { return };
+    let lookup =
+        Lookup::of_readable(&frontend.core, gets.operations().iter().zip(gets.contexts()), false);
     let mut count = 0;
     lookup.run(|index, value| count += usize::from(answer(index, value)));
     let waits = lookup.first_region().map(Waits::in_region).unwrap_or_default();
-    let metrics = &shard.0.metrics;
+    let metrics = frontend.core.metrics();
     let waits = waits.by(metrics.running());
     metrics.called_together(CallKind::RawGet, count, metrics.arrived(), None, waits);
 }

@@ -15,8 +15,8 @@
 //! disk, waits for room, and says why it refuses. The metrics count the calls that fall back, each
 //! with its [`Detour`](pinion_capnp::server::Detour).
 //!
-//! A local get that misses a small block goes to [`cold_gets`](crate::core::cold_gets). The gets of
-//! a list or a batch wait there together ([`from_disk`]).
+//! A local get that misses a small block goes to [`cold_gets`](crate::reads::cold_gets). The gets
+//! of a list or a batch wait there together ([`from_disk`]).
 //!
 //! # Memory
 //!
@@ -48,7 +48,7 @@ mod local;
 pub(crate) mod lookup;
 pub(crate) mod pending;
 pub(crate) mod plain;
-pub mod remote;
-pub mod route;
+pub(crate) mod remote;
+pub(crate) mod route;
 pub(crate) mod shared;
-pub mod single;
+pub(crate) mod single;

@@ -4,7 +4,7 @@
 //! ended, it waits for the others for the call's *patience*. A write that is still under way then
 //! goes on like a call of its own, and the answer has a *ticket* for its outcome.
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::metrics::CallKind;
 use crate::replica::Ending;
 use pinion_capnp::server::CallerId;
@@ -17,16 +17,16 @@ use std::time::Duration;
 /// Waits for the `count` parts of a call, until the patience or the deadline is over. Returns
 /// whether all have ended. `wait(n)` must wait until at most `n` parts are open.
 pub(crate) async fn wait_with_patience(
-    shard: &Shard,
+    core: &Core,
     count: usize,
     patience: Duration,
     deadline: Option<Instant>,
     mut wait: impl AsyncFnMut(usize),
 ) -> bool {
-    until(shard, deadline, wait(count.saturating_sub(1))).await;
+    until(core, deadline, wait(count.saturating_sub(1))).await;
     let patience_ends = now() + patience;
     let end = deadline.map_or(patience_ends, |deadline| deadline.min(patience_ends));
-    shard.0.watch.until(end, wait(0)).await.is_some()
+    core.watch().until(end, wait(0)).await.is_some()
 }
 
 /// A write that has outlasted the patience of its call.
@@ -42,12 +42,12 @@ pub(crate) struct SlowWrite {
 impl SlowWrite {
     /// Waits for the write's entry.
     #[compiled_once(?Send)]
-    pub(crate) async fn finish(self, shard: &Shard) -> Result<(), Refusal> {
+    pub(crate) async fn finish(self, core: &Core) -> Result<(), Refusal> {
         let Self { ending, begun, caller, deadline, counted_as } = self;
-        let metrics = &shard.0.metrics;
+        let metrics = core.metrics();
         let waiting = pin!(async {
             counted_as.inspect(|(_, region)| metrics.is_for(*region));
-            let ending = until(shard, deadline, ending).await.ok_or(Refusal::TimedOut)?;
+            let ending = until(core, deadline, ending).await.ok_or(Refusal::TimedOut)?;
             match metrics.proposed(ending.map_err(|_| Refusal::Undetermined)?) {
                 Outcome::Refused(refusal) => Err(refusal),
                 _ => Ok(()),
@@ -63,12 +63,12 @@ impl SlowWrite {
 
 /// `None` if there is a deadline, and it comes first.
 async fn until<T>(
-    shard: &Shard,
+    core: &Core,
     deadline: Option<Instant>,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     match deadline {
-        Some(deadline) => shard.0.watch.until(deadline, work).await,
+        Some(deadline) => core.watch().until(deadline, work).await,
         None => Some(work.await),
     }
 }

@@ -5,15 +5,15 @@ mod writes;
 
 use self::writes::WriteLists;
 use super::batch::{Batch, Part, Responder};
-use super::local::Reads;
+use super::local::LocalReads;
 use super::lookup::Lookup;
 use super::remote;
 use super::route::{self, gateway};
 use super::single::ROOM_AT_FIRST;
-use crate::core::Shard;
 use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
+use crate::frontend::Frontend;
 use crate::replica::{EndingSender, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer};
@@ -24,13 +24,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// Runs the queue. The calls that stay open fall back.
-pub(crate) fn run(shard: &Shard, calls: &PlainCalls) {
-    let mut queue = Queue { shard, calls, gets: None, writes: WriteLists::default() };
-    let mut reads = route::divide(shard, calls.each(), &mut queue);
+pub(crate) fn run(frontend: &Frontend, calls: &PlainCalls) {
+    let mut queue = Queue { frontend, calls, gets: None, writes: WriteLists::default() };
+    let mut reads = route::divide(frontend, calls.each(), &mut queue);
     let Some(admitted) = queue.gets else { return };
-    let begun = shard.0.metrics.arrived();
+    let begun = frontend.core.metrics().arrived();
     if let Some(region) = reads.ready.first_region() {
-        answer_gets(shard, &reads.ready, calls, begun, Waits::in_region(region));
+        answer_gets(frontend, &reads.ready, calls, begun, Waits::in_region(region));
     }
     if !reads.held.is_empty() {
         // The queue is used again at once, so these gets need a list of their own.
@@ -40,44 +40,51 @@ pub(crate) fn run(shard: &Shard, calls: &PlainCalls) {
             calls.move_to(index, &mut held, *calls.context(index));
             held.count() - 1
         });
-        spawn(answer_after_round(shard.clone(), reads, held, begun, admitted));
+        spawn(answer_after_round(frontend.clone(), reads, held, begun, admitted));
     }
 }
 
 async fn answer_after_round(
-    shard: Shard,
-    mut reads: Reads,
+    frontend: Frontend,
+    mut reads: LocalReads,
     calls: PlainCalls,
     begun: Instant,
     _admitted: Admitted,
 ) {
-    let metrics = &shard.0.metrics;
+    let metrics = frontend.core.metrics();
     let confirming = async {
         metrics.is_for(reads.held.first_region().unwrap_or_default());
-        reads.confirm(&shard, Duration::ZERO).await;
+        reads.confirm(&frontend, Duration::ZERO).await;
     };
     let ((), waits) = metrics.watch(begun, pin!(confirming)).await;
-    answer_gets(&shard, &reads.held, &calls, begun, waits);
+    answer_gets(&frontend, &reads.held, &calls, begun, waits);
     let are_confirmed: bool = reads.held.len() == calls.count();
     calls.hand_back_rest(if are_confirmed { Detour::Large } else { Detour::Leader });
 }
 
 /// Answers and counts the gets whose values are in memory. Those that need a small block leave the
 /// list, and are answered when it arrives.
-fn answer_gets(shard: &Shard, gets: &Lookup, calls: &PlainCalls, begun: Instant, waits: Waits) {
+fn answer_gets(
+    frontend: &Frontend,
+    gets: &Lookup,
+    calls: &PlainCalls,
+    begun: Instant,
+    waits: Waits,
+) {
     let (mut count, mut last) = (0, 0);
-    let missed = |index, get| shard.0.budgets.cold.add_call((calls, index), get, begun, waits);
+    let missed =
+        |index, get| frontend.reads.cold_gets().add_call((calls, index), get, begun, waits);
     gets.run_or_miss(true, missed, |index, value| {
         count += usize::from(calls.answer(index, value));
         last = index;
     });
     let waits = waits.by(calls.caller_id(last));
-    shard.0.metrics.called_together(CallKind::RawGet, count, begun, None, waits);
+    frontend.core.metrics().called_together(CallKind::RawGet, count, begun, None, waits);
 }
 
 /// One run of the queue.
 struct Queue<'a> {
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     calls: &'a PlainCalls,
     /// The local gets are admitted as one call.
     gets: Option<Admitted>,
@@ -99,14 +106,14 @@ impl Batch for Queue<'_> {
     fn admit_gets(&mut self) -> bool {
         if self.gets.is_none() {
             self.gets =
-                self.shard.admit(self.calls.each().operations.operations().size_bytes()).ok();
+                self.frontend.admit(self.calls.each().operations.operations().size_bytes()).ok();
         }
         self.gets.is_some()
     }
 
     #[inline]
     fn admit_writes(&mut self, part: Part, peer: &Peer) -> Result<EndingSender, Detour> {
-        self.writes.admit(self.shard, self.calls, part.start, peer.id())
+        self.writes.admit(self.frontend, self.calls, part.start, peer.id())
     }
 
     fn new_list(&mut self, first: usize, _: bool) -> Option<PlainCalls> {
@@ -114,7 +121,7 @@ impl Batch for Queue<'_> {
     }
 
     fn origin(&self, index: usize) -> (CallerId, Instant) {
-        (self.calls.caller_id(index), self.shard.0.metrics.arrived())
+        (self.calls.caller_id(index), self.frontend.core.metrics().arrived())
     }
 
     #[inline]
@@ -124,7 +131,8 @@ impl Batch for Queue<'_> {
 
     #[inline]
     fn forward(&mut self, index: usize, stored_key: &[u8]) -> bool {
-        gateway(self.shard).is_some_and(|it| it.enlist(self.shard, self.calls, index, stored_key))
+        gateway(self.frontend)
+            .is_some_and(|it| it.enlist(self.frontend, self.calls, index, stored_key))
     }
 
     fn fall_back(&mut self, part: Part, why: Detour) {

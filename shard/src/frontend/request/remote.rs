@@ -6,11 +6,12 @@
 
 use super::batch::{Access, Batch, Part, Responder, is_get, operations_of};
 use super::shared::{self, Bounds};
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::admission::Admitted;
 use crate::core::mailbox::NoAnswer;
-use crate::core::writers::SlowedWrite;
+use crate::frontend::Frontend;
 use crate::frontend::forwarding::spawn_in_order;
+use crate::proposals::writers::SlowedWrite;
 use pinion_capnp::raw::{Each, EachAnswer, Progress};
 use pinion_capnp::server::{AnswerRoom, CallerId, PlainCalls, Ticket};
 use pinion_capnp::{Context, OperationResult, RawService};
@@ -22,7 +23,7 @@ use std::collections::BTreeMap;
 /// What the answer to a list says of a write that is not done.
 #[derive(Debug)]
 #[non_exhaustive]
-pub enum Unfinished {
+pub(crate) enum Unfinished {
     /// It has changed nothing.
     Skipped,
     /// It is under way.
@@ -33,7 +34,7 @@ pub enum Unfinished {
 
 /// Answers the finished calls of a list, and returns their number. The other gets fall back, and
 /// `unfinished` must end each of the other writes.
-pub fn deliver_plain(
+pub(crate) fn deliver_plain(
     calls: &PlainCalls,
     answer: &EachAnswer,
     unfinished: &mut dyn FnMut(usize, Unfinished),
@@ -44,8 +45,7 @@ pub fn deliver_plain(
 /// Moves the gets that an answer has skipped to a list of their own, unless it has skipped all of
 /// them or only one. A list whose other values are in memory does not wait for the disk, but the
 /// new one does. Call this before the answer is delivered.
-#[doc(hidden)]
-pub fn take_skipped_gets(calls: &PlainCalls, answer: &EachAnswer) -> Option<PlainCalls> {
+pub(crate) fn take_skipped_gets(calls: &PlainCalls, answer: &EachAnswer) -> Option<PlainCalls> {
     let skipped = || (0..calls.count()).filter(|it| answer.progress[*it] == Progress::Skipped);
     let count = skipped().count();
     if !is_get(calls.operation(0)) || !(2..calls.count()).contains(&count) {
@@ -117,7 +117,7 @@ impl<R: Responder> CoreLists<R> {
     /// Moves a part to the list of a core. Returns `false` if it must fall back.
     pub(super) fn add(
         &mut self,
-        shard: &Shard,
+        frontend: &Frontend,
         (call, batch): (&Each, &mut impl Batch<List = R>),
         (part, access): (Part, Access),
         (core, context): (CoreId, Context),
@@ -131,9 +131,9 @@ impl<R: Responder> CoreLists<R> {
         let known = self.0.iter_mut().find(|it| (it.core, it.is_write) == (core, is_write));
         let Some(list) = known else {
             let Some(mut calls) = batch.new_list(part.start, is_write) else { return false };
-            let Ok(admitted) = shard.admit(bytes) else { return false };
+            let Ok(admitted) = frontend.admit(bytes) else { return false };
             let (mut caller, begun) = batch.origin(part.start);
-            caller.core.get_or_insert(shard.core());
+            caller.core.get_or_insert(frontend.core.id());
             batch.move_to(part, &mut calls, context);
             self.0.push(CoreList { core, is_write, calls, admitted, origin: (caller, begun) });
             return true;
@@ -148,24 +148,24 @@ impl<R: Responder> CoreLists<R> {
         is_taken
     }
 
-    pub(super) fn send(self, shard: &Shard) {
+    pub(super) fn send(self, frontend: &Frontend) {
         for list in self.0 {
-            spawn_in_order(list.run(shard.clone()));
+            spawn_in_order(list.run(frontend.clone()));
         }
     }
 }
 
 impl<R: Responder> CoreList<R> {
-    async fn run(self, shard: Shard) {
+    async fn run(self, frontend: Frontend) {
         let mut list = self;
         for may_repeat in [true, false] {
-            let Some(skipped) = list.send(&shard, may_repeat).await else { return };
+            let Some(skipped) = list.send(&frontend, may_repeat).await else { return };
             list.calls = skipped;
         }
     }
 
     /// Ends the calls of the list. With `may_repeat`, it may return skipped gets instead.
-    async fn send(&mut self, shard: &Shard, may_repeat: bool) -> Option<R> {
+    async fn send(&mut self, frontend: &Frontend, may_repeat: bool) -> Option<R> {
         let Self { core, is_write, calls, admitted, origin } = self;
         let call = calls.operations();
         let count = call.operations.len();
@@ -173,7 +173,7 @@ impl<R: Responder> CoreList<R> {
             values_bytes_max: calls.values_bytes_max(),
             may_wait_for_disk: calls.may_wait_for_disk(),
         };
-        let mut reply = match ask(shard, *core, call.clone(), bounds, *origin).await {
+        let mut reply = match ask(frontend, *core, call.clone(), bounds, *origin).await {
             Ok(reply) => reply,
             Err(NoAnswer::Lost) if *is_write => {
                 (0..count).for_each(|index| calls.refuse(index, Refusal::Undetermined));
@@ -219,31 +219,36 @@ impl Reply {
 
 #[compiled_once(?Send)]
 async fn ask(
-    shard: &Shard,
+    frontend: &Frontend,
     core: CoreId,
     call: Each,
     bounds: Bounds,
     origin: Origin,
 ) -> Result<Reply, NoAnswer> {
-    let run = async move |shard: Shard| {
-        if !call.is_batch && call.is_write() && must_wait(&shard, &call) {
-            return start_single_writes(&shard, &call, origin.0);
+    let run = async move |frontend: Frontend| {
+        if !call.is_batch && call.is_write() && must_wait(&frontend.core, &call) {
+            return start_single_writes(&frontend, &call, origin.0);
         }
-        run_list(&shard, &call, bounds, origin).await
+        run_list(&frontend, &call, bounds, origin).await
     };
-    shard.call(core, run).await
+    frontend.core.call(core, run).await
 }
 
-fn must_wait(shard: &Shard, call: &Each) -> bool {
-    let Some(write) = SlowedWrite::of(shard) else { return false };
+fn must_wait(core: &Core, call: &Each) -> bool {
+    let Some(write) = SlowedWrite::of(core) else { return false };
     call.operations.contexts().chunk_by(|a, b| a == b).any(|same| write.must_wait(same[0].region))
 }
 
 /// Runs a list that another core has sent.
-async fn run_list(shard: &Shard, call: &Each, bounds: Bounds, (caller, begun): Origin) -> Reply {
+async fn run_list(
+    frontend: &Frontend,
+    call: &Each,
+    bounds: Bounds,
+    (caller, begun): Origin,
+) -> Reply {
     let room = AnswerRoom::new(bounds.values_bytes_max);
     room.presence().caller().set_id(caller);
-    let Ok(answer) = shared::run(shard, call, &room, begun, bounds).await else {
+    let Ok(answer) = shared::run(frontend, call, &room, begun, bounds).await else {
         return Reply::skipped(call.operations.len());
     };
     let mut pending = BTreeMap::new();
@@ -261,14 +266,14 @@ async fn run_list(shard: &Shard, call: &Each, bounds: Bounds, (caller, begun): O
 
 /// Starts each write on the single route. A list would skip the writes of a slowed region, and
 /// later writes could overtake them.
-fn start_single_writes(shard: &Shard, call: &Each, caller: CallerId) -> Reply {
+fn start_single_writes(frontend: &Frontend, call: &Each, caller: CallerId) -> Reply {
     let mut reply = Reply::skipped(call.operations.len());
     let room = AnswerRoom::new(0);
     room.presence().caller().set_id(caller);
     for (index, progress) in reply.answer.progress.iter_mut().enumerate() {
         let (sender, outcome) = oneshot::channel();
         let ticket = Ticket(index as u64);
-        let write = RawService::call(shard, call.operations.request(index), room.clone());
+        let write = RawService::call(frontend, call.operations.request(index), room.clone());
         spawn_in_order(async move { drop(sender.send(write.await.map(drop))) });
         *progress = Progress::Pending(ticket);
         reply.pending.insert(ticket, outcome);

@@ -1,11 +1,12 @@
 //! Finds the route of each operation, and says when a call must be routed again.
 
 use super::batch::{Access, Batch, Part, operations_of, part_at};
-use super::local::{Leader, Local, Reads};
+use super::local::{Leader, Local, LocalReads};
 use super::remote::CoreLists;
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::admission::Admitted;
 use crate::core::checks;
+use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
 use crate::replica::Peer;
 use pinion_capnp::raw::Each;
@@ -18,7 +19,7 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(crate) use crate::core::propose::RETRY_AFTER;
+pub(crate) use crate::core::RETRY_AFTER;
 
 /// The most attempts to find a region that is moving to another core. After that the caller is told
 /// that the store is busy.
@@ -39,11 +40,11 @@ enum Target<'a> {
 
 /// Gives each part of a batch its route. The local writes are proposed, and the lists for other
 /// cores are sent. The caller must answer the local gets, which this returns.
-pub(super) fn divide<B: Batch>(shard: &Shard, call: &Each, batch: &mut B) -> Reads {
+pub(super) fn divide<B: Batch>(frontend: &Frontend, call: &Each, batch: &mut B) -> LocalReads {
     let cores = HashMap::default();
-    let spare_key = &shard.0.expected_keys.stored_key;
-    let mut finder = Finder { shard, call, last: None, cores, stored_key: spare_key.take() };
-    let mut local = Local::new(shard, call);
+    let spare_key = &frontend.expected_keys.stored_key;
+    let mut finder = Finder { frontend, call, last: None, cores, stored_key: spare_key.take() };
+    let mut local = Local::new(frontend, call);
     let mut lists = CoreLists::default();
     let mut part = 0..0;
     while part.end < call.operations.len() {
@@ -58,7 +59,7 @@ pub(super) fn divide<B: Batch>(shard: &Shard, call: &Each, batch: &mut B) -> Rea
         let taken: Result<(), Detour> = match finder.target(part.clone()) {
             Target::Local(leader) => local.add(batch, part.clone(), access, leader),
             Target::Core(core, context) => {
-                remote(lists.add(shard, (call, batch), (part.clone(), access), (core, context)))
+                remote(lists.add(frontend, (call, batch), (part.clone(), access), (core, context)))
             }
             Target::Store(stored_key) => remote(batch.forward(part.start, stored_key)),
             Target::Single => Err(Detour::Leader),
@@ -68,13 +69,13 @@ pub(super) fn divide<B: Batch>(shard: &Shard, call: &Each, batch: &mut B) -> Rea
         }
     }
     spare_key.set(finder.stored_key);
-    lists.send(shard);
+    lists.send(frontend);
     local.into_reads()
 }
 
 /// Finds the targets of one batch.
 struct Finder<'a> {
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     call: &'a Each,
     /// The last local leader, and the context that named it. The next part is often for it too.
     last: Option<(&'a Context, Leader)>,
@@ -86,7 +87,7 @@ struct Finder<'a> {
 impl Finder<'_> {
     #[inline]
     fn target(&mut self, part: Part) -> Target<'_> {
-        let Self { shard, call, .. } = *self;
+        let Self { frontend, call, .. } = *self;
         let context = &call.operations.contexts()[part.start];
         let has_context = context.region != RegionId(0);
         let has_keys = |peer: &Peer| {
@@ -98,39 +99,39 @@ impl Finder<'_> {
         };
         if !self.last.as_ref().is_some_and(is_last) {
             let peer = if has_context {
-                serving_peer(shard, context)
+                serving_peer(&frontend.core, context)
             } else {
                 let key = call.operations.operations().at(part.start).key;
-                serving_peer_of(shard, Zone::Raw.stored_in(key, &mut self.stored_key))
+                serving_peer_of(&frontend.core, Zone::Raw.stored_in(key, &mut self.stored_key))
             };
             self.last = peer.filter(|peer| has_keys(peer)).map(|peer| (context, Leader::new(peer)));
         }
         match &mut self.last {
             Some((_, leader)) => Target::Local(leader),
-            None if has_context => other_core_named(shard, context, &mut self.cores),
-            None if gateway(shard).is_some() => Target::Store(&self.stored_key),
-            None => other_core_of(shard, &self.stored_key),
+            None if has_context => other_core_named(frontend, context, &mut self.cores),
+            None if gateway(frontend).is_some() => Target::Store(&self.stored_key),
+            None => other_core_of(&frontend.core, &self.stored_key),
         }
     }
 }
 
 fn other_core_named(
-    shard: &Shard,
+    frontend: &Frontend,
     context: &Context,
     cores: &mut HashMap<RegionId, Option<CoreId>>,
 ) -> Target<'static> {
-    let look_up = || shard.router().get(context.region).map(|route| route.core);
+    let look_up = || frontend.core.router().get(context.region).map(|route| route.core);
     match *cores.entry(context.region).or_insert_with(look_up) {
-        Some(core) if core != shard.core() && context.read_from == ReadFrom::Leader => {
+        Some(core) if core != frontend.core.id() && context.read_from == ReadFrom::Leader => {
             Target::Core(core, *context)
         }
         _ => Target::Single,
     }
 }
 
-fn other_core_of(shard: &Shard, stored_key: &[u8]) -> Target<'static> {
-    match shard.router().find(stored_key) {
-        Some(route) if route.core != shard.core() => {
+fn other_core_of(core: &Core, stored_key: &[u8]) -> Target<'static> {
+    match core.router().find(stored_key) {
+        Some(route) if route.core != core.id() => {
             let epoch = Some(route.region.epoch);
             Target::Core(
                 route.core,
@@ -152,29 +153,29 @@ pub(super) fn has_raw_key(region: &Region, key: &[u8]) -> bool {
 }
 
 /// The core's gateway, unless the store has never had another store in its cluster.
-pub(crate) fn gateway(shard: &Shard) -> Option<&Gateway> {
-    shard.0.forwarding.gateway().filter(|_| !shard.0.transport.stores().is_alone())
+pub(crate) fn gateway(frontend: &Frontend) -> Option<&Gateway> {
+    frontend.forwarding.gateway().filter(|_| !frontend.core.transport().stores().is_alone())
 }
 
 /// This core's peer of a region, if it may execute a call with this context now.
-pub(crate) fn serving_peer(shard: &Shard, context: &Context) -> Option<Rc<Peer>> {
-    shard.peer(context.region).filter(|peer| {
+pub(crate) fn serving_peer(core: &Core, context: &Context) -> Option<Rc<Peer>> {
+    core.peer(context.region).filter(|peer| {
         peer.serves()
-            && !shard.has_failed()
-            && checks::context(peer, shard.0.store, Some(context)).is_ok()
+            && !core.has_failed()
+            && checks::context(peer, core.store(), Some(context)).is_ok()
     })
 }
 
 /// The same for the region of a stored key. The caller must still check the peer's range.
-pub(crate) fn serving_peer_of(shard: &Shard, stored_key: &[u8]) -> Option<Rc<Peer>> {
-    let region = shard.router().find(stored_key)?.region.id;
-    serving_peer(shard, &Context { region, ..Context::default() })
+pub(crate) fn serving_peer_of(core: &Core, stored_key: &[u8]) -> Option<Rc<Peer>> {
+    let region = core.router().find(stored_key)?.region.id;
+    serving_peer(core, &Context { region, ..Context::default() })
 }
 
 /// Why a call has changed nothing, and may succeed if it is routed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Reroute {
+pub(crate) enum Reroute {
     /// The region has another range.
     Range,
     /// The region has left this core or store.
@@ -187,7 +188,7 @@ pub enum Reroute {
 
 impl Reroute {
     /// `None` if routing cannot help the refused call.
-    pub fn of(refusal: &Refusal) -> Option<Self> {
+    pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
         match refusal {
             Refusal::KeyNotInRegion { .. } | Refusal::EpochNotMatch { .. } => Some(Self::Range),
             Refusal::RegionNotFound(_) | Refusal::NoRegionForKey => Some(Self::Region),
@@ -208,8 +209,8 @@ pub(crate) fn has_moved(refusal: &Refusal) -> bool {
 }
 
 /// The same, if the reason is that the region has left this core or is unsettled.
-pub(crate) fn has_met_change(shard: &Shard, region: RegionId, refusal: &Refusal) -> bool {
-    has_moved(refusal) && shard.peer(region).is_none_or(|peer| is_unsettled(&peer))
+pub(crate) fn has_met_change(core: &Core, region: RegionId, refusal: &Refusal) -> bool {
+    has_moved(refusal) && core.peer(region).is_none_or(|peer| is_unsettled(&peer))
 }
 
 /// Whether the peer is changing cores or merging. Calls wait, and then look for their region again.
@@ -219,21 +220,21 @@ pub(crate) fn is_unsettled(peer: &Peer) -> bool {
 
 /// Fails if it is no use to wait for a region that has left its core. A move or a removal does not
 /// end while the disk hangs, and a caller who is told to come back would never ask another store.
-pub(crate) fn check_may_settle(shard: &Shard, region: RegionId) -> Result<(), Refusal> {
-    if shard.0.transport.reachability().is_withdrawn() {
+pub(crate) fn check_may_settle(core: &Core, region: RegionId) -> Result<(), Refusal> {
+    if core.transport().reachability().is_withdrawn() {
         return Err(Refusal::RegionNotFound(region));
     }
     Ok(())
 }
 
-impl Shard {
+impl Frontend {
     /// Admits a call of this size, if the core is not stopping and has memory for it. The memory is
     /// free again when the returned value is dropped.
     pub(crate) fn admit(&self, bytes: usize) -> Result<Admitted, Refusal> {
-        if self.0.shutdown.is_draining() {
+        if self.core.shutdown().is_draining() {
             return Err(Refusal::ShuttingDown);
         }
-        self.0.admission.admit(bytes).ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+        self.core.admission().admit(bytes).ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })
     }
 }
 

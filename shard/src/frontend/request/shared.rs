@@ -14,16 +14,16 @@ use self::list::{SharedList, may_wait_as_part};
 use super::batch::{Batch, Part, is_get, operations_of, part_at};
 use super::collected::Collected;
 use super::from_disk::{FromDisk, Missed};
-use super::local::{Reads, Writer};
+use super::local::{LocalReads, Writer};
 use super::pending::{SlowWrite, wait_with_patience};
 use super::route::{self, serving_peer};
 use super::single::ROOM_AT_FIRST;
-use crate::core::Shard;
 use crate::core::admission::Admitted;
-use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::metrics::CallKind;
 use crate::core::waits::{Stage, Waits};
-use crate::core::writers::SlowedWrite;
+use crate::frontend::Frontend;
+use crate::proposals::writers::SlowedWrite;
+use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::replica::{Ending, EndingSender, Endings, Peer};
 use pinion_capnp::Context;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
@@ -60,7 +60,7 @@ impl Bounds {
 /// Runs the call and counts it.
 #[compiled_once(?Send)]
 pub(crate) async fn run(
-    shard: &Shard,
+    frontend: &Frontend,
     call: &Each,
     room: &AnswerRoom,
     begun: Instant,
@@ -70,7 +70,7 @@ pub(crate) async fn run(
     let collected =
         Rc::new(Collected::new(call.operations.len(), bounds.values_bytes_max, value_bytes_max));
     let mut running = SharedCall {
-        shard,
+        frontend,
         call,
         room,
         begun,
@@ -83,7 +83,7 @@ pub(crate) async fn run(
         from_disk: None,
         counts: Counts::default(),
     };
-    let (outcome, waits) = shard.0.metrics.watch(begun, pin!(running.execute())).await;
+    let (outcome, waits) = frontend.core.metrics().watch(begun, pin!(running.execute())).await;
     let answer = running.collected.take();
     running.count(&answer, outcome.as_ref().err(), waits.by(room.presence().caller().id()));
     outcome?;
@@ -94,7 +94,7 @@ pub(crate) async fn run(
 }
 
 struct SharedCall<'a> {
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     call: &'a Each,
     room: &'a AnswerRoom,
     begun: Instant,
@@ -133,23 +133,23 @@ struct Counts {
 
 impl SharedCall<'_> {
     async fn execute(&mut self) -> Result<(), Refusal> {
-        let Self { shard, call, .. } = *self;
+        let Self { frontend, call, .. } = *self;
         let bytes = call.operations.message_bytes() + call.operations.len() * OPERATION_BYTES;
         // A call that fits a message must be admitted by an idle core.
-        let admitted = shard.admit(bytes.min(shard.0.admission.limits().bytes_max))?;
-        if let Some(write) = SlowedWrite::of(shard) {
+        let admitted = frontend.admit(bytes.min(frontend.core.admission().limits().bytes_max))?;
+        if let Some(write) = SlowedWrite::of(&frontend.core) {
             let writes = self.local_writes();
             // The caller should hear at once if other stores lead the regions now.
             if !write.try_pass(&writes) {
                 self.slowed = write.wait_for_most(writes, call.patience).await?;
             }
         }
-        let mut reads = route::divide(shard, call, self);
+        let mut reads = route::divide(frontend, call, self);
         if let Some(region) = reads.ready.first_region().or(reads.held.first_region()) {
-            shard.0.metrics.is_for(region);
+            frontend.core.metrics().is_for(region);
         }
         if !reads.held.is_empty() {
-            reads.confirm(shard, call.patience).await;
+            reads.confirm(frontend, call.patience).await;
         }
         self.read(reads);
         if let Some(endings) = self.endings.take() {
@@ -167,7 +167,7 @@ impl SharedCall<'_> {
         let writes = runs.filter_map(|same| {
             let writes = operations.by_ref().take(same.len()).filter(|it| !is_get(*it));
             let bytes: usize = writes.map(RegionOperations::message_bytes_of).sum();
-            Some((serving_peer(self.shard, &same[0])?.id(), bytes))
+            Some((serving_peer(&self.frontend.core, &same[0])?.id(), bytes))
         });
         writes.filter(|(_, bytes)| *bytes > 0).collect()
     }
@@ -184,7 +184,7 @@ impl SharedCall<'_> {
     }
 
     /// Looks up the local gets, and proposes the parts that have waited for them.
-    fn read(&mut self, reads: Reads) {
+    fn read(&mut self, reads: LocalReads) {
         let has_gets = !reads.ready.is_empty() || !reads.held.is_empty();
         if has_gets && (self.endings.is_some() || !reads.mixed.is_empty()) {
             self.limit_waiting_values();
@@ -199,7 +199,7 @@ impl SharedCall<'_> {
         if !missed.is_empty() && reads.mixed.is_empty() {
             self.read_from_disk(missed);
         }
-        let mut writer = Writer::new(self.shard, self.call);
+        let mut writer = Writer::new(self.frontend, self.call);
         for (part, peer) in reads.mixed {
             if self.has_all_values(part.clone()) {
                 // A part that is not proposed stays skipped.
@@ -210,7 +210,7 @@ impl SharedCall<'_> {
 
     /// Starts the reads of the missed gets, unless the other callers should not wait for them.
     fn read_from_disk(&mut self, missed: Missed) {
-        let Self { shard, call, room, .. } = *self;
+        let Self { frontend, call, room, .. } = *self;
         let is_part = may_wait_as_part(self.is_forwarded(), missed.len());
         let all = call.operations.len() - if is_part { self.counts.remote } else { 0 };
         let is_cold = 100 * missed.len() >= COLD_PERCENT_MIN * all;
@@ -221,7 +221,7 @@ impl SharedCall<'_> {
         self.started.reserve(count);
         self.endings.get_or_insert_with(|| Endings::with_capacity(count));
         let ending = || self.start(0..0, None);
-        self.from_disk = FromDisk::start(shard, (&collected, room), missed, ending);
+        self.from_disk = FromDisk::start(&frontend.reads, (&collected, room), missed, ending);
         self.counts.cold = if self.from_disk.is_some() { count } else { 0 };
     }
 
@@ -256,21 +256,25 @@ impl SharedCall<'_> {
         let count = self.started.len() + usize::from(waiting < self.call.operations.len());
         let wait = async |open_max| endings.wait(open_max).await;
         let begun = (self.counts.cold > 0 && !self.call.is_write()).then(now);
-        let has_ended = wait_with_patience(self.shard, count, self.call.patience, None, wait).await;
+        let has_ended =
+            wait_with_patience(&self.frontend.core, count, self.call.patience, None, wait).await;
         if let Some(begun) = begun {
-            self.shard.0.metrics.has_waited(Stage::Read, begun);
+            self.frontend.core.metrics().has_waited(Stage::Read, begun);
         }
         // A store that stops waits for pending parts, and then for their callers to ask.
         if !has_ended && !self.room.tickets().make_room(endings.open()) {
             endings.wait(0).await;
         }
-        self.shard.0.metrics.proposed(Ending { outcome: Outcome::Done, times: endings.times() });
+        self.frontend
+            .core
+            .metrics()
+            .proposed(Ending { outcome: Outcome::Done, times: endings.times() });
     }
 
     /// Sets the results of the writes. Those that are still under way get tickets, and stay
     /// admitted until they end.
     fn take_outcomes(&mut self, endings: &Endings, mut admitted: Admitted) {
-        let Self { shard, call, begun, .. } = *self;
+        let Self { frontend, call, begun, .. } = *self;
         let writes = || self.started.iter().enumerate().filter(|(_, it)| !it.part.is_empty());
         let admitted = LazyCell::new(|| {
             let pending = writes().filter(|(number, _)| endings.outcome(*number).is_none());
@@ -288,10 +292,10 @@ impl SharedCall<'_> {
                 let counted_as = local.map(|region| (kind, region));
                 let caller = self.room.presence().caller().id();
                 let write = SlowWrite { ending, begun, caller, deadline: None, counted_as };
-                let shard = shard.clone();
+                let frontend = frontend.clone();
                 let ticket = self.room.tickets().issue(async move {
                     let _admitted = admitted;
-                    write.finish(&shard).await
+                    write.finish(&frontend.core).await
                 });
                 let indexes = part.clone().zip(operations_of(call, part.clone()));
                 for (index, _) in indexes.filter(|(_, operation)| !is_get(*operation)) {
@@ -329,7 +333,7 @@ impl SharedCall<'_> {
     /// Counts a batch as one call, and single operations as the calls that they stand for. Skipped
     /// and pending parts are counted when they end.
     fn count(&self, answer: &EachAnswer, refused: Option<&Refusal>, waits: Waits) {
-        let metrics = &self.shard.0.metrics;
+        let metrics = self.frontend.core.metrics();
         let Counts { mut gets, mut writes, remote, .. } = self.counts;
         if self.call.is_batch {
             if remote < answer.progress.len() {
@@ -376,7 +380,7 @@ impl Batch for SharedCall<'_> {
             return Err(Detour::Slowed);
         }
         if self.started.is_empty() {
-            self.shard.0.metrics.is_for(peer.id());
+            self.frontend.core.metrics().is_for(peer.id());
         }
         Ok(self.start(part, Some(peer.id())))
     }

@@ -18,9 +18,10 @@ use super::route::{
     self, RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, Reroute, check_may_settle, has_moved,
     has_raw_key, serving_peer_of,
 };
-use crate::core::Shard;
-use crate::core::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
+use crate::core::Core;
+use crate::frontend::Frontend;
 use crate::frontend::gateway::Gateway;
+use crate::reads::disk_reads::{Answer, Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
 use pinion_types::key::Zone;
@@ -31,65 +32,69 @@ use pinion_types::{CoreId, Refusal, RegionId};
 struct Moved;
 
 /// Does a call.
-pub(crate) async fn serve(shard: &Shard, request: RawRequest, mut room: AnswerRoom) -> RawAnswer {
+pub(crate) async fn serve(
+    frontend: &Frontend,
+    request: RawRequest,
+    mut room: AnswerRoom,
+) -> RawAnswer {
     // Each call in flight takes as much memory as the largest future that is not boxed. So all
     // that is rarer or larger than a call for one key has a box.
     let has_context = request.context.is_some();
     if !has_context {
-        room = room_without_context(shard, &room);
-        if let Some(gateway) = route::gateway(shard) {
-            return Box::pin(serve_anywhere(shard, gateway, request, &room)).await;
+        room = room_without_context(frontend, &room);
+        if let Some(gateway) = route::gateway(frontend) {
+            return Box::pin(serve_anywhere(frontend, gateway, request, &room)).await;
         }
     }
-    let _admitted = shard.admit(request_bytes(&request.call))?;
+    let _admitted = frontend.admit(request_bytes(&request.call))?;
     match request.call {
         RawCall::Scan(_) | RawCall::ScanWithTtls(_)
             if has_context && room.answer_limit().is_some() =>
         {
-            Box::pin(ranges::scan_within_limit(shard, request, &room)).await
+            Box::pin(ranges::scan_within_limit(frontend, request, &room)).await
         }
-        _ if has_context => in_region(shard, &request, &room, Answer::Sent).await,
+        _ if has_context => in_region(frontend, &request, &room, Answer::Sent).await,
         RawCall::Scan(_) | RawCall::ScanWithTtls(_) => {
-            Box::pin(ranges::scan(shard, request, &room)).await
+            Box::pin(ranges::scan(frontend, request, &room)).await
         }
         RawCall::DeleteRange { family, start, end } => {
-            Box::pin(ranges::delete(shard, family, start, end, &room)).await
+            Box::pin(ranges::delete(frontend, family, start, end, &room)).await
         }
-        RawCall::Batch { .. } => Box::pin(shard.batch(request, &room)).await,
-        _ => in_region(shard, &request, &room, Answer::Sent).await,
+        RawCall::Batch { .. } => Box::pin(frontend.batch(request, &room)).await,
+        _ => in_region(frontend, &request, &room, Answer::Sent).await,
     }
 }
 
 /// The room of a read that names no region. If the core's connections are short of memory, a store
 /// that forwards calls limits its own answers. A larger one then comes through the gateway, which
 /// waits for room.
-pub(crate) fn room_without_context(shard: &Shard, room: &AnswerRoom) -> AnswerRoom {
-    let is_limited = room.presence().is_memory_short() && route::gateway(shard).is_some();
+pub(crate) fn room_without_context(frontend: &Frontend, room: &AnswerRoom) -> AnswerRoom {
+    let is_limited = room.presence().is_memory_short() && route::gateway(frontend).is_some();
     room.with_answer_limit(u32::try_from(SMALL_ANSWER_BYTES_MAX).ok().filter(|_| is_limited))
 }
 
 /// Does a call here if this core leads all of its keys in one region, and otherwise forwards it.
 async fn serve_anywhere(
-    shard: &Shard,
+    frontend: &Frontend,
     gateway: &Gateway,
     request: RawRequest,
     room: &AnswerRoom,
 ) -> RawAnswer {
-    if is_led_here(shard, &request.call) {
-        let _admitted = shard.admit(request_bytes(&request.call))?;
-        match Box::pin(in_region(shard, &request, room, Answer::Sent)).await {
+    if is_led_here(&frontend.core, &request.call) {
+        let _admitted = frontend.admit(request_bytes(&request.call))?;
+        match Box::pin(in_region(frontend, &request, room, Answer::Sent)).await {
             Err(refusal) if has_moved(&refusal) || room.is_over_limit(&refusal) => {}
             answer => return answer,
         }
     }
-    gateway.raw(shard.clone(), request, room).await
+    gateway.raw(frontend.clone(), request, room).await
 }
 
-fn is_led_here(shard: &Shard, call: &RawCall) -> bool {
+fn is_led_here(core: &Core, call: &RawCall) -> bool {
     if matches!(call, RawCall::Scan(_) | RawCall::ScanWithTtls(_) | RawCall::DeleteRange { .. }) {
         return false;
     }
-    let Some(peer) = serving_peer_of(shard, &Zone::Raw.stored(first_key(call))) else {
+    let Some(peer) = serving_peer_of(core, &Zone::Raw.stored(first_key(call))) else {
         return false;
     };
     let RawCall::Batch { operations, .. } = call else { return true };
@@ -99,23 +104,23 @@ fn is_led_here(shard: &Shard, call: &RawCall) -> bool {
 /// Does a call whose keys are in one region of this store. Tries again if the region moves to
 /// another core or is split in the meantime.
 async fn in_region(
-    shard: &Shard,
+    frontend: &Frontend,
     request: &RawRequest,
     room: &AnswerRoom,
     answer: Answer,
 ) -> RawAnswer {
     for _ in 0..ROUTE_ATTEMPTS_MAX {
-        let (region, core) = locate(shard, request)?;
-        if (answer, core) == (Answer::Sent, shard.core())
+        let (region, core) = locate(&frontend.core, request)?;
+        if (answer, core) == (Answer::Sent, frontend.core.id())
             && let Some(gets) = batch::gets_for_leader(request)
-            && let Some(results) = get_all(shard, gets, request.context.as_deref(), room).await
+            && let Some(results) = get_all(frontend, gets, request.context.as_deref(), room).await
         {
             return check_limit(request, Ok(RawReply::Results(results)), room);
         }
         let execution = Execution::in_connection(answer, room.answer_limit());
         let mut outcome = None;
-        if core == shard.core() {
-            let executed = shard.execute_for(region, request, &execution).await;
+        if core == frontend.core.id() {
+            let executed = frontend.execute_for(region, request, &execution).await;
             match execution.given_up() {
                 Some(bytes) => room.check_answer(bytes)?,
                 None => outcome = Some(executed),
@@ -123,25 +128,25 @@ async fn in_region(
         }
         let outcome = match outcome {
             Some(outcome) => outcome,
-            None => Box::pin(task::execute(shard, core, region, request, room)).await?,
+            None => Box::pin(task::execute(frontend, core, region, request, room)).await?,
         };
         match outcome {
             Ok(Err(refusal)) if finds_new_region(request, &refusal) => {}
             Ok(answer) => return check_limit(request, answer, room),
             Err(Moved) => {}
         }
-        check_may_settle(shard, region)?;
+        check_may_settle(&frontend.core, region)?;
         pinion_runtime::sleep(ROUTE_WAIT).await;
     }
     Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
 }
 
 /// The region that a call is for, and the core that has it.
-fn locate(shard: &Shard, request: &RawRequest) -> Result<(RegionId, CoreId), Refusal> {
-    let router = shard.router();
+fn locate(core: &Core, request: &RawRequest) -> Result<(RegionId, CoreId), Refusal> {
+    let router = core.router();
     let route = match &request.context {
-        Some(context) if shard.peer(context.region).is_some_and(|peer| peer.serves()) => {
-            return Ok((context.region, shard.core()));
+        Some(context) if core.peer(context.region).is_some_and(|peer| peer.serves()) => {
+            return Ok((context.region, core.id()));
         }
         Some(context) => router.get(context.region).ok_or(Refusal::RegionNotFound(context.region)),
         None => {
@@ -191,7 +196,7 @@ fn answer_bytes(answer: &RawAnswer) -> usize {
 }
 
 /// A key of the call. A call that is routed by this key has all its keys in one region.
-pub fn first_key(call: &RawCall) -> &[u8] {
+pub(crate) fn first_key(call: &RawCall) -> &[u8] {
     match call {
         RawCall::Get { key, .. }
         | RawCall::Put { key, .. }
@@ -207,7 +212,7 @@ pub fn first_key(call: &RawCall) -> &[u8] {
 }
 
 /// Bytes of the keys and values of a call.
-pub fn request_bytes(call: &RawCall) -> usize {
+pub(crate) fn request_bytes(call: &RawCall) -> usize {
     match call {
         RawCall::Get { key, .. }
         | RawCall::Delete { key, .. }

@@ -1,8 +1,7 @@
 //! Connections of clients and of other stores.
 
-use crate::core::Shard;
-use crate::core::closes::{Reason, Remote};
-use crate::core::connections::Server;
+use crate::frontend::Frontend;
+use crate::frontend::closes::{Reason, Remote};
 use crate::frontend::services::server::CoreServer;
 use crate::frontend::services::spread::Spreader;
 use crate::frontend::services::tunnel;
@@ -24,7 +23,7 @@ const LEAVE_WAIT: Duration = Duration::from_millis(1);
 
 /// A core's listener and its connections.
 struct Door {
-    shard: Shard,
+    frontend: Frontend,
     server: Rc<CoreServer>,
     places: Places,
     /// How many connections in a row found no place, and how many in all.
@@ -70,9 +69,9 @@ impl Door {
         if !self.server.has_room() {
             return false;
         }
-        for core in self.shard.other_cores() {
-            let asked = self.shard.call(core, async |shard| {
-                let connections = &shard.0.connections;
+        for core in self.frontend.core.other_cores() {
+            let asked = self.frontend.core.call(core, async |frontend: Frontend| {
+                let connections = &frontend.connections;
                 if connections.server().is_some_and(|server| server.end_handshake()) {
                     pinion_runtime::sleep(LEAVE_WAIT).await;
                     return true;
@@ -106,7 +105,7 @@ impl Door {
 
 /// Gives each connection that has a place to whoever serves it.
 struct Entrance {
-    shard: Shard,
+    frontend: Frontend,
     server: Rc<CoreServer>,
     spreader: Option<Rc<Spreader>>,
     places: Places,
@@ -118,7 +117,7 @@ impl Entrance {
     fn let_in(&self, stream: TcpStream, place: Place) {
         match self.spreader.clone() {
             Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, place))),
-            None => self.server.clone().take(stream, self.shard.core(), Box::new(place)),
+            None => self.server.clone().take(stream, self.frontend.core.id(), Box::new(place)),
         }
     }
 
@@ -128,7 +127,7 @@ impl Entrance {
         let preamble = tunnel::preamble_of(&stream, Rc::strong_count(&waiting)).await;
         drop(waiting);
         match preamble {
-            Some(preamble) => tunnel::serve(&self.shard, preamble, stream, &self.places).await,
+            Some(preamble) => tunnel::serve(&self.frontend, preamble, stream, &self.places).await,
             None => self.let_in(stream, place),
         }
     }
@@ -144,7 +143,7 @@ async fn make_room(pool: &Pool) -> bool {
     true
 }
 
-impl Shard {
+impl Frontend {
     pub(crate) async fn accept_all(
         self,
         listener: TcpListener,
@@ -152,18 +151,18 @@ impl Shard {
         places: Places,
     ) {
         let entrance = Entrance {
-            shard: self.clone(),
+            frontend: self.clone(),
             server: server.clone(),
             spreader: Spreader::new(&self, server.clone()),
             places: places.clone(),
             waiting: Rc::default(),
         };
         let entrance = Rc::new(entrance);
-        let patience = self.0.engine.patience().clone();
-        let shard = self.clone();
+        let patience = self.core.engine().patience().clone();
+        let frontend = self.clone();
         let mut door =
-            Door { shard, server, places, in_a_row: 0, refused: 0, patience, waiting: None };
-        let mut closing = std::pin::pin!(self.0.shutdown.until_closing());
+            Door { frontend, server, places, in_a_row: 0, refused: 0, patience, waiting: None };
+        let mut closing = std::pin::pin!(self.core.shutdown().until_closing());
         loop {
             let accepted = {
                 let accept = std::pin::pin!(listener.accept());
@@ -176,7 +175,7 @@ impl Shard {
                 Ok(stream) => {
                     let Some(place) = door.place().await else {
                         let why = io::Error::other("the store has no place for more");
-                        let closes = &self.0.connections.closes;
+                        let closes = &self.connections.closes;
                         closes.note(Remote::of(&stream), Reason::Descriptors, &why);
                         drop(stream);
                         door.rest(&why).await;
@@ -192,7 +191,7 @@ impl Shard {
             };
             door.in_a_row = 0;
             door.waiting = None;
-            match self.0.transport.ticket() {
+            match self.core.transport().ticket() {
                 Some(_) => drop(pinion_runtime::spawn(entrance.clone().sort(stream, place))),
                 None => entrance.let_in(stream, place),
             }

@@ -1,7 +1,7 @@
 //! The connections of a core that are not served yet. They are bounded in number and in time, and
 //! the oldest gives way, so that those who never finish keep nobody out.
 
-use crate::core::closes::Reason;
+use crate::frontend::closes::Reason;
 use futures_util::future::{Either, select};
 use pinion_capnp::server::turn_away;
 use pinion_runtime::mailbox::oneshot;

@@ -2,14 +2,14 @@
 //! calls of other stores.
 
 mod accept;
-pub mod admin;
+pub(crate) mod admin;
 
 mod clients;
 mod enroll;
 mod handshakes;
 mod link;
 mod maintenance;
-pub mod raw;
+pub(crate) mod raw;
 mod raw_cursor;
 pub(crate) mod server;
 mod spread;
@@ -17,5 +17,3 @@ mod tunnel;
 mod txn;
 mod usage;
 mod watch;
-
-pub use crate::core::checks;

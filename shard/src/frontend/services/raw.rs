@@ -1,7 +1,7 @@
 //! The interface `Raw` of a core. The module `request` has the routes of its calls.
 
-use crate::core::Shard;
 use crate::core::metrics::CallKind;
+use crate::frontend::Frontend;
 use crate::frontend::request::{lookup, plain, route, shared, single};
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, Detour, PlainCalls, ReadyGets};
@@ -9,34 +9,34 @@ use pinion_capnp::{RawAnswer, RawRequest, RawService};
 use pinion_types::Refusal;
 use std::pin::pin;
 
-impl RawService for Shard {
+impl RawService for Frontend {
     fn call(
         &self,
         request: RawRequest,
         room: AnswerRoom,
     ) -> impl Future<Output = RawAnswer> + 'static {
-        let shard = self.clone();
+        let frontend = self.clone();
         async move {
             let kind = CallKind::of(&request.call);
-            let begun = shard.0.metrics.arrived();
+            let begun = frontend.core.metrics().arrived();
             let caller = room.presence().caller().id();
-            let serving = pin!(single::serve(&shard, request, room));
-            let (answer, waits) = shard.0.metrics.watch(begun, serving).await;
-            shard.0.metrics.called(kind, begun, answer.as_ref().err(), waits.by(caller));
+            let serving = pin!(single::serve(&frontend, request, room));
+            let (answer, waits) = frontend.core.metrics().watch(begun, serving).await;
+            frontend.core.metrics().called(kind, begun, answer.as_ref().err(), waits.by(caller));
             answer
         }
     }
 
     async fn run_each(&self, call: Each, room: &AnswerRoom) -> Result<EachAnswer, Refusal> {
-        let begun = self.0.metrics.arrived();
+        let begun = self.core.metrics().arrived();
         let answer = shared::run(self, &call, room, begun, shared::Bounds::OF_A_CALLER).await?;
         let skipped = answer.progress.iter().filter(|it| matches!(it, Progress::Skipped));
-        self.0.metrics.detours.count(Detour::Skipped, skipped.count());
+        self.core.metrics().count_detours(Detour::Skipped, skipped.count());
         Ok(answer)
     }
 
     fn count_detour(&self, why: Detour) {
-        self.0.metrics.detours.count(why, 1);
+        self.core.metrics().count_detours(why, 1);
     }
 
     fn forwards(&self) -> bool {
@@ -44,11 +44,11 @@ impl RawService for Shard {
     }
 
     fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {
-        self.0.transport.stores().advertised(store)
+        self.core.transport().stores().advertised(store)
     }
 
     fn ready_gets(&self) -> Option<&ReadyGets> {
-        Some(&self.0.expected_keys.raw_gets)
+        Some(&self.expected_keys.raw_gets)
     }
 
     fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {

@@ -1,9 +1,11 @@
 //! The calls that open and read cursors over raw keys. The cursors are in `core::raw_cursors`.
 
+use crate::core::Core;
+use crate::core::checks;
 use crate::core::mailbox::NoAnswer;
-use crate::core::raw_cursors::PageLimits;
-use crate::core::{Shard, checks};
+use crate::frontend::Frontend;
 use crate::frontend::request::route::RETRY_AFTER;
+use crate::reads::raw_cursors::PageLimits;
 use pinion_capnp::admin::{
     OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor,
 };
@@ -17,29 +19,32 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 const PAGE_ENTRIES_MAX: u64 = 32 << 10;
 
 /// Opens a cursor on the core that has the region of the range's start.
-pub(super) async fn open(shard: &Shard, call: OpenRawCursor) -> Result<OpenedRawCursor, Refusal> {
+pub(super) async fn open(
+    frontend: &Frontend,
+    call: OpenRawCursor,
+) -> Result<OpenedRawCursor, Refusal> {
     let start = Zone::Raw.stored(&call.start);
-    let route = shard.router().find(&start).map(|route| (route.core, route.region.id));
+    let route = frontend.core.router().find(&start).map(|route| (route.core, route.region.id));
     let (core, region) = route.ok_or(Refusal::NoRegionForKey)?;
-    let open = async move |shard: Shard| open_here(&shard, region, start, call.end).await;
-    shard.call(core, open).await.map_err(NoAnswer::for_read)?
+    let open = async move |frontend: Frontend| open_here(&frontend, region, start, call.end).await;
+    frontend.core.call(core, open).await.map_err(NoAnswer::for_read)?
 }
 
 async fn open_here(
-    shard: &Shard,
+    frontend: &Frontend,
     region: RegionId,
     start: Vec<u8>,
     mut end: Vec<u8>,
 ) -> Result<OpenedRawCursor, Refusal> {
     let busy = || Refusal::ServerBusy { retry_after: RETRY_AFTER };
-    let _admitted = shard.admit(start.len() + end.len())?;
-    let peer = shard.peer(region).ok_or(Refusal::RegionNotFound(region))?;
-    shard.check_failure()?;
-    checks::context(&peer, shard.0.store, None)?;
+    let _admitted = frontend.admit(start.len() + end.len())?;
+    let peer = frontend.core.peer(region).ok_or(Refusal::RegionNotFound(region))?;
+    frontend.core.check_failure()?;
+    checks::context(&peer, frontend.core.store(), None)?;
     if !peer.serves() {
         return Err(busy());
     }
-    shard.wait_until_readable(&peer).await?;
+    frontend.reads.wait_until_readable(&peer).await?;
     if !peer.serves() {
         return Err(busy());
     }
@@ -50,17 +55,17 @@ async fn open_here(
         end = border.to_vec();
     }
     let stored_end = if end.is_empty() { Zone::Raw.end().to_vec() } else { Zone::Raw.stored(&end) };
-    let number = shard.0.budgets.cursors().open(&peer, start..stored_end).ok_or_else(busy)?;
-    Ok(OpenedRawCursor::new(RawCursorId::new(shard.0.core, number), end))
+    let number = frontend.reads.cursors().open(&peer, start..stored_end).ok_or_else(busy)?;
+    Ok(OpenedRawCursor::new(RawCursorId::new(frontend.core.id(), number), end))
 }
 
 /// Reads a cursor's next page, when the connection has room for it.
 pub(super) async fn read(
-    shard: &Shard,
+    core: &Core,
     call: ReadRawCursor,
     room: &AnswerRoom,
 ) -> Result<RawCursorPage, Refusal> {
-    if usize::from(call.cursor.core.0) >= shard.0.mailbox.cores() {
+    if usize::from(call.cursor.core.0) >= core.cores() {
         return Err(Refusal::StaleCommand);
     }
     let bytes = match call.bytes_max as usize {
@@ -68,11 +73,11 @@ pub(super) async fn read(
         bytes => bytes.min(PAGE_BYTES_MAX),
     };
     let _taken = room.take(bytes).await;
-    let read = async move |shard: Shard| {
-        let _admitted = shard.admit(0)?;
+    let read = async move |frontend: Frontend| {
+        let _admitted = frontend.admit(0)?;
         let limits = PageLimits { bytes, entries: PAGE_ENTRIES_MAX };
-        let page = shard.0.budgets.cursors().read(call.cursor.number, call.page, limits).await;
+        let page = frontend.reads.cursors().read(call.cursor.number, call.page, limits).await;
         page.ok_or(Refusal::StaleCommand)?.map_err(|error| error.refusal())
     };
-    shard.call(call.cursor.core, read).await.map_err(NoAnswer::for_read)?
+    core.call(call.cursor.core, read).await.map_err(NoAnswer::for_read)?
 }

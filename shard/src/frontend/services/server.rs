@@ -1,10 +1,10 @@
 //! Gives each connection of a core its handshake, its task and the core's services.
 
-use crate::core::Shard;
-use crate::core::closes::Remote;
-use crate::core::connections::Server;
-use crate::core::pipe::Pipe;
+use crate::cluster::own_client::LocalServer;
+use crate::cluster::pipe::Pipe;
 use crate::core::slow_calls::SlowLog;
+use crate::frontend::Frontend;
+use crate::frontend::closes::Remote;
 use crate::frontend::services::admin::StoreAdmin;
 use crate::frontend::services::handshakes::{Handshakes, Unserved};
 use crate::options::AcceptLimits;
@@ -22,7 +22,7 @@ use std::rc::Rc;
 const CONNECTIONS_MAX: usize = 10_000;
 
 pub(crate) struct CoreServer {
-    shard: Shard,
+    frontend: Frontend,
     admin: StoreAdmin,
     limits: Rc<Limits>,
     pub(super) pool: Rc<Pool>,
@@ -31,16 +31,21 @@ pub(crate) struct CoreServer {
 
 impl CoreServer {
     /// Becomes the server of a core.
-    pub(crate) fn install(shard: &Shard, admin: StoreAdmin, limits: AcceptLimits) -> Rc<Self> {
-        let connections = &shard.0.connections;
+    pub(crate) fn install(
+        frontend: &Frontend,
+        admin: StoreAdmin,
+        limits: AcceptLimits,
+    ) -> Rc<Self> {
+        let connections = &frontend.connections;
         let pool = connections.pool.get_or_init(|| Pool::new(limits.connections_bytes_max)).clone();
-        shard.0.metrics.accepts(pool.clone());
-        SlowLog::install_relay(shard);
+        frontend.core.metrics().accepts(pool.clone());
+        SlowLog::install_relay(&frontend.core);
         pool.share_activity(connections.activity.borrow().clone());
-        let (shard, limits) = (shard.clone(), Rc::new(limits.connection));
-        let server = Rc::new(Self { shard, admin, limits, pool, handshakes: RefCell::default() });
-        let weak = Rc::downgrade(&server);
-        connections.server.get_or_init(|| weak);
+        let (frontend, limits) = (frontend.clone(), Rc::new(limits.connection));
+        let server =
+            Rc::new(Self { frontend, admin, limits, pool, handshakes: RefCell::default() });
+        connections.server.get_or_init(|| Rc::downgrade(&server));
+        server.frontend.cluster.set_local_server(Rc::<Self>::downgrade(&server));
         server
     }
 
@@ -52,23 +57,23 @@ impl CoreServer {
         remote: Remote,
         port: CoreId,
     ) {
-        let (shard, admin) = (|| self.shard.clone(), self.admin.on_port_of(port));
-        let services = Rc::new(Services { raw: shard(), admin, link: shard(), txn: shard() });
+        let (frontend, admin) = (|| self.frontend.clone(), self.admin.on_port_of(port));
+        let services =
+            Rc::new(Services { raw: frontend(), admin, link: frontend(), txn: frontend() });
         let peer = match remote {
             Remote::Socket(address) => (address, StoreId(0)),
-            Remote::Pipe => (None, self.shard.store()),
+            Remote::Pipe => (None, self.frontend.core.store()),
         };
         let served = serve_from(stream, peer, session, services, self.limits.clone(), &self.pool);
         if let Err(error) = served.await {
-            let is_stopping = self.shard.0.shutdown.is_draining();
-            self.shard.0.connections.closes.note_end(remote, &error, is_stopping);
+            let is_stopping = self.frontend.core.shutdown().is_draining();
+            self.frontend.connections.closes.note_end(remote, &error, is_stopping);
         }
     }
-}
 
-impl Server for CoreServer {
-    fn take(self: Rc<Self>, socket: TcpStream, port: CoreId, held: Box<dyn Send>) {
-        let gate = self.shard.0.security.gate.clone();
+    /// Serves a socket that was accepted on the port of a core. `held` lives as long as it does.
+    pub(super) fn take(self: Rc<Self>, socket: TcpStream, port: CoreId, held: Box<dyn Send>) {
+        let gate = self.frontend.core.gate().cloned();
         let remote = Remote::of(&socket);
         let handshake = self.handshakes.borrow_mut().begin(gate, socket);
         spawn(async move {
@@ -77,7 +82,7 @@ impl Server for CoreServer {
                     self.serve(Either::Left(stream), session, remote, port).await;
                 }
                 Err(Unserved::Closed(reason, detail)) => {
-                    self.shard.0.connections.closes.note(remote, reason, &detail);
+                    self.frontend.connections.closes.note(remote, reason, &detail);
                 }
                 Err(Unserved::Left) => {}
             }
@@ -85,19 +90,23 @@ impl Server for CoreServer {
         });
     }
 
-    fn open_pipe(self: Rc<Self>) -> Pipe {
-        let (near, far) = Pipe::pair();
-        spawn(async move {
-            self.serve(Either::Right(far), None, Remote::Pipe, self.shard.core()).await;
-        });
-        near
-    }
-
-    fn has_room(&self) -> bool {
+    /// Whether the core may have another connection.
+    pub(super) fn has_room(&self) -> bool {
         self.pool.len() < CONNECTIONS_MAX
     }
 
-    fn end_handshake(&self) -> bool {
+    /// Ends the oldest handshake, and returns whether there was one.
+    pub(super) fn end_handshake(&self) -> bool {
         self.handshakes.borrow_mut().end_oldest()
+    }
+}
+
+impl LocalServer for CoreServer {
+    fn open_pipe(self: Rc<Self>) -> Pipe {
+        let (near, far) = Pipe::pair();
+        spawn(async move {
+            self.serve(Either::Right(far), None, Remote::Pipe, self.frontend.core.id()).await;
+        });
+        near
     }
 }

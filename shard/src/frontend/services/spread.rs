@@ -3,8 +3,9 @@
 //! A socket changes cores before a byte is read from it. So its handshake, its rights and all its
 //! calls are on one core. Core 0 keeps the clients that route, and what no other core takes.
 
-use crate::core::Shard;
-use crate::core::connections::Server;
+use crate::core::Core;
+use crate::frontend::Frontend;
+use crate::frontend::services::server::CoreServer;
 use crate::places::Place;
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::time::timeout;
@@ -30,8 +31,8 @@ const ANSWER_MAX: Duration = Duration::from_millis(200);
 const OFFERS_MAX: usize = 3;
 
 pub(super) struct Spreader {
-    shard: Shard,
-    server: Rc<dyn Server>,
+    frontend: Frontend,
+    server: Rc<CoreServer>,
     /// One for each core. Each connection that was given to the core holds a clone.
     seats: Vec<Arc<Seat>>,
 }
@@ -44,25 +45,25 @@ struct Seat {
 
 impl Spreader {
     /// `None` unless this is the first of several cores.
-    pub(super) fn new(shard: &Shard, server: Rc<dyn Server>) -> Option<Rc<Self>> {
+    pub(super) fn new(frontend: &Frontend, server: Rc<CoreServer>) -> Option<Rc<Self>> {
         let seat = |core| Arc::new(Seat { core, is_stalled: AtomicBool::new(false) });
-        let seats: Vec<_> = shard.all_cores().map(seat).collect();
-        let spreads = shard.core() == CoreId(0) && seats.len() > 1;
-        spreads.then(|| Rc::new(Self { shard: shard.clone(), server, seats }))
+        let seats: Vec<_> = frontend.core.all_cores().map(seat).collect();
+        let spreads = frontend.core.id() == CoreId(0) && seats.len() > 1;
+        spreads.then(|| Rc::new(Self { frontend: frontend.clone(), server, seats }))
     }
 
     /// Finds a connection its core.
     pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, place: Place) {
-        let own = self.shard.core();
+        let own = self.frontend.core.id();
         let is_crowded = Rc::strong_count(&self) > WAITING_MAX;
         let patience = if is_crowded { Duration::ZERO } else { OPENING_MAX };
         let seat = if routes(&socket, patience).await { None } else { self.choose().await };
         let (core, held) = (seat.as_ref().map_or(own, |seat| seat.core), Box::new((place, seat)));
         match if core == own { Err(socket) } else { socket.detach() } {
             Err(socket) => self.server.clone().take(socket, own, held),
-            Ok(socket) => self.shard.tell(core, move |shard| {
+            Ok(socket) => self.frontend.core.tell(core, move |frontend: &Frontend| {
                 if let Some((server, socket)) =
-                    shard.0.connections.server().zip(socket.attach().ok())
+                    frontend.connections.server().zip(socket.attach().ok())
                 {
                     server.take(socket, own, held);
                 }
@@ -78,14 +79,17 @@ impl Spreader {
             let others = running.filter(|seat| !asked.contains(&seat.core));
             let seat = others.min_by_key(|seat| Arc::strong_count(seat))?.clone();
             let core = seat.core;
-            let has_room = async |shard: Shard| {
-                shard.0.connections.server().is_some_and(|server| server.has_room())
+            let has_room = async |frontend: Frontend| {
+                frontend.connections.server().is_some_and(|server| server.has_room())
             };
-            match timeout(ANSWER_MAX, self.shard.call(core, has_room)).await {
+            match timeout(ANSWER_MAX, self.frontend.core.call(core, has_room)).await {
                 Some(Ok(true)) => return Some(seat),
                 Some(Ok(false)) => {}
                 _ if seat.is_stalled.swap(true, Relaxed) => {}
-                _ => self.shard.tell(core, move |_| seat.is_stalled.store(false, Relaxed)),
+                _ => self
+                    .frontend
+                    .core
+                    .tell(core, move |_: &Core| seat.is_stalled.store(false, Relaxed)),
             }
             asked.push(core);
         }

@@ -1,7 +1,8 @@
 //! Passes on the tunnels of other stores.
 
-use crate::core::Shard;
-use crate::core::closes::{Reason, Remote};
+use crate::core::Core;
+use crate::frontend::Frontend;
+use crate::frontend::closes::{Reason, Remote};
 use crate::frontend::services::spread::peek_until;
 use crate::places::Places;
 use crate::transport::Dialer;
@@ -24,8 +25,8 @@ const BUFFER_BYTES: usize = 32 << 10;
 
 /// Returns the ticket that other stores need for tunnels through this one, and lets all cores take
 /// it.
-pub(super) async fn give_ticket(shard: &Shard) -> Option<u128> {
-    shard.call(CoreId(0), async |shard| shard.0.transport.issue_ticket()).await.ok()
+pub(super) async fn give_ticket(core: &Core) -> Option<u128> {
+    core.call(CoreId(0), async |core: Core| core.transport().issue_ticket()).await.ok()
 }
 
 /// The preamble of a connection that is a tunnel. Nothing is taken from the socket. So many
@@ -40,23 +41,28 @@ pub(super) async fn preamble_of(socket: &TcpStream, waiting: usize) -> Option<Pr
 }
 
 /// Serves a tunnel until one of its ends closes it. It leads only to a store of the cluster.
-pub(super) async fn serve(shard: &Shard, preamble: Preamble, near: TcpStream, places: &Places) {
-    let closes = &shard.0.connections.closes;
-    if shard.0.transport.ticket() != Some(preamble.ticket) {
+pub(super) async fn serve(
+    frontend: &Frontend,
+    preamble: Preamble,
+    near: TcpStream,
+    places: &Places,
+) {
+    let closes = &frontend.connections.closes;
+    if frontend.core.transport().ticket() != Some(preamble.ticket) {
         return closes.note(Remote::of(&near), Reason::Refused, &"a tunnel with a wrong ticket");
     }
     let Some(_place) = places.take() else {
         let detail = "the store has no descriptor for a tunnel";
         return closes.note(Remote::of(&near), Reason::Descriptors, &detail);
     };
-    if let Err(error) = pass_on(shard, preamble, near).await {
+    if let Err(error) = pass_on(&frontend.core, preamble, near).await {
         log::debug!("a tunnel to store {} has ended: {error}", preamble.store);
     }
 }
 
-async fn pass_on(shard: &Shard, to: Preamble, mut near: TcpStream) -> Result<(), ClientError> {
+async fn pass_on(core: &Core, to: Preamble, mut near: TcpStream) -> Result<(), ClientError> {
     near.read_exact(&mut [0; Preamble::BYTES]).await?;
-    let dialer = Dialer::direct(&shard.0.transport, to.store);
+    let dialer = Dialer::direct(core.transport(), to.store);
     let far = dialer.open(to.core, |address, credentials| {
         Box::pin(async move { Ok(credentials.step(1, TcpStream::connect(address)).await??) })
     });

@@ -41,14 +41,14 @@ pub(super) use self::read::values::read_value;
 use self::forward::{anywhere, read_anywhere};
 use self::run::Started;
 use crate::cluster::system_region::ClusterCall;
-use crate::core::Shard;
+use crate::core::checks;
 use crate::core::mailbox::NoAnswer;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
+use crate::frontend::Frontend;
 use crate::frontend::request::route::{
     ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
-use crate::frontend::services::checks;
 use crate::frontend::services::watch::Watches;
 use crate::replica::Peer;
 use pinion_capnp::link::CleanReport;
@@ -94,13 +94,13 @@ enum Effect {
     Writes,
 }
 
-impl TxnService for Shard {
+impl TxnService for Frontend {
     async fn get(&self, call: Get, room: &AnswerRoom) -> TxnAnswer<Vec<Found>> {
         read_anywhere(self, call, room).await
     }
 
     fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn Host>> {
-        Some(self.0.forwarding.gateway()?.host(self.clone(), room.clone()))
+        Some(self.forwarding.gateway()?.host(self.clone(), room.clone()))
     }
 
     fn watches(&self) -> impl WatchService {
@@ -115,11 +115,11 @@ impl TxnService for Shard {
 
     fn get_at_once(&self, call: &Get) -> Option<Found> {
         self.prefetch_expected();
-        let (begun, _admitted) = (self.0.metrics.arrived(), self.admit(CALL_BYTES).ok()?);
+        let (begun, _admitted) = (self.core.metrics().arrived(), self.admit(CALL_BYTES).ok()?);
         let found = self.txn_get_at_once(&call.header, &call.command)?;
         let region = call.header.context.as_ref().map(|it| it.region).unwrap_or_default();
-        let waits = Waits::in_region(region).by(self.0.metrics.running());
-        self.0.metrics.called(CallKind::TxnRead, begun, None, waits);
+        let waits = Waits::in_region(region).by(self.core.metrics().running());
+        self.core.metrics().called(CallKind::TxnRead, begun, None, waits);
         Some(found)
     }
 
@@ -165,31 +165,31 @@ impl TxnService for Shard {
     }
 
     async fn lease(&self, call: LeaseCall) -> TxnAnswer<Leases> {
-        let states = self.at_coordinator(async |it| it.answer_lease(call).await).await;
+        let states = self.cluster.at_coordinator(async |it| it.answer_lease(call).await).await;
         states.map(|states| Ok(Leases(states)))
     }
 
     async fn lock_line(&self, call: LineCall) -> TxnAnswer<Leases> {
-        let states = self.at_coordinator(async |it| it.answer_line(call).await).await;
+        let states = self.cluster.at_coordinator(async |it| it.answer_line(call).await).await;
         states.map(|states| Ok(Leases(states)))
     }
 
     async fn renew_locks(&self, call: RenewLocks) -> TxnAnswer<()> {
-        let renew = async |shard: &Self, header: &Header, held: &HeldLocks<false>| {
-            pessimistic::change_held(shard, header, held)
+        let renew = async |frontend: &Self, header: &Header, held: &HeldLocks<false>| {
+            pessimistic::change_held(frontend, header, held)
         };
         anywhere(self, call, None, |call| self.at_region(call, 0, Effect::Reads, renew)).await
     }
 
     async fn unlock_keys(&self, call: UnlockKeys) -> TxnAnswer<()> {
-        let end = async |shard: &Self, header: &Header, held: &HeldLocks<true>| {
-            pessimistic::change_held(shard, header, held)
+        let end = async |frontend: &Self, header: &Header, held: &HeldLocks<true>| {
+            pessimistic::change_held(frontend, header, held)
         };
         anywhere(self, call, None, |call| self.at_region(call, 0, Effect::Reads, end)).await
     }
 
     async fn report_wait(&self, wait: Wait) -> Result<Cycle, Refusal> {
-        pessimistic::report_wait(self, wait).await
+        pessimistic::report_wait(&self.cluster, wait).await
     }
 
     async fn commit(&self, call: Commit) -> TxnAnswer<()> {
@@ -229,8 +229,8 @@ impl TxnService for Shard {
 
     async fn refresh(&self, call: Refresh) -> TxnAnswer<()> {
         let here = |call| {
-            self.at_region(call, 0, Effect::Reads, async |shard, header, refresh| {
-                shard.txn_refresh(header, refresh).await.map(Started::Done)
+            self.at_region(call, 0, Effect::Reads, async |frontend, header, refresh| {
+                frontend.txn_refresh(header, refresh).await.map(Started::Done)
             })
         };
         anywhere(self, call, None, here).await
@@ -247,35 +247,38 @@ impl TxnService for Shard {
     }
 
     async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {
-        self.timestamps(call).await
+        self.cluster.timestamps(call).await
     }
 
     async fn timestamp_ago(
         &self,
         TimestampAgo(age): TimestampAgo,
     ) -> Result<PastTimestamp, Refusal> {
-        self.at_coordinator(async move |it| it.timestamp_ago(age).await).await.map(PastTimestamp)
+        self.cluster
+            .at_coordinator(async move |it| it.timestamp_ago(age).await)
+            .await
+            .map(PastTimestamp)
     }
 
     async fn clock_report(&self, _: AskClocks) -> Result<ClockReport, Refusal> {
-        self.at_coordinator(async move |it| it.clock_report().await).await
+        self.cluster.at_coordinator(async move |it| it.clock_report().await).await
     }
 
     async fn safe_points(&self, _: GetSafePoints) -> Result<SafePointsReport, Refusal> {
         let question = ClusterCall::ReportClean(CleanReport::default());
-        self.ask_system_region(question).await?.safe_points()
+        self.cluster.ask_system_region(question).await?.safe_points()
     }
 
     async fn set_gc_barrier(&self, barrier: GcBarrier) -> Result<SafePointsReport, Refusal> {
         // It would replace the owner's barrier, and keep nothing.
-        if barrier.ttl_ms > 0 && barrier.ts > self.timestamp().await?.first {
+        if barrier.ttl_ms > 0 && barrier.ts > self.cluster.timestamp().await?.first {
             return Err(Refusal::invalid(format!("timestamp {} is in the future", barrier.ts)));
         }
-        self.ask_system_region(ClusterCall::SetBarrier(barrier)).await?.safe_points()
+        self.cluster.ask_system_region(ClusterCall::SetBarrier(barrier)).await?.safe_points()
     }
 }
 
-impl Shard {
+impl Frontend {
     /// Runs a command without values on the core of its region.
     fn command_at_region<C>(
         &self,
@@ -284,8 +287,8 @@ impl Shard {
     where
         C: TxnCommand + Command<Answer: Send + 'static> + Send,
     {
-        self.at_region(call, 0, Effect::Writes, async |shard, header, command| {
-            shard.start_command(header, command).await
+        self.at_region(call, 0, Effect::Writes, async |frontend, header, command| {
+            frontend.start_command(header, command).await
         })
     }
 
@@ -304,8 +307,8 @@ impl Shard {
         + Send
         + 'static,
     ) -> impl Future<Output = TxnAnswer<T>> {
-        let begun = self.0.metrics.arrived();
-        let caller = self.0.metrics.running();
+        let begun = self.core.metrics().arrived();
+        let caller = self.core.metrics().running();
         let deadline = call.header.timeout.map(|timeout| begun + timeout);
         let starting = boxed(|| self.start_at_region(call, bytes, effect, start));
         async move {
@@ -316,14 +319,14 @@ impl Shard {
                     answer_of(self.finish(started).await)
                 });
                 let Some(deadline) = deadline else { return done.await };
-                self.0.watch.until(deadline, done).await.unwrap_or(Err(Refusal::TimedOut))
+                self.core.watch().until(deadline, done).await.unwrap_or(Err(Refusal::TimedOut))
             });
-            let (answer, waits) = self.0.metrics.watch(begun, running).await;
+            let (answer, waits) = self.core.metrics().watch(begun, running).await;
             let kind = match effect {
                 Effect::Reads => CallKind::TxnRead,
                 Effect::Writes => CallKind::TxnWrite,
             };
-            self.0.metrics.called(kind, begun, answer.as_ref().err(), waits.by(caller));
+            self.core.metrics().called(kind, begun, answer.as_ref().err(), waits.by(caller));
             answer
         }
     }
@@ -341,37 +344,39 @@ impl Shard {
         + 'static,
     ) -> Result<Started<T>, TxnRefusal> {
         // Calls that wait for locks leave room for the others, above all for those that end locks.
-        let wait_max = if self.0.admission.is_half_full() { Duration::ZERO } else { LOCK_WAIT_MAX };
+        let wait_max =
+            if self.core.admission().is_half_full() { Duration::ZERO } else { LOCK_WAIT_MAX };
         call.header.lock_wait = call.header.lock_wait.min(wait_max);
         let has_context = call.header.context.is_some();
         for _ in 0..ROUTE_ATTEMPTS_MAX {
             let (region, core) = self.region_of(&call)?;
             call.header.context.get_or_insert_default().region = region;
-            let is_changed = move |shard: &Self, refused: Option<&TxnRefusal>| match refused {
-                Some(TxnRefusal::Store(refusal)) => has_met_change(shard, region, refusal),
+            let is_changed = move |frontend: &Self, refused: Option<&TxnRefusal>| match refused {
+                Some(TxnRefusal::Store(refusal)) => has_met_change(&frontend.core, region, refusal),
                 _ => false,
             };
-            if core == self.0.core {
+            if core == self.core.id() {
                 let started = start(self, &call.header, &call.command).await;
                 if !is_changed(self, started.as_ref().err()) {
                     return started;
                 }
             } else {
-                let answer = self.call(core, async move |shard| {
-                    let _under_way = shard.0.calls_of_others.enter();
-                    if shard.0.admission.is_half_full() {
+                let answer = self.core.call(core, async move |frontend: Frontend| {
+                    let _under_way = frontend.calls_of_others.enter();
+                    if frontend.core.admission().is_half_full() {
                         call.header.lock_wait = Duration::ZERO;
                     }
-                    let Some(_admitted) = shard.0.admission.admit(CALL_BYTES + bytes) else {
+                    let Some(_admitted) = frontend.core.admission().admit(CALL_BYTES + bytes)
+                    else {
                         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
                         return ControlFlow::Break(Err(busy.into()));
                     };
-                    let started = start(&shard, &call.header, &call.command).await;
-                    if is_changed(&shard, started.as_ref().err()) {
+                    let started = start(&frontend, &call.header, &call.command).await;
+                    if is_changed(&frontend, started.as_ref().err()) {
                         return ControlFlow::Continue(call);
                     }
                     drop(call);
-                    ControlFlow::Break(shard.finish(started).await)
+                    ControlFlow::Break(frontend.finish(started).await)
                 });
                 let refusal = match effect {
                     Effect::Reads => NoAnswer::for_read,
@@ -383,7 +388,7 @@ impl Shard {
                 };
             }
             call.header.context.take_if(|_| !has_context);
-            check_may_settle(self, region)?;
+            check_may_settle(&self.core, region)?;
             pinion_runtime::sleep(ROUTE_WAIT).await;
         }
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into())
@@ -391,11 +396,11 @@ impl Shard {
 
     /// The region that a call is for, and its core.
     fn region_of<C: TxnCommand>(&self, call: &InRegion<C>) -> Result<(RegionId, CoreId), Refusal> {
-        let router = self.router();
+        let router = self.core.router();
         let missing = Refusal::NoRegionForKey;
         let route = match &call.header.context {
-            Some(context) if self.peer(context.region).is_some_and(|peer| peer.serves()) => {
-                return Ok((context.region, self.0.core));
+            Some(context) if self.core.peer(context.region).is_some_and(|peer| peer.serves()) => {
+                return Ok((context.region, self.core.id()));
             }
             Some(context) => {
                 router.get(context.region).ok_or(Refusal::RegionNotFound(context.region))
@@ -414,17 +419,17 @@ impl Shard {
     /// Refuses a call that names a timestamp which cannot be issued yet. `latest_ts` is the latest
     /// one that it names outside of its header.
     async fn check_header(&self, header: &Header, latest_ts: Timestamp) -> Result<(), TxnRefusal> {
-        self.check_issued(latest_named(header, latest_ts)).await
+        self.cluster.check_issued(latest_named(header, latest_ts)).await
     }
 
     /// The peer that leads the region of a call, if the call knows the region as it is.
     fn txn_peer(&self, header: &Header) -> Result<Rc<Peer>, Refusal> {
         let context = header.context.as_deref().expect("the call was routed");
-        self.0.metrics.is_for(context.region);
-        let peer = self.peer(context.region).filter(|peer| !is_unsettled(peer));
+        self.core.metrics().is_for(context.region);
+        let peer = self.core.peer(context.region).filter(|peer| !is_unsettled(peer));
         let peer = peer.ok_or(Refusal::RegionNotFound(context.region))?;
-        self.check_failure()?;
-        checks::context(&peer, self.0.store, Some(context))?;
+        self.core.check_failure()?;
+        checks::context(&peer, self.core.store(), Some(context))?;
         if peer.region().start.first() != Some(&Zone::Transactional.prefix()) {
             return Err(Refusal::invalid(format!(
                 "region {} has no transactional keys",

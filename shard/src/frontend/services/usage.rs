@@ -9,7 +9,7 @@ mod tally;
 pub(super) use self::measure::measure;
 
 use self::tally::Tally;
-use crate::core::Shard;
+use crate::frontend::Frontend;
 use crate::frontend::request::route::RETRY_AFTER;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -45,18 +45,18 @@ enum State {
 /// Serves `Admin.usage`.
 #[compiled_once(?Send)]
 pub(super) async fn estimate(
-    shard: &Shard,
+    frontend: &Frontend,
     turns: &UserTurns,
     call: AskUsage,
 ) -> Result<UsageReport, Refusal> {
-    let _admitted = shard.admit(call.ranges.iter().map(bytes_of).sum())?;
+    let _admitted = frontend.admit(call.ranges.iter().map(bytes_of).sum())?;
     let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
     let _turn = match call.is_of_user && !call.ranges.is_empty() {
         true => Some(timeout(WAIT_MAX, turns.acquire()).await.ok_or(busy)?),
         false => None,
     };
     let mut tally = Tally::new(&call.ranges);
-    let stores = gather(shard, &mut tally, &call).await;
+    let stores = gather(frontend, &mut tally, &call).await;
     let mut report = tally.into_report(call.ranges);
     for (store, state) in stores.into_iter().filter(|_| !report.missing.is_empty()) {
         match state {
@@ -68,9 +68,13 @@ pub(super) async fn estimate(
 }
 
 /// Asks the stores until the tally is complete, or until none can add to it.
-async fn gather(shard: &Shard, tally: &mut Tally, asked_for: &AskUsage) -> Vec<(StoreId, State)> {
-    let (transport, deadline) = (&shard.0.transport, now() + ROUNDS_MAX);
-    let all = transport.stores().others().into_iter().chain([shard.0.store]);
+async fn gather(
+    frontend: &Frontend,
+    tally: &mut Tally,
+    asked_for: &AskUsage,
+) -> Vec<(StoreId, State)> {
+    let (transport, deadline) = (frontend.core.transport(), now() + ROUNDS_MAX);
+    let all = transport.stores().others().into_iter().chain([frontend.core.store()]);
     let mut stores: Vec<_> = all.map(|store| (store, State::Answered)).collect();
     let is_awaited = |(store, state): &(StoreId, State)| {
         *state == State::Asked && !transport.reachability().is_down(*store)
@@ -88,7 +92,7 @@ async fn gather(shard: &Shard, tally: &mut Tally, asked_for: &AskUsage) -> Vec<(
             if matches!(state, State::Answered | State::Failed) {
                 *state = State::Asked;
                 let (store, call) = (*store, call.clone());
-                asked.push(async move { (index, ask(shard, store, &call).await) });
+                asked.push(async move { (index, ask(frontend, store, &call).await) });
             }
         }
         let (end, mut has_grown) = (deadline.min(now() + ROUND_MAX), false);
@@ -115,11 +119,15 @@ async fn gather(shard: &Shard, tally: &mut Tally, asked_for: &AskUsage) -> Vec<(
     stores
 }
 
-async fn ask(shard: &Shard, store: StoreId, call: &Measure) -> Result<UsageReport, ClientError> {
-    if store == shard.0.store {
-        return Ok(measure(shard, call.clone()).await);
+async fn ask(
+    frontend: &Frontend,
+    store: StoreId,
+    call: &Measure,
+) -> Result<UsageReport, ClientError> {
+    if store == frontend.core.store() {
+        return Ok(measure(frontend, call.clone()).await);
     }
-    let link = shard.0.transport.link(store).ok_or(Refusal::TimedOut)?;
+    let link = frontend.core.transport().link(store).ok_or(Refusal::TimedOut)?;
     link.ask(call).await
 }
 

@@ -13,8 +13,9 @@ mod wait;
 
 pub(super) use events::{Events, version_event};
 
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::mailbox::NoAnswer;
+use crate::frontend::Frontend;
 use crate::replica::Peer;
 use futures_util::future::{Either, select};
 use pinion_capnp::interface::AnswerOf;
@@ -29,14 +30,14 @@ use std::pin::pin;
 use std::rc::Rc;
 
 /// The interface `Watch` of a core.
-pub(super) struct Watches(pub(super) Shard);
+pub(super) struct Watches(pub(super) Frontend);
 
 /// What became of a piece.
 type Outcome = Result<Advanced, Stop>;
 
 impl WatchService for Watches {
     async fn next(&self, next: Next, room: &AnswerRoom) -> AnswerOf<Next> {
-        let gateway = self.0.0.forwarding.gateway();
+        let gateway = self.0.forwarding.gateway();
         let gateway = gateway.ok_or_else(|| Refusal::invalid("this store forwards no calls"))?;
         gateway.watch(self.0.clone(), next, room.clone()).await
     }
@@ -45,7 +46,7 @@ impl WatchService for Watches {
         let _room = room.take(call.2).await;
         let _admitted = self.0.admit(call.2)?;
         let core = self.core_of(&call.1);
-        let read = async move |shard: Shard| read::read(&shard, call).await;
+        let read = async move |frontend: Frontend| read::read(&frontend, call).await;
         let results = self.on_core(core, read).await?;
         room.check_answer(results.1.iter().map(Event::byte_len).sum())?;
         Ok(results)
@@ -55,31 +56,31 @@ impl WatchService for Watches {
         // It takes no admission: calls that wait must not keep writes out.
         drop(self.0.admit(0)?);
         let core = self.core_of(&call.1);
-        self.on_core(core, async move |shard: Shard| wait::wait(&shard, call).await).await
+        self.on_core(core, async move |frontend: Frontend| wait::wait(&frontend, call).await).await
     }
 }
 
 impl Watches {
     /// The core that does a call.
     fn core_of(&self, pieces: &Pieces) -> CoreId {
-        let router = self.0.router();
+        let router = self.0.core.router();
         let route = pieces.iter().find_map(|(region, _)| router.get(*region));
-        route.map_or(self.0.0.core, |route| route.core)
+        route.map_or(self.0.core.id(), |route| route.core)
     }
 
     /// Runs a call on a core, for as long as its caller waits.
     async fn on_core(
         &self,
         core: CoreId,
-        call: impl AsyncFnOnce(Shard) -> PieceResults + Send + 'static,
+        call: impl AsyncFnOnce(Frontend) -> PieceResults + Send + 'static,
     ) -> Result<PieceResults, Refusal> {
-        if core == self.0.0.core {
+        if core == self.0.core.id() {
             return Ok(call(self.0.clone()).await);
         }
         let (_is_wanted, unwanted) = oneshot::channel::<()>();
-        let answer = self.0.call(core, async move |shard| {
-            let _under_way = shard.0.calls_of_others.enter();
-            match select(pin!(call(shard.clone())), unwanted).await {
+        let answer = self.0.core.call(core, async move |frontend: Frontend| {
+            let _under_way = frontend.calls_of_others.enter();
+            match select(pin!(call(frontend.clone())), unwanted).await {
                 Either::Left((results, _)) => results,
                 Either::Right(_) => PieceResults::default(),
             }
@@ -90,17 +91,21 @@ impl Watches {
 
 /// The leader that a piece is meant for. The error is the piece's outcome if it is not on this
 /// core.
-fn leader_of(shard: &Shard, region: RegionId, piece: &Piece) -> Result<Rc<Peer>, Box<Outcome>> {
+fn leader_of(
+    frontend: &Frontend,
+    region: RegionId,
+    piece: &Piece,
+) -> Result<Rc<Peer>, Box<Outcome>> {
     let refused = |refusal: Refusal| Box::new(Err(refusal.into()));
-    let Some(peer) = shard.peer(region).filter(|peer| !peer.is_gone()) else {
-        let core = shard.router().get(region).map(|route| route.core);
-        let core = core.filter(|core| *core != shard.0.core);
+    let Some(peer) = frontend.core.peer(region).filter(|peer| !peer.is_gone()) else {
+        let core = frontend.core.router().get(region).map(|route| route.core);
+        let core = core.filter(|core| *core != frontend.core.id());
         let core = core.ok_or_else(|| refused(Refusal::RegionNotFound(region)))?;
         let mut unchanged = Advanced::new(vec![piece.clone()], true);
         unchanged.core = core;
         return Err(Box::new(Ok(unchanged)));
     };
-    shard.check_failure().map_err(refused)?;
+    frontend.core.check_failure().map_err(refused)?;
     if !peer.is_leader() || peer.is_doubted() {
         return Err(refused(peer.not_leader()));
     }
@@ -113,9 +118,9 @@ fn leader_of(shard: &Shard, region: RegionId, piece: &Piece) -> Result<Rc<Peer>,
 }
 
 /// The outcome of a piece of this core.
-fn advanced(shard: &Shard, pieces: Vec<Piece>, has_more: bool) -> Advanced {
+fn advanced(core: &Core, pieces: Vec<Piece>, has_more: bool) -> Advanced {
     let mut advanced = Advanced::new(pieces, has_more);
-    advanced.core = shard.0.core;
+    advanced.core = core.id();
     advanced
 }
 

@@ -4,7 +4,8 @@
 //! up to date, unless their store sends no signs of life.
 
 use super::pulse::Pulse;
-use crate::core::Shard;
+use crate::core::Core;
+use crate::monitor::Monitor;
 use crate::replica::Peer;
 use crate::transport::PROBE_EVERY;
 use pinion_runtime::{Instant, now, pause, spawn};
@@ -50,7 +51,7 @@ struct CoreState {
 
 /// Watches the cores and the disk of a store, from core 0.
 pub(super) struct OwnFaults {
-    shard: Shard,
+    monitor: Monitor,
     cores: RefCell<SmallMap<CoreId, CoreState>>,
     pulse: Pulse,
     /// The store's own faults that were logged last.
@@ -58,24 +59,24 @@ pub(super) struct OwnFaults {
 }
 
 impl OwnFaults {
-    pub(super) fn watch(shard: &Shard) -> Rc<Self> {
+    pub(super) fn watch(monitor: &Monitor) -> Rc<Self> {
         let (cores, pulse, logged) = Default::default();
-        let own = Rc::new(Self { shard: shard.clone(), cores, pulse, logged });
-        for core in shard.all_cores() {
+        let own = Rc::new(Self { monitor: monitor.clone(), cores, pulse, logged });
+        for core in monitor.core.all_cores() {
             spawn(own.clone().watch_core(core));
         }
         let watcher = own.clone();
         spawn(async move {
             let written = || watcher.cores.borrow().values().map(|core| core.look.durable).sum();
-            watcher.pulse.run(&watcher.shard, written).await;
+            watcher.pulse.run(&watcher.monitor.core, written).await;
         });
         own
     }
 
     async fn watch_core(self: Rc<Self>, core: CoreId) {
-        while !self.shard.0.shutdown.is_ending() {
+        while !self.monitor.core.shutdown().is_ending() {
             self.cores.borrow_mut().entry(core).or_default().asked.get_or_insert_with(now);
-            if let Ok(look) = self.shard.call(core, async |shard| look(&shard)).await {
+            if let Ok(look) = self.monitor.core.call(core, async |core: Core| look(&core)).await {
                 let mut cores = self.cores.borrow_mut();
                 let was_behind = cores.remove(&core).unwrap_or_default().look.behind;
                 cores.insert(core, CoreState { look, was_behind, asked: None });
@@ -99,8 +100,10 @@ impl OwnFaults {
         faults.extend(behind.into_iter().map(of_store));
         let cores = self.cores.borrow();
         let far: SmallSet<_> = cores.values().flat_map(|core| &core.look.far).collect();
-        let what =
-            format!("its round trip from store {} is too long for elections", self.shard.store());
+        let what = format!(
+            "its round trip from store {} is too long for elections",
+            self.monitor.core.store()
+        );
         faults.extend(far.into_iter().map(|store| Fault::new(*store, Cause::Unreachable, &what)));
         faults
     }
@@ -121,10 +124,11 @@ impl OwnFaults {
             (Cause::DiskFull, is_full.then(|| "it has no room for writes".to_owned())),
             (Cause::Files, cores.values().find_map(|core| core.look.loss.clone())),
             (Cause::Core, stalled.map(|(core, _)| format!("its core {core} does not answer"))),
-            (Cause::Certificate, self.shard.0.security.gate.as_ref().and_then(Gate::unfit)),
+            (Cause::Certificate, self.monitor.core.gate().and_then(Gate::unfit)),
         ];
-        let fault =
-            |(cause, what): (_, Option<_>)| Some(Fault::new(self.shard.store(), cause, what?));
+        let fault = |(cause, what): (_, Option<_>)| {
+            Some(Fault::new(self.monitor.core.store(), cause, what?))
+        };
         found.into_iter().filter_map(fault).collect()
     }
 
@@ -142,12 +146,12 @@ impl OwnFaults {
     }
 }
 
-fn look(shard: &Shard) -> Look {
-    let (log, mut behind) = (shard.engine().log(), Behind::new());
-    let reachability = shard.0.transport.reachability();
-    let is_mute = |store: &StoreId| *store != shard.store() && !reachability.is_live(*store);
+fn look(core: &Core) -> Look {
+    let (log, mut behind) = (core.engine().log(), Behind::new());
+    let reachability = core.transport().reachability();
+    let is_mute = |store: &StoreId| *store != core.store() && !reachability.is_live(*store);
     let answers_only = reachability.probed().judgement().reports.keys().any(is_mute);
-    for peer in if answers_only { shard.peers() } else { shard.0.regions.awake() } {
+    for peer in if answers_only { core.peers() } else { core.regions().awake() } {
         let (pending, region) = (peer.pending(), peer.region());
         let voters = region.peers.iter().filter(|member| member.role != PeerRole::Learner);
         for voter in voters.filter(|voter| pending.contains(&voter.id)) {
@@ -156,23 +160,23 @@ fn look(shard: &Shard) -> Look {
     }
     Look {
         log_hangs: log.write_time().is_some_and(|time| time >= HANGS_AFTER),
-        is_full: shard.engine().lacks_room(),
-        loss: shard.0.repair.files().fault(),
+        is_full: core.engine().lacks_room(),
+        loss: core.repair().files().fault(),
         durable: log.durable_through(),
         behind,
-        far: far_voters(shard),
+        far: far_voters(core),
     }
 }
 
 /// A new leader steps down unless it hears from a quorum within an election timeout.
-fn far_voters(shard: &Shard) -> SmallSet<StoreId> {
-    let (raft, reachability) = (shard.0.limits.raft, shard.0.transport.reachability());
+fn far_voters(core: &Core) -> SmallSet<StoreId> {
+    let (raft, reachability) = (core.limits().raft, core.transport().reachability());
     let timeout = raft.tick.saturating_mul(u32::try_from(raft.election_ticks).unwrap_or(u32::MAX));
     let votes = |peer: &Peer, store| {
         peer.region().peer_on(store).is_some_and(|member| member.role != PeerRole::Learner)
     };
     let is_fellow = |store: &StoreId| {
-        shard.peers().iter().any(|peer| votes(peer, *store) && votes(peer, shard.store()))
+        core.peers().iter().any(|peer| votes(peer, *store) && votes(peer, core.store()))
     };
     reachability.probed().farther_than(timeout * 2 / 3).filter(is_fellow).collect()
 }

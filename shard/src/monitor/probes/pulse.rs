@@ -4,7 +4,7 @@
 //! overwritten in place, and never read.
 
 use super::own::HANGS_AFTER;
-use crate::core::Shard;
+use crate::core::Core;
 use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions};
 use pinion_runtime::{Instant, now, pause};
 use std::cell::{Cell, RefCell};
@@ -28,16 +28,16 @@ pub(super) struct Pulse {
 impl Pulse {
     /// Writes the file whenever `written` has not grown since the last look. No other store counts
     /// on a store that is alone, so that one leaves its disk idle.
-    pub(super) async fn run(&self, shard: &Shard, written: impl Fn() -> u64) {
-        let (path, mut before) = (shard.engine().options().data_dir.join("pulse"), None);
+    pub(super) async fn run(&self, core: &Core, written: impl Fn() -> u64) {
+        let (path, mut before) = (core.engine().options().data_dir.join("pulse"), None);
         loop {
             pause(LOOK_EVERY).await;
-            if shard.0.shutdown.is_ending() {
+            if core.shutdown().is_ending() {
                 return;
             }
             let is_idle = before.replace(written()) == Some(written());
             let mut error = None;
-            if is_idle && !shard.0.transport.stores().others().is_empty() {
+            if is_idle && !core.transport().stores().others().is_empty() {
                 self.begun.set(Some(now()));
                 error = write(&path).await.err();
                 self.begun.set(None);

@@ -24,7 +24,7 @@ const READERS_TIME: Duration = Duration::from_millis(50);
 impl Merger {
     /// Freezes a source that this core leads, and leads the merge to its end.
     pub(super) async fn begin(&self, merge: &Merge) -> Result<MergeFate, Refusal> {
-        let peer = self.0.leading(merge.source.id)?;
+        let peer = self.0.cluster.leading(merge.source.id)?;
         let basis = peer.basis();
         if *peer.region() != merge.source || peer.is_transferring() {
             return Err(BUSY);
@@ -34,13 +34,16 @@ impl Merger {
         if peer.basis() != basis {
             return Err(BUSY);
         }
-        self.0.propose(&peer, basis, Proposal::Merge(MergeEntry::Freeze(staged(merge)))).await?;
+        self.0
+            .proposer
+            .propose(&peer, basis, Proposal::Merge(MergeEntry::Freeze(staged(merge))))
+            .await?;
         Ok(self.coordinate(&peer).await)
     }
 
     /// Completes the merge of a frozen peer or rolls it back, unless another task does.
     pub(super) async fn coordinate(&self, peer: &Rc<Peer>) -> MergeFate {
-        let coordinated = &self.0.0.regions.merges.coordinated;
+        let coordinated = &self.0.merges.coordinated;
         let merge = merge_of(peer).filter(|_| coordinated.borrow_mut().insert(peer.id()));
         let Some(merge) = merge else { return MergeFate::Open };
         let (source, basis) = (peer.id(), peer.basis());
@@ -48,7 +51,12 @@ impl Merger {
         match fate {
             MergeFate::Merged => self.retire(source),
             MergeFate::Refused => {
-                match self.0.propose_at_once(peer, basis, Proposal::Merge(MergeEntry::Thaw)).await {
+                match self
+                    .0
+                    .proposer
+                    .propose_at_once(peer, basis, Proposal::Merge(MergeEntry::Thaw))
+                    .await
+                {
                     Ok(_) => log::info!("the merge of region {source} is rolled back"),
                     Err(refusal) => log::debug!("region {source} stays frozen: {refusal}"),
                 }
@@ -71,15 +79,16 @@ impl Merger {
         }
         // No replica has staged tables that lack a key which expires later than this.
         merge.stamp_ms = peer.stamp_ms();
-        let (begun, shard) = (now(), &self.0);
-        let goes_on = || !shard.0.shutdown.is_stopping() && !shard.has_failed();
+        let (begun, changes) = (now(), &self.0);
+        let goes_on = || !changes.core.shutdown().is_stopping() && !changes.core.has_failed();
         while peer.leads() && peer.region().epoch == merge.source.epoch && goes_on() {
             let (kind, stores) = match begun.elapsed() < COMMIT_WITHIN {
                 true if staged.is_ok() => (MergeStepKind::Commit, members(&merge)),
                 true => (MergeStepKind::Abort, members(&merge)),
                 false => (
                     MergeStepKind::Abort,
-                    [shard.0.transport.stores().others(), vec![shard.store()]].concat(),
+                    [changes.core.transport().stores().others(), vec![changes.core.store()]]
+                        .concat(),
                 ),
             };
             let mut answers: FuturesUnordered<_> =

@@ -5,11 +5,12 @@ use super::Merger;
 use crate::error::ShardError;
 use crate::records::merge::{MergeEntry, MergeState};
 use crate::records::meta::Meta;
+use crate::region_changes::RegionChanges;
 use crate::replica::feed::Tail;
 use crate::replica::locks::read_locks;
 use crate::replica::{Applying, Peer};
 use pinion_engine::{NewTree, StagedMerge};
-use pinion_types::{CoreId, LogIndex, Outcome, Region, Term};
+use pinion_types::{LogIndex, Outcome, Region, Term};
 
 impl Merger {
     /// Applies a committed entry whose epoch is the region's.
@@ -29,29 +30,36 @@ impl Merger {
             region.epoch.version > peer.region().epoch.version,
             "each step of a merge begins a new version"
         );
-        let (shard, position) = (&self.0, applying.position);
-        log::debug!("core {}: region {}: {entry:?} at {}", shard.core(), peer.id(), position.0);
+        let (changes, position) = (&self.0, applying.position);
+        log::debug!(
+            "core {}: region {}: {entry:?} at {}",
+            changes.core.id(),
+            peer.id(),
+            position.0
+        );
         if let MergeEntry::Merge { source, version, .. } = entry {
             peer.feed.note_merge(source, version, position);
-            let (log, after) = (shard.engine().log(), (position, region.epoch.version));
+            let (log, after) = (changes.core.engine().log(), (position, region.epoch.version));
             let tail = Tail::of_target(peer, log, after, (source, version)).await;
-            shard.0.regions.merges.tails.keep(tail);
+            changes.merges.tails.keep(tail);
         }
         self.commit(peer, position, &region, state).await?;
-        shard.announce(peer);
-        let (merges, is_led) = (&shard.0.regions.merges, u64::from(peer.is_leader()));
+        changes.core.announce(peer);
+        let (merges, is_led) = (&changes.merges, u64::from(peer.is_leader()));
         match entry {
             MergeEntry::Merge { source, .. } => {
                 log::info!("region {source} is merged into region {}", peer.id());
                 peer.merged_at.set(position.0);
                 merges.merged.update(|count| count + is_led);
-                shard.tell(shard.core_of(source), move |shard| Self(shard.clone()).retire(source));
+                changes.core.tell(changes.core.core_of(source), move |changes: &RegionChanges| {
+                    Self(changes.clone()).retire(source)
+                });
             }
             MergeEntry::Thaw => merges.rolled_back.update(|count| count + is_led),
             MergeEntry::Freeze(_) | MergeEntry::Fence => {}
         }
         if peer.serves() {
-            shard.tell(CoreId(0), |shard| shard.0.placement.news.notify());
+            changes.cluster.report_news();
         }
         Peer::answer(applying, || Outcome::Done);
         peer.finish_slow();
@@ -66,7 +74,7 @@ impl Merger {
         region: &Region,
         state: MergeState,
     ) -> Result<(), ShardError> {
-        let (engine, before) = (self.0.engine(), peer.region().clone());
+        let (engine, before) = (self.0.core.engine(), peer.region().clone());
         let meta = Meta { changed_at: position.0, ..peer.meta_of(region) }.encode_with(state);
         let changed = || {
             peer.set_merge_state(state);
@@ -87,7 +95,7 @@ impl Merger {
             engine.merge(staged, position, &before.end, tree, widened).await
         };
         let what = format_args!("region {}: its merge", peer.id());
-        engine.patience().wait_for(what, || self.0.0.shutdown.is_ending(), step).await?
+        engine.patience().wait_for(what, || self.0.core.shutdown().is_ending(), step).await?
     }
 }
 

@@ -4,6 +4,7 @@ use super::{BUSY, Merger, can_merge, staged};
 use crate::cluster::link_calls::asked;
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
+use crate::region_changes::RegionChanges;
 use crate::replica::feed::Tail;
 use crate::replica::{Peer, Proposal};
 use futures_util::future::LocalBoxFuture;
@@ -30,10 +31,10 @@ impl Merger {
     ) -> Result<MergeFate, Refusal> {
         let step = MergeStep::new(kind, merge.clone());
         let asking = async {
-            if store == self.0.store() {
+            if store == self.0.core.store() {
                 return self.take(step).await;
             }
-            let link = self.0.0.transport.link(store).ok_or(BUSY)?;
+            let link = self.0.core.transport().link(store).ok_or(BUSY)?;
             link.ask(&step).await.map_err(|error| asked(store, error))
         };
         timeout(STEP_WITHIN, asking).await.unwrap_or(Err(Refusal::TimedOut))
@@ -79,18 +80,23 @@ impl Merger {
         part: impl AsyncFnOnce(Self, Merge) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let merge = merge.clone();
-        self.0.on_core_of(region, async move |shard| part(Self(shard), merge).await).await
+        self.0
+            .core
+            .on_core_of(region, async move |changes: RegionChanges| {
+                part(Self(changes), merge).await
+            })
+            .await
     }
 
     /// This core's peer of a region, when it has reached an epoch and is whole.
     async fn peer_in(&self, region: RegionId, epoch: Epoch) -> Result<Rc<Peer>, Refusal> {
-        let (peer, begun) = (self.0.peer(region).ok_or(BUSY)?, now());
+        let (peer, begun) = (self.0.core.peer(region).ok_or(BUSY)?, now());
         let is_behind = || peer.is_uninitialized() || peer.region().epoch.is_stale(epoch);
         while is_behind() && !peer.is_gone() && begun.elapsed() < CATCH_UP_WITHIN {
             sleep(LOOK_EVERY).await;
         }
-        self.0.check_failure()?;
-        self.0.check_writes()?;
+        self.0.core.check_failure()?;
+        self.0.core.check_writes()?;
         let is_ready = !is_behind()
             && peer.region().epoch == epoch
             && !peer.is_gone()
@@ -113,7 +119,7 @@ impl Merger {
 
     /// Leaves little to flush for the entries of the merge, during which calls wait.
     async fn flush(&self, peer: &Peer) -> Result<(), Refusal> {
-        let flushed = self.0.engine().flush_region(peer.id()).await;
+        let flushed = self.0.core.engine().flush_region(peer.id()).await;
         flushed.map_err(|error| ShardError::from(error).refusal())
     }
 
@@ -123,20 +129,20 @@ impl Merger {
         if source.merge_state().frozen != Some(name) || self.has_ended(name) {
             return Err(BUSY);
         }
-        let tail = Tail::of_source(&source, self.0.engine().log()).await;
-        self.0.0.regions.merges.tails.keep(tail);
-        let done = self.0.engine().stage_merge(source.id(), name).await;
-        let mut listed = self.0.0.regions.merges.staged.borrow_mut();
+        let tail = Tail::of_source(&source, self.0.core.engine().log()).await;
+        self.0.merges.tails.keep(tail);
+        let done = self.0.core.engine().stage_merge(source.id(), name).await;
+        let mut listed = self.0.merges.staged.borrow_mut();
         if !listed.contains(&name) {
             listed.push(name);
         }
-        done.inspect_err(|error| self.0.engine().patience().report_failure("a merge", error))
+        done.inspect_err(|error| self.0.core.engine().patience().report_failure("a merge", error))
             .map_err(|error| ShardError::from(error).refusal())
     }
 
     /// Ends the target's epoch by the merge or by a fence, if this core leads it in that epoch.
     async fn decide(&self, merge: &Merge, commits: bool) -> Result<(), Refusal> {
-        let target = self.0.leading(merge.target)?;
+        let target = self.0.cluster.leading(merge.target)?;
         if target.region().epoch != merge.target_epoch {
             return Ok(());
         }
@@ -151,19 +157,24 @@ impl Merger {
                 end: merge.source.end.clone(),
             };
         }
-        self.0.propose_at_once(&target, target.basis(), Proposal::Merge(entry)).await.map(drop)
+        self.0
+            .proposer
+            .propose_at_once(&target, target.basis(), Proposal::Merge(entry))
+            .await
+            .map(drop)
     }
 
     /// What this store's replicas prove of a merge. They have applied only committed entries, so an
     /// answer other than `Open` is final.
     pub(super) async fn fate(&self, merge: &Merge) -> MergeFate {
         let source = &merge.source;
-        if self.0.0.regions.was_merged(source.id, &source.start, source.epoch.version) {
+        if self.0.core.regions().was_merged(source.id, &source.start, source.epoch.version) {
             return MergeFate::Merged;
         }
-        let left = self.0.router().find_before(&source.start).map(|route| route.region.id);
+        let left = self.0.core.router().find_before(&source.start).map(|route| route.region.id);
         let Some(left) = left else { return MergeFate::Open };
-        let look = async move |it: Self, merge| Ok(fate_by(&*it.0.peer(left).ok_or(BUSY)?, &merge));
+        let look =
+            async move |it: Self, merge| Ok(fate_by(&*it.0.core.peer(left).ok_or(BUSY)?, &merge));
         self.at(left, merge, look).await.unwrap_or(MergeFate::Open)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::keys::{Keys, owner};
 use crate::cluster::system_region::ClusterCall;
-use crate::core::Shard;
+use crate::repair::Repairer;
 use crate::replica::locks::is_transactional;
 use pinion_capnp::admin::Mend;
 use pinion_engine::batch::WriteBatch;
@@ -12,13 +12,18 @@ use pinion_types::{ColumnFamily, Outcome, Refusal};
 
 /// A leader ends the watches of a range. For the system region, each store enters its addresses
 /// again instead.
-pub(super) async fn announce(shard: &Shard, call: &Mend) -> Result<(), Refusal> {
+pub(super) async fn announce(repairer: &Repairer, call: &Mend) -> Result<(), Refusal> {
     let keys = Keys::of(&call.keys)?;
     if keys.start.first().is_none_or(|zone| *zone == Zone::System.prefix()) {
-        let (store, addresses) = (shard.0.store, shard.0.transport.stores().own_addresses());
-        return shard.cluster_anywhere(ClusterCall::Announce { store, addresses }).await.map(drop);
+        let (store, addresses) =
+            (repairer.core.store(), repairer.core.transport().stores().own_addresses());
+        return repairer
+            .cluster
+            .cluster_anywhere(ClusterCall::Announce { store, addresses })
+            .await
+            .map(drop);
     }
-    let peer = shard.leading(call.region)?;
+    let peer = repairer.cluster.leading(call.region)?;
     let (basis, region, mut batch) = (peer.basis(), peer.region().clone(), WriteBatch::new());
     if !region.contains(&keys.start) {
         return Err(peer.epoch_not_match());
@@ -26,18 +31,18 @@ pub(super) async fn announce(shard: &Shard, call: &Mend) -> Result<(), Refusal> 
     if !is_transactional(&region) {
         batch.delete_range(keys.family, &keys.start, &keys.end);
         let ending = peer.propose_notice(batch.into_bytes());
-        shard.enqueue(&peer);
+        repairer.core.enqueue(&peer);
         return match ending.await.map(|ending| ending.outcome) {
             Ok(Outcome::Refused(Refusal::EpochNotMatch { .. })) => Ok(()),
             _ => Err(Refusal::Undetermined),
         };
     }
     // A record at each end of the range reaches both parts of a later split.
-    let at = shard.timestamp().await?.first;
+    let at = repairer.cluster.timestamp().await?.first;
     let ends = [&keys.start, &keys.end].into_iter().filter_map(|end| owner(end));
     for key in ends.filter(|key| region.contains(key.stored())) {
         batch.put(ColumnFamily::Lock, &key.at(at), &OutcomeRecord::Committed(at).encode());
     }
     peer.note_loss(at);
-    shard.propose_deletion(&peer, basis, batch).await.map(drop)
+    repairer.proposer.propose_deletion(&peer, basis, batch).await.map(drop)
 }

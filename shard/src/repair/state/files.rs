@@ -102,8 +102,13 @@ impl FileLosses {
         self.last.borrow().clone()
     }
 
-    pub(crate) fn entries_lost(&self) -> &Notify {
-        &self.entries_lost
+    /// Wakes the task that drops the log entries whose files are gone.
+    pub(crate) fn note_lost_entries(&self) {
+        self.entries_lost.notify();
+    }
+
+    pub(crate) fn until_entries_lost(&self) -> impl Future<Output = ()> {
+        self.entries_lost.wait()
     }
 
     /// Has the watch look at all files and end. Waits for `time` at most, unless it finds a loss.

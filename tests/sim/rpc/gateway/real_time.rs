@@ -11,8 +11,7 @@ use pinion_client::{
     At, Changes, Condition, ErrorKind, Operation, Timestamp, TxnOptions, TxnRefusal,
 };
 use pinion_runtime::sleep;
-use pinion_shard::core::metrics::{CoreReport, Measured};
-use pinion_shard::{Shard, testing};
+use pinion_shard::{Measured, Shard, testing};
 use pinion_txn::Mutation;
 use pinion_txn::command::AtomicWrite;
 use std::time::Duration;
@@ -113,7 +112,7 @@ fn sum_of_cores(cluster: &Cluster<'_>, count: impl Fn(&Shard) -> u64) -> u64 {
 }
 
 fn timestamps_issued(shard: &Shard) -> u64 {
-    let mut samples = CoreReport::of(shard).samples.into_iter();
+    let mut samples = shard.report().samples.into_iter();
     match samples.find(|sample| sample.name == "timestamps_issued_total").map(|it| it.value) {
         Some(Measured::Count(count)) => count,
         _ => 0,

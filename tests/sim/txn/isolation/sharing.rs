@@ -11,7 +11,7 @@ use pinion_client::{At, Options};
 use pinion_runtime::sleep;
 use pinion_security::table::Change;
 use pinion_security::{Kind, Mode, Prefixes, Quota, Table, UserLimit};
-use pinion_shard::core::metrics::{CoreReport, Measured};
+use pinion_shard::Measured;
 use pinion_workload::Random;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -50,7 +50,7 @@ pub(super) fn demand_all(reached: &Coverage) {
 /// Counts the calls that the stores have slowed or refused in their present lives.
 pub(super) fn count_held_back(cluster: &Cluster<'_>, reached: &mut Coverage) {
     for shard in cluster.stores.iter().flat_map(Store::shards) {
-        for sample in CoreReport::of(&shard).samples {
+        for sample in shard.report().samples {
             if let (true, Measured::Count(count)) =
                 (sample.name.starts_with("calls_limit_"), sample.value)
             {

@@ -7,8 +7,7 @@
 use mio::Waker;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now, spawn};
-use pinion_shard::Shard;
-use pinion_shard::core::metrics::CoreReport;
+use pinion_shard::{CoreReport, Shard};
 use pinion_types::CoreId;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -45,7 +44,7 @@ impl Reporter {
     fn report(&self, shard: &Shard) -> oneshot::Receiver<()> {
         let (ask_again, asked) = oneshot::channel();
         // If the thread has ended, `asked` is canceled.
-        let _ = self.answers.send(Answer { made: now(), report: CoreReport::of(shard), ask_again });
+        let _ = self.answers.send(Answer { made: now(), report: shard.report(), ask_again });
         let _ = self.waker.wake();
         asked
     }

@@ -7,8 +7,7 @@ use crate::server::metrics::{self, CoreSamples};
 use pinion_client::SecurityState;
 use pinion_runtime::wall_clock;
 use pinion_security::{Gate, Mode};
-use pinion_shard::core::health::StoreHealth;
-use pinion_shard::core::metrics::{Measured, Sample};
+use pinion_shard::{Measured, Sample, StoreHealth};
 use pinion_types::StoreId;
 use std::time::Duration;
 

@@ -51,7 +51,8 @@ impl Caller for Remote {
     }
 
     fn is_crowded(&self) -> bool {
-        self.session.room.presence().is_crowded() || forwarding::is_half_full(&self.session.shard)
+        self.session.room.presence().is_crowded()
+            || forwarding::is_half_full(&self.session.frontend)
     }
 
     fn has_given_up(&self) -> bool {

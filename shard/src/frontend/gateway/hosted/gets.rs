@@ -27,7 +27,7 @@ impl Shared {
         let bytes: usize = read.keys().map(holding::of_key).sum();
         let leader = read.keys().next().and_then(|key| cluster.known_leader(key.stored()));
         let waits_for: WaitsFor = WaitsFor::Leader(leader.map(|(store, _)| store));
-        let Ok(permit) = Permit::new(&self.shard, bytes, waits_for) else {
+        let Ok(permit) = Permit::new(&self.frontend, bytes, waits_for) else {
             return end(Some((read, responder)));
         };
         let session: Rc<Self> = self.clone();
@@ -56,14 +56,14 @@ impl Shared {
         origin.note_answer(kind, bytes);
         let mut kept: Option<Kept> = None;
         if bytes > FREE_BYTES_MAX {
-            let core = self.gateway.core_room(&self.shard);
+            let core = self.gateway.core_room(&self.frontend);
             let mut reservation = core.reserve(&origin.room, &self.room);
             if !reservation.try_grow(bytes) {
                 return Err(responder);
             }
             kept = Some(reservation.keep(bytes, origin.room.clone(), &self.room));
         }
-        forwarding::count(&self.shard);
+        forwarding::count(&self.frontend);
         responder.send_with(reply, kept, &self.room);
         Ok(())
     }

@@ -66,7 +66,8 @@ impl Shared {
             drop((handle, begun));
             let reply: Reply = answer?;
             let Reply::Found(_, read_ts) = reply else { return Ok(reply) };
-            let reservation = self.gateway.reservations.issue(&self.shard, (read_ts, asked));
+            let reservation =
+                self.gateway.reservations.issue(&self.frontend.core, (read_ts, asked));
             Ok(Reply::Reserving(Box::new((reservation, reply))))
         })
     }

@@ -164,7 +164,7 @@ impl Holding {
     ) -> Result<Permit, Refusal> {
         let has_commit = || self.all().line.0.borrow().values().any(|place| place.moved.is_none());
         loop {
-            match forwarding::admit_step(&self.caller.session.shard, self.bytes(), has_locks) {
+            match forwarding::admit_step(&self.caller.session.frontend, self.bytes(), has_locks) {
                 Err(_) if !has_locks && now() < deadline && has_commit() => sleep(LOOK_EVERY).await,
                 admitted => return admitted,
             }

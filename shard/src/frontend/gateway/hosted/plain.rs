@@ -116,8 +116,9 @@ impl Route {
     fn take_start(self: &Rc<Self>, opening: Opening) {
         let Setting { caller, options, deadline, .. } = &self.setting;
         let session: &Shared = &caller.session;
-        let cluster = session.gateway.of(&session.room).client.connected(&session.shard);
-        let admit = |cluster| Some((cluster, forwarding::admit(&session.shard, TASK_BYTES).ok()?));
+        let cluster = session.gateway.of(&session.room).client.connected(&session.frontend.core);
+        let admit =
+            |cluster| Some((cluster, forwarding::admit(&session.frontend, TASK_BYTES).ok()?));
         let Some((cluster, permit)) = cluster.and_then(admit) else {
             return self.open(None, opening);
         };
@@ -245,7 +246,7 @@ impl Route {
                     continue;
                 }
                 Ok((step @ (Step::Commit | Step::CommitSerializable), responder)) => {
-                    if let Ok(permit) = forwarding::admit(&session.shard, open.holding.bytes()) {
+                    if let Ok(permit) = forwarding::admit(&session.frontend, open.holding.bytes()) {
                         if step == Step::CommitSerializable {
                             open.draft.set_serializable(true);
                         }

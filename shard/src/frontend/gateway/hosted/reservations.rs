@@ -4,7 +4,7 @@
 //! rest, with a keyed hash that only this process can make. Any core takes it, and only once.
 
 use super::Shared;
-use crate::Shard;
+use crate::core::Core;
 use pinion_capnp::txn::hosted::{Begin, Reservation};
 use pinion_client::Timestamp;
 use pinion_runtime::Instant;
@@ -33,7 +33,7 @@ pub(crate) struct Reservations {
 
 impl Reservations {
     /// Reserves a timestamp that no transaction has, and that was asked for at the given time.
-    pub(super) fn issue(&self, shard: &Shard, start: (Timestamp, Instant)) -> Reservation {
+    pub(super) fn issue(&self, core: &Core, start: (Timestamp, Instant)) -> Reservation {
         let mut number: u64 = self.next.get();
         let (word, round) = word_of(number);
         if number.is_multiple_of(WORD_BITS) || word.load(Ordering::Relaxed) >> WORD_BITS != round {
@@ -43,7 +43,7 @@ impl Reservations {
         }
         self.next.set(number + 1);
         let facts: [u64; 3] = [start.0.0, start.1.as_nanos(), number];
-        Reservation([facts[0], facts[1], facts[2], hash(shard, facts)])
+        Reservation([facts[0], facts[1], facts[2], hash(core, facts)])
     }
 }
 
@@ -52,14 +52,14 @@ impl Shared {
     pub(super) fn redeem(&self, options: &Begin) -> Option<(Timestamp, Instant)> {
         let Reservation([ts, asked, number, proof]) = options.reservation?;
         let is_named: bool = options.start_ts.is_none_or(|named| named.0 == ts);
-        (is_named && proof == hash(&self.shard, [ts, asked, number]) && take(number))
+        (is_named && proof == hash(&self.frontend.core, [ts, asked, number]) && take(number))
             .then_some((Timestamp(ts), Instant::from_nanos(asked)))
     }
 }
 
 /// A process may run several stores.
-fn hash(shard: &Shard, facts: [u64; 3]) -> u64 {
-    SECRET.hash_one((shard.cluster(), shard.store().0, facts))
+fn hash(core: &Core, facts: [u64; 3]) -> u64 {
+    SECRET.hash_one((core.cluster_id(), core.store().0, facts))
 }
 
 /// The word of a reservation, and the round that the word has while the reservation is valid.

@@ -55,7 +55,7 @@ impl Shared {
     /// Starts a get.
     pub(super) fn get(self: Rc<Self>, keys: Vec<Key>, terms: Terms) -> Promise {
         let gateway = self.gateway.of(&self.room);
-        let known = |key: &Key| gateway.client.known_region(&self.shard, key.stored());
+        let known = |key: &Key| gateway.client.known_region(&self.frontend.core, key.stored());
         let first = keys.first().and_then(known);
         let region = first.map_or_else(|| self.region_of(keys.first()), |(_, it)| it.region);
         let (responder, promise) = Responder::new(Some(self.timer(false, region)));
@@ -84,7 +84,7 @@ impl Snapshots {
         get: Get,
         (leader, shared): (Option<StoreId>, Option<StoreId>),
     ) {
-        let Shared { gateway, shard, room, .. } = &*get.session;
+        let Shared { gateway, frontend, room, .. } = &*get.session;
         let bytes: usize = holding::of_keys(&keys);
         let lane: Lane = read_lane(room, bytes);
         let to: Option<(StoreId, Lane)> = shared.map(|store| (store, lane));
@@ -92,15 +92,16 @@ impl Snapshots {
         let takes =
             |it: &&mut Group| it.to == to && it.keys.len() + keys.len() <= KeysAt::COUNT_MAX;
         if let Some(group) = to.and_then(|_| groups.iter_mut().rev().find(takes))
-            && group.permit.add(shard, bytes)
+            && group.permit.add(frontend, bytes)
         {
             group.deadline = group.deadline.min(get.terms.limit.deadline);
             group.keys.extend(keys);
             return group.gets.push(get);
         }
         let admit =
-            |cluster| Some((cluster, Permit::new(shard, bytes, WaitsFor::Leader(leader)).ok()?));
-        let Some((cluster, permit)) = gateway.of(room).client.connected(shard).and_then(admit)
+            |cluster| Some((cluster, Permit::new(frontend, bytes, WaitsFor::Leader(leader)).ok()?));
+        let Some((cluster, permit)) =
+            gateway.of(room).client.connected(&frontend.core).and_then(admit)
         else {
             return get.start_alone(keys, None);
         };

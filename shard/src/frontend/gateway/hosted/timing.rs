@@ -10,7 +10,7 @@ use std::cell::Cell;
 
 impl Shared {
     pub(super) fn timer(&self, is_write: bool, region: RegionId) -> ForwardTimer {
-        ForwardTimer::begin(&self.shard, is_write, region)
+        ForwardTimer::begin(&self.frontend.core, is_write, region)
     }
 
     /// `None` for a call that is meant to wait.
@@ -57,7 +57,8 @@ impl Shared {
     }
 
     fn region_of_stored(&self, key: Option<&[u8]>) -> RegionId {
-        key.map(|key| self.gateway.of(&self.room).region_of(&self.shard, key)).unwrap_or_default()
+        key.map(|key| self.gateway.of(&self.room).region_of(&self.frontend.core, key))
+            .unwrap_or_default()
     }
 }
 

@@ -174,7 +174,7 @@ impl<'a> Open<'a> {
         let opened = {
             let opening = pin!(async {
                 let has_waited = caller.beginning.wait(session).await?;
-                let permit = forwarding::admit(&session.shard, TASK_BYTES)?;
+                let permit = forwarding::admit(&session.frontend, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
                 let cluster = for_caller(session.cluster(deadline).await?, rights.has_all_keys());
                 let new = if is_first && options.reservation.is_some() {
@@ -402,7 +402,7 @@ impl<'a> Open<'a> {
     /// Answers a request for the free keys of a range, and returns its error.
     async fn lock_free(&self, scan: &ScanKeys, mut responder: Responder) -> Option<Failure> {
         let mut locking = boxed(|| async {
-            let _permit = forwarding::admit(&self.session.shard, holding::of_range(scan))?;
+            let _permit = forwarding::admit(&self.session.frontend, holding::of_range(scan))?;
             let before = self.transaction.kept_bytes();
             let keys = self.transaction.lock_free_keys(&range_of(scan)).await?;
             let kept = 3 * holding::of_keys(&keys) + self.transaction.kept_bytes() - before;

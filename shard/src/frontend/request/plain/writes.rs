@@ -3,12 +3,12 @@
 //! The callers own the list of these writes, and the peers only refer to it. So a write that waits
 //! for a lost quorum does not stay admitted after its caller has gone.
 
-use crate::core::Shard;
 use crate::core::admission::Admitted;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
-use crate::core::writers::SlowedWrite;
+use crate::frontend::Frontend;
 use crate::frontend::request::route::has_moved;
+use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Ending, EndingSender, EndingSink};
 use pinion_capnp::server::{Detour, PlainCalls};
 use pinion_runtime::Instant;
@@ -35,7 +35,7 @@ struct OpenList {
 }
 
 struct Writes {
-    shard: Shard,
+    frontend: Frontend,
     begun: Instant,
     calls: PlainCalls,
     /// One for each call, until it ends.
@@ -50,19 +50,19 @@ impl WriteLists {
     #[inline]
     pub(super) fn admit(
         &mut self,
-        shard: &Shard,
+        frontend: &Frontend,
         calls: &PlainCalls,
         index: usize,
         region: RegionId,
     ) -> Result<EndingSender, Detour> {
         let bytes = calls.operation(index).size_bytes();
-        let slowed = self.slowed.get_or_init(|| SlowedWrite::of(shard));
+        let slowed = self.slowed.get_or_init(|| SlowedWrite::of(&frontend.core));
         if slowed.as_ref().is_some_and(|write| !write.try_pass(&[(region, bytes)])) {
             return Err(Detour::Slowed);
         }
-        let admitted = shard.admit(bytes).map_err(|_| Detour::Busy)?;
+        let admitted = frontend.admit(bytes).map_err(|_| Detour::Busy)?;
         let list = self.lists[usize::from(calls.deadline(index).is_some())]
-            .get_or_insert_with(|| OpenList::new(shard, calls, index));
+            .get_or_insert_with(|| OpenList::new(frontend, calls, index));
         calls.keep_with(index, list.writes.clone());
         let mut writes = list.writes.borrow_mut();
         calls.move_to(index, &mut writes.calls, *calls.context(index));
@@ -73,10 +73,10 @@ impl WriteLists {
 }
 
 impl OpenList {
-    fn new(shard: &Shard, calls: &PlainCalls, first: usize) -> Self {
+    fn new(frontend: &Frontend, calls: &PlainCalls, first: usize) -> Self {
         let writes = Rc::new(RefCell::new(Writes {
-            shard: shard.clone(),
-            begun: shard.0.metrics.arrived(),
+            frontend: frontend.clone(),
+            begun: frontend.core.metrics().arrived(),
             calls: calls.sized_for_rest(first),
             open: Vec::with_capacity(calls.count() - first),
             open_bytes: 0,
@@ -99,7 +99,7 @@ impl Writes {
     fn end(&mut self, number: usize, Ending { outcome, times }: Ending) {
         let (region, _admitted) = self.open[number].take().expect("a write ends once");
         self.open_bytes -= self.calls.operation(number).size_bytes();
-        let metrics = &self.shard.0.metrics;
+        let metrics = self.frontend.core.metrics();
         let begun = self.begun;
         let calls = &self.calls;
         let waits = || Waits::for_entry(region, begun, times.as_ref()).by(calls.caller_id(number));
@@ -108,7 +108,8 @@ impl Writes {
                 self.calls.hand_back(number, Detour::Leader);
             }
             Outcome::Refused(refusal) => {
-                let failure = self.shard.failure().filter(|_| refusal == Refusal::Undetermined);
+                let failure =
+                    self.frontend.core.failure().filter(|_| refusal == Refusal::Undetermined);
                 let refusal = failure.map_or(refusal, Refusal::Internal);
                 metrics.called(CallKind::RawWrite, begun, Some(&refusal), waits());
                 self.calls.refuse(number, refusal);
@@ -134,7 +135,7 @@ impl Writes {
 impl Drop for Writes {
     fn drop(&mut self) {
         if self.uncounted > 0 {
-            let metrics = &self.shard.0.metrics;
+            let metrics = self.frontend.core.metrics();
             let waits = Waits::default();
             metrics.called_together(CallKind::RawWrite, self.uncounted, self.begun, None, waits);
         }

@@ -2,14 +2,15 @@
 //! executed region by region, if the caller allows that.
 
 use super::in_region;
-use crate::core::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
-use crate::core::small_reads::KEYS_TOGETHER;
-use crate::core::{Shard, checks};
+use crate::core::checks;
 use crate::error::ShardError;
+use crate::frontend::Frontend;
 use crate::frontend::request::from_disk::get_all;
 use crate::frontend::request::local::{command_for, encode};
 use crate::frontend::request::lookup::{Lookup, set_value};
 use crate::frontend::request::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_raw_key};
+use crate::reads::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
+use crate::reads::small_reads::KEYS_TOGETHER;
 use crate::replica::{Basis, Peer, ReadValue};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::server::AnswerRoom;
@@ -23,7 +24,7 @@ use pinion_types::map::HashMap;
 use pinion_types::{Refusal, RegionId};
 use std::rc::Rc;
 
-impl Shard {
+impl Frontend {
     /// Executes a batch: as a whole if all its keys are in one region, otherwise region by region
     /// if the caller allows that.
     pub(super) async fn batch(&self, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
@@ -42,7 +43,7 @@ impl Shard {
     /// Whether all keys of a batch are in one region, as far as this core knows.
     fn is_of_one_region(&self, call: &RawCall) -> bool {
         let RawCall::Batch { operations, .. } = call else { return true };
-        let router = self.router();
+        let router = self.core.router();
         let mut buffer = Vec::new();
         let mut keys = operations.iter().map(|operation| operation.key);
         let Some(first) = keys.next() else { return true };
@@ -107,7 +108,7 @@ impl Shard {
         operations: &Operations,
         indexes: &[usize],
     ) -> Result<Vec<Vec<usize>>, Refusal> {
-        let router = self.router();
+        let router = self.core.router();
         let mut parts: Vec<Vec<usize>> = Vec::new();
         let mut places: HashMap<RegionId, usize> = HashMap::default();
         for &index in indexes {
@@ -153,10 +154,10 @@ impl Shard {
             let snapshot = peer.tree().snapshot_without_garbage();
             let stamp_ms = peer.stamp_ms();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
-            let _turn = self.0.budgets.turn_to_read(execution, bytes).await?;
+            let _turn = self.reads.budgets().turn_to_read(execution, bytes).await?;
             for gets in on_disk.chunks(KEYS_TOGETHER) {
                 let keys = gets.iter().map(|(_, family, key)| (*family, key.as_slice())).collect();
-                let _held = self.0.budgets.small.read_ahead(&peer.tree(), keys).await;
+                let _held = self.reads.small_reads().read_ahead(&peer.tree(), keys).await;
                 for (index, family, key) in gets {
                     peer.count_read(key);
                     let stored = snapshot.get(*family, key).await.map_err(ShardError::from);
@@ -177,7 +178,7 @@ impl Shard {
         if operations.iter().any(puts) {
             self.write(peer, basis, batch).await?;
         } else if !batch.is_empty() {
-            self.propose_deletion(peer, basis, batch).await?;
+            self.proposer.propose_deletion(peer, basis, batch).await?;
         }
         Ok(RawReply::Results(results))
     }

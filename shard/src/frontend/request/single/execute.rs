@@ -1,12 +1,13 @@
 //! Executes a raw call in one region of this core.
 
 use super::{Moved, batch};
-use crate::core::disk_reads::{Execution, GET_BYTES};
+use crate::core::checks;
 use crate::core::quotas::QuotaCheck;
 use crate::core::waits::Stage;
-use crate::core::{Shard, checks};
+use crate::frontend::Frontend;
 use crate::frontend::request::local::{command_for, envelope};
 use crate::frontend::request::route::{has_met_change, is_unsettled};
+use crate::reads::disk_reads::{Execution, GET_BYTES};
 use crate::records::command;
 use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use pinion_types::{ColumnFamily, Refusal, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
-impl Shard {
+impl Frontend {
     /// Executes a call for a region, if this core still has it and can serve it soon.
     pub(super) async fn execute_for(
         &self,
@@ -28,8 +29,8 @@ impl Shard {
         request: &RawRequest,
         execution: &Execution,
     ) -> Result<RawAnswer, Moved> {
-        self.0.metrics.is_for(region);
-        let peer = self.peer(region).filter(|peer| !is_unsettled(peer)).ok_or(Moved)?;
+        self.core.metrics().is_for(region);
+        let peer = self.core.peer(region).filter(|peer| !is_unsettled(peer)).ok_or(Moved)?;
         let answer = match replica_read(request) {
             Some(age_max) => {
                 Box::pin(self.execute_on_replica(&peer, request, age_max, execution)).await
@@ -39,7 +40,7 @@ impl Shard {
             None => Err(peer.refusal_if_stopped().ok_or(Moved)?),
         };
         match answer {
-            Err(refusal) if has_met_change(self, region, &refusal) => Err(Moved),
+            Err(refusal) if has_met_change(&self.core, region, &refusal) => Err(Moved),
             answer => Ok(answer),
         }
     }
@@ -52,15 +53,15 @@ impl Shard {
         age_max: Duration,
         execution: &Execution,
     ) -> RawAnswer {
-        self.check_failure()?;
+        self.core.check_failure()?;
         if peer.is_uninitialized() || peer.is_gone() || peer.is_merging() {
             return Err(peer.not_leader());
         }
         // A clock that has stopped understates the age.
         if peer.needs_quorum() || !peer.is_fresh(age_max) {
-            self.wait_until_readable(peer).await?;
+            self.reads.wait_until_readable(peer).await?;
         }
-        checks::replica_context(peer, self.0.store, request.context.as_deref())?;
+        checks::replica_context(peer, self.core.store(), request.context.as_deref())?;
         self.read(peer, request, true, execution).await
     }
 
@@ -72,13 +73,13 @@ impl Shard {
         execution: &Execution,
     ) -> RawAnswer {
         // A read is confirmed in a turn, and a core that has failed has no more turns.
-        self.check_failure()?;
+        self.core.check_failure()?;
         if reads(&request.call) {
-            self.wait_until_readable(peer).await?;
+            self.reads.wait_until_readable(peer).await?;
         }
-        checks::context(peer, self.0.store, request.context.as_deref())?;
-        self.check_failure()?;
-        QuotaCheck::of(self).map_or(Ok(()), |quotas| quotas.call(&request.call))?;
+        checks::context(peer, self.core.store(), request.context.as_deref())?;
+        self.core.check_failure()?;
+        QuotaCheck::of(&self.core).map_or(Ok(()), |quotas| quotas.call(&request.call))?;
         // The keys are checked against the region as it is now.
         let basis = peer.basis();
         let has_context = request.context.is_some();
@@ -96,14 +97,14 @@ impl Shard {
             RawCall::Delete { family, key } => {
                 let mut batch = WriteBatch::default();
                 batch.delete(*family, &written_key(peer, key)?);
-                self.propose_deletion(peer, basis, batch).await
+                self.proposer.propose_deletion(peer, basis, batch).await
             }
             RawCall::DeleteRange { family, start, end } => {
                 let (start, end) = whole_range_of(peer, start, end)?;
                 let mut batch = WriteBatch::default();
                 batch.delete_range(*family, &start, &end);
                 peer.count_write(&start);
-                self.propose_deletion(peer, basis, batch).await
+                self.proposer.propose_deletion(peer, basis, batch).await
             }
             RawCall::Batch { operations, atomicity } => {
                 batch::note_if_atomic(peer, operations, *atomicity);
@@ -179,7 +180,8 @@ impl Shard {
             Probe::Small(mut read) if execution.is_in_connection() => {
                 read.is_single = is_single;
                 let stamp_ms = peer.stamp_ms();
-                let read = self.0.metrics.wait(Stage::Read, self.0.budgets.small.get(&read));
+                let read =
+                    self.core.metrics().wait(Stage::Read, self.reads.small_reads().get(&read));
                 Box::pin(read).await.map(|stored| ReadValue::live_at(stored, stamp_ms))
             }
             _ => None,
@@ -187,12 +189,12 @@ impl Shard {
         let value = match found {
             Some(value) => value,
             None => {
-                let _turn = self.0.budgets.turn_to_read(execution, GET_BYTES).await?;
+                let _turn = self.reads.budgets().turn_to_read(execution, GET_BYTES).await?;
                 // A split may have taken the key while the get waited.
                 if !peer.region().contains(key) {
                     return Err(peer.epoch_not_match());
                 }
-                self.0.metrics.wait(Stage::Read, peer.get(family, key)).await
+                self.core.metrics().wait(Stage::Read, peer.get(family, key)).await
             }
         };
         value.map_err(|error| error.refusal())
@@ -204,7 +206,7 @@ impl Shard {
         basis: Basis,
         batch: WriteBatch,
     ) -> RawAnswer {
-        self.propose(peer, basis, Proposal::Write(batch.into_bytes())).await
+        self.proposer.propose(peer, basis, Proposal::Write(batch.into_bytes())).await
     }
 
     async fn scan_region(
@@ -216,15 +218,15 @@ impl Shard {
         execution: &Execution,
     ) -> RawAnswer {
         let epoch = peer.region().epoch;
-        let _turn = self.0.budgets.turn_to_scan(execution).await?;
+        let _turn = self.reads.budgets().turn_to_scan(execution).await?;
         // The region may have been split, removed or moved while the scan waited.
         if peer.region().epoch.version != epoch.version || peer.is_gone() || peer.is_leaving() {
             return Err(peer.epoch_not_match());
         }
         let limits = ScanLimits {
             pairs: scan.limit,
-            bytes: scan.bytes_max.min(self.0.live.scan_bytes_max()),
-            entries: Some(self.0.limits.scan_entries_max),
+            bytes: scan.bytes_max.min(self.core.live().scan_bytes_max()),
+            entries: Some(self.core.limits().scan_entries_max),
             keys_only: scan.keys_only,
             with_ttls,
             reverse: scan.reverse,
@@ -243,7 +245,7 @@ impl Shard {
             return Ok(RawReply::Page(Page::default()));
         }
         let scanning = peer.scan(scan.family, &start, &end, limits);
-        let scanned = self.0.metrics.wait(Stage::Read, scanning).await;
+        let scanned = self.core.metrics().wait(Stage::Read, scanning).await;
         let mut page = scanned.map_err(|error| error.refusal())?;
         peer.count_scan(&start, &page.pairs, |key| Zone::Raw.stored(key));
         page.resume = match page.resume {

@@ -3,9 +3,10 @@
 
 use super::execute::stored_end;
 use super::in_region;
-use crate::core::Shard;
-use crate::core::disk_reads::Answer;
+use crate::core::Core;
+use crate::frontend::Frontend;
 use crate::frontend::request::route::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
+use crate::reads::disk_reads::Answer;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{Page, RawAnswer, RawCall, RawReply, RawRequest, Scan};
 use pinion_runtime::{now, sleep};
@@ -19,7 +20,7 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 /// Scans one region, and reads no further than the limit on the answer. If the page would go on,
 /// the refusal names the page's bound.
 pub(super) async fn scan_within_limit(
-    shard: &Shard,
+    frontend: &Frontend,
     mut request: RawRequest,
     room: &AnswerRoom,
 ) -> RawAnswer {
@@ -28,7 +29,7 @@ pub(super) async fn scan_within_limit(
     };
     let Scan { limit: pairs_max, bytes_max, .. } = *scan;
     scan.bytes_max = bytes_max.min(room.answer_limit().unwrap_or(usize::MAX));
-    let reply = in_region(shard, &request, room, Answer::Sent).await?;
+    let reply = in_region(frontend, &request, room, Answer::Sent).await?;
     if matches!(&reply, RawReply::Page(it) if it.resume.is_some() && it.pairs.len() < pairs_max) {
         room.check_answer(bytes_max)?;
     }
@@ -36,7 +37,7 @@ pub(super) async fn scan_within_limit(
 }
 
 /// Scans one region after the other until a limit or the end of the range is reached.
-pub(super) async fn scan(shard: &Shard, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
+pub(super) async fn scan(frontend: &Frontend, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
     let RawRequest { call, deadline, .. } = request;
     let with_ttls = call.wants_ttls();
     let (RawCall::Scan(mut scan) | RawCall::ScanWithTtls(mut scan)) = call else {
@@ -45,12 +46,12 @@ pub(super) async fn scan(shard: &Shard, request: RawRequest, room: &AnswerRoom) 
     let mut page = Page::default();
     let mut attempts = 0;
     let begun = now();
-    scan.bytes_max = scan.bytes_max.min(shard.0.live.scan_bytes_max());
+    scan.bytes_max = scan.bytes_max.min(frontend.core.live().scan_bytes_max());
     while scan.limit > 0 {
         if deadline.is_some_and(|deadline| now() >= deadline) {
             return Err(Refusal::TimedOut);
         }
-        let border = region_border(shard, &scan)?;
+        let border = region_border(&frontend.core, &scan)?;
         let mut part = scan.clone();
         if scan.reverse {
             part.start = part.start.max(border.clone());
@@ -59,7 +60,7 @@ pub(super) async fn scan(shard: &Shard, request: RawRequest, room: &AnswerRoom) 
         }
         let request =
             RawRequest { context: None, deadline, call: RawCall::of_scan(part, with_ttls) };
-        let got = match in_region(shard, &request, room, Answer::Sent).await {
+        let got = match in_region(frontend, &request, room, Answer::Sent).await {
             Ok(RawReply::Page(got)) => got,
             Ok(_) => {
                 return Err(Refusal::Internal("a scan was answered with something else".into()));
@@ -89,7 +90,7 @@ pub(super) async fn scan(shard: &Shard, request: RawRequest, room: &AnswerRoom) 
 
 /// Deletes a range in one region after the other.
 pub(super) async fn delete(
-    shard: &Shard,
+    frontend: &Frontend,
     family: ColumnFamily,
     start: Vec<u8>,
     end: Vec<u8>,
@@ -98,11 +99,11 @@ pub(super) async fn delete(
     let mut rest = Scan { family, start, end, ..Scan::default() };
     let mut attempts = 0;
     loop {
-        let border = region_border(shard, &rest)?;
+        let border = region_border(&frontend.core, &rest)?;
         let is_last = ends_at(&rest, &border);
         let end = if is_last { rest.end.clone() } else { border.clone() };
         let call = RawCall::DeleteRange { family, start: rest.start.clone(), end };
-        match in_region(shard, &RawRequest::new(call), room, Answer::Sent).await {
+        match in_region(frontend, &RawRequest::new(call), room, Answer::Sent).await {
             Ok(_) if is_last => return Ok(RawReply::Done),
             Ok(_) => rest.start = border,
             Err(refusal) => wait_after_split(refusal, &mut attempts).await?,
@@ -122,8 +123,8 @@ async fn wait_after_split(refusal: Refusal, attempts: &mut usize) -> Result<(), 
 
 /// The caller's key at the border of the region that contains the scan's next key: the end of the
 /// region, or its start in a reverse scan. It is empty at the border of the zone.
-fn region_border(shard: &Shard, scan: &Scan) -> Result<Vec<u8>, Refusal> {
-    let router = shard.router();
+fn region_border(core: &Core, scan: &Scan) -> Result<Vec<u8>, Refusal> {
+    let router = core.router();
     let border = if scan.reverse {
         router.find_before(&stored_end(&scan.end)).map(|route| &route.region.start)
     } else {

@@ -5,8 +5,8 @@
 //! is answered as a read, which waits for room in its connection. No entry's outcome carries such
 //! a value.
 
-use crate::core::Shard;
-use crate::core::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
+use crate::frontend::Frontend;
+use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use crate::records::command::CompareAndSwap;
 use crate::replica::{Basis, LARGE_MISMATCH, Peer, Proposal, ReadValue};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use std::rc::Rc;
 /// caller is told that the store is busy.
 const ATTEMPTS_MAX: usize = 3;
 
-impl Shard {
+impl Frontend {
     /// Executes a compare-and-swap whose key was checked against `basis`.
     pub(super) async fn compare_and_swap(
         &self,
@@ -31,7 +31,7 @@ impl Shard {
             // When the entry is applied, its key is in memory. If it can't be read, no entry may
             // depend on it.
             if self.large_mismatch(peer, &command, execution).await?.is_some() {
-                self.wait_until_readable(peer).await?;
+                self.reads.wait_until_readable(peer).await?;
                 let present = self.large_mismatch(peer, &command, execution).await?;
                 if peer.region().epoch.version != basis.epoch.version {
                     return Err(peer.epoch_not_match());
@@ -42,7 +42,11 @@ impl Shard {
                     return Ok(RawReply::Swap { swapped: false, previous });
                 }
             }
-            match self.propose(peer, basis, Proposal::CompareAndSwap(command.clone())).await {
+            match self
+                .proposer
+                .propose(peer, basis, Proposal::CompareAndSwap(command.clone()))
+                .await
+            {
                 Err(refusal) if refusal == LARGE_MISMATCH => {}
                 answer => return answer,
             }

@@ -2,10 +2,10 @@
 //! Their answers need room in the connection.
 
 use super::{Moved, answer_bytes, request_bytes};
-use crate::core::Shard;
-use crate::core::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use crate::core::mailbox::NoAnswer;
+use crate::frontend::Frontend;
 use crate::frontend::request::route::RETRY_AFTER;
+use crate::reads::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{RawAnswer, RawCall, RawRequest};
 use pinion_types::{CoreId, Refusal, RegionId};
@@ -23,7 +23,7 @@ enum Sent {
 /// Lets a core execute a call in a task. Only that core learns the size of the answer. A large
 /// answer is read again when the connection has room for it.
 pub(super) async fn execute(
-    shard: &Shard,
+    frontend: &Frontend,
     core: CoreId,
     region: RegionId,
     request: &RawRequest,
@@ -40,13 +40,13 @@ pub(super) async fn execute(
     let mut bytes_max = room_bytes.min(room.answer_limit().unwrap_or(usize::MAX));
     // The other core admits a write too. Otherwise only the number of cores would bound the writes
     // that wait there.
-    let needs_admission = is_write && core != shard.core();
+    let needs_admission = is_write && core != frontend.core.id();
     loop {
         let request = request.clone();
-        let sent = shard.call(core, async move |shard| {
-            let _under_way = shard.0.calls_of_others.enter();
-            let admitted =
-                needs_admission.then(|| shard.0.admission.admit(request_bytes(&request.call)));
+        let sent = frontend.core.call(core, async move |frontend: Frontend| {
+            let _under_way = frontend.calls_of_others.enter();
+            let admitted = needs_admission
+                .then(|| frontend.core.admission().admit(request_bytes(&request.call)));
             if matches!(admitted, Some(None)) {
                 return Sent::Answer(Ok(Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })));
             }
@@ -54,10 +54,10 @@ pub(super) async fn execute(
             // until the write is done. So the core bounds such answers too.
             let mut _held = None;
             if is_write && bytes_max > ROOM_AT_FIRST {
-                _held = Some(shard.0.budgets.hold_answer(bytes_max).await);
+                _held = Some(frontend.reads.budgets().hold_answer(bytes_max).await);
             }
             let execution = Execution::in_task(request.deadline, bytes_max);
-            let answer = shard.execute_for(region, &request, &execution).await;
+            let answer = frontend.execute_for(region, &request, &execution).await;
             match execution.given_up().unwrap_or_else(|| answer.as_ref().map_or(0, answer_bytes)) {
                 bytes if bytes > bytes_max => Sent::TooLarge(bytes),
                 _ => Sent::Answer(answer),

@@ -3,8 +3,8 @@
 //! The rules of transactions ask for one key after the other. When a key needs the disk, the blocks
 //! of the next keys are read with it. A call whose keys are in memory does nothing here.
 
-use crate::core::Shard;
-use crate::core::small_reads::{Held, KEYS_TOGETHER, SmallReads};
+use crate::frontend::Frontend;
+use crate::reads::small_reads::{Held, KEYS_TOGETHER, SmallReads};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{SmallRead, Tree};
 use pinion_txn::Key;
@@ -31,8 +31,8 @@ struct Window {
 }
 
 impl<'a> Ahead<'a> {
-    pub(super) fn new(shard: &'a Shard, list: &'a dyn Fn() -> Vec<Key>) -> Self {
-        let reads = &shard.0.budgets.small;
+    pub(super) fn new(frontend: &'a Frontend, list: &'a dyn Fn() -> Vec<Key>) -> Self {
+        let reads = frontend.reads.small_reads();
         Self {
             reads,
             list,

@@ -6,13 +6,13 @@
 
 use super::cleanup::add_locked_keys;
 use super::facts::FREE_BYTES;
-use super::proposal::{Attempt, Decision, Proposer, Reason};
+use super::proposal::{Attempt, Decision, Reason, Submitter};
 use super::reader::{Batch, MemoryReader};
 use super::run::{KEY_BYTES_EXPECTED, TIME_AGE_MAX};
 use super::{CALL_BYTES, RETRY_AFTER, latest_named, prewrite_bytes};
-use crate::core::Shard;
 use crate::core::admission::Admitted;
-use crate::core::writers::SlowedWrite;
+use crate::frontend::Frontend;
+use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Endings, Peer};
 use futures_util::FutureExt as _;
 use pinion_capnp::server::Detour;
@@ -29,7 +29,7 @@ const KEYS_MAX: usize = 32;
 
 /// Starts the commands of one call.
 pub(super) struct Starter<'a> {
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     endings: &'a Endings,
     begun: Instant,
     proposed: usize,
@@ -58,9 +58,9 @@ impl Proposed {
 }
 
 impl<'a> Starter<'a> {
-    pub(super) fn new(shard: &'a Shard, endings: &'a Endings, begun: Instant) -> Self {
-        let batch = Batch::new(shard, 2 * KEY_BYTES_EXPECTED);
-        Self { shard, endings, begun, proposed: 0, batch, keys: Vec::new() }
+    pub(super) fn new(frontend: &'a Frontend, endings: &'a Endings, begun: Instant) -> Self {
+        let batch = Batch::new(&frontend.core, 2 * KEY_BYTES_EXPECTED);
+        Self { frontend, endings, begun, proposed: 0, batch, keys: Vec::new() }
     }
 
     /// Proposes a command's writes, if that needs no waiting.
@@ -78,7 +78,7 @@ impl<'a> Starter<'a> {
         if bytes > FREE_BYTES {
             return Err(Detour::Large);
         }
-        let peer = self.shard.txn_peer(header).or(Err(Detour::Leader))?;
+        let peer = self.frontend.txn_peer(header).or(Err(Detour::Leader))?;
         let (result, admitted) = match command {
             SharedCommand::Prewrite(call) => {
                 let (answer, admitted) = self.propose(&peer, header, &call.command, bytes)?;
@@ -110,14 +110,16 @@ impl<'a> Starter<'a> {
         command: &C,
         bytes: usize,
     ) -> Result<(C::Answer, Admitted), Detour> {
-        let (shard, batch, leadership) = (self.shard, &mut self.batch, peer.leadership());
-        let (latest_ts, heard) = shard.0.timestamps.latest.get().ok_or(Detour::Leader)?;
+        let (frontend, batch, leadership) = (self.frontend, &mut self.batch, peer.leadership());
+        let (latest_ts, heard) = frontend.cluster.latest_timestamp().ok_or(Detour::Leader)?;
         if command.keys().count() > KEYS_MAX {
             return Err(Detour::Large);
         }
         let may_start = self.begun < heard + TIME_AGE_MAX
             && leadership.clock.borrow().is_started()
-            && shard.is_expected(latest_named(header, command.latest_ts()), self.begun.max(heard))
+            && frontend
+                .cluster
+                .is_expected(latest_named(header, command.latest_ts()), self.begun.max(heard))
             && command.keys().all(|key| peer.region().contains(key.stored()));
         if !may_start {
             return Err(Detour::Leader);
@@ -126,15 +128,15 @@ impl<'a> Starter<'a> {
         let latches = leadership.latches.acquire(command).now_or_never().ok_or(Detour::Conflict)?;
         let facts = command.read(&MemoryReader::new(peer)).now_or_never();
         let mut facts = facts.and_then(Result::ok).ok_or(Detour::Disk)?;
-        if let Some(write) = SlowedWrite::of(shard) {
+        if let Some(write) = SlowedWrite::of(&frontend.core) {
             let written = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
             write.try_pass(&[(peer.id(), written)]).then_some(()).ok_or(Detour::Slowed)?;
         }
         latches.add_versions_in_flight(&mut facts);
         batch.0.clear();
-        let attempt = Attempt { shard, peer, leadership: &leadership, command, facts: &facts };
-        let proposer = SharedProposer { shard, batch, endings: self.endings, bytes };
-        let (answer, admitted) = match attempt.propose(latches, None, proposer) {
+        let attempt = Attempt { frontend, peer, leadership: &leadership, command, facts: &facts };
+        let submitter = SharedSubmitter { frontend, batch, endings: self.endings, bytes };
+        let (answer, admitted) = match attempt.propose(latches, None, submitter) {
             Decision::Proposed(answer, admitted) => (answer, admitted),
             Decision::NotProposed(Reason::CoreRefuses(_), _) => return Err(Detour::Busy),
             Decision::NotProposed(..) => return Err(Detour::Conflict),
@@ -145,15 +147,15 @@ impl<'a> Starter<'a> {
 }
 
 /// Proposes a small command of a shared call. It uses the call's batch and its list of outcomes.
-struct SharedProposer<'a, 'b> {
-    shard: &'a Shard,
+struct SharedSubmitter<'a, 'b> {
+    frontend: &'a Frontend,
     batch: &'b mut Batch<'a>,
     endings: &'a Endings,
     /// The size of the command's keys and values.
     bytes: usize,
 }
 
-impl<'a> Proposer<'a> for SharedProposer<'a, '_> {
+impl<'a> Submitter<'a> for SharedSubmitter<'a, '_> {
     type Permit = Admitted;
     type Receipt = Admitted;
 
@@ -166,7 +168,7 @@ impl<'a> Proposer<'a> for SharedProposer<'a, '_> {
             // No client sees this refusal: the command runs again as an ordinary one.
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
         }
-        self.shard.admit(CALL_BYTES + self.bytes)
+        self.frontend.admit(CALL_BYTES + self.bytes)
     }
 
     fn submit(self, peer: &Peer, latches: LatchGuard, admitted: Admitted) -> Admitted {

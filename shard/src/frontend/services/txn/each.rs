@@ -5,9 +5,10 @@
 //! together. The others get a future each, as do those whose entries take long.
 
 use super::at_once::{Proposed, Starter};
-use crate::core::Shard;
+use crate::core::Core;
 use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
+use crate::frontend::Frontend;
 use crate::frontend::request::pending::{SlowWrite, wait_with_patience};
 use crate::replica::{Ending, Endings};
 use futures_util::future::LocalBoxFuture;
@@ -29,29 +30,34 @@ enum Part {
 }
 
 struct SharedCall<'a> {
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     begun: Instant,
     parts: Vec<Part>,
     endings: Endings,
 }
 
 /// Runs the commands. Those that are much slower than the first get tickets.
-pub(super) async fn run(shard: &Shard, call: Commands, room: &AnswerRoom) -> Vec<CommandResult> {
-    let (metrics, count) = (&shard.0.metrics, call.commands.len());
+pub(super) async fn run(
+    frontend: &Frontend,
+    call: Commands,
+    room: &AnswerRoom,
+) -> Vec<CommandResult> {
+    let (metrics, count) = (frontend.core.metrics(), call.commands.len());
     let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
-    let mut running = SharedCall { shard, begun, parts, endings: Endings::default() };
+    let mut running = SharedCall { frontend, begun, parts, endings: Endings::default() };
     let waiting = async {
         running.start_all(call.commands).await;
         let deadline = running.parts.iter().filter_map(Part::deadline).min();
         let wait = async |open_max| running.wait(open_max).await;
-        let has_ended = wait_with_patience(shard, count, call.patience, deadline, wait).await;
+        let has_ended =
+            wait_with_patience(&frontend.core, count, call.patience, deadline, wait).await;
         metrics.proposed(Ending { outcome: Outcome::Done, times: running.endings.times() });
         has_ended
     };
     let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
     running.take_outcomes(waits, room.presence().caller().id());
     // A store that stops may be gone before the caller uses its tickets.
-    if !has_ended && (shard.0.shutdown.is_draining() || !room.tickets().make_room(count)) {
+    if !has_ended && (frontend.core.shutdown().is_draining() || !room.tickets().make_room(count)) {
         running.wait(0).await;
     }
     let result = |part| match part {
@@ -80,11 +86,11 @@ impl SharedCall<'_> {
     async fn start_all(&mut self, commands: Vec<SharedCommand>) {
         for command in &commands {
             if let SharedCommand::Prewrite(call) = command {
-                call.command.keys().for_each(|key| self.shard.expect_read(&call.header, key));
+                call.command.keys().for_each(|key| self.frontend.expect_read(&call.header, key));
             }
         }
-        self.shard.prefetch_expected();
-        let mut starter = Starter::new(self.shard, &self.endings, self.begun);
+        self.frontend.prefetch_expected();
+        let mut starter = Starter::new(self.frontend, &self.endings, self.begun);
         let mut slice = TimeSlice::begin(now());
         for command in commands {
             if slice.is_over() {
@@ -98,8 +104,8 @@ impl SharedCall<'_> {
                 }
                 Err(why) => why,
             };
-            self.shard.0.metrics.detours.count(why, 1);
-            let mut part = Part::Running(start(self.shard.clone(), command));
+            self.frontend.core.metrics().count_detours(why, 1);
+            let mut part = Part::Running(start(self.frontend.clone(), command));
             let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
             self.parts.push(part);
         }
@@ -120,7 +126,7 @@ impl SharedCall<'_> {
     /// Counts the proposed commands that have ended, and gives each of the others a future.
     fn take_outcomes(&mut self, waits: Waits, caller: CallerId) {
         let waits = waits.by(caller);
-        let (metrics, mut done) = (&self.shard.0.metrics, 0);
+        let (metrics, mut done) = (self.frontend.core.metrics(), 0);
         for part in &mut self.parts {
             *part = match std::mem::replace(part, Part::Done(CommandResult::Skipped)) {
                 Part::Proposed(proposed) => match proposed.outcome(&self.endings) {
@@ -133,7 +139,7 @@ impl SharedCall<'_> {
                         Part::Done(CommandResult::Refused(refusal))
                     }
                     None => Part::Running(finish(
-                        self.shard.clone(),
+                        self.frontend.core.clone(),
                         (self.begun, caller),
                         proposed,
                         &self.endings,
@@ -151,12 +157,12 @@ impl SharedCall<'_> {
 }
 
 /// Runs a command like a call of its own.
-fn start(shard: Shard, command: SharedCommand) -> LocalBoxFuture<'static, CommandResult> {
+fn start(frontend: Frontend, command: SharedCommand) -> LocalBoxFuture<'static, CommandResult> {
     match command {
         SharedCommand::Prewrite(mut call) => boxed(|| async move {
             let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
             let waits_in_line = call.command.writer().is_some_and(|writer| writer.may_wait);
-            match shard.prewrite(call).await {
+            match frontend.prewrite(call).await {
                 Ok(Err(TxnRefusal::Locked(lock)))
                     if would_wait && (waits_in_line || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
                 {
@@ -166,7 +172,7 @@ fn start(shard: Shard, command: SharedCommand) -> LocalBoxFuture<'static, Comman
             }
         }),
         SharedCommand::ResolveLock(call) => boxed(|| async move {
-            let answer = shard.resolve_lock(call).await;
+            let answer = frontend.resolve_lock(call).await;
             answer.map_or_else(CommandResult::Refused, CommandResult::ResolveLock)
         }),
         _ => Box::pin(std::future::ready(CommandResult::Skipped)),
@@ -175,7 +181,7 @@ fn start(shard: Shard, command: SharedCommand) -> LocalBoxFuture<'static, Comman
 
 /// Lets a command whose entry takes long go on like a call of its own.
 fn finish(
-    shard: Shard,
+    core: Core,
     (begun, caller): (Instant, CallerId),
     proposed: Proposed,
     endings: &Endings,
@@ -184,7 +190,7 @@ fn finish(
     let counted_as = Some((CallKind::TxnWrite, region));
     let write = SlowWrite { ending: endings.forward(number), begun, caller, deadline, counted_as };
     Box::pin(async move {
-        let outcome = write.finish(&shard).await;
+        let outcome = write.finish(&core).await;
         drop(admitted);
         outcome.map_or_else(CommandResult::Refused, |()| result)
     })

@@ -10,9 +10,9 @@
 
 use super::ahead::Ahead;
 use super::reader::{PeerReader, TreeCursor};
-use crate::core::Shard;
-use crate::core::disk_reads::FACTS_BYTES_MAX;
 use crate::error::ShardError;
+use crate::frontend::Frontend;
+use crate::reads::disk_reads::FACTS_BYTES_MAX;
 use crate::replica::Peer;
 use pinion_capnp::server::TakenRoom;
 use pinion_engine::table::Value;
@@ -31,7 +31,7 @@ const FREE_KEY_BYTES: usize = 256;
 /// Room that is taken for each key until its size is known. Larger values are read several times.
 const KEY_BYTES: usize = 65 << 10;
 
-impl Shard {
+impl Frontend {
     /// Reads the facts of a command that has its latches, and returns the room that they take.
     pub(super) async fn read_facts(
         &self,
@@ -63,7 +63,7 @@ impl Shard {
             check_read_bytes(got, limit).map_err(|error| error.refusal())?;
             bytes_max = (2 * got + keys * KEY_BYTES).min(limit);
             let room = bytes_max.min(FACTS_BYTES_MAX / 2).max(bytes_max / 2);
-            taken = Some(self.0.budgets.facts().take(room).await);
+            taken = Some(self.reads.budgets().facts().take(room).await);
         }
     }
 }
@@ -96,7 +96,7 @@ pub(super) struct BoundedReader<'a> {
     region: PeerReader<'a>,
     ahead: &'a Ahead<'a>,
     /// The core whose turns it takes to read from disk. `None` if the caller has a turn.
-    turns: Option<&'a Shard>,
+    turns: Option<&'a Frontend>,
     bytes: Cell<usize>,
     bytes_max: usize,
 }
@@ -105,7 +105,7 @@ impl<'a> BoundedReader<'a> {
     pub(super) fn new(
         peer: &'a Peer,
         ahead: &'a Ahead<'a>,
-        turns: Option<&'a Shard>,
+        turns: Option<&'a Frontend>,
         bytes_max: usize,
     ) -> Self {
         Self { region: PeerReader(peer), ahead, turns, bytes: Cell::new(0), bytes_max }
@@ -125,7 +125,7 @@ impl<'a> BoundedReader<'a> {
         }
         match self.turns {
             None => self.region.get(family, key).await.map(with_length),
-            Some(shard) => self.get_in_turn(shard, family, key).await,
+            Some(frontend) => self.get_in_turn(frontend, family, key).await,
         }
     }
 
@@ -133,14 +133,14 @@ impl<'a> BoundedReader<'a> {
     /// turn back. The task drops a value that is too large.
     async fn get_in_turn(
         &self,
-        shard: &Shard,
+        frontend: &Frontend,
         family: ColumnFamily,
         key: &[u8],
     ) -> Result<(Option<Value>, usize), ShardError> {
-        let (shard, tree, key) = (shard.clone(), self.region.0.tree(), key.to_vec());
+        let (frontend, tree, key) = (frontend.clone(), self.region.0.tree(), key.to_vec());
         let left = self.bytes_max.saturating_sub(self.bytes.get());
         let read = pinion_runtime::spawn(async move {
-            let _turn = shard.0.budgets.turn_to_read_record().await;
+            let _turn = frontend.reads.budgets().turn_to_read_record().await;
             let (value, bytes) = with_length(tree.get(family, &key).await?);
             Ok((value.filter(|_| bytes <= left), bytes))
         });

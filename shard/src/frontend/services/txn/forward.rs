@@ -5,7 +5,8 @@
 
 use super::LOCK_WAIT_MAX;
 use super::room::Read;
-use crate::core::Shard;
+use crate::core::Core;
+use crate::frontend::Frontend;
 use crate::frontend::gateway::Command;
 use crate::frontend::request::route::{has_moved, serving_peer_of};
 use crate::frontend::request::single::room_without_context;
@@ -25,7 +26,7 @@ const OWN_LOCK_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Does a call wherever its region is led. `here` does it on this store. A call whose answer may
 /// be large needs `room`.
 pub(super) fn anywhere<'a, C, F>(
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     call: InRegion<C>,
     room: Option<&'a AnswerRoom>,
     here: impl FnOnce(InRegion<C>) -> F + 'a,
@@ -36,14 +37,14 @@ where
     Result<C::Answer, TxnRefusal>: Answer,
     F: Future<Output = TxnAnswer<C::Answer>> + 'a,
 {
-    let gateway = shard.0.forwarding.gateway().filter(|_| call.header.context.is_none());
+    let gateway = frontend.forwarding.gateway().filter(|_| call.header.context.is_none());
     let Some((gateway, place)) = gateway.and_then(|it| Some((it, call.command.place()?))) else {
         return Either::Left(here(call));
     };
     Either::Right(boxed(|| async move {
         let (mut call, begun) = (call, now());
         let lock_wait = call.header.lock_wait.min(LOCK_WAIT_MAX);
-        if may_be_led_here(shard, &place) {
+        if may_be_led_here(&frontend.core, &place) {
             call.header.lock_wait = lock_wait.min(OWN_LOCK_WAIT_MAX);
             match here(call.clone()).await {
                 Ok(Err(TxnRefusal::Locked(_))) => {}
@@ -56,13 +57,13 @@ where
         let taken = room.map(|room| room.charge(0));
         call.header.lock_wait = lock_wait.saturating_sub(begun.elapsed());
         call.header.timeout = call.header.timeout.map(|it| it.saturating_sub(begun.elapsed()));
-        gateway.forward(shard.clone(), call, taken).await
+        gateway.forward(frontend.clone(), call, taken).await
     }))
 }
 
 /// The same for a read whose answer may be large.
 pub(super) async fn read_anywhere<C: Read + Command>(
-    shard: &Shard,
+    frontend: &Frontend,
     call: InRegion<C>,
     room: &AnswerRoom,
 ) -> TxnAnswer<C::Answer>
@@ -70,12 +71,12 @@ where
     InRegion<C>: Method<TxnKv> + Call<Answer = Result<C::Answer, TxnRefusal>>,
     Result<C::Answer, TxnRefusal>: Answer,
 {
-    let own = call.header.context.is_none().then(|| room_without_context(shard, room));
+    let own = call.header.context.is_none().then(|| room_without_context(frontend, room));
     let room = own.as_ref().unwrap_or(room);
-    anywhere(shard, call, Some(room), |call| shard.read_with_room(call, room)).await
+    anywhere(frontend, call, Some(room), |call| frontend.read_with_room(call, room)).await
 }
 
-fn may_be_led_here(shard: &Shard, place: &Place) -> bool {
-    shard.0.transport.stores().is_alone()
-        || matches!(place, Place::Of(key) if serving_peer_of(shard, key).is_some())
+fn may_be_led_here(core: &Core, place: &Place) -> bool {
+    core.transport().stores().is_alone()
+        || matches!(place, Place::Of(key) if serving_peer_of(core, key).is_some())
 }

@@ -6,9 +6,11 @@
 use super::RETRY_AFTER;
 use super::reader::PeerReader;
 use super::run::{Started, patience_ends};
-use crate::core::Shard;
+use crate::cluster::ClusterState;
+use crate::core::Core;
+use crate::core::checks;
 use crate::core::waits::Stage;
-use crate::frontend::services::checks;
+use crate::frontend::Frontend;
 use crate::replica::{Leadership, Peer};
 use pinion_capnp::txn::{Claim, Cycle, Header, HeldLocks, LockOutcome};
 use pinion_runtime::time::timeout;
@@ -40,21 +42,21 @@ pub(super) fn too_many_locks(limit: usize, got: usize) -> TxnRefusal {
 
 /// Waits in line for keys, and reads their newest versions.
 pub(super) async fn lock_keys(
-    shard: &Shard,
+    frontend: &Frontend,
     header: &Header,
     lock: &LockKeys,
 ) -> Result<Started<LockOutcome>, TxnRefusal> {
-    shard.check_header(header, lock.latest_ts()).await?;
+    frontend.check_header(header, lock.latest_ts()).await?;
     let patience_ends = patience_ends(header);
     let mut wait_ends = patience_ends;
     let (leadership, acquired) = loop {
-        let peer = shard.txn_peer(header)?;
+        let peer = frontend.txn_peer(header)?;
         for key in &lock.keys {
             checks::key_in_region(&peer.region(), key.stored())?;
         }
         let leadership = peer.leadership();
-        check_room(shard, lock)?;
-        match acquire(shard, &leadership.lock_queues, lock, &mut wait_ends).await {
+        check_room(&frontend.core, lock)?;
+        match acquire(&frontend.core, &leadership.lock_queues, lock, &mut wait_ends).await {
             Some((key, Acquired::Queued(owner))) if now() >= wait_ends => {
                 return Ok(Started::Done(LockOutcome::Waiting(key.clone(), owner)));
             }
@@ -64,7 +66,7 @@ pub(super) async fn lock_keys(
     };
     let lock_wait = if acquired { patience_ends.since(now()) } else { Duration::ZERO };
     let header = Header { lock_wait, ..header.clone() };
-    match shard.finish(shard.start_command(&header, lock).await).await {
+    match frontend.finish(frontend.start_command(&header, lock).await).await {
         Err(end @ (TxnRefusal::Committed(_) | TxnRefusal::RolledBack | TxnRefusal::TooOld(_))) => {
             leadership.lock_queues.end(lock.start_ts);
             Err(end)
@@ -83,15 +85,15 @@ pub(super) async fn lock_keys(
 
 /// Takes the locks of the first keys that have a value and that nobody else has or changes.
 pub(super) async fn claim(
-    shard: &Shard,
+    frontend: &Frontend,
     header: &Header,
     claim: &Claim,
 ) -> Result<Started<Vec<Key>>, TxnRefusal> {
-    shard.check_header(header, claim.start_ts).await?;
-    let peer = shard.txn_peer(header)?;
+    frontend.check_header(header, claim.start_ts).await?;
+    let peer = frontend.txn_peer(header)?;
     let (leadership, start_ts, mut taken) = (peer.leadership(), claim.start_ts, Vec::new());
     let wanted = claim.keys.iter().take(claim.count).cloned().collect();
-    check_room(shard, &LockKeys::new(start_ts, start_ts, wanted))?;
+    check_room(&frontend.core, &LockKeys::new(start_ts, start_ts, wanted))?;
     let is_free = |key: &Key| {
         // Whoever takes a key resolves the prewritten lock of a client that is gone.
         let prewritten = peer.with_locks(|locks| locks.get(key).map(|lock| lock.info(key)));
@@ -121,7 +123,7 @@ pub(super) async fn claim(
 /// Takes keys in their order until it is time to look again. Returns the first that it has not got.
 /// A wait with locks brings `wait_ends` forward to when the caller wants to report it.
 async fn acquire<'a>(
-    shard: &Shard,
+    core: &Core,
     queues: &LockQueues,
     lock: &'a LockKeys,
     wait_ends: &mut Instant,
@@ -138,7 +140,7 @@ async fn acquire<'a>(
             });
             let waiting = async {
                 if !is_holder || lock.report_after_ms == 0 {
-                    return shard.0.watch.until(recheck.min(*wait_ends), turn).await;
+                    return core.watch().until(recheck.min(*wait_ends), turn).await;
                 }
                 let holders = u32::try_from(queues.holders_waiting(key)).unwrap_or(u32::MAX);
                 let wanted = Duration::from_millis(lock.report_after_ms.into());
@@ -146,7 +148,7 @@ async fn acquire<'a>(
                 // The ticks of the watch are too coarse for this wait.
                 timeout(recheck.min(*wait_ends).since(now()), turn).await
             };
-            shard.0.metrics.wait(Stage::Lock, waiting).await;
+            core.metrics().wait(Stage::Lock, waiting).await;
         }
         if acquired != Acquired::Yes {
             return Some((key, acquired));
@@ -156,13 +158,13 @@ async fn acquire<'a>(
 }
 
 /// Pessimistic locks get half as much memory as prewritten ones.
-fn check_room(shard: &Shard, lock: &LockKeys) -> Result<(), TxnRefusal> {
-    let (room, roster) = (shard.0.limits.locks_bytes_max / 2, shard.0.regions.roster());
+fn check_room(core: &Core, lock: &LockKeys) -> Result<(), TxnRefusal> {
+    let (room, roster) = (core.limits().locks_bytes_max / 2, core.regions().roster());
     let wanted: usize = lock.keys.iter().map(LockQueues::bytes_of_key).sum();
     if roster.lock_queues_bytes() + wanted <= share_of(room) {
         return Ok(());
     }
-    let peers = shard.peers();
+    let peers = core.peers();
     let leaders = peers.iter().filter(|peer| peer.serves());
     let held = leaders.map(|peer| peer.leadership().lock_queues.bytes_of(lock.start_ts));
     let own = held.sum::<usize>() + wanted;
@@ -189,11 +191,11 @@ fn check_room(shard: &Shard, lock: &LockKeys) -> Result<(), TxnRefusal> {
 
 /// Ends a transaction's locks in a region, or prolongs them.
 pub(super) fn change_held<const ENDS: bool>(
-    shard: &Shard,
+    frontend: &Frontend,
     header: &Header,
     held: &HeldLocks<ENDS>,
 ) -> Result<Started<()>, TxnRefusal> {
-    let leadership = shard.txn_peer(header)?.leadership();
+    let leadership = frontend.txn_peer(header)?.leadership();
     match ENDS {
         true => leadership.lock_queues.end(held.start_ts),
         false => leadership.lock_queues.renew(held.start_ts, now_ms()),
@@ -202,8 +204,8 @@ pub(super) fn change_held<const ENDS: bool>(
 }
 
 /// Notes who waits for whom, on the core that leads the system region.
-pub(super) async fn report_wait(shard: &Shard, wait: Wait) -> Result<Cycle, Refusal> {
-    shard.at_coordinator(async move |it| Ok(it.report_wait(wait, now_ms()))).await
+pub(super) async fn report_wait(cluster: &ClusterState, wait: Wait) -> Result<Cycle, Refusal> {
+    cluster.at_coordinator(async move |it| Ok(it.report_wait(wait, now_ms()))).await
 }
 
 /// The pessimistic lock that keeps a command from writing, if there is one.
@@ -226,7 +228,7 @@ pub(super) fn pass_on(leadership: &Leadership, command: &impl Command) {
 
 /// Waits until a writer may pass a pessimistic lock, or until the leadership has ended.
 pub(super) async fn wait_for_turn(
-    shard: &Shard,
+    core: &Core,
     (peer, leadership): (&Peer, &Leadership),
     writer: Option<Writer>,
     lock: LockInfo,
@@ -238,8 +240,8 @@ pub(super) async fn wait_for_turn(
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
-        let waiting = shard.0.watch.until(patience_ends.min(now() + LOOK_EVERY), come);
-        let has_come = shard.0.metrics.wait(Stage::Lock, waiting).await.is_some();
+        let waiting = core.watch().until(patience_ends.min(now() + LOOK_EVERY), come);
+        let has_come = core.metrics().wait(Stage::Lock, waiting).await.is_some();
         if has_come || !peer.is_led_by(leadership) {
             return Ok(turn);
         }

@@ -4,13 +4,13 @@
 //! [`at_once`](super::at_once). The function never waits, so the region's term and range cannot
 //! change between the checks and the proposal.
 //!
-//! Hot path. What must not happen here: an allocation beside those of the [`Proposer`].
+//! Hot path. What must not happen here: an allocation beside those of the [`Submitter`].
 
 use super::pessimistic;
 use super::reader::Batch;
-use crate::core::Shard;
 use crate::core::quotas::QuotaCheck;
 use crate::error::ShardError;
+use crate::frontend::Frontend;
 use crate::replica::{Leadership, Peer};
 use pinion_txn::LockTable;
 use pinion_txn::command::{Command, Facts, Undecided};
@@ -26,7 +26,7 @@ const DEFERRED_KEYS_MAX: usize = 32;
 
 /// A command whose keys are latched and read. `leadership` must be the peer's present one.
 pub(super) struct Attempt<'a, C, V> {
-    pub(super) shard: &'a Shard,
+    pub(super) frontend: &'a Frontend,
     pub(super) peer: &'a Rc<Peer>,
     pub(super) leadership: &'a Leadership,
     pub(super) command: &'a C,
@@ -34,7 +34,7 @@ pub(super) struct Attempt<'a, C, V> {
 }
 
 /// The steps in which an ordinary command differs from a command of a shared call.
-pub(super) trait Proposer<'a> {
+pub(super) trait Submitter<'a> {
     /// The proof that the command is admitted.
     type Permit;
     /// What the caller keeps while it waits for the entry.
@@ -74,14 +74,14 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     /// Decides the command, and proposes its writes if all checks pass. `turn` is the command's
     /// turn in the queue of a pessimistic lock, if it has waited for one.
     #[inline]
-    pub(super) fn propose<'b, P: Proposer<'b>>(
+    pub(super) fn propose<'b, P: Submitter<'b>>(
         self,
         latches: LatchGuard,
         turn: Option<&Turn>,
-        mut proposer: P,
+        mut submitter: P,
     ) -> Decision<C::Answer, P::Receipt> {
-        let Self { shard, peer, leadership, command, facts } = self;
-        let batch = proposer.batch();
+        let Self { frontend, peer, leadership, command, facts } = self;
+        let batch = submitter.batch();
         let decided = match command.decide(facts, &mut leadership.clock.borrow_mut(), batch) {
             Ok(decided) => decided,
             Err(undecided) => return Decision::NotProposed(Reason::Undecided(undecided), latches),
@@ -89,7 +89,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         if batch.0.is_empty() {
             return Decision::NotProposed(Reason::NoWrites(decided.answer), latches);
         }
-        if let Err(refusal) = shard.check_failure() {
+        if let Err(refusal) = frontend.core.check_failure() {
             return Decision::NotProposed(Reason::CoreRefuses(refusal.into()), latches);
         }
         if let Some(lock) = pessimistic::obstacle(leadership, command, turn) {
@@ -101,7 +101,7 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
             return Decision::NotProposed(Reason::CoreRefuses(refusal), latches);
         }
         let has_value_records = batch.has_value_records();
-        let permit = match proposer.admit(peer) {
+        let permit = match submitter.admit(peer) {
             Ok(permit) => permit,
             Err(refusal) => {
                 return Decision::NotProposed(Reason::CoreRefuses(refusal.into()), latches);
@@ -109,11 +109,11 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         };
         latches.set_value_records(has_value_records);
         let may_defer = self.set_in_flight(&latches, decided.visible_from);
-        let receipt = proposer.submit(peer, latches, permit);
+        let receipt = submitter.submit(peer, latches, permit);
         if may_defer {
-            shard.defer(peer);
+            frontend.proposer.defer(peer);
         } else {
-            shard.enqueue_proposal(peer);
+            frontend.proposer.enqueue_proposal(peer);
         }
         Decision::Proposed(decided.answer, receipt)
     }
@@ -122,26 +122,27 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
     /// the disk's reserve.
     fn check_disk(&self) -> Result<(), TxnRefusal> {
         if !self.command.only_deletes() {
-            QuotaCheck::of(self.shard).map_or(Ok(()), |it| it.changes(self.command.changes()))?;
-            return Ok(self.shard.check_writes()?);
+            QuotaCheck::of(&self.frontend.core)
+                .map_or(Ok(()), |it| it.changes(self.command.changes()))?;
+            return Ok(self.frontend.core.check_writes()?);
         }
         // The commit writes the deleted values again, unless they have records of their own.
         let bytes = self.facts.iter().map(Facts::value_bytes).sum();
-        let checked = self.shard.0.engine.check_writes_from_reserve(bytes);
+        let checked = self.frontend.core.engine().check_writes_from_reserve(bytes);
         Ok(checked.map_err(|error| ShardError::from(error).refusal())?)
     }
 
     /// Refuses new locks if the core's locks take too much memory. Every replica keeps them.
     fn check_lock_memory(&self, batch: &Batch<'_>) -> Result<(), TxnRefusal> {
-        let used_bytes = self.shard.0.regions.locks_bytes();
-        let bytes_max = self.shard.0.limits.locks_bytes_max;
+        let used_bytes = self.frontend.core.regions().locks_bytes();
+        let bytes_max = self.frontend.core.limits().locks_bytes_max;
         let share_bytes = pessimistic::share_of(bytes_max);
         if !batch.has_locks() || used_bytes <= share_bytes {
             return Ok(());
         }
         let start_ts = self.command.writer().map_or(Timestamp::ZERO, |writer| writer.start_ts);
         let own_in = |peer: Rc<Peer>| peer.with_locks(|locks| locks.byte_len_of(start_ts));
-        let own_bytes = self.shard.peers().into_iter().map(own_in).sum();
+        let own_bytes = self.frontend.core.peers().into_iter().map(own_in).sum();
         // A retry would not help a transaction that exceeds its share.
         if own_bytes > share_bytes {
             return Err(pessimistic::too_many_locks(share_bytes, own_bytes));
@@ -151,7 +152,8 @@ impl<C: Command, V: Deref<Target = [u8]>> Attempt<'_, C, V> {
         }
         // Return the oldest lock, so that the client resolves it if its owner has died.
         let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();
-        let oldest = self.shard.peers().into_iter().filter_map(|peer| peer.with_locks(oldest_of));
+        let oldest =
+            self.frontend.core.peers().into_iter().filter_map(|peer| peer.with_locks(oldest_of));
         let oldest = oldest.min_by_key(|lock| lock.start_ts);
         oldest.map_or(Ok(()), |lock| Err(TxnRefusal::Locked(lock)))
     }

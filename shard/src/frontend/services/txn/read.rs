@@ -21,12 +21,13 @@ use super::latest_named;
 use super::reader::{MemoryReader, PeerReader};
 use super::room::{lock_bytes, value_bytes};
 use super::run::{patience_ends, wait_for_lock};
-use crate::core::Shard;
-use crate::core::read_rounds::ReadCheck;
+use crate::core::Core;
+use crate::core::checks;
 use crate::core::waits::Stage;
 use crate::error::ShardError;
+use crate::frontend::Frontend;
 use crate::frontend::request::route::serving_peer_of;
-use crate::frontend::services::checks;
+use crate::reads::read_rounds::ReadCheck;
 use crate::replica::{Leadership, Peer};
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
@@ -45,7 +46,7 @@ use std::rc::Rc;
 /// How often a read of the newest versions begins again because something was written meanwhile.
 const NEWEST_TRIES_MAX: usize = 5;
 
-impl Shard {
+impl Frontend {
     /// Reads keys. Gives up with `TooLarge` if their values have much more than `answer_bytes`.
     pub(super) async fn txn_get(
         &self,
@@ -63,10 +64,11 @@ impl Shard {
             return None;
         };
         let peer = self.txn_peer(header).ok().filter(|peer| !peer.needs_quorum());
-        let found: Option<Found> =
-            peer.and_then(|it| self.read_at_once(&it, header, key, at, &mut ReadCheck::new(self)));
+        let found: Option<Found> = peer.and_then(|it| {
+            self.read_at_once(&it, header, key, at, &mut ReadCheck::new(&self.reads))
+        });
         if found.is_none() {
-            self.0.metrics.detours.count(Detour::TxnRead, 1);
+            self.core.metrics().count_detours(Detour::TxnRead, 1);
         }
         found
     }
@@ -80,8 +82,9 @@ impl Shard {
         KeysAt(gets): &KeysAt,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        let peers: Vec<Option<Rc<Peer>>> = prefetched_peers(self, self.txn_peer(header)?, gets);
-        let mut check = ReadCheck::new(self);
+        let peers: Vec<Option<Rc<Peer>>> =
+            prefetched_peers(&self.core, self.txn_peer(header)?, gets);
+        let mut check = ReadCheck::new(&self.reads);
         let (mut answers, mut bytes) = (vec![None; gets.len()], 0);
         for ((answer, (key, at)), peer) in answers.iter_mut().zip(gets).zip(peers) {
             let Some(peer) = peer else { continue };
@@ -93,12 +96,12 @@ impl Shard {
             *answer = found;
         }
         if let Some(round) = check.round()
-            && !round.succeeds(self).await
+            && !round.succeeds(&self.core).await
         {
             answers.fill(None);
         }
         let skipped: usize = answers.iter().filter(|answer| answer.is_none()).count();
-        self.0.metrics.detours.count(Detour::Skipped, skipped);
+        self.core.metrics().count_detours(Detour::Skipped, skipped);
         Ok(answers)
     }
 
@@ -113,7 +116,7 @@ impl Shard {
         at: Timestamp,
         check: &mut ReadCheck<'_>,
     ) -> Option<Found> {
-        if !self.is_expected(latest_named(header, at), self.0.metrics.arrived()) {
+        if !self.cluster.is_expected(latest_named(header, at), self.core.metrics().arrived()) {
             return None;
         }
         checks::key_in_region(&peer.region(), key.stored()).ok()?;
@@ -200,7 +203,7 @@ impl Shard {
     ) -> Result<Vec<Found>, TxnRefusal> {
         PeerReader(peer).prefetch(keys.iter());
         let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        let turn = self.0.budgets.turn_to_read_versions(keys.len()).await;
+        let turn = self.reads.budgets().turn_to_read_versions(keys.len()).await;
         let list = || keys.to_vec();
         let (ahead, leadership) = (Ahead::new(self, &list), peer.leadership());
         for key in keys {
@@ -232,7 +235,7 @@ impl Shard {
                     let peer = self.txn_peer(header)?;
                     let ends = *ends.get_or_insert_with(|| patience_ends(header));
                     let released = self.past_deferred(&peer, wait_for_lock(&peer, &lock, ends));
-                    if !Box::pin(self.0.metrics.wait(Stage::Lock, released)).await {
+                    if !Box::pin(self.core.metrics().wait(Stage::Lock, released)).await {
                         return Err(TxnRefusal::Locked(lock));
                     }
                 }
@@ -252,12 +255,12 @@ impl Shard {
     ) -> Result<(), TxnRefusal> {
         // A new leader does not know yet which versions are removed.
         if !leadership.clock.borrow().is_started() {
-            leadership.hear(self.timestamp().await?);
+            leadership.hear(self.cluster.timestamp().await?);
         }
         // Nothing could commit in the region until a timestamp of the future is issued.
         let is_issued = || at <= leadership.clock.borrow().issued_ts().next();
         if !is_issued() {
-            leadership.hear(self.timestamp().await?);
+            leadership.hear(self.cluster.timestamp().await?);
             if !is_issued() {
                 return Err(TxnRefusal::FromFuture(leadership.clock.borrow().issued_ts()));
             }
@@ -273,7 +276,7 @@ impl Shard {
             }
             self.past_deferred(peer, leadership.latches.wait_for_writes(start..end, at)).await;
         }
-        Ok(self.wait_until_readable(peer).await?)
+        Ok(self.reads.wait_until_readable(peer).await?)
     }
 
     /// Reads the newest versions, all of one moment.
@@ -288,9 +291,9 @@ impl Shard {
         for _ in 0..NEWEST_TRIES_MAX {
             // With quorum reads the confirmation after the read is enough.
             if !(peer.needs_quorum() && peer.is_readable_by_lease()) {
-                self.wait_until_readable(peer).await?;
+                self.reads.wait_until_readable(peer).await?;
             }
-            let turn = self.0.budgets.turn_to_read_versions(keys.len()).await;
+            let turn = self.reads.budgets().turn_to_read_versions(keys.len()).await;
             check_led(peer, leadership)?;
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());
@@ -324,7 +327,7 @@ impl Shard {
                 continue;
             }
             if !peer.reads_at_once() {
-                self.wait_until_readable(peer).await?;
+                self.reads.wait_until_readable(peer).await?;
             }
             match finish_read(peer, leadership, at) {
                 Err(TxnRefusal::TooOld(_)) => continue,
@@ -333,7 +336,7 @@ impl Shard {
             return Ok(found.iter().map(|found| answer(found.as_ref())).collect());
         }
         // The keys change all the time, or seem damaged: read at a timestamp.
-        let issued = self.timestamp().await?;
+        let issued = self.cluster.timestamp().await?;
         leadership.hear(issued);
         let get = GetKeys { keys: keys.to_vec(), read_ts: Some(issued.first) };
         Box::pin(self.try_get(header, &get, bytes_max)).await
@@ -423,7 +426,7 @@ impl Shard {
     ) -> Result<LockPage, TxnRefusal> {
         let peer = self.txn_peer(header)?;
         let leadership = peer.leadership();
-        self.wait_until_readable(&peer).await?;
+        self.reads.wait_until_readable(&peer).await?;
         check_led(&peer, &leadership)?;
         checks::key_in_region(&peer.region(), &stored_start(&scan.start))?;
         let (start, end) = range_within(&peer.region(), &scan.start, &scan.end);
@@ -433,7 +436,7 @@ impl Shard {
         peer.with_locks(|locks| {
             let is_wanted = |lock: &record::LockSummary| lock.start_ts < scan.started_before;
             for (key, lock) in locks.range(&start..&end).filter(|(_, lock)| is_wanted(lock)) {
-                if page.locks.len() == scan.limit || bytes > self.0.live.scan_bytes_max() {
+                if page.locks.len() == scan.limit || bytes > self.core.live().scan_bytes_max() {
                     page.resume = Some(key.caller_key());
                     return;
                 }
@@ -448,7 +451,7 @@ impl Shard {
 
 /// The serving peer for each get, which has been told to prefetch the key.
 fn prefetched_peers(
-    shard: &Shard,
+    core: &Core,
     named: Rc<Peer>,
     gets: &[(Key, Timestamp)],
 ) -> Vec<Option<Rc<Peer>>> {
@@ -458,7 +461,7 @@ fn prefetched_peers(
     let peer_of = |key: &Key| {
         if !last.region().contains(key.stored()) {
             has_others = true;
-            last = serving_peer_of(shard, key.stored())?;
+            last = serving_peer_of(core, key.stored())?;
         }
         Some(last.clone())
     };

@@ -1,7 +1,7 @@
 //! A region's tree as the rules of transactions see it.
 
 use super::facts::FREE_BYTES;
-use crate::core::Shard;
+use crate::core::Core;
 use crate::error::ShardError;
 use crate::replica::Peer;
 use pinion_engine::batch::{Operation, WriteBatch};
@@ -193,8 +193,8 @@ impl Cursor for TreeCursor {
 pub(super) struct Batch<'a>(pub(super) WriteBatch, &'a Formats);
 
 impl<'a> Batch<'a> {
-    pub(super) fn new(shard: &'a Shard, capacity_bytes: usize) -> Self {
-        Self(WriteBatch::with_capacity(capacity_bytes), shard.engine().formats())
+    pub(super) fn new(core: &'a Core, capacity_bytes: usize) -> Self {
+        Self(WriteBatch::with_capacity(capacity_bytes), core.engine().formats())
     }
 
     /// Whether the large values that were added in this step have records of their own.

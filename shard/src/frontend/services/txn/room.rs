@@ -6,10 +6,10 @@
 
 use super::facts::{has_read_too_much, read_bytes_max};
 use super::{Effect, Started};
-use crate::core::Shard;
-use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::mailbox::NoAnswer;
+use crate::frontend::Frontend;
 use crate::frontend::request::single::ROOM_AT_FIRST;
+use crate::reads::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{
     FlatPage, FlatScan, Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks,
@@ -41,7 +41,7 @@ pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
     /// Reads, on the core of the region. An answer of more than `bytes_max` bytes is not used.
     async fn run(
         &self,
-        shard: &Shard,
+        frontend: &Frontend,
         header: &Header,
         bytes_max: usize,
     ) -> Result<Self::Answer, TxnRefusal>;
@@ -76,38 +76,38 @@ enum Sent<C: Read> {
     TooLarge(usize, Box<InRegion<C>>),
 }
 
-impl Shard {
+impl Frontend {
     /// Does a read on the core of its region.
     pub(super) async fn read_with_room<C: Read>(
         &self,
         mut call: InRegion<C>,
         room: &AnswerRoom,
     ) -> TxnAnswer<C::Answer> {
-        let home = self.0.core;
-        let deadline = call.header.timeout.map(|timeout| self.0.metrics.arrived() + timeout);
+        let home = self.core.id();
+        let deadline = call.header.timeout.map(|timeout| self.core.metrics().arrived() + timeout);
         let limit = room.answer_limit().unwrap_or(usize::MAX);
         let (mut taken, room_bytes) = first_room(room, call.command.bytes_bound());
         let mut charged = (room_bytes > ROOM_AT_FIRST).then(|| room.charge(room_bytes));
         let mut bytes_max = room_bytes.min(limit);
         loop {
             let sent =
-                self.at_region(call, 0, Effect::Reads, async move |shard, header, command| {
-                    let is_in_task = shard.0.core != home;
+                self.at_region(call, 0, Effect::Reads, async move |frontend, header, command| {
+                    let is_in_task = frontend.core.id() != home;
                     if is_in_task || !command.needs_task() {
                         let bytes_max = if is_in_task || C::STOPS_EARLY {
                             bytes_max
                         } else {
                             bytes_max.max(C::FREE_BYTES.min(limit))
                         };
-                        return shard
+                        return frontend
                             .read_at_most(header, command, bytes_max)
                             .await
                             .map(Started::Done);
                     }
                     let (header, command) = (header.clone(), command.clone());
-                    let sent = shard.call(home, async move |shard| {
-                        let _under_way = shard.0.calls_of_others.enter();
-                        shard.read_at_most(&header, &command, bytes_max).await
+                    let sent = frontend.core.call(home, async move |frontend: Frontend| {
+                        let _under_way = frontend.calls_of_others.enter();
+                        frontend.read_at_most(&header, &command, bytes_max).await
                     });
                     sent.await.map_err(NoAnswer::for_read)?.map(Started::Done)
                 });
@@ -121,7 +121,7 @@ impl Shard {
                     let bytes = bytes.min(limit);
                     drop((taken.take(), charged.take()));
                     let waited = match deadline {
-                        Some(deadline) => self.0.watch.until(deadline, room.take(bytes)).await,
+                        Some(deadline) => self.core.watch().until(deadline, room.take(bytes)).await,
                         None => Some(room.take(bytes).await),
                     };
                     taken = Some(waited.ok_or(Refusal::TimedOut)?);
@@ -166,11 +166,11 @@ impl Read for GetKeys {
 
     async fn run(
         &self,
-        shard: &Shard,
+        frontend: &Frontend,
         header: &Header,
         bytes_max: usize,
     ) -> Result<Vec<Found>, TxnRefusal> {
-        shard.txn_get(header, self, bytes_max).await
+        frontend.txn_get(header, self, bytes_max).await
     }
 
     fn room_wanted(&self, refusal: &TxnRefusal) -> Option<usize> {
@@ -197,11 +197,11 @@ impl Read for KeysAt {
 
     async fn run(
         &self,
-        shard: &Shard,
+        frontend: &Frontend,
         header: &Header,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        shard.txn_get_each(header, self, bytes_max).await
+        frontend.txn_get_each(header, self, bytes_max).await
     }
 
     fn needs_task(&self) -> bool {
@@ -218,12 +218,12 @@ impl Read for FlatScan {
 
     async fn run(
         &self,
-        shard: &Shard,
+        frontend: &Frontend,
         header: &Header,
         bytes_max: usize,
     ) -> Result<FlatPage, TxnRefusal> {
         let scan = ScanKeys { bytes_max: self.0.bytes_max.min(bytes_max + 1), ..self.0.clone() };
-        shard.txn_scan(header, &scan).await
+        frontend.txn_scan(header, &scan).await
     }
 
     fn needs_task(&self) -> bool {
@@ -246,8 +246,13 @@ impl Read for FlatScan {
 }
 
 impl Read for ScanLocks {
-    async fn run(&self, shard: &Shard, header: &Header, _: usize) -> Result<LockPage, TxnRefusal> {
-        shard.txn_locks(header, self).await
+    async fn run(
+        &self,
+        frontend: &Frontend,
+        header: &Header,
+        _: usize,
+    ) -> Result<LockPage, TxnRefusal> {
+        frontend.txn_locks(header, self).await
     }
 
     fn needs_task(&self) -> bool {

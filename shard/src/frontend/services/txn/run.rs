@@ -11,13 +11,13 @@
 //!   range, and come before it in the log. If Raft refuses one of them, the successor is refused
 //!   too. The same holds for a command that rests on a cleanup in flight.
 
-use super::proposal::{Attempt, Decision, Proposer, Reason};
+use super::proposal::{Attempt, Decision, Reason, Submitter};
 use super::reader::Batch;
 use super::{RETRY_AFTER, pessimistic};
-use crate::core::Shard;
+use crate::core::checks;
 use crate::core::waits::Stage;
-use crate::core::writers::SlowedWrite;
-use crate::frontend::services::checks;
+use crate::frontend::Frontend;
+use crate::proposals::writers::SlowedWrite;
 use crate::replica::{Ending, Leadership, Peer, Proposal};
 use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::Header;
@@ -81,9 +81,9 @@ enum Tried<A> {
 }
 
 /// Proposes a command of any size. Its outcome arrives on a channel of its own.
-struct OrdinaryProposer<'a>(Batch<'a>);
+struct OrdinarySubmitter<'a>(Batch<'a>);
 
-impl<'a> Proposer<'a> for OrdinaryProposer<'a> {
+impl<'a> Submitter<'a> for OrdinarySubmitter<'a> {
     type Permit = ();
     type Receipt = oneshot::Receiver<Ending>;
 
@@ -102,7 +102,7 @@ impl<'a> Proposer<'a> for OrdinaryProposer<'a> {
     }
 }
 
-impl Shard {
+impl Frontend {
     /// Waits for the entry of a call, if it has one.
     pub(super) async fn finish<A>(
         &self,
@@ -112,7 +112,7 @@ impl Shard {
             Started::Done(answer) => return Ok(answer),
             Started::Proposed { answer, ending, room } => (answer, ending, room),
         };
-        match ending.await.map(|ending| self.0.metrics.proposed(ending)) {
+        match ending.await.map(|ending| self.core.metrics().proposed(ending)) {
             Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
             Ok(_) => Ok(answer),
             Err(_) => Err(Refusal::Undetermined.into()),
@@ -127,7 +127,7 @@ impl Shard {
         command: &C,
     ) -> Result<Started<C::Answer>, TxnRefusal> {
         self.check_header(header, command.latest_ts()).await?;
-        if let Some(write) = SlowedWrite::of(self) {
+        if let Some(write) = SlowedWrite::of(&self.core) {
             let region = self.txn_peer(header)?.id();
             let bytes = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
             write.wait(region, bytes).await?;
@@ -152,7 +152,8 @@ impl Shard {
                 Tried::Queued(lock) => {
                     drop((facts, room));
                     let (at, writer) = ((&*peer, &*leadership), command.writer());
-                    let come = pessimistic::wait_for_turn(self, at, writer, lock, patience_ends);
+                    let come =
+                        pessimistic::wait_for_turn(&self.core, at, writer, lock, patience_ends);
                     turn = Some(Box::pin(come).await?);
                 }
                 Tried::Done(answer) => return Ok(Started::Done(answer)),
@@ -163,7 +164,7 @@ impl Shard {
                 Tried::Blocked(lock) => {
                     drop((facts, room));
                     let released = wait_for_lock(&peer, &lock, patience_ends);
-                    if !Box::pin(self.0.metrics.wait(Stage::Lock, released)).await {
+                    if !Box::pin(self.core.metrics().wait(Stage::Lock, released)).await {
                         return Err(TxnRefusal::Locked(lock));
                     }
                 }
@@ -186,9 +187,10 @@ impl Shard {
             if !peer.is_led_by(leadership) || latches.is_outdated() {
                 return Ok(Tried::Changed);
             }
-            let attempt = Attempt { shard: self, peer, leadership, command, facts };
-            let proposer = OrdinaryProposer(Batch::new(self, facts.len() * KEY_BYTES_EXPECTED));
-            let reason = match attempt.propose(latches, turn.as_ref(), proposer) {
+            let attempt = Attempt { frontend: self, peer, leadership, command, facts };
+            let submitter =
+                OrdinarySubmitter(Batch::new(&self.core, facts.len() * KEY_BYTES_EXPECTED));
+            let reason = match attempt.propose(latches, turn.as_ref(), submitter) {
                 Decision::Proposed(answer, ending) => return Ok(Tried::Proposed(answer, ending)),
                 Decision::NotProposed(reason, returned) => {
                     latches = returned;
@@ -212,7 +214,7 @@ impl Shard {
                     });
                 }
                 Reason::Undecided(Undecided::NeedsTimestamp) => {
-                    leadership.hear(self.timestamp().await?);
+                    leadership.hear(self.cluster.timestamp().await?);
                     questions += 1;
                     continue;
                 }
@@ -221,7 +223,7 @@ impl Shard {
             if !latches.release().await {
                 return Ok(Tried::Changed);
             }
-            self.wait_until_readable(peer).await?;
+            self.reads.wait_until_readable(peer).await?;
             // A split in the meantime may have taken keys away, and another leader changed them.
             if !peer.is_led_by(leadership) {
                 return Ok(Tried::Changed);
@@ -231,7 +233,7 @@ impl Shard {
     }
 }
 
-impl Shard {
+impl Frontend {
     /// Waits for latches or locks that a deferred command may hold. If they are not free, that
     /// command is proposed at once.
     pub(super) async fn past_deferred<T>(
@@ -243,7 +245,7 @@ impl Shard {
         poll_fn(|context| {
             let polled = free.as_mut().poll(context);
             if polled.is_pending() {
-                self.enqueue_deferred(peer);
+                self.proposer.enqueue_deferred(peer);
             }
             polled
         })
@@ -255,11 +257,11 @@ impl Shard {
     /// leader does not know either up to when records of transactions are removed.
     async fn learn_time(&self, leadership: &Leadership) -> Result<(), Refusal> {
         let is_started = leadership.clock.borrow().is_started();
-        match self.0.timestamps.latest.get().filter(|(_, at)| at.elapsed() < TIME_AGE_MAX) {
+        match self.cluster.latest_timestamp().filter(|(_, at)| at.elapsed() < TIME_AGE_MAX) {
             Some((latest, _)) if is_started => {
                 leadership.clock.borrow_mut().learn_issued(latest);
             }
-            _ => leadership.hear(self.timestamp().await?),
+            _ => leadership.hear(self.cluster.timestamp().await?),
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Measures the parts of some ranges that this store's replicas hold.
 
 use super::{fitting, thin_out};
-use crate::core::Shard;
+use crate::core::Core;
+use crate::frontend::Frontend;
 use crate::replica::Peer;
 use futures_util::future::join_all;
 use pinion_capnp::admin::{AskUsage, Measure, Usage, UsageReport};
@@ -22,11 +23,15 @@ const ANSWER_MAX: Duration = Duration::from_secs(6);
 
 /// Serves `Link.measure`. The parts and the samples are sorted.
 #[compiled_once(?Send)]
-pub(in crate::frontend::services) async fn measure(shard: &Shard, call: Measure) -> UsageReport {
+pub(in crate::frontend::services) async fn measure(
+    frontend: &Frontend,
+    call: Measure,
+) -> UsageReport {
     let call = Arc::new(call);
-    let cores = shard.all_cores().map(async |core| {
+    let cores = frontend.core.all_cores().map(async |core| {
         let call = call.clone();
-        let measured = shard.call(core, async move |shard: Shard| of_core(&shard, &call).await);
+        let measured =
+            frontend.core.call(core, async move |core: Core| of_core(&core, &call).await);
         timeout(ANSWER_MAX, measured).await?.ok()
     });
     let mut all = UsageReport::default();
@@ -44,10 +49,10 @@ pub(in crate::frontend::services) async fn measure(shard: &Shard, call: Measure)
     all
 }
 
-async fn of_core(shard: &Shard, call: &Measure) -> UsageReport {
+async fn of_core(core: &Core, call: &Measure) -> UsageReport {
     let mut samples = Samples::new(call.usage.sample_bytes, UsageReport::SAMPLES_MAX);
     let (mut ranges, deadline) = (Vec::new(), now() + WORK_MAX);
-    for peer in shard.peers() {
+    for peer in core.peers() {
         let has_data = !peer.is_uninitialized() && !peer.is_gone();
         if has_data && (peer.leads() || !call.leaders_only) {
             ranges.extend(of_peer(&peer, &call.usage, &mut samples).await.unwrap_or_default());

@@ -8,8 +8,8 @@
 use super::Outcome;
 use crate::cluster::system_region::ClusterCall;
 use crate::coordinator::spans_of;
-use crate::core::Shard;
-use crate::core::propose::RETRY_AFTER;
+use crate::core::{Core, RETRY_AFTER};
+use crate::frontend::Frontend;
 use crate::replica::Peer;
 use futures_util::future::join;
 use pinion_capnp::watch::{LogPlace, Piece, Pieces, Stop};
@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The check of one call's pieces.
 pub(super) struct History<'a> {
-    shard: &'a Shard,
+    frontend: &'a Frontend,
     /// The region of each piece, and the witness that it came with.
     pieces: Vec<(RegionId, Timestamp)>,
     /// Whether the core's spans were read after the call had come.
@@ -32,21 +32,22 @@ pub(super) struct History<'a> {
 
 impl<'a> History<'a> {
     /// Asks the system region for what the core lacks to judge these pieces and to witness them.
-    pub(super) async fn of(shard: &'a Shard, pieces: &Pieces) -> Self {
+    pub(super) async fn of(frontend: &'a Frontend, pieces: &Pieces) -> Self {
         let came_with = pieces.iter().map(|(region, piece)| (*region, witness_in(piece)));
-        let mut history = Self { shard, pieces: came_with.collect(), is_fresh: false };
+        let mut history = Self { frontend, pieces: came_with.collect(), is_fresh: false };
         let mut times = pieces.iter().flat_map(|(_, piece)| times_of(piece));
         let lacks_spans = times.any(|ts| history.has(ts).is_none());
-        let peers = pieces.iter().filter_map(|(region, _)| shard.peer(*region));
+        let peers = pieces.iter().filter_map(|(region, _)| frontend.core.peer(*region));
         let peers: Vec<_> =
-            peers.filter(|it| it.is_leader() && witness_of(shard, it).is_none()).collect();
+            peers.filter(|it| it.is_leader() && witness_of(&frontend.core, it).is_none()).collect();
         if lacks_spans || !peers.is_empty() {
-            let core = shard.clone();
+            let core = frontend.clone();
             let asked = spawn(async move {
                 let spans = async { lacks_spans && read_spans(&core).await.is_ok() };
                 join(spans, witness(&core, peers)).await.0
             });
-            history.is_fresh = shard.0.watch.until(now() + PATIENCE, asked).await == Some(true);
+            history.is_fresh =
+                frontend.core.watch().until(now() + PATIENCE, asked).await == Some(true);
         }
         history
     }
@@ -56,7 +57,13 @@ impl<'a> History<'a> {
         let applied =
             |place: &&LogPlace| place.region == peer.id() && place.entry.0 <= peer.applied().0;
         if let Some((index, term)) = piece.log.as_ref().filter(applied).map(|place| place.entry)
-            && self.shard.engine().log().term(peer.id(), index).is_some_and(|own| own != term)
+            && self
+                .frontend
+                .core
+                .engine()
+                .log()
+                .term(peer.id(), index)
+                .is_some_and(|own| own != term)
         {
             return Err(Stop::Lost);
         }
@@ -73,9 +80,9 @@ impl<'a> History<'a> {
         for (&(region, came_with), outcome) in self.pieces.iter().zip(&mut outcomes) {
             // A piece of another core comes back unchecked.
             let is_own = came_with == Timestamp::ZERO || self.has(came_with) == Some(true);
-            let peer = self.shard.peer(region).filter(|peer| is_own && peer.is_leader());
+            let peer = self.frontend.core.peer(region).filter(|peer| is_own && peer.is_leader());
             let Ok(advanced) = outcome else { continue };
-            let own = peer.and_then(|peer| witness_of(self.shard, &peer));
+            let own = peer.and_then(|peer| witness_of(&self.frontend.core, &peer));
             for place in advanced.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
                 place.witness = own.unwrap_or(came_with);
             }
@@ -85,9 +92,9 @@ impl<'a> History<'a> {
 
     /// Whether a timestamp is of this history. `None` if the core's spans are too old to tell.
     fn has(&self, ts: Timestamp) -> Option<bool> {
-        let spans = self.shard.0.timestamps.spans.borrow();
+        let spans = self.frontend.cluster.spans();
         let reaches = self.is_fresh || ts.physical_ms() < spans.end_ms();
-        (reaches && spans.cluster == self.shard.cluster()).then(|| spans.has(ts))
+        (reaches && spans.cluster == self.frontend.core.cluster_id()).then(|| spans.has(ts))
     }
 }
 
@@ -101,16 +108,17 @@ fn times_of(piece: &Piece) -> impl Iterator<Item = Timestamp> {
 }
 
 /// The witness of a peer's present term.
-fn witness_of(shard: &Shard, peer: &Peer) -> Option<Timestamp> {
+fn witness_of(core: &Core, peer: &Peer) -> Option<Timestamp> {
     let (term, ts) = peer.feed.witness.get()?;
-    (term == (shard.cluster(), peer.term())).then_some(ts)
+    (term == (core.cluster_id(), peer.term())).then_some(ts)
 }
 
 /// Gets a witness for the terms of some peers.
-async fn witness(shard: &Shard, peers: Vec<Rc<Peer>>) {
-    let terms: Vec<_> = peers.iter().map(|peer| (shard.cluster(), peer.term())).collect();
+async fn witness(frontend: &Frontend, peers: Vec<Rc<Peer>>) {
+    let terms: Vec<_> =
+        peers.iter().map(|peer| (frontend.core.cluster_id(), peer.term())).collect();
     if !peers.is_empty()
-        && let Ok(issued) = shard.timestamp().await
+        && let Ok(issued) = frontend.cluster.timestamp().await
     {
         for (peer, term) in peers.iter().zip(terms) {
             peer.feed.witness.set(Some((term, issued.first)));
@@ -118,13 +126,9 @@ async fn witness(shard: &Shard, peers: Vec<Rc<Peer>>) {
     }
 }
 
-async fn read_spans(shard: &Shard) -> Result<(), Refusal> {
-    let record = shard.ask_system_region(ClusterCall::Spans).await?.spans()?;
-    let read = spans_of(record.0.as_deref(), shard.cluster())?;
-    let mut spans = shard.0.timestamps.spans.borrow_mut();
-    // Answers may overtake each other.
-    if read.cluster != spans.cluster || read.end_ms() >= spans.end_ms() {
-        *spans = read;
-    }
+async fn read_spans(frontend: &Frontend) -> Result<(), Refusal> {
+    let record = frontend.cluster.ask_system_region(ClusterCall::Spans).await?.spans()?;
+    let read = spans_of(record.0.as_deref(), frontend.core.cluster_id())?;
+    frontend.cluster.learn_spans(read);
     Ok(())
 }

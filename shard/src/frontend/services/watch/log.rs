@@ -5,13 +5,14 @@
 
 use super::events::{Events, version_event};
 use super::is_within;
-use crate::core::Shard;
+use crate::core::RETRY_AFTER;
 use crate::core::mailbox::NoAnswer;
-use crate::core::propose::RETRY_AFTER;
 use crate::error::ShardError;
+use crate::frontend::Frontend;
 use crate::records::command::{self, Body, Command, NewRegion};
 use crate::records::merge::MergeEntry;
 use crate::records::value;
+use crate::region_changes::RegionChanges;
 use crate::replica::Peer;
 use crate::replica::feed::Tail;
 use crate::replica::storage::raft_entry;
@@ -52,7 +53,7 @@ enum Change<'a> {
 
 /// Reads one peer's log for one kind of keys.
 pub(super) struct LogReader<'a> {
-    pub(super) shard: &'a Shard,
+    pub(super) frontend: &'a Frontend,
     pub(super) peer: &'a Rc<Peer>,
     pub(super) keys: Keys,
 }
@@ -89,7 +90,7 @@ impl LogReader<'_> {
         if !peer.leads() {
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into());
         }
-        self.shard.wait_until_readable(peer).await?;
+        self.frontend.reads.wait_until_readable(peer).await?;
         // The cluster has gone back to an earlier state.
         if has_applied(peer, place) { Ok(()) } else { Err(Stop::Lost) }
     }
@@ -110,7 +111,7 @@ impl LogReader<'_> {
             if !events.may_work() {
                 return Ok(End::Paused);
             }
-            if self.shard.engine().log().term(self.peer.id(), index) != Some(term) {
+            if self.frontend.core.engine().log().term(self.peer.id(), index) != Some(term) {
                 return Err(self.gap());
             }
             for entry in self.entries_after(index).await? {
@@ -145,10 +146,12 @@ impl LogReader<'_> {
 
     /// Looks for a tail on all cores: the region that has left it may have been on any.
     async fn tail_after(&self, place: &LogPlace) -> Result<Tail, Stop> {
-        for core in [self.shard.core()].into_iter().chain(self.shard.other_cores()) {
+        for core in [self.frontend.core.id()].into_iter().chain(self.frontend.core.other_cores()) {
             let place = place.clone();
-            let find = async move |shard: Shard| shard.0.regions.merges.tails.find(&place);
-            if let Some(tail) = self.shard.call(core, find).await.map_err(NoAnswer::for_read)? {
+            let find = async move |changes: RegionChanges| changes.merges().tails().find(&place);
+            if let Some(tail) =
+                self.frontend.core.call(core, find).await.map_err(NoAnswer::for_read)?
+            {
                 return Ok(tail);
             }
         }
@@ -185,7 +188,7 @@ impl LogReader<'_> {
 
     /// Some applied entries, at least one.
     async fn entries_after(&self, index: LogIndex) -> Result<Vec<Entry>, Stop> {
-        let (log, region) = (self.shard.engine().log(), self.peer.id());
+        let (log, region) = (self.frontend.core.engine().log(), self.peer.id());
         let (low, high) = (index.next(), self.peer.applied().0.next());
         let entries = match log.entries_cached(region, low, high, CHUNK_BYTES_MAX) {
             Some(entries) => Ok(entries),

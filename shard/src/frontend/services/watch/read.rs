@@ -4,8 +4,8 @@ use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split};
 use super::{Outcome, advanced, is_within, leader_of};
-use crate::core::Shard;
-use crate::core::propose::RETRY_AFTER;
+use crate::core::RETRY_AFTER;
+use crate::frontend::Frontend;
 use crate::frontend::services::txn::{Mark, read_versions};
 use crate::replica::Peer;
 use futures_util::future::join_all;
@@ -37,33 +37,38 @@ struct Ready {
 }
 
 pub(super) async fn read(
-    shard: &Shard,
+    frontend: &Frontend,
     ReadPieces(keys, pieces, bytes_max): ReadPieces,
 ) -> PieceResults {
-    let history = History::of(shard, &pieces).await;
+    let history = History::of(frontend, &pieces).await;
     let deadline = now() + PATIENCE;
     let issued = match pieces.iter().any(|(_, piece)| has_marks(keys, piece)) {
-        true => shard.0.watch.until(deadline, shard.timestamp()).await.unwrap_or(Err(BUSY)),
+        true => frontend
+            .core
+            .watch()
+            .until(deadline, frontend.cluster.timestamp())
+            .await
+            .unwrap_or(Err(BUSY)),
         false => Err(BUSY),
     };
     // The oracle's refusals say nothing about the pieces' regions.
     let at = issued.ok().map(|issued| issued.first);
     let preparations = pieces.into_iter().map(async |(region, piece)| {
-        let reader = LogReader { shard, peer: &leader_of(shard, region, &piece)?, keys };
+        let reader = LogReader { frontend, peer: &leader_of(frontend, region, &piece)?, keys };
         history.check(reader.peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
-        let ready = shard.0.watch.until(deadline, prepare(&reader, piece, at)).await;
+        let ready = frontend.core.watch().until(deadline, prepare(&reader, piece, at)).await;
         ready.unwrap_or(Err(Refusal::TimedOut.into())).map_err(|stop| Box::new(Err(stop)))
     });
     let (mut events, mut outcomes) = (Events::new(bytes_max), Vec::new());
     for ready in join_all(preparations).await {
         outcomes.push(match ready {
-            Ok(Prepared::Changed(piece)) => Ok(advanced(shard, vec![piece], true)),
+            Ok(Prepared::Changed(piece)) => Ok(advanced(&frontend.core, vec![piece], true)),
             Ok(Prepared::Merged(peer, piece)) => {
-                read_tail(&LogReader { shard, peer: &peer, keys }, piece, &mut events).await
+                read_tail(&LogReader { frontend, peer: &peer, keys }, piece, &mut events).await
             }
             Ok(Prepared::Ready(ready)) => {
                 let is_fenced = ready.mark.is_some();
-                read_piece(shard, keys, ready, &mut events).await.map(|mut advanced| {
+                read_piece(frontend, keys, ready, &mut events).await.map(|mut advanced| {
                     advanced.is_fenced = is_fenced;
                     advanced
                 })
@@ -85,7 +90,7 @@ async fn prepare(
     mut piece: Piece,
     at: Option<Timestamp>,
 ) -> Result<Prepared, Stop> {
-    let LogReader { shard, peer, keys } = *reader;
+    let LogReader { frontend, peer, keys } = *reader;
     let has_marks = has_marks(keys, &piece);
     if piece.log.is_some() {
         let is_moved = piece.log.as_ref().is_some_and(|place| place.region != peer.id());
@@ -107,7 +112,7 @@ async fn prepare(
         (false, _) if needs_tree => return Err(peer.epoch_not_match().into()),
         (_, false) if needs_tree => return Err(BUSY.into()),
         (true, true) if has_marks => {
-            mark = Some(Mark::take(shard, peer, &piece, at.ok_or(BUSY)?).await?);
+            mark = Some(Mark::take(frontend, peer, &piece, at.ok_or(BUSY)?).await?);
         }
         _ => {}
     }
@@ -119,7 +124,7 @@ async fn prepare(
             (piece.log, piece.catch_up) = (Some(mark.place.clone()), Some(catch_up));
         }
         (None, None) => {
-            shard.wait_until_readable(peer).await?;
+            frontend.reads.wait_until_readable(peer).await?;
             if !is_within(&piece, peer) {
                 return Err(peer.epoch_not_match().into());
             }
@@ -135,7 +140,7 @@ fn unplaced(piece: &Piece) -> Piece {
     Piece::new(&piece.start, &piece.end, piece.mark)
 }
 
-async fn read_piece(shard: &Shard, keys: Keys, ready: Ready, events: &mut Events) -> Outcome {
+async fn read_piece(frontend: &Frontend, keys: Keys, ready: Ready, events: &mut Events) -> Outcome {
     let Ready { peer, mut piece, mark } = ready;
     let lost_at = peer.with_locks(LockTable::lost_at);
     if has_marks(keys, &piece) && piece.mark < lost_at {
@@ -145,12 +150,12 @@ async fn read_piece(shard: &Shard, keys: Keys, ready: Ready, events: &mut Events
         let complete = from.mark;
         piece.catch_up = read_versions(&peer, (&piece, from), now, events).await?;
         if piece.catch_up.is_some() {
-            return Ok(advanced(shard, vec![piece], true));
+            return Ok(advanced(&frontend.core, vec![piece], true));
         }
         piece.mark = piece.mark.max(complete);
     }
     let count = events.count();
-    let reader = LogReader { shard, peer: &peer, keys };
+    let reader = LogReader { frontend, peer: &peer, keys };
     let ended = reader.follow(&mut piece, events).await;
     let (pieces, has_more) = match ended {
         Ok(End::Split(parts)) => (after_split(piece, parts), true),
@@ -167,7 +172,7 @@ async fn read_piece(shard: &Shard, keys: Keys, ready: Ready, events: &mut Events
         Err(Stop::Lost) => return read_tail(&reader, piece, events).await,
         Err(stop) => return Err(stop),
     };
-    let mut advanced = advanced(shard, pieces, has_more);
+    let mut advanced = advanced(&frontend.core, pieces, has_more);
     advanced.expired_lock = mark.and_then(|mark| mark.expired_lock);
     Ok(advanced)
 }
@@ -180,5 +185,5 @@ async fn read_tail(reader: &LogReader<'_>, mut piece: Piece, events: &mut Events
         Err(stop) if events.count() == count => return Err(stop),
         _ => vec![piece],
     };
-    Ok(advanced(reader.shard, pieces, true))
+    Ok(advanced(&reader.frontend.core, pieces, true))
 }

@@ -5,7 +5,8 @@ use super::events::Events;
 use super::history::History;
 use super::log::{End, LogReader, after_split, family_of, has_applied};
 use super::{Outcome, advanced, leader_of};
-use crate::core::Shard;
+use crate::core::Core;
+use crate::frontend::Frontend;
 use crate::replica::feed::{Registered, Waiter, Woken};
 use pinion_capnp::watch::{Keys, Piece, PieceResults, WaitForPieces};
 use pinion_runtime::now;
@@ -18,38 +19,38 @@ use std::task::{Poll, Waker};
 type Parked = Result<(Piece, Registered), Box<Outcome>>;
 
 pub(super) async fn wait(
-    shard: &Shard,
+    frontend: &Frontend,
     WaitForPieces(keys, pieces, time): WaitForPieces,
 ) -> PieceResults {
     let (deadline, mut no_events) = (now() + time, Events::new(0));
-    let history = History::of(shard, &pieces).await;
+    let history = History::of(frontend, &pieces).await;
     let mut all = Vec::with_capacity(pieces.len());
     for (region, piece) in pieces {
-        all.push(park(shard, keys, &history, (region, piece), &mut no_events).await);
+        all.push(park(frontend, keys, &history, (region, piece), &mut no_events).await);
     }
     let any_ended = poll_fn(|context| {
         let waits = |it: &Parked| it.as_ref().is_ok_and(|it| it.1.woken(context.waker()).is_none());
         if all.iter().all(waits) { Poll::Pending } else { Poll::Ready(()) }
     });
     timeout(deadline.since(now()), any_ended).await;
-    let outcomes = all.into_iter().map(|parked| outcome(shard, parked)).collect();
+    let outcomes = all.into_iter().map(|parked| outcome(&frontend.core, parked)).collect();
     PieceResults(history.witnessed(outcomes), Vec::new())
 }
 
 async fn park(
-    shard: &Shard,
+    frontend: &Frontend,
     keys: Keys,
     history: &History<'_>,
     (region, mut piece): (RegionId, Piece),
     no_events: &mut Events,
 ) -> Parked {
-    let peer = leader_of(shard, region, &piece)?;
+    let peer = leader_of(frontend, region, &piece)?;
     history.check(&peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
     let mut end = None;
     if piece.log.as_ref().is_some_and(|place| has_applied(&peer, place)) && piece.catch_up.is_none()
     {
         // A read meets the same error, and knows what to do about it.
-        end = LogReader { shard, peer: &peer, keys }.follow(&mut piece, no_events).await.ok();
+        end = LogReader { frontend, peer: &peer, keys }.follow(&mut piece, no_events).await.ok();
     }
     let pieces = match end {
         Some(End::CaughtUp) if !peer.is_gone() => {
@@ -59,10 +60,10 @@ async fn park(
         Some(End::Split(parts)) => after_split(piece, parts),
         _ => vec![piece],
     };
-    Err(Box::new(Ok(advanced(shard, pieces, true))))
+    Err(Box::new(Ok(advanced(&frontend.core, pieces, true))))
 }
 
-fn outcome(shard: &Shard, parked: Parked) -> Outcome {
+fn outcome(core: &Core, parked: Parked) -> Outcome {
     let (mut piece, registered) = match parked {
         Ok(parked) => parked,
         Err(outcome) => return *outcome,
@@ -72,5 +73,5 @@ fn outcome(shard: &Shard, parked: Parked) -> Outcome {
         (Some(Woken::After(entry)), Some(place)) => place.entry = entry,
         (_, place) => *place = Some(registered.peer().log_end()),
     }
-    Ok(advanced(shard, vec![piece], woken.is_some()))
+    Ok(advanced(core, vec![piece], woken.is_some()))
 }

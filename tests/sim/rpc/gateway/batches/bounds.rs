@@ -5,7 +5,7 @@ use crate::support::store::PORT;
 use pinion_capnp::raw::{Each, Progress, RegionOperations};
 use pinion_capnp::{Context, Operation, OperationKind, RawService as _};
 use pinion_engine::batch::WriteBatch;
-use pinion_shard::core::metrics::Measured;
+use pinion_shard::Measured;
 use pinion_types::CoreId;
 
 /// The number of calls of a kind in the metrics of the store's first core.
@@ -79,7 +79,9 @@ fn ready_gets_are_counted() {
             );
         }
         let (before, shard) = (reported(store, "raw_get").await, store.shards().remove(0));
-        let get = async move { shard.get_ready(&gets, |index, _| index == 0) };
+        let get = async move {
+            pinion_shard::testing::raw_service(&shard).get_ready(&gets, |index, _| index == 0)
+        };
         store.host.spawn_core(CoreId(7), get).await.unwrap();
         assert_eq!(reported(store, "raw_get").await - before, 1, "one answer was taken");
     });

@@ -8,8 +8,7 @@ use crate::support::store::limits;
 use futures_util::future::{Either, join_all, select};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
-use pinion_shard::Shard;
-use pinion_shard::core::metrics::{CoreReport, Measured};
+use pinion_shard::{Measured, Shard};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -147,7 +146,7 @@ async fn begin(bed: &Bed<'_>, fault: Fault) {
 }
 
 fn sent_bytes(core: &Shard) -> u64 {
-    let mut samples = CoreReport::of(core).samples.into_iter();
+    let mut samples = core.report().samples.into_iter();
     match samples.find(|sample| sample.name == "sent_bytes_total").unwrap().value {
         Measured::Count(bytes) => bytes,
         other => panic!("{other:?}"),

@@ -1,8 +1,8 @@
 //! What watches read of transactional keys besides the log: marks, and the versions after a mark.
 
 use super::{PeerReader, check_led, finish_read};
-use crate::core::Shard;
 use crate::error::ShardError;
+use crate::frontend::Frontend;
 use crate::frontend::services::watch::{Events, version_event};
 use crate::replica::{Leadership, Peer};
 use pinion_capnp::watch::{CatchUp, LogPlace, Piece};
@@ -25,7 +25,7 @@ impl Mark {
     /// Reads a piece's range at `at`, which is issued, without looking at any key. The piece must
     /// lie within the region.
     pub(in crate::frontend::services) async fn take(
-        shard: &Shard,
+        frontend: &Frontend,
         peer: &Rc<Peer>,
         piece: &Piece,
         at: Timestamp,
@@ -33,7 +33,7 @@ impl Mark {
         let leadership = peer.leadership();
         leadership.clock.borrow_mut().learn_issued(at);
         let ranges = [(piece.start.clone(), piece.end.clone())];
-        shard.admit_read(peer, &leadership, at, &[], &ranges).await?;
+        frontend.admit_read(peer, &leadership, at, &[], &ranges).await?;
         check_led(peer, &leadership)?;
         let lock = peer.with_locks(|locks| {
             let locks = locks.range(&piece.start[..]..&piece.end[..]);

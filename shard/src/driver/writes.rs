@@ -1,0 +1,74 @@
+//! The loop's writes to the log that are in flight, and the lists that its turns reuse.
+
+use crate::replica::{Peer, Persist};
+use pinion_engine::log::Ticket;
+use pinion_raft::{Entry, Work};
+use pinion_runtime::Notify;
+use std::cell::{RefCell, RefMut};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// Entries for which the list of a turn keeps its memory.
+const ENTRIES_KEPT: usize = 1024;
+
+/// Writes that the log has not reported as durable yet, in order.
+#[derive(Default)]
+pub(super) struct Writes {
+    queue: RefCell<VecDeque<Write>>,
+    added: Notify,
+}
+
+/// Parts of turns that the log writes together.
+struct Write {
+    /// `None` if the parts are durable as soon as the writes before them are.
+    ticket: Option<Ticket>,
+    parts: Vec<(Rc<Peer>, Persist)>,
+}
+
+impl Writes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.borrow().is_empty()
+    }
+
+    pub(super) fn push(&self, ticket: Option<Ticket>, parts: Vec<(Rc<Peer>, Persist)>) {
+        self.queue.borrow_mut().push_back(Write { ticket, parts });
+        self.added.notify();
+    }
+
+    /// Waits until the oldest write is durable, and returns its parts. Only one task may wait.
+    pub(super) async fn next(&self) -> Result<Vec<(Rc<Peer>, Persist)>, pinion_engine::Error> {
+        while self.is_empty() {
+            self.added.wait().await;
+        }
+        let ticket = self.queue.borrow_mut().front_mut().and_then(|write| write.ticket.take());
+        if let Some(ticket) = ticket {
+            ticket.await?;
+        }
+        Ok(self.queue.borrow_mut().pop_front().expect("only this task takes writes away").parts)
+    }
+}
+
+/// The lists that each turn reuses.
+#[derive(Default)]
+pub(super) struct Buffers {
+    work: RefCell<Work>,
+    entries: RefCell<Vec<Entry>>,
+}
+
+impl Buffers {
+    /// The lists in which each peer returns its work.
+    pub(super) fn work(&self) -> RefMut<'_, Work> {
+        self.work.borrow_mut()
+    }
+
+    /// An empty list for the entries that a turn writes.
+    pub(super) fn take_entries(&self) -> Vec<Entry> {
+        self.entries.take()
+    }
+
+    pub(super) fn return_entries(&self, mut entries: Vec<Entry>) {
+        entries.clear();
+        entries.shrink_to(ENTRIES_KEPT);
+        self.entries.replace(entries);
+    }
+}

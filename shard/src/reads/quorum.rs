@@ -1,0 +1,74 @@
+//! Sends the [rounds of quorum reads](crate::reads::read_rounds), with one call for each store.
+
+use crate::core::waits::Stage;
+use crate::reads::Reads;
+use crate::reads::read_rounds::Question;
+use crate::reads::read_rounds::ReadCheck;
+use crate::replica::Peer;
+use futures_util::future::join_all;
+use pinion_capnp::link::Confirmed;
+use pinion_runtime::now;
+use pinion_types::Refusal;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a store may take to answer, besides its distance. Too short: a busy store sends reads
+/// to the costlier read index. Too long: reads wait as long when a follower dies.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(100);
+/// A call on a new connection takes so many round trips.
+const ROUND_TRIPS_MAX: u32 = 5;
+
+/// Sends one round after the other.
+pub(crate) async fn send(reads: Reads) {
+    let queue = reads.read_rounds.open();
+    loop {
+        let round = queue.next().await;
+        let answers = join_all(round.questions().map(|question| ask(&reads, question))).await;
+        if !answers.contains(&false) {
+            round.confirm();
+        }
+    }
+}
+
+/// Whether the store confirms all peers of the question in time.
+async fn ask(reads: &Reads, Question { store, peers }: &Question) -> bool {
+    let round_trip = reads.core.transport().reachability().round_trip(*store);
+    let begun = now();
+    let deadline = begun + ANSWER_TIME_MAX + round_trip * ROUND_TRIPS_MAX;
+    let asked = async { reads.core.transport().link(*store)?.ask(peers).await.ok() };
+    let answer = reads.core.watch().until(deadline, asked).await.flatten();
+    let is_confirmed =
+        answer.is_some_and(|Confirmed(each)| each.len() == peers.0.len() && !each.contains(&false));
+    match is_confirmed {
+        true => reads.read_rounds.note_answer(*store, begun),
+        false => reads.read_rounds.avoid(*store, begun),
+    }
+    is_confirmed
+}
+
+impl Reads {
+    /// Waits until a read may be answered from the peer's tree.
+    pub(crate) async fn wait_until_readable(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
+        // A peer that is gone takes no more turns: nobody would answer.
+        if peer.is_gone() {
+            return Err(peer.not_leader());
+        }
+        let mut check = ReadCheck::new(self);
+        if check.admits(peer) {
+            let Some(round) = check.round() else { return Ok(()) };
+            let term = peer.term();
+            let is_confirmed = round.succeeds(&self.core).await;
+            self.core.check_failure()?;
+            if peer.is_silent() || !peer.is_leader() || peer.term() != term {
+                return Err(peer.not_leader());
+            }
+            if is_confirmed {
+                return Ok(());
+            }
+        }
+        let confirmed = peer.confirm_read();
+        self.core.enqueue(peer);
+        let confirmed = self.core.metrics().wait(Stage::Confirm, confirmed).await;
+        confirmed.map_err(|_| peer.not_leader())
+    }
+}
