@@ -1,5 +1,5 @@
 //! The manual's tables say whether a write is done after an error. These tests hold them to the
-//! code, and tests/interop/test_package_outcomes.py holds the Python package to them.
+//! code, and python/tests/test_outcomes.py holds the Python package to them.
 
 use pinion_client::{
     ClientError, Deadlock, Error, ErrorKind, Oversized, Refusal, RegionId, Results, StoreId,

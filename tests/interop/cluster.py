@@ -9,6 +9,8 @@ import time
 from launcher import Server
 
 PATIENCE_SECONDS = 60
+# The options of a Python client that neither times out nor fails over on a loaded machine.
+PATIENT = {"timeout": PATIENCE_SECONDS, "failover_after": PATIENCE_SECONDS}
 
 
 def output(*command, **options):
@@ -22,6 +24,10 @@ def wait_until(holds):
     while not holds():
         assert time.monotonic() < end, "the condition did not come true"
         time.sleep(0.02)
+
+
+def committed(client, keys):
+    return client.transact(lambda transaction: transaction.batch_get(keys))
 
 
 class Cluster(contextlib.ExitStack):

@@ -4,7 +4,7 @@ import asyncio
 import functools
 
 from cluster import PATIENCE_SECONDS
-from conftest import PINION
+from suite import PINION
 
 import capnp
 

@@ -7,9 +7,8 @@ import string
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster
+from cluster import PATIENT, Cluster
 from plain import connect, kind, puts, scan, with_capnp
-from test_package import PATIENT
 from transfer import transfer
 
 LETTERS = string.ascii_lowercase

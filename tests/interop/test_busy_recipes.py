@@ -8,10 +8,9 @@ from types import SimpleNamespace
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster, wait_until
-from conftest import ROOT
+from cluster import PATIENT, Cluster, wait_until
 from pinion_kv import tuple as keys
-from test_package import PATIENT
+from suite import ROOT
 
 CALLERS = 32
 ROUNDS = 12

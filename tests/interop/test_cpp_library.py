@@ -4,7 +4,7 @@ import os
 
 import pytest
 from cluster import Cluster, output
-from conftest import ROOT, SCHEMAS
+from suite import ROOT, SCHEMAS
 
 
 @pytest.mark.skipif("CAPNP_PREFIX" not in os.environ, reason="needs `--conda-capnp`")

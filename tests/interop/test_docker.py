@@ -12,7 +12,7 @@ import pytest
 import yaml
 from cluster import Cluster, output
 from confinement import conditions
-from conftest import ROOT
+from suite import ROOT
 
 FOLDER = ROOT / "packaging/docker"
 GROUPS = json.loads((FOLDER / "seccomp.json").read_text())["syscalls"]

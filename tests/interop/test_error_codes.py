@@ -8,8 +8,8 @@ import re
 import pinion_kv as kv
 import pytest
 from cluster import Cluster
-from conftest import PINION, ROOT
 from pinion_kv._calls.retry import Effect, from_error, from_exception
+from suite import PINION, ROOT
 
 import capnp
 

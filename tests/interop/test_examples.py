@@ -8,9 +8,8 @@ import zipfile
 
 import pinion_kv as kv
 import pytest
-from cluster import output
-from conftest import ROOT, SCHEMAS
-from test_package import PATIENT, committed
+from cluster import PATIENT, committed, output
+from suite import ROOT, SCHEMAS
 
 ACCOUNTS = ["account/alice", "account/bob"]
 PLAIN_TRANSFER = ROOT / "client/examples/transfer.py"

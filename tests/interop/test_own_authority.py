@@ -7,9 +7,8 @@ import subprocess
 
 import pinion_kv as kv
 import pytest
-from cluster import output
+from cluster import PATIENT, output
 from secure import Home, server_that_is_no_store
-from test_package import PATIENT
 
 COMMANDS = r"""
 openssl req -x509 -newkey rsa:2048 -noenc -days 3650 -subj "/O=Example/CN=Example root" \

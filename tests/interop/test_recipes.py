@@ -5,9 +5,8 @@ import sys
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster, output
-from conftest import ROOT
-from test_package import PATIENT
+from cluster import PATIENT, Cluster, output
+from suite import ROOT
 
 
 @pytest.fixture(scope="module")

@@ -19,8 +19,8 @@ from subprocess import PIPE
 from bucket import Bucket
 from cluster import PATIENCE_SECONDS, output, wait_until
 from confinement import Confinement
-from conftest import ROOT
 from launcher import Server, read_address
+from suite import ROOT
 
 PROFILE = ROOT / "packaging/docker/seccomp.json"
 KEY_FILE = ROOT / "tests/fixtures/backup-1-encrypted.key"

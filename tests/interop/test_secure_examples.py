@@ -6,7 +6,7 @@ import sys
 
 import pytest
 from cluster import PATIENCE_SECONDS, output
-from conftest import ROOT
+from suite import ROOT
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -9,10 +9,9 @@ import subprocess
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS
-from conftest import IMPORTS, SCHEMAS
+from cluster import PATIENCE_SECONDS, PATIENT
 from plain import bootstrap, with_capnp
-from test_package import PATIENT
+from suite import IMPORTS, SCHEMAS
 
 import capnp
 

@@ -13,10 +13,9 @@ from uuid import UUID
 import fdb.tuple as judge
 import pinion_kv as kv
 import pytest
-from cluster import Cluster, output
-from conftest import ROOT
+from cluster import PATIENT, Cluster, output
 from pinion_kv import tuple as keys
-from test_package import PATIENT
+from suite import ROOT
 
 FILE = ROOT / "tests/clients/tuples.json"
 VECTORS = json.loads(FILE.read_text())

@@ -8,9 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS
-from conftest import ROOT, SCHEMAS
-from test_package import PATIENT, committed
+from cluster import PATIENCE_SECONDS, PATIENT, committed
+from suite import ROOT, SCHEMAS
 
 EXAMPLE = ROOT / "examples/typescript"
 

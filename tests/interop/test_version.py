@@ -3,7 +3,7 @@
 import re
 
 import pinion_kv
-from conftest import ROOT
+from suite import ROOT
 
 
 def workspace_version():

@@ -6,9 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from proxy import Proxy
-from test_package import PATIENT
 
 
 @pytest.fixture

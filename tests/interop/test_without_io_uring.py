@@ -5,8 +5,8 @@ import subprocess
 import sys
 
 from cluster import PATIENCE_SECONDS, output
-from conftest import ROOT
 from launcher import read_address
+from suite import ROOT
 
 FILTER_AND_EXEC = """
 import errno, os, sys, pyseccomp

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 from cluster import output
-from conftest import ROOT
 from hatchling.builders.wheel import WheelBuilder
 from packaging.requirements import Requirement
+from suite import ROOT
 
 
 def test_the_package_installs_pycapnp_only_as_an_extra() -> None:

@@ -184,7 +184,7 @@ pub(crate) fn raft_goldens(paths: &[PathBuf]) -> Result<()> {
     shell::run(&mut cargo)
 }
 
-/// `cargo xtask interop`: tests/interop by pytest, against a server built here.
+/// `cargo xtask interop`: python/tests and tests/interop by pytest, against a server built here.
 pub(crate) fn interop(tested: bool, conda_capnp: bool) -> Result<()> {
     // A browser opens the pages of reports; Prometheus' own tool checks metrics and alert rules.
     setup::debian(
@@ -199,7 +199,9 @@ pub(crate) fn interop(tested: bool, conda_capnp: bool) -> Result<()> {
         false => workspace::build_release("pinion", "pinion", &[])?,
     };
     let mut pytest = Command::new(python);
-    pytest.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/interop"]);
+    pytest.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", "."]);
+    // One run with one configuration lets both folders share their stores.
+    pytest.args(["-c", "tests/interop/pytest.ini", "python/tests", "tests/interop"]);
     pytest.current_dir(workspace::root());
     pytest.env("PINION_SERVER", server);
     pytest.env("PINION_SCHEMAS", workspace::root().join("capnp/schema"));

@@ -7,13 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, committed, wait_until
 from pinion_kv._calls.deadline import Deadline
 from pinion_kv._calls.retry import Effect, from_error, from_exception
 from pinion_kv._kv.batch import raise_failures
 from proxy import Proxy
-from test_package import PATIENT, committed
-from test_package_callers import warm
+from support import warm
 
 
 @pytest.fixture

@@ -5,9 +5,8 @@ from collections.abc import Iterator
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster
+from cluster import PATIENT, Cluster
 from secure import Home
-from test_package import PATIENT
 
 
 @pytest.fixture
@@ -21,7 +20,7 @@ def test_a_version_guards_a_later_write(client: kv.Client, keys: list[bytes]) ->
     deleted = client.atomic_write([kv.Delete(keys[1])])
     read = client.txn_get_versioned(keys[:3])
     assert read == [(b"", put), (None, deleted), (None, 0)]
-    for key, found in zip(keys, read):
+    for key, found in zip(keys[:3], read, strict=True):
         update = [kv.Put(key, "new", kv.UnchangedSince(found.version))]
         client.atomic_write(update)
         with pytest.raises(kv.ConditionFailedError):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import math
 import os
 import socket
@@ -15,77 +14,15 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster, wait_until
+from cluster import PATIENT, Cluster, wait_until
 from pinion_kv._cluster import failback
 from pinion_kv._cluster.endpoints import Leg, Routes
 from pinion_kv._runtime import thread
 from pinion_kv._transport.network import Endpoint
-from proxy import Proxy, _copy
-from test_package import PATIENT
-from test_package_callers import warm, warm_async
+from proxy import Proxy
+from support import Balancer, Notices, listen, warm, warm_async
 
 PERIOD_SECONDS = 0.05
-
-
-class Balancer(Proxy):
-    """It can refuse new connections, forget its present ones, and lead to another store."""
-
-    is_down = False
-    accepted = 0
-    _forgotten = 0
-
-    def open_count(self) -> int:
-        return sum(each.fileno() >= 0 for each in self._sockets[::2])
-
-    def forget(self) -> None:
-        self._forgotten = self.accepted
-
-    def lead_to(self, store: str) -> None:
-        self._store = store.rsplit(":", 1)
-        self.cut()
-
-    def serve(self, client: socket.socket, store: socket.socket) -> None:
-        self.accepted += 1
-        number = self.accepted
-        if self.is_down:
-            client.close()
-            store.close()
-            return
-
-        def answer(_: bytes) -> None:
-            while number <= self._forgotten and client.fileno() >= 0:
-                time.sleep(PERIOD_SECONDS)
-
-        for way in (client, store, self._record), (store, client, answer):
-            threading.Thread(target=_copy, args=way, daemon=True).start()
-
-
-class Notices(logging.Handler):
-    def __init__(self) -> None:
-        super().__init__()
-        self.records: list[logging.LogRecord] = []
-        self.react: Callable[[], object] = lambda: None
-
-    def emit(self, record: logging.LogRecord) -> None:
-        self.records.append(record)
-        self.react()
-
-    def kinds(self, about: str = "") -> list[str]:
-        """Clients of earlier tests may still give notices, so a test can name its subject."""
-        return [record.kind for record in self.records if about in record.getMessage()]
-
-
-@contextlib.contextmanager
-def listen() -> Iterator[Notices]:
-    logger = logging.getLogger("pinion_kv")
-    handler = Notices()
-    logger.addHandler(handler)
-    logger.setLevel(logging.INFO)
-    try:
-        yield handler
-    finally:
-        logger.setLevel(logging.NOTSET)
-        logger.removeHandler(handler)
 
 
 @pytest.fixture

@@ -7,10 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS, wait_until
+from cluster import PATIENCE_SECONDS, PATIENT, wait_until
 from pinion_kv._runtime.thread import run_async
 from proxy import Proxy
-from test_package import PATIENT
 
 # No lease of this time ends by itself during a test.
 LONG = 600

@@ -6,13 +6,13 @@ import re
 import pinion_kv as kv
 import pytest
 from cluster import PATIENCE_SECONDS
-from conftest import IMPORTS, PINION, ROOT, SCHEMAS
 from pinion_kv._calls.retry import Effect, from_error, from_exception
 from pinion_kv._cluster.identity import Cluster
 from pinion_kv._runtime.thread import run_async
 from pinion_kv._transport.connection import Connection
 from pinion_kv._transport.credentials import Credentials
 from pinion_kv._transport.network import resolve
+from suite import IMPORTS, PINION, ROOT, SCHEMAS
 
 import capnp
 

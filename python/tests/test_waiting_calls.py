@@ -5,10 +5,9 @@ import functools
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from pinion_kv._calls import drivers
 from pinion_kv._transport.connection import Connection
-from test_package import PATIENT
 
 # A store takes 1,024 open transactions and as many calls from a connection.
 CROWD = 1100

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pinion_kv as kv
 import pytest
-from test_package import PATIENT
+from cluster import PATIENT
 
 STEPS = {
     "get": lambda transaction, key: transaction.get(key),

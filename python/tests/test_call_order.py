@@ -10,12 +10,12 @@ from collections.abc import Iterator
 
 import pinion_kv as kv
 import pytest
+from cluster import PATIENT
 from pinion_kv._calls import drivers, relay
 from pinion_kv._calls.deadline import Deadline
 from pinion_kv._runtime.thread import run_async
 from proxy import Proxy, _copy
-from test_package import PATIENT
-from test_package_callers import warm_async
+from support import warm_async
 
 # A client opens its connections in this order.
 IO_THREAD = 0

@@ -7,10 +7,9 @@ from collections.abc import Iterator
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster
+from cluster import PATIENT, Cluster
 from pinion_kv._kv import scan as scan_module
 from pinion_kv._rpc.questions import Questions
-from test_package import PATIENT
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import contextlib
 
 import pinion_kv as kv
 import pytest
-from test_package import PATIENT
+from cluster import PATIENT
 
 
 def generator():

@@ -6,10 +6,9 @@ import traceback
 
 import pinion_kv as kv
 import pytest
-from cluster import output, wait_until
+from cluster import PATIENT, output, wait_until
 from proxy import Proxy
 from secure import server_that_is_no_store
-from test_package import PATIENT
 
 WRONG_TOKEN = "pinion_" + "w" * 43
 

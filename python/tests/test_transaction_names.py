@@ -7,11 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from pinion_kv._txn import session, spare_timestamps
 from proxy import Proxy
 from secure import Home
-from test_package import PATIENT
 
 
 @pytest.fixture

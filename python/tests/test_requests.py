@@ -7,9 +7,8 @@ import pickle
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS, Cluster, output, wait_until
+from cluster import PATIENCE_SECONDS, PATIENT, Cluster, output, wait_until
 from pinion_kv._kv.batch import raise_failures
-from test_package import PATIENT
 
 
 @pytest.fixture(scope="module")

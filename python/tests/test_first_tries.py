@@ -8,15 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from pinion_kv._calls import drivers
 from pinion_kv._rpc.questions import Questions
 from pinion_kv._runtime import thread
 from pinion_kv._transport import pool as pool_module
 from pinion_kv._transport.channel import Channel
 from proxy import Proxy
-from test_package import PATIENT
-from test_package_callers import warm, warm_async
+from support import warm, warm_async
 
 
 class Seen:
@@ -72,12 +71,12 @@ def client(proxy, cluster, seen):
 
 
 def increment(transaction, keys):
-    for key, value in zip(keys, transaction.batch_get(keys)):
+    for key, value in zip(keys, transaction.batch_get(keys), strict=True):
         transaction.put(key, str(int(value or 0) + 1))
 
 
 async def increment_async(transaction, keys):
-    for key, value in zip(keys, await transaction.batch_get(keys)):
+    for key, value in zip(keys, await transaction.batch_get(keys), strict=True):
         transaction.put(key, str(int(value or 0) + 1))
 
 

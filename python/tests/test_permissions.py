@@ -11,9 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, committed, wait_until
 from proxy import Proxy
-from test_package import PATIENT, committed
 
 
 @pytest.fixture(autouse=True)
@@ -46,7 +45,7 @@ def test_raw_keys_within_a_prefix(secure, keys, certs):
         assert events(watch, 3) == keys
         assert app.compare_and_swap(keys[0], "1", "2")
         app.put(keys[1], "3", ttl=600)
-        pairs = list(zip(keys, [b"2", b"3", b"1"]))
+        pairs = list(zip(keys, [b"2", b"3", b"1"], strict=True))
         for client in app, reader:
             assert client.get(keys[0]) == b"2"
             assert client.batch_get(keys) == [b"2", b"3", b"1"]

@@ -5,9 +5,8 @@ import sys
 import textwrap
 
 import pytest
-from cluster import PATIENCE_SECONDS
-from conftest import ROOT
-from test_package import PATIENT
+from cluster import PATIENCE_SECONDS, PATIENT
+from suite import ROOT
 
 GEVENT = "import gevent.monkey; gevent.monkey.patch_all()"
 plain_and_tls = pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])

@@ -15,10 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pinion_kv as kv
-from cluster import PATIENCE_SECONDS, Cluster, wait_until
+from cluster import PATIENCE_SECONDS, PATIENT, Cluster, wait_until
 from launcher import read_address
 from pinion_kv._txn import session
-from test_package import PATIENT
 
 PAYMENTS = int(os.environ.get("PINION_TEST_PAYMENTS", "100"))
 JOBS = int(os.environ.get("PINION_TEST_JOBS", "100"))
@@ -111,7 +110,9 @@ def test_no_held_lease_is_lost(tmp_path):
             before = clocks(server)
             await asyncio.sleep(0.003 * LEASES)
             wait_until(lambda: all(it.is_lost() or it._held.since > before[0] for it in held))
-            seconds, store, own = (end - start for start, end in zip(before, clocks(server)))
+            seconds, store, own = (
+                end - start for start, end in zip(before, clocks(server), strict=True)
+            )
             print(f"{LEASES} leases for {seconds:.0f} s, in shares of a processor:", end=" ")
             print(f"store {store / seconds:.1%}, client {own / seconds:.1%}")
             assert not any(lease.is_lost() for lease in held)

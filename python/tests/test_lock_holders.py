@@ -5,9 +5,8 @@ import time
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS, wait_until
+from cluster import PATIENCE_SECONDS, PATIENT, wait_until
 from pinion_kv._leases import renewals
-from test_package import PATIENT
 
 LONG = 6000
 

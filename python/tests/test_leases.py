@@ -6,9 +6,8 @@ import functools
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS, wait_until
+from cluster import PATIENCE_SECONDS, PATIENT, wait_until
 from proxy import Proxy
-from test_package import PATIENT
 
 # No lease of this time ends by itself during a test.
 LONG = 600

@@ -7,10 +7,9 @@ import threading
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from pinion_kv._backpressure import admission as admission_module
 from proxy import Proxy
-from test_package import PATIENT
 
 # A lock that is not freed outlasts the patience of the witness.
 LASTING = {**PATIENT, "timeout": 600}

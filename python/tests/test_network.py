@@ -7,8 +7,8 @@ import time
 
 import pinion_kv as kv
 import pytest
+from cluster import PATIENT
 from proxy import Proxy
-from test_package import PATIENT
 
 
 @pytest.fixture(params=["plain", "token"])

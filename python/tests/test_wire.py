@@ -5,11 +5,11 @@ import struct
 
 import pinion_kv as kv
 import pytest
-from conftest import SCHEMAS
 from pinion_kv._calls.retry import Effect
 from pinion_kv._rpc import messages, wire
 from pinion_kv._rpc.questions import Call, Questions
 from pinion_kv.generated.codec import RAW_GET_ANSWER
+from suite import SCHEMAS
 
 NO_FINISH_NEEDED = 1 << 33
 
@@ -37,7 +37,7 @@ def exchange(draw):
 
 def in_pieces(draw, questions, data):
     cuts = sorted(draw.choices(range(len(data)), k=draw.choice([0, 1, 5, 100])))
-    pieces = [data[start:end] for start, end in zip([0, *cuts], [*cuts, len(data)])]
+    pieces = [data[start:end] for start, end in zip([0, *cuts], [*cuts, len(data)], strict=True)]
     return [answer for piece in pieces for answer in questions.answers(piece)]
 
 

@@ -9,11 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import PATIENCE_SECONDS, output, wait_until
-from conftest import ROOT
+from cluster import PATIENT, committed, output, wait_until
 from plain import connect, with_capnp
-
-PATIENT = {"timeout": PATIENCE_SECONDS, "failover_after": PATIENCE_SECONDS}
+from suite import ROOT
 
 
 @pytest.fixture
@@ -22,12 +20,10 @@ def client(cluster):
         yield client
 
 
-def committed(client, keys):
-    return client.transact(lambda transaction: transaction.batch_get(keys))
-
-
 def test_raw_keys(client, keys):
-    for key, value in zip(keys, [b"", b"\0\xff", bytearray(b"a"), bytes(range(256)) * 4096]):
+    for key, value in zip(
+        keys, [b"", b"\0\xff", bytearray(b"a"), bytes(range(256)) * 4096], strict=True
+    ):
         assert client.get(key) is None
         client.put(key, value)
         assert client.get(key) == value
@@ -64,7 +60,7 @@ def test_raw_batches(client, keys):
     with pytest.raises(kv.BatchSpansRegionsError):
         client.batch_put(dict.fromkeys(keys, "v"))
     assert client.batch_get(keys) == [None] * 4
-    client.batch_put(zip(keys, "abcd"), per_region=True)
+    client.batch_put(zip(keys, "abcd", strict=True), per_region=True)
     mixed = [kv.Put(keys[3], "e"), kv.Get(keys[3]), kv.Delete(keys[0]), kv.Get(keys[1])]
     assert client.batch(mixed) == [None, b"e", None, b"b"]
     assert client.batch_get(keys) == [None, b"b", b"c", b"e"]
@@ -201,7 +197,7 @@ def test_check_keeps_a_transaction_from_write_skew(client, keys):
 
 def test_threads_share_a_client_for_transactions(client, keys):
     def increment(transaction):
-        for key, value in zip(keys, transaction.batch_get(keys)):
+        for key, value in zip(keys, transaction.batch_get(keys), strict=True):
             transaction.put(key, str(int(value or 0) + 1))
 
     with ThreadPoolExecutor(4) as pool:

@@ -11,11 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster, wait_until
+from cluster import PATIENT, Cluster, wait_until
 from pinion_kv._cluster import identity
 from proxy import Proxy
-from test_package import PATIENT
-from test_package_moves import Balancer
+from support import Balancer
 
 
 @pytest.fixture(autouse=True)

@@ -10,11 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from pinion_kv._calls import drivers
 from pinion_kv._runtime import thread as thread_module
 from proxy import Proxy
-from test_package import PATIENT
+from support import warm, warm_async
 
 
 class Counting(Proxy):
@@ -26,23 +26,6 @@ class Counting(Proxy):
 def proxy(address):
     with contextlib.closing(Counting(address)) as proxy:
         yield proxy
-
-
-def has_channel(client):
-    return any(each.is_usable() for each in client._stores.pool._channels)
-
-
-def warm(client):
-    """Makes calls until the blocking client has a connection for its caller."""
-    wait_until(lambda: (client.get("k"), client._inner._stores.pool._idle)[1])
-    return client
-
-
-async def warm_async(client):
-    while not has_channel(client):
-        await client.get("k")
-    await client.get("k")
-    return client
 
 
 @pytest.fixture

@@ -10,10 +10,9 @@ import weakref
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from proxy import Proxy
-from test_package import PATIENT
-from test_package_callers import warm, warm_async
+from support import warm, warm_async
 
 
 @pytest.fixture

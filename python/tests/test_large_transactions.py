@@ -5,10 +5,9 @@ import contextlib
 
 import pinion_kv as kv
 import pytest
-from cluster import wait_until
+from cluster import PATIENT, wait_until
 from pinion_kv._backpressure import memory_budget
 from proxy import Proxy
-from test_package import PATIENT
 
 MIB = bytes(1 << 20)
 

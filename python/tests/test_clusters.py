@@ -8,12 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
 import pytest
-from cluster import Cluster, wait_until
+from cluster import PATIENT, Cluster, wait_until
 from pinion_kv._kv import scan as scan_module
 from pinion_kv._leases import wait_queue
-from test_package import PATIENT
-from test_package_callers import warm
-from test_package_moves import Balancer, listen
+from support import Balancer, listen, warm
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import asyncio
 import time
 
 import pinion_kv as kv
-from test_package import PATIENT
+from cluster import PATIENT
 
 
 def limited(secure, user, rates):
